@@ -12,6 +12,16 @@
     <field name="PossDupFlag" required="N"/>
     <field name="PossResend" required="N"/>
     <field name="OrigSendingTime" required="N"/>
+    <field name="SenderSubID" required="N"/>
+    <field name="TargetSubID" required="N"/>
+    <field name="OnBehalfOfCompID" required="N"/>
+    <field name="OnBehalfOfSubID" required="N"/>
+    <field name="DeliverToCompID" required="N"/>
+    <field name="DeliverToSubID" required="N"/>
+    <field name="SenderLocationID" required="N"/>
+    <field name="TargetLocationID" required="N"/>
+    <field name="OnBehalfOfLocationID" required="N"/>
+    <field name="DeliverToLocationID" required="N"/>
   </header>
   <trailer>
     <field name="CheckSum" required="Y"/>
@@ -49,6 +59,8 @@
     </message>
     <message name="NewOrderSingle" msgtype="D" msgcat="app">
       <field name="ClOrdID" required="Y"/>
+      <field name="Account" required="N"/>
+      <component name="Parties" required="N"/>
       <field name="Symbol" required="Y"/>
       <field name="Side" required="Y"/>
       <field name="OrderQty" required="N"/>
@@ -66,6 +78,8 @@
     </message>
     <message name="OrderCancelReplaceRequest" msgtype="G" msgcat="app">
       <field name="ClOrdID" required="Y"/>
+      <field name="Account" required="N"/>
+      <component name="Parties" required="N"/>
       <field name="OrigClOrdID" required="Y"/>
       <field name="Symbol" required="Y"/>
       <field name="Side" required="Y"/>
@@ -82,6 +96,8 @@
     </message>
     <message name="OrderCancelRequest" msgtype="F" msgcat="app">
       <field name="ClOrdID" required="Y"/>
+      <field name="Account" required="N"/>
+      <component name="Parties" required="N"/>
       <field name="OrigClOrdID" required="Y"/>
       <field name="Symbol" required="N"/>
       <field name="Side" required="N"/>
@@ -90,6 +106,8 @@
     </message>
     <message name="OrderStatusRequest" msgtype="H" msgcat="app">
       <field name="ClOrdID" required="Y"/>
+      <field name="Account" required="N"/>
+      <component name="Parties" required="N"/>
       <field name="Symbol" required="Y"/>
       <field name="Side" required="Y"/>
       <field name="OrdStatusReqID" required="N"/>
@@ -109,6 +127,8 @@
     </message>
     <message name="ExecutionReport" msgtype="8" msgcat="app">
       <field name="OrderID" required="Y"/>
+      <field name="Account" required="N"/>
+      <component name="Parties" required="N"/>
       <field name="ClOrdID" required="N"/>
       <field name="OrigClOrdID" required="N"/>
       <field name="ExecID" required="Y"/>
@@ -148,6 +168,7 @@
     </message>
     <message name="OrderCancelReject" msgtype="9" msgcat="app">
       <field name="OrderID" required="Y"/>
+      <field name="Account" required="N"/>
       <field name="ClOrdID" required="Y"/>
       <field name="OrigClOrdID" required="Y"/>
       <field name="OrdStatus" required="Y"/>
@@ -170,9 +191,28 @@
       <field name="BusinessRejectReason" required="Y"/>
       <field name="Text" required="N"/>
     </message>
+    <message name="News" msgtype="B" msgcat="app">
+      <field name="Headline" required="Y"/>
+      <group name="LinesOfText" required="Y">
+        <field name="Text" required="Y"/>
+      </group>
+    </message>
   </messages>
-  <components/>
+  <components>
+    <component name="Parties">
+      <group name="NoPartyIDs" required="N">
+        <field name="PartyID" required="N"/>
+        <field name="PartyIDSource" required="N"/>
+        <field name="PartyRole" required="N"/>
+        <group name="NoPartySubIDs" required="N">
+          <field name="PartySubID" required="N"/>
+          <field name="PartySubIDType" required="N"/>
+        </group>
+      </group>
+    </component>
+  </components>
   <fields>
+    <field number="1" name="Account" type="STRING"/>
     <field number="6" name="AvgPx" type="PRICE"/>
     <field number="7" name="BeginSeqNo" type="SEQNUM"/>
     <field number="8" name="BeginString" type="STRING"/>
@@ -188,6 +228,7 @@
     <field number="19" name="ExecRefID" type="STRING"/>
     <field number="31" name="LastPx" type="PRICE"/>
     <field number="32" name="LastQty" type="QTY"/>
+    <field number="33" name="LinesOfText" type="NUMINGROUP"/>
     <field number="34" name="MsgSeqNum" type="SEQNUM"/>
     <field number="35" name="MsgType" type="STRING"/>
     <field number="36" name="NewSeqNo" type="SEQNUM"/>
@@ -213,6 +254,7 @@
     <field number="44" name="Price" type="PRICE"/>
     <field number="45" name="RefSeqNum" type="SEQNUM"/>
     <field number="49" name="SenderCompID" type="STRING"/>
+    <field number="50" name="SenderSubID" type="STRING"/>
     <field number="52" name="SendingTime" type="UTCTIMESTAMP"/>
     <field number="54" name="Side" type="CHAR">
       <value enum="1" description="BUY"/>
@@ -223,6 +265,7 @@
     </field>
     <field number="55" name="Symbol" type="STRING"/>
     <field number="56" name="TargetCompID" type="STRING"/>
+    <field number="57" name="TargetSubID" type="STRING"/>
     <field number="58" name="Text" type="STRING"/>
     <field number="59" name="TimeInForce" type="CHAR">
       <value enum="0" description="DAY"/>
@@ -260,9 +303,13 @@
     <field number="110" name="MinQty" type="QTY"/>
     <field number="111" name="MaxFloor" type="QTY"/>
     <field number="112" name="TestReqID" type="STRING"/>
+    <field number="115" name="OnBehalfOfCompID" type="STRING"/>
+    <field number="116" name="OnBehalfOfSubID" type="STRING"/>
     <field number="122" name="OrigSendingTime" type="UTCTIMESTAMP"/>
     <field number="123" name="GapFillFlag" type="BOOLEAN"/>
     <field number="126" name="ExpireTime" type="UTCTIMESTAMP"/>
+    <field number="128" name="DeliverToCompID" type="STRING"/>
+    <field number="129" name="DeliverToSubID" type="STRING"/>
     <field number="136" name="NoMiscFees" type="NUMINGROUP"/>
     <field number="137" name="MiscFeeAmt" type="AMT"/>
     <field number="138" name="MiscFeeCurr" type="CURRENCY"/>
@@ -270,6 +317,11 @@
       <value enum="4" description="EXCHANGE_FEE"/>
     </field>
     <field number="141" name="ResetSeqNumFlag" type="BOOLEAN"/>
+    <field number="142" name="SenderLocationID" type="STRING"/>
+    <field number="143" name="TargetLocationID" type="STRING"/>
+    <field number="144" name="OnBehalfOfLocationID" type="STRING"/>
+    <field number="145" name="DeliverToLocationID" type="STRING"/>
+    <field number="148" name="Headline" type="STRING"/>
     <field number="150" name="ExecType" type="CHAR">
       <value enum="0" description="NEW"/>
       <value enum="4" description="CANCELED"/>
@@ -299,6 +351,11 @@
       <value enum="1" description="CANCEL"/>
       <value enum="2" description="REPLACE"/>
     </field>
+    <field number="447" name="PartyIDSource" type="CHAR"/>
+    <field number="448" name="PartyID" type="STRING"/>
+    <field number="452" name="PartyRole" type="INT"/>
+    <field number="453" name="NoPartyIDs" type="NUMINGROUP"/>
+    <field number="523" name="PartySubID" type="STRING"/>
     <field number="527" name="SecondaryExecID" type="STRING"/>
     <field number="528" name="OrderCapacity" type="CHAR"/>
     <field number="530" name="MassCancelRequestType" type="CHAR"/>
@@ -318,6 +375,8 @@
       <value enum="7" description="ALL_ORDERS"/>
     </field>
     <field number="790" name="OrdStatusReqID" type="STRING"/>
+    <field number="802" name="NoPartySubIDs" type="NUMINGROUP"/>
+    <field number="803" name="PartySubIDType" type="INT"/>
     <field number="851" name="LastLiquidityInd" type="INT">
       <value enum="1" description="ADDED"/>
       <value enum="2" description="REMOVED"/>

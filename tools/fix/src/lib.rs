@@ -6,20 +6,22 @@
 //! session           logon, sequence numbers, heartbeats, resends
 //! orders            FIX requests to OUCH requests, OUCH responses to FIX reports
 //! bridge            session + orders + the position in the OUCH stream
+//! journal           the records from which those three are rebuilt after a crash
 //! ```
 //! The process runs it on tokio:
 //! ```text
 //! server            listener, TLS, clean stop; `connection` is one task per client; `upstream` logs in to the gateway
-//! registry          the state of every session, and the state file
+//! registry          each user's checkpoint, journal and lock
 //! ```
-//! **Invariant:** reports reach the client without a gap, also across trading sessions. If one cannot be delivered, the client is
-//! logged out and has to reset its sequence numbers.
+//! **Invariant:** every fill of the retained streams reaches the client, and a possible repeat is marked. If one cannot
+//! be delivered or is void, the client gets a News message.
 #![forbid(unsafe_code)]
 
 mod bridge;
 mod config;
 mod connection;
 pub mod fields;
+mod journal;
 pub mod message;
 mod metrics;
 pub mod orders;
@@ -32,7 +34,7 @@ pub mod time;
 mod tls;
 mod upstream;
 
-pub use bridge::Stream;
 pub use config::{Config, ConfigError, TlsConfig};
 pub use output::Output;
+pub use registry::{Registry, Summary};
 pub use server::{Server, ServerError};

@@ -23,6 +23,7 @@ pub mod tag {
     pub const BEGIN_SEQ_NO: u32 = 7;
     pub const BEGIN_STRING: u32 = 8;
     pub const END_SEQ_NO: u32 = 16;
+    pub const LINES_OF_TEXT: u32 = 33;
     pub const MSG_SEQ_NUM: u32 = 34;
     pub const MSG_TYPE: u32 = 35;
     pub const NEW_SEQ_NO: u32 = 36;
@@ -39,6 +40,8 @@ pub mod tag {
     pub const ORIG_SENDING_TIME: u32 = 122;
     pub const GAP_FILL_FLAG: u32 = 123;
     pub const RESET_SEQ_NUM_FLAG: u32 = 141;
+    pub const HEADLINE: u32 = 148;
+    pub const EXEC_TYPE: u32 = 150;
     pub const REF_TAG_ID: u32 = 371;
     pub const REF_MSG_TYPE: u32 = 372;
     pub const SESSION_REJECT_REASON: u32 = 373;

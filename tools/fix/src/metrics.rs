@@ -17,6 +17,8 @@ pub struct Metrics {
     pub reconnects: Counter,
     pub stalled: Counter,
     pub states_discarded: Counter,
+    pub state_write_failures: Counter,
+    notices: Counter,
     refused: Family<[(&'static str, &'static str); 1], Counter>,
     received: Counter,
     sent: Counter,
@@ -40,7 +42,13 @@ impl Default for Metrics {
             sessions: add(all, "sessions", "Sessions that are logged on"),
             reconnects: add(all, "gateway_reconnects", "OUCH connections that ended under a FIX session"),
             stalled: add(all, "stalled_clients", "Clients that were disconnected because they stopped reading"),
-            states_discarded: add(all, "states_discarded", "Sessions that must reset because reports were lost"),
+            states_discarded: add(
+                all,
+                "states_discarded",
+                "States that were discarded because they may belong to another session",
+            ),
+            state_write_failures: add(all, "state_write_failures", "Failed writes to the state directory"),
+            notices: add(all, "recovery_notices", "News messages about reports that are missing or void"),
             refused: add(all, "logons_refused", "Connections that were refused"),
             received: add(all, "messages_received", "Messages from clients after the Logon"),
             sent: add(all, "messages_sent", "Messages to clients, without resends"),
@@ -59,7 +67,8 @@ impl Metrics {
 
     /// Adds a session's counts, and resets them.
     pub fn add(&self, counts: &mut Counts) {
-        let Counts { received, sent, resent, rejected, garbled_bytes } = std::mem::take(counts);
+        let Counts { received, sent, resent, rejected, garbled_bytes, notices } = std::mem::take(counts);
+        self.notices.inc_by(notices);
         self.received.inc_by(received);
         self.sent.inc_by(sent);
         self.resent.inc_by(resent);

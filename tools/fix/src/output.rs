@@ -1,6 +1,7 @@
 //! Everything that [`Orders`](crate::orders::Orders) can do: send to the client, and send to the venue.
 
 use crate::fields::Fields;
+use crate::message::tag;
 use crate::session::Sender;
 use crate::time::Now;
 use lockstep_wire::ouch::INBOUND_LENGTH_MAX;
@@ -17,12 +18,26 @@ pub struct Output<'a> {
     pub stale_after_ns: u64,
     /// It is a part of each ExecID.
     pub partition: u8,
+    /// For how long the request that is being handled has waited to be read.
+    pub waited_ns: u64,
+    /// Reports get PossResend (97).
+    pub is_possible_resend: bool,
 }
 
 impl Output<'_> {
     /// Sends an application message. `body` writes the fields after the header. The message is kept for resends.
     pub fn send_fix(&mut self, msg_type: &str, body: impl FnOnce(&mut Fields)) {
-        self.client.send_application(msg_type, self.now, body);
+        self.client.send_application(msg_type, self.now, |fields| {
+            if self.is_possible_resend {
+                fields.char(tag::POSS_RESEND, b'Y');
+            }
+            body(fields);
+        });
+    }
+
+    /// Tells the client about reports that are missing or void.
+    pub fn send_news(&mut self, text: std::fmt::Arguments) {
+        self.client.send_news(text, self.now);
     }
 
     /// Sends one encoded OUCH request. It may be lost if the OUCH connection ends.
@@ -30,10 +45,5 @@ impl Output<'_> {
         let mut packet = [0; FRAME_HEADER_LENGTH + INBOUND_LENGTH_MAX];
         let length = encode_unsequenced(request, &mut packet);
         self.requests.extend_from_slice(&packet[..length]);
-    }
-
-    /// Whether the client has yet to read a full buffer. A long series of reports should pause until it has.
-    pub fn is_congested(&self) -> bool {
-        self.client.is_congested()
     }
 }

@@ -1,18 +1,16 @@
 //! The listeners, the limits on connections, and the clean stop.
 
 use crate::config::Config;
-use crate::connection::{self, CLOSE_TIMEOUT};
+use crate::connection::{self, Admission, Admissions, CLOSE_TIMEOUT};
 use crate::metrics::Metrics;
 use crate::registry::Registry;
 use crate::session::Settings;
 use crate::time::{Now, SECOND_NS};
 use lockstep_runtime::address_list::AddressList;
-use std::collections::HashMap;
-use std::collections::hash_map::Entry;
-use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use std::{fmt, io, thread};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
@@ -60,8 +58,7 @@ pub struct Shared {
     pub registry: Registry,
     pub metrics: Metrics,
     pub is_stopping: AtomicBool,
-    /// The number of unauthenticated connections of each source.
-    logons: Mutex<HashMap<IpAddr, u64>>,
+    pub admissions: Admissions,
     next_warning_ns: AtomicU64,
 }
 
@@ -113,8 +110,10 @@ impl Server {
         let (listener, address) = bind("listen", config.listen)?;
         let (scrapes, metrics_address) =
             config.metrics_listen.map(|it| bind("metrics_listen", it)).transpose()?.unzip();
-        // Last, because a failure after it would lose the state.
-        let registry = Registry::take_file(&config.state_file).map_err(state_file_error(&config.state_file))?;
+        // After the listener: release 0.2.0 keeps the port until it has written its state file.
+        let metrics = Metrics::default();
+        let registry = Registry::open_counting(&config.state_file, metrics.state_write_failures.clone());
+        let registry = registry.map_err(state_file_error(&config.state_file))?;
         let shared = Arc::new(Shared {
             settings: Settings {
                 comp_id: config.comp_id.clone(),
@@ -127,9 +126,9 @@ impl Server {
             last_gateway: AtomicUsize::new(0),
             tls,
             registry,
-            metrics: Metrics::default(),
+            metrics,
             is_stopping: AtomicBool::new(false),
-            logons: Mutex::default(),
+            admissions: Admissions::default(),
             next_warning_ns: AtomicU64::new(0),
         });
         if let Some(listener) = scrapes {
@@ -139,21 +138,21 @@ impl Server {
         Ok(Self { runtime, shared, acceptor, address, metrics_address })
     }
 
-    /// Logs every client out and writes the state file. The port stays bound until then, so no successor starts without it.
+    /// Logs every client out, and waits until their states are saved.
     pub fn stop(self) -> Result<(), ServerError> {
         let shared = &self.shared;
         shared.is_stopping.store(true, Ordering::Relaxed);
         while !shared.registry.close() {
             thread::sleep(STOP_POLL_INTERVAL);
         }
-        let saved = shared.registry.save(&shared.config.state_file);
+
         self.acceptor.abort();
         let deadline = Instant::now() + CLOSE_TIMEOUT;
         while shared.metrics.connections.get() > 0 && Instant::now() < deadline {
             thread::sleep(STOP_POLL_INTERVAL);
         }
         drop(self.runtime);
-        saved.map_err(state_file_error(&shared.config.state_file))
+        Ok(())
     }
 }
 
@@ -203,53 +202,5 @@ async fn serve_clients(listener: TcpListener, shared: Arc<Shared>) {
                 shared.warn(format_args!("refused a connection from {address}: `{limit}` is reached"));
             }
         }
-    }
-}
-
-/// A connection's share of the limits, until it is dropped.
-pub struct Admission {
-    shared: Arc<Shared>,
-    /// Set until the client is authenticated.
-    source: Option<IpAddr>,
-}
-
-impl Admission {
-    /// The error is the key of the limit.
-    fn new(shared: &Arc<Shared>, address: IpAddr) -> Result<Self, &'static str> {
-        if shared.metrics.connections.get() as u64 >= shared.config.connections_max {
-            return Err("connections_max");
-        }
-        // One IPv6 host has a whole /64 network.
-        let source = match address.to_canonical() {
-            IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
-            address => address,
-        };
-        let mut logons = shared.logons.lock().expect("a panic ends the process");
-        let count = logons.entry(source).or_default();
-        if *count >= shared.config.logons_per_address_max {
-            return Err("logons_per_address_max");
-        }
-        *count += 1;
-        shared.metrics.connections.inc();
-        Ok(Self { shared: Arc::clone(shared), source: Some(source) })
-    }
-
-    pub fn end_logon(&mut self) {
-        let mut logons = self.shared.logons.lock().expect("a panic ends the process");
-        if let Some(source) = self.source.take()
-            && let Entry::Occupied(mut count) = logons.entry(source)
-        {
-            *count.get_mut() -= 1;
-            if *count.get() == 0 {
-                count.remove();
-            }
-        }
-    }
-}
-
-impl Drop for Admission {
-    fn drop(&mut self) {
-        self.end_logon();
-        self.shared.metrics.connections.dec();
     }
 }

@@ -126,6 +126,8 @@ impl Harness {
             now: self.now,
             stale_after_ns: self.stale_after_ns,
             partition: self.partition,
+            waited_ns: 0,
+            is_possible_resend: false,
         }
     }
 

@@ -1,14 +1,17 @@
 //! Logs in to the venue on a client's behalf.
 
-use crate::bridge::{LoginOutcome, LoginTarget};
+use crate::bridge::{Accepted, LoginOutcome, LoginTarget, Position, Venue};
 use crate::connection::Input;
+use crate::orders::{OUCH_LENGTH_MAX, encode_query};
 use crate::server::Shared;
 use crate::time::Now;
 use jiff::ToSpan;
 use jiff::civil::Date;
 use lockstep_record::SessionName;
+use lockstep_wire::ouch::{OptionTag, Outbound};
 use lockstep_wire::soup::{
-    ClientSession, ClientTiming, LOGIN_REQUEST_FRAME_LENGTH, Login, PermanentRefusal, ServerInput,
+    ClientSession, ClientTiming, FRAME_HEADER_LENGTH, LOGIN_REQUEST_FRAME_LENGTH, Login, PermanentRefusal, ServerInput,
+    encode_unsequenced,
 };
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -23,14 +26,17 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const BACKOFF_MIN: Duration = Duration::from_millis(10);
 const BACKOFF_MAX: Duration = Duration::from_millis(250);
-/// Limits the logins with which missed trading sessions are searched.
-const DAYS_BETWEEN_MAX: i32 = 31;
+/// For how many days before the current trading session the oldest retained one is searched.
+const DAYS_RETAINED_MAX: i32 = 31;
+const CURRENT_SESSION: [u8; 10] = [b' '; 10];
 
 /// An OUCH connection, with the bytes that have followed Login Accepted.
 #[derive(Debug)]
 pub struct Upstream {
     pub socket: TcpStream,
     pub input: Input,
+    /// While an earlier trading session is read, a connection to the current one. It delays cancel-on-disconnect.
+    pub current: Option<TcpStream>,
 }
 
 /// The client for which the translator logs in.
@@ -40,47 +46,12 @@ pub struct Principal {
     pub address: SocketAddr,
 }
 
-/// The venue does not list its trading sessions, so a missed one is found by trying each name that it can have.
-pub async fn log_in(shared: Arc<Shared>, client: Principal, target: LoginTarget) -> (LoginOutcome, Option<Upstream>) {
-    let current = try_gateways(&shared, client, target).await;
-    if let (Some(last), LoginOutcome::Accepted { session, .. }) = (target.after, &current.0) {
-        let Some(names) = names_between(last, *session) else { return (LoginOutcome::Trimmed, None) };
-        for session in names {
-            let missed = try_gateways(&shared, client, LoginTarget { session, ..target }).await;
-            if !matches!(missed.0, LoginOutcome::NotAvailable) {
-                return missed;
-            }
-        }
-    }
-    current
-}
-
-/// The names that the trading session after `last` can have, if it is not `current`; oldest first. `None` if there are too many, or if
-/// a recovery with possible data loss has changed the names.
-fn names_between(last: [u8; 10], current: [u8; 10]) -> Option<Vec<[u8; 10]>> {
-    let (from, to) = (SessionName::parse(&last)?, SessionName::parse(&current)?);
-    let [first_day, last_day] = [from, to].map(|name| name.date.to_string().parse::<Date>().ok());
-    let (first_day, days) = (first_day?, (last_day? - first_day?).get_days());
-    if from.timeline != to.timeline || days > DAYS_BETWEEN_MAX {
-        return None;
-    }
-    let names = first_day.series(1.day()).zip(0..=days).map(|(day, _)| {
-        let date = day.year() as u32 * 10_000 + day.month() as u32 * 100 + day.day() as u32;
-        let text = match from.timeline {
-            0 if date == from.date => format!(" {date}{}", char::from(b'B' + from.ordinal as u8)),
-            0 => format!("  {date}"),
-            timeline => return Some(SessionName::following(&last, date, timeline)),
-        };
-        text.as_bytes().try_into().ok()
-    });
-    names.filter(|name| *name != Some(current)).collect()
-}
-
 /// Tries the gateways in turn until the leader has answered, or `gateway_timeout` has passed.
-async fn try_gateways(shared: &Shared, client: Principal, target: LoginTarget) -> (LoginOutcome, Option<Upstream>) {
+pub async fn log_in(shared: Arc<Shared>, client: Principal, target: LoginTarget) -> (LoginOutcome, Option<Upstream>) {
     let deadline = Instant::now() + shared.config.gateway_timeout.unsigned_abs();
-    let login = Login { session: target.session, number: target.number, ..client.login };
-    let (mut index, mut backoff) = (shared.last_gateway.load(Ordering::Relaxed), BACKOFF_MIN);
+    let mut index = shared.last_gateway.load(Ordering::Relaxed);
+    let mut backoff = BACKOFF_MIN;
+    let mut wrong_gateways = 0;
     loop {
         let gateways = shared.gateways.current();
         if gateways.is_empty() {
@@ -88,7 +59,14 @@ async fn try_gateways(shared: &Shared, client: Principal, target: LoginTarget) -
             return (LoginOutcome::Unreachable, None);
         }
         let gateway = gateways[index % gateways.len()];
-        let error = match timeout_at(deadline, attempt(shared, gateway, client.address, &login)).await {
+        let route = Route { shared: &shared, gateway, client };
+        let error = match timeout_at(deadline, route.attempt(target)).await {
+            Ok(Ok((LoginOutcome::WrongPartition(found), _))) if wrong_gateways + 1 < gateways.len() => {
+                wrong_gateways += 1;
+                let text = LoginOutcome::wrong_partition(found, shared.config.partition);
+                shared.warn(format_args!("cannot use {gateway}: {text}"));
+                io::Error::other(text)
+            }
             Ok(Ok(answer)) => {
                 shared.last_gateway.store(index, Ordering::Relaxed);
                 return answer;
@@ -111,58 +89,232 @@ async fn try_gateways(shared: &Shared, client: Principal, target: LoginTarget) -
     }
 }
 
-/// An error means that another attempt may succeed.
-async fn attempt(
-    shared: &Shared,
+/// One client's way to the venue. An error means that another attempt may succeed.
+struct Route<'a> {
+    shared: &'a Shared,
     gateway: SocketAddr,
-    client: SocketAddr,
-    login: &Login,
-) -> io::Result<(LoginOutcome, Option<Upstream>)> {
-    let socket = if gateway.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
-    socket.set_nodelay(true)?;
-    let mut request = Vec::new();
-    if let Some(source) = shared.config.proxy_source {
-        socket.bind(SocketAddr::new(source, 0))?;
-        request = proxy_header(client);
-    }
-    let mut socket = timeout(CONNECT_TIMEOUT, socket.connect(gateway)).await??;
-    // The bridge has its own idle timeout, which pauses while it does not read.
-    let timing = ClientTiming { idle_timeout_ns: u64::MAX, ..ClientTiming::default() };
-    let now_ns = Now::read().monotonic_ns;
-    let (mut soup, mut packet) = (ClientSession::new(now_ns, timing), [0; LOGIN_REQUEST_FRAME_LENGTH]);
-    let length = soup.log_in(login, now_ns, &mut packet).expect("a new connection");
-    request.extend_from_slice(&packet[..length]);
-    socket.write_all(&request).await?;
+    client: Principal,
+}
 
-    let (mut input, mut debug) = (Input::default(), None);
-    loop {
-        let decoded = soup.handle_bytes(input.bytes(), now_ns).map_err(io::Error::other)?;
-        let consumed = decoded.consumed;
-        match decoded.input {
-            Some(ServerInput::LoginAccepted { session, .. }) => {
-                input.consume(consumed);
-                return Ok((LoginOutcome::Accepted { soup, session }, Some(Upstream { socket, input })));
-            }
-            Some(ServerInput::LoginRejected(code)) => return Ok((rejection(code, debug)?, None)),
-            Some(ServerInput::Debug(text)) => debug = Some(text.escape_ascii().to_string()),
-            _ => {}
+/// A connection after Login Accepted.
+struct Connection {
+    socket: TcpStream,
+    input: Input,
+    soup: ClientSession,
+    session: [u8; 10],
+}
+
+/// The leader's reasons to reject a login.
+#[derive(PartialEq, Eq, Debug)]
+enum Rejection {
+    NotAuthorized,
+    NotAvailable,
+    Trimmed { session: [u8; 10], first_available: u64 },
+}
+
+impl Route<'_> {
+    /// A query's response would come only after the whole replay. So a first login reads only that response, and the
+    /// second one supersedes it.
+    async fn attempt(&self, target: LoginTarget) -> io::Result<(LoginOutcome, Option<Upstream>)> {
+        let number = if target == LoginTarget::PasswordCheck { u64::MAX } else { 0 };
+        let first = self.open(CURRENT_SESSION, number).await?;
+        if matches!(first, Err(Rejection::NotAuthorized)) {
+            return Ok((LoginOutcome::NotAuthorized, None));
         }
-        input.consume(consumed);
-        if consumed == 0 && input.read(&mut socket).await? == 0 {
-            return Err(io::Error::other(debug.unwrap_or_else(|| "the connection was closed".to_owned())));
+        let LoginTarget::Stream { position, symbol } = target else { return Ok((LoginOutcome::NotAvailable, None)) };
+        let mut first = first.ok();
+        let mut venue = None;
+        if let Some(first) = &mut first {
+            let (found, partition) = first.query(symbol).await?;
+            if let Some(partition) = partition.filter(|partition| *partition != self.shared.config.partition) {
+                return Ok((LoginOutcome::WrongPartition(partition), None));
+            }
+            venue = Some(found);
+        }
+        let Some(Connection { socket, input, soup, session }) = self.resume(position, venue).await? else {
+            return Ok((LoginOutcome::NotAvailable, None));
+        };
+        let current = first.filter(|first| first.session != session).map(|first| first.socket);
+        Ok((LoginOutcome::Accepted(Accepted { soup, session, venue }), Some(Upstream { socket, input, current })))
+    }
+
+    /// Opens the stream at `position`, or else at the next retained message.
+    async fn resume(&self, position: Position, venue: Option<Venue>) -> io::Result<Option<Connection>> {
+        let mut last = None;
+        if let Position::At { session, number, checksum, .. } = position {
+            let from = number - u64::from(checksum.is_some());
+            if let Some(mut connection) = self.open_retained(session, from).await? {
+                // The current stream has no End of Session that would end the wait for a message.
+                let is_beyond = venue.is_some_and(|venue| venue.session == session && venue.next_number <= from);
+                if let Some(checksum) = checksum.filter(|_| connection.soup.next_number().0 == from && !is_beyond) {
+                    connection.skip_if_equal(checksum).await?;
+                }
+                // Only an open trading day shows why a stream does not continue.
+                return Ok((venue.is_some() || connection.soup.next_number().0 == number).then_some(connection));
+            }
+            last = SessionName::parse(&session).map(SessionName::order);
+        }
+        let Some(current) = venue.map(|venue| venue.session) else { return Ok(None) };
+        let is_later = |name: &[u8; 10]| SessionName::parse(name).map(SessionName::order) > last;
+        for session in earlier_sessions(current).into_iter().filter(is_later).chain([current]) {
+            if let Some(connection) = self.open_retained(session, 1).await? {
+                return Ok(Some(connection));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Begins later if the message has been trimmed.
+    async fn open_retained(&self, mut session: [u8; 10], mut number: u64) -> io::Result<Option<Connection>> {
+        loop {
+            match self.open(session, number).await? {
+                Ok(connection) => return Ok(Some(connection)),
+                Err(Rejection::NotAvailable) => return Ok(None),
+                Err(Rejection::NotAuthorized) => return Err(io::Error::other("the password has just changed")),
+                Err(Rejection::Trimmed { session: name, first_available }) => {
+                    session = name;
+                    number = first_available;
+                }
+            }
+        }
+    }
+
+    async fn open(&self, session: [u8; 10], number: u64) -> io::Result<Result<Connection, Rejection>> {
+        let socket = if self.gateway.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+        socket.set_nodelay(true)?;
+        let mut request = Vec::new();
+        if let Some(source) = self.shared.config.proxy_source {
+            socket.bind(SocketAddr::new(source, 0))?;
+            request = proxy_header(self.client.address);
+        }
+        let mut socket = timeout(CONNECT_TIMEOUT, socket.connect(self.gateway)).await??;
+        // The bridge has its own idle timeout, which pauses while it does not read.
+        let timing = ClientTiming { idle_timeout_ns: u64::MAX, ..ClientTiming::default() };
+        let now_ns = Now::read().monotonic_ns;
+        let mut soup = ClientSession::new(now_ns, timing);
+        let mut packet = [0; LOGIN_REQUEST_FRAME_LENGTH];
+        let length = soup.log_in(&Login { session, number, ..self.client.login }, now_ns, &mut packet);
+        request.extend_from_slice(&packet[..length.expect("a new connection")]);
+        socket.write_all(&request).await?;
+
+        let mut connection = Connection { socket, input: Input::default(), soup, session };
+        let mut debug = None;
+        let answer = connection.read_until(|input| match input {
+            ServerInput::LoginAccepted { session, .. } => Some(Ok(session)),
+            ServerInput::LoginRejected(code) => Some(Err(code)),
+            ServerInput::Debug(text) => {
+                debug = Some(text.escape_ascii().to_string());
+                None
+            }
+            _ => None,
+        });
+        match answer.await {
+            Ok(Ok(session)) => Ok(Ok(Connection { session, ..connection })),
+            Ok(Err(code)) => rejection(code, debug).map(Err),
+            Err(error) => Err(debug.map_or(error, io::Error::other)),
         }
     }
 }
 
+impl Connection {
+    /// Also returns the partition, if the venue states it.
+    async fn query(&mut self, symbol: Option<[u8; 8]>) -> io::Result<(Venue, Option<u8>)> {
+        let mut query = [0; OUCH_LENGTH_MAX];
+        let length = encode_query(symbol.as_ref().map(|symbol| &symbol[..]), true, &mut query);
+        let mut packet = [0; FRAME_HEADER_LENGTH + OUCH_LENGTH_MAX];
+        let length = encode_unsequenced(&query[..length], &mut packet);
+        self.socket.write_all(&packet[..length]).await?;
+        let mut venue = Venue { session: self.session, next_number: 0, session_id: None, scale: None };
+        let mut partition = None;
+        let response = self.read_until(|input| {
+            let ServerInput::Sequenced { number, payload } = input else { return None };
+            match Outbound::parse(payload).ok()? {
+                Outbound::SessionTerms(terms) => {
+                    venue.session_id = Some(terms.session_id());
+                    partition = Some(terms.partition());
+                }
+                Outbound::TradingTerms(terms) => venue.scale = Some(terms.scale()),
+                // The restatement of an earlier connection may end at any time.
+                Outbound::AccountQueryResponse(it) if it.appendage().value::<u8>(OptionTag::OPEN_ORDERS).is_none() => {
+                    return Some(number.0 + 1);
+                }
+                _ => {}
+            }
+            None
+        });
+        let next_number = response.await?;
+        Ok((Venue { next_number, ..venue }, partition))
+    }
+
+    /// Consumes the next message only if it has this checksum. Otherwise the stream seems to begin one message too
+    /// early, as it does after data loss.
+    async fn skip_if_equal(&mut self, checksum: u32) -> io::Result<()> {
+        loop {
+            let mut soup = self.soup.clone();
+            let decoded = soup.handle_bytes(self.input.bytes(), 0).map_err(io::Error::other)?;
+            let consumed = decoded.consumed;
+            match decoded.input {
+                Some(ServerInput::Sequenced { payload, .. }) if crc32c::crc32c(payload) == checksum => {
+                    self.soup = soup;
+                    self.input.consume(consumed);
+                    return Ok(());
+                }
+                Some(_) => return Ok(()),
+                None => self.advance(consumed).await?,
+            }
+        }
+    }
+
+    /// Consumes packets until `handle` returns a result.
+    async fn read_until<T>(&mut self, mut handle: impl FnMut(ServerInput) -> Option<T>) -> io::Result<T> {
+        loop {
+            let decoded = self.soup.handle_bytes(self.input.bytes(), 0).map_err(io::Error::other)?;
+            let consumed = decoded.consumed;
+            let result = decoded.input.and_then(&mut handle);
+            self.advance(consumed).await?;
+            if let Some(result) = result {
+                return Ok(result);
+            }
+        }
+    }
+
+    /// Drops a packet, or waits for the rest of one.
+    async fn advance(&mut self, consumed: usize) -> io::Result<()> {
+        self.input.consume(consumed);
+        if consumed == 0 && self.input.read(&mut self.socket).await? == 0 {
+            return Err(io::Error::other("the connection was closed"));
+        }
+        Ok(())
+    }
+}
+
+/// The name of the first trading session of each recent date, oldest first. The venue announces the session after a
+/// given one, but not its oldest.
+fn earlier_sessions(current: [u8; 10]) -> Vec<[u8; 10]> {
+    let Some(name) = SessionName::parse(&current) else { return Vec::new() };
+    let Ok(today) = name.date.to_string().parse::<Date>() else { return Vec::new() };
+    let days = (0..=DAYS_RETAINED_MAX).rev().filter_map(|days| today.checked_sub(days.days()).ok());
+    let names = days.filter_map(|day| {
+        let date = day.year() as u32 * 10_000 + day.month() as u32 * 100 + day.day() as u32;
+        match name.timeline {
+            0 => format!("{date:>10}").as_bytes().try_into().ok(),
+            timeline => Some(SessionName::following(&CURRENT_SESSION, date, timeline)),
+        }
+    });
+    names.filter(|name| *name != current).collect()
+}
+
 /// A follower, and a gateway without a leader, send a Debug packet before `S`. They have not checked the password.
-fn rejection(code: u8, debug: Option<String>) -> io::Result<LoginOutcome> {
+fn rejection(code: u8, debug: Option<String>) -> io::Result<Rejection> {
     match (code, debug) {
-        (b'S', None) => Ok(LoginOutcome::NotAvailable),
+        (b'S', None) => Ok(Rejection::NotAvailable),
         (b'S', Some(text)) => match PermanentRefusal::parse(&text) {
-            Some(PermanentRefusal::Trimmed { .. }) => Ok(LoginOutcome::Trimmed),
+            Some(PermanentRefusal::Trimmed { session, first_available }) => {
+                Ok(Rejection::Trimmed { session, first_available })
+            }
             _ => Err(io::Error::other(text)),
         },
-        _ => Ok(LoginOutcome::NotAuthorized),
+        _ => Ok(Rejection::NotAuthorized),
     }
 }
 
@@ -194,23 +346,19 @@ mod tests {
     }
 
     #[test]
-    fn every_name_of_a_missed_trading_session_is_tried() {
-        let between = |last: &[u8; 10], current: &[u8; 10]| {
-            names_between(*last, *current).map(|names| String::from_utf8(names.concat()).unwrap())
-        };
-        assert_eq!(between(b"  20260130", b" 20260130B").unwrap(), "");
-        assert_eq!(between(b" 20260130B", b"  20260202").unwrap(), " 20260130C  20260131  20260201");
-        assert_eq!(between(b"  20260130", b" 20260131B").unwrap(), " 20260130B  20260131");
-        assert_eq!(between(b"BZX01K7Q2X", b"BZZ00K7Q2X").unwrap(), "BZX02K7Q2XBZY00K7Q2X");
-        assert_eq!([between(b"  20260130", b"  20260330"), between(b"BZX01K7Q2X", b"BZY0012345")], [None, None]);
+    fn search_for_the_oldest_session_tries_each_date_on_the_current_timeline() {
+        let names = earlier_sessions(*b" 20260202B");
+        assert_eq!([names[0], names[30], names[31]], [*b"  20260102", *b"  20260201", *b"  20260202"]);
+        assert_eq!(earlier_sessions(*b"BZY00K7Q2X").last(), Some(b"BZX00K7Q2X"));
     }
 
     #[test]
     fn only_the_leaders_rejection_is_final() {
         let of = |debug: &str| rejection(b'S', Some(debug.to_owned()));
         assert!(of("the leader is node 2").is_err());
-        assert!(matches!(of("first available sequence number 9 of session 20261217"), Ok(LoginOutcome::Trimmed)));
-        assert!(matches!(rejection(b'S', None), Ok(LoginOutcome::NotAvailable)));
-        assert!(matches!(rejection(b'A', None), Ok(LoginOutcome::NotAuthorized)));
+        let trimmed = Rejection::Trimmed { session: *b"  20261217", first_available: 9 };
+        assert_eq!(of("first available sequence number 9 of session 20261217").unwrap(), trimmed);
+        assert_eq!(rejection(b'S', None).unwrap(), Rejection::NotAvailable);
+        assert_eq!(rejection(b'A', None).unwrap(), Rejection::NotAuthorized);
     }
 }

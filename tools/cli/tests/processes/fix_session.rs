@@ -146,16 +146,21 @@ fn refused_logons_change_nothing() {
 
     let mut second = setup.connect("t1");
     second.send(&format!("35=A|98=0|108=30|141=Y|554={}", setup.password()));
-    assert_eq!(second.try_receive(), None);
-    buy(&mut client, "b").assert_has("34=3");
-    client.log_out()[0].assert_has("35=5|34=4");
+    let second = std::thread::spawn(move || second.try_receive());
+    wait_until("the second connection's end", || {
+        client.send("35=1|112=alive");
+        client.receive().assert_has("35=0");
+        second.is_finished()
+    });
+    assert_eq!(second.join().expect("no panic"), None);
+    let last = client.log_out()[0].assert_has("35=5").seq_num();
 
     assert_logout(&setup.connect("T1").log_on_with_reset("wrong"), "Password");
     let mut guesser = setup.connect("T1");
     guesser.next_seq_num = 2;
     guesser.send("35=A|98=0|108=30|554=wrong");
     assert_eq!(guesser.try_receive(), None, "it must not learn the expected number");
-    setup.log_on_again(&mut client).assert_has("35=A|34=5");
+    setup.log_on_again(&mut client).assert_has(&format!("35=A|34={}", last + 1));
     assert_eq!(setup.translator.metric("logons_refused_total{reason=\"credentials\"}"), 4);
     assert_eq!(setup.translator.metric("logons_refused_total{reason=\"duplicate\"}"), 1);
 }
@@ -177,14 +182,51 @@ fn clean_restart_keeps_numbers_reports_and_missed_fills() {
     assert_eq!(client.receive().to_string(), accepted.to_string().replace("35=8|", "35=8|43=Y|"));
 }
 
+/// Regression: a silent connection locked the client's backup out for 73 s.
 #[test]
-fn crash_requires_a_reset_also_after_an_earlier_clean_stop() {
+fn logon_replaces_a_dead_connection() {
+    let setup = Setup::new("");
+    let mut dead = setup.log_on("T1");
+    buy(&mut dead, "a");
+    let mut backup = setup.connect("T1");
+    wait_until("a Logon", || {
+        backup.reconnect(setup.translator.address);
+        backup.next_seq_num = dead.next_seq_num;
+        backup.send(&format!("35=A|98=0|108=300|554={}", setup.password()));
+        backup.try_receive().is_some_and(|message| message.get(35) == Some("A"))
+    });
+    backup.send("35=F|11=b|41=a");
+    backup.receive().assert_has("150=4");
+}
+
+/// Regression: a crash lost fills, and an order with a long ClOrdID came back under its hash.
+#[test]
+fn crash_keeps_numbers_names_and_fills() {
+    const ID: &str = "8c0e1f0a-5d0b-4c57-9a43-6f1f6d1f3b21";
+    let mut setup = Setup::new("");
+    let mut client = setup.log_on("T1");
+    let accepted = buy(&mut client, ID);
+    setup.translator.kill();
+    setup.sell();
+    setup.translator.restart();
+
+    setup.log_on_again(&mut client).assert_has("35=A|34=3");
+    client.receive().assert_has(&format!("34=4|11={ID}|150=F|6=1|37={}", accepted.get(37).expect("an OrderID")));
+    client.send("35=2|7=2|16=2");
+    assert_eq!(client.receive().to_string(), accepted.to_string().replace("35=8|", "35=8|43=Y|"));
+}
+
+#[test]
+fn translator_without_state_requires_a_reset_and_repeats_the_fills_of_earlier_sessions() {
     let mut setup = Setup::new("");
     let mut client = setup.log_on("T1");
     buy(&mut client, "a");
-    setup.translator.stop();
-    setup.translator.restart();
+    setup.sell();
+    let fill = client.receive();
     setup.translator.kill();
+    fs::remove_dir_all(setup.fixture.directory.path.join("fix.state.d")).expect("the state directory");
+    good(&setup.fixture.directory, &["--yes", "close-day"]);
+    good(&setup.fixture.directory, &["reopen-day"]);
     setup.translator.restart();
 
     // The refusal needs the password, but must not supersede the user's OUCH connection.
@@ -195,8 +237,10 @@ fn crash_requires_a_reset_also_after_an_earlier_clean_stop() {
 
     client.reconnect(setup.translator.address);
     client.log_on_with_reset(setup.password()).assert_has("35=A|34=1|141=Y");
-    client.send("35=H|11=a|55=AAPL|54=1");
-    client.receive().assert_has("35=8|11=a|150=I|151=100");
+    client.receive().assert_has("97=Y|11=a|150=0");
+    client.receive().assert_has(&format!("97=Y|11=a|150=F|31=1|17={}", fill.get(17).expect("an ExecID")));
+    // This order's client has not asked for the instrument's scale.
+    client.receive().assert_has("97=Y|150=0|44=0.5");
 }
 
 #[test]
@@ -224,10 +268,9 @@ fn session_follows_the_stream_through_a_close_another_login_and_data_loss() {
         lockstep journal restore data --archive archive --rebuild";
     succeed(&mut shell(rebuild, &directory.path));
     let _venue = setup.fixture.start();
-    assert_logout(&absent.receive(), "data loss");
-    absent.reconnect(setup.translator.address);
-    assert_logout(&absent.log_on(&directory.password), "ResetSeqNumFlag");
-    assert_eq!(setup.translator.metric("states_discarded_total"), 1);
+    absent.receive().assert_has("150=D|11=b");
+    absent.receive().assert_has("150=D|11=c");
+    assert_eq!(setup.translator.metric("states_discarded_total"), 0);
 }
 
 /// The fills of a trading session in which the client never logged on were not delivered, and its order was reported as cancelled.
@@ -247,6 +290,57 @@ fn missed_trading_session_is_replayed() {
     client.receive().assert_has("11=a|150=F|14=100");
     client.receive().assert_has("11=a|150=F|14=200|39=2");
     buy(&mut client, "b");
+}
+
+/// Regression: after a move to a second translator and back, a fill arrived again without a mark.
+#[test]
+fn client_that_returns_from_another_translator_resets_and_gets_marked_repeats() {
+    let setup = Setup::new("");
+    let directory = tempfile::tempdir().expect("a directory");
+    let other = Translator::start_with(directory.path(), setup.venue.address, "");
+    let mut client = setup.log_on("T1");
+    client.log_out();
+    client.reconnect(other.address);
+    client.log_on_with_reset(setup.password()).assert_has("35=A");
+    buy(&mut client, "a");
+    setup.sell();
+    let fill = client.receive();
+    client.log_out();
+
+    setup.log_on_again(&mut client).assert_has("35=A");
+    client.receive().assert_has("35=2");
+    assert_logout(&client.receive(), "ResetSeqNumFlag");
+    client.reconnect(setup.translator.address);
+    client.log_on_with_reset(setup.password()).assert_has("35=A");
+    client.receive().assert_has("97=Y|11=a|150=0");
+    client.receive().assert_has(&format!("97=Y|150=F|17={}", fill.get(17).expect("an ExecID")));
+}
+
+/// After a rename, another firm that was given the user name got the previous holder's reports and orders.
+#[test]
+fn state_does_not_follow_a_user_name_to_another_session() {
+    let setup = Setup::new("");
+    let mut clients = ["T1", "T2"].map(|user| setup.log_on(user));
+    for (client, id) in clients.iter_mut().zip(["secret", "own"]) {
+        buy(client, id);
+        client.log_out();
+    }
+    good(&setup.fixture.directory, &["define", "session", "--id", "1", "--user", "OLD", "--rename"]);
+    good(&setup.fixture.directory, &["define", "session", "--id", "2", "--user", "T1", "--rename"]);
+    let client = &mut clients[0];
+    assert_logout(&setup.log_on_again(client), "ResetSeqNumFlag");
+    client.reconnect(setup.translator.address);
+    client.log_on_with_reset(setup.password()).assert_has("35=A");
+    client.receive().assert_has("35=B");
+    client.receive().assert_has("150=0|11=own");
+}
+
+#[test]
+fn gateway_of_another_partition_is_refused_at_logon() {
+    let (fixture, [alfa, _]) = Fixture::initialized_with(&["--preset", "continuous"]);
+    let venue = fixture.start();
+    let translator = Translator::start_with(&fixture.directory.path, venue.address, "partition = 1");
+    assert_logout(&Client::connect(translator.address, alfa.0).log_on(&alfa.1), "partition 0");
 }
 
 #[test]
@@ -331,15 +425,19 @@ fn misbehaving_clients_harm_only_their_own_connection() {
     buy(&mut healthy, "c");
 }
 
+/// Regression: silent sockets took every slot.
 #[test]
-fn unauthenticated_connections_are_limited_per_address() {
-    let setup = Setup::new("logons_per_address_max = 2");
-    let mut sessions = ["T1", "T2", "T3"].map(|user| setup.log_on(user));
-    let mut idle = Vec::new();
-    wait_until("a refusal", || {
-        idle.push(connect(setup.translator.address));
-        setup.translator.metric("logons_refused_total{reason=\"limit\"}") > 0
-    });
+fn silent_sockets_make_way_for_a_logon() {
+    for limit in ["logons_per_address_max = 2", "connections_max = 4"] {
+        silent_sockets_are_evicted(&Setup::new(limit));
+    }
+}
+
+fn silent_sockets_are_evicted(setup: &Setup) {
+    let mut sessions = Vec::from(["T1", "T2"].map(|user| setup.log_on(user)));
+    let idle = [(); 3].map(|()| connect(setup.translator.address));
+    wait_until("an eviction", || setup.translator.metric("logons_refused_total{reason=\"limit\"}") > 0);
+    sessions.push(setup.log_on("T3"));
     buy(&mut sessions[0], "a");
     drop(idle);
     wait_until("their end", || setup.translator.metric("connections") == 3);

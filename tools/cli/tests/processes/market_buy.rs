@@ -75,13 +75,15 @@ fn every_client_buys_at_the_market_within_its_budget() {
     let mut client = Client::connect(translator.address, alfa.0);
     client.log_on(&alfa.1).assert_has("35=A");
     client.send("35=D|11=cash|55=BTC-USD|54=1|152=50.3505|40=1");
+    // The user's orders from above are reported first, with PossResend.
+    let mut reports = std::iter::repeat_with(|| client.receive()).skip_while(|report| report.get(97).is_some());
     for expected in [
         "150=0|38=0.5025|152=50.3505|151=0.5025",
         "150=F|32=0.25|31=100|137=0.05|138=USD",
         "150=F|32=0.25|31=101|151=0.0025",
         "150=4|39=4|14=0.5|151=0|6=100.5",
     ] {
-        client.receive().assert_has(expected);
+        reports.next().expect("a report").assert_has(expected);
     }
     client.log_out();
     translator.stop();

@@ -3,30 +3,38 @@
 //! **Invariant:** until the venue has accepted the password, a peer holds only fixed buffers and changes no state. So it can
 //! neither lock a user out nor learn its sequence numbers.
 
+mod admission;
 mod input;
 mod relay;
 
+pub use admission::{Admission, Admissions};
 pub use input::Input;
 
-use crate::bridge::{Bridge, LoginOutcome, LoginTarget};
+use crate::bridge::{Bridge, LoginOutcome, LoginTarget, UserState};
 use crate::message::{Frame, Message, tag};
-use crate::server::{Admission, Shared};
+use crate::registry::{Attach, Store};
+use crate::server::Shared;
 use crate::session::{Logon, LogonError, Sender};
 use crate::time::Now;
 use crate::upstream::{self, Principal, Upstream};
-use lockstep_wire::soup::Login;
+use lockstep_wire::soup::{Login, User};
 use relay::Relay;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tokio::time::timeout;
+use tokio::task::block_in_place;
+use tokio::time::{Instant, sleep, timeout};
 
 /// For the TLS handshake, and again for the Logon.
 const LOGON_TIMEOUT: Duration = Duration::from_secs(10);
 /// For the last bytes, and for the peer's own close.
 pub const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How long a Logon waits for the user's previous connection: for its TestRequest, and then for its checkpoint.
+const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(5);
+const TAKEOVER_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 trait Socket: AsyncRead + AsyncWrite + Unpin + Send {}
 impl<T: AsyncRead + AsyncWrite + Unpin + Send> Socket for T {}
@@ -49,31 +57,29 @@ impl Refusal {
         Self { reason, text: text.into(), is_sent: false }
     }
 
+    fn of_disk(error: &std::io::Error) -> Self {
+        tracing::error!("cannot use the directory of `state_file`: {error}");
+        Self::sent("unavailable", "the FIX service cannot store the session's state; log on again later")
+    }
+
     fn record(&self, shared: &Shared, address: SocketAddr) {
         shared.metrics.count_refusal(self.reason);
         shared.warn(format_args!("refused a FIX logon from {address}: {}", self.text));
     }
 }
 
-pub async fn serve(socket: TcpStream, address: SocketAddr, shared: Arc<Shared>, admission: Admission) {
-    let socket: Box<dyn Socket> = match &shared.tls {
-        None => Box::new(socket),
-        Some(tls) => match timeout(LOGON_TIMEOUT, tls.accept(socket)).await.unwrap_or_else(|it| Err(it.into())) {
-            Ok(socket) => Box::new(socket),
-            Err(error) => return Refusal::silent("tls", format!("TLS handshake: {error}")).record(&shared, address),
-        },
-    };
-    serve_socket(socket, address, shared, admission).await;
+/// A session after its Logon.
+struct Authenticated {
+    client: Principal,
+    bridge: Bridge,
+    store: Store,
+    upstream: Option<Upstream>,
 }
 
-async fn serve_socket(mut socket: Box<dyn Socket>, address: SocketAddr, shared: Arc<Shared>, mut admission: Admission) {
-    let mut input = Input::default();
-    let _ = timeout(LOGON_TIMEOUT, async {
-        while matches!(Frame::split(input.bytes()), Frame::Incomplete)
-            && matches!(input.read(&mut socket).await, Ok(1..))
-        {}
-    })
-    .await;
+pub async fn serve(socket: TcpStream, address: SocketAddr, shared: Arc<Shared>, mut admission: Admission) {
+    let Some(Some((socket, mut input))) = admission.unless_evicted(read_logon(socket, address, &shared)).await else {
+        return;
+    };
     let Frame::Message(message) = Frame::split(input.bytes()) else {
         // A load balancer's health check sends nothing, and is not worth a warning.
         if !input.bytes().is_empty() {
@@ -81,7 +87,7 @@ async fn serve_socket(mut socket: Box<dyn Socket>, address: SocketAddr, shared: 
         }
         return;
     };
-    let (client, bridge, upstream) = match authenticate(&message, address, &shared).await {
+    let session = match authenticate(&message, address, &shared).await {
         Ok(accepted) => accepted,
         Err(refusal) => {
             refusal.record(&shared, address);
@@ -90,42 +96,51 @@ async fn serve_socket(mut socket: Box<dyn Socket>, address: SocketAddr, shared: 
             if refusal.is_sent && message.seq_num() == 1 {
                 sender.log_out(&refusal.text, Now::read());
             }
-            return close(socket, &sender.take_unwritten(Now::read())).await;
+            admission.unless_evicted(close(socket, &sender.take_unwritten(Now::read()))).await;
+            return;
         }
     };
     let length = message.frame().len();
     input.consume(length);
     admission.end_logon();
-    let user = client.login.user.as_bytes().escape_ascii().to_string();
+    let user = session.client.login.user.as_bytes().escape_ascii().to_string();
     tracing::info!(user, %address, "FIX session began");
     shared.metrics.sessions.inc();
 
-    let mut relay = Relay::new(Arc::clone(&shared), client, socket, input, bridge, upstream);
+    let mut relay = Relay::new(Arc::clone(&shared), socket, input, session);
     relay.run().await;
-    let (socket, mut bridge, upstream) = relay.into_parts();
-
-    tracing::info!(user, %address, reason = bridge.session.sender.ending(), "FIX session ended");
+    tracing::info!(user, %address, reason = relay.ending(), "FIX session ended");
     shared.metrics.sessions.dec();
-    shared.metrics.add(&mut bridge.session.sender.counts);
-    shared.metrics.states_discarded.inc_by(bridge.has_lost_reports.into());
-    let for_client = bridge.session.sender.take_unwritten(Now::read());
-    let (state, for_venue) = bridge.close();
-    // Before the Logout is written, because the client may log on again as soon as it has read it.
-    shared.registry.release(client.login.user, state);
-    let close_upstream = async {
-        if let Some(upstream) = upstream {
-            close(upstream.socket, &for_venue).await;
-        }
-    };
-    tokio::join!(close(socket, &for_client), close_upstream);
+    relay.close().await;
 }
 
-/// On success the user's state is claimed, and must be released.
+/// Performs the TLS handshake, and reads until the first message is complete or cannot be.
+async fn read_logon(socket: TcpStream, address: SocketAddr, shared: &Shared) -> Option<(Box<dyn Socket>, Input)> {
+    let mut socket: Box<dyn Socket> = match &shared.tls {
+        None => Box::new(socket),
+        Some(tls) => match timeout(LOGON_TIMEOUT, tls.accept(socket)).await.unwrap_or_else(|it| Err(it.into())) {
+            Ok(socket) => Box::new(socket),
+            Err(error) => {
+                Refusal::silent("tls", format!("TLS handshake: {error}")).record(shared, address);
+                return None;
+            }
+        },
+    };
+    let mut input = Input::default();
+    let _ = timeout(LOGON_TIMEOUT, async {
+        while matches!(Frame::split(input.bytes()), Frame::Incomplete)
+            && matches!(input.read(&mut socket).await, Ok(1..))
+        {}
+    })
+    .await;
+    Some((socket, input))
+}
+
 async fn authenticate(
     message: &Message<'_>,
     address: SocketAddr,
     shared: &Arc<Shared>,
-) -> Result<(Principal, Bridge, Option<Upstream>), Refusal> {
+) -> Result<Authenticated, Refusal> {
     let logon = Logon::parse(message, shared.settings.comp_id.as_bytes(), Now::read()).map_err(|error| Refusal {
         is_sent: error != LogonError::Misdirected,
         ..Refusal::sent("invalid", error.to_string())
@@ -136,30 +151,57 @@ async fn authenticate(
     let login = login.and_then(|(user, password)| Login::new(user, password, 0).ok()).ok_or_else(not_authorized)?;
     let client = Principal { login, address };
 
-    // In OUCH the newest login wins, so a Logon that will be refused must not become one.
-    let duplicate = || Refusal::silent("duplicate", format!("user {:?} has another connection", login.user));
-    let now = Now::read();
-    let (version, target) = (shared.registry)
-        .inspect(&login, |state| match state.session.check(&logon, now) {
-            Ok(()) => state.position.target(),
-            Err(_) => LoginTarget::PASSWORD_CHECK,
-        })
-        .ok_or_else(duplicate)?;
-    let (outcome, upstream) = upstream::log_in(Arc::clone(shared), client, target).await;
-    match outcome {
-        LoginOutcome::NotAuthorized => return Err(not_authorized()),
-        LoginOutcome::Unreachable => return Err(Refusal::sent("unavailable", LoginOutcome::UNREACHABLE)),
-        LoginOutcome::Accepted { .. } | LoginOutcome::NotAvailable | LoginOutcome::Trimmed => {}
-    }
-    let state = shared.registry.claim(&login, version).ok_or_else(duplicate)?;
-    // The same date as in the check, which must have the same result.
-    let now = Now { monotonic_ns: Now::read().monotonic_ns, ..now };
-    let mut bridge = Bridge::new(state, &logon, &shared.settings, now);
-    if target == LoginTarget::PASSWORD_CHECK {
-        shared.metrics.count_refusal("sequence");
-    }
+    let log_in = async |target| match upstream::log_in(Arc::clone(shared), client, target).await {
+        (LoginOutcome::NotAuthorized, _) => Err(not_authorized()),
+        (LoginOutcome::Unreachable, _) => Err(Refusal::sent("unavailable", LoginOutcome::UNREACHABLE)),
+        (LoginOutcome::WrongPartition(found), _) => {
+            Err(Refusal::sent("unavailable", LoginOutcome::wrong_partition(found, shared.config.partition)))
+        }
+        answer => Ok(answer),
+    };
+    log_in(LoginTarget::PasswordCheck).await?;
+    let (mut store, mut state) = attach(shared, login.user).await?;
+    let (outcome, upstream) = loop {
+        // In OUCH the newest login wins, so a Logon that will be refused must not become one.
+        if state.session.check(&logon).is_err() {
+            shared.metrics.count_refusal("sequence");
+            break (LoginOutcome::NotAvailable, None);
+        }
+        match log_in(LoginTarget::Stream { position: state.position, symbol: None }).await? {
+            (LoginOutcome::Accepted(it), _) if it.stream(state.position, state.session_id).is_none() => {
+                shared.metrics.states_discarded.inc();
+                state = UserState::lost();
+                block_in_place(|| store.save(&state)).map_err(|error| Refusal::of_disk(&error))?;
+            }
+            answer => break answer,
+        }
+    };
+    let began = block_in_place(|| store.begin(&state, &logon.sender_comp_id, &shared.settings));
+    began.map_err(|error| Refusal::of_disk(&error))?;
+    let mut bridge = Bridge::new(state, &logon, &shared.settings, Now::read());
     bridge.handle_login(outcome, Now::read());
-    Ok((client, bridge, upstream))
+    Ok(Authenticated { client, bridge, store, upstream })
+}
+
+/// Takes the user's state. If another connection has it, that one must show that its client is alive.
+async fn attach(shared: &Shared, user: User) -> Result<(Store, UserState), Refusal> {
+    let of_disk = |error| Refusal::of_disk(&error);
+    let mut deadline = None;
+    loop {
+        match (block_in_place(|| shared.registry.attach(user)).map_err(of_disk)?, deadline) {
+            (Attach::Attached(attached), _) => return Ok(*attached),
+            (Attach::Closed, _) => return Err(Refusal::silent("unavailable", "the FIX service is stopping")),
+            (Attach::Busy, None) => {
+                block_in_place(|| shared.registry.request_takeover(user)).map_err(of_disk)?;
+                deadline = Some(Instant::now() + TAKEOVER_TIMEOUT);
+            }
+            (Attach::Busy, Some(deadline)) if Instant::now() >= deadline => {
+                return Err(Refusal::silent("duplicate", format!("user {user:?} has another live connection")));
+            }
+            (Attach::Busy, Some(_)) => {}
+        }
+        sleep(TAKEOVER_POLL_INTERVAL).await;
+    }
 }
 
 /// Writes `last`, then reads until the peer closes: unread input would cause a reset, which can destroy those bytes.

@@ -1,20 +1,30 @@
 //! Moves bytes between a client, its bridge and the venue. One round is at most one read and one write on each socket.
+//!
+//! **Invariant:** nothing is written to a socket before the journal has what caused it.
 
-use super::{Input, Socket};
+use super::{Authenticated, CLOSE_TIMEOUT, Input, Socket, close};
 use crate::bridge::{Bridge, LoginOutcome};
+use crate::message::Frame;
+use crate::registry::Store;
 use crate::server::Shared;
-use crate::time::Now;
+use crate::time::{Now, SECOND_NS};
 use crate::upstream::{self, Principal, Upstream};
+use lockstep_wire::soup::CLIENT_HEARTBEAT;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 use std::time::Duration;
-use tokio::io::AsyncWrite;
-use tokio::time::{Interval, MissedTickBehavior, interval, sleep};
+use tokio::io::{AsyncWrite, AsyncWriteExt};
+use tokio::task::block_in_place;
+use tokio::time::{Interval, MissedTickBehavior, interval, sleep, timeout};
 
 const TICK: Duration = Duration::from_millis(250);
+/// There is a round at each tick, so a longer pause means that the task could not run.
+const STALL_NS: u64 = 2 * TICK.as_nanos() as u64;
+/// How long a client has to answer the TestRequest that another Logon of its user has caused.
+const TAKEOVER_NS: u64 = 2 * SECOND_NS;
 /// After this many rounds a busy connection lets the others run.
 const ROUNDS_MAX: usize = 3;
 /// Keeps a venue that accepts logins and closes them at once from causing a busy loop.
@@ -34,25 +44,47 @@ pub struct Relay {
     socket: Box<dyn Socket>,
     input: Input,
     bridge: Bridge,
+    store: Store,
     venue: Venue,
+    /// The previous OUCH connection, during a login. Closing it before it is superseded would trigger
+    /// cancel-on-disconnect.
+    superseded: Option<Upstream>,
     ticks: Interval,
+    /// When the last round began.
+    round_ns: u64,
+    /// When the task last resumed after a stall.
+    resumed_ns: u64,
+    /// When the client's input was last seen empty.
+    drained_ns: u64,
+    /// When the connection ends, unless the client sends something.
+    takeover_ns: Option<u64>,
     /// When the client's socket last accepted bytes, or had none to accept.
     writable_ns: u64,
 }
 
 impl Relay {
-    pub(super) fn new(
-        shared: Arc<Shared>,
-        client: Principal,
-        socket: Box<dyn Socket>,
-        input: Input,
-        bridge: Bridge,
-        upstream: Option<Upstream>,
-    ) -> Self {
+    pub(super) fn new(shared: Arc<Shared>, socket: Box<dyn Socket>, input: Input, session: Authenticated) -> Self {
+        let Authenticated { client, bridge, store, upstream } = session;
         let mut ticks = interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let venue = upstream.map_or(Venue::Absent, Venue::Connected);
-        Self { shared, client, socket, input, bridge, venue, ticks, writable_ns: Now::read().monotonic_ns }
+        let now_ns = Now::read().monotonic_ns;
+        Self {
+            shared,
+            client,
+            socket,
+            input,
+            bridge,
+            store,
+            venue: upstream.map_or(Venue::Absent, Venue::Connected),
+            superseded: None,
+            ticks,
+            round_ns: now_ns,
+            resumed_ns: 0,
+            // Requests that were sent with the Logon have waited for the login.
+            drained_ns: 0,
+            takeover_ns: None,
+            writable_ns: now_ns,
+        }
     }
 
     /// Runs until the session has a reason to end.
@@ -70,21 +102,57 @@ impl Relay {
         }
     }
 
-    pub(super) fn into_parts(self) -> (Box<dyn Socket>, Bridge, Option<Upstream>) {
-        let upstream = if let Venue::Connected(upstream) = self.venue { Some(upstream) } else { None };
-        (self.socket, self.bridge, upstream)
+    /// Writes the last bytes to both sides, reads the response to a Logout, and saves the state.
+    pub async fn close(mut self) {
+        self.commit(Now::read());
+        self.drop_stalled_requests(self.round_ns);
+        let Self { shared, mut socket, mut input, mut bridge, mut store, venue, .. } = self;
+        let for_venue = bridge.take_last_requests();
+        let close_upstream = async {
+            if let Venue::Connected(upstream) = venue {
+                close(upstream.socket, &for_venue).await;
+            }
+        };
+        let session = &mut bridge.session;
+        let log_out = async {
+            socket.write_all(&session.sender.take_unwritten(Now::read())).await?;
+            socket.flush().await?;
+            loop {
+                input.consume(session.handle_last_bytes(input.bytes(), Now::read()));
+                if !session.awaits_logout() || input.read(&mut socket).await? == 0 {
+                    return std::io::Result::Ok(());
+                }
+            }
+        };
+        let _ = tokio::join!(timeout(CLOSE_TIMEOUT, log_out), close_upstream);
+        shared.metrics.add(&mut bridge.session.sender.counts);
+        bridge.session.commit(Now::read(), |block| store.append(block));
+        // The registry logs and counts a failure. The next logon then replays the journal.
+        let _ = block_in_place(move || store.save(&bridge.state()));
+        close(socket, &[]).await;
+    }
+
+    pub fn ending(&self) -> Option<&str> {
+        self.bridge.session.sender.ending()
     }
 
     fn has_ended(&self) -> bool {
-        self.bridge.session.sender.ending().is_some()
+        self.ending().is_some()
     }
 
     /// Returns whether anything happened. If not, everything that the relay waits for will wake the task.
     fn round(&mut self, cx: &mut Context) -> bool {
         let now = Now::read();
+        let previous_ns = std::mem::replace(&mut self.round_ns, now.monotonic_ns);
+        if now.monotonic_ns - previous_ns > STALL_NS {
+            self.resumed_ns = now.monotonic_ns;
+            self.drop_stalled_requests(previous_ns);
+        }
         // `|` does not short-circuit. Timers come last, so that they see what arrived while the task could not run.
-        let is_busy = self.read_venue(cx, now)
-            | self.read_client(cx, now)
+        let has_read = self.read_venue(cx, now) | self.read_client(cx, now);
+        self.commit(now);
+        self.drop_stalled_requests(now.monotonic_ns);
+        let is_busy = has_read
             | self.write_venue(cx, now)
             | self.write_client(cx, now)
             | self.poll_timers(cx, now)
@@ -92,8 +160,33 @@ impl Relay {
         is_busy || self.has_ended()
     }
 
+    fn commit(&mut self, now: Now) {
+        self.bridge.session.commit(now, |block| self.store.append(block));
+        self.store.poll_checkpoint(|| self.bridge.state());
+    }
+
+    /// Gives up the OUCH connection if the task has stalled since `since_ns` with requests that passed the check of
+    /// their age. They are rejected as lost after the next login.
+    fn drop_stalled_requests(&mut self, since_ns: u64) {
+        if self.bridge.requests().is_empty() {
+            return;
+        }
+        let now = Now::read();
+        if now.monotonic_ns - since_ns > self.shared.settings.stale_after_ns.max(STALL_NS) {
+            self.bridge.handle_link_lost(now);
+            // The connection may end in the middle of a packet, so nothing more must be written to it.
+            self.retire_upstream();
+        }
+    }
+
+    fn retire_upstream(&mut self) {
+        if let Venue::Connected(upstream) = std::mem::replace(&mut self.venue, Venue::Absent) {
+            self.superseded = Some(upstream);
+        }
+    }
+
     fn read_venue(&mut self, cx: &mut Context, now: Now) -> bool {
-        let Venue::Connected(Upstream { socket, input }) = &mut self.venue else {
+        let Venue::Connected(Upstream { socket, input, .. }) = &mut self.venue else {
             return false;
         };
         if self.bridge.session.sender.is_congested() {
@@ -103,15 +196,26 @@ impl Relay {
         let consumed = self.bridge.handle_venue_bytes(input.bytes(), now);
         input.consume(consumed);
         if matches!(read, Poll::Ready(Ok(0) | Err(_))) && self.bridge.wanted_login().is_none() {
-            self.bridge.handle_link_lost();
+            self.bridge.handle_link_lost(now);
         }
         read.is_ready() || consumed > 0
     }
 
     fn read_client(&mut self, cx: &mut Context, now: Now) -> bool {
         let read = self.input.poll_read(&mut self.socket, cx);
-        let consumed = self.bridge.handle_client_bytes(self.input.bytes(), now);
+        let backlog_ns = Some(now.monotonic_ns - self.drained_ns).filter(|ns| *ns > STALL_NS).unwrap_or(0);
+        let consumed = self.bridge.handle_client_bytes(self.input.bytes(), backlog_ns, now);
         self.input.consume(consumed);
+        let has_unhandled = !matches!(Frame::split(self.input.bytes()), Frame::Incomplete);
+        // Just after a stall, the runtime may not know yet that the socket is readable.
+        let is_settled = now.monotonic_ns - self.resumed_ns > STALL_NS / 2;
+        if read.is_pending() && is_settled && !has_unhandled && !self.bridge.session.has_gap() {
+            self.drained_ns = now.monotonic_ns;
+        }
+        // While requests are held back, the answer to a TestRequest cannot be read.
+        if read.is_ready() || (has_unhandled && !self.bridge.session.sender.is_congested()) {
+            self.takeover_ns = None;
+        }
         if matches!(read, Poll::Ready(Ok(0) | Err(_))) {
             self.bridge.session.sender.end("the client closed the connection");
         }
@@ -132,7 +236,7 @@ impl Relay {
 
     fn write_client(&mut self, cx: &mut Context, now: Now) -> bool {
         if self.has_ended() {
-            // The Logout is written after the state has been released.
+            // `close` writes the rest.
             return false;
         }
         let sender = &mut self.bridge.session.sender;
@@ -168,6 +272,15 @@ impl Relay {
             self.shared.metrics.stalled.inc();
             sender.end("the client has stopped reading (stall_timeout)");
         }
+        if self.store.is_wanted() && self.takeover_ns.is_none() {
+            self.takeover_ns = Some(now.monotonic_ns + TAKEOVER_NS);
+            self.bridge.session.send_test_request(now);
+        } else if self.takeover_ns.is_some_and(|at_ns| now.monotonic_ns >= at_ns) {
+            self.bridge.session.sender.end("no answer to a TestRequest, and the user has logged on again");
+        }
+        if let Venue::Connected(Upstream { current: Some(current), .. }) = &self.venue {
+            let _ = current.try_write(&CLIENT_HEARTBEAT);
+        }
         self.bridge.poll_timers(now);
         true
     }
@@ -185,9 +298,11 @@ impl Relay {
                 return false;
             };
             self.venue = upstream.map_or(Venue::Absent, Venue::Connected);
+            self.superseded = None;
             self.bridge.handle_login(outcome, now);
         } else {
             self.shared.metrics.reconnects.inc();
+            self.retire_upstream();
             let (shared, client) = (Arc::clone(&self.shared), self.client);
             self.venue = Venue::LoggingIn(Box::pin(async move {
                 sleep(RECONNECT_DELAY).await;

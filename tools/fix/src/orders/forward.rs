@@ -1,5 +1,6 @@
 //! Handles the first request of the queue: sends it to the venue, answers it from the table, or refuses it.
 
+use super::echo::Echo;
 use super::report::{self, Absent, Change, ExecType, Reason, Refusal, Stamp};
 use super::request::{ClientId, MassRequest, OrderRequest, Request};
 use super::table::{Key, Order, RETIRED_MAX, Status};
@@ -14,6 +15,8 @@ use std::collections::VecDeque;
 
 /// The longest ClOrdID that is accepted, in bytes.
 const ID_LENGTH_MAX: usize = 64;
+/// How many reports of a listing are sent at once.
+pub const LISTING_STEP: usize = 32;
 
 /// Why a request stays in the queue.
 pub enum Wait {
@@ -36,9 +39,11 @@ impl From<Refusal> for Stop {
 }
 
 /// The rest of the response to a mass status request. It is sent as fast as the client reads.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Listing {
     request_id: String,
+    #[serde(default)]
+    echo: Echo,
     keys: VecDeque<Key>,
 }
 
@@ -66,13 +71,14 @@ impl Orders {
 
     fn enter(&mut self, held: &Held, request: &OrderRequest, out: &mut Output) -> Result<(), Stop> {
         if held.may_be_repeated {
-            // The table never proves that an order is new: it began empty, perhaps after a crash, and it evicts.
+            // The table never proves that an order is new: its first attempt may be older than the retained streams.
+            self.table.find_today(&request.id).ok_or_else(|| unknown_order(&request.id))?;
             return self.report_status(&request.id, "", out);
         }
         self.check_id(&request.id)?;
         check_age(held, out)?;
         check_combination(request, out.now.unix_ns)?;
-        let convert = |terms: &Terms| Ok((terms.convert(request, 0)?, terms.values.symbol, terms.values.scale));
+        let convert = |terms: &Terms| Ok((terms.convert(request, 0)?, terms.symbol, terms.scale));
         let ((quantity, instructions), symbol, scale) = self.with_terms(held, &request.symbol, convert)?;
         let message = EnterOrder {
             user_ref_num: self.unused_number()?,
@@ -104,6 +110,8 @@ impl Orders {
             open: quantity,
             notional: Some(0),
             replace: None,
+            replace_quantity: None,
+            canceled: None,
             cancel: None,
             is_unconfirmed: false,
         });
@@ -131,14 +139,21 @@ impl Orders {
         let Ok(original_number) = u32::try_from(order.user_ref) else {
             return refuse(Reason::Other, "the order was entered on an OUCH channel, and can only be cancelled");
         };
-        check_age(held, out)?;
+        check_first_attempt(held)?;
         check_combination(request, out.now.unix_ns)?;
         let (quantity, instructions) = self.with_terms(held, &request.symbol, |terms| {
-            if (terms.values.symbol, request.side) != (order.symbol, order.side) {
+            if (terms.symbol, request.side) != (order.symbol, order.side) {
                 return Err(Refusal::new(Reason::Other, "a replace cannot change Symbol or Side"));
             }
             terms.convert(request, order.executed)
         })?;
+        if quantity <= order.executed {
+            // It means "trade no more". A cancel has that effect also during a halt, and however late it is.
+            send(out, |bytes| encode_cancel(original_number, 0, bytes));
+            self.table.begin_replace(key, 0, quantity, request.id.clone());
+            return Ok(());
+        }
+        check_age(held, out)?;
         let message = ReplaceOrder {
             original_user_ref_num: original_number,
             user_ref_num: self.unused_number()?,
@@ -152,7 +167,7 @@ impl Orders {
         send(out, |bytes| message.encode(instructions.options(true).appendage(), bytes));
         self.advance_number(out);
         self.table[key].name.clone_from(&request.symbol);
-        self.table.begin_replace(key, message.user_ref_num, request.id.clone());
+        self.table.begin_replace(key, message.user_ref_num, quantity, request.id.clone());
         Ok(())
     }
 
@@ -168,7 +183,7 @@ impl Orders {
             send(out, |bytes| CancelOrder { user_ref_num: number, quantity: 0 }.encode(options.appendage(), bytes));
         }
         // The outcome of the replace decides which of the two numbers is live. The venue ignores the other.
-        if let Some((replacement, _)) = order.replace {
+        if let Some((replacement @ 1.., _)) = order.replace {
             send(out, |bytes| encode_cancel(replacement, 0, bytes));
         }
         self.table.begin_cancel(key, id.clone());
@@ -176,6 +191,11 @@ impl Orders {
     }
 
     fn mass_cancel(&mut self, held: &Held, request: &MassRequest, out: &mut Output) -> Result<(), Stop> {
+        // Unlike a cancel it names no order, so a late one would cancel orders that were entered after it.
+        let id = ClientId::new(request.id.clone());
+        self.check_id(&id)?;
+        check_first_attempt(held)?;
+        check_age(held, out)?;
         let symbol = self.symbol_in_scope(held, request)?.unwrap_or([b' '; 8]);
         let message = MassCancel { user_ref_num: self.unused_number()?, firm: [b' '; 4], symbol };
         let mut options = AppendageBuffer::new();
@@ -184,6 +204,7 @@ impl Orders {
         }
         send(out, |bytes| message.encode(options.appendage(), bytes));
         self.advance_number(out);
+        self.table.mark_used(&id);
         self.mass_cancels.push_back((message.user_ref_num, request.clone()));
         Ok(())
     }
@@ -208,15 +229,14 @@ impl Orders {
         if let Some(name) = &request.symbol {
             keys.iter().for_each(|key| self.table[*key].name.clone_from(name));
         }
-        self.listing = Some(Listing { request_id: request.id.clone(), keys: keys.into() });
+        self.listing = Some(Listing { request_id: request.id.clone(), echo: request.echo.clone(), keys: keys.into() });
         self.continue_listing(out);
         Ok(())
     }
 
     pub(super) fn continue_listing(&mut self, out: &mut Output) {
-        while let Some(Listing { request_id, keys }) = &mut self.listing
-            && !out.is_congested()
-        {
+        for _ in 0..LISTING_STEP {
+            let Some(Listing { request_id, echo, keys }) = &mut self.listing else { return };
             let order = keys.pop_front().and_then(|key| self.table.get(key));
             let is_last = keys.is_empty();
             if let Some(order) = order {
@@ -225,7 +245,12 @@ impl Orders {
                     fields.char(tag::LAST_RPT_REQUESTED, if is_last { b'Y' } else { b'N' });
                 });
             } else if is_last {
-                end_listing(out, request_id, &Refusal::new(Reason::UnknownOrder, "no further open order matches"));
+                end_listing(
+                    out,
+                    request_id,
+                    echo,
+                    &Refusal::new(Reason::UnknownOrder, "no further open order matches"),
+                );
             }
             if is_last {
                 self.listing = None;
@@ -240,10 +265,11 @@ impl Orders {
             Request::New(request) => {
                 let stamp = self.stamps.next_local(out);
                 // A duplicate's reject has the state of the first order, so that the client does not take that for rejected.
-                if let Some(first) = find(&request.id).filter(|first| first.id.wire == request.id.wire) {
+                let is_first = |first: &&Order| refusal.is_duplicate() && first.id.wire == request.id.wire;
+                if let Some(first) = find(&request.id).filter(is_first) {
                     return report::execution(out, first, ExecType::Rejected, stamp, |fields, _| refusal.write(fields));
                 }
-                let order = Absent { id: &request.id.text, symbol: &request.symbol, side: Some(request.side) };
+                let order = Absent::of(&request.id, &request.symbol, request.side);
                 report::without_order(out, &order, ExecType::Rejected, stamp, |fields| {
                     for (tag, value) in [(tag::ORDER_QTY, request.quantity), (tag::CASH_ORDER_QTY, request.cash)] {
                         if let Some(value) = value {
@@ -260,18 +286,19 @@ impl Orders {
                 report::cancel_reject(out, Change::Cancel, [id, original], find(original), refusal);
             }
             Request::Status { id, symbol, side, request_id } => {
-                let order = Absent { id: &id.text, symbol, side: Some(*side) };
+                let order = Absent::of(id, symbol, *side);
                 report::without_order(out, &order, ExecType::OrderStatus, Stamp::STATUS, |fields| {
                     refusal.write(fields.bytes(tag::ORD_STATUS_REQ_ID, request_id));
                 });
             }
-            Request::MassStatus(request) => end_listing(out, &request.id, refusal),
+            Request::MassStatus(request) => end_listing(out, &request.id, &request.echo, refusal),
             Request::MassCancel(request) => report::mass_cancel(out, request, Err(refusal)),
         }
     }
 
     /// Runs `convert` on an instrument's terms. Terms can change at any time, so only those that arrived after the request can
-    /// refuse it. Older ones can accept it once the scale is fixed: the venue checks the rest again.
+    /// refuse it. Older ones can accept it if the name cannot move to another instrument and the scale is fixed: the
+    /// venue checks the rest again.
     fn with_terms<T>(
         &self,
         held: &Held,
@@ -284,7 +311,7 @@ impl Orders {
         let query = || Stop::Wait(Wait::Terms(name.to_owned()));
         match self.terms.get(name) {
             Some(terms) if terms.number > held.terms_count => Ok(convert(terms)?),
-            Some(terms) if terms.is_scale_fixed => convert(terms).map_err(|_| query()),
+            Some(terms) if terms.is_scale_fixed && self.has_session_terms => convert(terms).map_err(|_| query()),
             _ => Err(query()),
         }
     }
@@ -292,30 +319,23 @@ impl Orders {
     /// The OUCH symbol of a mass request; `None` if it is for all instruments.
     fn symbol_in_scope(&self, held: &Held, request: &MassRequest) -> Result<Option<[u8; 8]>, Stop> {
         match &request.symbol {
-            Some(name) => self.with_terms(held, name, |terms| Ok(Some(terms.values.symbol))),
+            Some(name) => self.with_terms(held, name, |terms| Ok(Some(terms.symbol))),
             None if request.scope == MassRequest::ALL => Ok(None),
             None => refuse(Reason::Unsupported, "the request type must be 1 (one Symbol) or 7 (all orders)"),
         }
     }
 
     fn find(&self, id: &ClientId) -> Result<Key, Refusal> {
-        self.table.find(id).ok_or_else(|| {
-            let text = format!(
-                "{} is not an open order, and this request has no effect. It may have been filled before the FIX service lost \
-                 its state, or more than {RETIRED_MAX} ClOrdIDs ago: reconcile with drop copy",
-                id.text
-            );
-            Refusal::new(Reason::UnknownOrder, text)
-        })
+        self.table.find(id).ok_or_else(|| unknown_order(id))
     }
 
     /// The order that the cancel or replace `id` may change.
     fn find_changeable(&mut self, original: &ClientId, id: &ClientId) -> Result<Key, Stop> {
         self.check_id(id)?;
         let key = self.find(original)?;
-        // A restated order has only the hash of a long ClOrdID, until a request names it.
+        // An order that was learned from the venue has only the hash of a long ClOrdID, until a request names it.
         if self.table[key].id.wire == original.wire && original.text.len() > self.table[key].id.text.len() {
-            self.table[key].id = original.clone();
+            self.table[key].id.text.clone_from(&original.text);
         }
         let order = &self.table[key];
         match &order.cancel {
@@ -329,10 +349,13 @@ impl Orders {
         if id.text.len() > ID_LENGTH_MAX {
             return refuse(Reason::Other, format!("ClOrdID has {} bytes; the limit is {ID_LENGTH_MAX}", id.text.len()));
         }
-        match self.table.find(id) {
-            Some(_) => refuse(Reason::Duplicate, format!("ClOrdID {} has been used before", id.text)),
-            None => Ok(()),
+        if self.table.is_used(id) {
+            return refuse(
+                Reason::Duplicate,
+                format!("ClOrdID {} has been used today, or names an open order", id.text),
+            );
         }
+        Ok(())
     }
 
     /// The next UserRefNum. After a wrap-around it skips those of live orders.
@@ -345,6 +368,22 @@ impl Orders {
             number => Ok(number),
         }
     }
+}
+
+fn unknown_order(id: &ClientId) -> Refusal {
+    let text = format!(
+        "{} is not an open order, and this request has no effect. It may have been filled on an earlier day, or more than \
+         {RETIRED_MAX} ClOrdIDs ago: reconcile with drop copy",
+        id.text
+    );
+    Refusal::new(Reason::UnknownOrder, text)
+}
+
+fn check_first_attempt(held: &Held) -> Result<(), Stop> {
+    if held.may_be_repeated {
+        return refuse(Reason::Other, "the request may be a repeat, and has no effect; send it with a new ClOrdID");
+    }
+    Ok(())
 }
 
 /// The gateway rejects an order that it has held for too long. It cannot know how long one waited here, or at the client.
@@ -361,8 +400,9 @@ fn check_age(held: &Held, out: &Output) -> Result<(), Stop> {
 }
 
 /// Sends a last report without an order.
-fn end_listing(out: &mut Output, request_id: &str, refusal: &Refusal) {
-    report::without_order(out, &Absent::default(), ExecType::OrderStatus, Stamp::STATUS, |fields| {
+fn end_listing(out: &mut Output, request_id: &str, echo: &Echo, refusal: &Refusal) {
+    let order = Absent { echo: Some(echo), ..Absent::default() };
+    report::without_order(out, &order, ExecType::OrderStatus, Stamp::STATUS, |fields| {
         refusal.write(fields.bytes(tag::MASS_STATUS_REQ_ID, request_id).char(tag::LAST_RPT_REQUESTED, b'Y'));
     });
 }

@@ -4,15 +4,21 @@
 //! request   parses a FIX request            terms       converts it to the instrument's units, or refuses it
 //! forward   sends it, or answers it         responses   applies the venue's stream
 //! table     the session's orders            report      writes FIX reports
+//! echo      fields that reports repeat      recovery    gaps in the stream, and data loss
 //! ```
 //! This file has the queue of requests, and the Account Queries for which they wait.
 //!
 //! **Invariant:** every request gets exactly one answer. OUCH is silent only about a request that was lost with its connection,
 //! and about a cancel or replace of an order that has ended. The first is rejected at the barrier after the next login, the second
 //! when the order ends.
+//!
+//! **Invariant:** the state and the reports depend only on the calls and their UTC times, because the journal replays
+//! them.
 
 mod digits;
+mod echo;
 mod forward;
+mod recovery;
 mod report;
 mod request;
 mod responses;
@@ -21,10 +27,14 @@ mod tag;
 mod terms;
 #[cfg(test)]
 mod tests;
+mod used_ids;
 
+pub use terms::encode_query;
+
+use crate::Output;
+use crate::journal::Kind;
 use crate::message::{Message, Reject};
-use crate::time::SECOND_NS;
-use crate::{Output, Stream};
+use crate::time::{Now, SECOND_NS};
 use forward::{Listing, Wait};
 use lockstep_client::request::{
     REQUEST_LENGTH_MAX, encode_account_query, encode_channel_query, encode_open_orders_query,
@@ -32,21 +42,43 @@ use lockstep_client::request::{
 use lockstep_record::event::RestatementMark;
 use lockstep_wire::ouch::OptionTag;
 use lockstep_wire::ouch::outbound::{AccountQueryResponseView, TradingTermsView};
-use report::{Stamp, Stamps};
+use report::{ExecId, Stamps};
 use request::{MassRequest, Request};
-use responses::{Scales, Trade};
+use responses::Trade;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use table::Table;
-use terms::{Terms, query_terms};
+use terms::Terms;
 
 /// With this many requests waiting, the session stops reading.
 const HELD_MAX: usize = 4096;
 /// The pause before a restatement that the venue has refused is requested again.
 const RETRY_DELAY_NS: u64 = SECOND_NS;
 
+/// The OUCH stream after a login.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct Stream {
+    pub session: [u8; 10],
+    /// The number of its first message.
+    pub number: u64,
+    /// The number of the first message that can answer a request of this connection.
+    pub live_from: u64,
+    pub continuity: Continuity,
+}
+
+/// How a stream relates to the messages before it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum Continuity {
+    Resumed,
+    /// Some messages are no longer available.
+    Gap,
+    /// It begins below the expected number. The messages that were received from there on are void.
+    DataLoss,
+}
+
 /// The orders of one session. The default is a session without state.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
 pub struct Orders {
     table: Table,
     /// The latest executions, oldest first. Broken Trade repeats neither price nor quantity.
@@ -57,29 +89,32 @@ pub struct Orders {
     mass_cancels: VecDeque<(u32, MassRequest)>,
     listing: Option<Listing>,
     stamps: Stamps,
-    /// The stream from the first order of another OUCH client on. Its reports need a scale, which arrives only after the barrier.
-    deferred: Vec<(Stamp, Vec<u8>)>,
-    /// Reports are missing, so the state is wrong. The caller must discard it.
-    #[serde(skip)]
-    pub has_gap: bool,
+    /// By symbol, from the day's Trading Terms, for orders that were not entered here. `None`: there is no such
+    /// instrument.
+    scales: HashMap<u64, Option<[u8; 2]>>,
     /// The table may have missed messages.
     needs_restatement: bool,
+    /// The venue has lost messages, and the restatement after that is not complete.
+    is_rewound: bool,
+    /// The stream is replayed from before the FIX logon. Another translator may have reported those messages.
+    is_catching_up: bool,
+    /// Messages with lower numbers were sent before the last login.
+    live_from: u64,
+    /// The venue sends Session Terms, so it also reserves each symbol and name for the day (decision 0131).
+    has_session_terms: bool,
     /// The UserRefIdx of the last login's first query, from 1 to 127.
     barrier: u8,
     /// The number of Trading Terms received for requests.
     terms_count: u64,
     /// By the client's name of the instrument. Emptied at each login and day roll, after which a name may mean another one.
-    #[serde(skip)]
     terms: HashMap<String, Terms>,
     /// The next UserRefNum; 0 if the day has none left.
-    #[serde(skip)]
     next_number: u32,
-    #[serde(skip)]
     phase: Phase,
 }
 
 /// What the queue of requests is waiting for.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 enum Phase {
     #[default]
     Login,
@@ -93,14 +128,14 @@ enum Phase {
     /// The end of the restatement.
     Restatement,
     /// The scales, by symbol, of orders that were not entered here.
-    Scales { queries: usize, found: Scales },
+    Scales { queries: usize },
     /// The Trading Terms for the first held request.
     Terms { name: String, found: Option<Terms> },
     /// Nothing: requests are forwarded.
     Ready,
 }
 
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 struct Held {
     request: Request,
     /// When it arrived, minus the time for which the client had held it.
@@ -113,10 +148,36 @@ struct Held {
 }
 
 impl Orders {
+    /// Call this when a FIX connection begins.
+    pub fn handle_logon(&mut self) {
+        self.is_catching_up = true;
+        self.scales.clear();
+    }
+
+    /// Call this if the state may be older than what the client and the venue have seen.
+    pub fn handle_stale_state(&mut self) {
+        self.needs_restatement = true;
+        self.held.iter_mut().for_each(|held| held.may_be_repeated = true);
+    }
+
+    /// Call this for a state of release 0.2.0, which did not separate the day's ClOrdIDs from earlier ones.
+    pub fn handle_import(&mut self) {
+        self.table.mark_all_used();
+    }
+
     /// Call this after every accepted OUCH login.
-    pub fn handle_login(&mut self, session: [u8; 10], stream: Stream, out: &mut Output) {
-        self.needs_restatement |= !matches!(stream, Stream::Resumed);
-        self.stamps.set_session(session);
+    pub fn handle_login(&mut self, stream: Stream, out: &mut Output) {
+        let previous = self.stamps.set_session(stream.session);
+        if previous != stream.session {
+            self.handle_next_session(previous, stream.session, out);
+        }
+        match stream.continuity {
+            Continuity::Resumed => {}
+            Continuity::Gap => self.handle_gap(ExecId::Stream(stream.session, stream.number), out),
+            Continuity::DataLoss => self.handle_data_loss(stream.session, stream.number, out),
+        }
+        self.live_from = stream.live_from;
+        self.has_session_terms = false;
         self.terms.clear();
         self.barrier = self.barrier % 127 + 1;
         self.phase = Phase::Barrier { has_first: false };
@@ -136,7 +197,8 @@ impl Orders {
             report::unsupported_message(out, message);
             return Ok(());
         };
-        let since_ns = out.now.unix_ns.saturating_sub(request::resend_delay_ns(message));
+        out.client.record(Kind::Request, out.now, out.waited_ns, message.frame());
+        let since_ns = out.now.unix_ns.saturating_sub(out.waited_ns.saturating_add(request::resend_delay_ns(message)));
         let (terms_count, may_be_repeated) = (self.terms_count, out.client.may_be_repeated(message));
         self.held.push_back(Held { request, since_ns, terms_count, has_unknown_symbol: false, may_be_repeated });
         self.forward_held(out);
@@ -154,10 +216,23 @@ impl Orders {
         is_queued || self.table.iter().any(|(_, order)| order.has_unanswered())
     }
 
-    /// Retries a restatement, and continues the response to a mass status request.
+    pub fn open_count(&self) -> usize {
+        self.table.select(|_| true).len()
+    }
+
+    /// Whether [`Self::poll`] must be called, once the client is not congested.
+    pub fn is_due(&self, now: Now) -> bool {
+        match self.phase {
+            Phase::Retry { at_ns } => now.monotonic_ns >= at_ns,
+            Phase::Ready => self.listing.is_some(),
+            _ => false,
+        }
+    }
+
+    /// Retries a restatement, or continues the response to a mass status request.
     pub fn poll(&mut self, out: &mut Output) {
         match self.phase {
-            Phase::Retry { at_ns } if out.now.monotonic_ns >= at_ns => {
+            Phase::Retry { .. } => {
                 self.phase = Phase::Number;
                 self.query_number(out);
             }
@@ -171,12 +246,11 @@ impl Orders {
 
     fn forward_held(&mut self, out: &mut Output) {
         while matches!(self.phase, Phase::Ready)
-            && !self.has_gap
             && let Some(held) = self.held.pop_front()
         {
             let Err(wait) = self.forward(&held, out) else { continue };
             if let Wait::Terms(name) = wait {
-                query_terms(out, name.as_bytes());
+                send(out, |bytes| encode_query(Some(name.as_bytes()), !self.has_session_terms, bytes));
                 self.phase = Phase::Terms { name, found: None };
             }
             return self.held.push_front(held);
@@ -201,14 +275,27 @@ impl Orders {
         }
     }
 
+    pub fn handle_scale(&mut self, symbol: [u8; 8], scale: Option<[u8; 2]>) {
+        self.scales.insert(u64::from_be_bytes(symbol), scale);
+    }
+
+    fn scale_of(&self, symbol: [u8; 8]) -> Option<[u8; 2]> {
+        *self.scales.get(&u64::from_be_bytes(symbol))?
+    }
+
     fn handle_terms(&mut self, message: &TradingTermsView) {
-        match &mut self.phase {
-            Phase::Scales { found, .. } => _ = found.insert(message.symbol(), message.scale()),
-            Phase::Terms { found, .. } => {
-                self.terms_count += 1;
-                *found = Terms::new(message.values(), self.terms_count);
-            }
-            _ => {}
+        self.handle_scale(message.symbol(), Some(message.scale()));
+        if let Phase::Terms { found, .. } = &mut self.phase {
+            self.terms_count += 1;
+            *found = Terms::new(message.values(), self.terms_count);
+        }
+    }
+
+    fn handle_session_terms(&mut self, midnight_ns: u64, is_live: bool) {
+        self.stamps.set_midnight(Some(midnight_ns));
+        // The feature may have been reverted since a replayed message.
+        if is_live && !std::mem::replace(&mut self.has_session_terms, true) {
+            self.terms.clear();
         }
     }
 
@@ -218,15 +305,20 @@ impl Orders {
         let (channel, [first, second]) = (message.appendage().user_ref_idx(), self.barrier_channels());
         self.phase = match std::mem::take(&mut self.phase) {
             Phase::Restatement if is(RestatementMark::End) => {
-                self.has_gap |= !self.table.select(|order| order.is_unconfirmed).is_empty();
+                for key in self.table.select(|order| order.is_unconfirmed) {
+                    self.abandon(key, out);
+                }
+                self.is_rewound = false;
                 self.needs_restatement = false;
                 self.query_scales(out)
             }
             // The restatement of an earlier connection may end at any time.
             phase if is(RestatementMark::End) => phase,
             Phase::Barrier { has_first: true } if channel == second => {
-                self.stamps.set_midnight(message.timestamp(), out);
-                if self.deferred.is_empty() { self.end_replay(out) } else { self.query_scales(out) }
+                self.is_catching_up = false;
+                self.reject_lost(out);
+                self.query_number(out);
+                Phase::Number
             }
             Phase::Barrier { .. } => Phase::Barrier { has_first: channel == first },
             Phase::Number if is(RestatementMark::Limited) => {
@@ -235,22 +327,19 @@ impl Orders {
             Phase::Number => {
                 self.next_number = message.next_user_ref_num();
                 if is(RestatementMark::Begin) {
-                    self.table.iter_mut().for_each(|order| order.is_unconfirmed = true);
+                    self.table.iter_mut().for_each(|order| order.is_unconfirmed = order.is_live());
                     Phase::Restatement
                 } else {
                     self.query_scales(out)
                 }
             }
-            Phase::Scales { queries: 1, found } if !self.deferred.is_empty() => {
-                self.apply_deferred(&found, out);
-                self.end_replay(out)
-            }
-            Phase::Scales { queries: 1, found } => {
-                let orders = self.table.iter_mut().filter(|order| order.scale.is_none());
-                orders.for_each(|order| order.scale = found.get(&order.symbol).copied());
+            Phase::Scales { queries: 1 } => {
+                for key in self.table.select(|order| order.scale.is_none()) {
+                    self.table[key].scale = self.scale_of(self.table[key].symbol);
+                }
                 Phase::Ready
             }
-            Phase::Scales { queries, found } => Phase::Scales { queries: queries - 1, found },
+            Phase::Scales { queries } => Phase::Scales { queries: queries - 1 },
             Phase::Terms { name, found: Some(terms) } => {
                 self.terms.insert(name, terms);
                 Phase::Ready
@@ -265,33 +354,28 @@ impl Orders {
         self.forward_held(out);
     }
 
-    /// Call this when everything that earlier connections caused has been applied. Returns the phase that follows.
-    fn end_replay(&mut self, out: &mut Output) -> Phase {
-        self.reject_lost(out);
-        self.query_number(out);
-        Phase::Number
-    }
-
     /// Returns the phase that follows.
     fn query_scales(&self, out: &mut Output) -> Phase {
-        let orders = self.table.iter().filter(|(_, order)| order.scale.is_none());
-        let symbols: BTreeSet<_> = orders.map(|(_, order)| order.symbol).chain(self.deferred_symbols()).collect();
-        symbols.iter().for_each(|symbol| query_terms(out, symbol));
-        if symbols.is_empty() { Phase::Ready } else { Phase::Scales { queries: symbols.len(), found: Scales::new() } }
+        let keys = self.table.select(|order| order.scale.is_none());
+        let symbols = BTreeSet::from_iter(keys.into_iter().map(|key| self.table[key].symbol));
+        for symbol in &symbols {
+            send(out, |bytes| encode_query(Some(symbol), false, bytes));
+        }
+        if symbols.is_empty() { Phase::Ready } else { Phase::Scales { queries: symbols.len() } }
     }
 
-    fn handle_start_of_day(&mut self, timestamp: u64, out: &Output) {
+    /// The venue repeats the Session Terms next.
+    fn handle_start_of_day(&mut self) {
         self.terms.clear();
-        match self.phase {
-            // A replayed message can be of any age.
-            Phase::Barrier { .. } => self.stamps.clear_midnight(),
-            _ => self.stamps.set_midnight(timestamp, out),
-        }
+        self.scales.clear();
+        self.has_session_terms = false;
+        self.stamps.set_midnight(None);
+        self.table.begin_day();
     }
 }
 
 /// Room for every request of this module, with its options.
-const OUCH_LENGTH_MAX: usize = REQUEST_LENGTH_MAX + 64;
+pub const OUCH_LENGTH_MAX: usize = REQUEST_LENGTH_MAX + 64;
 
 /// Sends the OUCH request that `encode` writes.
 fn send(out: &mut Output, encode: impl FnOnce(&mut [u8]) -> usize) {

@@ -1,13 +1,14 @@
 //! Writes the application messages to the client. `docs/reference/fix/FIX44-lockstep.xml` must list every field and value.
 
 use super::digits::Digits;
+use super::echo::{Echo, Part};
 use super::request::{ClientId, MassRequest, SIDES};
 use super::table::{Order, Status};
 use super::tag;
 use crate::Output;
 use crate::fields::Fields;
 use crate::message::Message;
-use crate::time::SECOND_NS;
+
 use lockstep_record::event::RejectReason;
 use lockstep_record::{Amount, Scale};
 use serde::{Deserialize, Serialize};
@@ -15,8 +16,8 @@ use std::fmt;
 
 /// AvgPx is the only rounded value. It has this many more decimals than the instrument's prices.
 const AVERAGE_DECIMALS: u8 = 6;
-/// Every time zone's offset is a multiple of it.
-const QUARTER_HOUR_NS: u64 = 15 * 60 * SECOND_NS;
+/// What an ExecutionReport repeats of its request.
+const ALL_PARTS: [Part; 3] = [Part::Routing, Part::Account, Part::Parties];
 /// FIX's values for a required OrderID, Symbol or Side that is not known.
 const NO_ORDER_ID: &str = "NONE";
 const NO_SYMBOL: &str = "[N/A]";
@@ -87,7 +88,7 @@ pub struct Stamp {
 }
 
 /// The source of [`Stamp`]s.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Stamps {
     session: [u8; 10],
     /// The instant from which OUCH timestamps count, if it is known.
@@ -100,25 +101,22 @@ impl Stamp {
 }
 
 impl Stamps {
-    pub fn set_session(&mut self, session: [u8; 10]) {
+    /// Returns the previous trading session.
+    pub fn set_session(&mut self, session: [u8; 10]) -> [u8; 10] {
         if session != self.session {
-            (self.session, self.midnight_ns) = (session, None);
+            self.midnight_ns = None;
         }
+        std::mem::replace(&mut self.session, session)
     }
 
-    /// OUCH does not state the venue's time zone, so it is derived from the timestamp of a message that was just sent.
-    pub fn set_midnight(&mut self, timestamp: u64, out: &Output) {
-        let about = out.now.unix_ns.saturating_sub(timestamp);
-        self.midnight_ns = Some((about + QUARTER_HOUR_NS / 2) / QUARTER_HOUR_NS * QUARTER_HOUR_NS);
+    pub fn set_midnight(&mut self, midnight_ns: Option<u64>) {
+        self.midnight_ns = midnight_ns;
     }
 
-    pub fn clear_midnight(&mut self) {
-        self.midnight_ns = None;
-    }
-
-    pub fn of_message(&self, number: u64, timestamp: u64) -> Stamp {
+    /// Without Session Terms, only a message that is not replayed has a time: `arrival_ns`.
+    pub fn of_message(&self, number: u64, timestamp: u64, arrival_ns: Option<u64>) -> Stamp {
         let time_ns = self.midnight_ns.and_then(|midnight| midnight.checked_add(timestamp));
-        Stamp { id: ExecId::Stream(self.session, number), time_ns }
+        Stamp { id: ExecId::Stream(self.session, number), time_ns: time_ns.or(arrival_ns) }
     }
 
     pub fn next_local(&mut self, out: &Output) -> Stamp {
@@ -146,6 +144,10 @@ impl fmt::Display for ExecIdText {
 }
 
 impl Refusal {
+    pub fn is_duplicate(&self) -> bool {
+        self.reason == Reason::Duplicate
+    }
+
     pub fn new(reason: Reason, text: impl Into<String>) -> Self {
         Self { reason, text: text.into() }
     }
@@ -159,8 +161,11 @@ impl Refusal {
             Some(DestinationClosed | Halted | CancelOnly) => Reason::Closed,
             Some(SharesExceedThreshold | ExceedsMaxNotional | RiskAggregateExposure) => Reason::ExceedsLimit,
             Some(RiskSingleOrderNotional | RiskMaxQuantity | RiskPortMessageRate) => Reason::ExceedsLimit,
+            Some(InsufficientFunds | InstrumentPositionLimit | RiskSymbolMessageRate) => Reason::ExceedsLimit,
+            Some(InvalidTimeInForce | UnsupportedOption | IocNotAllowed | LimitRequired) => Reason::Unsupported,
+            Some(VenueDisabled | LowDiskSpace) => Reason::Closed,
             Some(Stale) => Reason::Stale,
-            Some(InvalidQuantity) => Reason::Quantity,
+            Some(InvalidQuantity | InvalidMinQuantity | InvalidMaxFloor | NotionalBelowMin) => Reason::Quantity,
             _ => Reason::Other,
         };
         let text = match known {
@@ -181,6 +186,7 @@ pub fn execution(out: &mut Output, order: &Order, kind: ExecType, stamp: Stamp, 
     let Some(scale) = order.scale.and_then(Scale::from_bytes) else { return };
     let (instructions, partition) = (&order.instructions, out.partition);
     out.send_fix("8", |fields| {
+        order.id.echo.write(fields, &ALL_PARTS);
         order_id(fields, Some(order));
         event(fields, &order.id.text, kind, stamp, order.status, partition);
         fields.bytes(tag::SYMBOL, &order.name).char(tag::SIDE, side(Some(order.side)));
@@ -219,6 +225,13 @@ pub struct Absent<'a> {
     pub id: &'a str,
     pub symbol: &'a str,
     pub side: Option<u8>,
+    pub echo: Option<&'a Echo>,
+}
+
+impl<'a> Absent<'a> {
+    pub fn of(id: &'a ClientId, symbol: &'a str, side: u8) -> Self {
+        Self { id: &id.text, symbol, side: Some(side), echo: Some(&id.echo) }
+    }
 }
 
 /// Sends an ExecutionReport that has no order's state.
@@ -226,6 +239,9 @@ pub fn without_order(out: &mut Output, order: &Absent, kind: ExecType, stamp: St
     let status = if matches!(kind, ExecType::TradeCancel) { Status::Canceled } else { Status::Rejected };
     let partition = out.partition;
     out.send_fix("8", |fields| {
+        if let Some(echo) = order.echo {
+            echo.write(fields, &ALL_PARTS);
+        }
         order_id(fields, None);
         event(fields, order.id, kind, stamp, status, partition);
         fields.bytes(tag::SYMBOL, if order.symbol.is_empty() { NO_SYMBOL } else { order.symbol });
@@ -250,7 +266,12 @@ pub fn cancel_reject(
         Reason::Duplicate => 6,
         _ => 99,
     };
+    let mut echo = id.echo.clone();
+    if let Some(order) = order {
+        echo.inherit(&order.id.echo);
+    }
     out.send_fix("9", |fields| {
+        echo.write(fields, &[Part::Routing, Part::Account]);
         order_id(fields, order);
         fields.bytes(tag::CL_ORD_ID, &id.text).bytes(tag::ORIG_CL_ORD_ID, &original.text);
         fields.char(tag::ORD_STATUS, order.map_or(Status::Rejected, |order| order.status) as u8);
@@ -263,6 +284,7 @@ pub fn cancel_reject(
 pub fn mass_cancel(out: &mut Output, request: &MassRequest, result: Result<ExecId, &Refusal>) {
     let result = result.map(|id| ExecIdText(id, out.partition));
     out.send_fix("r", |fields| {
+        request.echo.write(fields, &[Part::Routing]);
         fields.bytes(tag::CL_ORD_ID, &request.id).char(tag::MASS_CANCEL_REQUEST_TYPE, request.scope);
         fields.bytes(tag::SYMBOL, request.symbol.as_deref().unwrap_or_default());
         match result {
@@ -285,7 +307,7 @@ pub fn mass_cancel(out: &mut Output, request: &MassRequest, result: Result<ExecI
 pub fn unsupported_message(out: &mut Output, message: &Message) {
     const UNSUPPORTED_MESSAGE_TYPE: u8 = 3;
     if message.msg_type() != b"j" {
-        out.send_fix("j", |fields| {
+        out.client.send_response("j", message, out.now, |fields| {
             fields.uint(tag::REF_SEQ_NUM, message.seq_num()).bytes(tag::REF_MSG_TYPE, message.msg_type());
             fields.uint(tag::BUSINESS_REJECT_REASON, UNSUPPORTED_MESSAGE_TYPE);
             fields.bytes(tag::TEXT, "the supported application messages are D, F, G, H, q and AF");

@@ -1,5 +1,6 @@
 //! Parses FIX requests. Only syntax is checked here, which a session-level Reject answers.
 
+use super::echo::Echo;
 use super::tag;
 use crate::message::{Message, Reject};
 use crate::time::parse_timestamp;
@@ -22,7 +23,7 @@ const UNSUPPORTED: [(u32, &str); 8] = [
 /// The values of Side (54), and their letters in OUCH.
 pub const SIDES: [(u8, u8); 4] = [(b'1', b'B'), (b'2', b'S'), (b'5', b'T'), (b'6', b'E')];
 
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Request {
     New(OrderRequest),
     Replace { original: ClientId, order: OrderRequest },
@@ -33,7 +34,7 @@ pub enum Request {
 }
 
 /// The fields of NewOrderSingle and OrderCancelReplaceRequest, in real values.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct OrderRequest {
     pub id: ClientId,
     pub symbol: String,
@@ -69,27 +70,31 @@ pub struct MassRequest {
     pub symbol: Option<String>,
     /// The OUCH letter.
     pub side: Option<u8>,
+    #[serde(default, skip_serializing_if = "Echo::is_empty")]
+    pub echo: Echo,
 }
 
-/// A ClOrdID.
+/// A ClOrdID, with the other fields of its request that reports repeat.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ClientId {
     pub text: String,
     /// Its form in OUCH, and its identity: the text itself if that fits, else `#` and 78 bits of its hash. The venue keeps this
     /// form, so a request finds its order by either form after the translator has lost its state.
     pub wire: [u8; 14],
+    #[serde(default, skip_serializing_if = "Echo::is_empty")]
+    pub echo: Echo,
 }
 
 impl Request {
     /// `None` if the message type is not supported.
     pub fn parse(message: &Message) -> Result<Option<Self>, Reject> {
-        let id = |tag| text(message, tag).map(ClientId::new);
+        let original = || text(message, tag::ORIG_CL_ORD_ID).map(ClientId::new);
         Ok(Some(match message.msg_type() {
             b"D" => Self::New(OrderRequest::parse(message)?),
-            b"G" => Self::Replace { original: id(tag::ORIG_CL_ORD_ID)?, order: OrderRequest::parse(message)? },
-            b"F" => Self::Cancel { original: id(tag::ORIG_CL_ORD_ID)?, id: id(tag::CL_ORD_ID)? },
+            b"G" => Self::Replace { original: original()?, order: OrderRequest::parse(message)? },
+            b"F" => Self::Cancel { original: original()?, id: ClientId::parse(message)? },
             b"H" => Self::Status {
-                id: id(tag::CL_ORD_ID)?,
+                id: ClientId::parse(message)?,
                 symbol: text(message, tag::SYMBOL)?,
                 side: side(message)?.ok_or(Reject::missing(tag::SIDE))?,
                 request_id: message.parse(tag::ORD_STATUS_REQ_ID, utf8)?.unwrap_or_default(),
@@ -108,7 +113,7 @@ impl OrderRequest {
         let field = message.fields().iter().find_map(|field| UNSUPPORTED.iter().find(|it| it.0 == field.0));
         let cash = message.parse(tag::CASH_ORDER_QTY, decimal)?;
         Ok(Self {
-            id: ClientId::new(text(message, tag::CL_ORD_ID)?),
+            id: ClientId::parse(message)?,
             symbol: text(message, tag::SYMBOL)?,
             side: side(message)?.ok_or(Reject::missing(tag::SIDE))?,
             quantity: match message.parse(tag::ORDER_QTY, decimal)? {
@@ -143,7 +148,7 @@ impl MassRequest {
             return Err(Reject::value(scope_tag));
         };
         let symbol = (scope == Self::SECURITY).then(|| text(message, tag::SYMBOL)).transpose()?;
-        Ok(Self { id: text(message, id_tag)?, scope, symbol, side: side(message)? })
+        Ok(Self { id: text(message, id_tag)?, scope, symbol, side: side(message)?, echo: Echo::parse(message)? })
     }
 }
 
@@ -158,7 +163,11 @@ impl ClientId {
             wire[0] = b'#';
             wire[1..].copy_from_slice(&hash[..13]);
         }
-        Self { text, wire }
+        Self { text, wire, echo: Echo::default() }
+    }
+
+    fn parse(message: &Message) -> Result<Self, Reject> {
+        Ok(Self { echo: Echo::parse(message)?, ..Self::new(text(message, tag::CL_ORD_ID)?) })
     }
 
     /// The id in a message of the venue. Another OUCH client may have left it blank; it is then named after its number.

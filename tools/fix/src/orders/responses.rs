@@ -18,15 +18,10 @@ use lockstep_wire::ouch::outbound::{
 };
 use lockstep_wire::ouch::{Appendage, Outbound};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
-
-/// By symbol.
-pub type Scales = BTreeMap<[u8; 8], [u8; 2]>;
 
 /// How many executions are kept for the report of a broken trade.
 const TRADES_MAX: usize = 4096;
-/// How many messages may wait for scales.
-const DEFERRED_MAX: usize = 16_384;
+
 /// A value of MiscFeeType (139).
 const EXCHANGE_FEE: u8 = b'4';
 
@@ -56,14 +51,14 @@ enum Restatement {
 }
 
 /// An execution that was reported.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Trade {
-    key: Key,
+    pub key: Key,
     user_ref: u64,
     match_number: u64,
-    exec_id: ExecId,
-    quantity: u32,
-    price: i64,
+    pub exec_id: ExecId,
+    pub quantity: u32,
+    pub price: i64,
 }
 
 /// The common fields of Accepted and Open Order.
@@ -99,39 +94,39 @@ impl Orders {
     /// Call this once for each message of the session's stream, in order. `payload` has its bytes.
     pub fn handle_response(&mut self, number: u64, message: &Outbound, payload: &[u8], out: &mut Output) {
         let timestamp = payload[1..].first_chunk().map_or(0, |bytes| u64::from_be_bytes(*bytes));
-        let stamp = self.stamps.of_message(number, timestamp);
+        let is_live = number >= self.live_from;
+        let stamp = self.stamps.of_message(number, timestamp, is_live.then_some(out.now.unix_ns));
         match message {
             Outbound::TradingTerms(it) => self.handle_terms(it),
-            Outbound::AccountQueryResponse(it) => self.handle_query_response(it, out),
-            Outbound::SystemEvent(it) if it.code() == SystemEventCode::StartOfDay as u8 => {
-                self.handle_start_of_day(timestamp, out);
-            }
-            _ if self.deferred.len() == DEFERRED_MAX => self.has_gap = true,
-            Outbound::Accepted(it) if self.find_pending(it).is_none() => self.deferred.push((stamp, payload.to_vec())),
-            _ if !self.deferred.is_empty() => self.deferred.push((stamp, payload.to_vec())),
-            _ => self.apply(message, stamp, &Scales::new(), out),
-        }
-    }
-
-    pub(super) fn deferred_symbols(&self) -> impl Iterator<Item = [u8; 8]> {
-        self.deferred.iter().filter_map(|(_, payload)| match Outbound::parse(payload) {
-            Ok(Outbound::Accepted(it)) => Some(it.symbol()),
-            _ => None,
-        })
-    }
-
-    pub(super) fn apply_deferred(&mut self, scales: &Scales, out: &mut Output) {
-        for (stamp, payload) in std::mem::take(&mut self.deferred) {
-            if let Ok(message) = Outbound::parse(&payload) {
-                self.apply(&message, stamp, scales, out);
+            Outbound::SessionTerms(it) => self.handle_session_terms(it.midnight(), is_live),
+            // A replayed response answers the query of an earlier connection.
+            Outbound::AccountQueryResponse(it) if is_live => self.handle_query_response(it, out),
+            Outbound::SystemEvent(it) if it.code() == SystemEventCode::StartOfDay as u8 => self.handle_start_of_day(),
+            _ => {
+                out.is_possible_resend = self.is_catching_up;
+                self.apply(message, stamp, out);
+                out.is_possible_resend = false;
             }
         }
     }
 
-    fn apply(&mut self, message: &Outbound, stamp: Stamp, scales: &Scales, out: &mut Output) {
+    /// Whether the message accepts an order that was not entered here.
+    pub fn is_foreign(&self, message: &Outbound) -> bool {
+        matches!(message, Outbound::Accepted(it) if self.find_pending(it).is_none())
+    }
+
+    /// The symbol whose scale must be passed to [`Self::handle_scale`] before this message. Only an OUCH client that
+    /// has not requested Trading Terms causes that.
+    pub fn missing_scale(&self, message: &Outbound) -> Option<[u8; 8]> {
+        let Outbound::Accepted(it) = message else { return None };
+        (self.find_pending(it).is_none() && !self.scales.contains_key(&u64::from_be_bytes(it.symbol())))
+            .then(|| it.symbol())
+    }
+
+    fn apply(&mut self, message: &Outbound, stamp: Stamp, out: &mut Output) {
         let id = |number| user_ref(message.appendage(), number);
         match message {
-            Outbound::Accepted(it) => self.handle_accepted(it, stamp, scales, out),
+            Outbound::Accepted(it) => self.handle_accepted(it, stamp, out),
             Outbound::Replaced(it) => self.handle_replaced(it, stamp, out),
             Outbound::Executed(it) => self.handle_executed(it, stamp, out),
             Outbound::Rejected(it) => self.handle_rejected(it, stamp, out),
@@ -169,12 +164,9 @@ impl Orders {
         (order.status == Status::PendingNew && order.id.wire == message.client_order_id()).then_some(key)
     }
 
-    fn handle_accepted(&mut self, message: &AcceptedView, stamp: Stamp, scales: &Scales, out: &mut Output) {
+    fn handle_accepted(&mut self, message: &AcceptedView, stamp: Stamp, out: &mut Output) {
         let Some(key) = self.find_pending(message) else {
-            // An instrument that was removed meanwhile has no scale.
-            let scale = scales.get(&message.symbol()).copied();
-            self.has_gap |= scale.is_none();
-            let key = self.adopt(stated!(message, 0), scale, out);
+            let key = self.adopt(stated!(message, 0), out);
             return report::execution(out, &self.table[key], ExecType::New, stamp, |_, _| {});
         };
         let order = &mut self.table[key];
@@ -194,23 +186,33 @@ impl Orders {
 
     fn handle_open_order(&mut self, message: &OpenOrderView, stamp: Stamp, out: &mut Output) {
         let stated = stated!(message, message.executed());
-        let Some(key) = self.table.find_live(stated.user_ref).filter(|key| self.table[*key].id.wire == stated.id.wire)
-        else {
-            self.adopt(stated, None, out);
+        let same = self.table.find_live(stated.user_ref).filter(|key| self.table[*key].id.wire == stated.id.wire);
+        let is_replace_lost = |key: &Key| self.is_rewound && self.table[*key].is_unconfirmed;
+        let known = same.or_else(|| self.table.find(&stated.id).filter(is_replace_lost));
+        if known.map_or(0, |key| self.table[key].executed) != stated.executed {
+            let id = known.map_or(&stated.id, |key| &self.table[key].id);
+            out.send_news(format_args!(
+                "the fills that were reported for the order {} do not add up to its CumQty",
+                id.text
+            ));
+        }
+        let Some(key) = known else {
+            self.adopt(stated, out);
             return;
         };
-        let order = &mut self.table[key];
-        if order.executed != stated.executed {
-            self.has_gap = true;
-            return;
+        if same.is_none() {
+            self.table.rename(key, stated.id);
+            self.table.renumber(key, stated.user_ref);
+            self.table[key].instructions = stated.instructions;
         }
+        let order = &mut self.table[key];
         order.is_unconfirmed = false;
         order.set_open(stated.executed, stated.open);
         restate(out, order, stamp, Restatement::Renewal, "the order is open in this trading session");
     }
 
     /// Adds an order that was not entered here, or before the state was lost.
-    fn adopt(&mut self, stated: Stated, scale: Option<[u8; 2]>, out: &mut Output) -> Key {
+    fn adopt(&mut self, stated: Stated, out: &mut Output) -> Key {
         let Stated { user_ref, id, reference, symbol, side, instructions, executed, open } = stated;
         self.vacate(user_ref, out);
         let key = self.table.insert(Order {
@@ -219,7 +221,7 @@ impl Orders {
             reference,
             name: String::from_utf8_lossy(symbol.trim_ascii_end()).into_owned(),
             symbol,
-            scale,
+            scale: self.scale_of(symbol),
             side,
             instructions,
             status: Status::New,
@@ -228,6 +230,8 @@ impl Orders {
             open: 0,
             notional: Some(0),
             replace: None,
+            replace_quantity: None,
+            canceled: None,
             cancel: None,
             is_unconfirmed: false,
         });
@@ -257,8 +261,18 @@ impl Orders {
 
     fn handle_executed(&mut self, message: &ExecutedView, stamp: Stamp, out: &mut Output) {
         let user_ref = user_ref(message.appendage(), message.user_ref_num());
-        let Some(key) = self.table.find_live(user_ref) else { return };
-        let (quantity, price, match_number) = (message.quantity(), message.price().0, message.match_number().0);
+        let quantity = message.quantity();
+        let price = message.price().0;
+        let match_number = message.match_number().0;
+        let key = self.table.find_live(user_ref);
+        if key.and_then(|key| self.table.get(key)).is_none() {
+            let id = ExecIdText(stamp.id, out.partition);
+            out.send_news(format_args!(
+                "the order or instrument of the fill with ExecID {id} and match number {match_number} is not known. \
+                 In the instrument's units, its quantity is {quantity} and its price {price}"
+            ));
+        }
+        let Some(key) = key else { return };
         let trade = Trade { key, user_ref, match_number, exec_id: stamp.id, quantity, price };
         let order = &mut self.table[key];
         (order.executed, order.open) = (order.executed.saturating_add(quantity), order.open.saturating_sub(quantity));
@@ -308,6 +322,10 @@ impl Orders {
             let text = if is(CancelReason::User) { "reduced through OUCH" } else { text };
             return restate(out, order, stamp, Restatement::PartialDecline, text);
         }
+        let is_reached = order.replace.is_some() && order.replace_quantity.is_some_and(|it| it <= order.executed);
+        if is(CancelReason::User) && is_reached {
+            return self.end_by_replace(key, stamp, out);
+        }
         let has_expired = is(CancelReason::Closed) || is(CancelReason::Timeout);
         let (kind, status) =
             if has_expired { (ExecType::Expired, Status::Expired) } else { (ExecType::Canceled, Status::Canceled) };
@@ -320,7 +338,22 @@ impl Orders {
                 None => fields.bytes(tag::TEXT, text),
             };
         });
+        self.table[key].canceled = Some((stamp.id, original));
         self.end(key, text, out);
+    }
+
+    /// A replace to CumQty or less leaves the order filled, as in FIX 4.4's state matrices C.3.b and C.3.c.
+    fn end_by_replace(&mut self, key: Key, stamp: Stamp, out: &mut Output) {
+        let id = self.table.take_replace(key).expect("the caller has checked it");
+        let previous = self.table.rename(key, id);
+        let order = &mut self.table[key];
+        order.set_open(order.executed, 0);
+        order.status = Status::Filled;
+        report::execution(out, order, ExecType::Replaced, stamp, |fields, _| {
+            fields.bytes(tag::ORIG_CL_ORD_ID, &previous.text);
+        });
+        order.canceled = Some((stamp.id, Some(previous)));
+        self.end(key, "the order was filled", out);
     }
 
     fn handle_priority_update(&mut self, message: &PriorityUpdateView, stamp: Stamp, out: &mut Output) {
@@ -340,17 +373,27 @@ impl Orders {
         let (user_ref, match_number) =
             (user_ref(message.appendage(), message.user_ref_num()), message.match_number().0);
         let trade = self.trades.iter().find(|it| (it.match_number, it.user_ref) == (match_number, user_ref));
-        if let Some((trade, order)) = trade.and_then(|trade| Some((trade, self.table.get(trade.key)?))) {
-            let broken = ExecIdText(trade.exec_id, out.partition);
-            return report::execution(out, order, ExecType::TradeCancel, stamp, |fields, scale| {
-                trade.write(fields.display(tag::EXEC_REF_ID, broken).bytes(tag::TEXT, TEXT), scale);
-            });
+        if let Some(trade) = trade.filter(|trade| self.table.get(trade.key).is_some()) {
+            return self.cancel_trade(trade, stamp, TEXT, out);
         }
         let id = ClientId::from_wire(message.client_order_id(), user_ref);
         let order = Absent { id: &id.text, ..Absent::default() };
         report::without_order(out, &order, ExecType::TradeCancel, stamp, |fields| {
             fields.uint(tag::SECONDARY_EXEC_ID, match_number).bytes(tag::TEXT, TEXT);
         });
+    }
+
+    pub(super) fn cancel_trade(&self, trade: &Trade, stamp: Stamp, text: &str, out: &mut Output) {
+        let canceled = ExecIdText(trade.exec_id, out.partition);
+        match self.table.get(trade.key) {
+            Some(order) => report::execution(out, order, ExecType::TradeCancel, stamp, |fields, scale| {
+                trade.write(fields.display(tag::EXEC_REF_ID, canceled).bytes(tag::TEXT, text), scale);
+            }),
+            None => report::without_order(out, &Absent::default(), ExecType::TradeCancel, stamp, |fields| {
+                fields.display(tag::EXEC_REF_ID, canceled).uint(tag::SECONDARY_EXEC_ID, trade.match_number);
+                fields.bytes(tag::TEXT, text);
+            }),
+        }
     }
 
     /// Rejects every unanswered request. The venue has handled all that it received on earlier connections.
@@ -375,7 +418,7 @@ impl Orders {
             let stamp = self.stamps.next_local(out);
             self.reject_order(key, &lost(), stamp, out);
         } else {
-            self.has_gap = true;
+            self.abandon(key, out);
         }
     }
 
@@ -400,7 +443,7 @@ impl Orders {
     }
 
     /// Call this after an order's last report. The venue will ignore the requests about it that are still pending.
-    fn end(&mut self, key: Key, why: &str, out: &mut Output) {
+    pub(super) fn end(&mut self, key: Key, why: &str, out: &mut Output) {
         let order = &self.table[key];
         if order.replace.is_some() || order.cancel.is_some() {
             let refusal = Refusal::new(Reason::TooLate, why);

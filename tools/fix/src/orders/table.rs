@@ -1,14 +1,17 @@
 //! A session's orders: all live ones, and the last that have ended.
 //!
-//! **Invariant:** memory is proportional to the live orders plus [`RETIRED_MAX`], however many orders and replaces came before.
+//! **Invariant:** memory is proportional to the live orders plus [`RETIRED_MAX`], plus a bounded set of the day's
+//! ClOrdIDs.
 
+use super::report::ExecId;
 use super::request::ClientId;
 use super::terms::Instructions;
+use super::used_ids::UsedIds;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::ops::{Index, IndexMut};
 
-/// How many ClOrdIDs are kept after they have stopped naming a live order, for status requests and to detect duplicates.
+/// How many ClOrdIDs are kept after they have stopped naming a live order, for status requests.
 pub const RETIRED_MAX: usize = 4096;
 
 /// Identifies an order with all its replacements. Keys ascend, and are never reused.
@@ -28,7 +31,7 @@ pub enum Status {
 }
 
 /// Prices and quantities are in the instrument's units.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Order {
     pub id: ClientId,
     /// UserRefIdx × 2^32 + UserRefNum.
@@ -50,15 +53,21 @@ pub struct Order {
     pub open: u32,
     /// The sum of price × quantity over the executions; `None` if some were missed.
     pub notional: Option<i64>,
-    /// The unanswered replace, with its UserRefNum.
+    /// The unanswered replace, with its UserRefNum. That is 0 if it was sent as a cancel.
     pub replace: Option<(u32, ClientId)>,
+    /// The total quantity of that replace.
+    #[serde(default)]
+    pub replace_quantity: Option<u32>,
+    /// The message that cancelled it, and the ClOrdID before a requested cancel. Data loss at the venue can undo both.
+    #[serde(default)]
+    pub canceled: Option<(ExecId, Option<ClientId>)>,
     /// The unanswered cancel.
     pub cancel: Option<ClientId>,
     /// The restatement in progress has not listed it yet.
     pub is_unconfirmed: bool,
 }
 
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Table {
     orders: BTreeMap<Key, Box<Order>>,
     next_key: Key,
@@ -70,9 +79,11 @@ pub struct Table {
     by_id: HashMap<u128, Key>,
     /// Oldest first.
     retired: VecDeque<Retired>,
+    #[serde(default)]
+    used_ids: UsedIds,
 }
 
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 struct Retired {
     id: u128,
     key: Key,
@@ -87,6 +98,11 @@ impl Order {
 
     pub fn has_unanswered(&self) -> bool {
         self.status == Status::PendingNew || self.cancel.is_some() || self.replace.is_some()
+    }
+
+    fn has_id(&self, index: u128) -> bool {
+        let ids = [Some(&self.id), self.cancel.as_ref(), self.replace.as_ref().map(|it| &it.1)];
+        ids.into_iter().flatten().any(|id| index_of(id) == index)
     }
 
     /// Takes the quantities of an order that is open at the venue.
@@ -104,7 +120,7 @@ impl Table {
         let key = self.next_key;
         self.next_key += 1;
         self.by_user_ref.insert(order.user_ref, key);
-        self.by_id.insert(index_of(&order.id), key);
+        self.add_id(&order.id, key);
         self.orders.insert(key, Box::new(order));
         key
     }
@@ -117,6 +133,30 @@ impl Table {
     /// The order that has, had or is about to have this ClOrdID.
     pub fn find(&self, id: &ClientId) -> Option<Key> {
         self.by_id.get(&index_of(id)).copied().filter(|key| self.get(*key).is_some())
+    }
+
+    /// As [`Self::find`], but without the ClOrdIDs of earlier trading days that are free again.
+    pub fn find_today(&self, id: &ClientId) -> Option<Key> {
+        let index = index_of(id);
+        self.find(id).filter(|key| self.used_ids.contains(index) || (self[*key].is_live() && self[*key].has_id(index)))
+    }
+
+    pub fn is_used(&self, id: &ClientId) -> bool {
+        self.used_ids.contains(index_of(id)) || self.find_today(id).is_some()
+    }
+
+    /// For the ClOrdID of a request that names no order.
+    pub fn mark_used(&mut self, id: &ClientId) {
+        self.by_id.remove(&index_of(id));
+        self.used_ids.insert(index_of(id));
+    }
+
+    pub fn mark_all_used(&mut self) {
+        self.by_id.keys().for_each(|id| self.used_ids.insert(*id));
+    }
+
+    pub fn begin_day(&mut self) {
+        self.used_ids = UsedIds::default();
     }
 
     pub fn find_live(&self, user_ref: u64) -> Option<Key> {
@@ -141,13 +181,16 @@ impl Table {
         self.iter().filter(|(_, order)| order.is_live() && matches(order)).map(|(key, _)| key).collect()
     }
 
-    pub fn begin_cancel(&mut self, key: Key, id: ClientId) {
-        self.by_id.insert(index_of(&id), key);
+    pub fn begin_cancel(&mut self, key: Key, mut id: ClientId) {
+        id.echo.inherit(&self[key].id.echo);
+        self.add_id(&id, key);
         self[key].cancel = Some(id);
     }
 
-    pub fn begin_replace(&mut self, key: Key, number: u32, id: ClientId) {
-        self.by_id.insert(index_of(&id), key);
+    pub fn begin_replace(&mut self, key: Key, number: u32, quantity: u32, mut id: ClientId) {
+        id.echo.inherit(&self[key].id.echo);
+        self.add_id(&id, key);
+        self[key].replace_quantity = Some(quantity);
         self.by_replace.insert(number, key);
         self[key].replace = Some((number, id));
     }
@@ -160,8 +203,9 @@ impl Table {
     }
 
     /// Gives the order a new current ClOrdID, and returns the previous one.
-    pub fn rename(&mut self, key: Key, id: ClientId) -> ClientId {
-        self.by_id.insert(index_of(&id), key);
+    pub fn rename(&mut self, key: Key, mut id: ClientId) -> ClientId {
+        id.echo.inherit(&self[key].id.echo);
+        self.add_id(&id, key);
         let previous = std::mem::replace(&mut self[key].id, id);
         self.retire(key, &previous);
         previous
@@ -187,15 +231,32 @@ impl Table {
         self.push_retired(Retired { id, key, is_last: true });
     }
 
+    /// Makes everything open that is not executed, also if the order has ended.
+    pub fn revive(&mut self, key: Key) {
+        if let Some((_, Some(id))) = self[key].canceled.take() {
+            self.rename(key, id);
+        }
+        let order = &mut self[key];
+        order.set_open(order.executed, order.quantity.saturating_sub(order.executed));
+        let user_ref = order.user_ref;
+        self.by_user_ref.insert(user_ref, key);
+    }
+
+    fn add_id(&mut self, id: &ClientId, key: Key) {
+        self.by_id.insert(index_of(id), key);
+        self.used_ids.insert(index_of(id));
+    }
+
     fn push_retired(&mut self, retired: Retired) {
         if self.retired.len() >= RETIRED_MAX
             && let Some(oldest) = self.retired.pop_front()
         {
-            // Another OUCH client of the user may reuse ids.
-            if self.by_id.get(&oldest.id) == Some(&oldest.key) {
+            // The order may have been revived, and the id may have been used again.
+            let live = self.orders.get(&oldest.key).filter(|order| order.is_live() || retired.key == oldest.key);
+            if self.by_id.get(&oldest.id) == Some(&oldest.key) && !live.is_some_and(|order| order.has_id(oldest.id)) {
                 self.by_id.remove(&oldest.id);
             }
-            if oldest.is_last {
+            if oldest.is_last && live.is_none() {
                 self.orders.remove(&oldest.key);
             }
         }

@@ -2,6 +2,7 @@
 
 pub use crate::message::tag::*;
 
+pub const ACCOUNT: u32 = 1;
 pub const AVG_PX: u32 = 6;
 pub const CL_ORD_ID: u32 = 11;
 pub const CUM_QTY: u32 = 14;
@@ -30,12 +31,16 @@ pub const NO_MISC_FEES: u32 = 136;
 pub const MISC_FEE_AMT: u32 = 137;
 pub const MISC_FEE_CURR: u32 = 138;
 pub const MISC_FEE_TYPE: u32 = 139;
-pub const EXEC_TYPE: u32 = 150;
 pub const LEAVES_QTY: u32 = 151;
 pub const CASH_ORDER_QTY: u32 = 152;
 pub const EXEC_RESTATEMENT_REASON: u32 = 378;
 pub const BUSINESS_REJECT_REASON: u32 = 380;
 pub const CXL_REJ_RESPONSE_TO: u32 = 434;
+pub const PARTY_ID_SOURCE: u32 = 447;
+pub const PARTY_ID: u32 = 448;
+pub const PARTY_ROLE: u32 = 452;
+pub const NO_PARTY_IDS: u32 = 453;
+pub const PARTY_SUB_ID: u32 = 523;
 /// Has the match number. FIX 4.4 does not allow TrdMatchID (880) in an ExecutionReport.
 pub const SECONDARY_EXEC_ID: u32 = 527;
 pub const ORDER_CAPACITY: u32 = 528;
@@ -45,5 +50,7 @@ pub const MASS_CANCEL_REJECT_REASON: u32 = 532;
 pub const MASS_STATUS_REQ_ID: u32 = 584;
 pub const MASS_STATUS_REQ_TYPE: u32 = 585;
 pub const ORD_STATUS_REQ_ID: u32 = 790;
+pub const NO_PARTY_SUB_IDS: u32 = 802;
+pub const PARTY_SUB_ID_TYPE: u32 = 803;
 pub const LAST_LIQUIDITY_IND: u32 = 851;
 pub const LAST_RPT_REQUESTED: u32 = 912;

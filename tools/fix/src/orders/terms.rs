@@ -5,8 +5,7 @@
 
 use super::report::{Reason, Refusal};
 use super::request::OrderRequest;
-use super::send;
-use crate::Output;
+
 use lockstep_record::{Amount, Price, Scale};
 use lockstep_runtime::notation::Decimal;
 use lockstep_wire::Field;
@@ -36,10 +35,15 @@ mod tif {
 }
 
 /// An instrument's Trading Terms.
-#[derive(Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Terms {
-    pub values: TradingTerms,
-    pub scale: Scale,
+    pub symbol: [u8; 8],
+    pub scale: [u8; 2],
+    tick_size: u32,
+    lot_size: u32,
+    price_min: i64,
+    price_max: i64,
+    quantity_max: u32,
     /// Counts the terms that the session has received.
     pub number: u64,
     /// The venue has accepted an order since, so the scale can no longer change. The other values can.
@@ -64,13 +68,19 @@ pub struct Instructions {
     pub cash: Option<u128>,
 }
 
-/// Requests the Trading Terms of a symbol or name of at most [`NAME_LENGTH_MAX`] bytes.
-pub fn query_terms(out: &mut Output, name: &[u8]) {
-    let mut padded = [b' '; NAME_LENGTH_MAX];
-    padded[..name.len()].copy_from_slice(name);
+/// Writes an Account Query for the Trading Terms of a symbol or name of at most [`NAME_LENGTH_MAX`] bytes, for the
+/// Session Terms, or for both. Returns its length.
+pub fn encode_query(name: Option<&[u8]>, wants_session_terms: bool, bytes: &mut [u8]) -> usize {
     let mut options = AppendageBuffer::new();
-    push(&mut options, OptionTag::INSTRUMENT, padded);
-    send(out, |bytes| AccountQuery {}.encode(options.appendage(), bytes));
+    if let Some(name) = name {
+        let mut padded = [b' '; NAME_LENGTH_MAX];
+        padded[..name.len()].copy_from_slice(name);
+        push(&mut options, OptionTag::INSTRUMENT, padded);
+    }
+    if wants_session_terms {
+        push(&mut options, OptionTag::SESSION_TERMS, b'Y');
+    }
+    AccountQuery {}.encode(options.appendage(), bytes)
 }
 
 pub fn push(options: &mut AppendageBuffer, tag: OptionTag, value: impl Field) {
@@ -122,22 +132,31 @@ pub fn check_combination(order: &OrderRequest, now_ns: u64) -> Result<(), Refusa
 impl Terms {
     /// `None` if this release does not know the scale.
     pub fn new(values: TradingTerms, number: u64) -> Option<Self> {
-        Some(Self { values, scale: Scale::from_bytes(values.scale)?, number, is_scale_fixed: false })
+        Scale::from_bytes(values.scale).map(|_| Self {
+            symbol: values.symbol,
+            scale: values.scale,
+            tick_size: values.tick_size,
+            lot_size: values.lot_size,
+            price_min: values.price_min.0,
+            price_max: values.price_max.0,
+            quantity_max: values.quantity_max,
+            number,
+            is_scale_fixed: false,
+        })
+    }
+
+    fn scale(&self) -> Scale {
+        Scale::from_bytes(self.scale).expect("the constructor has checked it")
     }
 
     /// Returns the total quantity and the instructions of an order whose chain has `executed` so far. The quantity is 0
     /// if only CashOrderQty limits it.
     pub fn convert(&self, order: &OrderRequest, executed: u32) -> Result<(u32, Instructions), Refusal> {
-        let real = |units: u32| Decimal::quantity(units, self.scale).trimmed();
-        let total = order.quantity.map(|it| self.quantity("OrderQty", it, self.values.quantity_max)).transpose()?;
-        if let Some(total) = total.filter(|total| *total <= executed) {
-            let text = format!("OrderQty {} must be above CumQty {}", real(total), real(executed));
-            return Err(Refusal::new(Reason::TooLate, text));
-        }
+        let real = |units: u32| Decimal::quantity(units, self.scale()).trimmed();
+        let total = order.quantity.map(|it| self.quantity("OrderQty", it, self.quantity_max)).transpose()?;
         let total = total.unwrap_or(0);
         let open = total.saturating_sub(executed);
-        let max_floor =
-            order.max_floor.map(|it| self.quantity("MaxFloor", it, self.values.quantity_max)).transpose()?;
+        let max_floor = order.max_floor.map(|it| self.quantity("MaxFloor", it, self.quantity_max)).transpose()?;
         if let Some(floor) = max_floor.filter(|floor| u64::from(*floor) * 100 < u64::from(total)) {
             let text = format!("MaxFloor {} must be at least a hundredth of OrderQty {}", real(floor), real(total));
             return Err(Refusal::new(Reason::Quantity, text));
@@ -157,10 +176,10 @@ impl Terms {
     }
 
     fn quantity(&self, field: &str, value: Decimal, max: u32) -> Result<u32, Refusal> {
-        let lot = self.values.lot_size;
+        let lot = self.lot_size;
         let is_valid = |units: &u32| (1..=max).contains(units) && units.is_multiple_of(lot);
-        value.to_quantity(self.scale).ok().filter(is_valid).ok_or_else(|| {
-            let [lot, max] = [lot, max].map(|units| Decimal::quantity(units, self.scale).trimmed());
+        value.to_quantity(self.scale()).ok().filter(is_valid).ok_or_else(|| {
+            let [lot, max] = [lot, max].map(|units| Decimal::quantity(units, self.scale()).trimmed());
             let text = format!("{field} {value} must be a multiple of the lot size {lot}, from {lot} to {max}");
             Refusal::new(Reason::Quantity, text)
         })
@@ -168,10 +187,10 @@ impl Terms {
 
     /// The range excludes the market prices, so a limit order never becomes a market order.
     fn price(&self, field: &str, value: Decimal) -> Result<i64, Refusal> {
-        let (tick, min, max) = (i64::from(self.values.tick_size), self.values.price_min.0, self.values.price_max.0);
+        let [tick, min, max] = [self.tick_size.into(), self.price_min, self.price_max];
         let is_valid = |units: &i64| (min..=max).contains(units) && units.checked_rem(tick) == Some(0);
-        value.to_price(self.scale).ok().filter(is_valid).ok_or_else(|| {
-            let [tick, min, max] = [tick, min, max].map(|units| Decimal::price(units, self.scale).trimmed());
+        value.to_price(self.scale()).ok().filter(is_valid).ok_or_else(|| {
+            let [tick, min, max] = [tick, min, max].map(|units| Decimal::price(units, self.scale()).trimmed());
             let text = format!("{field} {value} must be a multiple of the tick size {tick}, from {min} to {max}");
             Refusal::new(Reason::Other, text)
         })

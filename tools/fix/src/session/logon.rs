@@ -5,12 +5,16 @@ use crate::message::{Message, Reject, tag};
 use crate::time::{Now, SECOND_NS};
 
 const HEARTBEAT_S_MAX: u64 = 300;
+/// An engine that has reset its numbers spends one on each Logon that does not arrive or is refused.
+const DAILY_FIRST_MAX: u64 = 64;
 
 #[derive(Clone, Debug)]
 pub struct Logon {
     pub sender_comp_id: Vec<u8>,
     pub seq_num: u64,
     pub sending_ns: u64,
+    /// The monotonic time at which it was read.
+    pub received_ns: u64,
     pub heartbeat_s: u64,
     pub has_reset_flag: bool,
 }
@@ -30,9 +34,11 @@ pub enum LogonError {
     #[error("MsgSeqNum too low, expecting {expected} but received {received}")]
     TooLow { expected: u64, received: u64 },
     #[error(
-        "the venue has no sequence numbers for this session: log on with ResetSeqNumFlag (141) = Y, then request \
-         the status of your orders"
+        "MsgSeqNum too low, expecting {expected} but received {received}; to restart at 1, log on with ResetSeqNumFlag \
+         (141) = Y"
     )]
+    LogonTooLow { expected: u64, received: u64 },
+    #[error("the venue has no sequence numbers for this session: log on with ResetSeqNumFlag (141) = Y")]
     UnknownNumbers,
 }
 
@@ -60,6 +66,7 @@ impl Logon {
             sender_comp_id: message.required(tag::SENDER_COMP_ID)?.to_vec(),
             seq_num: message.required_uint(tag::MSG_SEQ_NUM)?,
             sending_ns,
+            received_ns: now.monotonic_ns,
             heartbeat_s: message.required_uint(tag::HEART_BT_INT)?,
             has_reset_flag: message.flag(tag::RESET_SEQ_NUM_FLAG),
         };
@@ -76,25 +83,30 @@ impl Logon {
 
 impl SessionState {
     /// Whether [`Session::accept`](super::Session::accept) would accept this Logon.
-    pub fn check(&self, logon: &Logon, now: Now) -> Result<(), LogonError> {
-        if self.restarts(logon, now) {
+    pub fn check(&self, logon: &Logon) -> Result<(), LogonError> {
+        if self.restarts(logon) {
             Ok(())
         } else if self.first_day.is_none() {
             // Requesting a resend instead could enter old orders a second time.
             Err(LogonError::UnknownNumbers)
         } else if logon.seq_num < self.next_inbound {
-            Err(LogonError::TooLow { expected: self.next_inbound, received: logon.seq_num })
+            Err(LogonError::LogonTooLow { expected: self.next_inbound, received: logon.seq_num })
         } else {
             Ok(())
         }
     }
 
-    /// Engines with a daily schedule begin at 1 without the flag, so that is accepted once per date.
-    pub(super) fn restarts(&self, logon: &Logon, now: Now) -> bool {
-        logon.seq_num == 1 && (logon.has_reset_flag || self.first_day != Some(day(now)))
+    /// Engines with a daily schedule restart without the flag, so that is accepted once per date. The date is the
+    /// client's, because its clock decides when it resets.
+    pub(super) fn restarts(&self, logon: &Logon) -> bool {
+        let is_low = logon.seq_num == 1 || (logon.seq_num < self.next_inbound && logon.seq_num <= DAILY_FIRST_MAX);
+        match self.first_day {
+            Some(first_day) => logon.has_reset_flag || (is_low && first_day != day(logon.sending_ns)),
+            None => logon.seq_num == 1,
+        }
     }
 }
 
-pub(super) fn day(now: Now) -> u64 {
-    now.unix_ns / (86_400 * SECOND_NS)
+pub(super) fn day(unix_ns: u64) -> u64 {
+    unix_ns / (86_400 * SECOND_NS)
 }

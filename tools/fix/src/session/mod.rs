@@ -6,16 +6,18 @@
 mod logon;
 mod resend;
 mod sender;
+mod state;
 #[cfg(test)]
 mod tests;
 mod validate;
 
 pub use logon::{Logon, LogonError};
-pub use sender::{Counts, Sender};
+pub use sender::{Counts, ROUTING_TAGS, Sender};
+pub use state::{Numbers, SessionState};
 
 use crate::message::{BODY_LENGTH_MAX, Frame, Message, Reject, RejectReason, parse_uint, tag};
 use crate::time::{Now, SECOND_NS};
-use resend::ResendBuffer;
+
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -23,9 +25,15 @@ const BEGIN_STRING: &[u8] = b"FIX.4.4";
 /// Limits the messages that wait behind a sequence gap. Further ones are dropped: the ResendRequest covers them too.
 const EARLY_MESSAGES_MAX: usize = 64;
 /// Far above any real number, and low enough that counting on cannot overflow.
-const SEQ_NUM_MAX: u64 = i64::MAX as u64;
+pub const SEQ_NUM_MAX: u64 = i64::MAX as u64;
 /// How long the confirmation of a Logout waits for the answers to earlier requests.
 const LOGOUT_TIMEOUT_NS: u64 = 10 * SECOND_NS;
+
+/// A client that has received nothing for this many heartbeat intervals disconnects. So any message from it confirms
+/// what was written before that.
+const CONFIRM_HEARTBEATS: u64 = 3;
+/// A Logout without a Text confirms what was written this long before it. A client may close without reading the rest.
+const CONFIRM_LOGOUT_NS: u64 = SECOND_NS;
 
 /// The consumer of application messages.
 pub trait Application {
@@ -39,7 +47,7 @@ pub trait Application {
     fn handle_message(&mut self, message: &Message, client: &mut Sender, now: Now) -> Result<(), Reject>;
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Settings {
     /// The venue's CompID.
     pub comp_id: String,
@@ -48,15 +56,6 @@ pub struct Settings {
     pub stale_after_ns: u64,
     /// For the application: the partition that the translator serves.
     pub partition: u8,
-}
-
-/// What outlives a connection.
-#[derive(Debug, Default, Serialize, Deserialize)]
-pub struct SessionState {
-    /// The UTC date on which the numbers began at 1, in days since 1970. `None`: the numbers are unknown.
-    first_day: Option<u64>,
-    next_inbound: u64,
-    sent: ResendBuffer,
 }
 
 /// An outstanding ResendRequest.
@@ -90,23 +89,17 @@ pub struct Session {
     test_request_ns: Option<u64>,
     /// When the client's unconfirmed Logout arrived.
     logout_ns: Option<u64>,
+    /// What the journal has.
+    recorded: Numbers,
 }
 
 impl Session {
     /// Answers the Logon of an authenticated client, with a Logout if [`SessionState::check`] fails.
     pub fn accept(state: SessionState, logon: &Logon, settings: &Settings, now: Now) -> Self {
-        let (verdict, restarts) = (state.check(logon, now), state.restarts(logon, now));
-        let mut this = Self {
-            sender: Sender::new(settings, &logon.sender_comp_id, state.sent),
-            first_day: state.first_day,
-            next_inbound: state.next_inbound,
-            early: BTreeMap::new(),
-            gap: None,
-            heartbeat_ns: 0,
-            received_ns: now.monotonic_ns,
-            test_request_ns: None,
-            logout_ns: None,
-        };
+        let verdict = state.check(logon);
+        let restarts = state.restarts(logon);
+        let mut this = Self::new(state, &logon.sender_comp_id, settings);
+        this.received_ns = now.monotonic_ns;
         match verdict {
             Ok(()) => this.log_on(logon, restarts, now),
             Err(error) => this.sender.log_out(&error.to_string(), now),
@@ -114,8 +107,58 @@ impl Session {
         this
     }
 
-    pub fn into_state(self) -> SessionState {
-        SessionState { first_day: self.first_day, next_inbound: self.next_inbound, sent: self.sender.into_sent() }
+    fn new(state: SessionState, client: &[u8], settings: &Settings) -> Self {
+        Self {
+            sender: Sender::new(settings, client, state.sent),
+            first_day: state.first_day,
+            next_inbound: state.next_inbound,
+            early: BTreeMap::new(),
+            gap: None,
+            heartbeat_ns: 0,
+            received_ns: 0,
+            test_request_ns: None,
+            logout_ns: None,
+            recorded: Numbers::default(),
+        }
+    }
+
+    /// Whether messages wait behind a sequence gap.
+    pub fn has_gap(&self) -> bool {
+        !self.early.is_empty()
+    }
+
+    /// Makes a live client send something.
+    pub fn send_test_request(&mut self, now: Now) {
+        // Nothing may be sent in the middle of a resend.
+        if self.sender.ending().is_none() && !self.sender.is_congested() {
+            self.sender.send_admin("1", now, |fields| _ = fields.bytes(tag::TEST_REQ_ID, "TEST"));
+        }
+    }
+
+    /// Whether the response to our Logout is still to come.
+    pub fn awaits_logout(&self) -> bool {
+        self.sender.awaits_logout
+    }
+
+    /// Takes the place of [`Self::handle_bytes`] after our Logout. It consumes the numbers of Heartbeats and of the
+    /// response, so that the next Logon has no gap. Anything else is requested again then.
+    pub fn handle_last_bytes(&mut self, bytes: &[u8], now: Now) -> usize {
+        let mut consumed = 0;
+        while self.sender.awaits_logout {
+            consumed += match Frame::split(&bytes[consumed..]) {
+                Frame::Incomplete => break,
+                Frame::TooLong => bytes.len() - consumed,
+                Frame::Garbled(length) => length,
+                Frame::Message(message) => {
+                    if matches!(message.msg_type(), b"0" | b"5") && self.first_day.is_some() {
+                        self.consume_if_next(message.seq_num(), now);
+                    }
+                    self.sender.awaits_logout = message.msg_type() != b"5";
+                    message.frame().len()
+                }
+            };
+        }
+        consumed
     }
 
     /// Handles messages from the front of `bytes`, and returns how many bytes it has consumed. Call it also without new bytes
@@ -160,6 +203,7 @@ impl Session {
 
     /// Sends a Heartbeat or a TestRequest if one is due, and ends the connection of a client that does not answer.
     pub fn poll_timers(&mut self, now: Now) {
+        self.sender.note_written(now);
         let timeout_ns = self.heartbeat_ns + self.heartbeat_ns / 5;
         let since = |ns: u64| now.monotonic_ns.saturating_sub(ns);
         if let Some(sent_ns) = self.test_request_ns {
@@ -170,7 +214,7 @@ impl Session {
             // Nothing may be sent in the middle of a resend.
         } else if since(self.received_ns) >= timeout_ns {
             self.test_request_ns = Some(now.monotonic_ns);
-            self.sender.send_admin("1", now, |fields| _ = fields.bytes(tag::TEST_REQ_ID, "TEST"));
+            self.send_test_request(now);
         } else if since(self.sender.sent_ns()) >= self.heartbeat_ns {
             self.sender.send_admin("0", now, |_| {});
         }
@@ -191,9 +235,11 @@ impl Session {
 
     fn log_on(&mut self, logon: &Logon, restarts: bool, now: Now) {
         if restarts {
-            (self.first_day, self.next_inbound, self.gap) = (Some(logon::day(now)), 1, None);
+            self.first_day = Some(logon::day(logon.sending_ns));
+            self.next_inbound = 1;
+            self.gap = None;
             self.early.clear();
-            self.sender.reset(logon.sending_ns);
+            self.sender.restart(logon.sending_ns, now);
         }
         self.heartbeat_ns = logon.heartbeat_s * SECOND_NS;
         self.sender.send_admin("A", now, |fields| {
@@ -203,6 +249,7 @@ impl Session {
             }
         });
         self.consume_handled(logon.seq_num, now);
+        self.sender.repeat_fills(now);
     }
 
     /// Handles the message that has waited behind a gap, if it is next.
@@ -234,10 +281,14 @@ impl Session {
             self.sender.reject(message, reject, now);
             return self.log_out(&reject.reason.to_string(), now);
         }
+        self.sender.confirm(CONFIRM_HEARTBEATS * self.heartbeat_ns, now);
         let outcome = match message.msg_type() {
             // These four are handled whatever their number. Otherwise a gap on each side would block both.
             b"5" => {
                 self.consume_if_next(seq_num, now);
+                if message.get(tag::TEXT).is_none() {
+                    self.sender.confirm(CONFIRM_LOGOUT_NS, now);
+                }
                 self.logout_ns.get_or_insert(now.monotonic_ns);
                 Ok(())
             }

@@ -1,10 +1,15 @@
 //! The outbound sequence number, and the latest messages that a ResendRequest may ask for.
 
+use crate::journal::take;
+use crate::message::tag;
+use ironfix_tagvalue::Decoder;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 /// A number without a stored message belongs to a session-level message, unless it is at most `evicted`.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
 pub struct ResendBuffer {
     /// The number of the latest outbound message.
     pub last: u64,
@@ -12,14 +17,51 @@ pub struct ResendBuffer {
     pub evicted: u64,
     /// The SendingTime of the Logon with which the numbers began at 1.
     pub began_ns: u64,
-    /// In the order of their numbers.
+    /// The client has received all messages up to this number.
+    pub confirmed: u64,
+    /// Unconfirmed fills whose numbers are no longer valid. They are sent again after the next Logon.
+    pub repeats: Vec<StoredFrame>,
+    /// Some of those may have been evicted.
+    pub lacks_repeats: bool,
+    /// In the order of their numbers. Release 0.2.0 stored them as JSON; see [`Self::write_messages`].
+    #[serde(skip_serializing)]
     messages: VecDeque<(u64, StoredFrame)>,
     bytes: usize,
 }
 
 impl ResendBuffer {
-    pub fn new(began_ns: u64) -> Self {
-        Self { began_ns, ..Self::default() }
+    /// Continues after the number `last`. If that is lower than before, the later messages can no longer be requested.
+    pub fn continue_after(&mut self, last: u64) {
+        let kept = self.messages.partition_point(|it| it.0 <= last);
+        for (seq_num, frame) in self.messages.drain(kept..) {
+            self.bytes -= frame.0.len();
+            if seq_num > self.confirmed && frame.concerns_a_fill() {
+                self.repeats.push(frame);
+            }
+        }
+        self.lacks_repeats |= self.evicted > self.confirmed.max(last);
+        self.last = last;
+        self.evicted = self.evicted.min(last);
+        self.confirmed = self.confirmed.min(last);
+    }
+
+    /// Appends each message's number (u64), length (u32) and bytes. As JSON they would take most of a checkpoint's
+    /// time.
+    pub fn write_messages(&self, out: &mut Vec<u8>) {
+        for (seq_num, frame) in &self.messages {
+            out.extend_from_slice(&seq_num.to_le_bytes());
+            out.extend_from_slice(&(frame.0.len() as u32).to_le_bytes());
+            out.extend_from_slice(&frame.0);
+        }
+    }
+
+    pub fn read_messages(&mut self, mut bytes: &[u8]) -> Option<()> {
+        while !bytes.is_empty() {
+            let seq_num = u64::from_le_bytes(take(&mut bytes)?);
+            let length = u32::from_le_bytes(take(&mut bytes)?);
+            self.messages.push_back((seq_num, StoredFrame(bytes.split_off(..length as usize)?.into())));
+        }
+        Some(())
     }
 
     /// Stores the message with the number `last`.
@@ -41,8 +83,17 @@ impl ResendBuffer {
 }
 
 /// Stored as a Latin-1 string: a ClOrdID need not be UTF-8, and an array of numbers would be three times as long.
-#[derive(Debug)]
-struct StoredFrame(Box<[u8]>);
+#[derive(Clone, Debug)]
+pub struct StoredFrame(pub Arc<[u8]>);
+
+impl StoredFrame {
+    /// Whether it is a trade, a trade cancel or News. A status request can replace every other report.
+    fn concerns_a_fill(&self) -> bool {
+        let mut decoder = Decoder::new(&self.0);
+        std::iter::from_fn(|| decoder.next_field().ok().flatten())
+            .any(|field| matches!((field.tag, field.value), (tag::MSG_TYPE, b"B") | (tag::EXEC_TYPE, b"F" | b"H")))
+    }
+}
 
 impl Serialize for StoredFrame {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {

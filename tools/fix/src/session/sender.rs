@@ -5,6 +5,7 @@
 use super::Settings;
 use super::resend::ResendBuffer;
 use crate::fields::Fields;
+use crate::journal::{Block, Kind, Record};
 use crate::message::{Message, Reject, tag};
 use crate::time::{Now, format_timestamp};
 use ironfix_tagvalue::Decoder;
@@ -13,8 +14,20 @@ use std::ops::Range;
 
 /// With this much unwritten, no input is handled. The output exceeds it by at most the responses to one batch.
 const CONGESTED_BYTES: usize = 64 << 10;
-/// OnBehalfOf and DeliverTo: CompID, SubID, LocationID. A Reject swaps them, so that a hub can route it back.
-const ROUTING_TAGS: [(u32, u32); 3] = [(115, 128), (116, 129), (144, 145)];
+/// The routing tags of a request, each with the tag that has its value in a response: the SubID and LocationID of
+/// Sender and Target, and the CompID, SubID and LocationID of OnBehalfOf and DeliverTo.
+pub const ROUTING_TAGS: [(u32, u32); 10] = [
+    (50, 57),
+    (57, 50),
+    (142, 143),
+    (143, 142),
+    (115, 128),
+    (128, 115),
+    (116, 129),
+    (129, 116),
+    (144, 145),
+    (145, 144),
+];
 
 /// Events since the metrics last took them.
 #[derive(Debug, Default)]
@@ -24,13 +37,20 @@ pub struct Counts {
     pub resent: u64,
     pub rejected: u64,
     pub garbled_bytes: u64,
+    pub notices: u64,
 }
 
 #[derive(Debug)]
 pub struct Sender {
     header: Header,
     fields: Fields,
-    sent: ResendBuffer,
+    pub(super) sent: ResendBuffer,
+    /// The records that are not in the journal yet.
+    pub(super) block: Block,
+    /// Monotonic times, each with the number up to which the socket had accepted all messages by then. Oldest first.
+    written: VecDeque<(u64, u64)>,
+    /// Our Logout has not been answered.
+    pub(super) awaits_logout: bool,
     resend_buffer_bytes: usize,
     /// The numbers that remain to be resent.
     resend: Range<u64>,
@@ -66,6 +86,9 @@ impl Sender {
             header: Header { venue: settings.comp_id.clone(), client: client.to_vec() },
             fields: Fields::default(),
             sent,
+            block: Block::default(),
+            written: VecDeque::new(),
+            awaits_logout: false,
             resend_buffer_bytes: settings.resend_buffer_bytes,
             resend: 0..0,
             unwritten: VecDeque::new(),
@@ -81,10 +104,39 @@ impl Sender {
         self.sent.push(self.fields.finish(), self.resend_buffer_bytes);
     }
 
+    /// Refuses a message that is not in the journal. The response is stored like a report: it may be the only answer to
+    /// an order.
+    pub fn send_response(&mut self, msg_type: &str, to: &Message, now: Now, body: impl FnOnce(&mut Fields)) {
+        let last_outbound = self.sent.last;
+        self.send_application(msg_type, now, |fields| {
+            for (received, returned) in ROUTING_TAGS {
+                fields.bytes(returned, to.get(received).unwrap_or_default());
+            }
+            body(fields);
+        });
+        let payload = self.fields.finish();
+        self.block.push(&Record { kind: Kind::Stored, last_outbound, unix_ns: now.unix_ns, value: 0, payload });
+    }
+
+    /// Tells the client about reports that are missing or void.
+    pub fn send_news(&mut self, text: std::fmt::Arguments, now: Now) {
+        self.counts.notices += 1;
+        self.send_application("B", now, |fields| {
+            fields.bytes(tag::HEADLINE, "Reconcile your orders and fills with drop copy");
+            fields.char(tag::LINES_OF_TEXT, b'1').display(tag::TEXT, text);
+        });
+    }
+
+    /// Adds an input to the journal. Call it before the input is handled.
+    pub(crate) fn record(&mut self, kind: Kind, now: Now, value: u64, payload: &[u8]) {
+        self.block.push(&Record { kind, last_outbound: self.sent.last, unix_ns: now.unix_ns, value, payload });
+    }
+
     /// Sends a Logout with this Text, and ends the connection.
     pub fn log_out(&mut self, text: &str, now: Now) {
         if self.ending.is_none() {
             self.send_admin("5", now, |fields| _ = fields.bytes(tag::TEXT, text));
+            self.awaits_logout = true;
             self.end(text);
         }
     }
@@ -148,14 +200,9 @@ impl Sender {
         self.end("the client logged out");
     }
 
-    /// A Reject is stored like a report: it may be the only answer to an order.
     pub(super) fn reject(&mut self, message: &Message, reject: Reject, now: Now) {
         self.counts.rejected += 1;
-        self.send_application("3", now, |fields| {
-            for (on_behalf_of, deliver_to) in ROUTING_TAGS {
-                fields.bytes(on_behalf_of, message.get(deliver_to).unwrap_or_default());
-                fields.bytes(deliver_to, message.get(on_behalf_of).unwrap_or_default());
-            }
+        self.send_response("3", message, now, |fields| {
             fields.uint(tag::REF_SEQ_NUM, message.seq_num()).display(tag::TEXT, reject.reason);
             if let Some(tag) = reject.tag {
                 fields.uint(tag::REF_TAG_ID, tag);
@@ -171,6 +218,8 @@ impl Sender {
         if !(1..=last).contains(&first) {
             return Err(Reject::value(tag::BEGIN_SEQ_NO));
         }
+        self.sent.confirmed = self.sent.confirmed.min(first - 1);
+        self.written.clear();
         self.resend = first..last + 1;
         self.continue_resend(now);
         Ok(())
@@ -205,8 +254,57 @@ impl Sender {
         }
     }
 
-    pub(super) fn reset(&mut self, began_ns: u64) {
-        self.sent = ResendBuffer::new(began_ns);
+    pub(super) fn restart(&mut self, began_ns: u64, now: Now) {
+        self.record(Kind::Restart, now, began_ns, &self.sent.confirmed.to_le_bytes());
+        self.sent.continue_after(0);
+        self.sent.began_ns = began_ns;
+        self.written.clear();
+    }
+
+    /// Sends the fills that a reset would otherwise lose, with PossResend.
+    pub(super) fn repeat_fills(&mut self, now: Now) {
+        self.record(Kind::Repeat, now, 0, &[]);
+        if std::mem::take(&mut self.sent.lacks_repeats) {
+            self.send_news(
+                format_args!("reports from before the reset have left the resend buffer, and may include fills"),
+                now,
+            );
+        }
+        for frame in std::mem::take(&mut self.sent.repeats) {
+            let mut decoder = Decoder::new(&frame.0);
+            let old = Vec::from_iter(std::iter::from_fn(|| decoder.next_field().ok().flatten()));
+            let msg_type = if old.iter().any(|field| field.tag == tag::HEADLINE) { "B" } else { "8" };
+            self.send_application(msg_type, now, |fields| {
+                fields.char(tag::POSS_RESEND, b'Y');
+                // Without the framing, and the header fields that are written again.
+                for field in old.iter().filter(|field| !matches!(field.tag, 8..=10 | 34 | 35 | 49 | 52 | 56 | 97)) {
+                    fields.bytes(field.tag, field.value);
+                }
+            });
+        }
+    }
+
+    pub(super) fn store(&mut self, frame: &[u8]) {
+        self.sent.last += 1;
+        self.sent.push(frame, self.resend_buffer_bytes);
+    }
+
+    /// Call this periodically.
+    pub(super) fn note_written(&mut self, now: Now) {
+        let noted = self.written.back().map_or(self.sent.confirmed, |it| it.1);
+        if self.unwritten.is_empty() && self.resend.is_empty() && self.ending.is_none() && self.sent.last > noted {
+            self.written.push_back((now.monotonic_ns, self.sent.last));
+        }
+    }
+
+    /// The client has received everything that was written at least `age_ns` ago.
+    pub(super) fn confirm(&mut self, age_ns: u64, now: Now) {
+        while let Some(&(written_ns, seq_num)) = self.written.front()
+            && written_ns + age_ns <= now.monotonic_ns
+        {
+            self.sent.confirmed = seq_num;
+            self.written.pop_front();
+        }
     }
 
     /// The venue's and the client's.
@@ -216,10 +314,6 @@ impl Sender {
 
     pub(super) fn sent_ns(&self) -> u64 {
         self.sent_ns
-    }
-
-    pub(super) fn into_sent(self) -> ResendBuffer {
-        self.sent
     }
 }
 

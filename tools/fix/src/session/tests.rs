@@ -51,10 +51,8 @@ impl Rig {
         Self { session, echo: Echo::default(), unread: Vec::new(), now }
     }
 
-    /// The state passes through its stored form.
     fn reconnect(self, seq_num: u64, logon: &str) -> Self {
-        let stored = serde_json::to_vec(&self.session.into_state()).unwrap();
-        Self::accept(serde_json::from_slice(&stored).unwrap(), seq_num, logon, self.now)
+        Self::accept(self.session.state(), seq_num, logon, self.now)
     }
 
     fn time(&self) -> String {
@@ -128,7 +126,7 @@ fn logon_continues_resets_or_is_refused_by_its_number() {
     assert_eq!(rig.send(2, "35=5"), ["1: 35=A|98=0|108=30", "2: 35=5"]);
 
     let mut rig = rig.reconnect(1, LOGON);
-    assert_eq!(rig.output(), ["3: 35=5|58=MsgSeqNum too low, expecting 3 but received 1"]);
+    assert!(rig.output()[0].starts_with("3: 35=5|58=MsgSeqNum too low, expecting 3 but received 1; to restart"));
     let mut rig = rig.reconnect(5, LOGON);
     assert_eq!(rig.output(), ["4: 35=A|98=0|108=30", "5: 35=2|7=3|16=0"]);
     assert_eq!(rig.send(3, "35=4|DUP|123=Y|36=5"), NOTHING);
@@ -140,6 +138,56 @@ fn logon_continues_resets_or_is_refused_by_its_number() {
     assert_eq!(rig.send(1, "35=A|98=0|108=5|141=Y"), ["1: 35=A|98=0|108=5|141=Y"], "also within a connection");
     rig.now.unix_ns += 86_400 * SECOND_NS;
     assert_eq!(rig.reconnect(1, LOGON).output(), ["1: 35=A|98=0|108=30"], "a daily schedule needs no flag");
+}
+
+/// Regression: QuickFIX resets at midnight, loses its first Logon, and was then refused for as long as yesterday's
+/// numbers lasted.
+#[test]
+fn daily_reset_may_begin_above_1() {
+    let mut rig = Rig::new();
+    rig.send(2, "35=4|36=2880");
+    rig.now.unix_ns += 86_400 * SECOND_NS;
+    let mut rig = rig.reconnect(2, LOGON);
+    assert_eq!(rig.output(), ["1: 35=A|98=0|108=30", "2: 35=2|7=1|16=0"]);
+    rig.send(1, "35=4|DUP|123=Y|36=3");
+    assert_eq!(rig.send(3, "35=D|11=a"), ["3: 35=8|11=a"]);
+}
+
+/// A fill that was in flight when a connection ended was lost if the next Logon reset the numbers.
+#[test]
+fn reset_repeats_the_fills_that_the_client_may_not_have() {
+    const RESET: &str = "35=A|98=0|108=30|141=Y";
+    let fill = |rig: &mut Rig, id| {
+        rig.session.sender.send_application("8", rig.now, |fields| _ = fields.bytes(17, id).char(150, b'F'));
+        rig.output();
+        rig.wait(0);
+    };
+    for (seconds, last, repeated) in
+        [(1, "35=5", "b"), (1, "35=5|58=timeout", "ab"), (89, "35=0", "ab"), (90, "35=0", "b")]
+    {
+        let mut rig = Rig::new();
+        fill(&mut rig, "a");
+        rig.send(2, "35=D|11=x");
+        rig.wait(seconds);
+        fill(&mut rig, "b");
+        rig.send(3, last);
+        let expected = (2..).zip(repeated.chars()).map(|(seq_num, id)| format!("{seq_num}: 35=8|97=Y|17={id}|150=F"));
+        assert_eq!(rig.reconnect(1, RESET).reconnect(1, RESET).output()[1..], Vec::from_iter(expected));
+    }
+    let mut rig = Rig::new();
+    (2..1200).for_each(|seq_num| _ = rig.send(seq_num, &format!("35=D|11={}", "x".repeat(1000))));
+    assert!(rig.reconnect(1, RESET).output()[1].contains("left the resend buffer"));
+}
+
+/// Regression: the response was not read, so each restart of the translator left a gap.
+#[test]
+fn response_to_our_logout_consumes_its_number() {
+    let mut rig = Rig::new();
+    rig.session.sender.log_out("stopping", rig.now);
+    assert!(rig.session.awaits_logout());
+    rig.session.handle_last_bytes(&[rig.message(2, "35=0"), rig.message(3, "35=5")].concat(), rig.now);
+    assert!(!rig.session.awaits_logout());
+    assert_eq!(rig.reconnect(4, LOGON).output(), ["3: 35=A|98=0|108=30"]);
 }
 
 #[test]

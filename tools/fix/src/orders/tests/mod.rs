@@ -4,6 +4,7 @@ mod random;
 mod recovery;
 mod rig;
 
+use super::forward::LISTING_STEP;
 use super::table::RETIRED_MAX;
 use crate::message::Reject;
 use crate::testing::{decode, encode};
@@ -54,7 +55,7 @@ fn a_fee_is_reported_in_its_own_asset() {
     let executed = Executed { timestamp: 0, user_ref_num: 1, quantity: 5, price, liquidity: b'A', match_number };
     let mut bytes = [0; OUTBOUND_LENGTH_MAX];
     let length = executed.encode(options.appendage(), &mut bytes);
-    rig.responses.0.push_back((99, bytes[..length].to_vec()));
+    rig.responses.unread.push_back((99, bytes[..length].to_vec()));
     rig.expect(&["150=F|17=DAY01-99|136=1|137=0.0000000000000015|138=BTC|139=4"]);
 }
 
@@ -133,6 +134,7 @@ fn an_invalid_order_is_rejected_with_its_limit_and_never_rounded() {
 #[test]
 fn a_reject_without_a_distinct_reason_says_whom_to_ask() {
     assert!(format!("{:?}", super::report::Refusal::of_venue(0x0F)).contains("ask its operator"));
+    assert!(format!("{:?}", super::report::Refusal::of_venue(0x115)).contains("ExceedsLimit"));
 }
 
 #[test]
@@ -165,6 +167,73 @@ fn changed_terms_apply_to_the_next_order() {
     rig.apply(&define_instrument(3, b"XBT     ", 1, 1).option(PartTag::SCALE, [4, 0]));
     rig.send("35=D|11=d|55=XBT|54=2|38=2|40=2|44=3").expect(&["150=0"]);
     rig.script("2 enter #1 B 2 XBT @market").expect(&["150=F|39=2|32=2|31=3"]);
+}
+
+/// Regression: after a symbol had moved to an instrument with other decimals, a sell at 50 traded at 0.50.
+#[test]
+fn without_reserved_names_no_order_uses_cached_terms() {
+    let mut rig = Rig::without_session_terms();
+    rig.send("35=D|11=a|55=BTC-USD-PERPETUAL|54=1|38=1|40=2|44=1").expect(&["150=0"]);
+    rig.apply(
+        &define_instrument(3, b"XBT     ", 1, 1)
+            .option(PartTag::SCALE, [2, -5_i8 as u8])
+            .option(PartTag::INSTRUMENT_NAME, "OLD"),
+    );
+    rig.send("35=D|11=b|55=BTC-USD-PERPETUAL|54=1|38=1|40=2|44=1").expect(&["150=8|103=1"]);
+}
+
+#[test]
+fn account_parties_and_routing_tags_come_back() {
+    let mut rig = Rig::new();
+    let parties = "453=2|448=p|447=D|452=11|802=1|523=desk|803=4|448=q|452=3";
+    let order = format!("35=D|115=fund|50=me|1=acct|{}|55=AAAA|54=1|40=2|44=1", parties.replace("453=2", "453=7"));
+    rig.send(&format!("{order}|11=a|38=5")).expect(&["150=0"]);
+    rig.send(&format!("{order}|11=b|38=0")).expect(&["150=8|1=acct|128=fund"]);
+    let fill = &rig.disconnect().script("2 enter #1 S 2 AAAA @10000").log_in().expect(&["150=F"])[0];
+    assert!(fill.0.starts_with(&format!("35=8|128=fund|57=me|1=acct|{parties}|37=")), "{fill:?}");
+    rig.send(&format!("{REPLACE}|41=a|11=c|38=6|44=1|1=other")).expect(&["150=5|1=other|128=fund|448=p"]);
+    rig.send("35=F|41=c|11=d").expect(&["150=4|1=other|448=p"]);
+    rig.send("35=F|41=d|11=e").expect(&["35=9|1=other|128=fund|448="]);
+    rig.send("35=q|115=fund|11=f|530=7").expect(&["35=r|128=fund"]);
+}
+
+/// Regression: a client that numbered its orders from 1 each day had them rejected as duplicates.
+#[test]
+fn client_order_id_is_free_on_the_next_day_unless_its_order_is_open() {
+    let mut rig = Rig::new();
+    rig.send(&format!("{BUY}|11=1|38=1|40=1")).send(&format!("{BUY}|11=2|38=1|40=2|44=1|59=1"));
+    rig.expect(&["150=0", "150=4", "150=0"]);
+    rig.script("operator close-day").expect(&[]);
+    rig.disconnect().script("operator open-day 20250102").session = *b"     DAY02";
+    rig.script("later 1s").log_in().expect(&["11=2|150=D"]);
+    rig.send("35=D|97=Y|11=1|55=AAAA|54=1|38=1|40=1").expect(&["150=8|103=5"]);
+    rig.send(&format!("{BUY}|11=1|38=0|40=1")).expect(&["150=8|39=8|103=13"]);
+    rig.rest("1", 1, 1, "1");
+    rig.send(&format!("{BUY}|11=2|38=1|40=1")).expect(&["150=8|103=6|39=0"]);
+}
+
+/// Regression: a mass cancel that was resent cancelled the orders that had followed it.
+#[test]
+fn old_or_repeated_mass_cancel_has_no_effect() {
+    let mut rig = Rig::new();
+    rig.send("35=q|11=m|530=7").expect(&["531=7"]);
+    rig.rest("a", 1, 5, "1");
+    rig.send("35=q|11=m|530=7").expect(&["531=0|58=~has been used"]);
+    rig.send("35=q|97=Y|11=n|530=7").expect(&["531=0|58=~repeat"]);
+    rig.send("35=q|43=Y|52=19700101-01:00:00|122=19700101-00:10:00|11=o|530=7").expect(&["531=0|58=~delayed"]);
+    assert_eq!(rig.venue.machine.open_order_count(), 1);
+}
+
+/// Regression: it was refused as too late, and the rest of the order went on trading.
+#[test]
+fn replace_to_the_executed_quantity_or_less_ends_the_order() {
+    for (quantity, state) in [(7, "T"), (6, "H")] {
+        let mut rig = Rig::new();
+        rig.rest("a", 1, 10, "1");
+        rig.script("2 enter #1 S 7 AAAA @10000").script(&format!("operator state 1 {state}")).expect(&["150=F"]);
+        rig.send(&format!("{REPLACE}|41=a|11=b|38={quantity}|44=1")).expect(&["150=5|39=2|11=b|41=a|38=7|14=7|151=0"]);
+        assert_eq!(rig.venue.machine.open_order_count(), 0);
+    }
 }
 
 #[test]
@@ -210,8 +279,7 @@ fn an_invalid_replace_does_not_cancel_the_order_unless_only_the_venue_can_know()
     let mut rig = Rig::new();
     rig.rest("a", 1, 5, "1");
     rig.script("2 enter #1 S 2 AAAA @10000").expect(&["150=F"]);
-    for (fields, text) in [("38=5|44=1.001", "tick size"), ("38=2|44=1", "above CumQty 2"), ("38=5|44=1|59=6", "(126)")]
-    {
+    for (fields, text) in [("38=5|44=1.001", "tick size"), ("38=5|44=1|59=6", "(126)")] {
         rig.send(&format!("{REPLACE}|41=a|11=b|{fields}")).expect(&[&format!("35=9|434=2|39=1|58=~{text}")]);
     }
     rig.send("35=G|41=a|11=b|55=AAAA|54=2|38=5|40=1").expect(&["35=9|58=~Symbol or Side"]);
@@ -219,7 +287,7 @@ fn an_invalid_replace_does_not_cancel_the_order_unless_only_the_venue_can_know()
     rig.send(&format!("{REPLACE}|41=a|11=b|38=6|44=1")).expect(&["150=5"]);
     // The second fill is on its way, and makes the new total too low.
     rig.script("2 enter #2 S 2 AAAA @10000").send(&format!("{REPLACE}|41=b|11=c|38=3|44=1"));
-    rig.expect(&["150=F|14=4", "150=4|11=b|58=~invalid", "35=9|11=c|39=4"]);
+    rig.expect(&["150=F|14=4", "150=5|11=c|39=2|38=4"]);
 }
 
 /// An OUCH replace inherits these three options unless it names them.
@@ -256,16 +324,12 @@ fn mass_requests_select_by_symbol_and_side() {
 }
 
 #[test]
-fn a_mass_status_waits_for_a_client_that_does_not_read() {
+fn a_mass_status_is_sent_in_steps() {
     let mut rig = Rig::new();
-    rig.rest("a", 1, 5, "1");
-    rig.rest("b", 1, 5, "1");
-    while !rig.harness.output().is_congested() {
-        rig.send("35=H|11=a|55=AAAA|54=1");
-    }
-    rig.send("35=AF|584=m|585=7").send("35=AF|584=n|585=7");
-    assert!(rig.take_reports().iter().all(|report| report.get(584).is_empty()));
-    rig.expect(&["11=a|584=m", "11=b|584=m|912=Y", "11=a|584=n", "11=b|584=n|912=Y"]);
+    (0..=LISTING_STEP).for_each(|id| rig.rest(&id.to_string(), 1, 5, "1"));
+    rig.send("35=AF|584=m|585=7").send("35=AF|584=n|585=7|54=2");
+    assert_eq!(rig.take_reports().len(), LISTING_STEP);
+    rig.expect(&["584=m|912=Y", "584=n|912=Y"]);
 }
 
 #[test]
@@ -280,12 +344,15 @@ fn the_state_stops_growing() {
             .send(&format!("35=D|11=s{round}|55=AAAA|54=2|38=1|40=1"));
         assert_eq!(rig.settle().len(), 5);
         if (round - 10_000) % (RETIRED_MAX / 2) == 0 {
-            sizes.push(serde_json::to_string(&rig.orders).unwrap().len());
+            let mut orders = rig.orders.clone();
+            orders.table.begin_day();
+            sizes.push(serde_json::to_string(&orders).unwrap().len());
         }
     }
     // Only the numbers have become longer.
     assert!(sizes[1] < sizes[0] + sizes[0] / 50, "{sizes:?}");
     rig.send("35=H|11=b10001|55=AAAA|54=1").expect(&["39=8|103=5"]);
     rig.send("35=D|97=Y|11=b10001|55=AAAA|54=1|38=1|40=1").expect(&["150=8|58=~reconcile"]);
+    rig.send(&format!("{BUY}|11=b10001|38=1|40=1")).expect(&["150=8|103=6"]);
     rig.script("2 enter #1 S 1 AAAA @5000").expect(&["150=F|37=1"]);
 }

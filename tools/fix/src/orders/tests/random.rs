@@ -1,7 +1,6 @@
 //! Random requests, delays, lost connections and operator commands. The model is what a client derives from the reports alone.
 
 use super::rig::{Report, Rig};
-use crate::Stream;
 use lockstep_random::Random;
 use lockstep_record::SessionId;
 use std::collections::{BTreeMap, BTreeSet};
@@ -73,7 +72,7 @@ fn every_request_gets_one_answer_and_the_quantities_equal_the_venues() {
         let (mut rig, mut client, mut random) = (Rig::new(), Client::default(), Random(seed));
         for step in 1..=2_000 {
             match random.below(200) {
-                0 => _ = rig.disconnect().log_in(Stream::Resumed),
+                0 => _ = rig.disconnect().log_in(),
                 1 => _ = rig.script(&format!("operator state 1 {}", random.pick(&["T", "T", "T", "H"]))),
                 2 => _ = rig.script(&format!("operator instrument 1 AAAA {} 1", random.pick(&[50, 100]))),
                 3 => _ = rig.script(&format!("operator session 1 1 stp-mode={}", random.pick(&["D", "O", "N"]))),
@@ -88,7 +87,7 @@ fn every_request_gets_one_answer_and_the_quantities_equal_the_venues() {
             }
             rig.take_reports().iter().for_each(|report| client.handle(report));
             assert_eq!(rig.orders.has_unanswered(), !client.unanswered.is_empty());
-            assert!(!rig.orders.has_gap);
+
             if step % 250 == 0 {
                 rig.settle().iter().for_each(|report| client.handle(report));
                 assert_eq!(client.unanswered, BTreeSet::new());

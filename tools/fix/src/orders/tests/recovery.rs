@@ -2,7 +2,7 @@
 
 use super::rig::Rig;
 use super::{BUY, REPLACE};
-use crate::Stream;
+use crate::orders::Continuity;
 
 const LONG_ID: &str = "8c0e1f0a-5d0b-4c57-9a43-6f1f6d1f3b21";
 
@@ -13,7 +13,7 @@ fn lost_requests_are_rejected_after_what_was_missed() {
     rig.send(&format!("{BUY}|11=b|38=1|40=2|44=0.5")).step_venue();
     rig.send(&format!("{BUY}|11=c|38=1|40=1")).send(&format!("{REPLACE}|41=a|11=d|38=6|44=1"));
     rig.send("35=F|41=b|11=e").send("35=q|11=f|530=7").disconnect();
-    rig.script("2 enter #1 S 2 AAAA @10000").script("later 60s").log_in(Stream::Resumed).expect(&[
+    rig.script("2 enter #1 S 2 AAAA @10000").script("later 60s").log_in().expect(&[
         "11=b|150=0",
         "11=a|150=F|32=2|60=19700101-01:00:00.000",
         "35=9|11=d|39=1|58=~lost",
@@ -29,7 +29,7 @@ fn a_delayed_order_is_rejected_but_a_delayed_cancel_is_not() {
     let mut rig = Rig::new();
     rig.rest("a", 1, 5, "1");
     rig.disconnect().send(&format!("{BUY}|11=b|38=1|40=1")).send(&format!("{REPLACE}|41=a|11=c|38=6|44=1"));
-    rig.send("35=F|41=a|11=d").script("later 2s").log_in(Stream::Resumed);
+    rig.send("35=F|41=a|11=d").script("later 2s").log_in();
     rig.expect(&["11=b|150=8|103=8|58=~2000 ms", "35=9|11=c|39=0", "11=d|150=4"]);
     // An engine resends the orders that it could not send, however old they are.
     let resent = "35=D|43=Y|52=19700101-01:00:02|122=19700101-00:10:00|11=e|55=AAAA|54=1|38=1|40=1";
@@ -44,7 +44,7 @@ fn another_client_of_the_user_may_trade_between_two_logons() {
     rig.send(&format!("{BUY}|11=lost|38=1|40=1")).disconnect();
     rig.script("1 login").script("1 query channel=2").script("1 query").script("1 enter #2 S 7 AAAA @30000");
     rig.script("1 enter #1 S 8 AAAA @30000 channel=9").script("1 cancel #1 4").script("1 replace #1 #3 6 @9000");
-    rig.log_in(Stream::Resumed).expect(&[
+    rig.log_in().expect(&[
         "11=lost|150=8",
         "11=#2|150=0",
         "150=0|38=8",
@@ -58,15 +58,18 @@ fn another_client_of_the_user_may_trade_between_two_logons() {
 }
 
 #[test]
-fn after_a_crash_the_open_orders_are_listed_and_found_by_their_long_ids() {
+fn orders_from_before_the_retention_are_listed_and_found_by_their_long_ids() {
     let mut rig = Rig::new();
     rig.send(&format!("35=D|11={LONG_ID}|55=BTC-USD-PERPETUAL|54=1|38=0.5|40=2|44=7|59=1|111=0.25"));
     rig.expect(&[&format!("11={LONG_ID}|150=0")]);
     rig.send(&format!("{BUY}|11=stop|38=5|40=3|99=9")).expect(&["150=0"]);
-    rig.script("2 enter #1 S 10000 XBT @700").script("later 1s").log_in(Stream::Unknown).expect(&[]);
+    let first = rig.responses.all.len();
+    rig.script("2 enter #1 S 10000 XBT @700").script("later 1s").log_in_without_state(first);
+    rig.expect(&["35=B|58=~cannot be recovered", "35=B|58=~match number 1", "35=B|58=~CumQty"]);
     // The venue refuses a second restatement so soon.
-    rig.log_in(Stream::Unknown).send("35=AF|584=m|585=7").expect(&[]);
+    rig.log_in_without_state(usize::MAX).send("35=AF|584=m|585=7").expect(&["35=B"]);
     rig.script("later 1s").expect(&[
+        "35=B|58=~CumQty",
         "11=~#|37=1|150=I|39=1|55=XBT|38=0.5|14=0.1|151=0.4|6=0|44=7|59=1|111=0.25",
         "11=stop|39=0|40=3|99=9|44=|912=Y",
     ]);
@@ -81,19 +84,50 @@ fn an_order_that_another_client_entered_and_filled_between_two_logons_is_reporte
     let mut rig = Rig::new();
     rig.rest("a", 1, 5, "1");
     rig.disconnect().script("1 login").script("1 enter #2 S 30000 XBT @9900").script("2 enter #1 B 30000 XBT @9900");
-    rig.script("2 enter #2 S 5 AAAA @10000").log_in(Stream::Resumed);
-    while rig.step_translator() {}
-    rig.disconnect().log_in(Stream::Resumed);
+    rig.script("2 enter #2 S 5 AAAA @10000").log_in();
+
     rig.expect(&["11=#2|150=0|38=0.3", "11=#2|150=F|39=2|32=0.3|31=99", "11=a|150=F"]);
 }
 
-/// A filled order was forgotten with the crash, and was executed again when the client resent it.
+/// Regression: a translator without state began at the end of the stream, so the client never got the fills before it.
 #[test]
-fn a_resent_order_that_is_not_known_is_never_executed() {
-    let (mut rig, order) = (Rig::new(), "11=a|55=AAAA|54=1|38=1|40=1");
-    rig.script("2 enter #1 S 5 AAAA @10000").send(&format!("35=D|{order}")).expect(&["150=0", "150=F"]);
-    rig.script("later 1s").log_in(Stream::Unknown).send(&format!("35=D|97=Y|{order}")).send(&format!("35=H|{order}"));
-    rig.expect(&["150=8|103=5|58=~reconcile", "150=I|103=5|58=~may have been filled"]);
+fn without_state_the_stream_is_reported_again_and_a_resent_order_is_never_executed() {
+    let mut rig = Rig::new();
+    let order = "55=XBT|54=1|38=0.1|40=1";
+    rig.script("2 enter #1 S 50000 XBT @700").send(&format!("35=D|11=a|{order}"));
+    let fill = &rig.expect(&["150=0|97=", "150=F|97="])[1];
+    let repeat = format!("150=F|97=Y|11=a|32=0.1|31=7|17={}|37={}|60={}", fill.get(17), fill.get(37), fill.get(60));
+    rig.script("later 1s").log_in_without_state(0);
+    rig.send(&format!("35=D|97=Y|11=a|{order}")).send(&format!("35=D|97=Y|11=b|{order}"));
+    rig.expect(&["150=0|97=Y", &repeat, "150=I|39=2|97=", "150=8|103=5|58=~reconcile"]);
+}
+
+/// Regression: a forced promotion lost a fill, and its order was open again without any report.
+#[test]
+fn data_loss_cancels_void_fills_and_restores_the_orders() {
+    let history = |rig: &mut Rig| {
+        rig.rest("filled", 1, 5, "2");
+        rig.rest(LONG_ID, 1, 5, "1");
+        rig.rest("replaced", 1, 5, "1");
+        rig.script("later 1s");
+    };
+    let [mut lost, mut rig] = [Rig::new(), Rig::new()];
+    history(&mut lost);
+    history(&mut rig);
+    lost.script("2 enter #1 S 5 AAAA @20000").send(&format!("35=F|41={LONG_ID}|11=c"));
+    let fill = &lost.send(&format!("{REPLACE}|41=replaced|11=r|38=6|44=1.5")).expect(&["150=F", "150=4", "150=5"])[0];
+    lost.rest("new", 1, 1, "1");
+
+    rig.orders = lost.disconnect().orders.clone();
+    rig.script("2 enter #1 S 2 AAAA @20000").log_in_after(Continuity::DataLoss).expect(&[
+        "35=B|58=~data loss",
+        &format!("150=H|11=filled|19={}|32=5|14=0|151=5|39=0", fill.get(17)),
+        "150=F|11=filled|14=2|6=2",
+        "150=D|11=filled|151=3",
+        &format!("150=D|11={LONG_ID}|151=5"),
+        "150=D|11=replaced|38=5|44=1",
+        "150=4|11=new|58=~lost",
+    ]);
 }
 
 /// If the venue could not replay a trading session, an order that was filled in it was reported as cancelled.
@@ -104,12 +138,15 @@ fn orders_are_verified_in_a_new_trading_session() {
         rig.send(&format!("{BUY}|11={LONG_ID}|38=5|40=2|44=1|59=1")).expect(&["150=0"]);
         rig.script("operator close-day").expect(&[]);
         rig.disconnect().script("operator open-day 20250102").script("2 login");
-        rig.script(&format!("2 enter #1 S {missed} AAAA @10000")).script("operator close-day").responses.0.clear();
+        rig.script(&format!("2 enter #1 S {missed} AAAA @10000")).script("operator close-day").responses.unread.clear();
         rig.session = *b"     DAY03";
-        rig.script("operator open-day 20250103").log_in(Stream::NextSession);
+        rig.script("operator open-day 20250103").log_in();
         let renewal = format!("11={LONG_ID}|150=D|378=1|151=5|17=~DAY03-");
-        rig.expect(&[&*renewal][..usize::from(missed == 0)]);
-        assert_eq!(rig.orders.has_gap, missed > 0);
+        rig.expect(&match missed {
+            0 => vec![&*renewal],
+            2 => vec!["35=B|58=~CumQty", "150=D|14=2|151=3"],
+            _ => vec!["35=B|58=~may have been filled"],
+        });
     }
 }
 
@@ -117,7 +154,7 @@ fn orders_are_verified_in_a_new_trading_session() {
 #[test]
 fn an_order_without_a_user_ref_num_is_rejected() {
     let mut rig = Rig::new();
-    rig.disconnect().script("1 enter #4294967294 B 1 AAAA @10000").log_in(Stream::Resumed).expect(&["150=0"]);
+    rig.disconnect().script("1 enter #4294967294 B 1 AAAA @10000").log_in().expect(&["150=0"]);
     rig.rest("a", 1, 1, "1");
     rig.send(&format!("{BUY}|11=b|38=1|40=1")).expect(&["150=8|58=~last OUCH UserRefNum"]);
 }

@@ -1,7 +1,6 @@
 //! [`Orders`] in front of the real state machine, as its session 1. The test decides when each message is delivered.
 
-use crate::Stream;
-use crate::orders::Orders;
+use crate::orders::{Continuity, Orders, Stream};
 use crate::testing::{Harness, decode, encode};
 use crate::time::SECOND_NS;
 use lockstep_record::batch::BatchKind;
@@ -20,7 +19,10 @@ pub struct Report(pub String);
 
 /// The unread part of session 1's stream, with sequence numbers.
 #[derive(Default)]
-pub struct Responses(pub VecDeque<(u64, Vec<u8>)>);
+pub struct Responses {
+    pub unread: VecDeque<(u64, Vec<u8>)>,
+    pub all: Vec<(u64, Vec<u8>)>,
+}
 
 /// The venue has AAAA (tick 0.01, lot 1), BBBB (tick 0.0005, lot 10) and BTC-USD-PERPETUAL (tick 0.01, lot 0.00001).
 /// Its clock starts at 19700101-01:00:00.
@@ -39,7 +41,8 @@ impl EventSink for Responses {
         if to.session == SessionId(1) {
             let mut bytes = [0; OUTBOUND_LENGTH_MAX];
             let length = encode_event(to, &event, &mut bytes);
-            self.0.push_back((to.number.0, bytes[..length].to_vec()));
+            self.unread.push_back((to.number.0, bytes[..length].to_vec()));
+            self.all.push((to.number.0, bytes[..length].to_vec()));
         }
     }
 
@@ -48,6 +51,12 @@ impl EventSink for Responses {
 
 impl Rig {
     pub fn new() -> Self {
+        let mut this = Self::without_session_terms();
+        this.script("operator activate corrections_0_3 1").disconnect().log_in().expect(&[]);
+        this
+    }
+
+    pub fn without_session_terms() -> Self {
         let mut this = Self {
             orders: Orders::default(),
             harness: Harness::default(),
@@ -60,7 +69,7 @@ impl Rig {
         this.apply(&risk_bounds(16, 64, 0));
         let bitcoin = define_instrument(3, b"XBT     ", 1, 1).option(PartTag::SCALE, [2, -5_i8 as u8]);
         this.apply(&bitcoin.option(PartTag::INSTRUMENT_NAME, "BTC-USD-PERPETUAL"));
-        this.log_in(Stream::Unknown);
+        this.log_in();
         this.expect(&[]);
         this
     }
@@ -119,13 +128,27 @@ impl Rig {
         self
     }
 
-    pub fn log_in(&mut self, stream: Stream) -> &mut Self {
-        if matches!(stream, Stream::Unknown) {
-            self.orders = Orders::default();
-            self.responses.0.clear();
-        }
+    pub fn log_in(&mut self) -> &mut Self {
+        self.log_in_after(Continuity::Resumed)
+    }
+
+    /// Logs on at a translator without state, which replays the stream from this index.
+    pub fn log_in_without_state(&mut self, first: usize) -> &mut Self {
+        self.orders = Orders::default();
+        self.orders.handle_logon();
+        self.responses.unread = self.responses.all.iter().skip(first).cloned().collect();
+        self.log_in_after(if first == 0 { Continuity::Resumed } else { Continuity::Gap })
+    }
+
+    pub fn log_in_after(&mut self, continuity: Continuity) -> &mut Self {
         self.script("1 login");
-        self.orders.handle_login(self.session, stream, &mut self.harness.output());
+        let mut query = [0; crate::orders::OUCH_LENGTH_MAX];
+        let length = crate::orders::encode_query(None, true, &mut query);
+        self.requests.push_front(query[..length].to_vec());
+        self.step_venue();
+        let live_from = self.responses.all.last().unwrap().0 + 1;
+        let stream = Stream { session: self.session, number: self.responses.unread[0].0, live_from, continuity };
+        self.orders.handle_login(stream, &mut self.harness.output());
         self
     }
 
@@ -142,16 +165,24 @@ impl Rig {
 
     /// Delivers one response to the translator. Returns whether there was one.
     pub fn step_translator(&mut self) -> bool {
-        let Some((number, payload)) = self.responses.0.pop_front() else { return false };
+        let Some((number, payload)) = self.responses.unread.pop_front() else { return false };
         let message = lockstep_wire::ouch::Outbound::parse(&payload).expect("a valid message");
+        if let Some(symbol) = self.orders.missing_scale(&message) {
+            self.orders.handle_scale(symbol, Some(if symbol.starts_with(b"XBT") { [2, -5_i8 as u8] } else { [4, 0] }));
+        }
         self.orders.handle_response(number, &message, &payload, &mut self.harness.output());
         true
     }
 
     /// Delivers everything, and returns the reports since the last call.
     pub fn settle(&mut self) -> Vec<Report> {
-        self.orders.poll(&mut self.harness.output());
-        while self.step_venue() || self.step_translator() {}
+        loop {
+            while self.step_venue() || self.step_translator() {}
+            if !self.orders.is_due(self.harness.now) {
+                break;
+            }
+            self.orders.poll(&mut self.harness.output());
+        }
         self.take_reports()
     }
 
@@ -187,6 +218,8 @@ impl Report {
     fn check_against_dictionary(&self) {
         let between = |from: &str, to: &str| DICTIONARY.split_once(from).unwrap().1.split(to).next().unwrap();
         let message = between(&format!("msgtype=\"{}\"", self.get(35)), "</message>");
+        let parties = if message.contains("\"Parties\"") { between("<components>", "</components>") } else { "" };
+        let message = [between("<header>", "</header>"), message, parties].concat();
         for (tag, value) in fields(&self.0).skip(1) {
             let definition = between(&format!("<field number=\"{tag}\" "), "<field ");
             assert!(message.contains(definition.split(' ').next().unwrap()), "tag {tag} of {self:?}");

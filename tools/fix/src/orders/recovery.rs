@@ -1,0 +1,81 @@
+//! Corrects the table when the stream has a gap or has lost messages, and says so to the client.
+//!
+//! **Invariant:** a fill that cannot be reported, or that was reported and is void, causes a News message.
+
+use super::Orders;
+use super::report::{self, ExecId, ExecIdText, ExecType};
+use super::table::{Key, Status};
+use super::tag;
+use crate::Output;
+use lockstep_record::SessionName;
+
+impl Orders {
+    pub(super) fn handle_next_session(&mut self, previous: [u8; 10], next: [u8; 10], out: &mut Output) {
+        self.needs_restatement = true;
+        let names = SessionName::parse(&previous).zip(SessionName::parse(&next));
+        // The position is before the loss, but the client may have seen more than this state has.
+        if self.is_catching_up && !self.is_rewound && names.is_some_and(|(old, new)| old.timeline != new.timeline) {
+            out.send_news(format_args!(
+                "the venue has recovered from possible data loss. If you have an ExecID of the trading session {} that is \
+                 above all those of this FIX service, its report is void",
+                previous.trim_ascii().escape_ascii()
+            ));
+        }
+    }
+
+    /// The stream continues at `next`, and the messages before it cannot be read.
+    pub(super) fn handle_gap(&mut self, next: ExecId, out: &mut Output) {
+        self.needs_restatement = true;
+        self.is_rewound = false;
+        self.handle_start_of_day();
+        let next = ExecIdText(next, out.partition);
+        out.send_news(format_args!("reports before ExecID {next} cannot be recovered, and may include fills"));
+    }
+
+    /// The venue has lost the messages of `session` from the number `first` on.
+    pub(super) fn handle_data_loss(&mut self, session: [u8; 10], first: u64, out: &mut Output) {
+        const TEXT: &str = "the venue has lost the trade in a recovery";
+        self.needs_restatement = true;
+        self.is_rewound = true;
+        let from = ExecIdText(ExecId::Stream(session, first), out.partition);
+        out.send_news(format_args!(
+            "the venue has recovered from data loss. Reports of that trading session from ExecID {from} on are void, and \
+             those just before it are in doubt. Trade cancels for the latest fills and the state of your orders follow"
+        ));
+        let is_void = |id: ExecId| matches!(id, ExecId::Stream(name, number) if name == session && number >= first);
+        let canceled = self.table.iter().filter(|(_, order)| order.canceled.as_ref().is_some_and(|it| is_void(it.0)));
+        for key in Vec::from_iter(canceled.map(|(key, _)| key)) {
+            self.table.revive(key);
+        }
+        while self.trades.back().is_some_and(|trade| is_void(trade.exec_id))
+            && let Some(trade) = self.trades.pop_back()
+        {
+            let stamp = self.stamps.next_local(out);
+            if self.table.get(trade.key).is_some() {
+                let order = &mut self.table[trade.key];
+                order.executed = order.executed.saturating_sub(trade.quantity);
+                order.notional = order.notional.map(|sum| sum - trade.price * i64::from(trade.quantity));
+                self.table.revive(trade.key);
+            }
+            self.cancel_trade(&trade, stamp, TEXT, out);
+        }
+    }
+
+    /// Ends an order that the venue does not have, although its end was not in the stream.
+    pub(super) fn abandon(&mut self, key: Key, out: &mut Output) {
+        let stamp = self.stamps.next_local(out);
+        let order = &mut self.table[key];
+        order.open = 0;
+        order.status = Status::Canceled;
+        if self.is_rewound {
+            report::execution(out, order, ExecType::Canceled, stamp, |fields, _| {
+                fields.bytes(tag::TEXT, "the venue has lost the order in a recovery");
+            });
+        } else {
+            out.send_news(format_args!("the order {} has ended, and may have been filled", order.id.text));
+            // A status request must not get a state that is only a guess.
+            order.scale = None;
+        }
+        self.end(key, "the order has ended", out);
+    }
+}

@@ -1,0 +1,80 @@
+//! A user's state as a file.
+//!
+//! ```text
+//! lockstep-fix-state 2 CRC-32C-of-the-rest-in-hex \n  JSON: [mark, state] \n  the resend buffer's messages
+//! lockstep-fix-state 1 CRC-32C-of-the-rest-in-hex \n  JSON: { "USER": [password hash, state], ... }  (0.2.0)
+//! ```
+
+use crate::bridge::UserState;
+use serde::de::IgnoredAny;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::path::Path;
+
+/// The point in a journal that a checkpoint stands for.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct Mark {
+    /// Rises each time the journal is emptied.
+    pub generation: u64,
+    pub offset: u64,
+}
+
+/// Replaces the file atomically and durably. Returns its size.
+pub fn write(path: &Path, mark: Mark, state: &UserState) -> io::Result<u64> {
+    let mut body = serde_json::to_vec(&(mark, state))?;
+    body.push(b'\n');
+    state.session.sent.write_messages(&mut body);
+    let temporary = path.with_added_extension("new");
+    let mut file = super::create(&temporary)?;
+    let written = file.set_len(0).and_then(|()| writeln!(file, "{}", first_line(2, &body)));
+    if let Err(error) = written.and_then(|()| file.write_all(&body)).and_then(|()| file.sync_all()) {
+        let _ = fs::remove_file(&temporary);
+        return Err(error);
+    }
+    fs::rename(temporary, path)?;
+    File::open(path.with_file_name("."))?.sync_all()?;
+    Ok(body.len() as u64)
+}
+
+pub fn decode(text: &[u8]) -> Option<(Mark, UserState)> {
+    let (json, messages) = split_line(body(2, text)?)?;
+    let (mark, mut state): (Mark, UserState) = serde_json::from_slice(json).ok()?;
+    state.session.sent.read_messages(messages)?;
+    Some((mark, state))
+}
+
+pub fn decode_version_1(text: &[u8]) -> Option<Vec<(String, UserState)>> {
+    #[derive(Deserialize)]
+    struct State {
+        orders: Orders,
+    }
+    /// Messages that were read but not reported yet.
+    #[derive(Deserialize)]
+    struct Orders {
+        deferred: Vec<IgnoredAny>,
+    }
+    let json = body(1, text)?;
+    let states: BTreeMap<String, (IgnoredAny, UserState)> = serde_json::from_slice(json).ok()?;
+    let probes: BTreeMap<String, (IgnoredAny, State)> = serde_json::from_slice(json).ok()?;
+    let states = states.into_iter().zip(probes.into_values()).map(|((user, (_, mut state)), (_, probe))| {
+        state.orders.handle_import();
+        (user, if probe.orders.deferred.is_empty() { state } else { UserState::lost() })
+    });
+    Some(states.collect())
+}
+
+fn body(version: u8, text: &[u8]) -> Option<&[u8]> {
+    let (line, body) = split_line(text)?;
+    (line == first_line(version, body).as_bytes()).then_some(body)
+}
+
+fn split_line(text: &[u8]) -> Option<(&[u8], &[u8])> {
+    let end = text.iter().position(|byte| *byte == b'\n')?;
+    Some((&text[..end], &text[end + 1..]))
+}
+
+fn first_line(version: u8, body: &[u8]) -> String {
+    format!("lockstep-fix-state {version} {:08x}", crc32c::crc32c(body))
+}

@@ -1,4 +1,4 @@
-"""Stock QuickFIX trades through a leader kill, a rolling upgrade, and a restart and a crash of the translator.
+"""Stock QuickFIX trades through a leader kill, a rolling upgrade, a restart and two crashes of the translator, and its daily reset.
 
 Usage: fix.py BINARY DIRECTORY, as root. It runs in network and mount namespaces of its own, with the files that `lockstep init --hosts`
 writes and the published QuickFIX settings. DIRECTORY is created again, and keeps the configurations and logs.
@@ -70,6 +70,15 @@ def edit(path, pattern, replacement):
     path.write_text(text)
 
 
+def crc32c(data):
+    remainder = 0xFFFFFFFF
+    for byte in data:
+        remainder ^= byte
+        for _ in range(8):
+            remainder = remainder >> 1 ^ 0x82F63B78 * (remainder & 1)
+    return remainder ^ 0xFFFFFFFF
+
+
 class Site(Processes):
     """Three nodes, a gateway and a translator. No timeout is short enough for a slow host to reach it."""
 
@@ -92,6 +101,22 @@ class Site(Processes):
 
     def start_translator(self):
         self.translator = self.start(f"fix.{next(self.starts)}", self.binary, "fix", "--config", "gateway-1/fix.toml")
+
+    async def kill_translator(self):
+        self.translator.kill()
+        await asyncio.to_thread(self.translator.wait)
+
+    def backdate_numbers(self):
+        """The translator's clock cannot be moved, so its checkpoint is made to say that the numbers began a day earlier."""
+        path = self.directory / "gateway-1/fix.state.d/ALFA01.state"
+        line, body = path.read_bytes().split(b"\n", 1)
+        body, count = re.subn(rb'"first_day":(\d+)', lambda day: b'"first_day":%d' % (int(day[1]) - 1), body)
+        expect(count, 1, "dates in the checkpoint")
+        path.write_bytes(line[:-8] + b"%08x\n" % crc32c(body) + body)
+
+    async def sell(self):
+        await self.lockstep("order", "--address", f"{HOSTS[0]}:9002", "--user=BETA01", "--timeout=1m", "sell", "0.5", NAME, "50000",
+                            env={"LOCKSTEP_PASSWORD": PASSWORD})
 
     async def at_node(self, node, *words):
         return await self.lockstep(*words, "--config", f"node-{node}/venue.toml")
@@ -150,26 +175,29 @@ class Initiator:
 
     def __init__(self, site):
         self.site, self.fills, self.rounds = site, [], 0
+        self.exec_ids = set()
 
     async def compile(self):
         await self.site.run("g++", "-std=c++14", "-w", HERE / "fix_initiator.cpp", "-o", "initiator", "-lquickfix", "-pthread")
 
-    async def start(self):
+    async def start(self, seconds_to_midnight):
+        """The published settings apply in a time zone whose midnight is that far away."""
         shutil.copytree(PUBLISHED, self.site.directory, dirs_exist_ok=True)
         settings = self.site.directory / "quickfix.cfg"
         edit(settings, "^SocketConnectHost=.*", f"SocketConnectHost={HOSTS[0]}")
         edit(settings, "^Password=.*", f"Password={PASSWORD}")
-        # The daily reset is half a day away.
-        edit(settings, "Time=00:", f"Time={(time.gmtime().tm_hour + 12) % 24:02}:")
-        self.log = (self.site.directory / "initiator.log").open("w")
-        self.process = await asyncio.create_subprocess_exec("./initiator", settings, cwd=self.site.directory,
+        edit(settings, "^StartTime=", "UseLocalTime=Y\nStartTime=")
+        zone = time.strftime("ZONE+%H:%M:%S", time.gmtime(time.time() + seconds_to_midnight))
+        self.log = (self.site.directory / "initiator.log").open("a")
+        self.process = await asyncio.create_subprocess_exec("./initiator", settings, cwd=self.site.directory, env={"TZ": zone},
                                                             stdin=asyncio.subprocess.PIPE, stdout=asyncio.subprocess.PIPE)
 
     def send(self, fields):
         self.process.stdin.write(f"{fields}\n".encode())
 
     async def receive(self, expected):
-        """Returns the next message, which must have these fields. Skips heartbeats, resend requests, and Logouts before a Logon."""
+        """Returns the next message, which must have these fields. Skips heartbeats, resend requests, Logouts before a Logon,
+        and repeated reports, which must be marked."""
         skipped = "01245" if expected.startswith("35=A") else "0124"
         while True:
             line = (await asyncio.wait_for(self.process.stdout.readline(), 2 * WAIT_SECONDS_MAX)).decode().replace("\x01", "|")
@@ -177,7 +205,12 @@ class Initiator:
             print(line, end="", file=self.log, flush=True)
             direction, text = line.rstrip("|\n").split(" ", 1)
             message = parse(text)
-            assert message[35] not in "3j", f"a reject: {line}"
+            assert message[35] not in "3jB", f"a reject or News: {line}"
+            if direction == "in" and message.get(17, "0") != "0":
+                if message[17] in self.exec_ids:
+                    assert message.get(97) == "Y", f"an unmarked repeat: {line}"
+                    continue
+                self.exec_ids.add(message[17])
             if direction == "in" and message[35] not in skipped:
                 break
         assert parse(expected).items() <= message.items(), f"expected {expected}: {line}"
@@ -216,10 +249,10 @@ def parse(text):
 
 async def trade(site, client):
     await asyncio.gather(site.serve(), client.compile())
-    await client.start()
+    await client.start(seconds_to_midnight=12 * 3600)
     await client.receive("35=A|34=1")
     resting = uuid.uuid4()
-    client.send(f"35=D|11={resting}|55={NAME}|54=1|38=2|40=2|44=50000.5|59=1")
+    client.send(f"35=D|11={resting}|55={NAME}|54=1|38=2|40=2|44=50000.5|59=1|1=ACCOUNT7")
     await client.receive(f"11={resting}|150=0")
 
     await client.trade_during(site.kill_leader())
@@ -229,8 +262,7 @@ async def trade(site, client):
     site.translator.terminate()
     last = int((await client.receive("35=5"))[34])
     expect(await asyncio.to_thread(site.translator.wait), 0, "the translator's exit code")
-    await site.lockstep("order", "--address", f"{HOSTS[0]}:9002", "--user=BETA01", "--timeout=1m", "sell", "0.5", NAME, "50000",
-                        env={"LOCKSTEP_PASSWORD": PASSWORD})
+    await site.sell()
     # QuickFIX stores these requests, and the translator asks for them.
     reports = client.send_round()
     site.start_translator()
@@ -239,21 +271,43 @@ async def trade(site, client):
         await client.receive(report)
     print("PASS a clean restart keeps the sequence numbers, and delivers the missed fill")
 
-    site.translator.kill()
-    await asyncio.to_thread(site.translator.wait)
+    await site.kill_translator()
+    await site.sell()
+    site.start_translator()
+    assert int((await client.receive("35=A"))[34]) > last, "the sequence numbers were reset"
+    await client.receive(f"11={resting}|1=ACCOUNT7|55={NAME}|150=F|151=1|6=50000.5")
+    print("PASS a crash keeps the sequence numbers and the order's names, and delivers the missed fill")
+
+    await site.kill_translator()
+    shutil.rmtree(site.directory / "gateway-1/fix.state.d")
+    await site.sell()
     site.start_translator()
     assert "ResetSeqNumFlag" in (await client.receive("35=5"))[58]
     await client.receive("35=A|34=1|141=Y")
-    client.send(f"35=AF|584=all|585=1|55={NAME}")
-    await client.receive(f"150=I|584=all|912=Y|55={NAME}|38=2|14=0.5|151=1.5|44=50000.5")
+    await client.receive("150=F|97=Y|14=1.5|151=0.5|6=50000.5")
+    await client.receive("150=D|151=0.5")
+    print("PASS without its state, the translator has the client reset, marks the repeats and delivers the missed fill")
+
+    client.process.stdin.close()
+    await client.receive("35=5")
+    await client.process.wait()
+    site.translator.terminate()
+    await asyncio.to_thread(site.translator.wait)
+    site.backdate_numbers()
+    site.start_translator()
+    await client.start(seconds_to_midnight=20)
+    while (logon := await client.receive("35=A"))[34] != "1":
+        pass
+    # A Logon that is refused would make the application set the flag.
+    assert 141 not in logon, "the translator has not accepted the daily reset"
     client.send(f"35=F|11=last|41={resting}")
     await client.receive(f"150=4|41={resting}")
-    print("PASS after a crash, the client resets its numbers and learns its open order")
+    print("PASS the daily reset of the published settings")
 
     async def compare():
         expect(client.fills, await site.exported_fills(), "the fills against the export")
 
-    expect(len(client.fills), 2 * client.rounds + 1, "fills")
+    expect(len(client.fills), 2 * client.rounds + 3, "fills")
     await eventually(compare)
     print(f"PASS {len(client.fills)} fills and their fees equal the export")
 

@@ -55,7 +55,7 @@ const FOREGROUND: &[Step] = &[
         about: "metrics, alert rules and dashboard, with promtool and Prometheus",
         run: monitoring,
     },
-    Step { name: "trials", about: "the checker of the cluster trials, and one trial", run: trials },
+    Step { name: "trials", about: "the checker of the cluster trials, and four trials", run: trials },
 ];
 
 /// These steps run the shipped binary, and only compute. They run at a low priority beside [`FOREGROUND`].
@@ -229,14 +229,23 @@ fn monitoring(sh: &Shell) -> Result<()> {
 fn trials(sh: &Shell) -> Result<()> {
     cmd!(sh, "python3 tools/trials/checker_test.py").run()?;
     cmd!(sh, "python3 tools/trials/ledger_test.py").run()?;
-    ["stop_and_start", "changing_variables", "wallet"].into_iter().try_for_each(|name| run_trial(sh, name, 0))
+    ["stop_and_start", "changing_variables", "wallet", FIX_TRIAL]
+        .into_iter()
+        .try_for_each(|name| run_trial(sh, name, 0))
 }
+
+/// The trial that has a script of its own.
+pub const FIX_TRIAL: &str = "fix_clients";
 
 /// The script empties its directory, so each trial has its own: the files of a failed one remain.
 pub fn run_trial(sh: &Shell, name: &str, seed: u64) -> Result<()> {
     let seed = seed.to_string();
     let lockstep = release_binary(sh)?;
     let output = target_dir(sh).join("trials").join(name);
-    let command = cmd!(sh, "timeout 1800 python3 tools/trials/trial.py {lockstep} {output} {name} --seed {seed}");
+    let command = if name == FIX_TRIAL {
+        cmd!(sh, "timeout 1800 python3 tools/trials/fix_trial.py {lockstep} {output} --seed {seed}")
+    } else {
+        cmd!(sh, "timeout 1800 python3 tools/trials/trial.py {lockstep} {output} {name} --seed {seed}")
+    };
     Transcript::of(command)?.check_skips(&[])
 }

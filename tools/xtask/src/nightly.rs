@@ -4,7 +4,7 @@
 
 use crate::budget::Budget;
 use crate::cargo::{Executable, dev_tests, release_binary, sim_executable};
-use crate::ci::{expected_skips, interop_python, run_interop, run_trial};
+use crate::ci::{FIX_TRIAL, expected_skips, interop_python, run_interop, run_trial};
 use crate::sim::Group;
 use crate::step::{Outcome, Selection, Step, summarise};
 use crate::{dist, fuzz, mutants, qemu, sim, upgrade};
@@ -117,7 +117,7 @@ fn trials(sh: &Shell, budget: &mut Budget, prefix: &str) -> Result<()> {
     release_binary(sh)?;
     let names =
         cmd!(sh, "python3 -B -c 'import trial; print(*trial.TRIALS)'").env("PYTHONPATH", "tools/trials").read()?;
-    let names = Vec::from_iter(names.split(' ').filter(|name| name.starts_with(prefix)));
+    let names = Vec::from_iter(names.split(' ').chain([FIX_TRIAL]).filter(|name| name.starts_with(prefix)));
     budget.run_units("trials", &names, |name, _| run_trial(sh, name, fresh_seed()?))
 }
 

@@ -4,6 +4,7 @@
 
 mod binary;
 mod feed;
+mod fix;
 mod harness;
 mod migration;
 mod start;
@@ -30,6 +31,8 @@ pub struct Arguments {
 enum Command {
     /// Check the market data feed against its design targets
     Feed(feed::FeedArgs),
+    /// Measure the FIX translator's processor time per order, and its latency against a byte relay
+    Fix(fix::FixArgs),
     /// Measure the migration that adds a field to every live order
     Migration(migration::MigrationArgs),
     /// Compare the start-up time from a snapshot of the previous release and of this one
@@ -41,6 +44,7 @@ pub fn run(arguments: &Arguments, stdout: &mut dyn Write) -> Result<Verdict> {
     let out = &mut Output { args: &arguments.output, stdout };
     match &arguments.command {
         Command::Feed(args) => feed::run(args, out),
+        Command::Fix(args) => out.report("fix", &fix::run(args)?),
         Command::Migration(args) => out.report("migration", &migration::run(args)?),
         Command::Start(args) => out.report("start", &start::run(args)?),
     }

@@ -68,6 +68,13 @@ fn start_bench_runs() {
 }
 
 #[test]
+fn fix_bench_runs() {
+    let report = dev_bench(&["fix", "--orders", "200", "--rounds", "1", "--samples", "10"]);
+    assert!(report["ratio"].as_f64() > Some(0.0), "{report}");
+    assert_eq!(report["orders"], 200, "{report}");
+}
+
+#[test]
 fn restore_bench_runs() {
     let report = bench(&["restore", "--records", "5000", "--live-orders", "100"]);
     assert!(report["records"].as_u64() >= Some(5_000), "{report}");

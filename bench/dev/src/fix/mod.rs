@@ -1,0 +1,168 @@
+//! `lockstep-dev-bench fix`: the cost of the FIX translator, in front of a gateway and one node.
+//!
+//! Orders alternate between a buy and a sell at one price, so each has two reports and the book stays empty.
+
+mod clients;
+
+use crate::binary::BinaryArgs;
+use anyhow::{Context, Result};
+use clap::{Args, value_parser};
+use clients::{Client, Protocol};
+use lockstep_bench::measure::setting::Setting;
+use lockstep_bench::measure::stats::{median, per_second};
+use lockstep_bench::runner::options::DirArgs;
+use lockstep_bench::runner::table::{cells, list, report_table};
+use lockstep_bench::runner::{Report, Target, file_error, progress};
+use lockstep_journal::storage::Volatility;
+use lockstep_testkit::child::WithDeadline;
+use lockstep_testkit::cluster::free_addresses;
+use lockstep_testkit::gateway::GatewayDir;
+use lockstep_testkit::venue::{self, ONE_THREAD, VenueDir, VenueOptions, VenueProcess};
+use serde::Serialize;
+use std::net::SocketAddr;
+use std::path::Path;
+use std::process::Command;
+use std::{fmt, fs};
+
+const ORDERS_PER_CPU_SECOND_MIN: f64 = 90_000.0;
+const RATIO_MAX: f64 = 1.35;
+/// The orders that the client sends at once while processor time is measured.
+const BURST: u32 = 100;
+
+#[derive(Clone, Debug, Args)]
+pub struct FixArgs {
+    /// Orders for the processor time, sent in bursts of 100
+    #[arg(long, value_name = "N", default_value_t = 500_000, value_parser = value_parser!(u32).range(100..=10_000_000))]
+    orders: u32,
+    /// Number of interleaved rounds for the latency
+    #[arg(long, value_name = "N", default_value_t = 20, value_parser = value_parser!(u32).range(1..=100))]
+    rounds: u32,
+    /// Orders of each round and path, sent one at a time
+    #[arg(long, value_name = "N", default_value_t = 1_000, value_parser = value_parser!(u32).range(1..=10_000))]
+    samples: u32,
+    #[command(flatten)]
+    binary: BinaryArgs,
+    #[command(flatten)]
+    dir: DirArgs,
+}
+
+#[derive(Debug, Serialize)]
+pub struct FixReport {
+    setting: Setting,
+    /// The median round trip of each round.
+    fix_p50_ns: Vec<u64>,
+    relay_p50_ns: Vec<u64>,
+    /// The median of the rounds' ratios.
+    ratio: f64,
+    orders: u32,
+    orders_per_cpu_second: u64,
+}
+
+pub fn run(args: &FixArgs) -> Result<FixReport> {
+    args.dir.with(|dir| {
+        let binary = args.binary.path()?;
+        let plan = VenueOptions {
+            policy: "local",
+            symbols: vec![clients::SYMBOL.to_owned()],
+            // Without the feature's Session Terms, every order would wait for a query.
+            more: format!("[seed]\nfeatures = [\"corrections_0_3\"]\n{ONE_THREAD}"),
+            allow_volatile: Volatility::of(dir).map_err(file_error(dir))? != Volatility::Durable,
+            segment_bytes: 64 << 20,
+            log_buffer_bytes: 32 << 20,
+            default_log_buffer: true,
+            listen: free_addresses(1)?[0].to_string(),
+            ..VenueOptions::default()
+        };
+        let directory = VenueDir::create(dir, plan)?;
+        venue::format(&binary, &directory)?;
+        let gateway = GatewayDir::for_venue(&dir.join("gateway"), &directory, "stale_after = \"1m\"\ngrace = \"2m\"")?;
+        let node = VenueProcess::start(&binary, &directory)?;
+        let report = gateway.start(&binary).map_err(Into::into).and_then(|_process| {
+            gateway.await_leader()?;
+            measure(args, &binary, &directory, gateway.address)
+        });
+        // Only a clean stop removes the log buffer.
+        node.stop()?;
+        report
+    })
+}
+
+fn measure(args: &FixArgs, binary: &Path, directory: &VenueDir, gateway: SocketAddr) -> Result<FixReport> {
+    let config = directory.path.join("fix.toml");
+    let text = format!("listen = \"127.0.0.1:0\"\ngateways = [\"{gateway}\"]\nstale_after = \"1m\"\n");
+    fs::write(&config, text).map_err(file_error(&config))?;
+    let mut translator = Command::new(binary).args(["fix", "--end-with-parent", "--config"]).arg(config).start()?;
+    let address = translator.wait_for_line("fix: listening on ")?.parse()?;
+    let mut fix = Client::log_on(Protocol::Fix, address, directory, 1)?;
+    let mut ouch = Client::log_on(Protocol::Ouch, clients::start_relay(gateway)?, directory, 2)?;
+
+    let mut fix_p50_ns = Vec::new();
+    let mut relay_p50_ns = Vec::new();
+    // The first round is the warm-up.
+    for _ in progress::track("rounds", 0..args.rounds as usize + 1) {
+        for (client, rounds) in [(&mut fix, &mut fix_p50_ns), (&mut ouch, &mut relay_p50_ns)] {
+            // An even number leaves no order for the other client to trade with.
+            let samples: Result<Vec<_>> = (0..args.samples.next_multiple_of(2)).map(|_| client.trade(1)).collect();
+            rounds.push(median(samples?));
+        }
+    }
+    fix_p50_ns.remove(0);
+    relay_p50_ns.remove(0);
+    drop(ouch);
+
+    let bursts = args.orders / BURST;
+    let before_ns = cpu_time_ns(translator.id())?;
+    for _ in 0..bursts {
+        fix.trade(BURST)?;
+    }
+    let cpu_ns = cpu_time_ns(translator.id())? - before_ns;
+    Ok(FixReport {
+        setting: Setting::new(
+            "auto",
+            "local",
+            "a node, a gateway, the translator and the client on one machine, parked",
+        ),
+        ratio: median(fix_p50_ns.iter().zip(&relay_p50_ns).map(|(fix, relay)| *fix as f64 / *relay as f64)),
+        fix_p50_ns,
+        relay_p50_ns,
+        orders: bursts * BURST,
+        orders_per_cpu_second: per_second((bursts * BURST).into(), cpu_ns.max(1)),
+    })
+}
+
+/// User and system time of all threads: `utime` and `stime` of proc_pid_stat(5).
+fn cpu_time_ns(pid: u32) -> Result<u64> {
+    let stat = fs::read_to_string(format!("/proc/{pid}/stat"))?;
+    let (_, fields) = stat.rsplit_once(") ").context("/proc/PID/stat has no command")?;
+    let ticks: u64 = fields.split(' ').skip(11).take(2).map(str::parse::<u64>).sum::<Result<_, _>>()?;
+    Ok(ticks * 1_000_000_000 / rustix::param::clock_ticks_per_second())
+}
+
+impl Report for FixReport {
+    fn setting(&self) -> Option<&Setting> {
+        Some(&self.setting)
+    }
+
+    fn targets(&self) -> Vec<Target> {
+        vec![
+            Target::at_least(
+                "orders per processor second",
+                self.orders_per_cpu_second as f64,
+                ORDERS_PER_CPU_SECOND_MIN,
+            ),
+            Target::at_most("p50, translator / byte relay", self.ratio, RATIO_MAX),
+        ]
+    }
+}
+
+impl fmt::Display for FixReport {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "{} orders: {} per processor second of the translator", self.orders, self.orders_per_cpu_second)?;
+        let mut table = report_table(["path", "p50 µs", "rounds"]);
+        for (name, ns) in [("FIX, translator", &self.fix_p50_ns), ("OUCH, byte relay", &self.relay_p50_ns)] {
+            let us = ns.iter().map(|ns| ns / 1_000);
+            table.row(cells![name, median(us.clone()), list(us)]);
+        }
+        table.fmt(f)
+    }
+}

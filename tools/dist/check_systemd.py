@@ -58,7 +58,8 @@ def unit(machine, name, service="lockstep"):
 
 
 def executable(machine, service="lockstep"):
-    return machine.run(f"readlink /proc/{unit(machine, 'MainPID', service)}/exe")
+    accepting = re.match(r"process (\d+) accepts", unit(machine, "StatusText", service))
+    return machine.run(f"readlink /proc/{accepting[1] if accepting else unit(machine, 'MainPID', service)}/exe")
 
 
 def signal_and_await_restart(machine, signal):
@@ -129,18 +130,25 @@ def check_gateway_reload(machine):
 
 
 def check_fix(machine):
+    def log_on(number):
+        body = (f"35=A|34={number}|49=ALFA01|52={time.strftime('%Y%m%d-%H:%M:%S', time.gmtime())}|56=LOCKSTEP|98=0|108=30|"
+                f"554={machine.passwords['ALFA01']}|")
+        logon = f"8=FIX.4.4|9={len(body)}|{body}".replace("|", "\x01")
+        logon += f"10={sum(logon.encode()) % 256:03}\x01"
+        return f"exec 3<>/dev/tcp/127.0.0.1/9878; printf %s '{logon}' >&3; head -c 30 <&3"
+
     with check("the FIX translator logs a client on in its sandbox, and keeps its state over a restart"):
         machine.run("systemctl enable --now lockstep-fix")
         assert machine.run(f"stat -c %U /proc/{unit(machine, 'MainPID', 'lockstep-fix')}") == "lockstep-fix"
         assert "denied" in machine.run(f"cat {GATEWAY_CONFIG}", user="lockstep-fix", code=1)
         for number in [1, 2]:
-            body = (f"35=A|34={number}|49=ALFA01|52={time.strftime('%Y%m%d-%H:%M:%S', time.gmtime())}|56=LOCKSTEP|98=0|108=30|"
-                    f"554={machine.passwords['ALFA01']}|")
-            logon = f"8=FIX.4.4|9={len(body)}|{body}".replace("|", "\x01")
-            logon += f"10={sum(logon.encode()) % 256:03}\x01"
-            assert "35=A" in machine.run(f"exec 3<>/dev/tcp/127.0.0.1/9878; printf %s '{logon}' >&3; head -c 30 <&3")
+            assert "35=A" in machine.run(log_on(number))
             machine.run("systemctl restart lockstep-fix")
+    with check("a reload keeps a FIX client at the draining process, and the upgraded translator stops cleanly"):
+        status = machine.run(f"{log_on(3)}; systemctl reload lockstep-fix; lockstep fix status")
+        assert re.search(rf"{unit(machine, 'MainPID', 'lockstep-fix')} .* draining +1", status) and "ALFA01" in status, status
         machine.run("systemctl disable --now lockstep-fix")
+        assert unit(machine, "Result", "lockstep-fix") == "success"
 
 
 def check_gateway_end(machine):

@@ -1,6 +1,8 @@
 //! `lockstep feed`: the market data as JSON over WebSocket and REST.
 
-use clap::Args;
+use crate::drain::command::{self, StatusArguments, UpgradeArguments};
+use crate::drain::{self, Directory, Handler, Listeners, Service};
+use clap::{Args, Subcommand};
 use lockstep_api::config::units::{Bytes, Unit};
 use lockstep_client::feed::Start;
 use lockstep_runtime::address_list::AddressList;
@@ -8,20 +10,26 @@ use lockstep_runtime::event_log::{self, LogConfig};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::host_port::HostPort;
 use lockstep_runtime::signals;
-use lockstep_web::{Limits, Server, SharedHub, StateFile, Upstream};
-use std::net::SocketAddr;
-use std::path::PathBuf;
+use lockstep_web::{Limits, Now, Server, SharedHub, StateFile, Upstream};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use std::io;
+use std::net::{SocketAddr, TcpListener};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
-/// Descriptors other than the subscribers': standard streams, the listener, upstream connections, the runtime's.
-const DESCRIPTORS_RESERVED: u32 = 32;
+/// Descriptors other than the subscribers': standard streams, the listener, upstream connections, the runtime's, those
+/// of upgrades.
+const DESCRIPTORS_RESERVED: u32 = 64;
 /// A queue must hold at least the longest response to a request.
 const SIZE_MIN: u64 = 64 << 10;
-/// How often the process checks for an address or a signal while no name has resolved.
-const UNRESOLVED_POLL_INTERVAL: Duration = Duration::from_millis(100);
+const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Args)]
 pub struct FeedArguments {
+    #[command(subcommand)]
+    command: Option<FeedCommand>,
     /// `feed.listen` of one or more nodes, separated by commas; names are resolved again every few seconds
     #[arg(long, value_name = "ADDRESS", value_delimiter = ',', default_value = "127.0.0.1:9100")]
     upstream: Vec<HostPort>,
@@ -29,7 +37,7 @@ pub struct FeedArguments {
     #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:9180")]
     listen: SocketAddr,
     /// Keep candles, statistics and recent trades in this file, and fetch what a restart has missed. Default: `$LOCKSTEP_FEED_STATE_FILE`
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", global = true)]
     state_file: Option<PathBuf>,
     /// Maximum number of connections; WebSockets leave up to 32 of them for REST and health checks
     #[arg(
@@ -45,6 +53,20 @@ pub struct FeedArguments {
     /// Close the slowest subscribers when all together have more than this unsent
     #[arg(long, value_name = "SIZE", default_value = size(Limits::default().memory_bytes_max), value_parser = parse_size)]
     memory_max: usize,
+    /// Take the listener from the supervisor at the other end of standard input
+    #[arg(long, hide = true)]
+    successor: bool,
+}
+
+#[derive(Subcommand)]
+enum FeedCommand {
+    /// List the processes of the running feed: the one that accepts connections, and those that drain
+    Status(StatusArguments),
+    /// Start a new process for new connections, without disconnecting a subscriber
+    ///
+    /// It gets the options of the running feed, which must include a state file. The old process keeps its subscribers, and ends
+    /// with the last. If the new one fails to start or to catch up, nothing changes.
+    Upgrade(UpgradeArguments),
 }
 
 fn size(bytes: usize) -> &'static str {
@@ -59,9 +81,26 @@ fn parse_size(text: &str) -> Result<usize, String> {
     usize::try_from(bytes).map_err(|error| error.to_string())
 }
 
-/// Runs until SIGTERM or SIGINT. The calling thread follows the upstream feed.
 pub fn run(arguments: &FeedArguments) -> Result<(), Fatal> {
-    signals::install().map_err(|e| Fatal::new(ExitCode::Setup, format!("signal handlers: {e}")))?;
+    // The systemd unit sets the variable: it must also start release 0.1.0, which would refuse the option.
+    let path = arguments.state_file.clone().or_else(|| std::env::var_os("LOCKSTEP_FEED_STATE_FILE").map(PathBuf::from));
+    let Some(command) = &arguments.command else {
+        let result = serve(arguments, path.as_deref());
+        return if arguments.successor { result.inspect_err(drain::report) } else { result };
+    };
+    let missing = "name the feed's --state-file; a feed that runs without one takes no commands, and needs a restart";
+    let directory = Directory::open(&path.ok_or_else(|| Fatal::new(ExitCode::Usage, missing))?)?;
+    let status = |options| command::print_status(&directory.command::<Status>(&status_request())?, options, "");
+    let plain = StatusArguments::default();
+    match command {
+        FeedCommand::Status(options) => status(options),
+        FeedCommand::Upgrade(options) => command::upgrade(&directory, options).and_then(|()| status(&plain)),
+    }
+}
+
+fn serve(arguments: &FeedArguments, state_file: Option<&Path>) -> Result<(), Fatal> {
+    let setup = |what: &str, error: io::Error| Fatal::new(ExitCode::Setup, format!("{what}: {error}"));
+    signals::install().map_err(|error| setup("signal handlers", error))?;
     event_log::start(&LogConfig::default())?;
     crate::serve::abort_on_panic();
     let hub = SharedHub::new(Limits {
@@ -69,48 +108,102 @@ pub fn run(arguments: &FeedArguments) -> Result<(), Fatal> {
         backlog_bytes_max: arguments.backlog_max,
         memory_bytes_max: arguments.memory_max,
     });
-    let open = |path: &PathBuf| {
+    let open = |path: &Path| {
         StateFile::open(path, &hub)
-            .map_err(|e| Fatal::new(ExitCode::Setup, format!("cannot use {} (--state-file): {e}", path.display())))
+            .map_err(|error| setup(&format!("cannot use {} (--state-file)", path.display()), error))
     };
-    // The systemd unit sets the variable: it must also start release 0.1.0, which would refuse the option.
-    let path = arguments.state_file.clone().or_else(|| std::env::var_os("LOCKSTEP_FEED_STATE_FILE").map(PathBuf::from));
-    let (mut state_file, start) = path.as_ref().map(open).transpose()?.unzip();
+    let (file, start) = state_file.map(open).transpose()?.unzip();
     let nodes = AddressList::start("--upstream", &arguments.upstream)
-        .map_err(|e| Fatal::new(ExitCode::Setup, format!("cannot start the resolver's thread: {e}")))?;
-    let server = Server::start(arguments.listen, &hub).map_err(|error| {
-        let what = format!("cannot listen on {} (--listen): {error}", arguments.listen);
-        Fatal::new(ExitCode::Bind, what)
-    })?;
-    event_log::print(&format!("listening on {}", server.address()));
-    if let Err(error) = sd_notify::notify(&[sd_notify::NotifyState::Ready]) {
-        event_log::print(&format!("warning: cannot notify the service manager at NOTIFY_SOCKET: {error}"));
-    }
-    let mut upstream: Option<Upstream> = None;
-    while !signals::stop_requested() {
-        let nodes = nodes.current();
-        match &mut upstream {
+        .map_err(|error| setup("cannot start the resolver's thread", error))?;
+    let (listeners, addresses) =
+        Listeners::open(arguments.successor, &[("--listen", arguments.listen)], lockstep_web::listen)?;
+    let directory = state_file.map(Directory::create).transpose()?;
+    let is_any_live = |directory: &Directory| {
+        directory.query::<Status>(&status_request(), PEER_TIMEOUT).received.iter().any(|it| it.result.is_live)
+    };
+    let feed = Feed {
+        server: Server::new(&hub).map_err(|error| setup("cannot start threads", error))?,
+        hub,
+        nodes,
+        start: start.unwrap_or(Start::Snapshot),
+        upstream: None,
+        state_file: file,
+        must_be_live: arguments.successor && directory.as_ref().is_some_and(is_any_live),
+    };
+    drain::run(feed, listeners, directory.as_ref(), &format!("listening on {}", addresses[0]))
+}
+
+fn status_request() -> Value {
+    json!({ "command": "status" })
+}
+
+#[derive(Serialize, Deserialize)]
+struct Status {
+    is_live: bool,
+}
+
+/// The thread that polls it follows the upstream feed.
+struct Feed {
+    server: Server,
+    hub: SharedHub,
+    nodes: AddressList,
+    start: Start,
+    /// `None` until a name has resolved.
+    upstream: Option<Upstream>,
+    /// Only the process that accepts saves it.
+    state_file: Option<StateFile>,
+    /// A successor does not replace a live process until it has caught up. During an outage it does not wait.
+    must_be_live: bool,
+}
+
+impl Service for Feed {
+    fn poll(&mut self) -> Result<(), Fatal> {
+        let nodes = self.nodes.current();
+        match &mut self.upstream {
             Some(upstream) => {
                 upstream.set_nodes(&nodes);
                 upstream.poll();
             }
-            None if nodes.is_empty() => std::thread::sleep(UNRESOLVED_POLL_INTERVAL),
+            None if nodes.is_empty() => std::thread::sleep(drain::POLL_INTERVAL),
             None => {
-                let opened = Upstream::starting_at(start.unwrap_or(Start::Snapshot), &nodes, &hub);
-                upstream = Some(opened.map_err(|e| Fatal::new(ExitCode::Setup, format!("network driver: {e}")))?);
+                let opened = Upstream::starting_at(self.start, &nodes, &self.hub);
+                self.upstream = Some(opened.map_err(|e| Fatal::new(ExitCode::Setup, format!("network driver: {e}")))?);
             }
         }
-        if let Some(file) = &mut state_file {
+        if let Some(file) = self.state_file.as_mut().filter(|_| self.server.is_accepting()) {
             file.poll();
         }
+        Ok(())
     }
-    server.stop();
-    if let Some(file) = state_file {
-        file.close();
+
+    fn is_ready(&self) -> bool {
+        !self.must_be_live || self.hub.lock().is_live(Now::read())
     }
-    event_log::print("stopped cleanly");
-    event_log::finish(event_log::FLUSH_TIMEOUT);
-    Ok(())
+
+    fn accept(&mut self, listeners: &[TcpListener]) -> io::Result<()> {
+        self.server.accept(&listeners[0])
+    }
+
+    fn drain(&mut self) {
+        self.server.drain();
+    }
+
+    fn connections(&self) -> u64 {
+        self.server.connections().into()
+    }
+
+    fn handler(&self) -> Handler {
+        let hub = self.hub.clone();
+        Arc::new(move |_, _| json!(Status { is_live: hub.lock().is_live(Now::read()) }))
+    }
+
+    fn stop(self) {
+        let state_file = self.state_file.filter(|_| self.server.is_accepting());
+        self.server.stop();
+        if let Some(file) = state_file {
+            file.close();
+        }
+    }
 }
 
 /// Raises the limit of open files. Returns how many connections it allows, so that they cannot displace the upstream's.

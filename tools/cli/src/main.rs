@@ -11,6 +11,7 @@ mod config_file;
 mod convention;
 mod demo;
 mod doctor;
+mod drain;
 mod feed;
 mod fix;
 mod gateway;

@@ -11,6 +11,7 @@
 //! The process runs it on tokio:
 //! ```text
 //! server            listener, TLS, clean stop; `connection` is one task per client; `upstream` logs in to the gateway
+//! operator          the connected sessions, for the operator's commands
 //! registry          each user's checkpoint, journal and lock
 //! ```
 //! **Invariant:** every fill of the retained streams reaches the client, and a possible repeat is marked. If one cannot
@@ -24,6 +25,7 @@ pub mod fields;
 mod journal;
 pub mod message;
 mod metrics;
+mod operator;
 pub mod orders;
 mod output;
 mod registry;
@@ -35,6 +37,7 @@ mod tls;
 mod upstream;
 
 pub use config::{Config, ConfigError, TlsConfig};
+pub use operator::{Connected, Operator};
 pub use output::Output;
 pub use registry::{Registry, Summary};
-pub use server::{Server, ServerError};
+pub use server::{DrainingMetrics, Server, ServerError, listen};

@@ -6,6 +6,7 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::{Metric, Registry};
+use std::collections::BTreeMap;
 use std::io;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
@@ -77,14 +78,16 @@ impl Metrics {
     }
 
     /// Answers one HTTP request, whatever its path. The caller limits the time.
-    pub async fn serve(&self, mut socket: TcpStream) -> io::Result<()> {
+    ///
+    /// `draining` has the process id and the text of each other process.
+    pub async fn serve(&self, mut socket: TcpStream, draining: &[(u32, String)]) -> io::Result<()> {
         let mut request = Input::default();
         while !request.bytes().ends_with(b"\r\n\r\n") {
             if request.read(&mut socket).await? == 0 {
                 return Ok(());
             }
         }
-        let body = self.text();
+        let body = merge(&self.text(), draining);
         let header = format!(
             "HTTP/1.1 200 OK\r\ncontent-type: application/openmetrics-text; version=1.0.0; charset=utf-8\r\n\
              content-length: {}\r\nconnection: close\r\n\r\n",
@@ -93,16 +96,50 @@ impl Metrics {
         socket.write_all((header + &body).as_bytes()).await
     }
 
-    fn text(&self) -> String {
+    pub fn text(&self) -> String {
         let mut text = String::new();
         prometheus_client::encoding::text::encode(&mut text, &self.registry).expect("a string accepts every write");
         text
     }
 }
 
+/// Adds the samples of draining processes with a label. A sum would fall when one ends, which Prometheus takes for a reset.
+fn merge(own: &str, draining: &[(u32, String)]) -> String {
+    // OpenMetrics allows each family only once.
+    let mut families = BTreeMap::new();
+    let others = draining.iter().map(|(pid, text)| (Some(pid), text.as_str()));
+    for (pid, text) in [(None, own)].into_iter().chain(others) {
+        for family in text.split("# HELP ").skip(1) {
+            let name = family.split(' ').next().unwrap_or_default();
+            let header = || Vec::from_iter(family.lines().take(2)).join("\n");
+            let merged = families.entry(name).or_insert_with(|| format!("# HELP {}\n", header()));
+            for sample in family.lines().skip(1).filter(|line| !line.starts_with('#')) {
+                *merged += &match pid {
+                    None => sample.to_owned(),
+                    Some(pid) if sample.contains('{') => sample.replacen('{', &format!("{{draining=\"{pid}\","), 1),
+                    Some(pid) => sample.replacen(' ', &format!("{{draining=\"{pid}\"}} "), 1),
+                };
+                merged.push('\n');
+            }
+        }
+    }
+    families.into_values().collect::<String>() + "# EOF\n"
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn samples_of_a_draining_process_join_their_family() {
+        let own = "# HELP a A.\n# TYPE a gauge\na 1\n# EOF\n";
+        let old = "# HELP a Old.\n# TYPE a gauge\na 2\n# HELP b B.\n# TYPE b counter\nb_total{x=\"y\"} 3\n# EOF\n";
+        assert_eq!(
+            merge(own, &[(7, old.to_owned())]),
+            "# HELP a A.\n# TYPE a gauge\na 1\na{draining=\"7\"} 2\n\
+             # HELP b B.\n# TYPE b counter\nb_total{draining=\"7\",x=\"y\"} 3\n# EOF\n"
+        );
+    }
 
     #[test]
     fn reference_page_has_every_metric() {

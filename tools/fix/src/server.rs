@@ -3,6 +3,7 @@
 use crate::config::Config;
 use crate::connection::{self, Admission, Admissions, CLOSE_TIMEOUT};
 use crate::metrics::Metrics;
+use crate::operator::{ConnectedSessions, Operator};
 use crate::registry::Registry;
 use crate::session::Settings;
 use crate::time::{Now, SECOND_NS};
@@ -15,7 +16,7 @@ use std::time::{Duration, Instant};
 use std::{fmt, io, thread};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::runtime::{Builder, Runtime};
-use tokio::task::JoinHandle;
+use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 
@@ -28,8 +29,6 @@ const STOP_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 #[derive(Debug, thiserror::Error)]
 pub enum ServerError {
-    #[error("cannot listen on {address} (`{key}`): {error}")]
-    Listen { key: &'static str, address: SocketAddr, error: io::Error },
     #[error("cannot use {} (`state_file`): {error}", path.display())]
     StateFile { path: PathBuf, error: io::Error },
     #[error("cannot connect from {address} (`proxy_source`): {error}; give an address of this host")]
@@ -47,6 +46,9 @@ pub enum ServerError {
     Threads(io::Error),
 }
 
+/// Fetches the process id and the metrics of each draining process. It may block.
+pub type DrainingMetrics = Box<dyn Fn() -> Vec<(u32, String)> + Send + Sync>;
+
 /// What all connections use.
 pub struct Shared {
     pub config: Config,
@@ -56,7 +58,9 @@ pub struct Shared {
     pub last_gateway: AtomicUsize,
     pub tls: Option<TlsAcceptor>,
     pub registry: Registry,
+    pub connected: ConnectedSessions,
     pub metrics: Metrics,
+    draining_metrics: DrainingMetrics,
     pub is_stopping: AtomicBool,
     pub admissions: Admissions,
     next_warning_ns: AtomicU64,
@@ -77,14 +81,13 @@ impl Shared {
 pub struct Server {
     runtime: Runtime,
     shared: Arc<Shared>,
-    acceptor: JoinHandle<()>,
-    pub address: SocketAddr,
-    pub metrics_address: Option<SocketAddr>,
+    /// Empty while it does not accept.
+    acceptors: Vec<JoinHandle<()>>,
 }
 
 impl fmt::Debug for Server {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Server({})", self.address)
+        f.write_str("Server")
     }
 }
 
@@ -94,8 +97,12 @@ impl Server {
         config.tls.iter().try_for_each(|tls| crate::tls::acceptor(tls).map(drop))
     }
 
-    /// `gateways` has the addresses of `config.gateways`.
-    pub fn start(config: Config, gateways: AddressList) -> Result<Self, ServerError> {
+    /// `gateways` has the addresses of `config.gateways`. It has no connections before [`Self::accept`].
+    pub fn start(
+        config: Config,
+        gateways: AddressList,
+        draining_metrics: DrainingMetrics,
+    ) -> Result<Self, ServerError> {
         let tls = config.tls.as_ref().map(crate::tls::acceptor).transpose()?;
         if let Some(address) = config.proxy_source {
             std::net::TcpListener::bind((address, 0)).map_err(|error| ServerError::ProxySource { address, error })?;
@@ -103,14 +110,7 @@ impl Server {
         let threads = thread::available_parallelism().map_or(1, |count| count.get().min(THREADS_MAX));
         let runtime = Builder::new_multi_thread().worker_threads(threads).thread_name("fix").enable_all().build();
         let runtime = runtime.map_err(ServerError::Threads)?;
-        let bind = |key, address| {
-            let _context = runtime.enter();
-            listen(address).map_err(|error| ServerError::Listen { key, address, error })
-        };
-        let (listener, address) = bind("listen", config.listen)?;
-        let (scrapes, metrics_address) =
-            config.metrics_listen.map(|it| bind("metrics_listen", it)).transpose()?.unzip();
-        // After the listener: release 0.2.0 keeps the port until it has written its state file.
+        // The caller has bound the listener first: release 0.2.0 keeps the port until it has written its state file.
         let metrics = Metrics::default();
         let registry = Registry::open_counting(&config.state_file, metrics.state_write_failures.clone());
         let registry = registry.map_err(state_file_error(&config.state_file))?;
@@ -126,33 +126,60 @@ impl Server {
             last_gateway: AtomicUsize::new(0),
             tls,
             registry,
+            connected: ConnectedSessions::default(),
             metrics,
+            draining_metrics,
             is_stopping: AtomicBool::new(false),
             admissions: Admissions::default(),
             next_warning_ns: AtomicU64::new(0),
         });
+        Ok(Self { runtime, shared, acceptors: Vec::new() })
+    }
+
+    /// Begins to accept from listeners of [`listen`], which other processes may share.
+    pub fn accept(
+        &mut self,
+        clients: &std::net::TcpListener,
+        scrapes: Option<&std::net::TcpListener>,
+    ) -> io::Result<()> {
+        let _context = self.runtime.enter();
+        let register = |listener: &std::net::TcpListener| TcpListener::from_std(listener.try_clone()?);
+        self.acceptors.push(tokio::spawn(serve_clients(register(clients)?, Arc::clone(&self.shared))));
         if let Some(listener) = scrapes {
-            runtime.spawn(serve_metrics(listener, Arc::clone(&shared)));
+            self.acceptors.push(tokio::spawn(serve_metrics(register(listener)?, Arc::clone(&self.shared))));
         }
-        let acceptor = runtime.spawn(serve_clients(listener, Arc::clone(&shared)));
-        Ok(Self { runtime, shared, acceptor, address, metrics_address })
+        Ok(())
+    }
+
+    /// Stops accepting. Open connections continue.
+    pub fn drain(&mut self) {
+        for acceptor in self.acceptors.drain(..) {
+            acceptor.abort();
+            let _ = self.runtime.block_on(acceptor);
+        }
+    }
+
+    pub fn connections(&self) -> u64 {
+        self.shared.metrics.connections.get() as u64
+    }
+
+    pub fn operator(&self) -> Operator {
+        Operator(Arc::clone(&self.shared))
     }
 
     /// Logs every client out, and waits until their states are saved.
-    pub fn stop(self) -> Result<(), ServerError> {
+    pub fn stop(mut self) {
+        self.drain();
         let shared = &self.shared;
         shared.is_stopping.store(true, Ordering::Relaxed);
         while !shared.registry.close() {
             thread::sleep(STOP_POLL_INTERVAL);
         }
-
-        self.acceptor.abort();
         let deadline = Instant::now() + CLOSE_TIMEOUT;
         while shared.metrics.connections.get() > 0 && Instant::now() < deadline {
             thread::sleep(STOP_POLL_INTERVAL);
         }
         drop(self.runtime);
-        Ok(())
     }
 }
 
@@ -160,15 +187,15 @@ fn state_file_error(path: &Path) -> impl FnOnce(io::Error) -> ServerError {
     move |error| ServerError::StateFile { path: path.to_owned(), error }
 }
 
-fn listen(address: SocketAddr) -> io::Result<(TcpListener, SocketAddr)> {
+/// Binds a non-blocking listener for [`Server::accept`].
+pub fn listen(address: SocketAddr) -> io::Result<std::net::TcpListener> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
     socket.set_reuseaddr(true)?;
     // Accepted sockets inherit both.
     socket.set_send_buffer_size(SEND_BUFFER_BYTES)?;
     socket.set_nodelay(true)?;
     socket.bind(address)?;
-    let address = socket.local_addr()?;
-    Ok((socket.listen(LISTEN_BACKLOG)?, address))
+    Builder::new_current_thread().enable_io().build()?.block_on(async { socket.listen(LISTEN_BACKLOG)?.into_std() })
 }
 
 async fn accept(listener: &TcpListener, shared: &Shared) -> (TcpStream, SocketAddr) {
@@ -185,16 +212,21 @@ async fn accept(listener: &TcpListener, shared: &Shared) -> (TcpStream, SocketAd
 async fn serve_metrics(listener: TcpListener, shared: Arc<Shared>) {
     loop {
         let (socket, _) = accept(&listener, &shared).await;
-        let _ = timeout(SCRAPE_TIMEOUT, shared.metrics.serve(socket)).await;
+        let shared = Arc::clone(&shared);
+        // A task of its own, so that a scrape survives the start of a drain.
+        let scrape = tokio::spawn(async move {
+            let fetch = Arc::clone(&shared);
+            let draining = spawn_blocking(move || (fetch.draining_metrics)()).await.unwrap_or_default();
+            let _ = timeout(SCRAPE_TIMEOUT, shared.metrics.serve(socket, &draining)).await;
+        });
+        let _ = scrape.await;
     }
 }
 
 async fn serve_clients(listener: TcpListener, shared: Arc<Shared>) {
     loop {
         let (socket, address) = accept(&listener, &shared).await;
-        if shared.is_stopping.load(Ordering::Relaxed) {
-            continue;
-        }
+
         match Admission::new(&shared, address.ip()) {
             Ok(admission) => drop(tokio::spawn(connection::serve(socket, address, Arc::clone(&shared), admission))),
             Err(limit) => {

@@ -61,7 +61,9 @@ impl Monitor {
             poller.poll(&caches.views, pause);
         })?;
         let routes = |feed| routes::router(&caches, access, feed);
-        let server = Server::start_application(config.listen, &caches.hub, routes).map_err(|error| {
+        let mut server = Server::for_application(&caches.hub, routes)
+            .map_err(|error| Fatal::new(ExitCode::Setup, format!("cannot start threads: {error}")))?;
+        lockstep_web::listen(config.listen).and_then(|listener| server.accept(&listener)).map_err(|error| {
             let what = format!("cannot listen on {} (monitor.listen or --listen): {error}", config.listen);
             Fatal::new(ExitCode::Bind, what)
         })?;
@@ -73,7 +75,7 @@ impl Monitor {
     }
 
     pub fn address(&self) -> SocketAddr {
-        self.server.address()
+        self.server.address().expect("it accepts until it is stopped")
     }
 
     /// Follows the market data for at most 100 ms.

@@ -40,7 +40,7 @@ pub use hub::{Hub, HubError, SharedHub};
 pub use limits::{Limits, Now};
 pub use outbox::{Frame, Outbox};
 pub use request::{Channel, REQUEST_BYTES_MAX, Request, RequestError, SUBSCRIPTIONS_MAX};
-pub use server::Server;
+pub use server::{Server, listen};
 pub use state_file::StateFile;
 pub use subscribers::SubscriberId;
 pub use upstream::Upstream;

@@ -43,53 +43,73 @@ const OVERLOADED: &[u8] = b"HTTP/1.1 503 Service Unavailable\r\nconnection: clos
 #[derive(Debug)]
 pub struct Server {
     runtime: Runtime,
-    address: SocketAddr,
+    router: Router,
     hub: SharedHub,
     permits: Arc<Semaphore>,
-    acceptor: JoinHandle<()>,
+    acceptor: Option<(SocketAddr, JoinHandle<()>)>,
 }
 
 impl Server {
-    /// Listens on `address`, and serves `hub` within its limits.
+    /// Serves `hub` within its limits, after [`Self::accept`].
     ///
     /// Clients that hold connections cannot keep a health check out: WebSockets do not get the whole limit, and at the limit
     /// the source address with the most other connections loses its oldest.
-    pub fn start(address: SocketAddr, hub: &SharedHub) -> io::Result<Self> {
+    pub fn new(hub: &SharedHub) -> io::Result<Self> {
         let connections_max = hub.connections_max();
         let router = rest::router(hub, connections_max - HTTP_RESERVED_MAX.min(connections_max / 8));
         let runtime = &mut Builder::new_multi_thread();
-        Self::launch(runtime, address, hub, router)
+        Self::launch(runtime, hub, router)
     }
 
     /// Serves another application on two threads. `application` gets the routes of `hub`, and returns all routes.
     ///
     /// WebSockets get a quarter of the limit.
-    pub fn start_application(
-        address: SocketAddr,
-        hub: &SharedHub,
-        application: impl FnOnce(Router) -> Router,
-    ) -> io::Result<Self> {
+    pub fn for_application(hub: &SharedHub, application: impl FnOnce(Router) -> Router) -> io::Result<Self> {
         let router = application(rest::router(hub, hub.connections_max() / 4));
         let mut runtime = Builder::new_multi_thread();
-        Self::launch(runtime.worker_threads(2), address, hub, router)
+        Self::launch(runtime.worker_threads(2), hub, router)
     }
 
-    fn launch(runtime: &mut Builder, address: SocketAddr, hub: &SharedHub, router: Router) -> io::Result<Self> {
+    fn launch(runtime: &mut Builder, hub: &SharedHub, router: Router) -> io::Result<Self> {
         let runtime = runtime.thread_name("web").enable_all().build()?;
-        let listener = runtime.block_on(async { listen(address) })?;
-        let address = listener.local_addr()?;
         let permits = Arc::new(Semaphore::new(hub.connections_max() as usize));
-        let acceptor = runtime.spawn(accept(listener, router, Arc::clone(&permits)));
-        Ok(Self { runtime, address, hub: hub.clone(), permits, acceptor })
+        Ok(Self { runtime, router, hub: hub.clone(), permits, acceptor: None })
     }
 
-    pub fn address(&self) -> SocketAddr {
-        self.address
+    /// Begins to accept from a listener of [`listen`], which other processes may share.
+    pub fn accept(&mut self, listener: &std::net::TcpListener) -> io::Result<()> {
+        self.drain();
+        let _context = self.runtime.enter();
+        let listener = TcpListener::from_std(listener.try_clone()?)?;
+        let address = listener.local_addr()?;
+        self.acceptor = Some((address, tokio::spawn(accept(listener, self.router.clone(), Arc::clone(&self.permits)))));
+        Ok(())
+    }
+
+    /// Stops accepting. Open connections continue.
+    pub fn drain(&mut self) {
+        if let Some((_, acceptor)) = self.acceptor.take() {
+            acceptor.abort();
+            let _ = self.runtime.block_on(acceptor);
+        }
+    }
+
+    /// Where it accepts connections, if it does.
+    pub fn address(&self) -> Option<SocketAddr> {
+        self.acceptor.as_ref().map(|(address, _)| *address)
+    }
+
+    pub fn is_accepting(&self) -> bool {
+        self.acceptor.is_some()
+    }
+
+    pub fn connections(&self) -> u32 {
+        self.hub.connections_max() - self.permits.available_permits() as u32
     }
 
     /// Closes every subscriber with code 1001, and ends the threads.
-    pub fn stop(self) {
-        self.acceptor.abort();
+    pub fn stop(mut self) {
+        self.drain();
         self.hub.lock().close_all();
         let connections_max = self.hub.connections_max();
         self.runtime.block_on(async {
@@ -98,7 +118,8 @@ impl Server {
     }
 }
 
-fn listen(address: SocketAddr) -> io::Result<TcpListener> {
+/// Binds a non-blocking listener for [`Server::accept`].
+pub fn listen(address: SocketAddr) -> io::Result<std::net::TcpListener> {
     let socket = match address {
         SocketAddr::V4(_) => TcpSocket::new_v4()?,
         SocketAddr::V6(_) => TcpSocket::new_v6()?,
@@ -108,7 +129,7 @@ fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     socket.set_send_buffer_size(SEND_BUFFER_BYTES)?;
     socket.set_nodelay(true)?;
     socket.bind(address)?;
-    socket.listen(LISTEN_BACKLOG)
+    Builder::new_current_thread().enable_io().build()?.block_on(async { socket.listen(LISTEN_BACKLOG)?.into_std() })
 }
 
 async fn accept(listener: TcpListener, router: Router, permits: Arc<Semaphore>) {

@@ -30,6 +30,7 @@ impl StateFile {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Start::Snapshot,
             Err(error) => return Err(error),
         };
+        let _lock = lock(path)?;
         File::create(temporary(path))?;
         fs::remove_file(temporary(path))?;
         Ok((Self { path: path.to_owned(), hub: hub.clone(), next_save_ns: 0, writer: None }, start))
@@ -69,9 +70,17 @@ fn temporary(path: &Path) -> PathBuf {
     name.into()
 }
 
+/// Waits until no other process writes the temporary file. During an upgrade, the old process may still be saving.
+fn lock(path: &Path) -> io::Result<File> {
+    let file = File::create(path.with_added_extension("lock"))?;
+    file.lock()?;
+    Ok(file)
+}
+
 /// The directory is not synced: if a power loss undoes the rename, the previous checkpoint is used.
 fn save(path: &Path, checkpoint: &Checkpoint) {
     let replace = || {
+        let _lock = lock(path)?;
         let mut file = File::create(temporary(path))?;
         file.write_all(&checkpoint.encode())?;
         file.sync_all()?;

@@ -37,7 +37,7 @@ pub fn text(
 # The listen address for FIX clients. Without a [tls] section, nothing is encrypted.
 listen = \"{listen}\"
 gateways = [\"{gateway}\"]
-{partition}{proxy}# Keeps sequence numbers and orders from a clean stop to the next start.
+{partition}{proxy}# Keeps sequence numbers and orders across restarts and crashes.
 state_file = \"{state_file}\"
 metrics_listen = \"127.0.0.1:{metrics_port}\"
 "

@@ -29,8 +29,8 @@ const TIMEOUTS: &str = "stale_after = \"1m\"\ngrace = \"2m\"";
 pub struct Translator {
     pub address: SocketAddr,
     metrics: SocketAddr,
-    config: PathBuf,
-    process: Running,
+    pub config: PathBuf,
+    pub process: Running,
 }
 
 impl Translator {
@@ -63,7 +63,7 @@ impl Translator {
     }
 
     /// `name` has no prefix. A metric without a sample is 0.
-    fn metric(&self, name: &str) -> u64 {
+    pub fn metric(&self, name: &str) -> u64 {
         let (mut stream, mut text) = (connect(self.metrics), String::new());
         stream.write_all(b"GET /metrics HTTP/1.1\r\n\r\n").expect("a request");
         stream.read_to_string(&mut text).expect("a response");
@@ -80,39 +80,39 @@ fn spawn(config: &Path) -> Running {
 }
 
 /// A single node with a translator directly in front of it.
-struct Setup {
-    translator: Translator,
+pub struct Setup {
+    pub translator: Translator,
     venue: VenueProcess,
-    fixture: Fixture,
+    pub fixture: Fixture,
 }
 
 impl Setup {
-    fn new(more: &str) -> Self {
+    pub fn new(more: &str) -> Self {
         let (fixture, venue) = Fixture::serving(fixed_address(plan()));
         Self { translator: Translator::start_with(&fixture.directory.path, venue.address, more), venue, fixture }
     }
 
-    fn password(&self) -> &str {
+    pub fn password(&self) -> &str {
         &self.fixture.directory.password
     }
 
-    fn connect(&self, user: &str) -> Client {
+    pub fn connect(&self, user: &str) -> Client {
         Client::connect(self.translator.address, user)
     }
 
-    fn log_on(&self, user: &str) -> Client {
+    pub fn log_on(&self, user: &str) -> Client {
         let mut client = self.connect(user);
         client.log_on(self.password()).assert_has("35=A|34=1");
         client
     }
 
-    fn log_on_again(&self, client: &mut Client) -> Received {
+    pub fn log_on_again(&self, client: &mut Client) -> Received {
         client.reconnect(self.translator.address);
         client.log_on(self.password())
     }
 
     /// Fills the order of [`buy`] from an OUCH session.
-    fn sell(&self) {
+    pub fn sell(&self) {
         let mut seller = Raw::logged_in(self.venue.address, &self.fixture.directory, 4, 0);
         seller.message(&order(1, Side::Sell, 10_000));
         seller.receive_for(b'E', 1);
@@ -125,14 +125,14 @@ fn fixed_address(plan: VenueOptions) -> VenueOptions {
 
 /// Enters an order for 100 AAPL at 1, and returns its acknowledgement.
 #[track_caller]
-fn buy(client: &mut Client<impl Read + Write>, id: &str) -> Received {
+pub fn buy(client: &mut Client<impl Read + Write>, id: &str) -> Received {
     let time = format_timestamp(Now::read().unix_ns);
     client.send(&format!("35=D|11={id}|55=AAPL|54=1|38=100|40=2|44=1|60={}", time.escape_ascii()));
     client.receive().assert_has(&format!("35=8|150=0|11={id}")).clone()
 }
 
 #[track_caller]
-fn assert_logout(message: &Received, text: &str) {
+pub fn assert_logout(message: &Received, text: &str) {
     assert!(message.assert_has("35=5").get(58).is_some_and(|it| it.contains(text)), "{message}");
 }
 
@@ -443,22 +443,31 @@ fn silent_sockets_are_evicted(setup: &Setup) {
     wait_until("their end", || setup.translator.metric("connections") == 3);
 }
 
+fn tls_file(name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/processes/fix_tls").join(name)
+}
+
+pub fn tls_settings() -> String {
+    format!("[tls]\ncertificate = {:?}\nkey = {:?}", tls_file("certificate.pem"), tls_file("key.pem"))
+}
+
+pub fn tls_client(setup: &Setup, user: &str) -> Client<rustls::StreamOwned<rustls::ClientConnection, TcpStream>> {
+    let mut roots = rustls::RootCertStore::empty();
+    roots.add(CertificateDer::from_pem_file(tls_file("certificate.pem")).expect("PEM")).expect("a certificate");
+    let config = rustls::ClientConfig::builder_with_provider(Arc::new(rustls_graviola::default_provider()));
+    let config = config.with_safe_default_protocol_versions().expect("versions").with_root_certificates(roots);
+    let tls = rustls::ClientConnection::new(Arc::new(config.with_no_client_auth()), "localhost".try_into().unwrap());
+    Client::over(rustls::StreamOwned::new(tls.expect("a client"), connect(setup.translator.address)), user)
+}
+
 #[test]
 fn client_trades_over_tls() {
-    let files = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/processes/fix_tls");
-    let (certificate, key) = (files.join("certificate.pem"), files.join("key.pem"));
-    let setup = Setup::new(&format!("[tls]\ncertificate = {certificate:?}\nkey = {key:?}"));
+    let setup = Setup::new(&tls_settings());
     let mut plain = setup.connect("T1").stream;
     plain.write_all(&lockstep_fix::testing::encode("35=A")).expect("an open connection");
     wait_until("a failed handshake", || setup.translator.metric("logons_refused_total{reason=\"tls\"}") == 1);
 
-    let mut roots = rustls::RootCertStore::empty();
-    roots.add(CertificateDer::from_pem_file(certificate).expect("PEM")).expect("a certificate");
-    let config = rustls::ClientConfig::builder_with_provider(Arc::new(rustls_graviola::default_provider()));
-    let config = config.with_safe_default_protocol_versions().expect("versions").with_root_certificates(roots);
-    let tls = rustls::ClientConnection::new(Arc::new(config.with_no_client_auth()), "localhost".try_into().unwrap());
-    let stream = rustls::StreamOwned::new(tls.expect("a client"), connect(setup.translator.address));
-    let mut client = Client::over(stream, "T1");
+    let mut client = tls_client(&setup, "T1");
     client.log_on(setup.password()).assert_has("35=A");
     buy(&mut client, "a");
     client.log_out()[0].assert_has("35=5");

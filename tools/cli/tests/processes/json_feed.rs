@@ -2,7 +2,7 @@
 
 use crate::admin::good;
 use crate::cluster::Cluster;
-use crate::common::{Fixture, TIMEOUT, binary, plan, stop_cleanly, wait_until};
+use crate::common::{Fixture, TIMEOUT, binary, plan, run, stop_cleanly, wait_until};
 use crate::continuous::{continuous, roll};
 use crate::drop_copy::leader;
 use crate::raw::{Raw, order};
@@ -31,12 +31,12 @@ struct Gateway {
 }
 
 impl Gateway {
-    fn start(upstream: &[SocketAddr]) -> Self {
+    fn start(upstream: &[SocketAddr], more: &[&str]) -> Self {
         // Regression: a name that did not resolve stopped the start.
         let dead = "stopped-node.invalid:9100".to_owned();
         let upstream: Vec<_> = upstream.iter().map(ToString::to_string).chain([dead]).collect();
         let mut command = Command::new(binary());
-        command.args(["feed", "--listen", "127.0.0.1:0", "--upstream", &upstream.join(",")]);
+        command.args(["feed", "--listen", "127.0.0.1:0", "--upstream", &upstream.join(",")]).args(more);
         let mut process = command.start().expect("the binary runs");
         let address = process.wait_for_line("listening on ").expect("an address");
         wait_until("the feed is ready", || is_ready(&address));
@@ -97,11 +97,16 @@ fn connect(address: &str) -> TcpStream {
     stream
 }
 
-fn is_ready(address: &str) -> bool {
-    let (mut stream, mut response) = (connect(address), String::new());
-    stream.write_all(b"GET /ready HTTP/1.0\r\n\r\n").expect("a request");
+fn get(address: &str, path: &str) -> String {
+    let mut stream = connect(address);
+    let mut response = String::new();
+    stream.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes()).expect("a request");
     stream.read_to_string(&mut response).expect("a response");
-    response.split(' ').nth(1) == Some("200")
+    response
+}
+
+fn is_ready(address: &str) -> bool {
+    get(address, "/ready").split(' ').nth(1) == Some("200")
 }
 
 #[test]
@@ -115,7 +120,7 @@ fn subscribers_notice_neither_the_death_of_their_upstream_leader_nor_a_roll() {
     // The other upstream node is down, so the gateway follows the leader.
     let spare = (first + 1) % NODES;
     cluster.stop(spare).expect("an exit");
-    let mut gateway = Gateway::start(&[cluster.nodes[spare].feed, cluster.nodes[first].feed]);
+    let mut gateway = Gateway::start(&[cluster.nodes[spare].feed, cluster.nodes[first].feed], &[]);
     let node = &cluster.nodes[leader(&cluster)];
     gateway.trade(node.clients, &node.directory, 1);
 
@@ -137,7 +142,7 @@ fn subscribers_notice_neither_the_death_of_their_upstream_leader_nor_a_roll() {
 fn subscribers_stay_over_close_and_open() {
     let (fixture, venue) = Fixture::serving(with_feed());
     let directory = &fixture.directory;
-    let mut gateway = Gateway::start(&[venue.feed().expect("a feed")]);
+    let mut gateway = Gateway::start(&[venue.feed().expect("a feed")], &[]);
     gateway.trade(venue.address, directory, 1);
     good(directory, &["--yes", "close-day"]);
     assert_eq!(gateway.expect("snapshot")["bids"], json!([]));
@@ -146,4 +151,35 @@ fn subscribers_stay_over_close_and_open() {
     gateway.trade(venue.address, directory, 1);
     gateway.stop();
     stop_cleanly(venue);
+}
+
+#[test]
+fn upgrade_keeps_subscribers_and_history_and_also_works_during_an_outage() {
+    let (fixture, venue) = Fixture::serving(with_feed());
+    let directory = &fixture.directory;
+    let path = directory.path.join("feed.state");
+    let state_file = ["--state-file", path.to_str().expect("UTF-8")];
+    let upgrade = || {
+        let output = run(&[&["feed", "upgrade", "--timeout", "60s"][..], &state_file].concat());
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8_lossy(&output.stdout).into_owned()
+    };
+    let mut gateway = Gateway::start(&[venue.feed().expect("a feed")], &state_file);
+    wait_until("the first checkpoint", || path.exists());
+    gateway.trade(venue.address, directory, 1);
+    let status = upgrade();
+    assert!(status.contains("draining") && status.contains("serving"), "{status}");
+    // Without a wait: the new process accepts only when it has caught up from the checkpoint.
+    assert!(is_ready(&gateway.address));
+    assert_eq!(get(&gateway.address, "/products/AAPL-XXX/trades").matches("trade_id").count(), 1);
+    gateway.trade(venue.address, directory, 2);
+
+    stop_cleanly(venue);
+    let is_stale = || {
+        !String::from_utf8_lossy(&run(&[&["feed", "status", "--json"][..], &state_file].concat()).stdout)
+            .contains("true")
+    };
+    wait_until("both processes are stale", is_stale);
+    upgrade();
+    gateway.stop();
 }

@@ -25,6 +25,7 @@ mod definition_files;
 mod demo;
 mod denial_of_service;
 mod directory;
+mod draining;
 mod drop_copy;
 mod emergency;
 mod event_log;

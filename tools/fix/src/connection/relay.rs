@@ -5,6 +5,7 @@
 use super::{Authenticated, CLOSE_TIMEOUT, Input, Socket, close};
 use crate::bridge::{Bridge, LoginOutcome};
 use crate::message::Frame;
+use crate::operator::Connected;
 use crate::registry::Store;
 use crate::server::Shared;
 use crate::time::{Now, SECOND_NS};
@@ -45,6 +46,7 @@ pub struct Relay {
     input: Input,
     bridge: Bridge,
     store: Store,
+    connected: Arc<Connected>,
     venue: Venue,
     /// The previous OUCH connection, during a login. Closing it before it is superseded would trigger
     /// cancel-on-disconnect.
@@ -69,6 +71,7 @@ impl Relay {
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let now_ns = Now::read().monotonic_ns;
         Self {
+            connected: shared.connected.add(client.login.user, client.address),
             shared,
             client,
             socket,
@@ -266,6 +269,8 @@ impl Relay {
         self.shared.metrics.add(&mut sender.counts);
         if self.shared.is_stopping.load(Ordering::Relaxed) {
             sender.log_out("the FIX service is stopping; log on again with the next sequence number", now);
+        } else if self.connected.must_log_out.load(Ordering::Relaxed) {
+            sender.log_out("an operator has ended this connection; log on again with the next sequence number", now);
         } else if Duration::from_nanos(now.monotonic_ns - self.writable_ns)
             >= self.shared.config.stall_timeout.unsigned_abs()
         {

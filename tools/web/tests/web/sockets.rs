@@ -16,12 +16,13 @@ fn start(limits: Limits) -> (Venue, Server) {
     let mut venue = Venue::new(limits, vec![instrument(1, BTC), instrument(2, "AAPL")]);
     venue.monotonic_ns = None;
     venue.midnight = venue.now().unix_ns - venue.time_ns;
-    let server = Server::start(([127, 0, 0, 1], 0).into(), &venue.hub).unwrap();
+    let mut server = Server::new(&venue.hub).unwrap();
+    server.accept(&lockstep_web::listen(([127, 0, 0, 1], 0).into()).unwrap()).unwrap();
     (venue, server)
 }
 
 fn connect(server: &Server) -> TcpStream {
-    let stream = TcpStream::connect(server.address()).unwrap();
+    let stream = TcpStream::connect(server.address().unwrap()).unwrap();
     stream.set_read_timeout(Some(TIMEOUT)).unwrap();
     stream
 }

@@ -138,6 +138,9 @@ class Site(Processes):
         config = self.directory / "gateway-1/gateway.toml"
         self.start("gateway", self.binary, "gateway", "--end-with-parent", "--config", config)
         self.start("monitor-gateway", self.binary, "monitor", "--config", config, "--listen", GATEWAY, "--token-file", token)
+        config = self.directory / "gateway-1/fix.toml"
+        config.write_text(config.read_text().replace('metrics_listen = "127.0.0.1', f'metrics_listen = "{HOSTS[1]}'))
+        self.start("fix", self.binary, "fix", "--end-with-parent", "--config", config)
 
     def scrape(self):
         """Starts Prometheus with the shipped files. Only its intervals are shorter."""

@@ -106,6 +106,29 @@ groups:
           summary: "{{ $labels.cluster }}: the gateway at {{ $labels.instance }} is down or has no leader"
           runbook: docs/reference/alerts.md#lockstepgatewaynotserving
 
+      - alert: LockstepFixDown
+        expr: up{job="lockstep-fix"} == 0
+        for: 30s
+        labels: { severity: page }
+        annotations:
+          summary: "{{ $labels.cluster }}: the FIX translator at {{ $labels.instance }} is down"
+          runbook: docs/reference/alerts.md#lockstepfixdown
+
+      - alert: LockstepFixRefusesLogons
+        expr: sum by (cluster, instance, reason) (increase(lockstep_fix_logons_refused_total{reason=~"unavailable|limit"}[2m])) > 0
+        for: 5m
+        labels: { severity: page }
+        annotations:
+          summary: "{{ $labels.cluster }}: the FIX translator at {{ $labels.instance }} refuses logons: {{ $labels.reason }}"
+          runbook: docs/reference/alerts.md#lockstepfixrefuseslogons
+
+      - alert: LockstepFixStateNotSaved
+        expr: sum by (cluster, instance) (increase(lockstep_fix_state_write_failures_total[5m])) > 0
+        labels: { severity: page }
+        annotations:
+          summary: "{{ $labels.cluster }}: the FIX translator at {{ $labels.instance }} cannot write its state"
+          runbook: docs/reference/alerts.md#lockstepfixstatenotsaved
+
       - alert: LockstepNotScraped
         expr: |
           (group by (cluster) (last_over_time(up{job="lockstep"}[1d])) unless on (cluster) up{job="lockstep"})
@@ -260,3 +283,20 @@ groups:
         annotations:
           summary: "{{ $labels.cluster }}: the gateway at {{ $labels.instance }} has disconnected clients: {{ $labels.reason }}"
           runbook: docs/reference/alerts.md#lockstepgatewaydroppedclients
+
+      - alert: LockstepFixClientsMustReconcile
+        expr: |
+          sum by (cluster, instance) (increase(lockstep_fix_recovery_notices_total[15m])) > 0
+          or sum by (cluster, instance) (increase(lockstep_fix_states_discarded_total[15m])) > 0
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.cluster }}: the FIX translator at {{ $labels.instance }} could not recover reports"
+          runbook: docs/reference/alerts.md#lockstepfixclientsmustreconcile
+
+      - alert: LockstepFixStillDraining
+        expr: sum by (cluster, instance) (lockstep_fix_sessions unless lockstep_fix_sessions{draining=""}) > 0
+        for: 25h
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.cluster }}: the FIX translator at {{ $labels.instance }} has sessions in an old process"
+          runbook: docs/reference/alerts.md#lockstepfixstilldraining

@@ -556,6 +556,66 @@ tests:
         exp_samples:
           - { labels: '{cluster="bad"}', value: 1 }
 
+  - name: LockstepFixDown
+    interval: 15s
+    input_series:
+      - { series: 'up{cluster="bad",instance="bad-1",job="lockstep-fix"}', values: 1x4 0x15 }
+      - { series: 'up{cluster="restarted",instance="restarted-1",job="lockstep-fix"}', values: 1x4 0 1x14 }
+    promql_expr_test:
+      - expr: group by (cluster) (max_over_time(ALERTS{alertname="LockstepFixDown",alertstate="firing"}[1h]))
+        eval_time: 5m
+        exp_samples:
+          - { labels: '{cluster="bad"}', value: 1 }
+
+  - name: LockstepFixRefusesLogons
+    interval: 15s
+    input_series:
+      - { series: 'lockstep_fix_logons_refused_total{cluster="bad",instance="bad-1",job="lockstep-fix",reason="unavailable"}', values: 0+1x40 }
+      - { series: 'lockstep_fix_logons_refused_total{cluster="brief",instance="brief-1",job="lockstep-fix",reason="unavailable"}', values: 0+1x4 4x35 }
+      - { series: 'lockstep_fix_logons_refused_total{cluster="passwords",instance="passwords-1",job="lockstep-fix",reason="credentials"}', values: 0+1x40 }
+    promql_expr_test:
+      - expr: group by (cluster) (max_over_time(ALERTS{alertname="LockstepFixRefusesLogons",alertstate="firing"}[1h]))
+        eval_time: 10m
+        exp_samples:
+          - { labels: '{cluster="bad"}', value: 1 }
+
+  - name: LockstepFixStateNotSaved
+    interval: 15s
+    input_series:
+      - { series: 'lockstep_fix_state_write_failures_total{cluster="bad",instance="bad-1",job="lockstep-fix",draining="7"}', values: 0x4 1x15 }
+      - { series: 'lockstep_fix_state_write_failures_total{cluster="upgraded",instance="upgraded-1",job="lockstep-fix"}', values: 3x4 0x15 }
+      - { series: 'lockstep_fix_state_write_failures_total{cluster="upgraded",instance="upgraded-1",job="lockstep-fix",draining="7"}', values: _x5 3x15 }
+    promql_expr_test:
+      - expr: group by (cluster) (max_over_time(ALERTS{alertname="LockstepFixStateNotSaved",alertstate="firing"}[1h]))
+        eval_time: 5m
+        exp_samples:
+          - { labels: '{cluster="bad"}', value: 1 }
+
+  - name: LockstepFixClientsMustReconcile
+    interval: 15s
+    input_series:
+      - { series: 'lockstep_fix_recovery_notices_total{cluster="bad",instance="bad-1",job="lockstep-fix"}', values: 0x4 1x15 }
+      - { series: 'lockstep_fix_states_discarded_total{cluster="bad-state",instance="bad-state-1",job="lockstep-fix"}', values: 0x4 1x15 }
+      - { series: 'lockstep_fix_recovery_notices_total{cluster="earlier",instance="earlier-1",job="lockstep-fix"}', values: 2x20 }
+    promql_expr_test:
+      - expr: group by (cluster) (max_over_time(ALERTS{alertname="LockstepFixClientsMustReconcile",alertstate="firing"}[1h]))
+        eval_time: 5m
+        exp_samples:
+          - { labels: '{cluster="bad"}', value: 1 }
+          - { labels: '{cluster="bad-state"}', value: 1 }
+
+  - name: LockstepFixStillDraining
+    interval: 4m
+    input_series:
+      - { series: 'lockstep_fix_sessions{cluster="bad",instance="bad-1",job="lockstep-fix",draining="7"}', values: 1x400 }
+      - { series: 'lockstep_fix_sessions{cluster="overnight",instance="overnight-1",job="lockstep-fix",draining="7"}', values: 1x300 }
+      - { series: 'lockstep_fix_sessions{cluster="serving",instance="serving-1",job="lockstep-fix"}', values: 1x400 }
+    promql_expr_test:
+      - expr: group by (cluster) (max_over_time(ALERTS{alertname="LockstepFixStillDraining",alertstate="firing"}[1h]))
+        eval_time: 26h
+        exp_samples:
+          - { labels: '{cluster="bad"}', value: 1 }
+
   - name: a gateway raises no alert of a node
     interval: 15s
     input_series:

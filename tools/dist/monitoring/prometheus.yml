@@ -30,3 +30,11 @@ scrape_configs:
           cluster: production
         targets:
           - 10.0.0.1:9290
+
+  # `metrics_listen` of every FIX translator, with the label of its cluster. Remove this job if there is none.
+  - job_name: lockstep-fix
+    static_configs:
+      - labels:
+          cluster: production
+        targets:
+          - 10.0.0.1:9390

@@ -38,6 +38,11 @@ impl Default for Metrics {
         }
         let mut registry = Registry::with_prefix("lockstep_fix");
         let all = &mut registry;
+        let refused: Family<_, Counter> = add(all, "logons_refused", "Connections that were refused");
+        // An alert sees the first refusal only if the series has begun at 0.
+        for reason in ["limit", "unavailable"] {
+            drop(refused.get_or_create(&[("reason", reason)]));
+        }
         Self {
             connections: add(all, "connections", "Open client connections"),
             sessions: add(all, "sessions", "Sessions that are logged on"),
@@ -50,7 +55,7 @@ impl Default for Metrics {
             ),
             state_write_failures: add(all, "state_write_failures", "Failed writes to the state directory"),
             notices: add(all, "recovery_notices", "News messages about reports that are missing or void"),
-            refused: add(all, "logons_refused", "Connections that were refused"),
+            refused,
             received: add(all, "messages_received", "Messages from clients after the Logon"),
             sent: add(all, "messages_sent", "Messages to clients, without resends"),
             resent: add(all, "messages_resent", "Messages that were sent again on request"),

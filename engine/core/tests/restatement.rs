@@ -144,7 +144,7 @@ fn trading_terms_precede_the_response_if_the_instrument_exists() {
     let mut driver = venue();
     driver.send(&[activate("quantity_max", 500), activate("price_max", 70_000)]);
     let mut ask = |name: &str| {
-        let query = command(1, 1, command::AccountQuery { _reserved: 0 });
+        let query = command(1, 1, AccountQuery { _reserved: 0 });
         driver.send(&[query.option(PartTag::INSTRUMENT, format!("{name:32}").as_str())])
     };
     let terms = TradingTerms {
@@ -171,7 +171,7 @@ fn trading_terms_are_found_by_any_symbol() {
     let mut driver = venue();
     driver.send(&[define_instrument(3, b"brk.b   ", 100, 1)]);
     for (name, is_found) in [("brk.b", true), ("BRK.B", false), ("brk.b.too.long", false)] {
-        let query = command(1, 1, command::AccountQuery { _reserved: 0 });
+        let query = command(1, 1, AccountQuery { _reserved: 0 });
         let query = query.option(PartTag::INSTRUMENT, format!("{name:32}").as_str());
         let output = driver.send(&[query]);
         let has_terms = matches!(messages(&output, 1).next(), Some(Message::TradingTerms(_)));

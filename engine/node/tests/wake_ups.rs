@@ -79,7 +79,7 @@ fn replication_wakes_the_journal_of_a_follower() {
 /// What 1,000 orders cost, one at a time, with 5 of them in a millisecond.
 #[derive(Debug)]
 struct Cost {
-    /// The sends between the nodes, per order.
+    /// The sends between the nodes, per order. About 0.2 of them are heartbeats and their replies.
     packets: f64,
     /// Of the feed's agents on all nodes, per order.
     feed_wake_ups: f64,
@@ -128,7 +128,7 @@ fn cost_of_orders(policy: AcknowledgementPolicy, subscribe: impl FnOnce(&mut Clu
 fn an_order_costs_an_append_and_a_reply_per_follower_while_the_feed_has_no_receivers() {
     for policy in [AcknowledgementPolicy::Replicated, AcknowledgementPolicy::Durable] {
         let cost = cost_of_orders(policy, |_| None);
-        assert!((4.0..4.2).contains(&cost.packets) && cost.feed_wake_ups < 0.01, "{policy:?}: {cost:?}");
+        assert!((4.0..4.3).contains(&cost.packets) && cost.feed_wake_ups < 0.01, "{policy:?}: {cost:?}");
     }
 }
 
@@ -140,5 +140,5 @@ fn a_subscriber_on_a_follower_costs_one_commit_and_the_wake_ups_of_that_node() {
         let address = cluster.nodes[follower].config.feed.as_ref().unwrap().listen;
         Some(Client::connect_to(&cluster.network, address, "ITCH", ([b' '; 10], 1), Vec::new()))
     });
-    assert!((4.99..5.2).contains(&cost.packets) && (1.99..2.01).contains(&cost.feed_wake_ups), "{cost:?}");
+    assert!((5.0..5.3).contains(&cost.packets) && (1.99..2.01).contains(&cost.feed_wake_ups), "{cost:?}");
 }

@@ -7,6 +7,7 @@ use crate::operator::{ConnectedSessions, Operator};
 use crate::registry::Registry;
 use crate::session::Settings;
 use crate::time::{Now, SECOND_NS};
+use crate::upstream::Searches;
 use lockstep_runtime::address_list::AddressList;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -56,6 +57,7 @@ pub struct Shared {
     pub gateways: AddressList,
     /// The index of the gateway that a login tries first.
     pub last_gateway: AtomicUsize,
+    pub searches: Searches,
     pub tls: Option<TlsAcceptor>,
     pub registry: Registry,
     pub connected: ConnectedSessions,
@@ -124,6 +126,7 @@ impl Server {
             config,
             gateways,
             last_gateway: AtomicUsize::new(0),
+            searches: Searches::default(),
             tls,
             registry,
             connected: ConnectedSessions::default(),

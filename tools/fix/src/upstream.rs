@@ -13,10 +13,11 @@ use lockstep_wire::soup::{
     ClientSession, ClientTiming, FRAME_HEADER_LENGTH, LOGIN_REQUEST_FRAME_LENGTH, Login, PermanentRefusal, ServerInput,
     encode_unsequenced,
 };
+use std::collections::HashMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpSocket, TcpStream};
@@ -29,6 +30,19 @@ const BACKOFF_MAX: Duration = Duration::from_millis(250);
 /// For how many days before the current trading session the oldest retained one is searched.
 const DAYS_RETAINED_MAX: i32 = 31;
 const CURRENT_SESSION: [u8; 10] = [b' '; 10];
+/// A little more than the venue's default `logins.login_period`, after which it allows a user another login.
+const THROTTLE_DELAY: Duration = Duration::from_millis(600);
+
+/// For each user whose search for the oldest retained trading session has not ended, the last name that the venue does not have.
+/// Each name costs a login, so a throttled search takes several attempts.
+#[derive(Default)]
+pub struct Searches(Mutex<HashMap<Vec<u8>, [u8; 10]>>);
+
+impl Searches {
+    fn lock(&self) -> MutexGuard<'_, HashMap<Vec<u8>, [u8; 10]>> {
+        self.0.lock().expect("a panic ends the process")
+    }
+}
 
 /// An OUCH connection, with the bytes that have followed Login Accepted.
 #[derive(Debug)]
@@ -116,8 +130,10 @@ impl Route<'_> {
     /// A query's response would come only after the whole replay. So a first login reads only that response, and the
     /// second one supersedes it.
     async fn attempt(&self, target: LoginTarget) -> io::Result<(LoginOutcome, Option<Upstream>)> {
-        let number = if target == LoginTarget::PasswordCheck { u64::MAX } else { 0 };
-        let first = self.open(CURRENT_SESSION, number).await?;
+        let first = match target {
+            LoginTarget::PasswordCheck => self.open(CURRENT_SESSION, u64::MAX).await?,
+            LoginTarget::Stream { .. } => self.open_again(CURRENT_SESSION, 0).await?,
+        };
         if matches!(first, Err(Rejection::NotAuthorized)) {
             return Ok((LoginOutcome::NotAuthorized, None));
         }
@@ -155,19 +171,26 @@ impl Route<'_> {
             last = SessionName::parse(&session).map(SessionName::order);
         }
         let Some(current) = venue.map(|venue| venue.session) else { return Ok(None) };
-        let is_later = |name: &[u8; 10]| SessionName::parse(name).map(SessionName::order) > last;
+        let user = self.client.login.user.as_bytes();
+        let searched =
+            self.shared.searches.lock().get(user).and_then(|name| SessionName::parse(name)).map(SessionName::order);
+        let is_later = |name: &[u8; 10]| SessionName::parse(name).map(SessionName::order) > last.max(searched);
+        let mut found = None;
         for session in earlier_sessions(current).into_iter().filter(is_later).chain([current]) {
-            if let Some(connection) = self.open_retained(session, 1).await? {
-                return Ok(Some(connection));
+            found = self.open_retained(session, 1).await?;
+            if found.is_some() {
+                break;
             }
+            self.shared.searches.lock().insert(user.to_vec(), session);
         }
-        Ok(None)
+        self.shared.searches.lock().remove(user);
+        Ok(found)
     }
 
     /// Begins later if the message has been trimmed.
     async fn open_retained(&self, mut session: [u8; 10], mut number: u64) -> io::Result<Option<Connection>> {
         loop {
-            match self.open(session, number).await? {
+            match self.open_again(session, number).await? {
                 Ok(connection) => return Ok(Some(connection)),
                 Err(Rejection::NotAvailable) => return Ok(None),
                 Err(Rejection::NotAuthorized) => return Err(io::Error::other("the password has just changed")),
@@ -177,6 +200,16 @@ impl Route<'_> {
                 }
             }
         }
+    }
+
+    /// A login with a password that the venue has accepted before. If it is rejected, the user is probably throttled. Giving up
+    /// would waste the logins so far, so a client that retries quickly would never get in.
+    async fn open_again(&self, session: [u8; 10], number: u64) -> io::Result<Result<Connection, Rejection>> {
+        match self.open(session, number).await? {
+            Err(Rejection::NotAuthorized) => sleep(THROTTLE_DELAY).await,
+            answer => return Ok(answer),
+        }
+        self.open(session, number).await
     }
 
     async fn open(&self, session: [u8; 10], number: u64) -> io::Result<Result<Connection, Rejection>> {

@@ -199,6 +199,16 @@ fn logon_replaces_a_dead_connection() {
     backup.receive().assert_has("150=4");
 }
 
+/// Regression: a first logon needs 34 logins, and each attempt gave up at the venue's limit and began again.
+#[test]
+fn throttled_logon_waits_for_the_venue() {
+    let more = format!("{}\n[logins]\nuser_logins_max = 16\nlogin_period = \"300ms\"", plan().more);
+    let (fixture, venue) = Fixture::serving(VenueOptions { more, ..plan() });
+    let translator = Translator::start_with(&fixture.directory.path, venue.address, "");
+    Client::connect(translator.address, "T1").log_on(&fixture.directory.password).assert_has("35=A");
+    wait_until("the throttled login", || fixture.counter(CounterId::LoginsLimited) > 0);
+}
+
 /// Regression: a crash lost fills, and an order with a long ClOrdID came back under its hash.
 #[test]
 fn crash_keeps_numbers_names_and_fills() {

@@ -44,7 +44,7 @@ use lockstep_wire::ouch::OptionTag;
 use lockstep_wire::ouch::outbound::{AccountQueryResponseView, TradingTermsView};
 use report::{ExecId, Stamps};
 use request::{MassRequest, Request};
-use responses::Trade;
+use responses::{Replacement, Trade};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use table::Table;
@@ -83,6 +83,8 @@ pub struct Orders {
     table: Table,
     /// The latest executions, oldest first. Broken Trade repeats neither price nor quantity.
     trades: VecDeque<Trade>,
+    /// The latest replaces, oldest first. Data loss at the venue can undo them.
+    replacements: VecDeque<Replacement>,
     /// Requests that have not been forwarded or answered, in order of arrival.
     held: VecDeque<Held>,
     /// Unanswered mass cancels, with their UserRefNums.

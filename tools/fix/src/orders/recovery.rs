@@ -4,6 +4,7 @@
 
 use super::Orders;
 use super::report::{self, ExecId, ExecIdText, ExecType};
+use super::responses::Replacement;
 use super::table::{Key, Status};
 use super::tag;
 use crate::Output;
@@ -59,6 +60,26 @@ impl Orders {
             }
             self.cancel_trade(&trade, stamp, TEXT, out);
         }
+        while self.replacements.back().is_some_and(|it| is_void(it.exec_id))
+            && let Some(replacement) = self.replacements.pop_back()
+        {
+            self.undo_replace(replacement);
+        }
+    }
+
+    /// Restores the earlier UserRefNum at once, because the order may trade before the restatement.
+    fn undo_replace(&mut self, replacement: Replacement) {
+        let Replacement { key, id, user_ref, side, instructions, quantity, .. } = replacement;
+        if self.table.get(key).is_none() {
+            return;
+        }
+        self.table.rename(key, id);
+        self.table.renumber(key, user_ref);
+        let order = &mut self.table[key];
+        order.side = side;
+        order.instructions = instructions;
+        order.quantity = quantity;
+        self.table.revive(key);
     }
 
     /// Ends an order that the venue does not have, although its end was not in the stream.

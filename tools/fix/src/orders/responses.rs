@@ -21,6 +21,8 @@ use serde::{Deserialize, Serialize};
 
 /// How many executions are kept for the report of a broken trade.
 const TRADES_MAX: usize = 4096;
+/// How many replaces can be undone. After older ones, the restatement finds the order by its ClOrdID.
+const REPLACEMENTS_MAX: usize = 1024;
 
 /// A value of MiscFeeType (139).
 const EXCHANGE_FEE: u8 = b'4';
@@ -59,6 +61,18 @@ pub struct Trade {
     pub exec_id: ExecId,
     pub quantity: u32,
     pub price: i64,
+}
+
+/// A replace that was reported, with the order's terms before it.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Replacement {
+    pub key: Key,
+    pub exec_id: ExecId,
+    pub id: ClientId,
+    pub user_ref: u64,
+    pub side: u8,
+    pub instructions: Instructions,
+    pub quantity: u32,
 }
 
 /// The common fields of Accepted and Open Order.
@@ -247,6 +261,7 @@ impl Orders {
         let id = if is_ours { self.table.take_replace(key) } else { None };
         let previous =
             self.table.rename(key, id.unwrap_or_else(|| ClientId::from_wire(fields.client_order_id, user_ref)));
+        let Order { user_ref: previous_user_ref, side, instructions, quantity, .. } = self.table[key];
         self.vacate(user_ref, out);
         self.table.renumber(key, user_ref);
         let order = &mut self.table[key];
@@ -257,6 +272,18 @@ impl Orders {
             fields.bytes(tag::ORIG_CL_ORD_ID, &previous.text);
         });
         self.fix_scale(key);
+        if self.replacements.len() == REPLACEMENTS_MAX {
+            self.replacements.pop_front();
+        }
+        self.replacements.push_back(Replacement {
+            key,
+            exec_id: stamp.id,
+            id: previous,
+            user_ref: previous_user_ref,
+            side,
+            instructions,
+            quantity,
+        });
     }
 
     fn handle_executed(&mut self, message: &ExecutedView, stamp: Stamp, out: &mut Output) {

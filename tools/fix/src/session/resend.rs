@@ -45,6 +45,14 @@ impl ResendBuffer {
         self.confirmed = self.confirmed.min(last);
     }
 
+    /// Makes the client get the unconfirmed fills up to the number `last` again, because it may never ask for them.
+    pub fn repeat_unconfirmed(&mut self, last: u64) {
+        let unconfirmed = self.messages.iter().filter(|it| (self.confirmed + 1..=last).contains(&it.0));
+        self.repeats.extend(unconfirmed.map(|it| &it.1).filter(|frame| frame.concerns_a_fill()).cloned());
+        self.lacks_repeats |= self.evicted > self.confirmed;
+        self.confirmed = self.confirmed.max(last);
+    }
+
     /// Appends each message's number (u64), length (u32) and bytes. As JSON they would take most of a checkpoint's
     /// time.
     pub fn write_messages(&self, out: &mut Vec<u8>) {

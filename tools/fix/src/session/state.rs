@@ -34,7 +34,11 @@ impl SessionState {
         let known = self.next_numbers().unwrap_or((1, 1));
         self.first_day = Some(logon::day(now.unix_ns));
         self.next_inbound = next_inbound.unwrap_or(known.0);
-        self.sent.continue_after(next_outbound.unwrap_or(known.1) - 1);
+        let last = next_outbound.unwrap_or(known.1) - 1;
+        if next_outbound.is_some() {
+            self.sent.repeat_unconfirmed(last);
+        }
+        self.sent.continue_after(last);
         // The client may be asked for requests that have been handled.
         self.sent.began_ns = now.unix_ns;
     }

@@ -179,6 +179,16 @@ fn reset_repeats_the_fills_that_the_client_may_not_have() {
     assert!(rig.reconnect(1, RESET).output()[1].contains("left the resend buffer"));
 }
 
+/// Regression: the client skipped the fill's number, and never asked for it.
+#[test]
+fn setting_the_outbound_number_repeats_unconfirmed_fills() {
+    let mut rig = Rig::new();
+    rig.session.sender.send_application("8", rig.now, |fields| _ = fields.bytes(17, "a").char(150, b'F'));
+    let mut state = rig.session.state();
+    state.set_numbers(None, Some(9), rig.now);
+    assert_eq!(Rig::accept(state, 2, LOGON, rig.now).output()[1..], ["10: 35=8|97=Y|17=a|150=F"]);
+}
+
 /// Regression: the response was not read, so each restart of the translator left a gap.
 #[test]
 fn response_to_our_logout_consumes_its_number() {

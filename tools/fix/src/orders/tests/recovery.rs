@@ -130,6 +130,24 @@ fn data_loss_cancels_void_fills_and_restores_the_orders() {
     ]);
 }
 
+/// Regression: the fill had an unknown UserRefNum, so it became News, and the filled order was reported as cancelled.
+#[test]
+fn an_order_whose_replaces_are_lost_can_fill_before_the_restatement() {
+    let [mut lost, mut rig] = [Rig::new(), Rig::new()];
+    lost.rest(LONG_ID, 1, 5, "1");
+    rig.rest(LONG_ID, 1, 5, "1");
+    lost.send(&format!("{REPLACE}|41={LONG_ID}|11=r|38=9|44=1.5")).expect(&["150=5"]);
+    lost.send(&format!("{REPLACE}|41=r|11=s|38=8|44=2"));
+    lost.script("2 enter #1 S 8 AAAA @20000").expect(&["150=5", "150=F"]);
+
+    rig.orders = lost.disconnect().orders.clone();
+    rig.script("later 1s").script("2 enter #1 S 5 AAAA @10000").log_in_after(Continuity::DataLoss).expect(&[
+        "35=B|58=~data loss",
+        "150=H|11=s|32=8",
+        &format!("150=F|11={LONG_ID}|39=2|38=5|44=1|14=5|6=1"),
+    ]);
+}
+
 /// If the venue could not replay a trading session, an order that was filled in it was reported as cancelled.
 #[test]
 fn orders_are_verified_in_a_new_trading_session() {

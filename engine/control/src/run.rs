@@ -285,6 +285,7 @@ impl Operator {
                 return false;
             }
         }
+        context.warn_if_funds_are_volatile().await;
         let mut due = Vec::from_iter(context.standalone_report().await);
         due.extend(context.schedule.due_at_start(context.venue_now_ns()));
         // The first disk space check runs before any client is served.

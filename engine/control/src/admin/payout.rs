@@ -90,7 +90,7 @@ impl CommandContext {
     }
 
     /// Logs and returns a warning if the venue has funds, and acknowledges before anything is on disk or on another node.
-    pub(super) async fn warn_if_funds_are_volatile(&mut self) -> Option<String> {
+    pub(crate) async fn warn_if_funds_are_volatile(&mut self) -> Option<String> {
         if self.cluster.is_some() || self.config.acknowledge.policy != AcknowledgementPolicy::Local {
             return None;
         }

@@ -60,7 +60,6 @@ impl CommandContext {
         if !self.seed().await {
             return false;
         }
-        self.warn_if_funds_are_volatile().await;
         self.take_over_day(&start, steps.now_ns());
         self.space.begin_term(start.is_cancel_only);
         let now_ns = self.venue_now_ns();

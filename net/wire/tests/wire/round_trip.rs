@@ -36,6 +36,7 @@ const OUTBOUND_SIZES: &[(u8, usize)] = &[
     // Venue extensions (docs/reference/wire-protocol.md).
     (b'O', 66),
     (b'N', 50),
+    (b'V', 36),
     (b'L', 55),
 ];
 

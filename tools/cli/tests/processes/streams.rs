@@ -249,7 +249,8 @@ fn stream_of_earlier_day_can_be_fetched() {
         assert_eq!(packets.first(), Some(&Packet::Accepted(1)));
         assert_eq!(packets.last(), Some(&Packet::EndOfSession), "it is complete");
         let mut all = StreamDigest::NOTHING;
-        for packet in &packets[1..packets.len() - 1] {
+        assert_eq!(packets[packets.len() - 2], Packet::Debug("next session 20260106".to_owned()));
+        for packet in &packets[1..packets.len() - 2] {
             let Packet::Message(number, payload) = packet else {
                 panic!("{packet:?}");
             };
@@ -283,10 +284,11 @@ fn stream_of_earlier_day_can_be_fetched() {
     live.message(&cancel(1));
     assert_eq!(live.receive_for(b'C', 1).0, 3, "only its own order was entered");
 
-    // A client that requests the number after the last message receives only End of Session. A
+    // A client that requests the number after the last message receives no message. A
     // higher number or another day is rejected.
     let next = complete.count + 1;
-    assert_eq!(ask(venue.address, &login(monday, 0)), [Packet::Accepted(next), Packet::EndOfSession]);
+    let notice = Packet::Debug("next session 20260106".to_owned());
+    assert_eq!(ask(venue.address, &login(monday, 0)), [Packet::Accepted(next), notice, Packet::EndOfSession]);
     let refused = [Packet::Rejected(b'S')];
     assert_eq!(ask(venue.address, &login(monday, next + 1)), refused);
     for never in ["20260104", "20260107", "20990101"] {

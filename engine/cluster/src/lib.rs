@@ -22,6 +22,9 @@
 //! | `mailbox` | one request at a time between two threads |
 //!
 //! The duty cycle never blocks: worker threads write the hard state, read old batches and resolve host names.
+//!
+//! **Invariant:** a replica is in one of four states, and commits only in `Running`
+//! (`docs/reference/cluster-protocol.md#life-cycle-of-a-replica`, decision 0063).
 #![forbid(unsafe_code)]
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 

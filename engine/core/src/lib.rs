@@ -3,11 +3,37 @@
 //! It takes committed batches of records and reports events to a sink. The same batches give the same events, digest
 //! and state hash on every node and in every build. `docs/reference/matching.md` describes the rules.
 //!
-//! This crate never reads a clock, does I/O, uses external randomness or floats, iterates over an
-//! unordered map or starts a thread. It allocates only when an operator raises the capacity limits
-//! ([`Bounds`]), stages a definition, deploys an order rule, transfers funds or defines a funded or the first pro-rata
-//! instrument, never because of a client.
+//! `StateMachine` is one struct, and each rule is a method of it, in the file named after the rule. Each module imports
+//! only from those below it:
 //!
+//! | module | purpose |
+//! |---|---|
+//! | `image` | the state as bytes, for snapshots and the state hash |
+//! | `view` | read-only views for tools and operators; a check of the whole state |
+//! | `apply` | applies a batch and sends each record to its rule |
+//! | `rules` | decisions: the rule for price collars is in `rules/collar.rs` |
+//! | `state` | stored data: stop orders are in `state/stop.rs` |
+//! | `book` | price levels, orders, matching; usable without the rest |
+//! | `table`, `error` | tables of bounded size; errors of `apply` |
+//!
+//! # Invariants
+//! - This crate never reads a clock, does I/O, uses external randomness or floats, iterates over an unordered map or
+//!   starts a thread.
+//! - It allocates only when an operator raises the capacity limits (`Bounds`), stages a definition, deploys an order
+//!   rule, transfers funds or defines a funded or the first pro-rata instrument, never because of a client. The
+//!   publisher's copy also grows between batches.
+//! - Only this crate numbers the messages of a client's stream.
+//! - No client can make `apply` fail.
+//! - The cost of a request depends on what it executes or cancels, plus one search, and not on the number of resting
+//!   orders (`docs/reference/matching.md`, "What one request can cost"; `tests/work.rs` counts the steps). The feature
+//!   `work_max` bounds what a request executes and triggers.
+//! - An order reaches limit totals, positions and balances only through `state/risk/exposure.rs`.
+//! - The book counts unsigned ticks from an origin below the lowest price (`state/price.rs`). All other code uses
+//!   signed prices.
+//! - Each structure of the state has one function in `image` that writes, hashes and reads it.
+//! - A login that was verified against a replaced password is rejected.
+//!
+//! # Example
 //! ```
 //! use lockstep_core::{Capacity, StateMachine};
 //! use lockstep_record::event::NullSink;

@@ -6,9 +6,10 @@
 //!                └─private events─▶ drop copies──┘
 //! ```
 //! The ITCH stream is made only from book events, which never show a hidden order or a reserve (decision 0086).
+//! Book events cost nothing for a sink that does not ask for them.
 //!
-//! **Invariant:** between batches, the feed's whole state follows from the state machine and a [`Checkpoint`]. It uses no
-//! clock and no I/O. So every node sends the same bytes under the same numbers, wherever it has resumed.
+//! **Invariant:** between batches, the feed's whole state follows from the state machine and a [`Checkpoint`]. It uses
+//! no clock and no I/O. So every node sends the same bytes under the same numbers, wherever it has resumed.
 #![forbid(unsafe_code)]
 
 mod checkpoint;

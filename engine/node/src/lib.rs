@@ -1,4 +1,24 @@
 //! Runs a node as a process: recovers, builds the [`Pipeline`], starts its threads, and stops them cleanly.
+//!
+//! `Pipeline::new` builds all agents, rings and workers, and starts no thread. The caller supplies the storage, the
+//! network, clocks, random numbers and the id of the boot. `host` runs the node on threads, and `stepped` runs it on
+//! one thread for tests and the simulator.
+//!
+//! A clean stop follows the data flow: order entry stops reading, the sequencer closes the last batch, the journal
+//! makes it durable, the engine applies it, and the streams are written out. Then the node stores in its hard state
+//! that the log is complete, and the next start checks this. A fatal error skips these steps: the process ends with
+//! that error's exit code, and the next start recovers.
+//!
+//! # Invariants
+//! - The code of a node never reads a clock, draws a random number or sleeps by itself, and a step of a worker never
+//!   waits for another part of the node (decision 0034).
+//! - No file of the data directory is mapped for writing.
+//! - The agents of one thread run in the order of the data flow, so one pass can carry a record from socket to socket.
+//!   During a long batch, the engine yields to the others every millisecond (`stage.rs`, decision 0058).
+//! - The agents `snapshot`, `publisher` and `feed_server` may block on the disk, so they never share a thread with the
+//!   order path.
+//! - Worker threads start before the agents' threads are pinned to cores, and own no data of the order path. While the
+//!   venue is idle, they wake at most 20 times a second in total.
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
 pub mod answered;

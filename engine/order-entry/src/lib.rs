@@ -5,6 +5,8 @@
 //! applies backpressure. Messages that a client does not read wait in its stream file.
 //! [`OrderEntry`] is a plain state machine over [`Out`]; [`OrderEntryAgent`] owns the network
 //! driver.
+//!
+//! **Invariant:** the only packet types that it originates are `A`, `J`, `H`, `Z` and `+`.
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
 mod agent;

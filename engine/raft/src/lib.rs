@@ -17,6 +17,8 @@
 //! | before the sequencer appends | [`RaftNode::poll_leadership`] |
 //!
 //! The algorithm comes from the crate `raft`, which does not appear in this interface (decision 0033).
+//!
+//! **Invariant:** bytes from a peer never reach protobuf (`docs/reference/cluster-protocol.md`).
 #![forbid(unsafe_code)]
 
 mod health;

@@ -1,5 +1,12 @@
 //! The foundation of the engine crates: agents, workers, rings, clocks, counters, exit codes and
 //! the event log. It has no trading logic.
+//!
+//! # Invariants
+//! - A ring never drops anything: if it is full, the producer waits.
+//! - Each counter is written by one thread.
+//! - The number of a counter or an exit code never gets a second meaning.
+//! - Users never see prices or quantities in an instrument's units, or times in ns: `notation` converts them. Text from
+//!   a client is escaped before it reaches a terminal.
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
 pub mod address_list;

@@ -15,6 +15,19 @@
 //! interprets a record or reads a clock. It reports success only for bytes that are stored as the
 //! acknowledgement policy requires. `docs/reference/journal-format.md` specifies the formats and the
 //! decisions of recovery.
+//!
+//! # Invariants
+//! - Acknowledged bytes are never overwritten with other bytes, and nothing that an acknowledged record needs is
+//!   removed.
+//! - Two writes to the same block are never in progress together.
+//! - Positions in the log buffer obey `freed <= min(applied, durable) <= published`.
+//! - Everything that a node keeps goes through the trait `Storage`, on a disk or in memory. The version in memory can
+//!   lose power, fill up and fail. Only the log buffer is always a real file in shared memory.
+//! - Readers of an open segment leave none of its pages in the page cache (`segment/open_end.rs`), because the writer
+//!   would have to drop them.
+//! - `repair` writes only verified bytes, and only over bytes that failed verification.
+//!
+//! `lockstep-storage` has the invariants of snapshots and of the archive.
 
 #![warn(missing_docs)]
 

@@ -1,8 +1,14 @@
 //! Ids, units and record types shared by all other crates.
 //!
 //! A *record* is one input of the state machine: a fixed header, the rkyv archive of one body type, then zero or more
-//! extension parts. The order entry agent, the journal and a replay all use the same bytes; `docs/reference/journal-format.md` defines
-//! their layout. This crate never reads a clock, does I/O, or depends on another crate of the workspace.
+//! extension parts. The order entry agent, the journal and a replay all use the same bytes;
+//! `docs/reference/journal-format.md` defines their layout. This crate never reads a clock, does I/O, or depends on
+//! another crate of the workspace.
+//!
+//! # Invariants
+//! - The number of a kind, tag, counter or exit code never gets a second meaning.
+//! - Sizes and offsets are checked at compile time.
+//! - There is deliberately no enum over all record types.
 #![no_std]
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]

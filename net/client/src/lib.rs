@@ -16,6 +16,8 @@
 //! client      many sessions on one driver; follows the leader of a cluster (`nodes`)
 //! traders     many traders on one driver
 //! ```
+//! No other module in these lists owns a driver.
+//!
 //! **Invariant:** order state comes only from the venue's responses. The client never counts an
 //! order that the venue did not acknowledge, and never drops one that it did, unless the venue
 //! reports data loss.

@@ -2,8 +2,9 @@
 //! an in-memory network with fault injection.
 //!
 //! The important types are [`Driver`] (listeners, connections, one duty cycle), [`Handler`] (event callbacks) and
-//! [`Connections`] (requests for a connection, also from inside a callback). All drivers pass the same tests. [`probe()`]
-//! reports which of the kernel's drivers this host allows, and why. [`DatagramSocket`] is UDP, in the kernel or in memory.
+//! [`Connections`] (requests for a connection, also from inside a callback). All drivers pass the same tests.
+//! [`probe()`] reports which of the kernel's drivers this host allows, and why. [`DatagramSocket`] is UDP, in the
+//! kernel or in memory.
 //!
 //! [`Handover`] moves all sockets of a driver to another one.
 //!
@@ -14,6 +15,13 @@
 //! This crate must never expose a descriptor or a ring in the [`Driver`] interface, depend on a
 //! protocol, block in [`Driver::poll`], allocate or take a lock after start-up, let one connection
 //! exceed its budget for a duty cycle, or buffer an unbounded number of bytes.
+//!
+//! # Invariants
+//! - A slow or hostile connection harms only itself.
+//! - The network in `memory` takes its time and seed from the caller, and the same calls give the same bytes at the
+//!   same times. An open connection never loses, repeats or reorders a byte.
+//!
+//! To add a transport, implement the interface in `transport.rs`; `memory` is the smallest example.
 //!
 //! # One duty cycle
 //! ```text
@@ -63,7 +71,7 @@
 //! ```
 //!
 //! # Unsafe
-//! Unsafe code is allowed only in `pool`, `sockopt`, `uring` and `wait`.
+//! Unsafe code is allowed only in `interests`, `pool`, `sockopt` and `uring`.
 
 mod accepts;
 mod any;

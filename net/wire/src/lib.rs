@@ -10,6 +10,8 @@
 //! [`itch::EndOfSnapshot::parse`], [`itch::InstrumentReference::parse`], [`proxy::ProxyHeader::parse`],
 //! [`mold::Packet::parse`], [`mold::Request::parse`].
 //!
+//! **Invariant:** every length is checked before a byte is read.
+//!
 //! This is how order entry handles the bytes of a connection:
 //!
 //! ```

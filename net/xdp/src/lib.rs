@@ -16,6 +16,17 @@
 //! running the data path once (`self_test`). `capture` copies frames for tcpdump. `loss` and `wire` are for
 //! benchmarks and tests.
 //!
+//! Bypass is optional and serves only order entry; replication always uses the kernel. `BypassDriver` wraps the
+//! `io_uring` or epoll driver behind the same interface, so its caller only names the connections that have logged in.
+//! Whatever `flow` does not handle causes a *fallback*: the TCP state moves into a new kernel socket, and the packet is
+//! injected into the kernel's stack (decision 0035).
+//!
+//! # Invariants
+//! - The kernel has a socket for the connection at every moment, so a late packet never provokes a reset.
+//! - Sent bytes stay in the out buffer until they are acknowledged, so a fallback is possible at any moment.
+//! - A fallback can fail. It is then counted, logged and retried, and ending a connection never depends on it (decision
+//!   0048).
+//!
 //! # Unsafe
 //! Unsafe code is allowed only in `bpf`, `nic`, `queue`, `watcher` and `wire`.
 

@@ -1,5 +1,5 @@
-//! The `lockstep` binary: `serve`, `format`, `gateway`, `order`, `feed`, `demo`, `journal …`, `bench …`, `admin …`, `doctor`,
-//! `counters`.
+//! The `lockstep` binary: every process of a venue, and the tools that operate it. The enum `Command` lists all
+//! commands, and `docs/reference/cli.md` is generated from it.
 //!
 //! Every command exits with an `ExitCode`. A fatal error is printed once, here.
 

@@ -16,6 +16,8 @@
 //! ```
 //! **Invariant:** every fill of the retained streams reaches the client, and a possible repeat is marked. If one cannot
 //! be delivered or is void, the client gets a News message.
+//!
+//! This crate uses an async runtime, and is never part of a node.
 #![forbid(unsafe_code)]
 
 mod bridge;

@@ -9,6 +9,8 @@
 //! `routes` serves these and the `assets`, behind `access`. `api` has the JSON shapes.
 //!
 //! **Invariant:** no request waits for the node, and the number of clients does not change the node's work.
+//!
+//! This crate uses an async runtime, and is never part of a node.
 #![forbid(unsafe_code)]
 
 mod access;

@@ -1,4 +1,5 @@
-//! Market data as JSON over WebSocket and REST, in the shapes of the Coinbase Exchange feed (`docs/reference/json-feed.md`).
+//! Market data as JSON over WebSocket and REST, in the shapes of the Coinbase Exchange feed
+//! (`docs/reference/json-feed.md`).
 //!
 //! ```text
 //! upstream      the feed handler's duty cycle, on the caller's thread
@@ -13,6 +14,8 @@
 //! ```
 //! **Invariant:** on an open connection no message of a subscription is missing, unless a `snapshot` or an `error`
 //! says so. The hub never waits for a subscriber.
+//!
+//! This crate uses an async runtime, and is never part of a node.
 #![forbid(unsafe_code)]
 
 mod candles;

@@ -1,4 +1,4 @@
-//! `bench book`: measures the order book in isolation, on a published workload for comparing
+//! `bench book`: measures the order book in isolation, on a generated workload for comparing
 //! matching engines.
 //!
 //! An untimed first pass validates the stream and its trades. Three kinds of passes are then

@@ -163,7 +163,7 @@ pub fn skips_of_kernel(version: (u32, u32)) -> Vec<&'static str> {
 }
 
 fn release(sh: &Shell) -> Result<()> {
-    /// What the published generator reports for the default workload.
+    /// The trade hash of the default workload, whose generator was written for this project.
     const WORKLOAD_HASH: &str = "7c418be90c8ef62f";
     let lockstep = release_binary(sh)?;
     cmd!(sh, "{lockstep} --version").run()?;

@@ -24,7 +24,7 @@ pub enum StreamError {
     Refused { number: usize, error: BookError },
 }
 
-/// Hashes trades in the same way as the published generator.
+/// Hashes trades in the same way as the reference generator.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Trades(pub TradeHash);
 

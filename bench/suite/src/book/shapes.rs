@@ -22,7 +22,7 @@ pub struct Shape {
     pub trades: TradeHash,
 }
 
-/// Sizes of the shapes: the published ones, or small ones for tests.
+/// Sizes of the shapes: the full ones, or small ones for tests.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Sizes {
     pub operations: usize,

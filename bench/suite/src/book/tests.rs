@@ -26,9 +26,9 @@ fn book_matches_generator_for_many_seeds() {
     }
 }
 
-/// Compares trades, quantity, hash and final book with the published generator's output.
+/// Compares trades, quantity, hash and final book with the reference generator's output.
 #[test]
-fn book_matches_published_generator() {
+fn book_matches_reference_generator() {
     let Some(source) = lockstep_testkit::test_data::file("workload/generate.cpp") else {
         return;
     };

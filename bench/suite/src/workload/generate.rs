@@ -1,5 +1,5 @@
-//! Generates the workload with the help of a reference book. For the same seed and length, the
-//! stream is byte-identical to that of the original C++ generator.
+//! Generates the workload with the help of a reference book. The generator was written for this project.
+//! The same seed and length always give the same bytes.
 //!
 //! The random numbers come from a 64-bit xorshift in a fixed order, so the order of all draws below is part of the
 //! format. Its two distributions use IEEE doubles with only multiplications and comparisons, which give the same result
@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 pub const SEED_DEFAULT: u64 = 0x9E37_79B9_7F4A_7C15;
 pub const OPERATIONS_DEFAULT: usize = 5_000_000;
-/// Properties of a generated stream. The default is the published stream.
+/// Properties of a generated stream. The default is the stream that `bench book` measures.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct StreamShape {
     /// Number of live orders. The first operations only add orders, until there are this many.
@@ -442,7 +442,7 @@ mod tests {
         hex::encode(sha.finalize())
     }
 
-    /// Output of the C++ generator: operations, seed, sha256, trades, quantity, hash, live orders, live quantity, bid,
+    /// A stream's recorded results: operations, seed, sha256, trades, quantity, hash, live orders, live quantity, bid,
     /// ask.
     type Published = (usize, u64, &'static str, u64, u64, u64, usize, u64, i64, i64);
 
@@ -496,7 +496,7 @@ mod tests {
         book.check_invariants().unwrap();
     }
 
-    /// The expected figures are those that the C++ generator printed.
+    /// The expected figures are recorded, so a change of the generator fails this test too.
     #[test]
     fn the_order_book_agrees_with_the_reference_book() {
         let published = |trades, quantity, hash| TradeHash { trades, quantity, hash };
@@ -532,7 +532,7 @@ mod tests {
         ));
     }
 
-    /// Compares the whole default stream with the published checksum and hash.
+    /// Compares the whole default stream with its recorded checksum and hash.
     #[test]
     #[ignore = "takes 20 seconds without optimisation; the streams above have the same generator"]
     fn the_default_stream_is_the_published_one() {

@@ -117,8 +117,7 @@ pub fn read_file(path: &Path) -> Result<Vec<WorkRecord>, WorkloadError> {
     Ok(records)
 }
 
-/// A summary of a run's trades: their number, their quantity, and an order-dependent hash that
-/// other engines also print.
+/// A summary of a run's trades: their number, their quantity, and an order-dependent hash.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct TradeHash {
     pub trades: u64,

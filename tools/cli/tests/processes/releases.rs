@@ -69,7 +69,10 @@ fn a_release_accepts_the_command_lines_of_the_units() {
             let words = Vec::from_iter(line.split(' ').filter(|word| !word.starts_with('$')));
             let help = |words: &[&str]| Command::new(&old).args(words).arg("--help").output_in_time().expect("an exit");
             // A service that the release lacks is no concern of a rollback.
-            if help(&words[..1]).status.success() {
+            let has_service = help(&words[..1]).status.success();
+            // `lockstep-release` reloads the translator and the JSON feed only if the release can drain.
+            let is_draining = matches!(words[..], ["fix" | "feed", "upgrade", ..]);
+            if has_service && (!is_draining || help(&[words[0], "status"]).status.success()) {
                 assert!(help(&words).status.success(), "the release refuses `{line}`");
                 checked += 1;
             }

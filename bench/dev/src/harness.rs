@@ -4,10 +4,10 @@
 pub(crate) mod load;
 mod thread_time;
 
+use crate::engine::EngineArgs;
+use crate::engine::stream::{Stream, make};
 use anyhow::{Result, anyhow};
 use lockstep_api::config::Config;
-use lockstep_bench::engine::EngineArgs;
-use lockstep_bench::engine::stream::{Stream, make};
 use lockstep_bench::measure::thread::pin;
 use lockstep_core::{ApplyError, StateMachine};
 use lockstep_journal::LogBuffer;

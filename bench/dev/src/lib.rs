@@ -3,11 +3,19 @@
 //! This is a library so that the process tests, which have a `lockstep` binary, can run them.
 
 mod binary;
+mod book;
+mod codec;
+mod cost;
+mod engine;
 mod feed;
 mod fix;
 mod harness;
 mod migration;
 mod start;
+mod ticks;
+mod workload;
+
+pub use cost::count_allocations_with;
 
 use anyhow::Result;
 use clap::{Parser, Subcommand};
@@ -17,7 +25,6 @@ use std::io::Write;
 /// Benches for developers of Lockstep
 #[derive(Debug, Parser)]
 #[command(
-    name = "lockstep-dev-bench",
     after_help = "Exit codes: 0 ok, 1 error or invalid run, 3 target missed.\ndocs/reference/bench.md describes the methods."
 )]
 pub struct Arguments {
@@ -29,6 +36,12 @@ pub struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
+    /// Measure the order book in isolation
+    Book(book::BookArgs),
+    /// Measure the encoding and decoding of one message
+    Codec(codec::CodecArgs),
+    /// Measure the state machine, from records to OUCH messages
+    Engine(engine::EngineArgs),
     /// Check the market data feed against its design targets
     Feed(feed::FeedArgs),
     /// Measure the FIX translator's processor time per order, and its latency against a byte relay
@@ -43,6 +56,9 @@ enum Command {
 pub fn run(arguments: &Arguments, stdout: &mut dyn Write) -> Result<Verdict> {
     let out = &mut Output { args: &arguments.output, stdout };
     match &arguments.command {
+        Command::Book(args) => out.report("book", &book::run(args)?),
+        Command::Codec(args) => out.report("codec", &codec::run(args)?),
+        Command::Engine(args) => out.report("engine", &engine::run(args)?),
         Command::Feed(args) => feed::run(args, out),
         Command::Fix(args) => out.report("fix", &fix::run(args)?),
         Command::Migration(args) => out.report("migration", &migration::run(args)?),

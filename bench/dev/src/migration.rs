@@ -1,4 +1,4 @@
-//! `lockstep-dev-bench migration`: measures how long it takes to add a field to all live orders, and how long
+//! `lockstep-dev bench migration`: measures how long it takes to add a field to all live orders, and how long
 //! each batch of that migration blocks the engine.
 //!
 //! A node's agents run on one thread, without sockets (`harness/load.rs`). The feature
@@ -9,11 +9,11 @@
 //! The host may steal the core in the middle of a batch, which counts as CPU time. An idle venue
 //! has the same batches in every round, so each batch's time is its median over all rounds.
 
+use crate::engine::stream::Stream;
 use crate::harness::load::Load;
 use crate::harness::{self, Harness};
 use anyhow::{Result, anyhow, bail};
 use clap::Args;
-use lockstep_bench::engine::stream::Stream;
 use lockstep_bench::measure::latency::{Latency, Summary, us};
 use lockstep_bench::measure::setting::Setting;
 use lockstep_bench::measure::stats::median;
@@ -234,7 +234,7 @@ mod tests {
     #[test]
     fn small_run_migrates_idle_and_loaded_venue() {
         let directory = tempfile::tempdir().unwrap();
-        let line = "lockstep-dev-bench migration --live-orders 5000 --rate 1000 --rounds 1 --seed 3 --dir";
+        let line = "bench migration --live-orders 5000 --rate 1000 --rounds 1 --seed 3 --dir";
         let words = line.split(' ').map(PathBuf::from).chain([directory.path().join("bench")]);
         let Command::Migration(arguments) = Arguments::parse_from(words).command else { unreachable!() };
         let report = run(&arguments).unwrap();

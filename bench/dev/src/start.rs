@@ -1,4 +1,4 @@
-//! `lockstep-dev-bench start`: compares the start-up time from a snapshot of the previous release with that from
+//! `lockstep-dev bench start`: compares the start-up time from a snapshot of the previous release with that from
 //! a snapshot of this release.
 //!
 //! A log with many live orders is generated and copied. The previous release's binary takes a

@@ -4,14 +4,10 @@
 //! venue's responses. Their figures and comparisons must never depend on the engine's memory or
 //! files.
 
-pub mod book;
 pub mod bypass;
 pub mod catch_up;
 pub mod cli;
-pub mod codec;
-pub mod compare;
 pub mod echo;
-pub mod engine;
 pub mod failover;
 pub mod html;
 pub mod itch;
@@ -25,4 +21,3 @@ pub mod replay;
 pub mod replicated;
 pub mod restore;
 pub mod runner;
-pub mod workload;

@@ -7,7 +7,6 @@ use lockstep_bench::market::lobster::LobsterFiles;
 use lockstep_bench::market::replay::{Replay, ReplayOptions};
 use lockstep_bench::market::rows::LobsterRecording;
 use lockstep_bench::market::run::run;
-use lockstep_bench::workload::record::WorkRecord;
 use lockstep_client::Orders;
 use lockstep_client::request::symbol;
 use lockstep_record::Side;
@@ -183,13 +182,6 @@ proptest! {
         InFlight::new(1).handle_response(&payload);
         if let Ok(response) = Outbound::parse(&payload) {
             let _ = Orders::new(1).handle_response(&response);
-        }
-    }
-
-    #[test]
-    fn records_round_trip_or_are_refused(bytes: [u8; 24]) {
-        if let Ok(record) = WorkRecord::from_bytes(&bytes) {
-            prop_assert_eq!(record.to_bytes(), bytes);
         }
     }
 }

@@ -4,9 +4,7 @@
 //! journal.
 
 use crate::common::{Durable, Server};
-use lockstep_bench::load::isolation::run_rounds;
-use lockstep_bench::load::neighbours::NeighbourOptions;
-use lockstep_bench::load::run::{LoadOptions, Pace, run as run_load, run_with_neighbours};
+use lockstep_bench::load::run::{LoadOptions, Pace, run as run_load};
 use lockstep_bench::load::schedule::Profile;
 use lockstep_bench::load::stream::{Market, Mix};
 use lockstep_bench::market::lobster::LobsterFiles;
@@ -306,62 +304,4 @@ fn the_load_generator_trades_with_a_matching_engine() {
             "the requests must be equal apart from their user references"
         );
     }
-}
-
-/// A flooder, a stalled reader and a login flood each generate their load, and the measured
-/// session's counts remain exact.
-#[test]
-fn noisy_neighbours_do_not_affect_measured_counts() {
-    for kind in drivers() {
-        let durable = Durable::new(&USERS, &[SYMBOL]);
-        let server = Server::start(&durable, kind);
-        let [maker, taker, reveal] = USERS.map(login);
-        let mut options = load_options(server.address, kind, vec![maker]);
-        options.pace = Pace::Rate { per_s: 500 };
-        options.idle = Idle::Yield;
-        let neighbours = NeighbourOptions {
-            flooders: vec![taker],
-            flood_window: 64,
-            stalled_readers: vec![reveal],
-            stall_requests: 500,
-            login_floods: 2,
-            wrong_login: Some(Login::new("NOUSER", "WRONG", 0).expect("valid")),
-        };
-        // Regression: on a busy machine the neighbours were polled only 93 times in half a second.
-        // A run that is too short is repeated with twice the duration.
-        let report = loop {
-            let report = run_rounds(&options, &neighbours, 1).expect("run");
-            let counts = report.with_neighbours[0].neighbours.expect("neighbour counts");
-            let ms = options.duration.as_millis() as u64;
-            let count = |per_s: u64| per_s * ms / 1000;
-            let is_enough = counts.polls > 100
-                && count(counts.flood_completed_per_s) > 250
-                && count(counts.logins_refused_per_s) > 5;
-            if is_enough {
-                break report;
-            }
-            assert!(ms < 10_000, "{}", report.with_neighbours[0]);
-            options.duration *= 2;
-        };
-        let (undisturbed, disturbed) = (&report.without_neighbours[0], &report.with_neighbours[0]);
-        let sent = 500 * (options.warm_up + options.duration).as_millis() as u64 / 1000;
-        for run in [undisturbed, disturbed] {
-            let counts = run.counts;
-            assert_eq!((counts.sent, counts.completed), (sent, sent), "{run}");
-            assert_eq!((counts.rejected, counts.out_of_order), (0, 0), "{run}");
-        }
-        assert_eq!(undisturbed.neighbours, None);
-        let counts = disturbed.neighbours.expect("neighbour counts");
-        assert!(counts.stalled_sent > 500, "{disturbed}");
-        assert!(disturbed.to_string().contains("that never read"), "{disturbed}");
-    }
-}
-
-#[test]
-fn neighbours_need_an_open_loop() {
-    let mut options = load_options(SocketAddr::from(([127, 0, 0, 1], 1)), DriverKind::Epoll, vec![login(USERS[0])]);
-    options.pace = Pace::Window { requests: 5 };
-    let neighbours = NeighbourOptions { login_floods: 1, ..NeighbourOptions::default() };
-    let error = run_with_neighbours(&options, &neighbours).expect_err("closed").to_string();
-    assert!(error.contains("open loop"), "{error}");
 }

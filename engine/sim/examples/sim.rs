@@ -1,4 +1,4 @@
-//! `lockstep sim` without the rest of the binary, which builds faster (`cargo xtask` uses it).
+//! `lockstep-dev sim` without the rest of the binary, which builds faster (`cargo xtask` uses it).
 
 use clap::Parser;
 use std::process::ExitCode;

@@ -1,4 +1,4 @@
-//! The command `lockstep sim`.
+//! The command `lockstep-dev sim`.
 
 use crate::aim::{AIMED_FAULTS, Aim, ClusterCommand};
 use crate::fault::FaultKind;

@@ -22,7 +22,7 @@ pub struct Run {
 }
 
 impl Run {
-    /// The arguments of `lockstep sim` that repeat this run.
+    /// The arguments of `lockstep-dev sim` that repeat this run.
     pub fn arguments(&self) -> Vec<String> {
         let mut arguments = vec![
             "--seed".to_owned(),
@@ -40,7 +40,7 @@ impl Run {
 
     /// The command that reproduces this run.
     pub fn command(&self) -> String {
-        format!("lockstep sim {}", self.arguments().join(" "))
+        format!("lockstep-dev sim {}", self.arguments().join(" "))
     }
 }
 

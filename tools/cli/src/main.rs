@@ -30,9 +30,9 @@ mod snapshotter;
 mod tuning;
 
 use clap::{CommandFactory, Parser, Subcommand};
-use lockstep_runtime::allocation::{self, CountingAllocator};
+use lockstep_runtime::allocation::CountingAllocator;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
-use std::io::ErrorKind;
+
 use std::path::PathBuf;
 
 const FIRST_STEPS: &str = "\
@@ -49,7 +49,7 @@ In an emergency: `lockstep admin halt`, `kill` and `mass-cancel`; `lockstep clus
 #[derive(Parser)]
 #[command(
     name = "lockstep",
-    version = lockstep_bench::measure::setting::VERSION,
+    version = env!("LOCKSTEP_VERSION"),
     about = "A low-latency exchange engine",
     after_help = FIRST_STEPS,
     max_term_width = 100
@@ -102,7 +102,7 @@ enum Command {
     /// Run one beside each node, and one beside each gateway. It may start before the node, and keeps running when the node stops or restarts. It
     /// reads no key, and needs only the admin role view (docs/how-to/monitoring.md). SIGTERM stops it cleanly.
     Monitor(monitor::MonitorArguments),
-    /// Measure: load generator, order book, journal, market replay
+    /// Measure: load generator, host, journal, failover, market replay
     Bench(Box<lockstep_bench::cli::BenchArgs>),
     /// Trade on a temporary venue, kill it under load, restart it and verify that nothing was lost
     Demo(demo::DemoArguments),
@@ -140,9 +140,7 @@ enum Command {
     Doctor(doctor::DoctorArguments),
     /// Print the counters of a running or stopped node or gateway
     Counters(admin::CountersArguments),
-    /// Run the deterministic simulator: whole nodes, seeded fault injection and invariant checks
-    #[command(hide = true)]
-    Sim(lockstep_sim::cli::SimArguments),
+
     /// Follow a journal and take periodic snapshots in a separate process
     #[command(hide = true)]
     Snapshotter(snapshotter::SnapshotterArguments),
@@ -155,10 +153,11 @@ enum Command {
 static ALLOCATOR: CountingAllocator = CountingAllocator;
 
 fn main() -> std::process::ExitCode {
+    lockstep_bench::this_build!().register();
     let arguments = Arguments::parse();
     let result = match arguments.command {
-        Command::Bench(_) | Command::Demo(_) | Command::Sim(_) if arguments.config.is_some() => {
-            let message = "`bench`, `demo` and `sim` read no configuration: omit --config";
+        Command::Bench(_) | Command::Demo(_) if arguments.config.is_some() => {
+            let message = "`bench` and `demo` read no configuration: omit --config";
             Err(Fatal::new(ExitCode::Usage, message))
         }
         Command::Feed(_) if arguments.config.is_some() => {
@@ -174,7 +173,7 @@ fn main() -> std::process::ExitCode {
         Command::Feed(a) => feed::run(&a),
         Command::Fix(a) => fix::run(&a),
         Command::Monitor(a) => monitor::run(&a),
-        Command::Bench(c) => bench(&c),
+        Command::Bench(c) => lockstep_bench::cli::run(&c),
         Command::Demo(a) => demo::run(&a),
         Command::Journal(c) => journal::run(&c),
         Command::Snapshot(c) => journal::snapshots::run(&c),
@@ -186,7 +185,7 @@ fn main() -> std::process::ExitCode {
         Command::Upgrade(a) => admin::upgrade(&a),
         Command::Doctor(a) => doctor::run(&a),
         Command::Counters(a) => admin::counters(&a),
-        Command::Sim(a) => sim(&a),
+
         Command::Snapshotter(a) => snapshotter::run(&a),
         Command::Reference(a) => reference::run(&a, Arguments::command()),
     };
@@ -198,22 +197,4 @@ fn main() -> std::process::ExitCode {
             std::process::ExitCode::from(fatal.code as u8)
         }
     }
-}
-
-fn sim(arguments: &lockstep_sim::cli::SimArguments) -> Result<(), Fatal> {
-    use lockstep_sim::cli::Failure;
-    let failed = |message: String| Fatal::new(ExitCode::CheckFailed, message);
-    let this = std::env::current_exe().map_err(|e| failed(format!("cannot locate this binary: {e}")))?;
-    let command_line = [this.to_string_lossy().into_owned(), "sim".to_owned()];
-    match lockstep_sim::cli::run(arguments, &command_line, &mut std::io::stdout()) {
-        Ok(()) => Ok(()),
-        // The reader closed the pipe, as `head` does.
-        Err(Failure::Io(error)) if error.kind() == ErrorKind::BrokenPipe => Ok(()),
-        Err(failure) => Err(failed(format!("sim: {failure}"))),
-    }
-}
-
-fn bench(arguments: &lockstep_bench::cli::BenchArgs) -> Result<(), Fatal> {
-    lockstep_bench::measure::cost::count_allocations_with(allocation::count);
-    lockstep_bench::cli::run(arguments)
 }

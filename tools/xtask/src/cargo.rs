@@ -29,6 +29,13 @@ pub fn release_binary(sh: &Shell) -> Result<PathBuf> {
     Ok(profile_dir(sh, "release")?.join("lockstep"))
 }
 
+/// Builds `lockstep-dev` with the profile of the shipped binary, and returns its path.
+pub fn dev_binary(sh: &Shell) -> Result<PathBuf> {
+    // With both packages selected, the two binaries share one build of their dependencies.
+    cmd!(sh, "cargo build --release --locked -p lockstep -p lockstep-dev --bin lockstep-dev").run()?;
+    Ok(profile_dir(sh, "release")?.join("lockstep-dev"))
+}
+
 /// Builds the tests of the README's test command. With fewer packages, cargo would compile the dependencies again with
 /// other features.
 pub fn dev_tests(sh: &Shell) -> Result<Vec<Executable>> {

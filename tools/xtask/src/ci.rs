@@ -3,7 +3,7 @@
 //! The workspace is compiled three times: for clippy, for the tests and for the release. A check that needs a fourth build
 //! belongs in the nightly task.
 
-use crate::cargo::{dev_tests, release_binary, target_dir};
+use crate::cargo::{dev_binary, dev_tests, release_binary, target_dir};
 use crate::step::{Outcome, Selection, Step, check_each, run_all, summarise};
 use crate::transcript::Transcript;
 use crate::{dist, lines, mutants, ratchet, sim, upgrade};
@@ -37,7 +37,7 @@ const TESTS: &[Step] = &[
 ];
 
 const RELEASE: Step =
-    Step { name: "release", about: "the shipped binary, and the hash of the reference workload", run: release };
+    Step { name: "release", about: "both binaries, and the hash of the reference workload", run: release };
 
 /// These steps run the shipped binary, and mostly wait.
 const FOREGROUND: &[Step] = &[
@@ -58,10 +58,10 @@ const FOREGROUND: &[Step] = &[
     Step { name: "trials", about: "the checker of the cluster trials, and four trials", run: trials },
 ];
 
-/// These steps run the shipped binary, and only compute. They run at a low priority beside [`FOREGROUND`].
+/// These steps run release builds, and only compute. They run at a low priority beside [`FOREGROUND`].
 const BACKGROUND: &[Step] = &[
-    Step { name: "ratchet", about: "instructions per operation of the shipped binary", run: ratchet::ci },
-    Step { name: "sim", about: "a few seeds of each scenario that the shipped binary can run", run: sim::ci },
+    Step { name: "ratchet", about: "instructions per operation of the release build", run: ratchet::ci },
+    Step { name: "sim", about: "a few seeds of each scenario that a release build can run", run: sim::ci },
 ];
 
 pub fn run(sh: &Shell, selection: &Selection) -> Result<()> {
@@ -167,7 +167,8 @@ fn release(sh: &Shell) -> Result<()> {
     const WORKLOAD_HASH: &str = "7c418be90c8ef62f";
     let lockstep = release_binary(sh)?;
     cmd!(sh, "{lockstep} --version").run()?;
-    let report = cmd!(sh, "{lockstep} bench book --rounds 1 --no-shapes --json").read()?;
+    let dev = dev_binary(sh)?;
+    let report = cmd!(sh, "{dev} bench book --rounds 1 --no-shapes --json").read()?;
     ensure!(report.contains(WORKLOAD_HASH), "the hash {WORKLOAD_HASH} is not in: {report}");
     Ok(())
 }

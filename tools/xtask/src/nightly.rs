@@ -98,7 +98,7 @@ fn run_part(sh: &Shell, part: &Step<Run>, minutes: Option<u32>, commit: &str) ->
     if budget.coverage.is_empty() {
         println!("| `{name}` | {commit} | {seconds} s with builds | {result} |");
     } else {
-        println!("| `{name}` | {commit} | {} s | {result}: {} |", budget.used.as_secs(), budget.coverage);
+        println!("| `{name}` | {commit} | {} s | {result}; ran {} |", budget.used.as_secs(), budget.coverage);
     }
     outcome
 }

@@ -3,7 +3,7 @@
 //! Each bench runs under callgrind with one round and with three. The difference is the cost of two rounds without the
 //! preparation. Counts of different compilers cannot be compared, so a record of another compiler fails the check.
 
-use crate::cargo::{release_binary, target_dir};
+use crate::cargo::{dev_binary, release_binary, target_dir};
 use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
 use std::collections::BTreeMap;
@@ -17,7 +17,9 @@ const REVISION_TOLERANCE_PERCENT: f64 = 0.3;
 const GAIN_PERCENT_MAX: f64 = 10.0;
 
 struct Bench {
-    /// The subcommand of `lockstep bench`.
+    /// Builds the binary that has the bench.
+    binary: fn(&Shell) -> Result<PathBuf>,
+    /// The subcommand of `bench`.
     name: &'static str,
     /// The option that sets the operations per round, and its value.
     size: (&'static str, u32),
@@ -28,20 +30,22 @@ struct Bench {
 }
 
 const BENCHES: &[Bench] = &[
-    Bench { name: "codec", size: ("--operations", 20_000), options: &[], functions: &[] },
+    Bench { binary: dev_binary, name: "codec", size: ("--operations", 20_000), options: &[], functions: &[] },
     Bench {
+        binary: dev_binary,
         name: "book",
         size: ("--operations", 100_000),
         options: &["--no-shapes"],
-        functions: &["lockstep_bench::book::throughput*", "lockstep_bench::book::latency*"],
+        functions: &["lockstep_dev::book::throughput*", "lockstep_dev::book::latency*"],
     },
     Bench {
+        binary: dev_binary,
         name: "engine",
         size: ("--commands", 50_000),
         options: &["--protections"],
-        functions: &["lockstep_bench::engine::timed*"],
+        functions: &["lockstep_dev::engine::timed*"],
     },
-    Bench { name: "replay", size: ("--records", 50_000), options: &[], functions: &[] },
+    Bench { binary: release_binary, name: "replay", size: ("--records", 50_000), options: &[], functions: &[] },
 ];
 
 /// Instructions per operation, by the name of the bench.
@@ -63,31 +67,32 @@ pub fn ci(sh: &Shell) -> Result<()> {
 
 pub fn run(sh: &Shell, arguments: &Arguments) -> Result<()> {
     let compiler = cmd!(sh, "rustc --version").read()?;
-    let counts = measure(sh, &release_binary(sh)?)?;
+    let counts = measure(sh)?;
     if arguments.write {
         sh.write_file(RECORD, format_record(&compiler, &counts))?;
     }
     if let Some(revision) = &arguments.against {
-        let baseline = measure(sh, &build_revision(sh, revision)?)?;
+        let baseline = measure_revision(sh, revision)?;
         return compare(&baseline, &counts, REVISION_TOLERANCE_PERCENT);
     }
     let baseline = parse_record(&sh.read_file(RECORD)?, &compiler)?;
     compare(&baseline, &counts, RECORD_TOLERANCE_PERCENT)
 }
 
-fn measure(sh: &Shell, lockstep: &Path) -> Result<Counts> {
+fn measure(sh: &Shell) -> Result<Counts> {
     let per_operation = |bench: &Bench| {
-        let two_rounds = instructions(sh, lockstep, bench, "3")? - instructions(sh, lockstep, bench, "1")?;
+        let binary = (bench.binary)(sh)?;
+        let two_rounds = instructions(sh, &binary, bench, "3")? - instructions(sh, &binary, bench, "1")?;
         ensure!(two_rounds > 0.0, "callgrind counted nothing in `bench {}`", bench.name);
         Ok((bench.name.to_owned(), two_rounds / f64::from(2 * bench.size.1)))
     };
     BENCHES.iter().map(per_operation).collect()
 }
 
-fn instructions(sh: &Shell, lockstep: &Path, bench: &Bench, rounds: &str) -> Result<f64> {
+fn instructions(sh: &Shell, binary: &Path, bench: &Bench, rounds: &str) -> Result<f64> {
     let output = cmd!(sh, "valgrind --tool=callgrind --callgrind-out-file=/dev/null")
         .args(bench.functions.iter().map(|name| format!("--toggle-collect={name}")))
-        .arg(lockstep)
+        .arg(binary)
         .args(["bench", bench.name, "--rounds", rounds])
         .args([bench.size.0, &bench.size.1.to_string()])
         .args(bench.options)
@@ -101,7 +106,7 @@ fn instructions(sh: &Shell, lockstep: &Path, bench: &Bench, rounds: &str) -> Res
 }
 
 /// All revisions are built in one worktree, so that their dependencies are compiled once.
-fn build_revision(sh: &Shell, revision: &str) -> Result<PathBuf> {
+fn measure_revision(sh: &Shell, revision: &str) -> Result<Counts> {
     let commit = cmd!(sh, "git rev-parse --verify {revision}").read()?;
     let tree = target_dir(sh).join("ratchet");
     if !tree.exists() {
@@ -110,7 +115,7 @@ fn build_revision(sh: &Shell, revision: &str) -> Result<PathBuf> {
     let _directory = sh.push_dir(&tree);
     let _target = sh.push_env("CARGO_TARGET_DIR", "target");
     cmd!(sh, "git checkout --force --detach {commit}").run()?;
-    release_binary(sh)
+    measure(sh)
 }
 
 fn compare(baseline: &Counts, counts: &Counts, tolerance_percent: f64) -> Result<()> {

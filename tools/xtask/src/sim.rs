@@ -1,8 +1,8 @@
-//! Simulations of every scenario (docs/design/simulator.md). CI uses the shipped binary, and the nightly task a build with
+//! Simulations of every scenario (docs/design/simulator.md). CI uses a release build, and the nightly task a build with
 //! debug assertions and overflow checks.
 
 use crate::budget::Budget;
-use crate::cargo::{release_binary, sim_executable};
+use crate::cargo::{dev_binary, sim_executable};
 use crate::nightly::fresh_seed;
 use anyhow::{Context, Result, ensure};
 use std::collections::BTreeMap;
@@ -67,14 +67,14 @@ const SCENARIOS: &[(&str, u64, Group)] = &[
 ];
 
 pub fn ci(sh: &Shell) -> Result<()> {
-    let (lockstep, first) = (release_binary(sh)?, commit_number(sh)?.to_string());
-    check_table(sh, &lockstep)?;
+    let dev = dev_binary(sh)?;
+    let first = commit_number(sh)?.to_string();
+    check_table(sh, &dev)?;
     let mut failed = Vec::new();
     for (scenario, seeds, _) in SCENARIOS {
         let seeds = seeds.to_string();
-        let command =
-            cmd!(sh, "timeout 10m {lockstep} sim --scenario {scenario} --seed {first} --seeds {seeds} --report");
-        // The shipped binary cannot inject poison records, and must fail instead of passing without them.
+        let command = cmd!(sh, "timeout 10m {dev} sim --scenario {scenario} --seed {first} --seeds {seeds} --report");
+        // A release build cannot inject poison records, and must fail instead of passing without them.
         let passed = if scenario.contains("poison") {
             let output = command.ignore_status().output()?;
             !output.status.success() && String::from_utf8_lossy(&output.stderr).contains("cannot inject")
@@ -153,8 +153,8 @@ fn run_batch(simulator: &Path, scenario: &str, first: u64, seeds: u64) -> Result
 
 /// Fails if a scenario of the simulator is missing from [`SCENARIOS`], because nothing would run
 /// it.
-fn check_table(sh: &Shell, lockstep: &Path) -> Result<()> {
-    let command = cmd!(sh, "{lockstep} sim --scenario ?").ignore_status();
+fn check_table(sh: &Shell, dev: &Path) -> Result<()> {
+    let command = cmd!(sh, "{dev} sim --scenario ?").ignore_status();
     let refusal = command.read_stderr()?;
     let names = refusal.split_once("possible values:").and_then(|(_, rest)| rest.split_once(']'));
     let (names, _) = names.with_context(|| format!("no list of scenarios in: {refusal}"))?;

@@ -1,4 +1,4 @@
-//! `lockstep-dev-bench fix`: the cost of the FIX translator, in front of a gateway and one node.
+//! `lockstep-dev bench fix`: the cost of the FIX translator, in front of a gateway and one node.
 //!
 //! Orders alternate between a buy and a sell at one price, so each has two reports and the book stays empty.
 

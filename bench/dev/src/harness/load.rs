@@ -4,8 +4,8 @@
 //! therefore shows in every record that was due during it (no coordinated omission).
 
 use super::Harness;
+use crate::engine::stream::Stream;
 use lockstep_api::config::definition::record;
-use lockstep_bench::engine::stream::Stream;
 use lockstep_bench::measure::clock::Clock;
 use lockstep_core::{Feature, StateMachine};
 use lockstep_runtime::fatal::Fatal;

@@ -1,7 +1,6 @@
 //! The options of the bench commands.
 
 use crate::echo::EchoOptions;
-use crate::load::neighbours::{NeighbourOptions, STALL_REQUESTS};
 use crate::load::run::{IN_FLIGHT_MAX, LoadOptions, Pace, RATE_PER_S_MAX};
 use crate::load::schedule::Profile;
 use crate::load::stream::{Market, Mix};
@@ -121,8 +120,9 @@ pub struct OrderArgs {
     /// USER:PASSWORD of a session that only stays logged in; can be repeated.
     #[arg(long = "idle-login", value_name = "USER:PASSWORD", value_parser = parse_login)]
     pub idle_logins: Vec<Login>,
-    #[command(flatten)]
-    pub neighbours: NeighbourArgs,
+    /// Number of additional sessions that only stay logged in. Their users are numbered after the senders.
+    #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u64).range(0..=10_000))]
+    pub idle_sessions: u64,
     /// The venue's acknowledgement policy, for the report.
     #[arg(long, default_value = "not stated")]
     pub policy: String,
@@ -145,30 +145,6 @@ pub struct OrderArgs {
     pub server: ServerArgs,
     #[command(flatten)]
     pub load: LoadArgs,
-}
-
-/// Other sessions that use the venue during the measurement. Their users are numbered after the
-/// senders.
-#[derive(Clone, Debug, Args)]
-pub struct NeighbourArgs {
-    /// Number of additional sessions that only stay logged in.
-    #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u64).range(0..=10_000))]
-    pub idle_sessions: u64,
-    /// Number of additional sessions that send as fast as the venue accepts.
-    #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u64).range(0..=1_000))]
-    pub flooders: u64,
-    /// Requests in flight per flooder.
-    #[arg(long, value_name = "N", default_value_t = 8_192, value_parser = clap::value_parser!(u64).range(1..=1 << 20))]
-    pub flood_in_flight: u64,
-    /// Number of additional sessions that log in, send and never read.
-    #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u64).range(0..=1_000))]
-    pub stalled_readers: u64,
-    /// Number of connections that repeatedly log in with a wrong password.
-    #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u64).range(0..=1_000))]
-    pub login_floods: u64,
-    /// Number of rounds without and with these sessions, interleaved; 0 measures once, with them.
-    #[arg(long, value_name = "N", default_value_t = 0, conflicts_with_all = ["baseline_rounds", "sweep"])]
-    pub neighbour_rounds: usize,
 }
 
 #[derive(Clone, Debug, Args)]
@@ -243,23 +219,8 @@ impl OrderArgs {
 
     /// The sessions that only stay logged in.
     pub fn idle(&self) -> Result<Vec<Login>, String> {
-        let patterned = self.patterned(self.sessions.unwrap_or(0), self.neighbours.idle_sessions)?;
+        let patterned = self.patterned(self.sessions.unwrap_or(0), self.idle_sessions)?;
         Ok([self.idle_logins.as_slice(), &patterned].concat())
-    }
-
-    /// The sessions that disturb the venue.
-    pub fn neighbours(&self) -> Result<NeighbourOptions, String> {
-        let args = &self.neighbours;
-        let after_idle = self.sessions.unwrap_or(0) + args.idle_sessions;
-        let wrong = |user: &str| parse_login(&format!("{user}:WRONG"));
-        Ok(NeighbourOptions {
-            flooders: self.patterned(after_idle, args.flooders)?,
-            flood_window: args.flood_in_flight as usize,
-            stalled_readers: self.patterned(after_idle + args.flooders, args.stalled_readers)?,
-            stall_requests: STALL_REQUESTS,
-            login_floods: args.login_floods as usize,
-            wrong_login: Some(wrong("NOUSER")?),
-        })
     }
 
     /// Returns `count` logins from the pattern, skipping the first `skipped`.

@@ -5,7 +5,7 @@ mod market;
 mod order;
 
 use crate::runner::{Output, OutputArgs, Verdict, execute};
-use crate::{book, bypass, catch_up, codec, compare, engine, failover, jitter, journal, replay, replicated, restore};
+use crate::{bypass, catch_up, failover, jitter, journal, replay, replicated, restore};
 use anyhow::Result;
 use args::{EchoArgs, OrderArgs, ReplayMarketArgs};
 use clap::{Args, Subcommand};
@@ -47,18 +47,9 @@ enum BenchCommand {
     Restore(restore::RestoreArgs),
     /// Measure how fast a journal is read, verified and applied
     Replay(replay::ReplayArgs),
-    /// Measure the order book in isolation
-    Book(book::BookArgs),
-    /// Measure the state machine, from records to OUCH messages
-    Engine(engine::EngineArgs),
+
     /// Replay LOBSTER or ITCH files through a venue and check every response
     ReplayMarket(ReplayMarketArgs),
-    /// Compare two files of JSON reports
-    Compare(compare::CompareArgs),
-    /// Measure the encoding and decoding of one message
-    // Only the instruction ratchet needs it, which counts in the shipped binary.
-    #[command(hide = true)]
-    Codec(codec::CodecArgs),
 }
 
 /// Runs a bench and prints its report. The error has the exit code.
@@ -79,10 +70,7 @@ fn run_to(args: &BenchArgs, stdout: &mut dyn Write) -> Result<Verdict> {
         BenchCommand::CatchUp(args) => out.report("catch-up", &catch_up::run(args)?),
         BenchCommand::Restore(args) => out.report("restore", &restore::run(args)?),
         BenchCommand::Replay(args) => out.report("replay", &replay::run(args)?),
-        BenchCommand::Book(args) => out.report("book", &book::run(args)?),
-        BenchCommand::Engine(args) => out.report("engine", &engine::run(args)?),
-        BenchCommand::Compare(args) => out.report("compare", &compare::run(args)?),
-        BenchCommand::Codec(args) => out.report("codec", &codec::run(args)?),
+
         // The echo side runs until Ctrl-C ends the process. The kernel then detaches the XDP program.
         BenchCommand::Bypass(args) => match bypass::run(args, out.stdout, &AtomicBool::new(false))? {
             Some(report) => out.report("bypass", &report),

@@ -3,9 +3,8 @@
 use super::args::{EchoArgs, LoadArgs, OrderArgs, parse_login};
 use crate::html::{Page, page};
 use crate::load::baseline::{Subject, against_baseline, run_baseline};
-use crate::load::isolation::run_rounds;
 use crate::load::report::LoadOutcome;
-use crate::load::run::{LoadOptions, run as run_load, run_with_neighbours};
+use crate::load::run::{LoadOptions, run as run_load};
 use crate::load::sweep::sweep;
 use crate::load::terms;
 use crate::runner::{Output, Verdict, file_error, progress};
@@ -41,13 +40,9 @@ pub(super) fn order(args: &OrderArgs, out: &mut Output<'_>) -> Result<Verdict> {
         }
         return finish("order-baseline", &report, &args.load, out);
     }
-    let neighbours = args.neighbours().map_err(pattern_error)?;
-    if args.neighbours.neighbour_rounds > 0 {
-        let report = run_rounds(&options, &neighbours, args.neighbours.neighbour_rounds)?;
-        return finish("order-neighbours", &report, &args.load, out);
-    }
+
     show_status(&options);
-    finish_single("order", &run_with_neighbours(&options, &neighbours)?, &args.load, out)
+    finish_single("order", &run_load(&options)?, &args.load, out)
 }
 
 pub(super) fn echo(args: &EchoArgs, out: &mut Output<'_>) -> Result<Verdict> {

@@ -70,7 +70,6 @@ fn invalid_options_report_expected_form() {
         ("echo --duration 2", "not a duration"),
         ("echo --duration 25h", "from 1ms to 24h"),
         ("journal --size 1KiB", "from 1MiB to 512MiB"),
-        ("compare a b --tolerance 5", "5%"),
         ("echo --driver kqueue", "choose auto, io_uring or epoll"),
         ("echo --symbol TOOLONGSYMBOL", "1 to 8"),
         ("echo --rate 1 --in-flight 1", "cannot be used with"),
@@ -82,10 +81,7 @@ fn invalid_options_report_expected_form() {
         ("echo --sweep 1:2 --rate 5", "cannot be used with"),
         ("order --address 127.0.0.1:9000 --sessions 2", "--login-pattern"),
         ("order --address 127.0.0.1:9000 --login-pattern A%:b", "--sessions"),
-        ("order --address 127.0.0.1:9000 --login a:b --neighbour-rounds 1 --baseline-rounds 1", "cannot be used with"),
-        ("order --address 127.0.0.1:9000 --login a:b --flooders 1001", "0..=1000"),
         ("jitter --duration 0s", "from 1ms to 24h"),
-        ("compare a.json", "<AFTER>"),
         ("replay-market", "<FILES>"),
         ("replay-market --address 127.0.0.1:1 f", "--maker"),
         ("replay-market --in-flight 0 f", "1..=1024"),
@@ -113,11 +109,9 @@ fn a_login_pattern_names_every_session() {
     assert!(senders(line).is_err_and(|error| error.contains('%')));
 }
 
-/// Users are numbered in this order: senders, idle sessions, flooders, sessions that never read.
 #[test]
-fn neighbours_use_the_login_pattern() {
-    let line = "order --address 127.0.0.1:9000 --sessions 2 --login-pattern T%:pw --idle-sessions 3 \
-                --flooders 1 --stalled-readers 2 --login-floods 4";
+fn idle_sessions_are_numbered_after_the_senders() {
+    let line = "order --address 127.0.0.1:9000 --sessions 2 --login-pattern T%:pw --idle-sessions 3";
     let Ok(BenchCommand::Order(args)) = parse(line).map(|args| args.command) else {
         panic!("{:?}", parse(line));
     };
@@ -125,16 +119,13 @@ fn neighbours_use_the_login_pattern() {
         let name = |login: &Login| String::from_utf8_lossy(login.user.as_bytes()).trim().to_owned();
         logins.iter().map(name).collect()
     };
-    let neighbours = args.neighbours().expect("valid");
+
     assert_eq!(names(&args.idle().expect("valid")), ["T3", "T4", "T5"]);
-    assert_eq!(names(&neighbours.flooders), ["T6"]);
-    assert_eq!(names(&neighbours.stalled_readers), ["T7", "T8"]);
-    assert_eq!((neighbours.connections(), neighbours.login_floods), (7, 4));
-    let line = "order --address 127.0.0.1:9000 --login a:b --flooders 1";
+    let line = "order --address 127.0.0.1:9000 --login a:b --idle-sessions 1";
     let Ok(BenchCommand::Order(args)) = parse(line).map(|args| args.command) else {
         panic!("{:?}", parse(line));
     };
-    let error = args.neighbours().expect_err("no pattern");
+    let error = args.idle().expect_err("no pattern");
     assert!(error.contains("--login-pattern"), "{error}");
 }
 
@@ -175,7 +166,7 @@ fn assert_page(page: &str) {
 /// Regression: on a busy machine, a sweep over one echo server ended in a connection reset. The
 /// server allowed one connection, and had not yet detected that the previous step's was closed.
 #[test]
-fn a_sweep_and_a_comparison_from_the_command_line() {
+fn a_sweep_from_the_command_line() {
     let directory = tempfile::tempdir().expect("temporary directory");
     let path = |name: &str| directory.path().join(name);
     let line = format!(
@@ -190,13 +181,6 @@ fn a_sweep_and_a_comparison_from_the_command_line() {
     let knee = report["knee_per_s"].as_u64().expect("a number");
     assert_eq!(verdict == Verdict::Ok, knee > 0);
     assert_page(&std::fs::read_to_string(path("sweep.html")).expect("written"));
-    std::fs::write(path("a.json"), &out).expect("written");
-    let line = format!("compare {0} {0} --json", path("a.json").display());
-    let mut out = Vec::new();
-    let verdict = run_to(&parse(&line).expect("valid"), &mut out).expect("run");
-    let report: serde_json::Value = serde_json::from_slice(&out).expect("one JSON object");
-    assert_eq!(verdict, Verdict::Ok);
-    assert!(report["figures"].as_array().is_some_and(|f| f.len() > 10));
 }
 
 #[test]

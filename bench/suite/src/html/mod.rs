@@ -8,7 +8,6 @@
 mod chart;
 
 use crate::load::baseline::BaselineReport;
-use crate::load::isolation::IsolationReport;
 use crate::load::report::LoadReport;
 use crate::load::sweep::SweepReport;
 use crate::measure::latency::{CurvePoint, Summary};
@@ -221,25 +220,6 @@ fn named<'a>(name: &'static str, runs: &'a [LoadReport]) -> impl Iterator<Item =
 fn p99_by_rate(name: &str, runs: &[LoadReport]) -> Series {
     let points = runs.iter().map(|run| (run.completed_per_s as f64, run.all.p99 as f64));
     dots(&format!("{name} p99"), points, Mark::Dots)
-}
-
-impl Page for IsolationReport {
-    fn title(&self) -> String {
-        format!("With and without neighbours, {} rounds", self.with_neighbours.len())
-    }
-
-    fn runs(&self) -> Vec<(String, &LoadReport)> {
-        named("with neighbours", &self.with_neighbours)
-            .chain(named("without neighbours", &self.without_neighbours))
-            .collect()
-    }
-
-    fn throughput(&self) -> Vec<Series> {
-        vec![
-            p99_by_rate("with neighbours", &self.with_neighbours),
-            p99_by_rate("without neighbours", &self.without_neighbours),
-        ]
-    }
 }
 
 impl Page for SweepReport {

@@ -9,13 +9,11 @@
 //! terms       the scale, tick size and limits of the instruments
 //! run         the main loop: due times, sending, responses
 //! idle        background sessions that only stay logged in
-//! neighbours  background sessions that misbehave
 //! intervals   latency over time
 //! server      the venue's counters
 //! threads     context switches and page faults of the venue's threads
 //! report      figures, their setting, and whether they are valid
 //! baseline    a venue against the echo server, interleaved
-//! isolation   a session with and without noisy neighbours, interleaved
 //! sweep       increasing rates, up to the knee
 //! ```
 //! Latency runs from the time at which a request was *due*, so a stalled venue or generator cannot
@@ -26,8 +24,6 @@ pub mod baseline;
 mod entry;
 mod idle;
 pub mod intervals;
-pub mod isolation;
-pub mod neighbours;
 pub mod recorder;
 mod recovery;
 pub mod report;

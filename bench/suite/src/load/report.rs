@@ -1,7 +1,6 @@
 //! The figures of a load run, the conditions of the measurement, and whether the run is valid.
 
 use super::intervals::IntervalSummary;
-use super::neighbours::NeighbourCounts;
 use super::recorder::{Counts, Recorder};
 use super::run::{LoadOptions, Pace};
 use super::schedule::Profile;
@@ -69,8 +68,7 @@ pub struct LoadReport {
     pub request_hash: ResultHash,
     /// The venue's counters, if they were requested.
     pub server: Option<ServerReport>,
-    /// What the neighbours did, if there were any.
-    pub neighbours: Option<NeighbourCounts>,
+
     /// Context switches and page faults of the venue's threads, if its process id was given.
     pub venue_threads: Option<VenueThreads>,
     /// Context switches and page faults of the load generator's threads, if they are pinned.
@@ -90,7 +88,7 @@ pub(super) struct Observed {
     pub stats: DriverStats,
     pub pauses: Pauses,
     pub server: Option<ServerReport>,
-    pub neighbours: Option<NeighbourCounts>,
+
     pub threads: Option<VenueThreads>,
     pub own_threads: Option<VenueThreads>,
 }
@@ -107,7 +105,7 @@ impl LoadReport {
             }
         }
         let mut request_hash = ResultHash::default();
-        let Observed { fingerprints, stats, pauses, server, neighbours, threads, own_threads } = observed;
+        let Observed { fingerprints, stats, pauses, server, threads, own_threads } = observed;
         fingerprints.into_iter().for_each(|fingerprint| request_hash.number(fingerprint));
         let (curve, buckets) = (all.curve(), all.buckets());
         let slower = SLOW_NS.map(|ns| all.count_above(ns));
@@ -142,7 +140,7 @@ impl LoadReport {
             spoiled,
             request_hash,
             server,
-            neighbours,
+
             venue_threads: threads,
             own_threads,
             slower,
@@ -288,9 +286,7 @@ impl fmt::Display for LoadReport {
             "{sent} sent, {completed} completed, {}/s · {stalls} stalls · {} driver calls · request hash {}",
             self.completed_per_s, self.driver_enters, self.request_hash
         )?;
-        if let Some(neighbours) = &self.neighbours {
-            writeln!(f, "{neighbours}")?;
-        }
+
         if let Some(server) = &self.server {
             writeln!(f, "{server}")?;
         }

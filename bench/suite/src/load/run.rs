@@ -6,7 +6,6 @@
 
 use super::entry;
 use super::idle::IdleSessions;
-use super::neighbours::{self, NeighbourOptions, Neighbours};
 use super::recorder::{Completion, Ready, Recorder, Span};
 use super::recovery::SentRequests;
 use super::report::{LoadOutcome, LoadReport, Observed};
@@ -108,8 +107,7 @@ pub enum LoadError {
     Pin(#[from] PinError),
     #[error("session {session} (user {user}) ended: {why:?}; see the venue's log")]
     Ended { session: usize, user: String, why: SessionEnd },
-    #[error("neighbour {session} ended: {why:?}; see the venue's log")]
-    NeighbourEnded { session: usize, why: SessionEnd },
+
     #[error(
         "the venue rejected the first request of session {session} (user {user}) with reason {reason:#04x}: \
          check that {symbol} is defined, the day is open, and the price is within its limits"
@@ -183,18 +181,13 @@ impl LoadOptions {
 
 /// Runs the load on the calling thread, and returns the report.
 pub fn run(options: &LoadOptions) -> Result<LoadOutcome, LoadError> {
-    run_with_neighbours(options, &NeighbourOptions::default())
-}
-
-/// Like `run`, with neighbours of the measured sessions.
-pub fn run_with_neighbours(options: &LoadOptions, neighbours: &NeighbourOptions) -> Result<LoadOutcome, LoadError> {
-    run_on(Clock::start(), options, neighbours, None, &mut || {})
+    run_on(Clock::start(), options, None, &mut || {})
 }
 
 /// Like `run`, and calls `mark` twice: after the logins, and after the last measured response, before the resting
 /// orders are cancelled.
 pub fn run_marking(options: &LoadOptions, mark: &mut dyn FnMut()) -> Result<LoadOutcome, LoadError> {
-    run_on(Clock::start(), options, &NeighbourOptions::default(), None, mark)
+    run_on(Clock::start(), options, None, mark)
 }
 
 /// Like `run`, on the caller's clock, and fills [`Recorder::trace`], for which it reserves `capacity` entries.
@@ -203,20 +196,18 @@ pub fn run_marking(options: &LoadOptions, mark: &mut dyn FnMut()) -> Result<Load
 pub fn run_traced(options: &LoadOptions, clock: Clock, capacity: usize) -> Result<LoadOutcome, LoadError> {
     assert_eq!(options.logins.len(), 1, "a trace has one session");
     let trace = Some(Vec::with_capacity(capacity));
-    run_on(clock, options, &NeighbourOptions::default(), trace, &mut || {})
+    run_on(clock, options, trace, &mut || {})
 }
 
 fn run_on(
     clock: Clock,
     options: &LoadOptions,
-    neighbours: &NeighbourOptions,
+
     trace: Option<Vec<Completion>>,
     mark: &mut dyn FnMut(),
 ) -> Result<LoadOutcome, LoadError> {
     options.check()?;
-    if !neighbours.is_empty() {
-        neighbours::check(options)?;
-    }
+
     if let Some(core) = options.core {
         pin(core)?;
     }
@@ -228,11 +219,7 @@ fn run_on(
     if !options.idle_logins.is_empty() {
         load.idle = Some(IdleSessions::enter(options)?);
     }
-    if !neighbours.is_empty() {
-        let address = load.client.leader().unwrap_or(options.address);
-        let at_leader = LoadOptions { address, ..options.clone() };
-        load.neighbours = Some(Neighbours::enter(&at_leader, neighbours)?);
-    }
+
     let sampler = options.counters.as_deref().map(ServerSampler::start);
     load.server = sampler.transpose().map_err(LoadError::Counters)?;
     load.run(options, mark)?;
@@ -251,7 +238,7 @@ struct Load {
     held: Vec<Option<Held>>,
     sent: SentRequests,
     idle: Option<IdleSessions>,
-    neighbours: Option<Neighbours>,
+
     server: Option<ServerSampler>,
     threads: ThreadSampler,
     own_threads: ThreadSampler,
@@ -284,7 +271,7 @@ impl Load {
             held,
             sent: SentRequests::new(logins.len(), options.in_flight_max),
             idle: None,
-            neighbours: None,
+
             server: None,
             threads: ThreadSampler::new(options.venue_pid, options.counters.as_deref()),
             own_threads: ThreadSampler::new(options.core.map(|_| std::process::id()), None),
@@ -373,7 +360,7 @@ impl Load {
             }
             let ahead_ns = due_ns.saturating_sub(now_ns);
             self.poll(options, sends, Duration::from_nanos(ahead_ns).min(PARK_MAX))?;
-            self.poll_neighbours(options, ahead_ns)?;
+            self.poll_idle(options, ahead_ns)?;
         }
     }
 
@@ -414,20 +401,18 @@ impl Load {
                 return Ok(());
             }
             self.poll(options, sends, PARK_MAX)?;
-            self.poll_neighbours(options, 0)?;
+            self.poll_idle(options, 0)?;
         }
     }
 
-    /// Polls the neighbours and idle sessions. The next measured request is due in `ahead_ns`.
+    /// Polls the idle sessions. The next measured request is due in `ahead_ns`.
     #[inline]
-    fn poll_neighbours(&mut self, options: &LoadOptions, ahead_ns: u64) -> Result<(), LoadError> {
+    fn poll_idle(&mut self, options: &LoadOptions, ahead_ns: u64) -> Result<(), LoadError> {
         let outstanding = self.recorder.outstanding();
         if let Some(idle) = &mut self.idle {
             idle.poll(options, self.clock.now_ns(), outstanding, ahead_ns)?;
         }
-        if let Some(neighbours) = &mut self.neighbours {
-            neighbours.poll(outstanding, ahead_ns)?;
-        }
+
         Ok(())
     }
 
@@ -520,7 +505,6 @@ impl Load {
         setting: Setting,
         server: Option<ServerReport>,
     ) -> Result<LoadOutcome, LoadError> {
-        let neighbours = self.neighbours.take().map(Neighbours::leave).transpose()?;
         if let Some(idle) = self.idle.take() {
             idle.leave();
         }
@@ -534,7 +518,7 @@ impl Load {
                 fingerprints: fingerprints.collect(),
                 stats: *self.client.driver().stats(),
                 server,
-                neighbours,
+
                 threads: self.threads.finish(),
                 own_threads: self.own_threads.finish(),
                 pauses: self.pauses,
@@ -550,7 +534,7 @@ fn user_of(options: &LoadOptions, session: usize) -> String {
     login.map(entry::user_name).unwrap_or_default()
 }
 
-pub(super) fn new_stream(options: &LoadOptions, session: usize, ready: Ready) -> RequestStream {
+fn new_stream(options: &LoadOptions, session: usize, ready: Ready) -> RequestStream {
     let market = options.markets[session % options.markets.len()];
     let random = Random::part(options.seed, session as u64);
     let mut stream = RequestStream::new(options.mix, market, options.resting_max, random);

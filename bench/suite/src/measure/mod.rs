@@ -1,7 +1,6 @@
 //! Measurement primitives: clocks, latency histograms, statistics and the machine's description.
 
 pub mod clock;
-pub mod cost;
 pub mod hash;
 pub mod hgrm;
 pub mod hlog;
@@ -12,4 +11,3 @@ pub mod setting;
 pub mod stats;
 pub mod system_calls;
 pub mod thread;
-pub mod ticks;

@@ -3,16 +3,38 @@
 use super::clock::read_cost_ns;
 use serde::Serialize;
 use std::fmt;
+use std::sync::OnceLock;
 
-/// Version, commit and build profile of this binary, as `lockstep --version` prints them.
-pub const VERSION: &str = concat!(
-    env!("CARGO_PKG_VERSION"),
-    " (commit ",
-    env!("LOCKSTEP_COMMIT"),
-    ", profile ",
-    env!("LOCKSTEP_PROFILE"),
-    ")"
-);
+static BUILD: OnceLock<Build> = OnceLock::new();
+
+/// How the running binary was built. Only a binary knows that, so it calls `this_build!().register()`.
+#[derive(Clone, Copy, Debug)]
+pub struct Build {
+    pub commit: &'static str,
+    pub profile: &'static str,
+    pub target_cpu: &'static str,
+}
+
+/// The [`Build`] of the calling crate, which must have the workspace's build script.
+#[macro_export]
+macro_rules! this_build {
+    () => {
+        $crate::measure::setting::Build {
+            commit: env!("LOCKSTEP_COMMIT"),
+            profile: env!("LOCKSTEP_PROFILE"),
+            target_cpu: env!("LOCKSTEP_TARGET_CPU"),
+        }
+    };
+}
+
+impl Build {
+    const UNKNOWN: Self = Self { commit: "unknown", profile: "unknown", target_cpu: "unknown" };
+
+    /// Makes all later reports of this process name this build.
+    pub fn register(self) {
+        BUILD.get_or_init(|| self);
+    }
+}
 
 /// The machine, as the kernel describes it.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
@@ -47,14 +69,15 @@ pub struct Setting {
 
 impl Setting {
     pub fn new(driver: &str, policy: &str, layout: &str) -> Self {
+        let build = BUILD.get().unwrap_or(&Build::UNKNOWN);
         Self {
             driver: driver.to_owned(),
             policy: policy.to_owned(),
             layout: layout.to_owned(),
             machine: Machine::probe(),
-            commit: env!("LOCKSTEP_COMMIT"),
-            build: env!("LOCKSTEP_PROFILE"),
-            target_cpu: env!("LOCKSTEP_TARGET_CPU"),
+            commit: build.commit,
+            build: build.profile,
+            target_cpu: build.target_cpu,
             clock_read_ns: read_cost_ns(),
         }
     }

@@ -28,7 +28,7 @@ pub fn latency_table<'a>(rows: impl IntoIterator<Item = (&'a str, &'a Summary)>)
 }
 
 /// Formats a ratio or another fraction with two decimal places.
-pub(crate) fn decimal(value: f64) -> String {
+pub fn decimal(value: f64) -> String {
     format!("{value:.2}")
 }
 

@@ -49,7 +49,7 @@ const CRATES: &[Crate] = &[
     ("engine/sim",            "lockstep-sim",           "*"),
     ("bench/testkit",         "lockstep-testkit",       "*"),
     ("bench/suite",           "lockstep-bench",         "*"),
-    ("bench/dev",             "lockstep-dev-bench",     "*"),
+    ("bench/dev",             "lockstep-dev",           "*"),
     ("tools/web",             "lockstep-web",           "record wire net client runtime"),
     ("tools/fix",             "lockstep-fix",           "random record core testkit-core wire client runtime"),
     ("tools/monitor",         "lockstep-monitor",       "record wire net client runtime web api"),
@@ -413,8 +413,8 @@ fn no_crate_is_built_differently_for_the_simulator() {
 
 /// The modules, other than tests, that have unsafe code. Look for a safe call in `rustix` before you add one (decision 0066).
 const UNSAFE_MODULES: &[&str] = &[
+    "bench/dev/src/ticks.rs",
     "bench/suite/src/measure/system_calls.rs",
-    "bench/suite/src/measure/ticks.rs",
     "engine/prefetch/src/lib.rs",
     "engine/runtime/src/allocation/mod.rs",
     "engine/runtime/src/counters/mapping.rs",

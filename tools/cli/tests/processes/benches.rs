@@ -26,19 +26,19 @@ fn bench(arguments: &[&str]) -> Value {
     report
 }
 
-/// Like [`bench`], for `lockstep-dev-bench`. It runs in this process, because Cargo builds only this package's binaries for a test.
+/// Like [`bench`], for `lockstep-dev`. It runs in this process, because Cargo builds only this package's binaries for a test.
 fn dev_bench(arguments: &[&str]) -> Value {
     const DEADLINE: Duration = Duration::from_secs(600);
     let temporary = tempfile::tempdir().expect("temporary directory");
     let dir = temporary.path().join("bench");
     let more = ["--json", "--dir", dir.to_str().expect("UTF-8"), "--binary", binary().to_str().expect("UTF-8")];
-    let line = [&["lockstep-dev-bench"][..], arguments, &more].concat();
-    let arguments = lockstep_dev_bench::Arguments::try_parse_from(line).expect("valid arguments");
+    let line = [&["lockstep-dev"][..], arguments, &more].concat();
+    let arguments = lockstep_dev::Arguments::try_parse_from(line).expect("valid arguments");
     let (sender, outcome) = mpsc::channel();
     std::thread::spawn(move || {
         let mut stdout = Vec::new();
         // The receiver is gone after the deadline.
-        let _ = sender.send((lockstep_dev_bench::run(&arguments, &mut stdout), stdout));
+        let _ = sender.send((lockstep_dev::run(&arguments, &mut stdout), stdout));
     });
     let (verdict, stdout) = outcome.recv_timeout(DEADLINE).expect("the bench ends");
     let verdict = verdict.expect("the bench runs");

@@ -58,10 +58,6 @@ impl Records {
         self.ends.len()
     }
 
-    pub fn is_empty(&self) -> bool {
-        self.ends.is_empty()
-    }
-
     /// The bytes of `count` records, starting at `first`.
     #[inline]
     pub fn range(&self, first: usize, count: usize) -> &[u8] {

@@ -1,10 +1,10 @@
 //! The results of `bench codec`.
 
-use crate::measure::hash::ResultHash;
-use crate::measure::setting::Setting;
-use crate::measure::stats::percentile;
-use crate::runner::Report;
-use crate::runner::table::{cells, decimal, report_table};
+use lockstep_bench::measure::hash::ResultHash;
+use lockstep_bench::measure::setting::Setting;
+use lockstep_bench::measure::stats::percentile;
+use lockstep_bench::runner::Report;
+use lockstep_bench::runner::table::{cells, decimal, report_table};
 use serde::Serialize;
 use std::fmt;
 

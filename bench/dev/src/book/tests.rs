@@ -111,3 +111,14 @@ fn a_report_has_its_fields() {
         assert!(json["latency_ns"][field].as_u64() > Some(0), "{field}");
     }
 }
+
+/// Runs a shape once and compares its trades.
+fn check_shape(shape: &Shape) -> Result<()> {
+    if shape.books == 1 {
+        let checked = check::<One>(&shape.records, shape.capacity, 1)?.1;
+        same(shape.name, checked.trades, shape.trades)?;
+    } else {
+        check::<Many>(&shape.records, shape.capacity, shape.books)?;
+    }
+    run_shape(shape, 1).map(drop)
+}

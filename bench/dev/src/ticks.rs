@@ -5,7 +5,7 @@
 //! Architectures other than x86-64 use the monotonic clock instead.
 #![allow(unsafe_code)]
 
-use super::clock::Clock;
+use lockstep_bench::measure::clock::Clock;
 use std::time::{Duration, Instant};
 
 /// A counter and its measured rate.

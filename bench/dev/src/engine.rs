@@ -8,12 +8,12 @@ pub mod report;
 pub mod stream;
 
 use crate::book::report::Run;
-use crate::measure::setting::Setting;
-use crate::measure::thread::{Idle, describe, pin};
-use crate::measure::ticks::{TickHistogram, Ticks};
-use crate::runner::progress;
+use crate::ticks::{TickHistogram, Ticks};
 use anyhow::{Result, bail, ensure};
 use clap::Args;
+use lockstep_bench::measure::setting::Setting;
+use lockstep_bench::measure::thread::{Idle, describe, pin};
+use lockstep_bench::runner::progress;
 use lockstep_core::{ApplyError, Capacity, StateMachine};
 use lockstep_record::Record;
 use lockstep_record::event::{Control, Delivery, Event, EventSink};

@@ -3,11 +3,11 @@
 use super::stream::{Counts, Stream};
 use super::{EngineArgs, Measured};
 use crate::book::report::LatencyNs;
-use crate::measure::cost::Cost;
-use crate::measure::setting::Setting;
-use crate::measure::stats::{median, per_second};
-use crate::measure::ticks::Ticks;
-use crate::runner::Report;
+use crate::cost::Cost;
+use crate::ticks::Ticks;
+use lockstep_bench::measure::setting::Setting;
+use lockstep_bench::measure::stats::{median, per_second};
+use lockstep_bench::runner::Report;
 use lockstep_core::StateMachine;
 use serde::Serialize;
 use std::fmt;

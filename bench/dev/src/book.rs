@@ -10,15 +10,15 @@ pub mod drive;
 pub mod report;
 pub mod shapes;
 
-use crate::measure::setting::Setting;
-use crate::measure::thread::{Idle, describe, pin};
-use crate::measure::ticks::{TickHistogram, Ticks};
-use crate::runner::progress;
+use crate::ticks::{TickHistogram, Ticks};
 use crate::workload::generate::{OPERATIONS_DEFAULT, SEED_DEFAULT, generate};
 use crate::workload::record::{TradeHash, WorkRecord, read_file};
 use anyhow::{Result, ensure};
 use clap::Args;
 use drive::{Driven, Many, One, Trades, check};
+use lockstep_bench::measure::setting::Setting;
+use lockstep_bench::measure::thread::{Idle, describe, pin};
+use lockstep_bench::runner::progress;
 use lockstep_core::book::{BookCapacity, OrderBook, Prefetcher, Side};
 use report::{BookReport, FinalBook, Run, ShapeReport, Stream};
 use shapes::{Shape, Sizes, shapes};
@@ -251,17 +251,6 @@ fn run_shape(shape: &Shape, rounds: u16) -> Result<ShapeReport> {
         prefetched.push(play(Pass::Prefetched)?);
     }
     Ok(ShapeReport::new(shape, &plain, &prefetched))
-}
-
-/// Runs a shape once and compares its trades. For tests with small sizes.
-pub fn check_shape(shape: &Shape) -> Result<()> {
-    if shape.books == 1 {
-        let checked = check::<One>(&shape.records, shape.capacity, 1)?.1;
-        same(shape.name, checked.trades, shape.trades)?;
-    } else {
-        check::<Many>(&shape.records, shape.capacity, shape.books)?;
-    }
-    run_shape(shape, 1).map(drop)
 }
 
 #[cfg(test)]

@@ -1,4 +1,5 @@
-//! Passes the commit (`unknown` without git), build profile and target CPU to the crate.
+//! The build script of the binaries `lockstep` and `lockstep-dev`. It passes them their version, commit (`unknown`
+//! without git), build profile and target CPU. No library has it, so a new commit compiles none again.
 
 use std::process::Command;
 
@@ -27,12 +28,14 @@ fn profile() -> String {
 
 fn main() {
     let commit = git(&["rev-parse", "--short=12", "HEAD"]);
-    println!("cargo::rerun-if-changed=build.rs");
+    println!("cargo::rerun-if-changed=../../build.rs");
     if let Some(log) = git(&["rev-parse", "--git-path", "logs/HEAD"]) {
         println!("cargo::rerun-if-changed={log}");
     }
     let commit = commit.unwrap_or_else(|| "unknown".to_owned());
     println!("cargo::rustc-env=LOCKSTEP_COMMIT={commit}");
-    println!("cargo::rustc-env=LOCKSTEP_PROFILE={}", profile());
+    let profile = profile();
+    println!("cargo::rustc-env=LOCKSTEP_PROFILE={profile}");
+    println!("cargo::rustc-env=LOCKSTEP_VERSION={} (commit {commit}, profile {profile})", env!("CARGO_PKG_VERSION"));
     println!("cargo::rustc-env=LOCKSTEP_TARGET_CPU={}", target_cpu());
 }

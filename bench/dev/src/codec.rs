@@ -5,13 +5,13 @@
 
 mod report;
 
-use crate::measure::clock::Clock;
-use crate::measure::hash::ResultHash;
-use crate::measure::setting::Setting;
-use crate::measure::thread::{Idle, describe, pin};
-use crate::runner::progress;
 use anyhow::Result;
 use clap::Args;
+use lockstep_bench::measure::clock::Clock;
+use lockstep_bench::measure::hash::ResultHash;
+use lockstep_bench::measure::setting::Setting;
+use lockstep_bench::measure::thread::{Idle, describe, pin};
+use lockstep_bench::runner::progress;
 use lockstep_client::request::{LimitOrder, TimeInForce, encode_cancel, encode_enter, encode_replace};
 use lockstep_record::event::{CancelReason, Canceled, Delivery, Event, Executed, UserRef};
 use lockstep_record::{ConnectionEpoch, MatchNumber, Price, Record, SessionId, Side, Source, StreamNumber};

@@ -47,6 +47,7 @@ pub enum WorkloadError {
 }
 
 impl WorkRecord {
+    #[cfg(test)]
     pub fn to_bytes(&self) -> [u8; RECORD_LENGTH] {
         let mut bytes = [0; RECORD_LENGTH];
         bytes[0] = self.operation as u8;
@@ -181,5 +182,14 @@ mod tests {
         std::fs::write(&path, &bytes[..40]).expect("write");
         assert!(matches!(read_file(&path), Err(WorkloadError::Length { length: 40, .. })));
         assert!(matches!(read_file(&directory.path().join("none")), Err(WorkloadError::Read { .. })));
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn records_round_trip_or_are_refused(bytes: [u8; 24]) {
+            if let Ok(record) = WorkRecord::from_bytes(&bytes) {
+                proptest::prop_assert_eq!(record.to_bytes(), bytes);
+            }
+        }
     }
 }

@@ -3,12 +3,12 @@
 use super::Measured;
 use super::drive::Checked;
 use super::shapes::Shape;
-use crate::measure::cost::Cost;
-use crate::measure::setting::Setting;
-use crate::measure::stats::{median, per_second};
-use crate::measure::ticks::{TickHistogram, Ticks};
-use crate::runner::Report;
-use crate::runner::table::{cells, decimal, report_table};
+use crate::cost::Cost;
+use crate::ticks::{TickHistogram, Ticks};
+use lockstep_bench::measure::setting::Setting;
+use lockstep_bench::measure::stats::{median, per_second};
+use lockstep_bench::runner::Report;
+use lockstep_bench::runner::table::{cells, decimal, report_table};
 use lockstep_core::book::{BookCapacity, OrderBook};
 use serde::Serialize;
 use std::fmt;

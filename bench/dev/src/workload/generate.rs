@@ -56,6 +56,7 @@ const STEPS_MAX: u32 = 400;
 
 /// A generated stream and the expected results of a book.
 #[derive(Clone, Debug)]
+#[cfg_attr(not(test), expect(dead_code, reason = "only tests compare the final book"))]
 pub struct Workload {
     pub records: Vec<WorkRecord>,
     pub trades: TradeHash,

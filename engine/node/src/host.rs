@@ -41,7 +41,7 @@ pub fn run_thread(
 }
 
 /// Pins the calling thread and sets its nice value, as far as the host allows.
-pub(crate) fn take_core(core: Option<u32>, nice: Option<i32>) {
+pub fn take_core(core: Option<u32>, nice: Option<i32>) {
     if let Some(core) = core
         && !core_affinity::set_for_current(core_affinity::CoreId { id: core as usize })
     {
@@ -83,7 +83,7 @@ fn run_stages(
 /// How long an idle thread sleeps during shutdown. `sched_yield` is not enough: on Linux 6.18 with
 /// autogroup, yielding threads starved the kernel's workers on both cores for up to 25 s, including
 /// the one that completes the last write.
-pub(crate) const STOP_PAUSE: Duration = Duration::from_micros(50);
+pub const STOP_PAUSE: Duration = Duration::from_micros(50);
 
 /// Drains the agents for a clean shutdown ([`Stage::stop_work`]).
 fn drain(stages: &mut [Stage], stop: &Arc<Stop>, platform: &SharedPlatform) -> Result<(), Fatal> {
@@ -100,8 +100,8 @@ fn drain(stages: &mut [Stage], stop: &Arc<Stop>, platform: &SharedPlatform) -> R
 }
 
 /// Applies the idle strategy when a duty cycle finds no work.
-#[derive(Debug)]
-pub(crate) struct Idler {
+#[derive(Debug, Debug)]
+pub struct Idler {
     idle: Idle,
     /// Consecutive duty cycles without work.
     empty: u64,
@@ -156,13 +156,13 @@ impl Idler {
     const BACKOFF_SPINS: u64 = 1_000;
     const BACKOFF_YIELDS: u64 = 1_100;
 
-    pub(crate) fn new(idle: Idle, waker: Option<Waker>, timeout_max: Duration) -> Self {
+    pub fn new(idle: Idle, waker: Option<Waker>, timeout_max: Duration) -> Self {
         Self { idle, empty: 0, parker: waker.map(|waker| Parker::new(waker, timeout_max)) }
     }
 
     /// `prepare` adds the thread's event sources to a wait.
     #[inline]
-    pub(crate) fn after(&mut self, work: usize, prepare: impl FnOnce(&mut WaitSet)) {
+    pub fn after(&mut self, work: usize, prepare: impl FnOnce(&mut WaitSet)) {
         if work != 0 {
             if let Some(parker) = &mut self.parker {
                 parker.after_work();

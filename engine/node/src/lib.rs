@@ -24,7 +24,6 @@
 pub mod answered;
 pub mod descriptors;
 pub mod feed;
-pub mod gateway;
 pub mod gauges;
 pub mod health;
 pub mod host;
@@ -465,7 +464,7 @@ fn join(threads: Vec<JoinHandle<()>>, stop: &Stop, until: Instant) {
 
 /// Restricts this thread to cores without pinned agents. Worker threads inherit the affinity, so
 /// this must run before any of them starts. Returns whether such a core exists.
-fn keep_workers_off(pinned: &[u32]) -> bool {
+pub fn keep_workers_off(pinned: &[u32]) -> bool {
     if pinned.is_empty() {
         return false;
     }
@@ -487,11 +486,13 @@ fn segments_nice(config: &Config, are_workers_isolated: bool) -> Option<i32> {
     journal.nice.filter(|_| are_workers_isolated)
 }
 
-fn thread_fatal(name: &str, error: &std::io::Error) -> Fatal {
+/// The error for a thread that could not be started.
+pub fn thread_fatal(name: &str, error: &std::io::Error) -> Fatal {
     Fatal::new(ExitCode::Setup, format!("thread {name}: {error}"))
 }
 
-fn setup_fatal(what: &'static str) -> impl Fn(std::io::Error) -> Fatal {
+/// Turns an I/O error of the start-up step `what` into a fatal error.
+pub fn setup_fatal(what: &'static str) -> impl Fn(std::io::Error) -> Fatal {
     move |e| Fatal::new(ExitCode::Setup, format!("{what}: {e}"))
 }
 

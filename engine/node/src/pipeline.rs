@@ -7,7 +7,7 @@ mod builder;
 mod parts;
 mod venue;
 
-pub(crate) use builder::timing;
+pub use builder::timing;
 pub use parts::{Parts, WorkerParts};
 
 use crate::gauges::Gauges;

@@ -11,7 +11,7 @@ use lockstep_journal::reader::{JournalReader, ReadOptions};
 use lockstep_journal::segment::segment_name;
 use lockstep_journal::storage::{MemoryStorage, Storage};
 use lockstep_journal::{BATCH_HEADER_LENGTH, BLOCK_LENGTH, BatchHeader};
-use lockstep_testkit_long::sized;
+use lockstep_testkit_base::sized;
 use std::time::Duration;
 
 /// Longer than any election, and than the time until peers have stored an acknowledgement.

@@ -1,13 +1,13 @@
 //! Tests of the language through its public interface: limits, hostile sources and the bytes of snapshots.
 
-#[path = "../../../tools/fuzz/src/rule.rs"]
+#[path = "../../../tools/checks/fuzz/src/rule.rs"]
 mod fuzz;
 mod reference;
 mod released;
 
 use lockstep_random::Random;
 use lockstep_rule::{DEPTH_MAX, Problem, Rule, SIZE_MAX, SOURCE_BYTES_MAX, Schema, State};
-use lockstep_testkit_long::sized;
+use lockstep_testkit_base::sized;
 
 fn problem(source: impl AsRef<[u8]>) -> Option<Problem> {
     Rule::check(source.as_ref(), |_| None).err().map(|error| error.problem)

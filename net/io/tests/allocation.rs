@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use lockstep_net::{
     Close, CloseReason, ConnectionId, Connections, Driver, DriverKind, Handler, Limits, ListenerId, probe,
 };
-use lockstep_testkit_alloc::process_allocations;
+use lockstep_testkit_base::process_allocations;
 use lockstep_xdp::{BypassRequests, BypassSetup, HostDriver};
 
 /// Echoes whole 16-byte frames. Pauses when the send buffer is full.

@@ -1,4 +1,4 @@
-"""What a real venue does not produce on demand. tools/interop/market_data.py tests the rest with real nodes."""
+"""What a real venue does not produce on demand. tools/checks/interop/market_data.py tests the rest with real nodes."""
 
 import asyncio
 import unittest

@@ -1,4 +1,4 @@
-"""What a real venue does not produce on demand. tools/trials/wallet.py runs the example against real nodes."""
+"""What a real venue does not produce on demand. tools/checks/trials/wallet.py runs the example against real nodes."""
 
 import asyncio
 import json

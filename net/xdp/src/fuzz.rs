@@ -1,4 +1,4 @@
-//! Checks the bytes of a frame and the state of a connection with any input. The fuzz targets in `tools/fuzz` call
+//! Checks the bytes of a frame and the state of a connection with any input. The fuzz targets in `tools/checks/fuzz` call
 //! this, and so does a test with random input. No other code uses it.
 //!
 //! A check panics if a rule is broken: something panics, a frame means something else after it was written again, or a

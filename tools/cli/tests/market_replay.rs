@@ -13,7 +13,7 @@ use lockstep_runtime::signals;
 use lockstep_storage::replay::Replayer;
 use lockstep_testkit::child::{Running, WithDeadline};
 use lockstep_testkit::test_data;
-use lockstep_testkit_long::sized;
+use lockstep_testkit_base::sized;
 use std::path::Path;
 use std::process::Command;
 

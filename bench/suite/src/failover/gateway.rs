@@ -2,7 +2,7 @@
 
 use super::{Run, TIMEOUT};
 use anyhow::{Result, ensure};
-use lockstep_node::gateway::request_upgrade;
+use lockstep_gateway_process::request_upgrade;
 use lockstep_runtime::counters::CounterId;
 use lockstep_runtime::signals;
 use lockstep_testkit::cluster::Cluster;

@@ -27,7 +27,7 @@ const PERIOD_MIN: Duration = Duration::from_millis(10);
 
 /// The main thread's handle. Dropping it ends the reports.
 #[derive(Debug)]
-pub(crate) struct HealthReporter(Arc<Mutex<Reporter>>);
+pub struct HealthReporter(Arc<Mutex<Reporter>>);
 
 impl HealthReporter {
     /// Starts the thread, in the state `starting`.

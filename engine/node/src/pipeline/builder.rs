@@ -453,7 +453,7 @@ impl<'a> Builder<'a> {
     }
 }
 
-pub(crate) fn timing(network: &NetworkConfig) -> Timing {
+pub fn timing(network: &NetworkConfig) -> Timing {
     const MS: u64 = 1_000_000;
     Timing {
         login_timeout_ns: network.login_timeout_ms * MS,

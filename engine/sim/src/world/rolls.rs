@@ -270,7 +270,7 @@ mod tests {
     use super::*;
     use crate::scenario::Scenario;
     use crate::trace::Trace;
-    use lockstep_testkit_alloc::thread_bytes;
+    use lockstep_testkit_base::thread_bytes;
 
     /// The heap memory of a node that has run for this many days: what its death frees.
     fn heap_bytes_after(days: u32) -> i64 {

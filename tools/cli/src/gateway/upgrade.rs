@@ -2,7 +2,7 @@
 
 use crate::admin::parse_timeout;
 use clap::Args;
-use lockstep_node::gateway::{Upgraded, request_upgrade};
+use lockstep_gateway_process::{Upgraded, request_upgrade};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::notation::escaped;
 use std::path::{Path, PathBuf};

@@ -21,20 +21,19 @@ type Crate = (&'static str, &'static str, &'static str);
 /// From the bottom up. `*` allows every crate in an earlier row.
 #[rustfmt::skip]
 const CRATES: &[Crate] = &[
-    ("journal/testkit-alloc", "lockstep-testkit-alloc", ""),
-    ("journal/testkit-long",  "lockstep-testkit-long",  ""),
+    ("journal/testkit-base", "lockstep-testkit-base", ""),
     ("journal/random",        "lockstep-random",        ""),
     ("journal/record",        "lockstep-record",        ""),
-    ("journal/log",           "lockstep-journal",       "random testkit-alloc"),
+    ("journal/log",           "lockstep-journal",       "random"),
     ("net/wire",              "lockstep-wire",          "record"),
-    ("net/io",                "lockstep-net",           "random wire testkit-alloc"),
+    ("net/io",                "lockstep-net",           "random wire"),
     ("net/xdp",               "lockstep-xdp",           "random net"),
     ("net/client",            "lockstep-client",        "record wire net"),
     ("engine/prefetch",       "lockstep-prefetch",      ""),
-    ("engine/rule",           "lockstep-rule",          "random testkit-alloc"),
-    ("engine/core",           "lockstep-core",          "prefetch rule random record testkit-alloc"),
+    ("engine/rule",           "lockstep-rule",          "random"),
+    ("engine/core",           "lockstep-core",          "prefetch rule random record"),
     ("engine/core/tests/common", "lockstep-testkit-core", "record core"),
-    ("engine/raft",           "lockstep-raft",          "random record testkit-alloc"),
+    ("engine/raft",           "lockstep-raft",          "random record"),
     ("engine/feed",           "lockstep-feed",          "record core testkit-core wire"),
     ("engine/runtime",        "lockstep-runtime",       "random record core journal net xdp"),
     ("engine/api",            "lockstep-api",           "record core raft journal wire runtime"),
@@ -46,6 +45,7 @@ const CRATES: &[Crate] = &[
     ("engine/publisher",      "lockstep-publisher",     "record core journal wire net feed runtime api pipeline storage order-entry"),
     ("engine/control",        "lockstep-control",       "record rule core raft journal wire net xdp runtime api pipeline storage cluster order-entry"),
     ("engine/node",           "lockstep-node",          "*"),
+    ("engine/gateway-process", "lockstep-gateway-process", "*"),
     ("engine/sim",            "lockstep-sim",           "*"),
     ("bench/testkit",         "lockstep-testkit",       "*"),
     ("bench/suite",           "lockstep-bench",         "*"),
@@ -54,7 +54,7 @@ const CRATES: &[Crate] = &[
     ("tools/fix",             "lockstep-fix",           "random record core testkit-core wire client runtime"),
     ("tools/monitor",         "lockstep-monitor",       "record wire net client runtime web api"),
     ("tools/cli",             "lockstep",               "*"),
-    ("tools/xtask",           "xtask",                  ""),
+    ("tools/checks/xtask",           "xtask",                  ""),
     // Last, so that nothing may depend on it.
     ("engine/core/future",    "lockstep-core-future",   "prefetch rule random record core testkit-core"),
 ];
@@ -97,7 +97,7 @@ fn crate_dependencies_follow_the_architecture() {
         assert_eq!(manifest["package"]["name"].as_str(), Some(*name), "{directory}");
         for kind in ["dependencies", "dev-dependencies", "build-dependencies"] {
             for dependency in dependencies(&manifest, kind) {
-                let is_for_any_test = dependency == "lockstep-testkit-long";
+                let is_for_any_test = dependency == "lockstep-testkit-base";
                 if kind == "dev-dependencies" && (is_for_any_test || UPWARD_IN_TESTS.contains(&(*name, &*dependency))) {
                     continue;
                 }
@@ -164,10 +164,10 @@ fn core_modules_import_only_lower_layers() {
 }
 
 #[test]
-fn engine_crates_have_no_import_cycles() {
+fn no_crate_has_an_import_cycle() {
     let (mut cycles, mut files) = (Vec::new(), 0);
     for (directory, ..) in members() {
-        if !directory.starts_with("engine/") || TEST_ONLY.contains(directory) {
+        if TEST_ONLY.contains(directory) {
             continue;
         }
         let source = format!("{directory}/src");
@@ -428,7 +428,7 @@ const UNSAFE_MODULES: &[&str] = &[
     "journal/log/src/storage/lane.rs",
     "journal/log/src/storage/sigbus.rs",
     "journal/log/src/storage/uring.rs",
-    "journal/testkit-alloc/src/lib.rs",
+    "journal/testkit-base/src/lib.rs",
     "net/io/src/interests.rs",
     "net/io/src/pool.rs",
     "net/io/src/sockopt.rs",

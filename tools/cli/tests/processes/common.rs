@@ -3,7 +3,7 @@
 use crate::venue::{Ended, VenueDir, VenueOptions, VenueProcess, format};
 use lockstep_runtime::counters::{CounterId, read_counter};
 use lockstep_testkit::child::{Running, WithDeadline};
-use lockstep_testkit_long::sized;
+use lockstep_testkit_base::sized;
 use lockstep_wire::soup::Login;
 use std::cell::Cell;
 use std::collections::VecDeque;

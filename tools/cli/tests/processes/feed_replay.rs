@@ -27,7 +27,7 @@ use lockstep_runtime::counters::CounterId;
 use lockstep_storage::replay::Replayer;
 use lockstep_testkit::random::Random;
 use lockstep_testkit::test_data;
-use lockstep_testkit_long::sized;
+use lockstep_testkit_base::sized;
 use lockstep_wire::mold::PACKET_LENGTH_MAX;
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::time::Duration;

@@ -9,7 +9,7 @@ use crate::raw::{Packet, Raw, bid, login_packet, packet};
 use crate::restart::Binaries;
 use lockstep_api::admin::protocol::ClusterView;
 use lockstep_testkit::child::{Running, WithDeadline};
-use lockstep_testkit_long::sized;
+use lockstep_testkit_base::sized;
 use lockstep_wire::soup::Login;
 use serde_json::Value;
 use std::collections::BTreeMap;

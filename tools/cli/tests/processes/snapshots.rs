@@ -7,7 +7,7 @@ use crate::venue::{VenueDir, VenueOptions};
 use lockstep_runtime::counters::CounterId;
 use lockstep_runtime::signals;
 use lockstep_testkit::child::WithDeadline;
-use lockstep_testkit_long::sized;
+use lockstep_testkit_base::sized;
 use serde_json::Value;
 use std::fs;
 use std::path::PathBuf;

@@ -6,7 +6,7 @@ use crate::common::{Fixture, LAYOUT, from_environment, plan, stop_cleanly, wait_
 use crate::raw::{Packet, Raw, Witness, bid, cancel, login_packet, packet, user_ref_of};
 use crate::venue::{VenueDir, VenueOptions};
 use lockstep_runtime::counters::CounterId;
-use lockstep_testkit_long::sized;
+use lockstep_testkit_base::sized;
 use lockstep_wire::soup::Login;
 use std::net::SocketAddr;
 

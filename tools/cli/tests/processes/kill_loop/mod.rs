@@ -14,7 +14,7 @@ mod slow;
 use crate::common::{LAYOUT, TWO_THREADS, from_environment, plan};
 use crate::venue::VenueOptions;
 use lockstep_testkit::random::Random;
-use lockstep_testkit_long::sized;
+use lockstep_testkit_base::sized;
 use runs::Termination::{BetweenDays, Load, LogOut, Login, Shutdown, StartUp, Stop, StopBetweenDays};
 use runs::{KillLoop, Termination};
 use std::sync::{Mutex, PoisonError};

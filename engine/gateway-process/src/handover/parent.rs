@@ -1,0 +1,88 @@
+//! After its upgrade, a gateway's first process stays as the parent of all later ones.
+//!
+//! A container or a supervisor watches that process, and may kill the others when it exits. Only systemd follows a successor.
+//! The successors share a process group, so the parent need not know which of them serves, and they may be of any release.
+
+use crate::Host;
+use lockstep_net::WaitSet;
+use lockstep_runtime::fatal::{ExitCode, Fatal};
+use lockstep_runtime::{event_log, signals};
+use rustix::process::{self, Pid, Signal, WaitOptions};
+use std::os::unix::fs::MetadataExt;
+use std::os::unix::process::CommandExt;
+use std::process::Command;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use std::{env, fs, io};
+
+/// Set for the descendants of a process that stays.
+const VARIABLE: &str = "LOCKSTEP_GATEWAY_PARENT";
+/// The inode of the host's PID namespace (`PROC_PID_INIT_INO`).
+const HOST_NAMESPACE: u64 = 0xEFFF_FFFC;
+const SLEEP_MAX: Duration = Duration::from_secs(10);
+
+/// Whether systemd or an earlier process stands in for the gateway, so that this process may exit after a handover.
+fn is_followed() -> bool {
+    env::var_os(VARIABLE).is_some() || env::var_os("NOTIFY_SOCKET").is_some() && sd_notify::booted().unwrap_or(false)
+}
+
+/// Call it before `successor` is started.
+pub(super) fn prepare(successor: &mut Command) -> io::Result<()> {
+    if !is_followed() {
+        // A later successor is orphaned by its own predecessor, and then becomes a child of this process.
+        process::set_child_subreaper(Some(process::getpid()))?;
+        successor.process_group(0).env(VARIABLE, "1");
+    }
+    Ok(())
+}
+
+/// A process of release 0.1.0 does not stay, so its successor refuses if a container's init process waits for that one.
+pub(super) fn check_predecessor() -> Result<(), Fatal> {
+    let is_contained = fs::metadata("/proc/self/ns/pid").is_ok_and(|it| it.ino() != HOST_NAMESPACE);
+    // `/proc` may be that of the host. The last id of `NSpid` is the one in the process's own namespace.
+    let grandparent = || status_of(&status_of(&status_of("self", "PPid:")?, "PPid:")?, "NSpid:");
+    if is_followed() || !is_contained || grandparent().as_deref() != Some("1") {
+        return Ok(());
+    }
+    let what = "the running release exits after a handover, and its container would end with it; restart the container with \
+                this release, whose own upgrades work there";
+    Err(Fatal::new(ExitCode::Setup, what))
+}
+
+/// The last word of a line in `/proc/PID/status`.
+fn status_of(pid: &str, key: &str) -> Option<String> {
+    let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
+    let line = status.lines().find(|line| line.starts_with(key))?;
+    line.split_whitespace().next_back().map(str::to_owned)
+}
+
+/// Frees the host that has handed over to `successor`. If this process must stay, forwards signals until the last gateway has
+/// ended, and returns its exit code.
+pub fn stay_as_parent(host: Host, successor: u32) -> Option<i32> {
+    let group = Pid::from_raw(successor.cast_signed()).filter(|_| !is_followed())?;
+    let mut sleep = WaitSet::new(host.waker());
+    host.is_retired.store(true, Ordering::Release);
+    drop(host);
+    let _ = rustix::thread::set_name(c"gateway-parent");
+    // Without it, an exit is noticed after `SLEEP_MAX`.
+    let _ = signals::wake_on_child_exit();
+    let mut is_terminated = false;
+    loop {
+        sleep.begin(SLEEP_MAX);
+        // Process 1 also inherits unrelated orphans. A group exists until its last process is reaped.
+        while let Ok(Some((_, status))) = process::wait(WaitOptions::NOHANG) {
+            if process::test_kill_process_group(group).is_err() {
+                // As a shell reports it.
+                return status.exit_status().or(status.terminating_signal().map(|signal| 128 + signal));
+            }
+        }
+        if signals::stop_requested() && !std::mem::replace(&mut is_terminated, true) {
+            let _ = process::kill_process_group(group, Signal::TERM);
+        }
+        if signals::take_reopen_request() {
+            event_log::reopen();
+            let _ = process::kill_process_group(group, Signal::USR1);
+        }
+        sleep.wait();
+    }
+}

@@ -1,0 +1,253 @@
+//! `cargo xtask ci`: the checks that every change must pass. None of them asserts a timing.
+//!
+//! The workspace is compiled three times: for clippy, for the tests and for the release. A check that needs a fourth build
+//! belongs in the nightly task.
+
+use crate::cargo::{dev_binary, dev_tests, release_binary, target_dir};
+use crate::step::{Outcome, Selection, Step, check_each, run_all, summarise};
+use crate::transcript::Transcript;
+use crate::{dist, lines, mutants, ratchet, sim, upgrade};
+use anyhow::{Result, ensure};
+use std::fs::File;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Instant;
+use xshell::{Shell, cmd};
+
+/// The steps that fail fastest come first.
+const STATIC: &[Step] = &[
+    Step { name: "format", about: "rustfmt, and actionlint on the workflow", run: format },
+    Step { name: "deny", about: "licences, bans and sources of the dependencies; the lock files", run: deny },
+    Step { name: "mutants", about: "the patch of every mutant applies", run: mutants::ci },
+    Step {
+        name: "upgrade",
+        about: "the patch of the trial build applies, and the list of releases is valid",
+        run: upgrade::ci,
+    },
+    Step { name: "lines", about: "lines of Rust, and their change since $LOCKSTEP_BASE or HEAD~", run: lines::ci },
+    Step { name: "clippy", about: "lints and banned methods, warnings denied", run: clippy },
+];
+
+const TEST_BUILD: Step =
+    Step { name: "test-build", about: "compiles the README's test command", run: |sh| dev_tests(sh).map(drop) };
+
+const TESTS: &[Step] = &[
+    Step { name: "test", about: "the README's test command", run: test },
+    Step { name: "bypass", about: "the network tests again, with kernel bypass", run: bypass },
+];
+
+const RELEASE: Step =
+    Step { name: "release", about: "both binaries, and the hash of the reference workload", run: release };
+
+/// These steps run the shipped binary, and mostly wait.
+const FOREGROUND: &[Step] = &[
+    Step { name: "demos", about: "every demo of the shipped binary", run: demos },
+    Step { name: "interop", about: "third-party clients and decoders, and the Python package", run: interop },
+    Step { name: "console", about: "the web console in headless Chromium, during a failover", run: console },
+    Step {
+        name: "package",
+        about: "the Debian package and the tarball: lintian, installation, upgrade and removal",
+        run: dist::check_package,
+    },
+    Step { name: "containers", about: "the services of the Compose file, in namespaces", run: dist::check_container },
+    Step {
+        name: "monitoring",
+        about: "metrics, alert rules and dashboard, with promtool and Prometheus",
+        run: monitoring,
+    },
+    Step { name: "trials", about: "the checker of the cluster trials, and four trials", run: trials },
+];
+
+/// These steps run release builds, and only compute. They run at a low priority beside [`FOREGROUND`].
+const BACKGROUND: &[Step] = &[
+    Step { name: "ratchet", about: "instructions per operation of the release build", run: ratchet::ci },
+    Step { name: "sim", about: "a few seeds of each scenario that a release build can run", run: sim::ci },
+];
+
+pub fn run(sh: &Shell, selection: &Selection) -> Result<()> {
+    if selection.list || !selection.names.is_empty() {
+        return selection.run(sh, &[STATIC, &[TEST_BUILD], TESTS, &[RELEASE], FOREGROUND, BACKGROUND].concat());
+    }
+    let start = Instant::now();
+    let mut outcomes = run_all(sh, STATIC);
+    // After a failed build, each step that needs it would only repeat the error.
+    outcomes.extend(run_all(sh, &[TEST_BUILD]));
+    if outcomes.last().is_some_and(Outcome::passed) {
+        outcomes.extend(run_all(sh, TESTS));
+    } else {
+        outcomes.extend(TESTS.iter().map(Outcome::not_run));
+    }
+    outcomes.extend(run_all(sh, &[RELEASE]));
+    if outcomes.last().is_some_and(Outcome::passed) {
+        outcomes.extend(run_both_queues(sh)?);
+    } else {
+        outcomes.extend(FOREGROUND.iter().chain(BACKGROUND).map(Outcome::not_run));
+    }
+    summarise(&outcomes, start)
+}
+
+/// [`BACKGROUND`] runs in a child process, which has its own priority, output and processor time.
+fn run_both_queues(sh: &Shell) -> Result<Vec<Outcome>> {
+    let (xtask, names) = (std::env::current_exe()?, BACKGROUND.iter().map(|step| step.name));
+    let log_path = target_dir(sh).join("ci-background.log");
+    println!("\nthe background steps write to {}", log_path.display());
+    let log = File::create(&log_path)?;
+    let mut child =
+        Command::from(cmd!(sh, "nice -n 15 {xtask} ci {names...}")).stdout(log.try_clone()?).stderr(log).spawn()?;
+    let mut outcomes = run_all(sh, FOREGROUND);
+    child.wait()?;
+    let log = String::from_utf8_lossy(&sh.read_binary_file(&log_path)?).into_owned();
+    print!("{log}");
+    outcomes.extend(BACKGROUND.iter().map(|step| Outcome::parse(step, &log).unwrap_or(Outcome::not_run(step))));
+    Ok(outcomes)
+}
+
+fn format(sh: &Shell) -> Result<()> {
+    cmd!(sh, "cargo fmt --all --check").run()?;
+    cmd!(sh, "cargo fmt --manifest-path tools/checks/fuzz/Cargo.toml --check").run()?;
+    Ok(cmd!(sh, "actionlint").run()?)
+}
+
+/// Advisories need the internet, so only the hosted workflow checks them.
+fn deny(sh: &Shell) -> Result<()> {
+    // Only the nightly task compiles the fuzz targets. This finds their stale lock file at no cost.
+    cmd!(sh, "cargo tree --locked --depth 0 --manifest-path tools/checks/fuzz/Cargo.toml").run()?;
+    Ok(cmd!(sh, "cargo deny --locked check bans licenses sources").run()?)
+}
+
+fn clippy(sh: &Shell) -> Result<()> {
+    Ok(cmd!(sh, "cargo clippy --workspace --all-targets --locked --keep-going -- -D warnings").run()?)
+}
+
+fn test(sh: &Shell) -> Result<()> {
+    // --show-output prints the output of passing tests, which is where they report a skip.
+    let command = cmd!(sh, "cargo test --workspace --locked --no-fail-fast -- --show-output");
+    let mut expected = expected_skips(sh)?;
+    // The next step runs these.
+    expected.push("LOCKSTEP_BYPASS=1");
+    Transcript::of(command)?.check_tests(&expected)
+}
+
+fn bypass(sh: &Shell) -> Result<()> {
+    let (_variable, expected) = (sh.push_env("LOCKSTEP_BYPASS", "1"), expected_skips(sh)?);
+    let mut has_tests = false;
+    // The bypass tests of `processes` do not depend on the variable, so the step `test` has run them.
+    check_each(dev_tests(sh)?.into_iter().filter(|tests| tests.name != "processes"), |tests| {
+        let transcript = tests.test(sh, &["bypass"])?;
+        has_tests |= transcript.has_tests();
+        transcript.check_skips(&expected)
+    })?;
+    ensure!(has_tests, "no test ran");
+    Ok(())
+}
+
+/// The skips that this host explains: an older kernel, or no recorded market data.
+pub fn expected_skips(sh: &Shell) -> Result<Vec<&'static str>> {
+    let release = sh.read_file("/proc/sys/kernel/osrelease")?;
+    let mut numbers = release.split(|c: char| !c.is_ascii_digit()).map(str::parse::<u32>);
+    let (Some(Ok(major)), Some(Ok(minor))) = (numbers.next(), numbers.next()) else {
+        anyhow::bail!("cannot parse the kernel release `{release}`");
+    };
+    let mut skips = skips_of_kernel((major, minor));
+    if sh.var_os("LOCKSTEP_TEST_DATA").is_none() {
+        skips.push("LOCKSTEP_TEST_DATA is not set");
+    }
+    Ok(skips)
+}
+
+/// The skips of tests that need a later kernel than `version`.
+pub fn skips_of_kernel(version: (u32, u32)) -> Vec<&'static str> {
+    let skips = [((6, 6), "from Linux 6.6 on"), ((6, 9), "from Linux 6.9 on"), ((6, 15), "older than 6.15")];
+    let skips = skips.into_iter().filter(|(needed, _)| version < *needed);
+    skips.map(|(_, reason)| reason).collect()
+}
+
+fn release(sh: &Shell) -> Result<()> {
+    /// The trade hash of the default workload, whose generator was written for this project.
+    const WORKLOAD_HASH: &str = "7c418be90c8ef62f";
+    let lockstep = release_binary(sh)?;
+    cmd!(sh, "{lockstep} --version").run()?;
+    let dev = dev_binary(sh)?;
+    let report = cmd!(sh, "{dev} bench book --rounds 1 --no-shapes --json").read()?;
+    ensure!(report.contains(WORKLOAD_HASH), "the hash {WORKLOAD_HASH} is not in: {report}");
+    Ok(())
+}
+
+fn demos(sh: &Shell) -> Result<()> {
+    let lockstep = release_binary(sh)?;
+    for variant in [None, Some("--cluster"), Some("--upgrade"), Some("--bypass")] {
+        Transcript::of(cmd!(sh, "timeout 10m {lockstep} demo {variant...} --duration 4s"))?.check_skips(&[])?;
+    }
+    Ok(())
+}
+
+/// Installs the third-party clients and our package in a virtual environment, and returns its interpreter.
+pub fn interop_python(sh: &Shell) -> Result<PathBuf> {
+    let environment = target_dir(sh).join("interop-python");
+    let python = environment.join("bin/python");
+    cmd!(sh, "python3 -m venv {environment}").run()?;
+    cmd!(sh, "{python} -m pip install --quiet --requirement tools/checks/interop/requirements.txt ./net/python")
+        .run()?;
+    // cryptofeed has no wheel, and compiles faster without optimisation.
+    let install = cmd!(sh, "{python} -m pip install --quiet --no-deps --no-build-isolation").env("CFLAGS", "-O0");
+    install.args(["--requirement", "tools/checks/interop/requirements-no-deps.txt"]).run()?;
+    Ok(python)
+}
+
+/// Runs `tools/checks/interop/{script}.py` against the release binary.
+pub fn run_interop(sh: &Shell, python: &Path, script: &str, more: &[&str]) -> Result<()> {
+    let (lockstep, output) = (release_binary(sh)?, target_dir(sh).join(script));
+    let command = cmd!(sh, "timeout 20m {python} tools/checks/interop/{script}.py {lockstep} {output} {more...}");
+    Transcript::of(command)?.check_skips(&[])
+}
+
+fn interop(sh: &Shell) -> Result<()> {
+    let python = interop_python(sh)?;
+    let cache = target_dir(sh).join("interop-python/mypy-cache");
+    cmd!(sh, "{python} -m mypy --strict --cache-dir {cache} net/python/src net/python/examples").run()?;
+    cmd!(sh, "timeout 5m {python} net/python/tests/test_client.py").run()?;
+    cmd!(sh, "timeout 5m {python} net/python/tests/test_wallet.py").run()?;
+    run_interop(sh, &python, "interop", &[])?;
+    run_interop(sh, &python, "market_data", &[])?;
+    run_interop(sh, &python, "public_data", &[])?;
+    run_interop(sh, &python, "fix", &[])?;
+    run_interop(sh, &python, "gateway", &["10"])
+}
+
+fn console(sh: &Shell) -> Result<()> {
+    let lockstep = release_binary(sh)?;
+    let output = target_dir(sh).join("console");
+    let command = cmd!(sh, "timeout 10m python3 tools/checks/console/check.py {lockstep} {output}");
+    Transcript::of(command)?.check_skips(&[])
+}
+
+fn monitoring(sh: &Shell) -> Result<()> {
+    let lockstep = release_binary(sh)?;
+    let output = target_dir(sh).join("monitoring");
+    let command = cmd!(sh, "timeout 10m python3 -B tools/checks/interop/monitoring.py {lockstep} {output}");
+    Transcript::of(command)?.check_skips(&[])
+}
+
+fn trials(sh: &Shell) -> Result<()> {
+    cmd!(sh, "python3 tools/checks/trials/checker_test.py").run()?;
+    cmd!(sh, "python3 tools/checks/trials/ledger_test.py").run()?;
+    ["stop_and_start", "changing_variables", "wallet", FIX_TRIAL]
+        .into_iter()
+        .try_for_each(|name| run_trial(sh, name, 0))
+}
+
+/// The trial that has a script of its own.
+pub const FIX_TRIAL: &str = "fix_clients";
+
+/// The script empties its directory, so each trial has its own: the files of a failed one remain.
+pub fn run_trial(sh: &Shell, name: &str, seed: u64) -> Result<()> {
+    let seed = seed.to_string();
+    let lockstep = release_binary(sh)?;
+    let output = target_dir(sh).join("trials").join(name);
+    let command = if name == FIX_TRIAL {
+        cmd!(sh, "timeout 1800 python3 tools/checks/trials/fix_trial.py {lockstep} {output} --seed {seed}")
+    } else {
+        cmd!(sh, "timeout 1800 python3 tools/checks/trials/trial.py {lockstep} {output} {name} --seed {seed}")
+    };
+    Transcript::of(command)?.check_skips(&[])
+}

@@ -7,7 +7,8 @@
 
 use crate::echo::EchoOptions;
 use crate::load::baseline::run_baseline;
-use crate::load::run::{LoadOptions, Pace, run as run_load};
+use crate::load::options::{LoadOptions, Pace};
+use crate::load::run::run as run_load;
 use crate::load::schedule::Profile;
 use crate::load::stream::{Market, Mix};
 use crate::measure::setting::Setting;

@@ -4,7 +4,9 @@
 
 use lockstep_bench::echo::{EchoOptions, EchoServer};
 use lockstep_bench::load::baseline::{Subject, against_baseline};
-use lockstep_bench::load::run::{LoadError, LoadOptions, Pace, run};
+use lockstep_bench::load::error::LoadError;
+use lockstep_bench::load::options::{LoadOptions, Pace};
+use lockstep_bench::load::run::run;
 use lockstep_bench::load::schedule::Profile;
 use lockstep_bench::load::stream::{Class, Market, Mix};
 use lockstep_bench::measure::thread::Idle;

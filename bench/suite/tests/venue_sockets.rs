@@ -4,7 +4,8 @@
 //! journal.
 
 use crate::common::{Durable, Server};
-use lockstep_bench::load::run::{LoadOptions, Pace, run as run_load};
+use lockstep_bench::load::options::{LoadOptions, Pace};
+use lockstep_bench::load::run::run as run_load;
 use lockstep_bench::load::schedule::Profile;
 use lockstep_bench::load::stream::{Market, Mix};
 use lockstep_bench::market::lobster::LobsterFiles;

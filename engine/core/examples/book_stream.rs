@@ -1,7 +1,7 @@
 //! Replays a file of orders through the order book and prints a summary of the trades.
 //!
 //! `cargo run --release -p lockstep-core --example book_stream -- FILE` reads the 24-byte records of
-//! `bench/suite/src/workload`: operation u8, side u8, u16, quantity u32, order id u64, price i64 in ticks, little-endian.
+//! `bench/dev/src/workload`: operation u8, side u8, u16, quantity u32, order id u64, price i64 in ticks, little-endian.
 //! Without a file, it replays three built-in orders.
 
 use lockstep_core::book::{BookCapacity, OrderBook, OrderKey, Side, Trade, TradeSink};

@@ -100,7 +100,7 @@ fn drain(stages: &mut [Stage], stop: &Arc<Stop>, platform: &SharedPlatform) -> R
 }
 
 /// Applies the idle strategy when a duty cycle finds no work.
-#[derive(Debug, Debug)]
+#[derive(Debug)]
 pub struct Idler {
     idle: Idle,
     /// Consecutive duty cycles without work.

@@ -4,6 +4,8 @@
 //! "Batch"). A length is used only after the checksum that covers it was verified. The journal stores the kind of a
 //! batch and never interprets it.
 
+pub use crate::position::BATCH_HEADER_LENGTH;
+
 use crate::checksum::CHECKSUM_ALGORITHM;
 use crate::header_block::{FORMAT_VERSION, remedy};
 use crate::position::{BATCH_ALIGNMENT, BATCH_LENGTH_MAX, batch_length};
@@ -13,8 +15,6 @@ use thiserror::Error;
 use zerocopy::little_endian::{U16, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-/// Bytes of a batch header.
-pub const BATCH_HEADER_LENGTH: usize = 192;
 /// The first 8 bytes of every batch.
 pub const BATCH_MAGIC: [u8; 8] = *b"LKSBATCH";
 

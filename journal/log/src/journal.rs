@@ -2,6 +2,7 @@
 
 mod leftover;
 
+pub use crate::recovery::VerifiedPosition;
 pub use leftover::{TakeError, own_log_buffer, take_log_buffer};
 
 use crate::directory::{
@@ -17,11 +18,9 @@ use crate::recovery::{
 use crate::segment::{SegmentPreparer, SegmentSupply};
 use crate::storage::{FileId, Storage, StorageError};
 use crate::writer::JournalWriter;
-use crate::{BatchHeader, BootId, LogBuffer, LogBufferError, LogBufferId, LogBufferOptions};
-use crate::{LogPosition, LogTail};
+use crate::{BatchHeader, BootId, LogBuffer, LogBufferError, LogBufferId, LogBufferOptions, LogTail};
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::sync::Arc;
 use thiserror::Error;
 
 /// The properties of the machine that a start depends on. The simulator supplies its own values.
@@ -70,78 +69,6 @@ pub struct StartOptions {
     pub held_sequence: u64,
     /// Whether a continuous backup may have the last batches. See [`OpenError::AmbiguousTail`].
     pub has_backup: bool,
-}
-
-/// The end of the batches on disk that recovery has verified and that may be applied.
-///
-/// If features are active, recovery changes nothing until these batches are applied: a binary that
-/// does not support one of the features must leave the journal untouched.
-#[derive(Debug)]
-pub struct VerifiedPosition {
-    position: AtomicU64,
-    /// Whether recovery has verified everything and is waiting.
-    is_complete: AtomicBool,
-    is_interrupted: AtomicBool,
-    /// Whether everything up to the position could be applied.
-    applied: Mutex<Option<bool>>,
-    applied_changed: Condvar,
-}
-
-impl VerifiedPosition {
-    /// Starts at `from`, the position at which recovery begins.
-    pub fn new(from: LogPosition) -> Self {
-        Self {
-            position: AtomicU64::new(from.0),
-            is_complete: AtomicBool::new(false),
-            is_interrupted: AtomicBool::new(false),
-            applied: Mutex::new(None),
-            applied_changed: Condvar::new(),
-        }
-    }
-
-    /// The position up to which batches may be applied now.
-    pub fn get(&self) -> LogPosition {
-        LogPosition(self.position.load(Ordering::Acquire))
-    }
-
-    pub(crate) fn set(&self, position: LogPosition) {
-        self.position.store(position.0, Ordering::Release);
-    }
-
-    /// Whether recovery is waiting for [`Self::set_applied`]. The position is then final.
-    pub fn is_complete(&self) -> bool {
-        self.is_complete.load(Ordering::Acquire)
-    }
-
-    /// Aborts recovery soon, if it has not changed anything yet.
-    pub fn interrupt(&self) {
-        self.is_interrupted.store(true, Ordering::Release);
-    }
-
-    pub(crate) fn is_interrupted(&self) -> bool {
-        self.is_interrupted.load(Ordering::Acquire)
-    }
-
-    /// Reports whether everything up to the position could be applied, and wakes recovery.
-    pub fn set_applied(&self, is_applied: bool) {
-        *self.applied.lock().unwrap_or_else(PoisonError::into_inner) = Some(is_applied);
-        self.applied_changed.notify_one();
-    }
-
-    fn await_applied(&self) -> Result<(), OpenError> {
-        self.is_complete.store(true, Ordering::Release);
-        let mut applied = self.applied.lock().unwrap_or_else(PoisonError::into_inner);
-        loop {
-            match *applied {
-                Some(true) => return Ok(()),
-                Some(false) => return Err(OpenError::NotApplied),
-                None => {
-                    let waited = self.applied_changed.wait(applied);
-                    applied = waited.unwrap_or_else(PoisonError::into_inner);
-                }
-            }
-        }
-    }
 }
 
 /// The reason why a journal cannot be opened. Each variant needs a different action from the
@@ -424,8 +351,10 @@ fn recover_and_apply<S: Storage>(
         }
     }
     let has_features = |batch: BatchHeader| batch.feature_set_version != 0;
-    if let Some(verified) = verified.filter(|_| recovery.last.is_some_and(has_features)) {
-        verified.await_applied()?;
+    if let Some(verified) = verified.filter(|_| recovery.last.is_some_and(has_features))
+        && !verified.await_applied()
+    {
+        return Err(OpenError::NotApplied);
     }
     directory.remove_unfinished()?;
     // This must be the first write of a start, because later ones erase the evidence.

@@ -31,15 +31,18 @@
 
 #![warn(missing_docs)]
 
+mod aligned;
 pub mod archive;
 pub mod batch;
 mod bytes;
 mod checksum;
 pub mod directory;
+mod file_id;
 mod header_block;
 mod ids;
 pub mod journal;
 pub mod log_buffer;
+mod meta;
 mod os;
 pub mod pace;
 mod position;

@@ -6,6 +6,8 @@ use std::fmt;
 
 /// Unit of writing. Every write covers whole blocks of this many bytes.
 pub const BLOCK_LENGTH: u64 = 4096;
+/// Bytes of a batch header.
+pub const BATCH_HEADER_LENGTH: usize = 192;
 /// A batch begins at, and is padded to, a multiple of this many bytes.
 pub const BATCH_ALIGNMENT: u64 = 64;
 /// Longest batch, header and padding included.
@@ -73,7 +75,7 @@ impl fmt::Display for LogPosition {
 
 /// Bytes that a batch occupies in the log: header, records, and padding to [`BATCH_ALIGNMENT`].
 pub const fn batch_length(body_length: u64) -> u64 {
-    let unpadded = crate::batch::BATCH_HEADER_LENGTH as u64 + body_length;
+    let unpadded = BATCH_HEADER_LENGTH as u64 + body_length;
     (unpadded + BATCH_ALIGNMENT - 1) & !(BATCH_ALIGNMENT - 1)
 }
 
@@ -89,7 +91,7 @@ pub const fn body_length_max(segment_data_length: u64, ring_length: u64) -> u64 
     if batch > ring_length / 4 {
         batch = ring_length / 4;
     }
-    batch - crate::batch::BATCH_HEADER_LENGTH as u64
+    batch - BATCH_HEADER_LENGTH as u64
 }
 
 /// Where a batch of `length` bytes begins if the log ends at `position`: there, or in the next segment if it does not

@@ -11,7 +11,7 @@ mod truncate;
 use crate::directory::{AcknowledgementPolicy, JournalDirectory};
 use crate::log_buffer::Step;
 use crate::position::BLOCK_LENGTH;
-use crate::segment::{SegmentSupply, segment_name};
+use crate::segment::{SEGMENTS_AHEAD, SegmentSupply, segment_name};
 use crate::storage::{Completion, LANE_DEPTH_MAX, LogBytes, Storage, StorageError, StorageFile, WriteLane, WriteMode};
 use crate::{LogBuffer, LogPosition};
 use std::collections::VecDeque;
@@ -21,8 +21,6 @@ use thiserror::Error;
 
 /// Longest single write.
 pub const WRITE_LENGTH_MAX: u64 = 4 << 20;
-/// Segments kept prepared beyond the one being written.
-pub const SEGMENTS_AHEAD: u64 = 1;
 
 const _: () = assert!(WRITE_LENGTH_MAX.is_multiple_of(BLOCK_LENGTH));
 

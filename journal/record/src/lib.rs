@@ -17,6 +17,7 @@
 #[cfg(test)]
 extern crate alloc;
 
+pub mod amount;
 pub mod batch;
 #[expect(clippy::disallowed_macros, reason = "rkyv's derives project pointers to fields")]
 pub mod command;
@@ -30,8 +31,9 @@ pub mod record;
 pub mod reference_data;
 pub mod session_name;
 
+pub use amount::{Amount, AmountError};
 pub use batch::BatchInfo;
-pub use funds::{Amount, AmountError, Direction, Funding, SERIES_MAX, TransferTerms};
+pub use funds::{Direction, Funding, SERIES_MAX, TransferTerms};
 pub use gateway::{CONFIRM_INTERVAL, GatewayLogin, ResumeRefusal, STALE_PART_LENGTH, mark_stale};
 pub use idempotency::Idempotency;
 pub use ids::*;

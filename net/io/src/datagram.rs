@@ -1,39 +1,16 @@
-//! Non-blocking UDP sockets, unicast and IPv4 multicast, in the kernel or on a [`crate::MemoryNetwork`].
+//! Non-blocking UDP sockets, unicast and IPv4 multicast, in the kernel or on a [`MemoryNetwork`].
 //!
 //! A datagram may be lost, duplicated or reordered. No call blocks, and none allocates on a kernel socket.
 
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4, UdpSocket};
+use std::net::{IpAddr, SocketAddr, SocketAddrV4, UdpSocket};
 use std::os::fd::AsFd;
 
 use rustix::net::{AddressFamily, SocketFlags, SocketType, ipproto, sockopt};
 
-use crate::memory::MemoryDatagramSocket;
+use crate::endpoint::Endpoint;
+use crate::memory::{MemoryDatagramSocket, MemoryNetwork};
 use crate::wait::WaitSet;
-
-/// What a [`DatagramSocket`] is bound to. `interface` is an address of this host, or
-/// [`Ipv4Addr::UNSPECIFIED`] for the interface that the routing table gives for the group.
-#[derive(Copy, Clone, Eq, PartialEq, Debug)]
-pub enum Endpoint {
-    /// Sends from this address and receives at it. With port 0 the system chooses the port.
-    Unicast(SocketAddr),
-    /// Sends to a multicast group. Receivers on the same host get the datagrams too.
-    MulticastSender {
-        /// Checked for a route when the socket is bound.
-        group: SocketAddrV4,
-        /// The outgoing interface.
-        interface: Ipv4Addr,
-        /// 0 = this host only, 1 = this subnet.
-        ttl: u8,
-    },
-    /// Joins a multicast group. Several sockets of one host may join the same group and port.
-    MulticastReceiver {
-        /// The group and its port.
-        group: SocketAddrV4,
-        /// The interface on which the group is joined.
-        interface: Ipv4Addr,
-    },
-}
 
 /// One UDP socket. It may move between threads.
 #[derive(Debug)]
@@ -64,10 +41,6 @@ impl DatagramSocket {
         sockopt::set_socket_recv_buffer_size(&socket, buffer_bytes)?;
         sockopt::set_socket_send_buffer_size(&socket, buffer_bytes)?;
         Ok(Self { address: socket.local_addr()?, socket: Socket::Kernel(socket) })
-    }
-
-    pub(crate) fn in_memory(socket: MemoryDatagramSocket, address: SocketAddr) -> Self {
-        Self { socket: Socket::Memory(socket), address }
     }
 
     /// The bound address.
@@ -108,6 +81,18 @@ impl DatagramSocket {
             Socket::Kernel(socket) => wait.watch(socket.as_fd()),
             Socket::Memory(_) => wait.skip(),
         }
+    }
+}
+
+impl MemoryNetwork {
+    /// Binds a datagram socket at `host`, with a receive buffer of `buffer_bytes`. A multicast datagram
+    /// takes the link from its sender to each receiver, so each receiver has its own faults. The TTL is ignored.
+    ///
+    /// # Errors
+    /// `AddrInUse`, or `AddrNotAvailable` if the address or interface is neither `host` nor unspecified.
+    pub fn bind_datagram(&self, host: IpAddr, endpoint: Endpoint, buffer_bytes: u32) -> io::Result<DatagramSocket> {
+        let (socket, address) = MemoryDatagramSocket::bind(self, host, endpoint, buffer_bytes)?;
+        Ok(DatagramSocket { socket: Socket::Memory(socket), address })
     }
 }
 

@@ -4,8 +4,10 @@
 
 use std::net::SocketAddr;
 
+use crate::close_reason::CloseReason;
 use crate::connections::Connections;
-use crate::driver::{CloseReason, Handler, ListenerId};
+use crate::driver::Handler;
+use crate::id::ListenerId;
 use crate::inbox::Inboxes;
 use crate::slot::Phase;
 

@@ -1,79 +1,16 @@
-//! The common interface of all drivers: ids, callbacks, and the driver's methods. It exposes no descriptor, ring or
+//! The common interface of all drivers: callbacks, and the driver's methods. It exposes no descriptor, ring or
 //! memory address.
 
 use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use crate::connections::Connections;
+use crate::close_reason::CloseReason;
+use crate::connections::{Close, Connections};
 use crate::error::NetError;
+use crate::id::{ConnectionId, ListenerId};
+use crate::stats::DriverStats;
 use crate::wait::WaitSet;
-
-/// Id of one connection: `generation: u32 << 32 | slot: u32`, with generations from 1.
-///
-/// The generation of a slot rises each time the slot is freed. A slot that has used all generations is not used again.
-/// So an id never repeats, and a request with an old id does nothing.
-#[derive(Copy, Clone, Eq, PartialEq, Ord, PartialOrd, Hash, Debug)]
-pub struct ConnectionId(pub u64);
-
-impl ConnectionId {
-    pub(crate) const fn new(slot: u32, generation: u32) -> Self {
-        Self((generation as u64) << 32 | slot as u64)
-    }
-
-    /// The slot, `0..connections_max`, which can be the index into the caller's own table. It is unique only among live
-    /// connections, so compare the whole id before you trust an entry.
-    #[must_use]
-    pub const fn slot(self) -> u32 {
-        self.0 as u32
-    }
-
-    /// How often the slot was used before, plus one.
-    #[must_use]
-    pub const fn generation(self) -> u32 {
-        (self.0 >> 32) as u32
-    }
-}
-
-/// A listening socket of a driver. Ids count from 0 in the order of [`Driver::listen`].
-#[derive(Copy, Clone, Eq, PartialEq, Hash, Debug)]
-pub struct ListenerId(pub u32);
-
-/// How to end a connection.
-#[derive(Copy, Clone, Eq, PartialEq, Debug)]
-pub enum Close {
-    /// Sends what is queued, then shuts down our side. Then it discards what the peer still sends until the peer shuts
-    /// down its side, because closing with unread bytes would cause a reset, and the peer could lose our last message.
-    /// After [`crate::Limits::close_wait_max`] the connection is reset.
-    AfterFlush,
-    /// Discards queued bytes and resets the connection. For a peer that must get nothing more.
-    Now,
-}
-
-/// Why a connection ended.
-#[derive(Copy, Clone, Eq, PartialEq, Debug)]
-pub enum CloseReason {
-    /// The peer shut down its side first (FIN).
-    PeerClosed,
-    /// The peer, or the network, reset the connection.
-    Reset,
-    /// We closed it.
-    Local,
-    /// The handler left more than `receive_tail_max` bytes unconsumed and did not pause. A frame longer than the
-    /// protocol allows must be refused because of its header.
-    TailOverflow,
-    /// Any other error, as an errno.
-    Error(i32),
-}
-
-impl CloseReason {
-    pub(crate) fn of_errno(errno: i32) -> Self {
-        match errno {
-            libc::ECONNRESET | libc::EPIPE => Self::Reset,
-            errno => Self::Error(errno),
-        }
-    }
-}
 
 /// Receives a driver's events, always from inside [`Driver::poll`].
 ///
@@ -194,41 +131,4 @@ pub trait Driver {
     fn close(&mut self, connection: ConnectionId, how: Close) {
         self.connections().close(connection, how);
     }
-}
-
-/// Counts what a driver has done since it was created. Only its own thread writes these numbers.
-#[derive(Copy, Clone, Default, Eq, PartialEq, Debug)]
-#[non_exhaustive]
-pub struct DriverStats {
-    /// Number of duty cycles.
-    pub polls: u64,
-    /// Number of calls of `io_uring_enter` or `epoll_wait`.
-    pub enters: u64,
-    /// Number of connections that were accepted and served.
-    pub accepted: u64,
-    /// Number of connections that were accepted and closed at once, because `connections_max` were live.
-    pub refused_full: u64,
-    /// Number of accepts that failed (no descriptors left, or the peer was gone already).
-    pub accept_errors: u64,
-    /// Number of outgoing connections that were established.
-    pub connected: u64,
-    /// Number of ended connections which had been accepted or connected.
-    pub closed: u64,
-    /// Number of receives with at least one byte.
-    pub receives: u64,
-    /// Number of received bytes, including discarded ones.
-    pub bytes_received: u64,
-    /// Number of sends of which the kernel took at least one byte.
-    pub sends: u64,
-    /// Number of bytes that the kernel took.
-    pub bytes_sent: u64,
-    /// Number of `send` calls that accepted only a part.
-    pub sends_short: u64,
-    /// Number of `pause` calls that changed something.
-    pub pauses: u64,
-    /// Number of connections ended by [`CloseReason::TailOverflow`].
-    pub tail_overflows: u64,
-    /// Number of graceful closes that ended in a reset because the peer did not finish within
-    /// `close_wait_max`.
-    pub close_timeouts: u64,
 }

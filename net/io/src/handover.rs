@@ -3,12 +3,12 @@
 //! Neither side may close, reset, read or write a live socket here, or call a handler. Callbacks that were due move with their
 //! connections, so the handler's own state can be saved between any two polls.
 
-use std::net::SocketAddr;
-
+use crate::close_reason::CloseReason;
 use crate::connections::Connections;
-use crate::driver::{CloseReason, ConnectionId, Driver, ListenerId};
+use crate::driver::Driver;
 use crate::error::NetError;
 use crate::inbox::Inboxes;
+use crate::released::{Released, Stage};
 use crate::slot::Phase;
 
 /// A driver that can give up its sockets, and continue those of another driver.
@@ -40,50 +40,6 @@ pub struct Sockets<S, L> {
     pub listeners: Vec<L>,
     /// In the order of their slots.
     pub connections: Vec<Released<S>>,
-}
-
-/// One released connection.
-#[derive(Clone, Eq, PartialEq, Debug)]
-pub struct Released<S> {
-    /// Its id in both drivers.
-    pub id: ConnectionId,
-    /// `None` iff the stage is `Closed` or `ConnectFailed`.
-    pub socket: Option<S>,
-    /// Where it is in its life.
-    pub stage: Stage,
-    /// Bytes that were received and that the handler has not consumed.
-    pub unread: Vec<u8>,
-    /// Bytes that the handler has sent and that the kernel has not taken.
-    pub unsent: Vec<u8>,
-    /// See [`Connections::pause`].
-    pub paused: bool,
-    /// See [`Connections::hold`].
-    pub held: bool,
-    /// The handler expects `sendable`.
-    pub wants_sendable: bool,
-    /// The peer's FIN was read.
-    pub peer_finished: bool,
-    /// The handler has got `peer_finished`.
-    pub finish_reported: bool,
-    /// See [`Connections::allow_bypass`].
-    pub bypass_label: Option<u32>,
-}
-
-/// The stage of a released connection.
-#[derive(Copy, Clone, Eq, PartialEq, Debug)]
-pub enum Stage {
-    /// Open, and `accepted` is due with this listener and peer.
-    Accepted(ListenerId, SocketAddr),
-    /// In use.
-    Open,
-    /// Closing gracefully, with bytes or the FIN still to send. The timeout starts again.
-    Draining(CloseReason),
-    /// Our side is shut down, and the peer's is not. The timeout starts again.
-    Lingering(CloseReason),
-    /// Gone, and `closed` is due.
-    Closed(CloseReason),
-    /// An outgoing connection for which `connected` is due with an error.
-    ConnectFailed,
 }
 
 /// Empties every slot. No operation may be in flight. `reset` ends the sockets of connections that are being aborted.
@@ -148,14 +104,6 @@ pub(crate) fn adopt_all<S>(
         let index = connection.id.slot();
         inboxes.fill(index, &connection.unread);
         sockets[index as usize] = connection.socket;
-    }
-}
-
-impl Stage {
-    /// Returns whether a connection in this stage has a socket.
-    #[must_use]
-    pub const fn has_socket(self) -> bool {
-        !matches!(self, Self::Closed(_) | Self::ConnectFailed)
     }
 }
 

@@ -12,6 +12,11 @@ pub(crate) struct ResourceLimit {
     pub(crate) hard: u64,
 }
 
+/// Formats the value of a resource limit for a message.
+pub(crate) fn show_limit(limit: u64) -> String {
+    if limit >= u64::MAX / 2 { "unlimited".into() } else { limit.to_string() }
+}
+
 pub(crate) fn kernel_release() -> String {
     let release = fs::read_to_string("/proc/sys/kernel/osrelease");
     release.map_or_else(|_| "unknown".into(), |text| text.trim().to_owned())

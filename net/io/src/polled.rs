@@ -10,17 +10,19 @@ use std::time::Duration;
 
 use crate::budget::{Budget, Budgets};
 use crate::clock::Clock;
+use crate::close_reason::CloseReason;
 use crate::connections::{Connections, Settled};
 use crate::delivery::Delivery;
-use crate::driver::{CloseReason, ConnectionId, Driver, DriverStats, Handler, ListenerId};
-use crate::epoll::EpollDriver;
+use crate::driver::{Driver, Handler};
 use crate::error::NetError;
 use crate::handover::{self, Handover, Sockets};
+use crate::id::{ConnectionId, ListenerId};
 use crate::inbox::Inboxes;
 use crate::lending::Lender;
 use crate::limits::Limits;
 use crate::slot::Phase;
 use crate::socket::{self, Mode};
+use crate::stats::DriverStats;
 use crate::transport::{Event, Transport};
 use crate::wait::WaitSet;
 
@@ -496,7 +498,7 @@ impl<T: Transport> Handover for PolledDriver<T> {
     }
 }
 
-impl Lender for EpollDriver {
+impl<T: Transport<Socket = TcpStream>> Lender for PolledDriver<T> {
     const MODE: Mode = Mode::NonBlocking;
 
     fn parts(&mut self) -> (&mut Connections, &mut Inboxes) {

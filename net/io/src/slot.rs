@@ -3,7 +3,7 @@
 use std::io;
 use std::time::Duration;
 
-use crate::driver::CloseReason;
+use crate::close_reason::CloseReason;
 use crate::outbound::OutPosition;
 
 /// The phases in the life of a connection. A slot moves only downwards in this list, and from the last phase to the

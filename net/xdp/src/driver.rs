@@ -3,8 +3,9 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use crate::data_path::{BypassReport, BypassStats, DataPath, PathStatus};
+use crate::data_path::DataPath;
 use crate::frame::FallbackReason;
+use crate::status::{BypassReport, BypassStats, PathStatus};
 use lockstep_net::lending::Lender;
 use lockstep_net::{
     ConnectionId, Connections, Driver, DriverStats, Handler, Handover, ListenerId, NetError, Sockets, WaitSet, Waker,

@@ -3,8 +3,8 @@
 //!
 //! The entry point is [`HostDriver`], a [`lockstep_net::Driver`]. Read the modules in this order:
 //! - `data_path`: which connections are bypassed, and the duty cycle
-//! - `arrivals`: dispatches received frames
-//! - `handover`: takes connections from the kernel, and falls back
+//! - `data_path::arrivals`: dispatches received frames
+//! - `data_path::handover`: takes connections from the kernel, and falls back
 //! - `flow`: TCP for the common case, as a pure state machine
 //! - `frame`: the bytes on the wire
 //! - `backoff`: when a connection may be bypassed again
@@ -30,7 +30,6 @@
 //! # Unsafe
 //! Unsafe code is allowed only in `bpf`, `nic`, `queue`, `watcher` and `wire`.
 
-mod arrivals;
 mod backoff;
 mod bpf;
 mod capabilities;
@@ -44,7 +43,6 @@ mod flow_tests;
 mod frame;
 #[doc(hidden)]
 pub mod fuzz;
-mod handover;
 mod host_driver;
 mod injector;
 mod loss;
@@ -56,6 +54,8 @@ mod queue;
 mod repair;
 mod requests;
 mod self_test;
+mod setup;
+mod status;
 mod table;
 mod watcher;
 mod wire;
@@ -63,14 +63,15 @@ mod wire;
 pub use bpf::XdpMode;
 pub use capabilities::{Retain, drop_bypass_capabilities};
 pub use capture::pcap_header;
-pub use data_path::{BypassReport, BypassStats, PathStatus};
 pub use driver::BypassDriver;
 pub use error::BypassError;
 pub use frame::FallbackReason;
-pub use host_driver::{BypassSetup, HostDriver};
+pub use host_driver::HostDriver;
 pub use loss::PacketLoss;
 pub use nic::{Interface, Nic, NicSettings, interfaces, nic_of};
 pub use preflight::{PreflightFinding, PreflightStatus, require_bypass, run_preflight};
 pub use repair::FallbackError;
 pub use requests::{BypassCommand, BypassRequests, BypassView};
+pub use setup::BypassSetup;
+pub use status::{BypassReport, BypassStats, PathStatus};
 pub use wire::VirtualWire;

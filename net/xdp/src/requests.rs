@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use crate::capture::CAPTURE_BYTES;
-use crate::data_path::{BypassReport, BypassStats, PathStatus};
+use crate::status::{BypassReport, BypassStats, PathStatus};
 use crate::watcher::ResetWatcher;
 
 /// The possible requests. A session is the number given to [`lockstep_net::Connections::allow_bypass`]; `None` means all,

@@ -10,6 +10,7 @@ mod cursor;
 mod diff;
 mod event_fields;
 mod export;
+mod extent;
 mod features;
 pub mod fields;
 mod filter;
@@ -28,6 +29,7 @@ mod record_line;
 mod rehearse;
 mod repair;
 mod replay;
+mod replay_command;
 mod replay_report;
 mod scales;
 mod segment_table;
@@ -59,7 +61,7 @@ pub enum JournalCommand {
     /// Verify all checksums and format invariants; exit code 1 if anything is corrupt
     Verify(verify::VerifyArguments),
     /// Apply the log to a new state machine and print the resulting state
-    Replay(replay::ReplayArguments),
+    Replay(replay_command::ReplayArguments),
     /// Find the first difference between two journals; exit code 1 if there is one
     Diff(diff::DiffArguments),
     /// Export tables as CSV or Parquet, or trading days as ITCH 5.0
@@ -106,7 +108,7 @@ pub fn cluster_loss(arguments: &loss::LossArguments, is_json: bool) -> Result<()
 pub fn last_state(directory: &Path) -> Result<StateMachine, Fatal> {
     let last = || -> Result<StateMachine, Failure> {
         let opened = journal_dir::open(directory, None)?;
-        let extent = replay::Extent::default();
+        let extent = extent::Extent::default();
         let (replayed, _) = replay::replay(&opened, &extent, NullSink)?;
         replayed.result(&extent)?;
         replayed.warn_of_torn_tail();
@@ -124,7 +126,7 @@ pub fn run(command: &JournalCommand) -> Result<(), Fatal> {
     let result = match command {
         JournalCommand::Inspect(arguments) => inspect::run(arguments, &mut out),
         JournalCommand::Verify(arguments) => verify::run(arguments, &mut out),
-        JournalCommand::Replay(arguments) => replay::run(arguments, &mut out),
+        JournalCommand::Replay(arguments) => replay_command::run(arguments, &mut out),
         JournalCommand::Diff(arguments) => diff::run(arguments, &mut out),
         JournalCommand::Export(arguments) => export::run(arguments, &mut out),
         JournalCommand::Buffers(arguments) => log_buffers::run(arguments, &mut out),

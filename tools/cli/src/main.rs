@@ -20,6 +20,8 @@ mod journal;
 mod monitor;
 mod order;
 mod output;
+mod password;
+mod prompt;
 mod reference;
 mod restart;
 mod rule;
@@ -27,6 +29,7 @@ mod serve;
 mod setup;
 mod shadow;
 mod snapshotter;
+mod timeout;
 mod tuning;
 
 use clap::{CommandFactory, Parser, Subcommand};
@@ -165,7 +168,7 @@ fn main() -> std::process::ExitCode {
             Err(Fatal::new(ExitCode::Usage, message))
         }
         Command::Init(a) => init::run(&a),
-        Command::Join(a) => setup::join::run(&a),
+        Command::Join(a) => serve::join(&a),
         Command::Serve(a) => serve::serve(&a),
         Command::Format(a) => serve::format(&a),
         Command::Gateway(a) => gateway::run(&a),

@@ -44,3 +44,8 @@ pub fn announce_target(directory: &Path) {
 pub fn print_error(line: impl Display) {
     let _ = writeln!(io::stderr().lock(), "{line}");
 }
+
+/// `1 order`, `2 orders`.
+pub fn counted(count: u64, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}

@@ -1,7 +1,8 @@
-//! `lockstep serve` and `lockstep format`.
+//! `lockstep serve`, `lockstep join` and `lockstep format`.
 
 use crate::config_file::{ConfigFile, load_node};
 use crate::restart::{Launch, NodeRestarter};
+use crate::setup::join::{JoinArguments, configure};
 use clap::Args;
 use lockstep_api::config;
 use lockstep_api::config::Config;
@@ -38,13 +39,6 @@ pub struct ServeArguments {
     /// Terminate immediately, as on SIGKILL, when the parent process exits
     #[arg(long)]
     end_with_parent: bool,
-}
-
-impl ServeArguments {
-    /// A plain `lockstep serve --config FILE`.
-    pub fn of_file(path: PathBuf) -> Self {
-        Self { config: ConfigFile::at(path), ..Self::default() }
-    }
 }
 
 #[derive(Args)]
@@ -127,6 +121,14 @@ fn feed_line(config: &Config, node: &Node) -> Option<String> {
     line.extend(config.feed.as_ref()?.multicast.map(|group| format!(" multicast {group}")));
     line.extend(drop_copy.map(|address| format!(" drop-copy {address}")));
     Some(line)
+}
+
+/// Makes this machine a node of a cluster, and runs the node unless a supervisor will.
+pub fn join(arguments: &JoinArguments) -> Result<(), Fatal> {
+    match configure(arguments)? {
+        Some(path) => serve(&ServeArguments { config: ConfigFile::at(path), ..ServeArguments::default() }),
+        None => Ok(()),
+    }
 }
 
 pub fn serve(arguments: &ServeArguments) -> Result<(), Fatal> {

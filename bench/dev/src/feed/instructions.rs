@@ -6,7 +6,8 @@
 use super::FeedArgs;
 use super::venue::{Venue, check_complete};
 use anyhow::{Context, Result, bail, ensure};
-use lockstep_bench::load::run::{Pace, run_traced};
+use lockstep_bench::load::options::Pace;
+use lockstep_bench::load::run::run_traced;
 use lockstep_bench::measure::clock::Clock;
 use lockstep_bench::measure::setting::Setting;
 use lockstep_bench::measure::stats::median;

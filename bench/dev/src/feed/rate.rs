@@ -6,7 +6,8 @@
 use super::FeedArgs;
 use super::venue::{PUBLISHER_THREAD, SESSIONS, Venue, check_complete};
 use anyhow::{Context, Result};
-use lockstep_bench::load::run::{Pace, run as run_load};
+use lockstep_bench::load::options::Pace;
+use lockstep_bench::load::run::run as run_load;
 use lockstep_bench::load::threads::cpu_time_ns;
 use lockstep_bench::measure::setting::Setting;
 use lockstep_bench::measure::stats::{median, per_second};

@@ -6,8 +6,9 @@
 use super::FeedArgs;
 use super::venue::{TIMEOUT, Venue, check_complete};
 use anyhow::{Context, Result, ensure};
+use lockstep_bench::load::options::Pace;
 use lockstep_bench::load::recorder::Completion;
-use lockstep_bench::load::run::{Pace, run_traced};
+use lockstep_bench::load::run::run_traced;
 use lockstep_bench::load::stream::Class;
 use lockstep_bench::measure::clock::Clock;
 use lockstep_bench::measure::thread::join;

@@ -1,7 +1,7 @@
 //! The options of the bench commands.
 
 use crate::echo::EchoOptions;
-use crate::load::run::{IN_FLIGHT_MAX, LoadOptions, Pace, RATE_PER_S_MAX};
+use crate::load::options::{IN_FLIGHT_MAX, LoadOptions, Pace, RATE_PER_S_MAX};
 use crate::load::schedule::Profile;
 use crate::load::stream::{Market, Mix};
 use crate::load::sweep::Range;

@@ -3,8 +3,9 @@
 use super::args::{EchoArgs, LoadArgs, OrderArgs, parse_login};
 use crate::html::{Page, page};
 use crate::load::baseline::{Subject, against_baseline, run_baseline};
+use crate::load::options::LoadOptions;
 use crate::load::report::LoadOutcome;
-use crate::load::run::{LoadOptions, run as run_load};
+use crate::load::run::run as run_load;
 use crate::load::sweep::sweep;
 use crate::load::terms;
 use crate::runner::{Output, Verdict, file_error, progress};
@@ -40,7 +41,6 @@ pub(super) fn order(args: &OrderArgs, out: &mut Output<'_>) -> Result<Verdict> {
         }
         return finish("order-baseline", &report, &args.load, out);
     }
-
     show_status(&options);
     finish_single("order", &run_load(&options)?, &args.load, out)
 }

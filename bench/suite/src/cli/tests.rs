@@ -1,7 +1,7 @@
 use super::order::signal_venue;
 use super::*;
 use crate::load::baseline::Subject;
-use crate::load::run::Pace;
+use crate::load::options::Pace;
 use crate::market::lobster::LobsterError;
 use crate::measure::thread::Idle;
 use clap::Parser;

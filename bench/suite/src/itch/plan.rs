@@ -18,7 +18,7 @@ use super::reader::{ItchError, ItchFile, ItchKind, ItchMessage};
 use super::survey::{Survey, survey};
 use crate::market::book::FileOrder;
 use crate::market::plan::{Event, ORDER_QUANTITY_MAX, Planner, Role};
-use crate::market::run::{Recording, ReplayError};
+use crate::market::run::Recording;
 use lockstep_core::PRICE_CEILING;
 use lockstep_record::Side;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
@@ -74,8 +74,9 @@ pub struct ItchRecording {
 
 impl Recording for ItchRecording {
     type Counts = ItchCounts;
+    type Error = ItchError;
 
-    fn plan_row(&mut self, planner: &mut Planner) -> Result<Option<u64>, ReplayError> {
+    fn plan_row(&mut self, planner: &mut Planner) -> Result<Option<u64>, ItchError> {
         let Some(message) = self.file.next_message()? else {
             return Ok(None);
         };

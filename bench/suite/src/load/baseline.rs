@@ -4,8 +4,10 @@
 //! The echo server's tail latency comes from the host, the network and the client. Only the excess
 //! over it is the venue's own cost.
 
-use super::report::{LoadOutcome, LoadReport, SLOW_NS, invalid_runs, write_runs};
-use super::run::{LoadError, LoadOptions, Pace, run};
+use super::error::LoadError;
+use super::options::{LoadOptions, Pace};
+use super::report::{LoadOutcome, LoadReport, SLOW_NS};
+use super::run::run;
 use crate::echo::{EchoOptions, EchoServer};
 use crate::measure::latency::us;
 use crate::measure::pauses::Spoiled;
@@ -213,13 +215,13 @@ impl TailShare {
 }
 
 /// Medians of a latency over two sets of runs.
-pub(super) fn against(venue: &[LoadReport], baseline: &[LoadReport], pick: fn(&LoadReport) -> u64) -> LatencyRatio {
+fn against(venue: &[LoadReport], baseline: &[LoadReport], pick: fn(&LoadReport) -> u64) -> LatencyRatio {
     let (venue_ns, baseline_ns) = (median(venue.iter().map(pick)), median(baseline.iter().map(pick)));
     LatencyRatio { venue_ns, baseline_ns, ratio_per_mille: venue_ns.saturating_mul(1000) / baseline_ns.max(1) }
 }
 
 /// A table of the median percentiles of two sides, and their ratios.
-pub(super) fn ratio_table(names: [&str; 2], runs: [&[LoadReport]; 2], percentiles: [LatencyRatio; 3]) -> Table {
+fn ratio_table(names: [&str; 2], runs: [&[LoadReport]; 2], percentiles: [LatencyRatio; 3]) -> Table {
     let mut table = report_table(["median of the rounds", names[0], names[1], "ratio", ""]);
     for (name, it) in ["p50", "p99", "p99.9"].into_iter().zip(percentiles) {
         let rounds = runs[0].iter().zip(runs[1]).map(|(side, baseline)| [&side.spoiled, &baseline.spoiled]);
@@ -283,6 +285,21 @@ impl fmt::Display for BaselineReport {
             None => writeln!(f, "segment changes: not counted (use --counters)"),
         }
     }
+}
+
+/// Prints the runs of one side of an interleaved comparison.
+fn write_runs(f: &mut fmt::Formatter<'_>, side: &str, runs: &[LoadReport]) -> fmt::Result {
+    for (round, run) in (1..).zip(runs) {
+        let Setting { policy, layout, .. } = &run.setting;
+        writeln!(f, "--- {side}, round {round} · policy {policy} · {layout}\n{run}")?;
+    }
+    Ok(())
+}
+
+/// Why the runs of one side are invalid.
+fn invalid_runs(side: &str, runs: &[LoadReport]) -> Vec<String> {
+    let invalid = (1..).zip(runs).filter(|(_, run)| !run.is_valid());
+    invalid.map(|(round, run)| format!("{side}, round {round}: {}", run.invalid.join(", "))).collect()
 }
 
 #[cfg(test)]

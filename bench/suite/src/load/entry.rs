@@ -1,7 +1,8 @@
 //! Connects sessions, logs them in, and queries their next user references.
 
+use super::error::LoadError;
+use super::options::LoadOptions;
 use super::recorder::{Ready, Recorder};
-use super::run::{LoadError, LoadOptions};
 use lockstep_client::Client;
 use lockstep_client::request::encode_account_query;
 use lockstep_net::AnyDriver;

@@ -4,8 +4,9 @@
 //! soon, so that its work is not attributed to the venue.
 
 use super::entry;
+use super::error::LoadError;
+use super::options::LoadOptions;
 use super::recorder::Recorder;
-use super::run::{LoadError, LoadOptions};
 use crate::measure::clock::Clock;
 use lockstep_client::Client;
 use lockstep_net::{AnyDriver, Limits};

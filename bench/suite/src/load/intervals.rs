@@ -3,7 +3,6 @@
 //! All histograms are allocated and prefaulted before the run, so recording causes no allocation or
 //! page fault. A request counts in the interval in which it was due.
 
-use super::recorder::Span;
 use crate::measure::latency::{Latency, Summary};
 use serde::Serialize;
 
@@ -42,8 +41,8 @@ impl Intervals {
         Self { from_ns: 0, length_ns, latencies: (0..count).map(|_| touched()).collect() }
     }
 
-    pub(super) fn begin(&mut self, span: &Span) {
-        self.from_ns = span.from_ns;
+    pub(super) fn begin(&mut self, from_ns: u64) {
+        self.from_ns = from_ns;
     }
 
     /// Records the latency of a request that was due within the measurement.
@@ -82,7 +81,7 @@ mod tests {
     #[test]
     fn records_latency_in_due_interval() {
         let mut intervals = Intervals::new(1_000_000_000);
-        intervals.begin(&Span { from_ns: 500, to_ns: 1_000_000_500 });
+        intervals.begin(500);
         intervals.record(500, 7);
         intervals.record(500 + 9_999_999, 8);
         intervals.record(500 + 10_000_000, 9);

@@ -1,6 +1,7 @@
 //! The load generator: sends requests to a venue, in an open or closed loop, and measures the latency of each.
 //!
 //! ```text
+//! options     what to send, to which venue, at which pace
 //! stream      a session's requests, determined by mix and seed
 //! session     requests in flight and their responses
 //! recorder    histograms, counts, send delay
@@ -22,8 +23,10 @@
 
 pub mod baseline;
 mod entry;
+pub mod error;
 mod idle;
 pub mod intervals;
+pub mod options;
 pub mod recorder;
 mod recovery;
 pub mod report;

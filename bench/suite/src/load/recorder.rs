@@ -1,7 +1,6 @@
 //! Records the responses during a run. It reads no clock, and allocates only if a trace outgrows its capacity.
 
 use super::intervals::Intervals;
-use super::recovery::Recovery;
 use super::session::{InFlight, Outcome, Pending};
 use super::stream::Class;
 use crate::measure::latency::Latency;
@@ -63,6 +62,15 @@ pub enum Ready {
     /// The venue has reported the next user reference.
     At(u32),
     Ended(SessionEnd),
+}
+
+/// The next step of a session that has lost its connection.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Recovery {
+    SendQuery,
+    AwaitQuery,
+    /// Send this many of the newest requests again.
+    Resend(usize),
 }
 
 /// Receives the responses in a load run.
@@ -135,7 +143,7 @@ impl Recorder {
 
     /// Must be called before the first request.
     pub(super) fn begin(&mut self, span: Span) {
-        self.intervals.begin(&span);
+        self.intervals.begin(span.from_ns);
         self.span = span;
     }
 

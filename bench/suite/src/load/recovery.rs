@@ -3,20 +3,11 @@
 //! The venue first replays the responses that the session has missed. An account query marks their end, so the requests that are
 //! still in flight after its response were lost. They keep their due times, so the outage counts as latency.
 
-use super::recorder::{Ready, Recorder};
+use super::recorder::{Ready, Recorder, Recovery};
 use lockstep_client::Client;
 use lockstep_client::request::{REQUEST_LENGTH_MAX, encode_account_query};
 use lockstep_net::AnyDriver;
 use std::collections::VecDeque;
-
-/// The next step of a session that has lost its connection.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Recovery {
-    SendQuery,
-    AwaitQuery,
-    /// Send this many of the newest requests again.
-    Resend(usize),
-}
 
 /// The bytes of each session's requests in flight, newest last.
 pub(super) struct SentRequests(Vec<VecDeque<([u8; REQUEST_LENGTH_MAX], usize)>>);

@@ -1,8 +1,8 @@
 //! The figures of a load run, the conditions of the measurement, and whether the run is valid.
 
 use super::intervals::IntervalSummary;
+use super::options::{LoadOptions, Pace};
 use super::recorder::{Counts, Recorder};
-use super::run::{LoadOptions, Pace};
 use super::schedule::Profile;
 use super::server::ServerReport;
 use super::stream::{Class, Mix};
@@ -68,7 +68,6 @@ pub struct LoadReport {
     pub request_hash: ResultHash,
     /// The venue's counters, if they were requested.
     pub server: Option<ServerReport>,
-
     /// Context switches and page faults of the venue's threads, if its process id was given.
     pub venue_threads: Option<VenueThreads>,
     /// Context switches and page faults of the load generator's threads, if they are pinned.
@@ -88,7 +87,6 @@ pub(super) struct Observed {
     pub stats: DriverStats,
     pub pauses: Pauses,
     pub server: Option<ServerReport>,
-
     pub threads: Option<VenueThreads>,
     pub own_threads: Option<VenueThreads>,
 }
@@ -140,7 +138,6 @@ impl LoadReport {
             spoiled,
             request_hash,
             server,
-
             venue_threads: threads,
             own_threads,
             slower,
@@ -153,21 +150,6 @@ impl LoadReport {
     pub fn is_valid(&self) -> bool {
         self.invalid.is_empty()
     }
-}
-
-/// Prints the runs of one side of an interleaved comparison.
-pub(super) fn write_runs(f: &mut fmt::Formatter<'_>, side: &str, runs: &[LoadReport]) -> fmt::Result {
-    for (round, run) in (1..).zip(runs) {
-        let Setting { policy, layout, .. } = &run.setting;
-        writeln!(f, "--- {side}, round {round} · policy {policy} · {layout}\n{run}")?;
-    }
-    Ok(())
-}
-
-/// Why the runs of one side are invalid.
-pub(super) fn invalid_runs(side: &str, runs: &[LoadReport]) -> Vec<String> {
-    let invalid = (1..).zip(runs).filter(|(_, run)| !run.is_valid());
-    invalid.map(|(round, run)| format!("{side}, round {round}: {}", run.invalid.join(", "))).collect()
 }
 
 impl LoadOutcome {
@@ -286,7 +268,6 @@ impl fmt::Display for LoadReport {
             "{sent} sent, {completed} completed, {}/s · {stalls} stalls · {} driver calls · request hash {}",
             self.completed_per_s, self.driver_enters, self.request_hash
         )?;
-
         if let Some(server) = &self.server {
             writeln!(f, "{server}")?;
         }

@@ -5,30 +5,26 @@
 //! is sent.
 
 use super::entry;
+use super::error::LoadError;
 use super::idle::IdleSessions;
+use super::options::{LoadOptions, Pace};
 use super::recorder::{Completion, Ready, Recorder, Span};
 use super::recovery::SentRequests;
 use super::report::{LoadOutcome, LoadReport, Observed};
-use super::schedule::{Profile, Schedule};
+use super::schedule::Schedule;
 use super::server::{ServerReport, ServerSampler};
 use super::session::Pending;
-use super::stream::{Market, Mix, RequestStream};
+use super::stream::RequestStream;
 use super::threads::ThreadSampler;
 use crate::measure::clock::Clock;
 use crate::measure::pauses::{PauseMeter, Pauses};
 use crate::measure::setting::Setting;
-use crate::measure::thread::{Idle, PinError, describe, pin};
+use crate::measure::thread::{Idle, describe, pin};
 use lockstep_client::request::REQUEST_LENGTH_MAX;
-use lockstep_client::{Client, SESSIONS_MAX, SendError, SessionEnd};
-use lockstep_net::{AnyDriver, Driver, DriverKind, Limits, NetError};
+use lockstep_client::{Client, SendError};
+use lockstep_net::{AnyDriver, Driver, Limits};
 use lockstep_testkit::random::Random;
-use lockstep_wire::soup::Login;
-use serde::Serialize;
-use std::io;
-use std::net::SocketAddr;
-use std::path::PathBuf;
 use std::time::Duration;
-use thiserror::Error;
 
 /// Send budget between two polls for responses, in a closed loop.
 const SENDS_PER_CYCLE_MAX: usize = 32;
@@ -46,138 +42,6 @@ const SAMPLE_LEAD_NS: u64 = 1_000_000;
 const CLEAN_UP_WINDOW: usize = 256;
 /// Longest sleep of a parked generator.
 const PARK_MAX: Duration = Duration::from_millis(1);
-/// Limits of the options.
-pub const RATE_PER_S_MAX: u64 = 50_000_000;
-pub const IN_FLIGHT_MAX: usize = 1 << 20;
-
-/// When requests are sent.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Pace {
-    /// Open loop: this rate over all sessions, spread by `LoadOptions::profile`.
-    Rate { per_s: u64 },
-    /// Closed loop: each session keeps this many requests in flight.
-    Window { requests: usize },
-}
-
-/// The options of a load run.
-#[derive(Clone, Debug)]
-pub struct LoadOptions {
-    /// The venue, or any node of its cluster.
-    pub address: SocketAddr,
-    /// Further nodes, which are tried after a failure.
-    pub other_addresses: Vec<SocketAddr>,
-    pub driver: DriverKind,
-    /// Sessions that send; at least one.
-    pub logins: Vec<Login>,
-    /// Sessions that are logged in and only exchange heartbeats.
-    pub idle_logins: Vec<Login>,
-    /// Session *i* trades in market *i* modulo the number of markets. At least one.
-    pub markets: Vec<Market>,
-    pub pace: Pace,
-    pub profile: Profile,
-    pub mix: Mix,
-    pub seed: u64,
-    pub warm_up: Duration,
-    pub duration: Duration,
-    /// Maximum number of requests in flight per session.
-    pub in_flight_max: usize,
-    /// Maximum number of resting orders per session.
-    pub resting_max: usize,
-    pub core: Option<usize>,
-    pub idle: Idle,
-    /// The venue's policy, for the report.
-    pub policy: String,
-    /// The venue's thread layout, for the report.
-    pub server_layout: String,
-    /// The venue's metrics file, to report its counters for the run.
-    pub counters: Option<PathBuf>,
-    /// The venue's process id. Its threads are sampled before and after the measurement.
-    pub venue_pid: Option<u32>,
-}
-
-/// Why the load could not be run.
-#[derive(Debug, Error)]
-pub enum LoadError {
-    #[error("{what} is {given}; choose {legal}")]
-    Option { what: &'static str, given: u64, legal: &'static str },
-    #[error(transparent)]
-    Net(#[from] NetError),
-    #[error(transparent)]
-    Pin(#[from] PinError),
-    #[error("session {session} (user {user}) ended: {why:?}; see the venue's log")]
-    Ended { session: usize, user: String, why: SessionEnd },
-
-    #[error(
-        "the venue rejected the first request of session {session} (user {user}) with reason {reason:#04x}: \
-         check that {symbol} is defined, the day is open, and the price is within its limits"
-    )]
-    Rejected { session: usize, user: String, reason: u16, symbol: String },
-    #[error("cannot read the venue's counters: {0}")]
-    Counters(io::Error),
-    #[error("cannot read the venue's thread statistics: {0}")]
-    Threads(io::Error),
-    #[error("{waiting} of {sessions} sessions were not logged in after 20 s")]
-    Login { waiting: usize, sessions: usize },
-}
-
-impl LoadOptions {
-    /// The usual mix of requests in one instrument, from a generator that parks because it shares the cores with the servers.
-    ///
-    /// # Panics
-    /// If `addresses` is empty.
-    pub fn parked(
-        addresses: &[SocketAddr],
-        logins: Vec<Login>,
-        symbol: [u8; 8],
-        pace: Pace,
-        duration: Duration,
-    ) -> Self {
-        Self {
-            address: addresses[0],
-            other_addresses: addresses[1..].to_vec(),
-            driver: DriverKind::Auto,
-            logins,
-            idle_logins: Vec::new(),
-            markets: vec![Market { symbol, price: 1_000_000, tick: 100, quantity: 100 }],
-            pace,
-            profile: Profile::Even,
-            mix: Mix::default(),
-            seed: 1,
-            warm_up: (duration / 5).min(Duration::from_millis(500)),
-            duration,
-            in_flight_max: 16_384,
-            resting_max: 1_000,
-            core: None,
-            idle: Idle::Park,
-            policy: String::new(),
-            server_layout: String::new(),
-            counters: None,
-            venue_pid: None,
-        }
-    }
-
-    fn check(&self) -> Result<(), LoadError> {
-        let (rate, window) = match self.pace {
-            Pace::Rate { per_s } => (per_s, 1),
-            Pace::Window { requests } => (1, requests),
-        };
-        let sessions = self.logins.len() + self.idle_logins.len();
-        let in_flight = self.in_flight_max;
-        let checks = [
-            ("rate", rate, (1..=RATE_PER_S_MAX).contains(&rate), "1 to 50,000,000 per second"),
-            ("window", window as u64, (1..=in_flight).contains(&window), "1 up to the in-flight limit"),
-            ("in-flight limit", in_flight as u64, (1..=IN_FLIGHT_MAX).contains(&in_flight), "1 to 1,048,576"),
-            ("number of sessions", sessions as u64, sessions <= SESSIONS_MAX, "at most 10,000"),
-            ("number of sending sessions", self.logins.len() as u64, !self.logins.is_empty(), "at least 1"),
-            ("number of markets", self.markets.len() as u64, !self.markets.is_empty(), "at least 1"),
-        ];
-        match checks.iter().find(|(_, _, is_legal, _)| !is_legal) {
-            Some((what, given, _, legal)) => Err(LoadError::Option { what, given: *given, legal }),
-            None => Ok(()),
-        }
-    }
-}
 
 /// Runs the load on the calling thread, and returns the report.
 pub fn run(options: &LoadOptions) -> Result<LoadOutcome, LoadError> {
@@ -202,12 +66,10 @@ pub fn run_traced(options: &LoadOptions, clock: Clock, capacity: usize) -> Resul
 fn run_on(
     clock: Clock,
     options: &LoadOptions,
-
     trace: Option<Vec<Completion>>,
     mark: &mut dyn FnMut(),
 ) -> Result<LoadOutcome, LoadError> {
     options.check()?;
-
     if let Some(core) = options.core {
         pin(core)?;
     }
@@ -219,7 +81,6 @@ fn run_on(
     if !options.idle_logins.is_empty() {
         load.idle = Some(IdleSessions::enter(options)?);
     }
-
     let sampler = options.counters.as_deref().map(ServerSampler::start);
     load.server = sampler.transpose().map_err(LoadError::Counters)?;
     load.run(options, mark)?;
@@ -238,7 +99,6 @@ struct Load {
     held: Vec<Option<Held>>,
     sent: SentRequests,
     idle: Option<IdleSessions>,
-
     server: Option<ServerSampler>,
     threads: ThreadSampler,
     own_threads: ThreadSampler,
@@ -271,7 +131,6 @@ impl Load {
             held,
             sent: SentRequests::new(logins.len(), options.in_flight_max),
             idle: None,
-
             server: None,
             threads: ThreadSampler::new(options.venue_pid, options.counters.as_deref()),
             own_threads: ThreadSampler::new(options.core.map(|_| std::process::id()), None),
@@ -412,7 +271,6 @@ impl Load {
         if let Some(idle) = &mut self.idle {
             idle.poll(options, self.clock.now_ns(), outstanding, ahead_ns)?;
         }
-
         Ok(())
     }
 
@@ -518,7 +376,6 @@ impl Load {
                 fingerprints: fingerprints.collect(),
                 stats: *self.client.driver().stats(),
                 server,
-
                 threads: self.threads.finish(),
                 own_threads: self.own_threads.finish(),
                 pauses: self.pauses,
@@ -552,7 +409,9 @@ fn nanos(duration: Duration) -> u64 {
 mod tests {
     use super::*;
     use crate::echo::{EchoOptions, EchoServer};
-    use crate::load::recovery::Recovery;
+    use crate::load::recorder::Recovery;
+    use lockstep_net::DriverKind;
+    use lockstep_wire::soup::Login;
 
     /// Regression: an overload run ended with an order that had not fitted into the send buffer. The venue ignored its cancel,
     /// and the clean-up then waited five seconds after each further window of cancels.

@@ -4,8 +4,8 @@
 //! within the measured time, and p99 is at most ten times the lowest p99 so far. The sweep ends two
 //! steps after this limit, or when the generator itself is too slow; the report shows which.
 
+use super::options::{LoadOptions, Pace};
 use super::report::LoadReport;
-use super::run::{LoadOptions, Pace};
 use crate::measure::latency::us;
 use crate::measure::setting::Setting;
 use crate::runner::table::{cells, report_table};

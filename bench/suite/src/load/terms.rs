@@ -1,7 +1,8 @@
 //! Converts the load's real prices and quantities into an instrument's units, by the Trading Terms that the venue sends.
 
 use super::entry::user_name;
-use super::run::{LoadError, LoadOptions};
+use super::error::LoadError;
+use super::options::LoadOptions;
 use super::stream::Market;
 use anyhow::{Context, Result, ensure};
 use lockstep_client::{Client, Clock, Listener, SessionEnd};

@@ -3,7 +3,7 @@
 //! Only what the file determines is compared. When a level becomes empty, a deeper one comes into
 //! view. It cannot be predicted, so it is never compared.
 
-use super::lobster::{EventKind, Message};
+use super::message::{EventKind, Message};
 use lockstep_record::Side;
 use lockstep_testkit::model::is_better;
 

@@ -22,6 +22,7 @@ mod in_flight;
 pub mod levels;
 pub mod link;
 pub mod lobster;
+pub mod message;
 #[cfg(test)]
 mod naive_venue;
 pub mod plan;

@@ -8,9 +8,10 @@
 use super::book::FileOrder;
 use super::counts::{NotCompared, PlanCounts, Skip};
 use super::levels::{BookRow, Effect, Inapplicable, determine, effect};
-use super::lobster::{EventKind, LobsterFiles, Message, Row};
+use super::lobster::{LobsterError, LobsterFiles, Row};
+use super::message::{EventKind, Message};
 use super::plan::{Comparison, ORDER_QUANTITY_MAX, Planner, Role, Step};
-use super::run::{Recording, ReplayError};
+use super::run::Recording;
 use lockstep_record::Side;
 use std::collections::HashSet;
 
@@ -46,8 +47,9 @@ pub struct LobsterRecording {
 
 impl Recording for LobsterRecording {
     type Counts = PlanCounts;
+    type Error = LobsterError;
 
-    fn plan_row(&mut self, planner: &mut Planner) -> Result<Option<u64>, ReplayError> {
+    fn plan_row(&mut self, planner: &mut Planner) -> Result<Option<u64>, LobsterError> {
         let Some(row) = self.files.next_row()? else {
             return Ok(None);
         };

@@ -1,21 +1,21 @@
 //! The main loop of a replay: reads rows, exchanges messages, and enforces the response timeout.
 
 use super::link::{LinkError, VenueLink, exchange};
-use super::lobster::LobsterError;
 use super::plan::Planner;
 use super::replay::{Replay, ReplayOptions};
 use super::report::{Counts, Ended, Report};
-use crate::itch::reader::ItchError;
 use std::time::{Duration, Instant};
 use thiserror::Error;
 
 /// A recorded file, and the rules that turn its rows into requests.
 pub trait Recording {
     type Counts: Counts;
+    /// Why the file cannot be read.
+    type Error: std::error::Error + Send + Sync + 'static;
 
     /// Reads the next row and adds its requests and comparisons to the plan. Returns the number of the row, from 1, or
     /// `None` at the end of the file.
-    fn plan_row(&mut self, planner: &mut Planner) -> Result<Option<u64>, ReplayError>;
+    fn plan_row(&mut self, planner: &mut Planner) -> Result<Option<u64>, Self::Error>;
 
     /// The counts of planned and skipped rows.
     fn into_counts(self) -> Self::Counts;
@@ -24,11 +24,9 @@ pub trait Recording {
 /// Why a replay could not run. Wrong or missing responses are not errors; they appear in the
 /// report.
 #[derive(Debug, Error)]
-pub enum ReplayError {
+pub enum ReplayError<E> {
     #[error(transparent)]
-    File(#[from] LobsterError),
-    #[error(transparent)]
-    Itch(#[from] ItchError),
+    File(E),
     #[error(transparent)]
     Link(#[from] LinkError),
 }
@@ -39,14 +37,18 @@ pub fn run<R: Recording, L: VenueLink>(
     link: &mut L,
     options: ReplayOptions,
     progress: &mut dyn FnMut(u64),
-) -> Result<Report<R::Counts>, ReplayError> {
+) -> Result<Report<R::Counts>, ReplayError<R::Error>> {
     let started = Instant::now();
     let mut replay = Replay::new(options);
     let (mut rows, mut at_end) = (0, false);
     let mut last_activity = started;
     let ended = loop {
         while !at_end && replay.wants_rows() {
-            let row = if rows < options.rows_max { recording.plan_row(replay.planner())? } else { None };
+            let row = if rows < options.rows_max {
+                recording.plan_row(replay.planner()).map_err(ReplayError::File)?
+            } else {
+                None
+            };
             at_end = row.is_none();
             rows = row.unwrap_or(rows);
             if at_end {

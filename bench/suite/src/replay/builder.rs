@@ -185,12 +185,7 @@ impl JournalBuilder {
         self.pause_ns += ns;
     }
 
-    /// Begins another term with a term-start batch.
-    pub fn next_term(&mut self) -> Result<Published, BuildError> {
-        self.next_term_with(&Records::default(), &mut lockstep_record::event::NullSink)
-    }
-
-    /// Like [`Self::next_term`], with records in that batch.
+    /// Begins another term with a term-start batch that contains `records`.
     pub fn next_term_with(&mut self, records: &Records, sink: &mut dyn EventSink) -> Result<Published, BuildError> {
         self.term += 1;
         store_term(&mut self.journal, self.term)?;

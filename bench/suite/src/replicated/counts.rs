@@ -1,7 +1,8 @@
 //! Counts the packets, system calls and context switches that one request costs. The host's noise barely changes them.
 
 use super::venue::Venue;
-use crate::load::run::{LoadOptions, run_marking};
+use crate::load::options::LoadOptions;
+use crate::load::run::run_marking;
 use crate::load::threads::ThreadSampler;
 use crate::measure::segments::Segments;
 use crate::measure::system_calls::SystemCalls;

@@ -16,7 +16,8 @@ mod subscriber;
 mod venue;
 
 use crate::html::percentile_page;
-use crate::load::run::{LoadOptions, Pace, RATE_PER_S_MAX, run as run_load, run_marking};
+use crate::load::options::{LoadOptions, Pace, RATE_PER_S_MAX};
+use crate::load::run::{run as run_load, run_marking};
 use crate::measure::setting::Setting;
 use crate::runner::options::{DAY, DirArgs, duration_in};
 use crate::runner::{file_error, progress};

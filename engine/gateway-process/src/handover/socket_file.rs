@@ -116,7 +116,7 @@ mod tests {
 
     #[test]
     fn the_systemd_unit_creates_the_runtime_directory() {
-        let unit = include_str!("../../../../../tools/dist/systemd/lockstep-gateway.service");
+        let unit = include_str!("../../../../tools/dist/systemd/lockstep-gateway.service");
         let line = RUNTIME_DIRECTORY.replace("/run/", "RuntimeDirectory=");
         assert!(unit.lines().any(|it| it == line));
     }

@@ -6,13 +6,14 @@
 //! alone.
 
 use super::{Archive, ArchiveError, ArchiveKind};
+use crate::aligned::AlignedBuffer;
 use crate::directory::{ADDRESSES_NAME, JournalMeta, SKIPPED_NAME};
 use crate::position::BLOCK_LENGTH;
 use crate::reader::{JournalReader, ReadOptions};
 use crate::seal::Hash;
 use crate::segment::{SegmentHeader, segment_file_length, segment_name, segment_number};
 use crate::snapshot;
-use crate::storage::{AlignedBuffer, Storage, StorageError, StorageFile, WriteMode, remove_file, replace_file};
+use crate::storage::{Storage, StorageError, StorageFile, WriteMode, remove_file, replace_file};
 use crate::{LogPosition, LogTail};
 use sha2::{Digest, Sha256};
 

@@ -4,11 +4,12 @@
 
 use super::backup::{ends, open_segment_name};
 use super::{Archive, ArchiveError, ArchiveKind};
+use crate::aligned::AlignedBuffer;
 use crate::directory::JournalMeta;
 use crate::position::BLOCK_LENGTH;
 use crate::reader::{JournalReader, ReadOptions};
 use crate::segment::{SegmentHeader, segment_name};
-use crate::storage::{AlignedBuffer, Storage, StorageError, StorageFile};
+use crate::storage::{Storage, StorageError, StorageFile};
 use crate::{BatchHeader, BatchView};
 
 /// So many of a backup's last bytes are compared first. Batches are chained, so one equal header covers all earlier batches.

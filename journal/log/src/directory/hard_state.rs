@@ -13,9 +13,10 @@ use super::membership::{
     StoredMembership,
 };
 use super::{AcknowledgementPolicy, HARD_STATE_NAME, JournalMeta};
+use crate::file_id::{FileId, RawFileId};
 use crate::header_block::{self, HeaderBlockError, Prefix};
 use crate::position::BLOCK_LENGTH;
-use crate::storage::{FileId, RawFileId, Storage, StorageError, StorageFile, WriteMode, exists, remove_file};
+use crate::storage::{Storage, StorageError, StorageFile, WriteMode, exists, remove_file};
 use crate::{BootId, Checksum, LogBufferId};
 use std::ffi::OsStr;
 use std::mem::offset_of;

@@ -6,17 +6,18 @@
 mod evidence;
 mod hard_state;
 mod membership;
-mod meta;
 
+pub use crate::meta::{FormatOptions, JournalMeta};
 pub use evidence::{Evidence, is_possible_data_loss};
 pub use hard_state::{
     HardState, HardStateError, HardStateFile, HardStateLoad, LOSS_TERM_NEXT, NamedLogBuffer, OWED_UNKNOWN,
 };
 pub use membership::{Acknowledged, MEMBERS_MAX, NodeIds, NodeStart, PeerJournals, StoredMembership};
 pub(crate) use membership::{RawClusterFlags, RawHistory, RawNodeSets};
-pub use meta::{FormatOptions, JournalMeta};
 
+use crate::file_id::FileId;
 use crate::header_block::HeaderBlockError;
+use crate::log_buffer::Owner;
 use crate::position::BLOCK_LENGTH;
 use crate::position::{SEGMENT_DATA_LENGTH_MAX, SEGMENT_DATA_LENGTH_MIN};
 use crate::segment::{SegmentHeader, is_preparing_name, segment_number};
@@ -254,7 +255,7 @@ pub fn repair_meta<S: Storage>(storage: &S) -> Result<Option<String>, StorageErr
     let of_segment = |name: &String| {
         let mut block = [0; BLOCK_LENGTH as usize];
         storage.open(name, WriteMode::Buffered).ok()?.read_at(0, &mut block).ok()?;
-        let meta = JournalMeta::of_segment(&SegmentHeader::decode(&block).ok()?)?;
+        let meta = SegmentHeader::decode(&block).ok()?.journal_meta()?;
         HardStateLoad::read(storage, &meta).is_ok().then_some(meta)
     };
     let names = storage.list()?;
@@ -264,6 +265,13 @@ pub fn repair_meta<S: Storage>(storage: &S) -> Result<Option<String>, StorageErr
     let _lock = storage.lock(LOCK_NAME)?;
     replace_meta(storage, &meta)?;
     Ok(Some(defect))
+}
+
+/// Whether the journal directory that owns a log buffer still exists at its path. If not, it was moved or removed, or
+/// this process cannot access it.
+pub fn owner_exists(owner: &Owner) -> bool {
+    let found = FileId::of_path(&owner.directory.join(HARD_STATE_NAME));
+    found.is_ok_and(|found| found.is_same(&owner.hard_state))
 }
 
 fn replace_meta<S: Storage>(storage: &S, meta: &JournalMeta) -> Result<(), StorageError> {

@@ -5,7 +5,9 @@
 //! file to which it was written (`directory::HardStateLoad`).
 
 use super::{Host, OpenError};
-use crate::directory::{HardState, HardStateError, HardStateFile, HardStateLoad, JournalDirectory, NamedLogBuffer};
+use crate::directory::{
+    HardState, HardStateError, HardStateFile, HardStateLoad, JournalDirectory, NamedLogBuffer, owner_exists,
+};
 use crate::log_buffer::{DEFAULT_DIRECTORY, Identity, ObservedLogBuffer, Owner, PreviousLogBuffer, list};
 use crate::recovery::Finding;
 use crate::storage::{Storage, StorageError};
@@ -82,7 +84,7 @@ pub(super) fn check_original(load: &HardStateLoad, host: &Host, tail: &LogTail) 
         return Ok(Some(Finding::CopiedWithoutLogBuffer));
     };
     let missing = found.commit_index.saturating_sub(tail.index);
-    if missing > 0 && !found.owner().exists() && !is_in_use(&found.path) {
+    if missing > 0 && !owner_exists(&found.owner()) && !is_in_use(&found.path) {
         return Err(OpenError::LeftBehind {
             log_buffer: found.path,
             directory: found.directory,
@@ -193,7 +195,7 @@ pub fn take_log_buffer<S: Storage>(directory: &JournalDirectory<S>, path: Option
     };
     let mut hard_state = HardStateFile::open(storage, meta)?;
     let new_owner = super::owner(directory, hard_state.file_id());
-    if owner.exists() && !owner.hard_state.is_same(&new_owner.hard_state) {
+    if owner_exists(&owner) && !owner.hard_state.is_same(&new_owner.hard_state) {
         let directory = owner.directory;
         return Err(TakeError::OwnerExists { path, directory });
     }

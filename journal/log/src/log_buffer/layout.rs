@@ -1,8 +1,8 @@
 //! The header block of a log buffer: its identity, and the offsets of its counters (docs/reference/journal-format.md, "Log buffer").
 
+use crate::file_id::{FileId, RawFileId};
 use crate::header_block::{self, HeaderBlockError, Prefix};
 use crate::position::BLOCK_LENGTH;
-use crate::storage::{FileId, RawFileId};
 use crate::{BootId, Checksum, ClusterId, JournalId, LogBufferId, LogPosition};
 use std::ffi::OsStr;
 use std::mem::offset_of;

@@ -5,12 +5,13 @@ use super::Recovery;
 use super::remains::SEARCH_LENGTH;
 use super::ring::Ring;
 use crate::LogPosition;
+use crate::aligned::AlignedBuffer;
 use crate::directory::JournalMeta;
 use crate::log_buffer::LogBufferImage;
 use crate::position::BLOCK_LENGTH;
 use crate::segment::segment_number;
-use crate::segment::{prepare_now, segment_file_length, segment_name};
-use crate::storage::{AlignedBuffer, Storage, StorageError, StorageFile, WriteMode, read_tolerant, write_tolerant};
+use crate::segment::{SegmentHeader, prepare_now, segment_file_length, segment_name};
+use crate::storage::{Storage, StorageError, StorageFile, WriteMode, read_tolerant, write_tolerant};
 
 const COPY_LENGTH: u64 = 256 << 10;
 /// Maximum number of `.cut` files per position. Beyond that, truncated bytes are not saved.
@@ -77,7 +78,7 @@ impl Recovery {
         for &number in &self.segments_to_repair {
             let file = storage.open(&segment_name(number), WriteMode::Buffered)?;
             file.set_length(segment_file_length(meta.segment_data_length))?;
-            file.write_at(0, &meta.segment_header(number).encode())?;
+            file.write_at(0, &SegmentHeader::new(meta, number).encode())?;
             file.sync()?;
         }
         Ok(())

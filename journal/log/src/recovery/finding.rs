@@ -1,13 +1,12 @@
 //! The results of recovery: what it repaired, why it refuses to start, and what proves that a batch was complete.
 
-use super::RecoveryOptions;
-use super::ring::Ring;
+use super::{LogEnd, RecoveryOptions};
 use crate::batch::OrderError;
 use crate::directory::{HardState, HardStateError};
 use crate::header_block::HeaderBlockError;
 use crate::header_block::remedy;
+use crate::log_buffer::LogBufferImage;
 use crate::reader::EndReason;
-use crate::repair::LogEnd;
 use crate::segment::segment_name;
 use crate::storage::StorageError;
 use crate::{LogBufferId, LogPosition, LogTail};
@@ -263,7 +262,7 @@ impl Witness {
     /// evidence from later batches.
     pub(super) fn strongest(
         hard_state: &HardState,
-        ring: Option<&Ring<'_>>,
+        log_buffer: Option<&LogBufferImage<'_>>,
         later: Option<Self>,
         options: &RecoveryOptions<'_>,
         tail: &LogTail,
@@ -280,12 +279,12 @@ impl Witness {
         if later.is_some() {
             return later;
         }
-        if let Some(ring) = ring {
-            let commit_index = ring.image.commit_index;
+        if let Some(image) = log_buffer {
+            let commit_index = image.commit_index;
             if lost(commit_index) {
                 return Some(Self::LogBufferCommit { commit_index });
             }
-            let position = ring.image.durable_position;
+            let position = image.durable_position;
             if position > tail.position {
                 return Some(Self::LogBufferDurable { position });
             }

@@ -9,18 +9,21 @@
 mod apply;
 mod cut;
 mod finding;
+mod log_end;
 mod remains;
 mod ring;
+mod verified;
 mod walk;
 
 pub use apply::Applied;
 pub(crate) use apply::read_log;
 pub use cut::{AmbiguousTail, CutError, cut_at, keep_replaced};
 pub use finding::{Cut, Damage, Finding, RecoveryError, Witness};
+pub use log_end::LogEnd;
+pub use verified::VerifiedPosition;
 
 use crate::directory::{HARD_STATE_NAME, HardState, HardStateError, HardStateLoad, JournalMeta, OWED_UNKNOWN};
 use crate::header_block::HeaderBlockError;
-use crate::journal::VerifiedPosition;
 use crate::log_buffer::LogBufferImage;
 use crate::position::{BATCH_LENGTH_MAX, BLOCK_LENGTH};
 use crate::reader::EndReason;
@@ -267,7 +270,7 @@ fn witness(
         (_, later) => (later, 0),
     };
     recovery.owed_index = recovery.hard_state.owed_index.max(owed_index);
-    Witness::strongest(&recovery.hard_state, ring, later, options, &recovery.tail)
+    Witness::strongest(&recovery.hard_state, ring.map(|ring| &ring.image), later, options, &recovery.tail)
 }
 
 /// Decides whether the log may end at `recovery.tail`. `stop` is where and why the scan ended.
@@ -417,16 +420,16 @@ fn check_headers<S: Storage>(
         let file = source.file(segment)?.unwrap_or_default();
         let length = file.len() as u64;
         match SegmentHeader::decode(file) {
-            Ok(header) if header == meta.segment_header(segment) => {}
+            Ok(header) if header == SegmentHeader::new(meta, segment) => {}
             // The newest segments of a peer may lack batches that this node has acknowledged. Earlier ones are chained to them.
             Ok(header)
                 if is_full(segment, last)
-                    && SegmentHeader { journal_id: meta.journal_id, ..header } == meta.segment_header(segment) =>
+                    && SegmentHeader { journal_id: meta.journal_id, ..header } == SegmentHeader::new(meta, segment) =>
             {
                 findings.push(Finding::SegmentOfPeer { segment });
                 segments_to_repair.push(segment);
             }
-            Ok(header) if header.is_misdirected(&meta.segment_header(segment), file) => {
+            Ok(header) if header.is_misdirected(&SegmentHeader::new(meta, segment), file) => {
                 findings.push(Finding::SegmentHeaderMisdirected { segment, found: header.number });
                 segments_to_repair.push(segment);
             }

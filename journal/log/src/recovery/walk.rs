@@ -4,10 +4,9 @@
 //! disk, and replaced them by batches that no segment has yet.
 
 use super::ring::Ring;
-use super::{Finding, Recovery, Rewrite};
+use super::{Finding, Recovery, Rewrite, VerifiedPosition};
 use crate::batch::BATCH_HEADER_LENGTH;
 use crate::directory::{HardState, JournalMeta};
-use crate::journal::VerifiedPosition;
 use crate::position::BLOCK_LENGTH;
 use crate::reader::{EndReason, check};
 use crate::segment::SegmentSource;

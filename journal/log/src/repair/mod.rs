@@ -10,13 +10,15 @@ mod remote;
 mod segment;
 mod server;
 mod snapshot;
+mod stream;
 mod window;
 
-pub use crate::stream::StreamCheck;
+pub use crate::recovery::LogEnd;
 pub use remote::Remote;
-pub use segment::{LogEnd, SegmentCheck, first_header};
+pub use segment::{SegmentCheck, first_header};
 pub use server::FileServer;
 pub use snapshot::SnapshotCheck;
+pub use stream::StreamCheck;
 pub use window::{READ_LENGTH, Window};
 
 use crate::directory::HardStateError;
@@ -109,7 +111,7 @@ pub enum Step {
 }
 
 /// The reason why a source fails if it has no intact copy of the damaged part.
-pub(crate) const NO_COPY: &str = "has no intact copy";
+const NO_COPY: &str = "has no intact copy";
 
 /// The reason why a check cannot finish now. It may be repeated later.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
@@ -152,7 +154,7 @@ pub trait Check<S: Storage>: Send + fmt::Debug {
 }
 
 /// Turns "not found" into `None`.
-pub(crate) fn if_exists<T>(opened: Result<T, StorageError>) -> Result<Option<T>, StorageError> {
+fn if_exists<T>(opened: Result<T, StorageError>) -> Result<Option<T>, StorageError> {
     match opened {
         Err(StorageError::NotFound { .. }) => Ok(None),
         opened => opened.map(Some),

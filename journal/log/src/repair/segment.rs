@@ -8,56 +8,19 @@ mod patch;
 mod search;
 
 use super::{Check, FileName, NO_COPY, Remote, RepairError, Step, Window, if_exists};
+use crate::aligned::AlignedBuffer;
 use crate::batch::{BATCH_HEADER_LENGTH, BatchHeader};
 use crate::bytes::all_zero;
 use crate::directory::{HardState, HardStateFile, JournalMeta};
 use crate::position::{BATCH_LENGTH_MAX, BLOCK_LENGTH};
-use crate::recovery::AmbiguousTail;
-use crate::segment::{segment_file_length, segment_name, segment_number};
+use crate::recovery::{AmbiguousTail, LogEnd};
+use crate::segment::{SegmentHeader, segment_file_length, segment_name, segment_number};
 use crate::state_sync::ChunkPosition;
-use crate::storage::{AlignedBuffer, Storage, StorageError, StorageFile};
+use crate::storage::{Storage, StorageError, StorageFile};
 use crate::{BatchView, LogPosition, LogTail};
 use patch::Patches;
 
 const OTHER_LOG: &str = "has other batches than those that this journal continues";
-
-/// How far the log must be intact.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum LogEnd {
-    /// The journal is in use. A batch that is committed and durable ends at this position, and only the journal's writer may write
-    /// from its block on.
-    Running(LogPosition),
-    /// Nothing writes to the journal. The log is known to have reached both this batch and this position.
-    Stopped {
-        /// Index of the batch.
-        index: u64,
-        /// The log position.
-        position: LogPosition,
-        /// Whether recovery will notice if the log is shorter than it was, from a clean stop or from the log buffer.
-        is_final: bool,
-    },
-    /// Nothing writes to the journal, and a power loss has left its end unknown. The log must reach this batch, and continues as far
-    /// as the source does.
-    Unknown {
-        /// Index of the batch.
-        index: u64,
-    },
-}
-
-impl LogEnd {
-    fn is_open(self) -> bool {
-        matches!(self, Self::Stopped { is_final: false, .. })
-    }
-
-    /// Whether a log that ends with batch `last` at `end` is long enough.
-    fn is_reached(self, last: u64, end: LogPosition) -> bool {
-        match self {
-            Self::Running(position) => end >= position,
-            Self::Stopped { index, position, .. } => last >= index && end >= position,
-            Self::Unknown { index } => last >= index,
-        }
-    }
-}
 
 /// A place in the segment, between two batches.
 #[derive(Clone, Copy, Debug)]
@@ -114,7 +77,7 @@ impl<S: Storage> SegmentCheck<S> {
         let file = if_exists(journal.open_to_read(&segment_name(number)))?;
         let length = file.as_ref().map(StorageFile::length).transpose()?;
         window.open(file);
-        let (header, mut patches) = (meta.segment_header(number).encode(), Patches::default());
+        let (header, mut patches) = (SegmentHeader::new(meta, number).encode(), Patches::default());
         if !window.get(0, header.len())?.starts_with(&header) {
             patches.push(0, header.to_vec());
         }

@@ -2,10 +2,11 @@
 
 use super::{FileName, if_exists};
 use crate::LogPosition;
+use crate::aligned::AlignedBuffer;
 use crate::archive::{Archive, ArchiveError, ArchiveKind, open_segment_name};
 use crate::position::BLOCK_LENGTH;
 use crate::state_sync::{CHUNK_LENGTH, Chunk, ChunkPosition};
-use crate::storage::{AlignedBuffer, Storage, StorageBytes, StorageError, StorageFile, read_tolerant};
+use crate::storage::{Storage, StorageBytes, StorageError, StorageFile, read_tolerant};
 
 /// Serves chunks from a node's directories, or from its archive if the file is not there. Reads block.
 #[derive(Debug)]

@@ -1,7 +1,8 @@
 //! Reads one file through a buffer, in whole blocks, so that it works with direct I/O.
 
+use crate::aligned::AlignedBuffer;
 use crate::position::{BATCH_LENGTH_MAX, BLOCK_LENGTH};
-use crate::storage::{AlignedBuffer, StorageError, StorageFile, read_blocks};
+use crate::storage::{StorageError, StorageFile, read_blocks};
 use std::collections::BTreeSet;
 
 /// Bytes of a read, unless a longer batch needs more. A write of the journal may have to wait for one.

@@ -3,7 +3,7 @@
 //! A chain alone cannot show that its end is missing, so a second file has a copy of its newest entry. An attacker who removes both can
 //! only be detected with exported seals.
 
-use super::chain::scan;
+use super::read::scan;
 use super::{SEAL_LENGTH, Seal, SealError, SealKind};
 use crate::Checksum;
 use crate::directory::JournalMeta;

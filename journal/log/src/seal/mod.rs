@@ -7,12 +7,13 @@
 mod chain;
 mod key;
 mod loss;
+mod read;
 mod sealer;
 mod verify;
 
-pub use chain::read_seals;
 pub use key::SealKey;
 pub use loss::find_losses;
+pub use read::read_seals;
 pub use sealer::Sealer;
 pub use verify::{SealFault, SealFinding, SealReport, verify_seals};
 

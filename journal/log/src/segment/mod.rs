@@ -8,13 +8,16 @@ pub use prepare::{SegmentPreparer, SegmentSupply, prepare_now};
 pub use source::SegmentSource;
 
 use crate::header_block::{self, HeaderBlockError, Prefix};
+use crate::meta::JournalMeta;
 use crate::position::BLOCK_LENGTH;
 use crate::storage::{Storage, StorageBytes, StorageError};
-use crate::writer::SEGMENTS_AHEAD;
 use crate::{BatchHeader, BatchView, Checksum, ClusterId, JournalId, LogPosition, TimelineId};
 use std::mem::offset_of;
 use zerocopy::little_endian::U64;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
+
+/// Segments kept prepared beyond the one being written.
+pub const SEGMENTS_AHEAD: u64 = 1;
 
 const MAGIC: [u8; 8] = *b"LKSSEGMT";
 const SUFFIX: &str = ".segment";
@@ -128,6 +131,25 @@ const _: () = assert!(size_of::<RawHeader>() == 128);
 const _: () = assert!(offset_of!(RawHeader, checksum) == header_block::CHECKSUM);
 
 impl SegmentHeader {
+    /// Returns the header that segment `number` of a journal gets when it is prepared.
+    pub fn new(meta: &JournalMeta, number: u64) -> Self {
+        Self {
+            cluster_id: meta.cluster_id,
+            journal_id: meta.journal_id,
+            timeline_id: meta.timeline_id,
+            number,
+            data_length: meta.segment_data_length,
+        }
+    }
+
+    /// The identity of the journal that prepared the segment, without the time of formatting. `None` if the segment's
+    /// length is invalid.
+    pub fn journal_meta(&self) -> Option<JournalMeta> {
+        let Self { cluster_id, journal_id, timeline_id, data_length, .. } = *self;
+        let meta = JournalMeta { cluster_id, journal_id, timeline_id, segment_data_length: data_length, created: 0 };
+        JournalMeta::decode(&meta.encode()).ok()
+    }
+
     /// Log position of its first data byte.
     pub fn first_position(&self) -> LogPosition {
         LogPosition(self.number * self.data_length)

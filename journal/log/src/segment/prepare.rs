@@ -4,10 +4,11 @@
 //! bounded unit of work per step; its writes and syncs block, so a node runs it on a worker thread.
 //! The caller pauses between steps ([`crate::pace`]), unless [`SegmentPreparer::is_urgent`].
 
-use super::{preparing_name, segment_file_length, segment_name};
+use super::{SegmentHeader, preparing_name, segment_file_length, segment_name};
 use crate::LogPosition;
-use crate::directory::JournalMeta;
-use crate::storage::{AlignedBuffer, Storage, StorageError, StorageFile, WriteMode, remove_file};
+use crate::aligned::AlignedBuffer;
+use crate::meta::JournalMeta;
+use crate::storage::{Storage, StorageError, StorageFile, WriteMode, remove_file};
 use std::sync::atomic::{AtomicU64, Ordering, fence};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::thread::Thread;
@@ -199,7 +200,7 @@ fn finish<S: Storage>(storage: &S, meta: &JournalMeta, preparing: Preparing<S::F
     // The data is synced first, so a segment with its final name is complete.
     preparing.file.sync()?;
     drop(preparing);
-    let header = meta.segment_header(number).encode();
+    let header = SegmentHeader::new(meta, number).encode();
     let file = storage.open(&preparing_name(number), WriteMode::Buffered)?;
     file.write_at(0, &header)?;
     file.sync()?;
@@ -209,7 +210,6 @@ fn finish<S: Storage>(storage: &S, meta: &JournalMeta, preparing: Preparing<S::F
 
 #[cfg(test)]
 mod tests {
-    use super::super::SegmentHeader;
     use super::*;
     use crate::storage::{Fault, FaultyStorage, MemoryStorage};
 
@@ -309,7 +309,7 @@ mod tests {
         if let Some(number) = super::super::segment_number(name) {
             let bytes = storage.get(name).unwrap();
             assert_eq!(bytes.len() as u64, segment_file_length(meta.segment_data_length));
-            assert_eq!(SegmentHeader::decode(&bytes), Ok(meta.segment_header(number)));
+            assert_eq!(SegmentHeader::decode(&bytes), Ok(SegmentHeader::new(meta, number)));
             assert!(crate::bytes::all_zero(&bytes[4096..]));
         }
     }

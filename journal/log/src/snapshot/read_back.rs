@@ -3,9 +3,10 @@
 
 use super::{SnapshotError, SnapshotHeader, snapshot_name};
 use crate::Checksum;
+use crate::aligned::AlignedBuffer;
 use crate::pace::CHUNK_LENGTH;
 use crate::position::BLOCK_LENGTH;
-use crate::storage::{AlignedBuffer, Storage, StorageFile, read_tolerant};
+use crate::storage::{Storage, StorageFile, read_tolerant};
 
 /// Checks that the snapshot with this header is on disk as it was written.
 pub fn read_back<S: Storage>(storage: &S, written: &SnapshotHeader) -> Result<(), SnapshotError> {

@@ -11,7 +11,7 @@ use crate::LogBufferId;
 use crate::directory::{HardState, HardStateError, HardStateFile, HardStateLoad, JournalMeta, SKIPPED_NAME};
 use crate::position::BLOCK_LENGTH;
 use crate::reader::{ReadError, oldest_index};
-use crate::segment::{is_preparing_name, prepare_now, segment_file_length, segment_number};
+use crate::segment::{SegmentHeader, is_preparing_name, prepare_now, segment_file_length, segment_number};
 use crate::snapshot::{SnapshotError, SnapshotFile, snapshot_index};
 use crate::storage::{Storage, StorageError, StorageFile, WriteMode, remove_file};
 use std::collections::BTreeSet;
@@ -315,7 +315,7 @@ impl<S: Storage> StateSyncReceiver<S> {
         remove_file(&directory, &kept)?;
         let file = directory.create(&part, WriteMode::Buffered)?;
         if listed.kind == Kind::Segment {
-            let header = self.meta.segment_header(listed.number);
+            let header = SegmentHeader::new(&self.meta, listed.number);
             file.write_at(0, &header.encode())?;
         }
         Ok(file)

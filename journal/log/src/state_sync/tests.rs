@@ -148,7 +148,7 @@ impl Receiver {
             }
             let ours = map_segment(&self.journal, number, 9).unwrap();
             let header = SegmentHeader::decode(&ours).unwrap();
-            assert_eq!(header, self.meta.segment_header(number));
+            assert_eq!(header, SegmentHeader::new(&self.meta, number));
             let theirs = map_segment(&log.storage, number, 9).unwrap();
             assert_eq!(ours[4096..], theirs[4096..], "{number}");
         }

@@ -10,13 +10,12 @@
 //! writer uses a [`WriteLane`], which writes from the log buffer's memory without blocking. Nothing
 //! here retries: a failure is reported once, with the operation and the path.
 
-mod aligned;
 mod bytes;
 mod deferred;
 mod direct;
+mod direct_file;
 mod error;
 mod faulty;
-mod file_id;
 mod file_ops;
 mod lane;
 mod memory;
@@ -27,14 +26,13 @@ mod uring;
 mod volatility;
 mod write_back;
 
-pub(crate) use aligned::AlignedBuffer;
+pub use crate::file_id::FileId;
 pub use bytes::StorageBytes;
 pub use deferred::{DeferredLane, MemoryLane, SharedFile};
-pub use direct::{DirectFile, DirectLane, DirectStorage};
+pub use direct::{DirectLane, DirectStorage};
+pub use direct_file::DirectFile;
 pub use error::StorageError;
 pub use faulty::{Fault, FaultChance, FaultHit, FaultPlan, FaultyFile, FaultyLane, FaultyStorage};
-pub use file_id::FileId;
-pub(crate) use file_id::RawFileId;
 pub use file_ops::{exists, remove_file, replace_file};
 pub use lane::{BlockingLane, Completion, LogBytes, WriteLane};
 pub use memory::{MemoryFile, MemoryStorage, SyncedFile};

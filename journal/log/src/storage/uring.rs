@@ -4,7 +4,7 @@
 //! kernel (deferred task work); `poll` does that if the kernel flags pending work.
 #![allow(unsafe_code)]
 
-use super::direct::DirectFile;
+use super::direct_file::DirectFile;
 use super::lane::{Completion, LogBytes, WriteLane};
 use super::{LANE_DEPTH_MAX, StorageError};
 use crate::LogBuffer;

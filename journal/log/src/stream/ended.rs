@@ -5,8 +5,7 @@
 //! has synced them and added their checksums. Bytes that do not match are never returned. The
 //! layout is in docs/reference/journal-format.md, "Stream files".
 
-use super::prefix::Prefix;
-use super::{StreamError, StreamMark, StreamMarks, index_name, stream_name, truncate_to_mark, whole_packets};
+use super::{StreamError, StreamMark, StreamMarks, StreamScan, index_name, stream_name, truncate_to_mark};
 use crate::BootId;
 use crate::header_block::FORMAT_VERSION;
 use crate::storage::{Storage, StorageError, StorageFile, WriteMode, read_tolerant, remove_file};
@@ -199,7 +198,7 @@ impl DayEnd {
                 directory.open(&name, WriteMode::Buffered)?.sync()?;
             }
             if let Some(own) = self.marks.of(scan.session) {
-                own.checksum = scan.done.sum;
+                own.checksum = scan.checksum();
             }
             progress.scan = None;
         }
@@ -213,51 +212,6 @@ pub struct SealProgress {
     /// The session whose file was read last.
     pub session: u32,
     scan: Option<StreamScan>,
-}
-
-/// Verifies a whole stream file incrementally, and compares it with the day's mark.
-#[derive(Debug)]
-pub struct StreamScan {
-    session: u32,
-    expected: StreamMark,
-    has_checksum: bool,
-    done: Prefix,
-}
-
-impl StreamScan {
-    /// `has_checksum`: whether the checksum of the mark is set.
-    pub fn new(session: u32, expected: StreamMark, has_checksum: bool) -> Self {
-        Self { session, expected, has_checksum, done: Prefix::default() }
-    }
-
-    /// The checksum of the packets that were verified so far.
-    pub fn checksum(&self) -> u32 {
-        self.done.sum
-    }
-
-    /// Reads as much as `buffer` holds, at least one packet. Returns true at the end. Damage is an error.
-    pub fn advance<S: Storage>(&mut self, directory: &S, buffer: &mut [u8]) -> Result<bool, StreamError> {
-        let (session, offset) = (self.session, self.done.bytes);
-        let (damaged, end) = (StreamError::Damaged { session, offset }, self.expected.stored_length());
-        if offset < end {
-            let file = directory.open(&stream_name(session), WriteMode::Buffered)?;
-            let limit = (buffer.len() as u64).min(end - offset) as usize;
-            let read = read_tolerant(&file, offset, &mut buffer[..limit])?;
-            let first = (session, self.done.count + 1);
-            match whole_packets(first, offset, &buffer[..read], u64::MAX) {
-                Ok((1.., length)) => self.done.extend(&buffer[..length]),
-                _ => return Err(damaged),
-            }
-        }
-        if self.done.bytes < end {
-            return Ok(false);
-        }
-        let is_same = !self.has_checksum || self.done.sum == self.expected.checksum;
-        if self.done.count != self.expected.packets || !is_same {
-            return Err(damaged);
-        }
-        Ok(true)
-    }
 }
 
 #[cfg(test)]

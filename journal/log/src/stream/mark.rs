@@ -1,19 +1,15 @@
-//! Records the length of each stream at a snapshot, and checks that its file still has that prefix.
+//! Records the length of each stream at a snapshot.
 //!
 //! The layout is in docs/reference/journal-format.md, "Snapshot", section 16.
 
 use super::prefix::summand;
-use super::writer::{create_files, repair};
-use super::{CHECKSUM_LENGTH, STREAM_SESSIONS_MAX, StreamDay, StreamError, StreamScan, Written, checksum, stream_name};
-use crate::storage::{Storage, StorageError, StorageFile, WriteMode};
+use super::{CHECKSUM_LENGTH, STREAM_SESSIONS_MAX, StreamDay, Written, checksum};
 use std::collections::BTreeMap;
 use zerocopy::little_endian::{U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 const HEAD_LENGTH: usize = 16;
 const ENTRY_LENGTH: usize = 32;
-/// Bytes read at a time when a file is checked.
-const READ_LENGTH: usize = 1 << 20;
 
 /// The start of the stored form of [`StreamMarks`]. One [`RawMark`] for each session follows.
 #[derive(FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
@@ -192,52 +188,11 @@ impl StreamMarks {
     }
 }
 
-/// Whether the file of `session` begins with exactly what the mark describes. Without `content` only its length is
-/// checked, which is enough if the machine has not been restarted since the file was written.
-pub fn matches_mark<S: Storage>(
-    directory: &S,
-    session: u32,
-    mark: &StreamMark,
-    content: bool,
-) -> Result<bool, StreamError> {
-    let file = match directory.open(&stream_name(session), WriteMode::Buffered) {
-        Err(StorageError::NotFound { .. }) => return Ok(false),
-        other => other?,
-    };
-    if file.length()? < mark.stored_length() {
-        return Ok(false);
-    }
-    if !content {
-        return Ok(true);
-    }
-    let mut buffer = vec![0; READ_LENGTH.min(mark.stored_length() as usize)];
-    let mut scan = StreamScan::new(session, *mark, true);
-    loop {
-        match scan.advance(directory, &mut buffer) {
-            Ok(false) => {}
-            Ok(true) => return Ok(true),
-            Err(StreamError::Damaged { .. }) => return Ok(false),
-            Err(error) => return Err(error),
-        }
-    }
-}
-
-/// Truncates the stream of a session to what the mark describes, and rebuilds its index from it. After a power loss, later bytes and
-/// any index entry may have any value. Returns whether all packets of the mark are there and intact. Call it before there is any reader.
-pub fn truncate_to_mark<S: Storage>(directory: &S, session: u32, mark: &StreamMark) -> Result<bool, StreamError> {
-    let files = create_files(directory, session)?;
-    if files.stream.length()? > mark.stored_length() {
-        files.stream.set_length(mark.stored_length())?;
-    }
-    files.index.set_length(0)?;
-    let written = repair(&files, session)?;
-    Ok((written.count, written.bytes) == (mark.packets, mark.stored_length()))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::storage::MemoryStorage;
+    use crate::stream::matches_mark;
 
     #[test]
     fn numbers_continue_across_rolls_and_restart_with_a_session() {

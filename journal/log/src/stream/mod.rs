@@ -8,25 +8,28 @@
 //! needs them. There is one writer, and a reader never sees an incomplete packet. The layout is in
 //! docs/reference/journal-format.md, "Stream files".
 
-mod check;
 mod day;
 mod ended;
 mod mark;
 mod prefix;
 mod progress;
 mod reader;
+mod verify;
 mod writer;
 
-pub use check::StreamCheck;
 pub use day::StreamDay;
-pub use ended::{DayEnd, SealProgress, StreamScan};
-pub use mark::{StreamMark, StreamMarks, matches_mark, truncate_to_mark};
-pub use progress::{StreamProgress, Written};
+pub use ended::{DayEnd, SealProgress};
+pub use mark::{StreamMark, StreamMarks};
+pub(crate) use prefix::Prefix;
+pub use prefix::Written;
+pub use progress::StreamProgress;
 pub use reader::{StreamRead, StreamReader};
+pub use verify::{StreamScan, matches_mark, truncate_to_mark};
+pub(crate) use writer::create_files;
 pub use writer::{Appended, Begin, StreamOptions, StreamSlot, StreamWriter};
 
 use crate::storage::{Storage, StorageError, StorageFile, WriteMode, read_tolerant};
-use prefix::{IndexEntry, Prefix};
+use prefix::IndexEntry;
 use thiserror::Error;
 
 /// Length of the longest packet in a file: length field, type, payload and checksum.
@@ -102,7 +105,7 @@ pub fn index_name(session: u32) -> String {
 /// Checksum of a packet, seeded with its session and number, so that it does not match in another
 /// file or at another number.
 #[inline]
-fn checksum(session: u32, number: u64, packet: &[u8]) -> [u8; CHECKSUM_LENGTH] {
+pub(crate) fn checksum(session: u32, number: u64, packet: &[u8]) -> [u8; CHECKSUM_LENGTH] {
     let seed = session.wrapping_mul(0x9E37_79B9) ^ number as u32;
     crc32c::crc32c_append(seed, packet).to_le_bytes()
 }
@@ -122,7 +125,7 @@ fn packet_length(bytes: &[u8]) -> Result<Option<usize>, ()> {
 }
 
 /// Length of packet `number` of a file with its checksum, which must match; `None` if the packet is not complete.
-fn stored_length(session: u32, number: u64, bytes: &[u8]) -> Result<Option<usize>, ()> {
+pub(crate) fn stored_length(session: u32, number: u64, bytes: &[u8]) -> Result<Option<usize>, ()> {
     let Some(length) = packet_length(bytes)? else {
         return Ok(None);
     };
@@ -145,9 +148,9 @@ fn remove_checksums(bytes: &mut [u8]) -> usize {
 
 /// A session's two open files.
 #[derive(Debug)]
-struct StreamFiles<F> {
-    stream: F,
-    index: F,
+pub(crate) struct StreamFiles<F> {
+    pub stream: F,
+    pub index: F,
 }
 
 impl<F: StorageFile> StreamFiles<F> {

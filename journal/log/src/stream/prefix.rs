@@ -3,10 +3,10 @@
 //! The checksum of a stream is a sum over the checksums that its packets have in the file. It therefore costs no second
 //! pass over the bytes, and the checksums of several streams can be added.
 
-use super::{CHECKSUM_LENGTH, INDEX_ENTRY_LENGTH, STREAM_INDEX_INTERVAL, Written, checksum, packet_length};
+use super::{CHECKSUM_LENGTH, INDEX_ENTRY_LENGTH, STREAM_INDEX_INTERVAL, checksum, packet_length};
 use crate::bytes::{get_array, get_u64};
 
-pub(super) type IndexEntry = [u8; INDEX_ENTRY_LENGTH as usize];
+pub(crate) type IndexEntry = [u8; INDEX_ENTRY_LENGTH as usize];
 
 /// Offsets in an entry: the length is at 0.
 const SUM_AT: usize = 8;
@@ -20,8 +20,17 @@ pub(super) fn summand(packet_checksum: [u8; CHECKSUM_LENGTH]) -> u32 {
     product ^ (product >> 16)
 }
 
+/// How much is in a stream's file.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Written {
+    /// The number of packets.
+    pub count: u64,
+    /// Bytes of the file, including checksums.
+    pub bytes: u64,
+}
+
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub(super) struct Prefix {
+pub(crate) struct Prefix {
     pub count: u64,
     /// In the file, with the checksums of the packets.
     pub bytes: u64,

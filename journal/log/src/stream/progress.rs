@@ -1,20 +1,11 @@
 //! How much of each stream is written. The writer updates it, and any number of readers read it without a lock.
 
-use super::{STREAM_SESSIONS_MAX, StreamMarks};
+use super::{STREAM_SESSIONS_MAX, StreamMarks, Written};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 /// Sessions per page of the table.
 const PAGE_SLOTS: usize = 4096;
-
-/// How much is in a stream's file.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Written {
-    /// The number of packets.
-    pub count: u64,
-    /// Bytes of the file, including checksums.
-    pub bytes: u64,
-}
 
 #[derive(Debug, Default)]
 struct Slot {

@@ -462,7 +462,7 @@ impl<S: Storage> StreamWriter<S> {
 }
 
 /// Opens the files of a session, and creates those that are missing.
-pub(super) fn create_files<S: Storage>(directory: &S, session: u32) -> Result<StreamFiles<S::File>, StorageError> {
+pub(crate) fn create_files<S: Storage>(directory: &S, session: u32) -> Result<StreamFiles<S::File>, StorageError> {
     for name in [stream_name(session), index_name(session)] {
         match directory.create(&name, WriteMode::Buffered) {
             Ok(_) | Err(StorageError::Exists { .. }) => {}

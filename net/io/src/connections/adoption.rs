@@ -3,8 +3,9 @@
 use std::net::SocketAddr;
 
 use super::Connections;
-use crate::driver::{CloseReason, ListenerId};
-use crate::handover::{Released, Stage};
+use crate::close_reason::CloseReason;
+use crate::id::ListenerId;
+use crate::released::{Released, Stage};
 use crate::slot::{Due, Phase};
 
 impl Connections {

@@ -12,15 +12,28 @@ use std::ops::Range;
 
 use crate::accepts::Accepts;
 use crate::clock::Clock;
+use crate::close_reason::CloseReason;
 use crate::closing::ClosingList;
-use crate::driver::{Close, CloseReason, ConnectionId, DriverStats, ListenerId};
 use crate::error::NetError;
+use crate::id::{ConnectionId, ListenerId};
 use crate::limits::Limits;
 use crate::pool::Pool;
 use crate::slot::{Due, Phase, Slot};
+use crate::stats::DriverStats;
 
 /// Sends up to this length go before longer ones in the same flush. This is the length of about five responses.
 const SHORT_SEND_BYTES_MAX: usize = 512;
+
+/// How to end a connection.
+#[derive(Copy, Clone, Eq, PartialEq, Debug)]
+pub enum Close {
+    /// Sends what is queued, then shuts down our side. Then it discards what the peer still sends until the peer shuts
+    /// down its side, because closing with unread bytes would cause a reset, and the peer could lose our last message.
+    /// After [`Limits::close_wait_max`] the connection is reset.
+    AfterFlush,
+    /// Discards queued bytes and resets the connection. For a peer that must get nothing more.
+    Now,
+}
 
 /// The next step of a graceful close.
 #[derive(Copy, Clone, Eq, PartialEq, Debug)]

@@ -31,12 +31,11 @@
 //! depend only on its seed and the calls.
 
 mod calls;
-mod datagram;
+mod datagram_socket;
 mod link;
 mod pipe;
 mod stream;
 mod transport;
-mod watch;
 mod world;
 
 use std::io;
@@ -44,11 +43,11 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-pub use datagram::DatagramStats;
-pub(crate) use datagram::MemoryDatagramSocket;
+pub(crate) use datagram_socket::MemoryDatagramSocket;
 pub use link::Link;
 pub use stream::{MemoryListener, MemoryStream};
 pub use transport::MemoryDriver;
+pub use world::datagram::DatagramStats;
 use world::{Interceptor, World};
 
 /// Hosts, the links between them, and everything in flight. Clones are the same network.

@@ -4,7 +4,7 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use super::watch::Source;
+use super::world::watch::Source;
 use super::{MemoryListener, MemoryNetwork, MemoryStream};
 use crate::clock::Clock;
 use crate::error::NetError;

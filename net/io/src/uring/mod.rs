@@ -28,18 +28,20 @@ use crate::budget::{Budget, Budgets};
 use crate::clock::Clock;
 use crate::connections::{Connections, Settled};
 use crate::delivery::Delivery;
-use crate::driver::{ConnectionId, Driver, DriverStats, Handler, ListenerId};
+use crate::driver::{Driver, Handler};
 use crate::error::NetError;
+use crate::id::{ConnectionId, ListenerId};
 use crate::inbox::Inboxes;
 use crate::lending::Lender;
 use crate::limits::Limits;
-use crate::probe;
 use crate::slot::Phase;
 use crate::socket::{self, Mode};
+use crate::stats::DriverStats;
+use crate::unavailable;
 use crate::wait::WaitSet;
 
 use operation::{Kind, Outstanding, WAKE_SOURCES_MAX, operations_max};
-pub(crate) use ring::{Ring, SetupError};
+pub(crate) use ring::Ring;
 
 #[derive(Debug)]
 struct Listener {
@@ -99,7 +101,7 @@ impl UringDriver {
         limits.check()?;
         let operations = operations_max(limits.connections_max, limits.listeners_max);
         let ring = Ring::new(operations.next_power_of_two(), operations.next_power_of_two(), limits.shares_wait)
-            .map_err(|error| NetError::IoUring(probe::explain(&error)))?;
+            .map_err(|error| NetError::IoUring(unavailable::explain(&error)))?;
         let count = limits.connections_max as usize;
         let memory = Memory {
             connections: Connections::new(limits, Clock::system())?,

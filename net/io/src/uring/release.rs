@@ -9,10 +9,11 @@ use std::time::{Duration, Instant};
 
 use super::operation::{Kind, Outstanding};
 use super::{Listener, UringDriver, accepted_socket};
+use crate::close_reason::CloseReason;
 use crate::delivery::store;
-use crate::driver::{CloseReason, ListenerId};
 use crate::error::NetError;
 use crate::handover::{self, Handover, Sockets};
+use crate::id::ListenerId;
 use crate::slot::Phase;
 use crate::socket::{self, Mode};
 

@@ -11,6 +11,8 @@ use std::time::Duration;
 use io_uring::types::{CancelBuilder, Fd, Napi, SubmitArgs, Timespec};
 use io_uring::{EnterFlags, IoUring, Probe, cqueue, opcode, squeue};
 
+use crate::unavailable::SetupError;
+
 /// IORING_RECVSEND_POLL_FIRST: wait for readiness before the first try (Linux 5.19).
 const POLL_FIRST: u16 = 1;
 
@@ -37,15 +39,6 @@ impl std::fmt::Debug for Ring {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Ring").field("enters", &self.enters).finish_non_exhaustive()
     }
-}
-
-/// Why a ring cannot be used.
-#[derive(Debug)]
-pub(crate) enum SetupError {
-    /// `io_uring_setup` failed.
-    Setup(io::Error),
-    /// The kernel lacks an operation or feature.
-    Missing(&'static str),
 }
 
 impl Ring {

@@ -6,12 +6,13 @@ use super::appendage::{Block, ELEMENT_HEADER, LENGTH_FIELD};
 use super::option::{Encoding, OPTIONS, OptionTag};
 use super::outbound;
 use crate::Field;
-use crate::soup::{FRAME_HEADER_LENGTH, encode_sequenced_header};
+use crate::soup::{FRAME_HEADER_LENGTH, SERVER_FRAME_LENGTH_MAX, encode_sequenced_header};
 use lockstep_record::event::{self, Delivery, Event, OrderTerms, UserRef};
 use lockstep_record::{Part, Parts};
 
 /// Length of the longest message to a client: Replaced, with every option that a client can send.
 pub const OUTBOUND_LENGTH_MAX: usize = outbound::Replaced::FIXED_LENGTH + ECHO_LENGTH_MAX;
+const _: () = assert!(SERVER_FRAME_LENGTH_MAX >= FRAME_HEADER_LENGTH + OUTBOUND_LENGTH_MAX);
 /// Length of the longest message to a client, including the header of its sequenced data packet.
 pub const SEQUENCED_LENGTH_MAX: usize = FRAME_HEADER_LENGTH + OUTBOUND_LENGTH_MAX;
 

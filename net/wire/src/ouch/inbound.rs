@@ -3,12 +3,14 @@
 use super::appendage::{APPENDAGE_LENGTH_MAX, Appendage, Block, LENGTH_FIELD};
 use super::error::OuchError;
 use super::message::{direction, messages};
+use crate::soup::{CLIENT_FRAME_LENGTH_MAX, FRAME_HEADER_LENGTH};
 use crate::table::layout;
 use core::fmt;
 use lockstep_record::Price;
 
 /// Length of the longest message that a client may send.
 pub const INBOUND_LENGTH_MAX: usize = EnterOrder::FIXED_LENGTH + APPENDAGE_LENGTH_MAX;
+const _: () = assert!(CLIENT_FRAME_LENGTH_MAX >= FRAME_HEADER_LENGTH + INBOUND_LENGTH_MAX);
 
 const _: () = {
     let mut at = 0;

@@ -24,6 +24,7 @@ pub const LOGOUT_REQUEST: [u8; 3] = [0, 1, b'O'];
 pub const DEBUG_TEXT_LENGTH_MAX: usize = 320;
 /// Length of the longest debug packet, with its header.
 pub const DEBUG_PACKET_LENGTH_MAX: usize = FRAME_HEADER_LENGTH + DEBUG_TEXT_LENGTH_MAX;
+const _: () = assert!(SERVER_FRAME_LENGTH_MAX >= DEBUG_PACKET_LENGTH_MAX);
 
 #[inline(always)]
 fn write_header(out: &mut [u8], packet_type: u8, payload_length: usize) {

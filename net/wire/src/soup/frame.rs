@@ -5,7 +5,6 @@
 
 use super::login::{LOGIN_REQUEST_PAYLOAD, LoginRequest, pad_left};
 use super::number::{NUMBER_WIDTH, parse_number};
-use crate::ouch::{INBOUND_LENGTH_MAX, OUTBOUND_LENGTH_MAX};
 use thiserror::Error;
 
 /// Length of a packet's header: the length field and the type.
@@ -16,10 +15,7 @@ pub const CLIENT_FRAME_LENGTH_MAX: usize = 2048;
 /// Longest packet that this venue sends and that our client accepts, including its length field.
 pub const SERVER_FRAME_LENGTH_MAX: usize = 2048;
 
-const _: () = assert!(CLIENT_FRAME_LENGTH_MAX >= FRAME_HEADER_LENGTH + INBOUND_LENGTH_MAX);
 const _: () = assert!(CLIENT_FRAME_LENGTH_MAX >= LOGIN_REQUEST_FRAME_LENGTH);
-const _: () = assert!(SERVER_FRAME_LENGTH_MAX >= FRAME_HEADER_LENGTH + OUTBOUND_LENGTH_MAX);
-const _: () = assert!(SERVER_FRAME_LENGTH_MAX >= super::DEBUG_PACKET_LENGTH_MAX);
 
 /// Length of a Login Request packet, including the length field.
 pub const LOGIN_REQUEST_FRAME_LENGTH: usize = FRAME_HEADER_LENGTH + LOGIN_REQUEST_PAYLOAD;

@@ -1,6 +1,6 @@
 //! The running time of a nightly part, and what the part covered in it.
 
-use crate::nightly::fresh_seed;
+use crate::seed::fresh_seed;
 use crate::step::check_each;
 use anyhow::{Result, ensure};
 use std::cell::Cell;

@@ -5,7 +5,7 @@
 
 use crate::cargo::{dev_binary, dev_tests, release_binary, target_dir};
 use crate::step::{Outcome, Selection, Step, check_each, run_all, summarise};
-use crate::transcript::Transcript;
+use crate::transcript::{Transcript, expected_skips};
 use crate::{dist, lines, mutants, ratchet, sim, upgrade};
 use anyhow::{Result, ensure};
 use std::fs::File;
@@ -139,27 +139,6 @@ fn bypass(sh: &Shell) -> Result<()> {
     })?;
     ensure!(has_tests, "no test ran");
     Ok(())
-}
-
-/// The skips that this host explains: an older kernel, or no recorded market data.
-pub fn expected_skips(sh: &Shell) -> Result<Vec<&'static str>> {
-    let release = sh.read_file("/proc/sys/kernel/osrelease")?;
-    let mut numbers = release.split(|c: char| !c.is_ascii_digit()).map(str::parse::<u32>);
-    let (Some(Ok(major)), Some(Ok(minor))) = (numbers.next(), numbers.next()) else {
-        anyhow::bail!("cannot parse the kernel release `{release}`");
-    };
-    let mut skips = skips_of_kernel((major, minor));
-    if sh.var_os("LOCKSTEP_TEST_DATA").is_none() {
-        skips.push("LOCKSTEP_TEST_DATA is not set");
-    }
-    Ok(skips)
-}
-
-/// The skips of tests that need a later kernel than `version`.
-pub fn skips_of_kernel(version: (u32, u32)) -> Vec<&'static str> {
-    let skips = [((6, 6), "from Linux 6.6 on"), ((6, 9), "from Linux 6.9 on"), ((6, 15), "older than 6.15")];
-    let skips = skips.into_iter().filter(|(needed, _)| version < *needed);
-    skips.map(|(_, reason)| reason).collect()
 }
 
 fn release(sh: &Shell) -> Result<()> {

@@ -12,6 +12,7 @@ mod mutants;
 mod nightly;
 mod qemu;
 mod ratchet;
+mod seed;
 mod sim;
 mod step;
 mod transcript;

@@ -4,15 +4,17 @@
 
 use crate::budget::Budget;
 use crate::cargo::{Executable, dev_tests, release_binary, sim_executable};
-use crate::ci::{FIX_TRIAL, expected_skips, interop_python, run_interop, run_trial};
+use crate::ci::{FIX_TRIAL, interop_python, run_interop, run_trial};
+use crate::seed::fresh_seed;
 use crate::sim::Group;
 use crate::step::{Outcome, Selection, Step, summarise};
+use crate::transcript::expected_skips;
 use crate::{dist, fuzz, mutants, qemu, sim, upgrade};
 use Run::{Once, Repeated, Unbounded};
 use anyhow::{Context, Result, ensure};
 use clap::Args;
 use std::fmt;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 use xshell::{Shell, cmd};
 
 #[derive(Clone, Copy)]
@@ -101,11 +103,6 @@ fn run_part(sh: &Shell, part: &Step<Run>, minutes: Option<u32>, commit: &str) ->
         println!("| `{name}` | {commit} | {} s | {result}; ran {} |", budget.used.as_secs(), budget.coverage);
     }
     outcome
-}
-
-/// A seed that no earlier run had: the time in milliseconds.
-pub fn fresh_seed() -> Result<u64> {
-    Ok(SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis() as u64)
 }
 
 fn doc(sh: &Shell) -> Result<()> {

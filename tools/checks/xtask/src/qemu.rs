@@ -5,8 +5,7 @@
 //! static test binaries and the few tools that they run. `LOCKSTEP_QEMU_FILTER` selects tests by name.
 
 use crate::cargo::{Executable, dev_tests, profile_dir, target_dir};
-use crate::ci::skips_of_kernel;
-use crate::transcript::Transcript;
+use crate::transcript::{Transcript, skips_of_kernel};
 use anyhow::{Context, Result, ensure};
 use std::path::{Path, PathBuf};
 use xshell::{Shell, cmd};

@@ -3,7 +3,7 @@
 
 use crate::budget::Budget;
 use crate::cargo::{dev_binary, sim_executable};
-use crate::nightly::fresh_seed;
+use crate::seed::fresh_seed;
 use anyhow::{Context, Result, ensure};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

@@ -3,7 +3,7 @@
 use anyhow::{Context, Result, ensure};
 use std::io::{BufRead, BufReader};
 use std::process::Command;
-use xshell::Cmd;
+use xshell::{Cmd, Shell};
 
 /// The number of lines of its output that the error of a failed command has.
 const ERROR_LINES: usize = 15;
@@ -67,6 +67,27 @@ impl Transcript {
         let mut passed = self.0.lines().filter_map(|line| line.strip_prefix("test result: ok. "));
         passed.any(|counts| !counts.starts_with("0 "))
     }
+}
+
+/// The skips that this host explains: an older kernel, or no recorded market data.
+pub fn expected_skips(sh: &Shell) -> Result<Vec<&'static str>> {
+    let release = sh.read_file("/proc/sys/kernel/osrelease")?;
+    let mut numbers = release.split(|c: char| !c.is_ascii_digit()).map(str::parse::<u32>);
+    let (Some(Ok(major)), Some(Ok(minor))) = (numbers.next(), numbers.next()) else {
+        anyhow::bail!("cannot parse the kernel release `{release}`");
+    };
+    let mut skips = skips_of_kernel((major, minor));
+    if sh.var_os("LOCKSTEP_TEST_DATA").is_none() {
+        skips.push("LOCKSTEP_TEST_DATA is not set");
+    }
+    Ok(skips)
+}
+
+/// The skips of tests that need a later kernel than `version`.
+pub fn skips_of_kernel(version: (u32, u32)) -> Vec<&'static str> {
+    let skips = [((6, 6), "from Linux 6.6 on"), ((6, 9), "from Linux 6.9 on"), ((6, 15), "older than 6.15")];
+    let skips = skips.into_iter().filter(|(needed, _)| version < *needed);
+    skips.map(|(_, reason)| reason).collect()
 }
 
 /// The failed tests, each with the start of its panic message, and otherwise the last lines of `output`.

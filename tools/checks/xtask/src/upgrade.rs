@@ -1,8 +1,7 @@
 //! Builds other versions of the binary, and upgrades a cluster between each of them and this one (tools/cli/tests/processes/releases.rs).
 
 use crate::cargo::{host, target_dir};
-use crate::ci::expected_skips;
-use crate::transcript::Transcript;
+use crate::transcript::{Transcript, expected_skips};
 use anyhow::{Context, Result, ensure};
 use std::path::PathBuf;
 use xshell::{Shell, cmd};

@@ -20,7 +20,7 @@ pub struct CaptureArguments {
     #[arg(long, value_name = "PATH")]
     out: PathBuf,
     /// Stop after this time [default: when interrupted]
-    #[arg(long, value_name = "DURATION", value_parser = super::parse_timeout)]
+    #[arg(long, value_name = "DURATION", value_parser = crate::timeout::parse_timeout)]
     duration: Option<Duration>,
 }
 

@@ -1,5 +1,6 @@
 //! `lockstep cluster …`: status, leadership, membership and disaster recovery of a cluster.
 
+use super::change_deadline::ChangeDeadline;
 use super::connection::NodeConnection;
 use super::membership::{Membership, RejoinArguments};
 use super::{ClientOptions, append, confirm, execute, outcome, print, site, socket, table};
@@ -17,7 +18,7 @@ use lockstep_pipeline::journal::storage_code;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_storage::recovery::skip_while_stopped;
 use serde::Serialize;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 #[derive(Args)]
 pub struct ClusterArguments {
@@ -157,36 +158,6 @@ fn skip(options: &ClientOptions, connection: &mut NodeConnection<'_>, sequence: 
         Ok(()) => {
             print(options, &Skipped { skipped: sequence }, || format!("record {sequence} is skipped; start the node\n"))
         }
-    }
-}
-
-/// Interval between polls of a change in progress.
-pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// How long a change may take to be committed, unless `--timeout` is longer.
-const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
-
-/// The deadline of a change that needs only a commit, and no operator.
-pub(super) struct ChangeDeadline {
-    begun: Instant,
-    timeout: Duration,
-}
-
-impl ChangeDeadline {
-    pub fn new(options: &ClientOptions) -> Self {
-        Self { begun: Instant::now(), timeout: options.timeout.unwrap_or_default().max(CHANGE_TIMEOUT) }
-    }
-
-    /// Waits until the next poll is due.
-    pub fn pause(&self) -> Result<(), Fatal> {
-        if self.begun.elapsed() >= self.timeout {
-            let what = format!(
-                "cluster: a change was not committed within {:?}, and may still be; see `lockstep cluster status`, and repeat the command",
-                self.timeout
-            );
-            return Err(Fatal::new(ExitCode::Unconfirmed, what));
-        }
-        std::thread::sleep(POLL_INTERVAL);
-        Ok(())
     }
 }
 

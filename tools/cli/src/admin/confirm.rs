@@ -4,13 +4,14 @@
 
 use super::ClientOptions;
 use super::connection::{NodeConnection, not_found};
+use super::table::trade_text;
+use crate::prompt::{confirm_effect, is_terminal, is_yes, prompt};
 use lockstep_api::admin::protocol::{
     BookView, ClusterView, Command, FeatureView, FirmDetail, IdOrName, InstrumentDetail, LEVELS_MAX, MassCancel,
     SessionDetail, SessionView, ShowBook, ShowFirm, ShowInstrument, ShowSession, ShowTrade, StatusView, TradeView,
 };
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::notation::escaped;
-use std::io::{BufRead, IsTerminal, Write};
 
 /// Prompts before an irreversible command. Returns an error if it must not be sent.
 pub fn confirm(options: &ClientOptions, command: &Command, connection: &mut NodeConnection<'_>) -> Result<(), Fatal> {
@@ -31,11 +32,6 @@ pub fn confirm(options: &ClientOptions, command: &Command, connection: &mut Node
     confirm_effect(&preview)
 }
 
-/// Prompts before an irreversible action, which `preview` describes.
-pub fn confirm_effect(preview: &str) -> Result<(), Fatal> {
-    decide(preview, is_terminal(), prompt_effect)
-}
-
 /// Prompts before changes that were just shown.
 pub fn confirm_changes() -> Result<(), Fatal> {
     if is_terminal() && is_yes(&prompt("Apply these changes? [y/N] ")) {
@@ -43,40 +39,6 @@ pub fn confirm_changes() -> Result<(), Fatal> {
     }
     let what = "admin: nothing was done; answer y on a terminal, or add --yes to confirm";
     Err(Fatal::new(ExitCode::Usage, what))
-}
-
-/// Whether the session is interactive.
-pub fn is_terminal() -> bool {
-    std::io::stdin().is_terminal() && std::io::stderr().is_terminal()
-}
-
-fn decide(preview: &str, is_terminal: bool, prompt_effect: impl FnOnce(&str) -> String) -> Result<(), Fatal> {
-    if !is_terminal {
-        let what = format!("this cannot be undone: {preview}. Nothing was done; add --yes to confirm");
-        return Err(Fatal::new(ExitCode::Usage, what));
-    }
-    if is_yes(&prompt_effect(preview)) {
-        return Ok(());
-    }
-    Err(Fatal::new(ExitCode::Usage, "nothing was done"))
-}
-
-pub fn is_yes(input: &str) -> bool {
-    ["y", "yes"].contains(&input.trim().to_ascii_lowercase().as_str())
-}
-
-fn prompt_effect(preview: &str) -> String {
-    prompt(&format!("This cannot be undone: {preview}.\nProceed? [y/N] "))
-}
-
-/// Prompts on the terminal and returns the input. A read error yields an empty string, which does
-/// not confirm.
-pub fn prompt(message: &str) -> String {
-    let mut line = String::new();
-    eprint!("{message}");
-    let _ = std::io::stderr().flush();
-    let _ = std::io::stdin().lock().read_line(&mut line);
-    line.trim().to_owned()
 }
 
 /// The effect of a command in the current state. Without a preview here, the declared `effect` is used.
@@ -188,19 +150,6 @@ fn presence(node: u64, connection: &mut NodeConnection<'_>) -> Result<&'static s
     })
 }
 
-pub fn trade_text(trade: &TradeView) -> String {
-    format!(
-        "trade {}: {} {}, bought by {} of firm {}, sold by {} of firm {}",
-        trade.match_number,
-        trade.quantity,
-        escaped(&trade.symbol),
-        escaped(&trade.buyer.user),
-        escaped(&trade.buyer.firm_code),
-        escaped(&trade.seller.user),
-        escaped(&trade.seller.firm_code),
-    )
-}
-
 fn session(session: &IdOrName, connection: &mut NodeConnection<'_>) -> Result<SessionView, Fatal> {
     let found = connection.view::<SessionDetail>(Command::ShowSession(ShowSession { session: session.clone() }));
     Ok(found.map_err(not_found)?.session)
@@ -270,28 +219,4 @@ fn orders_in(symbol: &str, connection: &mut NodeConnection<'_>) -> Result<String
     let is_whole =
         levels().all(|level| level.orders.is_some()) && book.bids.len().max(book.asks.len()) < LEVELS_MAX as usize;
     Ok(if is_whole { counted.to_string() } else { format!("more than {counted}") })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Regression: `kill --venue`, typed into the wrong window, cancelled every order without a
-    /// prompt.
-    #[test]
-    fn only_a_yes_on_a_terminal_confirms() {
-        let never = |_: &str| unreachable!("prompted without a terminal");
-        let refused = decide("it cancels 7 orders", false, never).unwrap_err();
-        assert_eq!(refused.code, ExitCode::Usage);
-        for part in ["7 orders", "--yes", "Nothing was done"] {
-            assert!(refused.message.contains(part), "{refused}");
-        }
-        for input in ["y\n", " YES \n"] {
-            assert!(decide("", true, |_| input.to_owned()).is_ok(), "{input:?}");
-        }
-        for input in ["", "\n", "n\n", "yess\n", "\u{4}"] {
-            let refused = decide("", true, |_| input.to_owned()).unwrap_err();
-            assert_eq!(refused.code, ExitCode::Usage, "{input:?}");
-        }
-    }
 }

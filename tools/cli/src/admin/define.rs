@@ -28,7 +28,7 @@ impl Define {
             Self::Firm(define) => Some(AdminCommand::DefineFirm(define)),
             Self::Session { mut define, password_stdin } => {
                 if password_stdin {
-                    define.password_argon2id = Some(super::password::read_and_hash()?.into());
+                    define.password_argon2id = Some(crate::password::read_and_hash()?.into());
                 }
                 let only_id = DefineSession { id: define.id, ..DefineSession::default() };
                 (define != only_id).then_some(AdminCommand::DefineSession(define))

@@ -1,6 +1,6 @@
 //! `lockstep cluster add`, `replace` and `rejoin`: add nodes, print the command for each new machine, and wait for it.
 
-use super::cluster::{ChangeDeadline, POLL_INTERVAL};
+use super::change_deadline::{ChangeDeadline, POLL_INTERVAL};
 use super::connection::NodeConnection;
 use super::{ClientOptions, print, site, table};
 use crate::setup::join::command_line;

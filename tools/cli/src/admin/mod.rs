@@ -6,18 +6,18 @@
 
 mod apply;
 mod capture;
+mod change_deadline;
 
 mod cluster;
 
-pub mod confirm;
+mod confirm;
 mod connection;
 mod counters;
 mod define;
 mod feature;
 mod membership;
-pub mod outcome;
+mod outcome;
 mod pages;
-pub mod password;
 mod restart;
 mod rule;
 mod site;
@@ -33,6 +33,8 @@ pub use feature::FeatureArguments;
 pub use rule::RuleArguments;
 pub use upgrade::UpgradeArguments;
 
+use crate::password;
+use crate::timeout::parse_timeout;
 use clap::{Args, Subcommand};
 
 use connection::NodeConnection;
@@ -43,7 +45,6 @@ use lockstep_api::admin::protocol::{
     ShowFirm, ShowSession,
 };
 use lockstep_runtime::fatal::{ExitCode, Fatal};
-use lockstep_runtime::notation::parse_duration;
 use serde::Serialize;
 use std::cell::Cell;
 use std::path::PathBuf;
@@ -136,12 +137,6 @@ enum Subcommands {
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// A definition may have thousands of entries. A promotion probes the peers for up to 12 s, and may take effect until then.
 const LONG_TIMEOUT: Duration = Duration::from_secs(60);
-
-pub fn parse_timeout(text: &str) -> Result<Duration, String> {
-    let timeout = Duration::from_nanos(parse_duration(text).map_err(|e| e.to_string())?);
-    let is_some = !timeout.is_zero();
-    is_some.then_some(timeout).ok_or_else(|| "the duration must be greater than zero".to_owned())
-}
 
 pub fn run(arguments: &AdminArguments) -> Result<(), Fatal> {
     arguments.options.qualify_error(admin(arguments))

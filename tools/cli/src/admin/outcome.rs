@@ -5,6 +5,7 @@
 
 use super::table::{self, detail::labelled};
 use crate::journal::fields;
+use crate::output::counted;
 use clap::ValueEnum;
 use lockstep_api::admin::protocol::{
     AdminCommand, Applied, BalanceView, CommandResult, DefineSession, Disable, IdOrName, MassCancel, RecordOutcome,
@@ -337,11 +338,6 @@ fn value_name(value: &impl ValueEnum) -> String {
 
 fn milliseconds(ms: u64) -> String {
     duration(ms.saturating_mul(1_000_000))
-}
-
-/// `1 order`, `2 orders`.
-pub fn counted(count: u64, noun: &str) -> String {
-    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
 /// The fields that are set, such as `tick size 0.01`.

@@ -1,9 +1,9 @@
 //! `lockstep admin restart`: requests a restart, and waits for its outcome.
 
 use super::connection::NodeConnection;
-use super::{ClientOptions, print, table};
+use super::{ClientOptions, print};
 use crate::output::print_error;
-use crate::restart::MainProcess;
+use crate::restart::{MainProcess, summary};
 use lockstep_api::admin::protocol::{Command, RestartNode, RestartState, RestartStatus, RestartView};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::signals;
@@ -21,7 +21,7 @@ pub fn restart(
 ) -> Result<(), Fatal> {
     catch_signals()?;
     let (restart, outcome) = execute(connection, request)?;
-    print(options, &restart, || if outcome.is_ok() { table::restart(&restart) + "\n" } else { String::new() })?;
+    print(options, &restart, || if outcome.is_ok() { summary::restart(&restart) + "\n" } else { String::new() })?;
     outcome
 }
 
@@ -56,7 +56,10 @@ pub fn execute(
         if reported.elapsed() >= PROGRESS_INTERVAL {
             reported = Instant::now();
             let seconds = until.saturating_duration_since(reported).as_secs();
-            print_error(format_args!("waiting for at most {seconds} s more; last seen: {}", table::restart(&restart)));
+            print_error(format_args!(
+                "waiting for at most {seconds} s more; last seen: {}",
+                summary::restart(&restart)
+            ));
         }
         std::thread::sleep(POLL_INTERVAL);
         match connection.view(Command::ShowRestart) {
@@ -66,7 +69,7 @@ pub fn execute(
             Err(_) => connection.disconnect(),
         }
     }
-    let text = table::restart(&restart);
+    let text = summary::restart(&restart);
     let failure = match restart.state {
         RestartState::Done | RestartState::Checked => return Ok((restart, Ok(()))),
         state if state.is_outcome() => Fatal::new(ExitCode::CheckFailed, format!("admin: {text}")),

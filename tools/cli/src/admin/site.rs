@@ -1,10 +1,9 @@
 //! `lockstep cluster promote` and `lockstep cluster switch-site`: site failover and switchover.
 
-use super::confirm::{is_yes, prompt};
 use super::connection::NodeConnection;
 use super::table::site::{split_brain_warning, time_step};
 use super::{ClientOptions, print, table};
-use crate::admin::confirm::is_terminal;
+use crate::prompt::{is_terminal, is_yes, prompt};
 use lockstep_api::admin::protocol::{
     ClusterPolicy, ClusterView, Command, PromoteNode, PromotionView, Reply, Scope, StatusView, SwitchSite, SwitchView,
 };

@@ -3,10 +3,10 @@
 //! The running node executes the restart, and may be of a release without a shadow. So every check is made here, in the client.
 
 use super::connection::NodeConnection;
-use super::{ClientOptions, print, restart, table};
+use super::{ClientOptions, print, restart};
 use crate::config_file::ConfigFile;
 use crate::output::print_error;
-use crate::restart::{Binary, probation, shown};
+use crate::restart::{Binary, probation, shown, summary};
 use crate::shadow::{Report, ShadowOptions, open_metrics};
 use clap::Args;
 use lockstep_api::admin::protocol::{
@@ -106,18 +106,18 @@ pub fn upgrade(arguments: &UpgradeArguments) -> Result<(), Fatal> {
     await_other_restart(&mut node, &request(true), &sha256, &mut upgraded)?;
     check_leader_is_last(&mut node, &sha256, arguments.allow_leader)?;
     let earlier = leader_verdict(&mut node, &sha256);
-    earlier.iter().try_for_each(|verdict| say(table::probation(verdict) + "\n"))?;
+    earlier.iter().try_for_each(|verdict| say(summary::probation(verdict) + "\n"))?;
 
     // Only from here on can a failure leave the outcome unknown.
     let options = ClientOptions { note: Some(probation::note(arguments.leader_probation_ms)), ..client() };
     let mut node = NodeConnection::new(&options);
     let result = restart::execute(&mut node, request(arguments.dry_run)).and_then(|(restart, outcome)| {
-        let mut text = outcome.as_ref().map_or_else(|_| String::new(), |()| table::restart(&restart) + "\n");
+        let mut text = outcome.as_ref().map_or_else(|_| String::new(), |()| summary::restart(&restart) + "\n");
         let mut own = None;
         if outcome.is_ok() && !arguments.dry_run {
             own = node.view::<RestartStatus>(Command::ShowRestart).ok().and_then(|status| status.probation);
             match &own {
-                Some(verdict) => text += &(table::probation(verdict) + "\n"),
+                Some(verdict) => text += &(summary::probation(verdict) + "\n"),
                 None if earlier.is_none() => text += "it has not led on probation, so no verdict covers its order entry\n",
                 None => {}
             }

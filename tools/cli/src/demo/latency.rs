@@ -3,8 +3,10 @@
 //! It shows only the order of magnitude. For real measurements use `lockstep bench`, which has an
 //! open-loop load and a baseline.
 
+use lockstep_bench::load::error::LoadError;
+use lockstep_bench::load::options::{LoadOptions, Pace};
 use lockstep_bench::load::report::LoadReport;
-use lockstep_bench::load::run::{LoadError, LoadOptions, Pace, run};
+use lockstep_bench::load::run::run;
 use lockstep_bench::load::schedule::Profile;
 use lockstep_bench::load::stream::{Market, Mix};
 use lockstep_bench::measure::latency::Summary;

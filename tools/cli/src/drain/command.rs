@@ -2,8 +2,8 @@
 
 use super::control::{Responses, Upgrade};
 use super::{Directory, Response};
-use crate::admin::parse_timeout;
 use crate::output::print;
+use crate::timeout::parse_timeout;
 use clap::Args;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::notation::Table;

@@ -1,6 +1,6 @@
 //! `lockstep gateway upgrade`: makes the running gateway hand over to a new process.
 
-use crate::admin::parse_timeout;
+use crate::timeout::parse_timeout;
 use clap::Args;
 use lockstep_gateway_process::{Upgraded, request_upgrade};
 use lockstep_runtime::fatal::{ExitCode, Fatal};

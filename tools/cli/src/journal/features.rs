@@ -4,9 +4,10 @@
 
 mod row;
 
+use super::extent::Extent;
 use super::journal_dir::{self, ArchiveArguments};
 use super::output::Failure;
-use super::replay::{Extent, LogSink, replay};
+use super::replay::{LogSink, replay};
 use lockstep_control::admin::symbol_of;
 use lockstep_core::{CONFIRMATION_TIME, Feature, Guard, StateMachine, UnconfirmedChange};
 use lockstep_journal::BatchHeader;

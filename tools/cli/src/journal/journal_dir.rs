@@ -415,7 +415,7 @@ fn meta(storage: &LayeredStorage, segments: &[u64], findings: &mut Vec<Finding>)
     for &number in segments {
         let file = source.file(number).ok().flatten().unwrap_or_default();
         if let Ok(header) = SegmentHeader::decode(file)
-            && let Some(meta) = JournalMeta::of_segment(&header)
+            && let Some(meta) = header.journal_meta()
         {
             let message = format!("{error}; the identity is taken from segment {number}");
             findings.push(Finding::damage("meta", message).row("R13"));

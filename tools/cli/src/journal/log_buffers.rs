@@ -8,7 +8,7 @@
 use super::output::Failure;
 use crate::setup::set_aside::ASIDE;
 use clap::Args;
-use lockstep_journal::directory::{HardStateLoad, read_meta};
+use lockstep_journal::directory::{HardStateLoad, owner_exists, read_meta};
 use lockstep_journal::log_buffer::{DEFAULT_DIRECTORY, ObservedLogBuffer, PreviousLogBuffer, list};
 use lockstep_journal::storage::DirectStorage;
 use lockstep_journal::{LogBufferError, LogBufferId};
@@ -50,7 +50,7 @@ impl Use {
         if matches!(locked, Err(LogBufferError::Locked { .. })) {
             return Self::Running;
         }
-        if !buffer.owner().exists() {
+        if !owner_exists(&buffer.owner()) {
             return if is_set_aside(buffer) { Self::SetAside } else { Self::Orphaned };
         }
         match named_by(buffer) {
@@ -92,7 +92,7 @@ fn is_set_aside(buffer: &ObservedLogBuffer) -> bool {
     aside.any(|entry| {
         let mut owner = buffer.owner();
         owner.directory = entry.path();
-        owner.exists()
+        owner_exists(&owner)
     })
 }
 

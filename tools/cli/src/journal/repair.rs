@@ -10,7 +10,7 @@ use super::journal_dir::{self, OpenedJournal};
 use super::log_end;
 use super::output::{Failure, row};
 use super::walk::{Location, Visitor, walk};
-use crate::admin::confirm::confirm_effect;
+use crate::prompt::confirm_effect;
 use clap::Args;
 use lockstep_journal::directory::{AcknowledgementPolicy, JournalDirectory, OpenOptions};
 use lockstep_journal::journal::take_log_buffer;

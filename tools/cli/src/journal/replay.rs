@@ -1,15 +1,13 @@
-//! `lockstep journal replay`: computes the state at the end of the log or at any sequence.
+//! Applies a log to a new state machine, for every command that needs the state or the events of a journal.
 
-use super::arguments::JournalArguments;
-use super::journal_dir::{ArchiveArguments, OpenedJournal};
+use super::extent::Extent;
+use super::journal_dir::OpenedJournal;
 use super::log_end::{self, LogEnd, Outcome};
 use super::output::Failure;
 use super::progress::Progress;
-use super::replay_report::Report;
 use super::start;
 use super::stream_hash::StreamHashes;
 use crate::output::print_error;
-use clap::{Args, ValueEnum};
 use lockstep_core::StateMachine;
 use lockstep_feed::{Checkpoint, Discard, Feed};
 use lockstep_journal::reader::ReadOptions;
@@ -19,71 +17,12 @@ use lockstep_pipeline::journal::read_fatal;
 use lockstep_record::Record;
 use lockstep_record::event::{EventSink, NullSink};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
-use lockstep_runtime::notation::utc::{self, Utc};
+use lockstep_runtime::notation::utc::Utc;
 use lockstep_storage::replay::Replayer;
-use std::io::Write;
 use std::time::Duration;
 
 /// Number of batches between progress updates.
 const BATCHES_PER_TICK: u64 = 4096;
-
-#[derive(Args)]
-pub struct ReplayArguments {
-    #[command(flatten)]
-    journal: JournalArguments,
-    #[command(flatten)]
-    pub extent: Extent,
-    /// Print one JSON object
-    #[arg(long)]
-    pub json: bool,
-    /// Details to add to the summary, separated by commas
-    #[arg(long, value_name = "WHAT", value_delimiter = ',')]
-    show: Vec<Detail>,
-    #[command(flatten)]
-    archive: ArchiveArguments,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum Detail {
-    /// The price levels of every instrument
-    Books,
-    /// Every open order
-    Orders,
-    /// Every session, with its next outbound sequence number
-    Sessions,
-    /// Length and SHA-256 of the day's outbound streams, regenerated from the log
-    Streams,
-}
-
-impl ReplayArguments {
-    pub fn shows(&self, detail: Detail) -> bool {
-        self.show.contains(&detail)
-    }
-}
-
-/// How much of the log is replayed.
-#[derive(Args, Clone, Copy, Default, Debug)]
-pub struct Extent {
-    /// Stop after this sequence number, even in the middle of a batch
-    #[arg(long, value_name = "SEQ")]
-    pub until: Option<u64>,
-    /// Stop after the last batch at or before this time: UTC as 2026-01-02T09:30:00.5Z, or ns since the Unix epoch
-    #[arg(long, value_name = "TIME", value_parser = utc::parse)]
-    pub until_time: Option<Utc>,
-    /// Stop after this batch.
-    #[arg(skip)]
-    pub until_index: Option<u64>,
-    /// Also apply the tail of a cluster node's log that is not known to be committed.
-    #[arg(skip)]
-    pub with_uncommitted: bool,
-    /// Ignore batches that are only in the log buffer
-    #[arg(long)]
-    pub segments_only: bool,
-    /// Start from the snapshot with this batch index [default: the start of the log, or the oldest usable snapshot if
-    /// the log was trimmed]
-    #[arg(long, value_name = "INDEX")]
-    pub from_snapshot: Option<u64>,
-}
 
 /// Receives the events of a replay, and their location in the log.
 pub trait LogSink: EventSink {
@@ -128,37 +67,6 @@ impl LogSink for StreamHashes {
     fn begin(&mut self, machine: &StateMachine) -> Result<(), Failure> {
         self.is_partial = machine.day().open;
         Ok(())
-    }
-}
-
-pub fn run(arguments: &ReplayArguments, out: &mut impl Write) -> Result<(), Failure> {
-    let opened = open(arguments)?;
-    let (replayed, streams) = if arguments.shows(Detail::Streams) {
-        let (replayed, streams) = replay(&opened, &arguments.extent, StreamHashes::default())?;
-        if streams.is_partial {
-            let message = "`--show streams` needs the log from the start of the day, but the replay starts later: \
-                        restore earlier segments, or omit --from-snapshot";
-            return Err(Failure::new(ExitCode::Usage, message));
-        }
-        (replayed, Some(streams))
-    } else {
-        (replay(&opened, &arguments.extent, NullSink)?.0, None)
-    };
-    let report = Report { arguments, opened: &opened, replayed: &replayed, streams: streams.as_ref() };
-    report.print(out)?;
-    out.flush()?;
-    replayed.result(&arguments.extent).map_err(Failure::from)
-}
-
-/// Opens the journal. The final state can be computed from any snapshot. An earlier state, or a
-/// day's streams, may need the archived part.
-fn open(arguments: &ReplayArguments) -> Result<OpenedJournal, Failure> {
-    let extent = &arguments.extent;
-    let needs_begin = arguments.shows(Detail::Streams) || extent.until.is_some() || extent.until_time.is_some();
-    if needs_begin || arguments.archive.is_named() {
-        arguments.journal.open_with_archive(&arguments.archive)
-    } else {
-        arguments.journal.open()
     }
 }
 

@@ -4,8 +4,9 @@ use super::fields::{text, trimmed};
 use super::journal_dir::OpenedJournal;
 use super::output::{Failure, per_second, row};
 use super::readable::decimals;
-use super::replay::{Detail, ReplayArguments, Replayed};
+use super::replay::Replayed;
 use super::stream_hash::StreamHashes;
+use clap::ValueEnum;
 use lockstep_core::StateMachine;
 use lockstep_core::inspect::{InstrumentView, LevelView, OrderView, SessionView};
 use lockstep_record::Side;
@@ -16,8 +17,21 @@ use lockstep_runtime::notation::utc::Utc;
 use serde_json::{Value, json};
 use std::io::Write;
 
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum Detail {
+    /// The price levels of every instrument
+    Books,
+    /// Every open order
+    Orders,
+    /// Every session, with its next outbound sequence number
+    Sessions,
+    /// Length and SHA-256 of the day's outbound streams, regenerated from the log
+    Streams,
+}
+
 pub struct Report<'a> {
-    pub arguments: &'a ReplayArguments,
+    pub is_json: bool,
+    pub details: &'a [Detail],
     pub opened: &'a OpenedJournal,
     pub replayed: &'a Replayed,
     pub streams: Option<&'a StreamHashes>,
@@ -25,18 +39,18 @@ pub struct Report<'a> {
 
 impl Report<'_> {
     pub fn print(&self, out: &mut impl Write) -> Result<(), Failure> {
-        if self.arguments.json {
+        if self.is_json {
             writeln!(out, "{}", self.to_json())?;
             return Ok(());
         }
         self.print_state(out)?;
-        if self.arguments.shows(Detail::Sessions) {
+        if self.details.contains(&Detail::Sessions) {
             self.print_sessions(out)?;
         }
-        if self.arguments.shows(Detail::Books) {
+        if self.details.contains(&Detail::Books) {
             self.print_books(out)?;
         }
-        if self.arguments.shows(Detail::Orders) {
+        if self.details.contains(&Detail::Orders) {
             self.print_orders(out)?;
         }
         self.print_streams(out)
@@ -220,7 +234,7 @@ impl Report<'_> {
     fn to_json(&self) -> Value {
         let (replayed, machine) = (self.replayed, self.machine());
         let day = machine.day();
-        let (arguments, counters) = (self.arguments, machine.counters());
+        let counters = machine.counters();
         let mut object = json!({
             "journal": self.opened.directory.display().to_string(),
             "batches": replayed.batches,
@@ -256,13 +270,13 @@ impl Report<'_> {
             "records_per_second": self.speed(),
         });
         let mut put = |name: &str, value: Vec<Value>| object[name] = value.into();
-        if arguments.shows(Detail::Sessions) {
+        if self.details.contains(&Detail::Sessions) {
             put("sessions", machine.sessions().map(session_json).collect());
         }
-        if arguments.shows(Detail::Books) {
+        if self.details.contains(&Detail::Books) {
             put("books", machine.instruments().map(|i| self.book_json(&i)).collect());
         }
-        if arguments.shows(Detail::Orders) {
+        if self.details.contains(&Detail::Orders) {
             let json = |(symbol, order): (_, OrderView)| {
                 with_decimals(order_json(symbol, &order), self.scale(order.instrument))
             };

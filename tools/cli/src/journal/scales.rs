@@ -2,9 +2,9 @@
 //! id, by symbol, or only through one of its orders.
 
 use super::cursor::Cursor;
+use super::extent::Extent;
 use super::filter::{instrument_of, key};
 use super::journal_dir::OpenedJournal;
-use super::replay::Extent;
 use super::start::{self, newest_snapshot};
 use lockstep_feed::ledger::Ledger;
 use lockstep_journal::BatchHeader;

@@ -1,9 +1,10 @@
 //! `lockstep snapshot list | verify | show | take`: works with the snapshots of a journal.
 
 use super::arguments::JournalArguments;
+use super::extent::Extent;
 use super::journal_dir::OpenedJournal;
 use super::output::{Failure, row};
-use super::replay::{Extent, replay};
+use super::replay::replay;
 use clap::{Args, Subcommand};
 use lockstep_api::admin::client::{AdminClient, ClientError};
 use lockstep_api::admin::protocol::{Command, ShowSnapshot, SnapshotState, SnapshotView};

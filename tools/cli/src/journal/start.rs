@@ -1,8 +1,8 @@
 //! Decides where a replay begins: at the beginning of the log, or after a snapshot.
 
+use super::extent::Extent;
 use super::journal_dir::OpenedJournal;
 use super::output::Failure;
-use super::replay::Extent;
 use lockstep_core::{Capacity, StateMachine};
 use lockstep_feed::Checkpoint;
 use lockstep_journal::LogTail;

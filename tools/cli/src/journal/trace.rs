@@ -7,13 +7,14 @@
 
 use super::arguments::JournalArguments;
 use super::event_fields::{event_fields, event_name};
+use super::extent::Extent;
 use super::fields;
 use super::filter::key;
 use super::journal_dir::ArchiveArguments;
 use super::output::Failure;
 use super::readable::{decimals, field};
 use super::record_line::RecordLine;
-use super::replay::{Extent, LogSink, replay};
+use super::replay::{LogSink, replay};
 use super::scales::scale_of_record;
 use clap::Args;
 use lockstep_core::StateMachine;

@@ -2,18 +2,19 @@
 //! covers.
 
 use super::arguments::JournalArguments;
+use super::extent::Extent;
 use super::finding::{Finding, Severity};
 use super::integrity::{Integrity, LAST_SEAL, SealArguments};
 use super::journal_dir::{ArchiveArguments, OpenedJournal};
 use super::log_end::{self, LogEnd, Outcome};
 use super::output::{Failure, per_second, row};
 use super::progress::Progress;
-use super::replay::Extent;
 use super::start;
 use super::walk::{Break, Location, SegmentFile, Visitor, walk};
 use clap::Args;
 use lockstep_journal::directory::refuse_unfinished;
 use lockstep_journal::reader::EndReason;
+use lockstep_journal::segment::SegmentHeader;
 use lockstep_journal::{BLOCK_LENGTH, BatchView, LogTail};
 use lockstep_pipeline::journal::directory_fatal;
 use lockstep_record::Record;
@@ -287,7 +288,7 @@ impl Visitor for Check {
             let finding = Finding::damage("segment_length", message).row("R12");
             self.find(finding.at(file.number, file.length.min(file.expected_length)));
         }
-        let expected = self.meta.segment_header(file.number);
+        let expected = SegmentHeader::new(&self.meta, file.number);
         match file.header {
             Ok(header) => {
                 let ours = (header.cluster_id, header.journal_id, header.number, header.data_length)

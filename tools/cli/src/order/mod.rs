@@ -10,8 +10,9 @@ mod terms;
 
 pub use reply::{cancel_reason, reject_reason};
 
-use crate::admin::{parse_timeout, password};
 use crate::config_file::ConfigFile;
+use crate::password;
+use crate::timeout::parse_timeout;
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use clap::{Args, Subcommand};
 use link::Link;

@@ -12,6 +12,7 @@ mod binary;
 pub mod probation;
 mod record;
 mod request;
+pub mod summary;
 mod supervisor;
 mod verdict;
 

@@ -4,7 +4,7 @@
 
 use super::binary::{Binary, shown};
 use super::probation;
-use super::{CANDIDATE_VARIABLE, PRIVILEGED, SUPERVISOR_VARIABLE, record};
+use super::{CANDIDATE_VARIABLE, PRIVILEGED, SUPERVISOR_VARIABLE, record, summary};
 use crate::journal::snapshots::await_snapshot;
 use lockstep_api::admin::client::{AdminClient, ClientError};
 use lockstep_api::admin::protocol::{
@@ -144,7 +144,7 @@ impl NodeRestarter {
     }
 
     fn publish(&self, restart: RestartView) {
-        event_log::print(&format!("restart: {}", crate::admin::table::restart(&restart)));
+        event_log::print(&format!("restart: {}", summary::restart(&restart)));
         *self.lock() = Some(restart);
     }
 
@@ -239,7 +239,7 @@ impl NodeRestarter {
         let Some(duration) = probation::requested(restart).filter(|_| is_pending) else { return };
         let verdict = probation::run(&self.config, &self.socket, self.node, duration);
         if let Some(verdict) = &verdict {
-            event_log::print(&format!("restart: {}", crate::admin::table::probation(verdict)));
+            event_log::print(&format!("restart: {}", summary::probation(verdict)));
         }
         let state = verdict.map_or(ProbationState::NotNeeded, ProbationState::Passed);
         *self.probation.lock().unwrap_or_else(PoisonError::into_inner) = state;

@@ -14,7 +14,7 @@ use lockstep_api::config::{ClusterIds, ClusterNode, Config, journal_directory};
 use lockstep_runtime::fatal::Fatal;
 use std::fmt::Write;
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// With the node itself, `cluster.nodes` is then full. The node learns the other addresses from its peers.
 const PEERS_MAX: usize = 6;
@@ -97,7 +97,8 @@ pub fn command_line(node: u64, previous: Option<u64>, view: &JoinView) -> String
     format!("{line} --cluster-id {}", view.cluster)
 }
 
-pub fn run(arguments: &JoinArguments) -> Result<(), Fatal> {
+/// Writes the node's files. Returns the path of its configuration if this process is to run the node.
+pub fn configure(arguments: &JoinArguments) -> Result<Option<PathBuf>, Fatal> {
     let path = if arguments.system {
         arguments.config.named().unwrap_or(system::CONFIG.into())
     } else {
@@ -106,9 +107,9 @@ pub fn run(arguments: &JoinArguments) -> Result<(), Fatal> {
     announce_target(&path);
     print(&prepare(arguments, &path, &mut || Ok(()))?)?;
     if arguments.no_start || system::is_service(&Config::load(&path)?) {
-        return Ok(());
+        return Ok(None);
     }
-    crate::serve::serve(&crate::serve::ServeArguments::of_file(path))
+    Ok(Some(path))
 }
 
 /// Writes the node's files, and returns a summary. `before_step` runs before each change; an error from it simulates a

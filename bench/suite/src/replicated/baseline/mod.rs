@@ -138,7 +138,8 @@ fn limits() -> Limits {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::load::run::{LoadOptions, Pace, run};
+    use crate::load::options::{LoadOptions, Pace};
+    use crate::load::run::run;
     use lockstep_journal::segment::segment_name;
     use lockstep_testkit::venue::START_MAX;
     use lockstep_wire::soup::Login;

@@ -228,7 +228,7 @@ fn r20_a_misdirected_header_is_rewritten_but_another_segment_is_refused() {
     let good = crashed.storage.get(&name).unwrap();
     let with = |header: SegmentHeader, data: &[u8]| [&header.encode(), data].concat();
     for found in [0, 7] {
-        crashed.storage.put(&name, &with(meta.segment_header(found), &good[4096..]));
+        crashed.storage.put(&name, &with(SegmentHeader::new(meta, found), &good[4096..]));
         let recovery = crashed.recover_and_apply(None);
         assert!(recovery.findings.contains(&Finding::SegmentHeaderMisdirected { segment: 1, found }));
         assert_eq!(recovery.tail.index, 12);
@@ -236,8 +236,8 @@ fn r20_a_misdirected_header_is_rewritten_but_another_segment_is_refused() {
     }
     let other = JournalMeta { journal_id: crate::JournalId([8; 16]), ..*meta };
     let earlier = crashed.storage.get(&segment_name(0)).unwrap();
-    let prepared = with(meta.segment_header(2), &vec![0; DATA as usize]);
-    for bytes in [with(other.segment_header(1), &good[4096..]), earlier, prepared] {
+    let prepared = with(SegmentHeader::new(meta, 2), &vec![0; DATA as usize]);
+    for bytes in [with(SegmentHeader::new(&other, 1), &good[4096..]), earlier, prepared] {
         crashed.storage.put(&name, &bytes);
         assert_eq!(crashed.recover(None), Err(RecoveryError::ForeignSegment { segment: 1 }));
     }

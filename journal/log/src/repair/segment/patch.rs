@@ -1,12 +1,13 @@
 //! The verified bytes that are to replace damaged parts of a segment, and how they are written.
 
+use crate::aligned::AlignedBuffer;
 use crate::directory::JournalMeta;
 use crate::pace::CHUNK_LENGTH;
 use crate::position::BLOCK_LENGTH;
 use crate::repair::{RepairError, Window};
 use crate::seal::{Hash, SealKind, read_seals};
 use crate::segment::segment_file_length;
-use crate::storage::{AlignedBuffer, Storage, StorageError, StorageFile, WriteMode, remove_file, unreadable_error};
+use crate::storage::{Storage, StorageError, StorageFile, WriteMode, remove_file, unreadable_error};
 use sha2::{Digest, Sha256};
 
 /// Bytes with their offsets in the file, ascending and without overlap. They are in memory until the whole segment has verified.

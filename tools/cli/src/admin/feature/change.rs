@@ -1,10 +1,11 @@
 //! Commands that change features. They preview the affected live orders, and prompt before
 //! irreversible steps.
 
-use crate::admin::confirm::{confirm_effect, describe_finalise, is_terminal, is_yes, prompt};
+use crate::admin::confirm::describe_finalise;
 use crate::admin::connection::NodeConnection;
 use crate::admin::{ClientOptions, print, table, with_verification_hint};
 use crate::output::print_error;
+use crate::prompt::{confirm_effect, is_terminal, is_yes, prompt};
 use lockstep_api::admin::protocol::{
     Command, CommandResult, ConfirmFeature, FeatureChecked, FeatureOperators, FeatureOrders, FeatureValue,
     PendingAction, PendingChange, RecordOutcome, Reply, RevertFeature, RuleView, ShowFeatureOrders, UnexpectedReply,

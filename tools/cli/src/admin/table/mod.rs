@@ -7,9 +7,10 @@ pub mod feature;
 pub mod rule;
 pub mod site;
 
+use crate::restart::summary;
 use lockstep_api::admin::protocol::{
     BookView, CapacityView, CommandResult, CounterView, DayView, FeedState, FeedView, FirmView, InstrumentView,
-    LevelView, OrderView, ProbationView, RecordOutcome, Reply, RestartState, RestartView, SessionView, StatusView,
+    LevelView, OrderView, RecordOutcome, Reply, RestartState, RestartView, SessionView, StatusView, TradeView,
     TransferView,
 };
 use lockstep_runtime::fatal::{ExitCode, Fatal};
@@ -45,14 +46,14 @@ pub fn render(reply: &Reply) -> String {
         Reply::Accounts(list) => detail::balances(list),
         Reply::StoredTransfer(view) => detail::stored_transfer(view),
         Reply::Statistics(list) => detail::statistics(list),
-        Reply::Trade(view) => super::confirm::trade_text(view) + "\n",
+        Reply::Trade(view) => trade_text(view) + "\n",
         Reply::RestartStatus(status) => {
             let mut rows = vec![("ready", yes(status.ready))];
             rows.push(("last restart", status.last.as_ref().map_or("none".to_owned(), past_restart)));
             let requested =
                 |it: &RestartView| format!("{} by {}", Utc(it.id.saturating_mul(1_000_000)), escaped(&it.by));
             rows.extend(status.last.as_ref().map(|it| ("requested", requested(it))));
-            rows.extend(status.probation.as_ref().map(|it| ("probation", probation(it))));
+            rows.extend(status.probation.as_ref().map(|it| ("probation", summary::probation(it))));
             pairs(&rows)
         }
         Reply::Bypass(view) => bypass::status(view),
@@ -66,51 +67,25 @@ pub fn render(reply: &Reply) -> String {
     }
 }
 
-/// The state of a restart, on one line.
-pub fn restart(restart: &RestartView) -> String {
-    let text = |it: &Option<String>| escaped(it.as_deref().unwrap_or("unknown")).into_owned();
-    let (new, previous) = (text(&restart.version), text(&restart.previous_version));
-    // The node has escaped it.
-    let reason = restart.reason.as_deref().unwrap_or("unknown");
-    let binary = escaped(&restart.binary);
-    match restart.state {
-        RestartState::Checking => format!("checking {binary}"),
-        RestartState::Starting if restart.reason.is_some() => {
-            format!("the restart with {binary} was interrupted, and the node is rejoining")
-        }
-        RestartState::Starting => {
-            format!("replacing {previous} with {binary}, {new}, which must rejoin and pass its probation")
-        }
-        RestartState::RollingBack => {
-            format!("{binary} failed to start: {reason}; starting {previous} again")
-        }
-        RestartState::Checked => {
-            format!("the node could restart with {binary}, {new}; nothing was changed")
-        }
-        RestartState::Refused => format!("refused, and the node keeps running: {reason}"),
-        RestartState::Done => format!("the node runs {binary}, {new}"),
-        RestartState::RolledBack => {
-            format!("{binary} failed to start: {reason}; {previous} runs again")
-        }
-        RestartState::Interrupted => format!(
-            "the node was stopped or killed during its restart with {binary}, and runs the binary with which it was started since"
-        ),
-    }
-}
-
-/// The verdict of a probation as the leader, on one line.
-pub fn probation(ProbationView { leader, previous }: &ProbationView) -> String {
+pub fn trade_text(trade: &TradeView) -> String {
     format!(
-        "the new binary has passed its probation as the leader: the verdict rests on {} orders, of which {} failed ({} of {} before)",
-        leader.orders, leader.failed, previous.failed, previous.orders
+        "trade {}: {} {}, bought by {} of firm {}, sold by {} of firm {}",
+        trade.match_number,
+        trade.quantity,
+        escaped(&trade.symbol),
+        escaped(&trade.buyer.user),
+        escaped(&trade.buyer.firm_code),
+        escaped(&trade.seller.user),
+        escaped(&trade.seller.firm_code),
     )
 }
 
-/// Like [`restart`], but an outcome does not claim what runs now: the service may have started another binary since.
+/// Like [`summary::restart`], but an outcome does not claim what runs now: the service may have started another binary
+/// since.
 fn past_restart(last: &RestartView) -> String {
     let (binary, reason) = (escaped(&last.binary), last.reason.as_deref().unwrap_or("unknown"));
     let outcome = match last.state {
-        RestartState::Checking | RestartState::Starting | RestartState::RollingBack => return restart(last),
+        RestartState::Checking | RestartState::Starting | RestartState::RollingBack => return summary::restart(last),
         RestartState::Checked => return format!("a dry run with {binary} passed"),
         RestartState::Refused => return format!("refused: {reason}"),
         RestartState::Done => {

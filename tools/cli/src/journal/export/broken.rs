@@ -2,9 +2,10 @@
 //!
 //! The replay continues beyond the selection while one of its trades can still be broken.
 
+use super::super::extent::Extent;
 use super::super::journal_dir::OpenedJournal;
 use super::super::output::Failure;
-use super::super::replay::{Extent, LogSink, replay};
+use super::super::replay::{LogSink, replay};
 use super::rows::Broken;
 use super::selection::{Day, Selection};
 use lockstep_core::StateMachine;

@@ -12,9 +12,10 @@ mod selection;
 mod table;
 
 use super::arguments::JournalArguments;
+use super::extent::Extent;
 use super::journal_dir::ArchiveArguments;
 use super::output::{Failure, row};
-use super::replay::{Extent, Replayed, replay};
+use super::replay::{Replayed, replay};
 use crate::output::write_code;
 use clap::{Args, ValueEnum};
 use lockstep_runtime::fatal::ExitCode;

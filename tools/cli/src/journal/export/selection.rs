@@ -2,9 +2,10 @@
 //!
 //! A trading day lasts from its opening or roll to the next one, so the exports of consecutive days have every row once.
 
+use super::super::extent::Extent;
 use super::super::journal_dir::OpenedJournal;
 use super::super::output::Failure;
-use super::super::replay::{Extent, replay};
+use super::super::replay::replay;
 use super::super::start::{from_snapshot, newest_snapshot};
 use clap::Args;
 use lockstep_core::StateMachine;

@@ -10,9 +10,10 @@ mod observer;
 mod report;
 mod tally;
 
+use super::extent::Extent;
 use super::journal_dir::{self, ArchiveArguments, OpenedJournal};
 use super::output::Failure;
-use super::replay::{Extent, LogSink, replay};
+use super::replay::{LogSink, replay};
 use super::start;
 use change::Wanted;
 pub use change::parse_setting;

@@ -6,7 +6,6 @@ use lockstep_cluster::fencing::{marker, timeline};
 use lockstep_journal::directory::{HardStateFile, JournalMeta, read_meta};
 use lockstep_journal::storage::DirectStorage;
 use lockstep_runtime::fatal::ExitCode;
-use std::path::PathBuf;
 use tempfile::TempDir;
 
 const OLD_FILE: &str = r#"# A comment of the operator.

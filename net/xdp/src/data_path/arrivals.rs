@@ -4,7 +4,7 @@
 //! It must never lose a frame that it has read, except damaged and forged ones, and must keep those of one connection in
 //! order. So a frame that has to wait makes the later ones of its connection wait, too, but not those of other connections.
 
-use crate::data_path::{DataPath, Entry, State};
+use super::{DataPath, Entry, State};
 use crate::frame::{self, FallbackReason, Tuple, Unusual};
 use crate::queue::Received;
 use lockstep_net::Handler;

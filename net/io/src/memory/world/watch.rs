@@ -4,12 +4,12 @@
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 
-use super::world::{EndId, State, World};
+use super::{EndId, State, World};
 use crate::transport::Event;
 
 /// A driver's registration of a socket.
 #[derive(Copy, Clone, Debug)]
-pub(super) struct Watch {
+pub(in crate::memory) struct Watch {
     queue: usize,
     /// The event that was not read yet. If there is one, the socket is in the queue.
     pending: Option<Event>,
@@ -18,13 +18,13 @@ pub(super) struct Watch {
 
 /// A socket that a driver can register.
 #[derive(Copy, Clone, Eq, PartialEq, Debug)]
-pub(super) enum Source {
+pub(in crate::memory) enum Source {
     End(EndId),
     Listener(SocketAddr),
 }
 
 impl World {
-    pub(super) fn new_queue(&mut self) -> usize {
+    pub(in crate::memory) fn new_queue(&mut self) -> usize {
         self.queues.push(VecDeque::new());
         self.queues.len() - 1
     }
@@ -37,7 +37,7 @@ impl World {
     }
 
     /// Adds a change to the driver's event for this socket.
-    pub(super) fn signal(&mut self, source: Source, readable: bool, writable: bool, ended: bool) {
+    pub(in crate::memory) fn signal(&mut self, source: Source, readable: bool, writable: bool, ended: bool) {
         let Some(watch) = self.watch_of(source) else {
             return;
         };
@@ -53,7 +53,7 @@ impl World {
         }
     }
 
-    pub(super) fn next_event_of(&mut self, queue: usize) -> Option<Event> {
+    pub(in crate::memory) fn next_event_of(&mut self, queue: usize) -> Option<Event> {
         loop {
             let source = self.queues[queue].pop_front()?;
             let event = self.watch_of(source).and_then(|watch| watch.pending.take());
@@ -64,7 +64,7 @@ impl World {
         }
     }
 
-    pub(super) fn watch(&mut self, source: Source, queue: usize, token: u64) {
+    pub(in crate::memory) fn watch(&mut self, source: Source, queue: usize, token: u64) {
         let watch = Some(Watch { queue, pending: None, token });
         match source {
             Source::Listener(address) => {

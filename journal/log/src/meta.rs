@@ -3,7 +3,6 @@
 use crate::header_block::{self, HeaderBlockError, Prefix};
 use crate::position::{BLOCK_LENGTH, SEGMENT_DATA_LENGTH_DEFAULT};
 use crate::position::{SEGMENT_DATA_LENGTH_MAX, SEGMENT_DATA_LENGTH_MIN};
-use crate::segment::SegmentHeader;
 use crate::{Checksum, ClusterId, JournalId, TimelineId};
 use std::io;
 use std::mem::offset_of;
@@ -70,7 +69,7 @@ const _: () = assert!(size_of::<RawMeta>() == 128);
 const _: () = assert!(offset_of!(RawMeta, checksum) == header_block::CHECKSUM);
 
 impl JournalMeta {
-    pub(super) fn new(options: &FormatOptions) -> Self {
+    pub(crate) fn new(options: &FormatOptions) -> Self {
         Self {
             cluster_id: options.cluster_id,
             journal_id: options.journal_id,
@@ -91,25 +90,7 @@ impl JournalMeta {
         }
     }
 
-    /// The identity of the journal that prepared a segment. The time of formatting is unknown. `None`: the segment's length is invalid.
-    pub fn of_segment(header: &SegmentHeader) -> Option<Self> {
-        let SegmentHeader { cluster_id, journal_id, timeline_id, data_length, .. } = *header;
-        let meta = Self { cluster_id, journal_id, timeline_id, segment_data_length: data_length, created: 0 };
-        Self::decode(&meta.encode()).ok()
-    }
-
-    /// Returns the header that segment `number` gets when it is prepared.
-    pub fn segment_header(&self, number: u64) -> SegmentHeader {
-        SegmentHeader {
-            cluster_id: self.cluster_id,
-            journal_id: self.journal_id,
-            timeline_id: self.timeline_id,
-            number,
-            data_length: self.segment_data_length,
-        }
-    }
-
-    pub(super) fn encode(&self) -> [u8; BLOCK_LENGTH as usize] {
+    pub(crate) fn encode(&self) -> [u8; BLOCK_LENGTH as usize] {
         header_block::encode(&RawMeta {
             prefix: Prefix::new(MAGIC, self.cluster_id, self.journal_id),
             timeline_id: self.timeline_id,

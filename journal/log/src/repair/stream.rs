@@ -2,14 +2,12 @@
 //!
 //! It writes only below the end that it was given, so the writer may append meanwhile.
 
-use super::prefix::Prefix;
-use super::writer::create_files;
-use super::{
-    STREAM_INDEX_INTERVAL, STREAM_PACKET_LENGTH_MAX, StreamDay, Written, checksum, index_name, stored_length,
-    stream_name,
-};
-use crate::repair::{Check, FileName, Remote, RepairError, Step, Window, if_exists};
+use super::{Check, FileName, NO_COPY, Remote, RepairError, Step, Window, if_exists};
 use crate::storage::{Storage, StorageError, StorageFile, WriteMode, read_tolerant, write_tolerant};
+use crate::stream::{
+    Prefix, STREAM_INDEX_INTERVAL, STREAM_PACKET_LENGTH_MAX, StreamDay, Written, checksum, create_files, index_name,
+    stored_length, stream_name,
+};
 
 /// Verifies and repairs the files of one session.
 #[derive(Debug)]
@@ -115,7 +113,7 @@ impl<S: Storage> Check<S> for StreamCheck<S> {
         let taken = self.take(bytes);
         self.unwritten.extend_from_slice(&bytes[..taken]);
         Ok(match taken {
-            0 => Step::SourceFailed(crate::repair::NO_COPY),
+            0 => Step::SourceFailed(NO_COPY),
             _ => Step::Continue,
         })
     }

@@ -1,4 +1,4 @@
-//! `lockstep admin hash-password`.
+//! Reads a session's password from the operator, and hashes it for `lockstep admin hash-password`.
 
 use lockstep_api::config::{HashCost, hash_password};
 use lockstep_runtime::fatal::{ExitCode, Fatal};

@@ -12,32 +12,35 @@
 //!
 //! Either the kernel or user space must serve a connection at all times.
 
-use std::fmt;
+mod arrivals;
+mod handover;
+
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
 use std::time::{Duration, Instant};
 
-use crate::arrivals::{Held, PeerEnd};
 use crate::backoff::{Backoff, HandoverLimiter};
 use crate::bpf::{Map, MapKind, Program, ProgramKind, XdpMode};
 use crate::capture::Capture;
 use crate::error::BypassError;
 use crate::flow::{Flow, QUEUED_BYTES_MAX};
 use crate::frame::{self, FallbackReason, Tuple};
-use crate::host_driver::BypassSetup;
 use crate::injector::Injector;
 use crate::netlink::Routes;
 use crate::nic::{Nic, NicSettings};
 use crate::preflight;
 use crate::program;
 use crate::queue::{self, Queue, Sizes};
-use crate::repair::FallbackError;
 use crate::requests::BypassRequests;
+use crate::setup::BypassSetup;
+use crate::status::{BypassReport, BypassStats};
 use crate::table::SlotByTuple;
 use crate::watcher::{ResetWatcher, Sequences};
 use lockstep_net::WaitSet;
 use lockstep_net::lending::{Lender, Phase};
 use lockstep_net::{CloseReason, Handler};
+
+use arrivals::{Held, PeerEnd};
 
 /// The handover state of a connection.
 #[derive(Copy, Clone, Eq, PartialEq, Debug, Default)]
@@ -132,64 +135,6 @@ impl Entry {
         let fallback_at = self.pending_fallback.map_or(u64::MAX, |_| self.fallback_at);
         flow.next_deadline().min(fallback_at)
     }
-}
-
-/// Which side serves a connection.
-#[derive(Copy, Clone, Eq, PartialEq, Debug)]
-pub struct PathStatus {
-    /// True: user space. False: the kernel.
-    pub is_bypassed: bool,
-    /// The reason for the last fallback or failed takeover.
-    pub reason: Option<FallbackReason>,
-}
-
-/// How the bypass is attached.
-#[derive(Clone, Eq, PartialEq, Debug)]
-pub struct BypassReport {
-    /// The NIC.
-    pub nic: Nic,
-    /// Where the XDP program runs.
-    pub mode: XdpMode,
-    /// Why the NIC's driver did not accept the program, if the mode is generic.
-    pub native_refused: Option<String>,
-    /// True if the NIC itself reads and writes our frames (zero copy).
-    pub is_zero_copy: bool,
-    /// Number of received frames that were dropped because the venue was slow or a ring was full.
-    pub lost: u64,
-}
-
-impl fmt::Display for BypassReport {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Nic { name, queues, driver, .. } = &self.nic;
-        let mode = match self.mode {
-            XdpMode::Native => "native",
-            XdpMode::Generic => "generic",
-        };
-        let copy = if self.is_zero_copy { "zero copy" } else { "copy mode" };
-        write!(f, "{name} (driver {driver}, receive queues: {queues}), {mode} XDP, {copy}")
-    }
-}
-
-/// Counters since the start.
-#[derive(Copy, Clone, Default, Eq, PartialEq, Debug)]
-#[non_exhaustive]
-pub struct BypassStats {
-    /// Number of connections that are bypassed now.
-    pub bypassed: u64,
-    /// How often user space took a connection.
-    pub taken: u64,
-    /// Number of successful fallbacks to the kernel.
-    pub returned: u64,
-    /// Number of failed attempts to fall back. A connection tries again every 100 ms until it ends.
-    pub fallbacks_failed: u64,
-    /// The label of the connection whose fallback failed last, and the cause.
-    pub last_failure: Option<(u32, FallbackError)>,
-    /// Number of frames received in user space.
-    pub frames_received: u64,
-    /// Number of frames sent from user space.
-    pub frames_sent: u64,
-    /// Number of frames that were passed to the kernel.
-    pub frames_returned: u64,
 }
 
 /// Highest number of segments that one connection sends in a duty cycle.

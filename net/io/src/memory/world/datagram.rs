@@ -9,13 +9,10 @@ use std::time::Duration;
 
 use lockstep_random::Random;
 
-use super::MemoryNetwork;
-use super::link::happens;
-use super::world::World;
-use crate::datagram::{DatagramSocket, Endpoint};
+use super::World;
+use crate::endpoint::Endpoint;
+use crate::memory::link::happens;
 
-/// The largest UDP payload over IPv4.
-const DATAGRAM_BYTES_MAX: usize = 65_507;
 /// What a datagram occupies in a receive buffer besides its payload.
 const OVERHEAD_BYTES: usize = 64;
 /// A reordered datagram is delayed by up to this much more than the others.
@@ -27,9 +24,9 @@ const EPHEMERAL_PORTS: std::ops::RangeInclusive<u16> = 32_769..=u16::MAX;
 pub struct DatagramStats {
     /// Put into a receive buffer, including duplicates.
     pub delivered: u64,
-    /// Lost by [`super::Link::datagram_losses_per_million`].
+    /// Lost by [`crate::Link::datagram_losses_per_million`].
     pub lost: u64,
-    /// Sent twice by [`super::Link::datagram_duplicates_per_million`].
+    /// Sent twice by [`crate::Link::datagram_duplicates_per_million`].
     pub duplicated: u64,
     /// Delivered after a datagram that the same socket sent later.
     pub reordered: u64,
@@ -41,14 +38,14 @@ pub struct DatagramStats {
 
 /// The datagram sockets of a network, and the datagrams in flight.
 #[derive(Debug)]
-pub(super) struct Datagrams {
+pub(in crate::memory) struct Datagrams {
     random: Random,
     sockets: BTreeMap<u64, Bound>,
     /// Ordered by arrival, then by when they were sent.
     in_flight: BTreeMap<(Duration, u64), InFlight>,
     /// The last number given to a socket or a datagram.
     serial: u64,
-    stats: DatagramStats,
+    pub(in crate::memory) stats: DatagramStats,
 }
 
 #[derive(Debug)]
@@ -88,6 +85,35 @@ impl Datagrams {
         self.sockets.retain(|_, socket| socket.host != host);
     }
 
+    /// Adds a socket. Returns its id and its address.
+    pub(in crate::memory) fn bind(
+        &mut self,
+        host: IpAddr,
+        endpoint: Endpoint,
+        buffer_bytes: u32,
+    ) -> io::Result<(u64, SocketAddr)> {
+        let address = self.bound_address(host, endpoint)?;
+        self.serial += 1;
+        let id = self.serial;
+        let bound =
+            Bound { host, address, queue: VecDeque::new(), free_bytes: buffer_bytes as usize, newest: BTreeMap::new() };
+        self.sockets.insert(id, bound);
+        Ok((id, address))
+    }
+
+    pub(in crate::memory) fn receive(&mut self, id: u64, buffer: &mut [u8]) -> Option<(usize, SocketAddr)> {
+        let socket = self.sockets.get_mut(&id)?;
+        let (source, bytes) = socket.queue.pop_front()?;
+        socket.free_bytes += bytes.len() + OVERHEAD_BYTES;
+        let length = bytes.len().min(buffer.len());
+        buffer[..length].copy_from_slice(&bytes[..length]);
+        Some((length, source))
+    }
+
+    pub(in crate::memory) fn close(&mut self, id: u64) {
+        self.sockets.remove(&id);
+    }
+
     fn bound_address(&self, host: IpAddr, endpoint: Endpoint) -> io::Result<SocketAddr> {
         let (local, port) = match endpoint {
             Endpoint::Unicast(address) => (address.ip(), address.port()),
@@ -110,7 +136,7 @@ impl Datagrams {
 }
 
 impl World {
-    fn send_datagram(&mut self, socket: u64, bytes: &[u8], to: SocketAddr) {
+    pub(in crate::memory) fn send_datagram(&mut self, socket: u64, bytes: &[u8], to: SocketAddr) {
         // The socket is gone if its host has lost power.
         let Some(sender) = self.datagrams.sockets.get(&socket) else {
             return;
@@ -172,66 +198,5 @@ impl World {
             receiver.free_bytes -= size;
             receiver.queue.push_back((datagram.source, datagram.bytes));
         }
-    }
-}
-
-impl MemoryNetwork {
-    /// Binds a datagram socket at `host`, with a receive buffer of `buffer_bytes`. A multicast datagram
-    /// takes the link from its sender to each receiver, so each receiver has its own faults. The TTL is ignored.
-    ///
-    /// # Errors
-    /// `AddrInUse`, or `AddrNotAvailable` if the address or interface is neither `host` nor unspecified.
-    pub fn bind_datagram(&self, host: IpAddr, endpoint: Endpoint, buffer_bytes: u32) -> io::Result<DatagramSocket> {
-        let mut world = self.world();
-        world.power_on(host);
-        let state = &mut world.datagrams;
-        let address = state.bound_address(host, endpoint)?;
-        state.serial += 1;
-        let id = state.serial;
-        let bound =
-            Bound { host, address, queue: VecDeque::new(), free_bytes: buffer_bytes as usize, newest: BTreeMap::new() };
-        state.sockets.insert(id, bound);
-        let network = self.clone();
-        let socket = MemoryDatagramSocket { network, id };
-        Ok(DatagramSocket::in_memory(socket, address))
-    }
-
-    /// Counts since the network was created, so that a test can assert that its faults fired.
-    #[must_use]
-    pub fn datagram_stats(&self) -> DatagramStats {
-        self.world().datagrams.stats
-    }
-}
-
-/// The owner's handle of a socket in [`Datagrams`].
-#[derive(Debug)]
-pub(crate) struct MemoryDatagramSocket {
-    network: MemoryNetwork,
-    id: u64,
-}
-
-impl MemoryDatagramSocket {
-    pub(crate) fn send_to(&self, datagram: &[u8], to: SocketAddr) -> io::Result<()> {
-        if datagram.len() > DATAGRAM_BYTES_MAX {
-            return Err(io::Error::from_raw_os_error(libc::EMSGSIZE));
-        }
-        self.network.world().send_datagram(self.id, datagram, to);
-        Ok(())
-    }
-
-    pub(crate) fn receive(&self, buffer: &mut [u8]) -> Option<(usize, SocketAddr)> {
-        let mut world = self.network.world();
-        let socket = world.datagrams.sockets.get_mut(&self.id)?;
-        let (source, bytes) = socket.queue.pop_front()?;
-        socket.free_bytes += bytes.len() + OVERHEAD_BYTES;
-        let length = bytes.len().min(buffer.len());
-        buffer[..length].copy_from_slice(&bytes[..length]);
-        Some((length, source))
-    }
-}
-
-impl Drop for MemoryDatagramSocket {
-    fn drop(&mut self) {
-        self.network.lock().datagrams.sockets.remove(&self.id);
     }
 }

@@ -4,6 +4,9 @@
 //! Everything in flight is a scheduled event. If its path is cut, it is held until the path heals,
 //! because a kernel also retransmits unacknowledged segments.
 
+pub(super) mod datagram;
+pub(super) mod watch;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -12,10 +15,11 @@ use std::time::Duration;
 
 use lockstep_random::Random;
 
-use super::datagram::Datagrams;
 use super::link::{Link, happens};
 use super::pipe::{Pipe, Segment};
-use super::watch::{Source, Watch};
+
+use datagram::Datagrams;
+use watch::{Source, Watch};
 
 /// After this time without a response a connection attempt fails, as on Linux (`tcp_syn_retries`).
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(127);

@@ -1,13 +1,14 @@
 //! Moves connections between the kernel and user space: registration in the XDP map, takeover and
 //! fallback.
 
-use crate::arrivals::{Held, LIGHT_BYTES_MAX};
-use crate::data_path::{DataPath, Entry, PathStatus, ROUND_TRIP_US_MAX, SCAN_BATCH, State};
+use super::arrivals::{Held, LIGHT_BYTES_MAX};
+use super::{DataPath, Entry, ROUND_TRIP_US_MAX, SCAN_BATCH, State};
 use crate::flow::{Flow, Outgoing};
 use crate::frame::{self, FallbackReason, Header, Route, Segment, Tuple, Unusual};
 use crate::queue::Queue;
 use crate::repair::{self, FallbackError, Info};
 use crate::requests::{BypassCommand, BypassView};
+use crate::status::PathStatus;
 use lockstep_net::lending::{Lender, Phase};
 use lockstep_net::{CloseReason, Connections};
 

@@ -1,0 +1,28 @@
+//! The options that limit a replay to a part of the log.
+
+use clap::Args;
+use lockstep_runtime::notation::utc::{self, Utc};
+
+/// How much of the log is replayed.
+#[derive(Args, Clone, Copy, Default, Debug)]
+pub struct Extent {
+    /// Stop after this sequence number, even in the middle of a batch
+    #[arg(long, value_name = "SEQ")]
+    pub until: Option<u64>,
+    /// Stop after the last batch at or before this time: UTC as 2026-01-02T09:30:00.5Z, or ns since the Unix epoch
+    #[arg(long, value_name = "TIME", value_parser = utc::parse)]
+    pub until_time: Option<Utc>,
+    /// Stop after this batch.
+    #[arg(skip)]
+    pub until_index: Option<u64>,
+    /// Also apply the tail of a cluster node's log that is not known to be committed.
+    #[arg(skip)]
+    pub with_uncommitted: bool,
+    /// Ignore batches that are only in the log buffer
+    #[arg(long)]
+    pub segments_only: bool,
+    /// Start from the snapshot with this batch index [default: the start of the log, or the oldest usable snapshot if
+    /// the log was trimmed]
+    #[arg(long, value_name = "INDEX")]
+    pub from_snapshot: Option<u64>,
+}

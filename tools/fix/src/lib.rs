@@ -11,7 +11,8 @@
 //! The process runs it on tokio:
 //! ```text
 //! server            listener, TLS, clean stop; `connection` is one task per client; `upstream` logs in to the gateway
-//! operator          the connected sessions, for the operator's commands
+//! operator          the operator's commands
+//! shared            what all connections use, such as the `connected` sessions
 //! registry          each user's checkpoint, journal and lock
 //! ```
 //! **Invariant:** every fill of the retained streams reaches the client, and a possible repeat is marked. If one cannot
@@ -22,8 +23,11 @@
 
 mod bridge;
 mod config;
+mod connected;
 mod connection;
 pub mod fields;
+mod input;
+mod integer;
 mod journal;
 pub mod message;
 mod metrics;
@@ -31,15 +35,20 @@ mod operator;
 pub mod orders;
 mod output;
 mod registry;
+mod searches;
 mod server;
 pub mod session;
+mod shared;
 pub mod testing;
 pub mod time;
 mod tls;
 mod upstream;
 
 pub use config::{Config, ConfigError, TlsConfig};
-pub use operator::{Connected, Operator};
+pub use connected::Connected;
+pub use operator::Operator;
 pub use output::Output;
 pub use registry::{Registry, Summary};
-pub use server::{DrainingMetrics, Server, ServerError, listen};
+pub use server::{Server, ServerError, listen};
+pub use shared::DrainingMetrics;
+pub use tls::TlsError;

@@ -4,6 +4,7 @@
 //! 8=FIX.4.4 | 9=length of the body | body: 35=type | ... | 10=checksum, three digits |        (| is the byte 0x01)
 //! ```
 
+use crate::integer::parse_uint;
 use crate::time::parse_timestamp;
 use ironfix_tagvalue::checksum::{calculate_checksum, parse_checksum};
 use ironfix_tagvalue::{Decoder, SOH};
@@ -170,12 +171,6 @@ impl std::fmt::Debug for Message<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "Message(35={} 34={})", self.msg_type().escape_ascii(), self.seq_num())
     }
-}
-
-/// Digits only, without a sign. Leading zeros are allowed.
-pub fn parse_uint(text: &[u8]) -> Option<u64> {
-    let push = |value: u64, byte: &u8| value.checked_mul(10)?.checked_add(char::from(*byte).to_digit(10)?.into());
-    text.iter().try_fold(0, push).filter(|_| !text.is_empty())
 }
 
 /// A session-level Reject (35=3): the message breaks a rule of FIX itself. It still consumes its sequence number.

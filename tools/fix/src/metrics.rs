@@ -1,6 +1,6 @@
 //! Prometheus metrics, and the HTTP endpoint that serves them.
 
-use crate::connection::Input;
+use crate::input::Input;
 use crate::session::Counts;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;

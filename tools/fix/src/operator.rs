@@ -1,42 +1,14 @@
 //! What an operator's commands can see and do in one process.
 
+use crate::connected::Connected;
 use crate::registry::Registry;
-use crate::server::Shared;
-use crate::time::Now;
-use lockstep_wire::soup::User;
-use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, Weak};
+use crate::shared::Shared;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 use std::{fmt, io, thread};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
-
-/// A session that is logged on. Its connection holds it until the user's state is saved.
-#[derive(Debug)]
-pub struct Connected {
-    pub user: String,
-    pub address: SocketAddr,
-    /// ns since the Unix epoch.
-    pub since_ns: u64,
-    pub(crate) must_log_out: AtomicBool,
-}
-
-#[derive(Default)]
-pub struct ConnectedSessions(Mutex<Vec<Weak<Connected>>>);
-
-impl ConnectedSessions {
-    /// The session is listed until the result is dropped.
-    pub fn add(&self, user: User, address: SocketAddr) -> Arc<Connected> {
-        let user = user.as_bytes().trim_ascii().escape_ascii().to_string();
-        let session =
-            Arc::new(Connected { user, address, since_ns: Now::read().unix_ns, must_log_out: AtomicBool::new(false) });
-        let mut all = self.0.lock().expect("a panic ends the process");
-        all.retain(|it| it.strong_count() > 0);
-        all.push(Arc::downgrade(&session));
-        session
-    }
-}
 
 /// A handle to a running translator. Its methods may block.
 #[derive(Clone)]
@@ -50,7 +22,7 @@ impl fmt::Debug for Operator {
 
 impl Operator {
     pub fn connected(&self) -> Vec<Arc<Connected>> {
-        self.0.connected.0.lock().expect("a panic ends the process").iter().filter_map(Weak::upgrade).collect()
+        self.0.connected.list()
     }
 
     /// Logs `user` out, and waits up to `timeout` for the end of the session. Returns whether it was logged on in this process.

@@ -1,13 +1,15 @@
 //! The listeners, the limits on connections, and the clean stop.
 
 use crate::config::Config;
+use crate::connected::ConnectedSessions;
 use crate::connection::{self, Admission, Admissions, CLOSE_TIMEOUT};
 use crate::metrics::Metrics;
-use crate::operator::{ConnectedSessions, Operator};
+use crate::operator::Operator;
 use crate::registry::Registry;
+use crate::searches::Searches;
 use crate::session::Settings;
-use crate::time::{Now, SECOND_NS};
-use crate::upstream::Searches;
+use crate::shared::{DrainingMetrics, Shared};
+use crate::tls::TlsError;
 use lockstep_runtime::address_list::AddressList;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -19,7 +21,6 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::{sleep, timeout};
-use tokio_rustls::TlsAcceptor;
 
 const THREADS_MAX: usize = 4;
 const LISTEN_BACKLOG: u32 = 4096;
@@ -34,55 +35,17 @@ pub enum ServerError {
     StateFile { path: PathBuf, error: io::Error },
     #[error("cannot connect from {address} (`proxy_source`): {error}; give an address of this host")]
     ProxySource { address: IpAddr, error: io::Error },
-    #[error("cannot read {} (`{key}`) as PEM: {error}", path.display())]
-    TlsFile { key: &'static str, path: PathBuf, error: rustls::pki_types::pem::Error },
-    #[error("`tls.certificate` and `tls.key` are not usable: {0}")]
-    Tls(#[from] rustls::Error),
-    #[error(
-        "[tls] needs a processor with AES, AVX2 and ADX (x86-64) or the cryptography extension (ARM); remove the table, \
-         and terminate TLS in a proxy"
-    )]
-    TlsProcessor,
+    #[error(transparent)]
+    Tls(#[from] TlsError),
     #[error("cannot start threads: {0}")]
     Threads(io::Error),
-}
-
-/// Fetches the process id and the metrics of each draining process. It may block.
-pub type DrainingMetrics = Box<dyn Fn() -> Vec<(u32, String)> + Send + Sync>;
-
-/// What all connections use.
-pub struct Shared {
-    pub config: Config,
-    pub settings: Settings,
-    pub gateways: AddressList,
-    /// The index of the gateway that a login tries first.
-    pub last_gateway: AtomicUsize,
-    pub searches: Searches,
-    pub tls: Option<TlsAcceptor>,
-    pub registry: Registry,
-    pub connected: ConnectedSessions,
-    pub metrics: Metrics,
-    draining_metrics: DrainingMetrics,
-    pub is_stopping: AtomicBool,
-    pub admissions: Admissions,
-    next_warning_ns: AtomicU64,
-}
-
-impl Shared {
-    /// Logs at most ten lines a second, because unauthenticated peers can cause them.
-    pub fn warn(&self, text: fmt::Arguments) {
-        let now_ns = Now::read().monotonic_ns;
-        let take = |next_ns| (now_ns >= next_ns).then_some(now_ns + SECOND_NS / 10);
-        if self.next_warning_ns.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).is_ok() {
-            tracing::warn!("{text}");
-        }
-    }
 }
 
 /// A running translator, with its own threads.
 pub struct Server {
     runtime: Runtime,
     shared: Arc<Shared>,
+    admissions: Arc<Admissions>,
     /// Empty while it does not accept.
     acceptors: Vec<JoinHandle<()>>,
 }
@@ -96,7 +59,7 @@ impl fmt::Debug for Server {
 impl Server {
     /// Checks the files that `config` names, except the state file.
     pub fn check(config: &Config) -> Result<(), ServerError> {
-        config.tls.iter().try_for_each(|tls| crate::tls::acceptor(tls).map(drop))
+        Ok(config.tls.iter().try_for_each(|tls| crate::tls::acceptor(tls).map(drop))?)
     }
 
     /// `gateways` has the addresses of `config.gateways`. It has no connections before [`Self::accept`].
@@ -133,10 +96,9 @@ impl Server {
             metrics,
             draining_metrics,
             is_stopping: AtomicBool::new(false),
-            admissions: Admissions::default(),
             next_warning_ns: AtomicU64::new(0),
         });
-        Ok(Self { runtime, shared, acceptors: Vec::new() })
+        Ok(Self { runtime, shared, admissions: Arc::default(), acceptors: Vec::new() })
     }
 
     /// Begins to accept from listeners of [`listen`], which other processes may share.
@@ -147,7 +109,8 @@ impl Server {
     ) -> io::Result<()> {
         let _context = self.runtime.enter();
         let register = |listener: &std::net::TcpListener| TcpListener::from_std(listener.try_clone()?);
-        self.acceptors.push(tokio::spawn(serve_clients(register(clients)?, Arc::clone(&self.shared))));
+        let serve = serve_clients(register(clients)?, Arc::clone(&self.shared), Arc::clone(&self.admissions));
+        self.acceptors.push(tokio::spawn(serve));
         if let Some(listener) = scrapes {
             self.acceptors.push(tokio::spawn(serve_metrics(register(listener)?, Arc::clone(&self.shared))));
         }
@@ -226,11 +189,11 @@ async fn serve_metrics(listener: TcpListener, shared: Arc<Shared>) {
     }
 }
 
-async fn serve_clients(listener: TcpListener, shared: Arc<Shared>) {
+async fn serve_clients(listener: TcpListener, shared: Arc<Shared>, admissions: Arc<Admissions>) {
     loop {
         let (socket, address) = accept(&listener, &shared).await;
 
-        match Admission::new(&shared, address.ip()) {
+        match Admission::new(&shared, &admissions, address.ip()) {
             Ok(admission) => drop(tokio::spawn(connection::serve(socket, address, Arc::clone(&shared), admission))),
             Err(limit) => {
                 shared.metrics.count_refusal("limit");

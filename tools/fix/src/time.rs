@@ -1,6 +1,6 @@
 //! Clock readings, and FIX's UTCTimestamp: `YYYYMMDD-HH:MM:SS`, with an optional fraction.
 
-use crate::message::parse_uint;
+use crate::integer::parse_uint;
 use jiff::civil::DateTime;
 use jiff::tz::Offset;
 use std::sync::LazyLock;

@@ -1,20 +1,32 @@
 //! TLS 1.2 and 1.3 for clients: rustls, with the cryptography of graviola, which needs no C compiler.
 
 use crate::config::TlsConfig;
-use crate::server::ServerError;
 use rustls::ServerConfig;
 use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tokio_rustls::TlsAcceptor;
 
-pub fn acceptor(config: &TlsConfig) -> Result<TlsAcceptor, ServerError> {
+#[derive(Debug, thiserror::Error)]
+pub enum TlsError {
+    #[error("cannot read {} (`{key}`) as PEM: {error}", path.display())]
+    File { key: &'static str, path: PathBuf, error: pem::Error },
+    #[error("`tls.certificate` and `tls.key` are not usable: {0}")]
+    Unusable(#[from] rustls::Error),
+    #[error(
+        "[tls] needs a processor with AES, AVX2 and ADX (x86-64) or the cryptography extension (ARM); remove the table, \
+         and terminate TLS in a proxy"
+    )]
+    Processor,
+}
+
+pub fn acceptor(config: &TlsConfig) -> Result<TlsAcceptor, TlsError> {
     // Otherwise graviola would panic.
     if !graviola::util::is_cpu_supported() {
-        return Err(ServerError::TlsProcessor);
+        return Err(TlsError::Processor);
     }
-    let unreadable = |key, path: &Path, error: pem::Error| ServerError::TlsFile { key, path: path.to_owned(), error };
+    let unreadable = |key, path: &Path, error: pem::Error| TlsError::File { key, path: path.to_owned(), error };
     let chain = CertificateDer::pem_file_iter(&config.certificate)
         .and_then(Iterator::collect::<Result<Vec<_>, _>>)
         .map_err(|error| unreadable("tls.certificate", &config.certificate, error))?;

@@ -1,9 +1,9 @@
 //! Logs in to the venue on a client's behalf.
 
 use crate::bridge::{Accepted, LoginOutcome, LoginTarget, Position, Venue};
-use crate::connection::Input;
+use crate::input::Input;
 use crate::orders::{OUCH_LENGTH_MAX, encode_query};
-use crate::server::Shared;
+use crate::shared::Shared;
 use crate::time::Now;
 use jiff::ToSpan;
 use jiff::civil::Date;
@@ -13,11 +13,10 @@ use lockstep_wire::soup::{
     ClientSession, ClientTiming, FRAME_HEADER_LENGTH, LOGIN_REQUEST_FRAME_LENGTH, Login, PermanentRefusal, ServerInput,
     encode_unsequenced,
 };
-use std::collections::HashMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpSocket, TcpStream};
@@ -32,17 +31,6 @@ const DAYS_RETAINED_MAX: i32 = 31;
 const CURRENT_SESSION: [u8; 10] = [b' '; 10];
 /// A little more than the venue's default `logins.login_period`, after which it allows a user another login.
 const THROTTLE_DELAY: Duration = Duration::from_millis(600);
-
-/// For each user whose search for the oldest retained trading session has not ended, the last name that the venue does not have.
-/// Each name costs a login, so a throttled search takes several attempts.
-#[derive(Default)]
-pub struct Searches(Mutex<HashMap<Vec<u8>, [u8; 10]>>);
-
-impl Searches {
-    fn lock(&self) -> MutexGuard<'_, HashMap<Vec<u8>, [u8; 10]>> {
-        self.0.lock().expect("a panic ends the process")
-    }
-}
 
 /// An OUCH connection, with the bytes that have followed Login Accepted.
 #[derive(Debug)]

@@ -5,7 +5,7 @@ mod operator;
 use crate::config_file::ConfigFile;
 use crate::drain::{self, Directory, Handler, Listeners, Service};
 use clap::Args;
-use lockstep_fix::{Config, Server, ServerError};
+use lockstep_fix::{Config, Server, ServerError, TlsError};
 use lockstep_runtime::address_list::AddressList;
 use lockstep_runtime::event_log::{self, LogConfig};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
@@ -142,8 +142,10 @@ impl Service for Server {
 
 fn fatal(error: &ServerError) -> Fatal {
     let code = match error {
-        ServerError::ProxySource { .. } | ServerError::TlsFile { .. } | ServerError::Tls(_) => ExitCode::Configuration,
-        ServerError::StateFile { .. } | ServerError::TlsProcessor | ServerError::Threads(_) => ExitCode::Setup,
+        ServerError::StateFile { .. } | ServerError::Tls(TlsError::Processor) | ServerError::Threads(_) => {
+            ExitCode::Setup
+        }
+        ServerError::ProxySource { .. } | ServerError::Tls(_) => ExitCode::Configuration,
     };
     Fatal::new(code, error.to_string())
 }

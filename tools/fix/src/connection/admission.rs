@@ -1,7 +1,7 @@
 //! The limits on connections. At a limit, a connection that is not being authenticated makes way for the new one, so
 //! that silent sockets cannot keep a client out.
 
-use crate::server::Shared;
+use crate::shared::Shared;
 use std::collections::{BTreeMap, HashMap};
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -22,6 +22,7 @@ struct Counts {
 /// A connection's share of the limits, until it is dropped.
 pub struct Admission {
     shared: Arc<Shared>,
+    admissions: Arc<Admissions>,
     id: u64,
     source: IpAddr,
     is_authenticated: bool,
@@ -30,13 +31,13 @@ pub struct Admission {
 
 impl Admission {
     /// The error is the key of the limit.
-    pub fn new(shared: &Arc<Shared>, address: IpAddr) -> Result<Self, &'static str> {
+    pub fn new(shared: &Arc<Shared>, admissions: &Arc<Admissions>, address: IpAddr) -> Result<Self, &'static str> {
         // One IPv6 host has a whole /64 network.
         let source = match address.to_canonical() {
             IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
             address => address,
         };
-        let mut counts = shared.admissions.lock();
+        let mut counts = admissions.lock();
         if counts.logons.get(&source).map_or(0, BTreeMap::len) as u64 >= shared.config.logons_per_address_max {
             counts.evict(source).ok_or("logons_per_address_max")?;
             shared.metrics.count_refusal("limit");
@@ -52,7 +53,14 @@ impl Admission {
         counts.connections += 1;
         counts.logons.entry(source).or_default().insert(id, Some(Arc::clone(&eviction)));
         shared.metrics.connections.inc();
-        Ok(Self { shared: Arc::clone(shared), id, source, is_authenticated: false, eviction })
+        Ok(Self {
+            shared: Arc::clone(shared),
+            admissions: Arc::clone(admissions),
+            id,
+            source,
+            is_authenticated: false,
+            eviction,
+        })
     }
 
     /// Runs `work`, during which the connection can be evicted. It must then be closed.
@@ -66,18 +74,18 @@ impl Admission {
     }
 
     pub fn end_logon(&mut self) {
-        self.is_authenticated = self.shared.admissions.lock().remove(self.source, self.id).is_some();
+        self.is_authenticated = self.admissions.lock().remove(self.source, self.id).is_some();
     }
 
     fn set_signal(&self, signal: Option<Arc<Notify>>) -> Option<()> {
-        *self.shared.admissions.lock().logons.get_mut(&self.source)?.get_mut(&self.id)? = signal;
+        *self.admissions.lock().logons.get_mut(&self.source)?.get_mut(&self.id)? = signal;
         Some(())
     }
 }
 
 impl Drop for Admission {
     fn drop(&mut self) {
-        let mut counts = self.shared.admissions.lock();
+        let mut counts = self.admissions.lock();
         if self.is_authenticated || counts.remove(self.source, self.id).is_some() {
             counts.connections -= 1;
         }

@@ -4,17 +4,16 @@
 //! neither lock a user out nor learn its sequence numbers.
 
 mod admission;
-mod input;
 mod relay;
 
 pub use admission::{Admission, Admissions};
-pub use input::Input;
 
 use crate::bridge::{Bridge, LoginOutcome, LoginTarget, UserState};
+use crate::input::Input;
 use crate::message::{Frame, Message, tag};
 use crate::registry::{Attach, Store};
-use crate::server::Shared;
 use crate::session::{Logon, LogonError, Sender};
+use crate::shared::Shared;
 use crate::time::Now;
 use crate::upstream::{self, Principal, Upstream};
 use lockstep_wire::soup::{Login, User};

@@ -2,12 +2,13 @@
 //!
 //! **Invariant:** nothing is written to a socket before the journal has what caused it.
 
-use super::{Authenticated, CLOSE_TIMEOUT, Input, Socket, close};
+use super::{Authenticated, CLOSE_TIMEOUT, Socket, close};
 use crate::bridge::{Bridge, LoginOutcome};
+use crate::connected::Connected;
+use crate::input::Input;
 use crate::message::Frame;
-use crate::operator::Connected;
 use crate::registry::Store;
-use crate::server::Shared;
+use crate::shared::Shared;
 use crate::time::{Now, SECOND_NS};
 use crate::upstream::{self, Principal, Upstream};
 use lockstep_wire::soup::CLIENT_HEARTBEAT;

@@ -1,7 +1,8 @@
 //! Handles the first request of the queue: sends it to the venue, answers it from the table, or refuses it.
 
 use super::echo::Echo;
-use super::report::{self, Absent, Change, ExecType, Reason, Refusal, Stamp};
+use super::refusal::{Reason, Refusal};
+use super::report::{self, Absent, Change, ExecType, Stamp};
 use super::request::{ClientId, MassRequest, OrderRequest, Request};
 use super::table::{Key, Order, RETIRED_MAX, Status};
 use super::terms::{NAME_LENGTH_MAX, Terms, check_combination, push};

@@ -5,6 +5,7 @@
 //! forward   sends it, or answers it         responses   applies the venue's stream
 //! table     the session's orders            report      writes FIX reports
 //! echo      fields that reports repeat      recovery    gaps in the stream, and data loss
+//! exec_id   identifies a report             refusal     why a request is rejected
 //! ```
 //! This file has the queue of requests, and the Account Queries for which they wait.
 //!
@@ -17,8 +18,10 @@
 
 mod digits;
 mod echo;
+mod exec_id;
 mod forward;
 mod recovery;
+mod refusal;
 mod report;
 mod request;
 mod responses;
@@ -35,6 +38,7 @@ use crate::Output;
 use crate::journal::Kind;
 use crate::message::{Message, Reject};
 use crate::time::{Now, SECOND_NS};
+use exec_id::ExecId;
 use forward::{Listing, Wait};
 use lockstep_client::request::{
     REQUEST_LENGTH_MAX, encode_account_query, encode_channel_query, encode_open_orders_query,
@@ -42,7 +46,7 @@ use lockstep_client::request::{
 use lockstep_record::event::RestatementMark;
 use lockstep_wire::ouch::OptionTag;
 use lockstep_wire::ouch::outbound::{AccountQueryResponseView, TradingTermsView};
-use report::{ExecId, Stamps};
+use report::Stamps;
 use request::{MassRequest, Request};
 use responses::{Replacement, Trade};
 use serde::{Deserialize, Serialize};

@@ -3,7 +3,8 @@
 //! **Invariant:** a fill that cannot be reported, or that was reported and is void, causes a News message.
 
 use super::Orders;
-use super::report::{self, ExecId, ExecIdText, ExecType};
+use super::exec_id::{ExecId, ExecIdText};
+use super::report::{self, ExecType};
 use super::responses::Replacement;
 use super::table::{Key, Status};
 use super::tag;

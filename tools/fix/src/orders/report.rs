@@ -2,6 +2,8 @@
 
 use super::digits::Digits;
 use super::echo::{Echo, Part};
+use super::exec_id::{ExecId, ExecIdText};
+use super::refusal::{Reason, Refusal};
 use super::request::{ClientId, MassRequest, SIDES};
 use super::table::{Order, Status};
 use super::tag;
@@ -9,10 +11,8 @@ use crate::Output;
 use crate::fields::Fields;
 use crate::message::Message;
 
-use lockstep_record::event::RejectReason;
 use lockstep_record::{Amount, Scale};
 use serde::{Deserialize, Serialize};
-use std::fmt;
 
 /// AvgPx is the only rounded value. It has this many more decimals than the instrument's prices.
 const AVERAGE_DECIMALS: u8 = 6;
@@ -44,40 +44,6 @@ pub enum ExecType {
 pub enum Change {
     Cancel = b'1',
     Replace = b'2',
-}
-
-/// The values of OrdRejReason (103). `Pending` exists only as a CxlRejReason.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Reason {
-    UnknownSymbol = 1,
-    Closed = 2,
-    ExceedsLimit = 3,
-    TooLate = 4,
-    UnknownOrder = 5,
-    Duplicate = 6,
-    Stale = 8,
-    Unsupported = 11,
-    Quantity = 13,
-    Other = 99,
-    Pending,
-}
-
-/// Why a request is rejected.
-#[derive(Debug)]
-pub struct Refusal {
-    reason: Reason,
-    text: String,
-}
-
-/// An ExecID (17).
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub enum ExecId {
-    /// The trading session and sequence number of the OUCH message.
-    Stream([u8; 10], u64),
-    /// A report that no message of the venue caused. The number is about the time, so it is unique after a crash too.
-    Local(u64),
-    /// FIX prescribes 0 for a status report.
-    Status,
 }
 
 /// The ExecID and TransactTime of a report.
@@ -122,62 +88,6 @@ impl Stamps {
     pub fn next_local(&mut self, out: &Output) -> Stamp {
         self.last_local = out.now.unix_ns.max(self.last_local + 1);
         Stamp { id: ExecId::Local(self.last_local), time_ns: Some(out.now.unix_ns) }
-    }
-}
-
-/// An ExecID as it is sent, with its partition. Users, session names and sequence numbers repeat across partitions.
-#[derive(Clone, Copy, Debug)]
-pub struct ExecIdText(pub ExecId, pub u8);
-
-impl fmt::Display for ExecIdText {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self(id, partition) = *self;
-        if partition != 0 && !matches!(id, ExecId::Status) {
-            write!(f, "P{partition}-")?;
-        }
-        match id {
-            ExecId::Stream(session, number) => write!(f, "{}-{number}", String::from_utf8_lossy(session.trim_ascii())),
-            ExecId::Local(number) => write!(f, "T{number}"),
-            ExecId::Status => f.write_str("0"),
-        }
-    }
-}
-
-impl Refusal {
-    pub fn is_duplicate(&self) -> bool {
-        self.reason == Reason::Duplicate
-    }
-
-    pub fn new(reason: Reason, text: impl Into<String>) -> Self {
-        Self { reason, text: text.into() }
-    }
-
-    /// Explains the code of an OUCH Rejected.
-    pub fn of_venue(code: u16) -> Self {
-        use RejectReason::*;
-        let known = RejectReason::from_code(code);
-        let reason = match known {
-            Some(InvalidSymbol) => Reason::UnknownSymbol,
-            Some(DestinationClosed | Halted | CancelOnly) => Reason::Closed,
-            Some(SharesExceedThreshold | ExceedsMaxNotional | RiskAggregateExposure) => Reason::ExceedsLimit,
-            Some(RiskSingleOrderNotional | RiskMaxQuantity | RiskPortMessageRate) => Reason::ExceedsLimit,
-            Some(InsufficientFunds | InstrumentPositionLimit | RiskSymbolMessageRate) => Reason::ExceedsLimit,
-            Some(InvalidTimeInForce | UnsupportedOption | IocNotAllowed | LimitRequired) => Reason::Unsupported,
-            Some(VenueDisabled | LowDiskSpace) => Reason::Closed,
-            Some(Stale) => Reason::Stale,
-            Some(InvalidQuantity | InvalidMinQuantity | InvalidMaxFloor | NotionalBelowMin) => Reason::Quantity,
-            _ => Reason::Other,
-        };
-        let text = match known {
-            Some(Other) => "order entry is disabled, a field is invalid, or the venue is full; ask its operator which",
-            _ => known.map_or("rejected", RejectReason::text),
-        };
-        Self::new(reason, format!("{text} (venue code {code:#04x})"))
-    }
-
-    /// Adds the reason to an ExecutionReport.
-    pub fn write(&self, fields: &mut Fields) {
-        fields.uint(tag::ORD_REJ_REASON, self.reason as u8).bytes(tag::TEXT, &self.text);
     }
 }
 

@@ -4,7 +4,9 @@
 //! Neither is an error.
 
 use super::digits::Digits;
-use super::report::{self, Absent, Change, ExecId, ExecIdText, ExecType, Reason, Refusal, Stamp};
+use super::exec_id::{ExecId, ExecIdText};
+use super::refusal::{Reason, Refusal};
+use super::report::{self, Absent, Change, ExecType, Stamp};
 use super::request::{ClientId, MassRequest};
 use super::table::{Key, Order, Status};
 use super::terms::Instructions;

@@ -3,7 +3,7 @@
 //! **Invariant:** memory is proportional to the live orders plus [`RETIRED_MAX`], plus a bounded set of the day's
 //! ClOrdIDs.
 
-use super::report::ExecId;
+use super::exec_id::ExecId;
 use super::request::ClientId;
 use super::terms::Instructions;
 use super::used_ids::UsedIds;

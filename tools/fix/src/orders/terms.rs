@@ -3,7 +3,7 @@
 //! The venue repeats these checks. They are made here too because an invalid OUCH replace cancels its original, and so that a
 //! reject can name the limit.
 
-use super::report::{Reason, Refusal};
+use super::refusal::{Reason, Refusal};
 use super::request::OrderRequest;
 
 use lockstep_record::{Amount, Price, Scale};

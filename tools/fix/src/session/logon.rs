@@ -1,12 +1,10 @@
-//! The Logon message, and whether its sequence number fits the session's state. The venue checks the password.
+//! The Logon message, and the reasons to refuse it. The venue checks the password.
 
-use super::{BEGIN_STRING, SEQ_NUM_MAX, SessionState, validate};
+use super::{BEGIN_STRING, SEQ_NUM_MAX, validate};
 use crate::message::{Message, Reject, tag};
-use crate::time::{Now, SECOND_NS};
+use crate::time::Now;
 
 const HEARTBEAT_S_MAX: u64 = 300;
-/// An engine that has reset its numbers spends one on each Logon that does not arrive or is refused.
-const DAILY_FIRST_MAX: u64 = 64;
 
 #[derive(Clone, Debug)]
 pub struct Logon {
@@ -79,34 +77,4 @@ impl Logon {
         }
         Ok(this)
     }
-}
-
-impl SessionState {
-    /// Whether [`Session::accept`](super::Session::accept) would accept this Logon.
-    pub fn check(&self, logon: &Logon) -> Result<(), LogonError> {
-        if self.restarts(logon) {
-            Ok(())
-        } else if self.first_day.is_none() {
-            // Requesting a resend instead could enter old orders a second time.
-            Err(LogonError::UnknownNumbers)
-        } else if logon.seq_num < self.next_inbound {
-            Err(LogonError::LogonTooLow { expected: self.next_inbound, received: logon.seq_num })
-        } else {
-            Ok(())
-        }
-    }
-
-    /// Engines with a daily schedule restart without the flag, so that is accepted once per date. The date is the
-    /// client's, because its clock decides when it resets.
-    pub(super) fn restarts(&self, logon: &Logon) -> bool {
-        let is_low = logon.seq_num == 1 || (logon.seq_num < self.next_inbound && logon.seq_num <= DAILY_FIRST_MAX);
-        match self.first_day {
-            Some(first_day) => logon.has_reset_flag || (is_low && first_day != day(logon.sending_ns)),
-            None => logon.seq_num == 1,
-        }
-    }
-}
-
-pub(super) fn day(unix_ns: u64) -> u64 {
-    unix_ns / (86_400 * SECOND_NS)
 }

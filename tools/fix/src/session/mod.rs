@@ -15,7 +15,8 @@ pub use logon::{Logon, LogonError};
 pub use sender::{Counts, ROUTING_TAGS, Sender};
 pub use state::{Numbers, SessionState};
 
-use crate::message::{BODY_LENGTH_MAX, Frame, Message, Reject, RejectReason, parse_uint, tag};
+use crate::integer::parse_uint;
+use crate::message::{BODY_LENGTH_MAX, Frame, Message, Reject, RejectReason, tag};
 use crate::time::{Now, SECOND_NS};
 
 use serde::{Deserialize, Serialize};
@@ -235,7 +236,7 @@ impl Session {
 
     fn log_on(&mut self, logon: &Logon, restarts: bool, now: Now) {
         if restarts {
-            self.first_day = Some(logon::day(logon.sending_ns));
+            self.first_day = Some(state::day(logon.sending_ns));
             self.next_inbound = 1;
             self.gap = None;
             self.early.clear();

@@ -1,10 +1,13 @@
 //! The part of a session that outlives a connection, and its records in the journal.
 
 use super::resend::ResendBuffer;
-use super::{LogonError, Session, Settings, logon};
+use super::{Logon, LogonError, Session, Settings};
 use crate::journal::{Kind, Record, take};
-use crate::time::Now;
+use crate::time::{Now, SECOND_NS};
 use serde::{Deserialize, Serialize};
+
+/// An engine that has reset its numbers spends one on each Logon that does not arrive or is refused.
+const DAILY_FIRST_MAX: u64 = 64;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct SessionState {
@@ -24,6 +27,30 @@ pub struct Numbers {
 }
 
 impl SessionState {
+    /// Whether [`Session::accept`](super::Session::accept) would accept this Logon.
+    pub fn check(&self, logon: &Logon) -> Result<(), LogonError> {
+        if self.restarts(logon) {
+            Ok(())
+        } else if self.first_day.is_none() {
+            // Requesting a resend instead could enter old orders a second time.
+            Err(LogonError::UnknownNumbers)
+        } else if logon.seq_num < self.next_inbound {
+            Err(LogonError::LogonTooLow { expected: self.next_inbound, received: logon.seq_num })
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Engines with a daily schedule restart without the flag, so that is accepted once per date. The date is the
+    /// client's, because its clock decides when it resets.
+    pub(super) fn restarts(&self, logon: &Logon) -> bool {
+        let is_low = logon.seq_num == 1 || (logon.seq_num < self.next_inbound && logon.seq_num <= DAILY_FIRST_MAX);
+        match self.first_day {
+            Some(first_day) => logon.has_reset_flag || (is_low && first_day != day(logon.sending_ns)),
+            None => logon.seq_num == 1,
+        }
+    }
+
     /// The next inbound and outbound number. `None` if the client must reset.
     pub fn next_numbers(&self) -> Option<(u64, u64)> {
         self.first_day.map(|_| (self.next_inbound, self.sent.last + 1))
@@ -32,7 +59,7 @@ impl SessionState {
     /// A number that is neither given nor known becomes 1.
     pub fn set_numbers(&mut self, next_inbound: Option<u64>, next_outbound: Option<u64>, now: Now) {
         let known = self.next_numbers().unwrap_or((1, 1));
-        self.first_day = Some(logon::day(now.unix_ns));
+        self.first_day = Some(day(now.unix_ns));
         self.next_inbound = next_inbound.unwrap_or(known.0);
         let last = next_outbound.unwrap_or(known.1) - 1;
         if next_outbound.is_some() {
@@ -105,4 +132,8 @@ impl Session {
             Kind::Request | Kind::Response | Kind::Event => {}
         }
     }
+}
+
+pub(super) fn day(unix_ns: u64) -> u64 {
+    unix_ns / (86_400 * SECOND_NS)
 }

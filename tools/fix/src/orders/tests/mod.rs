@@ -133,8 +133,8 @@ fn an_invalid_order_is_rejected_with_its_limit_and_never_rounded() {
 /// The Text told the broker about a feature that only the operator can activate.
 #[test]
 fn a_reject_without_a_distinct_reason_says_whom_to_ask() {
-    assert!(format!("{:?}", super::report::Refusal::of_venue(0x0F)).contains("ask its operator"));
-    assert!(format!("{:?}", super::report::Refusal::of_venue(0x115)).contains("ExceedsLimit"));
+    assert!(format!("{:?}", super::refusal::Refusal::of_venue(0x0F)).contains("ask its operator"));
+    assert!(format!("{:?}", super::refusal::Refusal::of_venue(0x115)).contains("ExceedsLimit"));
 }
 
 #[test]

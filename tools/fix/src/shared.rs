@@ -1,0 +1,43 @@
+//! The state that all connections of a process share.
+
+use crate::config::Config;
+use crate::connected::ConnectedSessions;
+use crate::metrics::Metrics;
+use crate::registry::Registry;
+use crate::searches::Searches;
+use crate::session::Settings;
+use crate::time::{Now, SECOND_NS};
+use lockstep_runtime::address_list::AddressList;
+use std::fmt;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use tokio_rustls::TlsAcceptor;
+
+/// Fetches the process id and the metrics of each draining process. It may block.
+pub type DrainingMetrics = Box<dyn Fn() -> Vec<(u32, String)> + Send + Sync>;
+
+pub struct Shared {
+    pub config: Config,
+    pub settings: Settings,
+    pub gateways: AddressList,
+    /// The index of the gateway that a login tries first.
+    pub last_gateway: AtomicUsize,
+    pub searches: Searches,
+    pub tls: Option<TlsAcceptor>,
+    pub registry: Registry,
+    pub connected: ConnectedSessions,
+    pub metrics: Metrics,
+    pub draining_metrics: DrainingMetrics,
+    pub is_stopping: AtomicBool,
+    pub next_warning_ns: AtomicU64,
+}
+
+impl Shared {
+    /// Logs at most ten lines a second, because unauthenticated peers can cause them.
+    pub fn warn(&self, text: fmt::Arguments) {
+        let now_ns = Now::read().monotonic_ns;
+        let take = |next_ns| (now_ns >= next_ns).then_some(now_ns + SECOND_NS / 10);
+        if self.next_warning_ns.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).is_ok() {
+            tracing::warn!("{text}");
+        }
+    }
+}

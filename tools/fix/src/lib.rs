@@ -41,7 +41,6 @@ pub mod session;
 mod shared;
 pub mod testing;
 pub mod time;
-mod tls;
 mod upstream;
 
 pub use config::{Config, ConfigError, TlsConfig};
@@ -49,6 +48,4 @@ pub use connected::Connected;
 pub use operator::Operator;
 pub use output::Output;
 pub use registry::{Registry, Summary};
-pub use server::{Server, ServerError, listen};
-pub use shared::DrainingMetrics;
-pub use tls::TlsError;
+pub use server::{DrainingMetrics, Server, ServerError, listen};

@@ -1,15 +1,11 @@
-//! Prometheus metrics, and the HTTP endpoint that serves them.
+//! Prometheus metrics.
 
-use crate::input::Input;
 use crate::session::Counts;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::{Metric, Registry};
 use std::collections::BTreeMap;
-use std::io;
-use tokio::io::AsyncWriteExt;
-use tokio::net::TcpStream;
 
 #[derive(Debug)]
 pub struct Metrics {
@@ -82,25 +78,6 @@ impl Metrics {
         self.garbled_bytes.inc_by(garbled_bytes);
     }
 
-    /// Answers one HTTP request, whatever its path. The caller limits the time.
-    ///
-    /// `draining` has the process id and the text of each other process.
-    pub async fn serve(&self, mut socket: TcpStream, draining: &[(u32, String)]) -> io::Result<()> {
-        let mut request = Input::default();
-        while !request.bytes().ends_with(b"\r\n\r\n") {
-            if request.read(&mut socket).await? == 0 {
-                return Ok(());
-            }
-        }
-        let body = merge(&self.text(), draining);
-        let header = format!(
-            "HTTP/1.1 200 OK\r\ncontent-type: application/openmetrics-text; version=1.0.0; charset=utf-8\r\n\
-             content-length: {}\r\nconnection: close\r\n\r\n",
-            body.len()
-        );
-        socket.write_all((header + &body).as_bytes()).await
-    }
-
     pub fn text(&self) -> String {
         let mut text = String::new();
         prometheus_client::encoding::text::encode(&mut text, &self.registry).expect("a string accepts every write");
@@ -109,7 +86,7 @@ impl Metrics {
 }
 
 /// Adds the samples of draining processes with a label. A sum would fall when one ends, which Prometheus takes for a reset.
-fn merge(own: &str, draining: &[(u32, String)]) -> String {
+pub fn merge(own: &str, draining: &[(u32, String)]) -> String {
     // OpenMetrics allows each family only once.
     let mut families = BTreeMap::new();
     let others = draining.iter().map(|(pid, text)| (Some(pid), text.as_str()));

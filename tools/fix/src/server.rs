@@ -3,29 +3,31 @@
 use crate::config::Config;
 use crate::connected::ConnectedSessions;
 use crate::connection::{self, Admission, Admissions, CLOSE_TIMEOUT};
-use crate::metrics::Metrics;
+use crate::metrics::{self, Metrics};
 use crate::operator::Operator;
 use crate::registry::Registry;
 use crate::searches::Searches;
 use crate::session::Settings;
-use crate::shared::{DrainingMetrics, Shared};
-use crate::tls::TlsError;
+use crate::shared::Shared;
+use axum::Router;
+use axum::http::header::CONTENT_TYPE;
 use lockstep_runtime::address_list::AddressList;
+use lockstep_service::http::HttpServer;
+use lockstep_service::listener::{self, Acceptor, Listener};
+use lockstep_service::tls::{self, TlsAcceptor, TlsError};
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 use std::{fmt, io, thread};
-use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::runtime::{Builder, Runtime};
-use tokio::task::{JoinHandle, spawn_blocking};
-use tokio::time::{sleep, timeout};
+use tokio::sync::{Mutex, Semaphore};
+use tokio::task::spawn_blocking;
 
 const THREADS_MAX: usize = 4;
-const LISTEN_BACKLOG: u32 = 4096;
-/// Without a fixed size the kernel would buffer megabytes for each stalled client. Linux doubles the value.
 const SEND_BUFFER_BYTES: u32 = 256 << 10;
+const SCRAPES_MAX: usize = 8;
 const SCRAPE_TIMEOUT: Duration = Duration::from_secs(5);
 const STOP_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
@@ -41,13 +43,17 @@ pub enum ServerError {
     Threads(io::Error),
 }
 
+/// Fetches the process id and the metrics of each draining process. It may block.
+pub type DrainingMetrics = Box<dyn Fn() -> Vec<(u32, String)> + Send + Sync>;
+
 /// A running translator, with its own threads.
 pub struct Server {
+    /// Empty while it does not accept.
+    acceptors: Vec<Acceptor>,
     runtime: Runtime,
     shared: Arc<Shared>,
     admissions: Arc<Admissions>,
-    /// Empty while it does not accept.
-    acceptors: Vec<JoinHandle<()>>,
+    scrapes: HttpServer,
 }
 
 impl fmt::Debug for Server {
@@ -59,7 +65,7 @@ impl fmt::Debug for Server {
 impl Server {
     /// Checks the files that `config` names, except the state file.
     pub fn check(config: &Config) -> Result<(), ServerError> {
-        Ok(config.tls.iter().try_for_each(|tls| crate::tls::acceptor(tls).map(drop))?)
+        Ok(tls_acceptor(config).map(drop)?)
     }
 
     /// `gateways` has the addresses of `config.gateways`. It has no connections before [`Self::accept`].
@@ -68,7 +74,7 @@ impl Server {
         gateways: AddressList,
         draining_metrics: DrainingMetrics,
     ) -> Result<Self, ServerError> {
-        let tls = config.tls.as_ref().map(crate::tls::acceptor).transpose()?;
+        let tls = tls_acceptor(&config)?;
         if let Some(address) = config.proxy_source {
             std::net::TcpListener::bind((address, 0)).map_err(|error| ServerError::ProxySource { address, error })?;
         }
@@ -94,11 +100,11 @@ impl Server {
             registry,
             connected: ConnectedSessions::default(),
             metrics,
-            draining_metrics,
             is_stopping: AtomicBool::new(false),
             next_warning_ns: AtomicU64::new(0),
         });
-        Ok(Self { runtime, shared, admissions: Arc::default(), acceptors: Vec::new() })
+        let scrapes = metrics_server(Arc::clone(&shared), draining_metrics);
+        Ok(Self { acceptors: Vec::new(), runtime, shared, admissions: Arc::default(), scrapes })
     }
 
     /// Begins to accept from listeners of [`listen`], which other processes may share.
@@ -107,22 +113,17 @@ impl Server {
         clients: &std::net::TcpListener,
         scrapes: Option<&std::net::TcpListener>,
     ) -> io::Result<()> {
-        let _context = self.runtime.enter();
-        let register = |listener: &std::net::TcpListener| TcpListener::from_std(listener.try_clone()?);
-        let serve = serve_clients(register(clients)?, Arc::clone(&self.shared), Arc::clone(&self.admissions));
-        self.acceptors.push(tokio::spawn(serve));
+        let serve = |listener| serve_clients(listener, Arc::clone(&self.shared), Arc::clone(&self.admissions));
+        self.acceptors.push(Acceptor::spawn(&self.runtime, clients, serve)?);
         if let Some(listener) = scrapes {
-            self.acceptors.push(tokio::spawn(serve_metrics(register(listener)?, Arc::clone(&self.shared))));
+            self.acceptors.push(self.scrapes.accept(&self.runtime, listener)?);
         }
         Ok(())
     }
 
     /// Stops accepting. Open connections continue.
     pub fn drain(&mut self) {
-        for acceptor in self.acceptors.drain(..) {
-            acceptor.abort();
-            let _ = self.runtime.block_on(acceptor);
-        }
+        self.acceptors.clear();
     }
 
     pub fn connections(&self) -> u64 {
@@ -155,44 +156,30 @@ fn state_file_error(path: &Path) -> impl FnOnce(io::Error) -> ServerError {
 
 /// Binds a non-blocking listener for [`Server::accept`].
 pub fn listen(address: SocketAddr) -> io::Result<std::net::TcpListener> {
-    let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
-    socket.set_reuseaddr(true)?;
-    // Accepted sockets inherit both.
-    socket.set_send_buffer_size(SEND_BUFFER_BYTES)?;
-    socket.set_nodelay(true)?;
-    socket.bind(address)?;
-    Builder::new_current_thread().enable_io().build()?.block_on(async { socket.listen(LISTEN_BACKLOG)?.into_std() })
+    listener::bind(address, SEND_BUFFER_BYTES)
 }
 
-async fn accept(listener: &TcpListener, shared: &Shared) -> (TcpStream, SocketAddr) {
-    loop {
-        match listener.accept().await {
-            Ok(accepted) => return accepted,
-            Err(error) => shared.warn(format_args!("cannot accept a connection: {error}")),
-        }
-        // The error, such as a lack of descriptors, would repeat at once.
-        sleep(Duration::from_millis(100)).await;
-    }
+fn tls_acceptor(config: &Config) -> Result<Option<TlsAcceptor>, TlsError> {
+    config.tls.as_ref().map(|files| tls::acceptor(&files.certificate, &files.key)).transpose()
 }
 
-async fn serve_metrics(listener: TcpListener, shared: Arc<Shared>) {
-    loop {
-        let (socket, _) = accept(&listener, &shared).await;
-        let shared = Arc::clone(&shared);
-        // A task of its own, so that a scrape survives the start of a drain.
-        let scrape = tokio::spawn(async move {
-            let fetch = Arc::clone(&shared);
-            let draining = spawn_blocking(move || (fetch.draining_metrics)()).await.unwrap_or_default();
-            let _ = timeout(SCRAPE_TIMEOUT, shared.metrics.serve(socket, &draining)).await;
-        });
-        let _ = scrape.await;
-    }
+/// Responds with the metrics to one request per connection, whatever its path.
+fn metrics_server(shared: Arc<Shared>, draining_metrics: DrainingMetrics) -> HttpServer {
+    let fetch = Arc::new(Mutex::new(draining_metrics));
+    let router = Router::new().fallback(move || async move {
+        // The blocking task holds the lock, so that abandoned scrapes cannot accumulate threads.
+        let fetch = fetch.lock_owned().await;
+        let draining = spawn_blocking(move || fetch()).await.unwrap_or_default();
+        let content_type = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+        ([(CONTENT_TYPE, content_type)], metrics::merge(&shared.metrics.text(), &draining))
+    });
+    let permits = Arc::new(Semaphore::new(SCRAPES_MAX));
+    HttpServer { router, permits, keep_alive: None, last_request_timeout: SCRAPE_TIMEOUT }
 }
 
-async fn serve_clients(listener: TcpListener, shared: Arc<Shared>, admissions: Arc<Admissions>) {
+async fn serve_clients(mut listener: Listener, shared: Arc<Shared>, admissions: Arc<Admissions>) {
     loop {
-        let (socket, address) = accept(&listener, &shared).await;
-
+        let (socket, address) = listener.accept().await;
         match Admission::new(&shared, &admissions, address.ip()) {
             Ok(admission) => drop(tokio::spawn(connection::serve(socket, address, Arc::clone(&shared), admission))),
             Err(limit) => {

@@ -8,12 +8,9 @@ use crate::searches::Searches;
 use crate::session::Settings;
 use crate::time::{Now, SECOND_NS};
 use lockstep_runtime::address_list::AddressList;
+use lockstep_service::tls::TlsAcceptor;
 use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use tokio_rustls::TlsAcceptor;
-
-/// Fetches the process id and the metrics of each draining process. It may block.
-pub type DrainingMetrics = Box<dyn Fn() -> Vec<(u32, String)> + Send + Sync>;
 
 pub struct Shared {
     pub config: Config,
@@ -26,7 +23,6 @@ pub struct Shared {
     pub registry: Registry,
     pub connected: ConnectedSessions,
     pub metrics: Metrics,
-    pub draining_metrics: DrainingMetrics,
     pub is_stopping: AtomicBool,
     pub next_warning_ns: AtomicU64,
 }

@@ -3,25 +3,9 @@
 use crate::integer::parse_uint;
 use jiff::civil::DateTime;
 use jiff::tz::Offset;
-use std::sync::LazyLock;
-use std::time::{Instant, SystemTime};
+pub use lockstep_service::clock::Now;
 
 pub const SECOND_NS: u64 = 1_000_000_000;
-
-/// One reading of both clocks. Timers use the monotonic one, so that a clock step disconnects no client.
-#[derive(Clone, Copy, Debug)]
-pub struct Now {
-    pub unix_ns: u64,
-    pub monotonic_ns: u64,
-}
-
-impl Now {
-    pub fn read() -> Self {
-        static START: LazyLock<Instant> = LazyLock::new(Instant::now);
-        let unix = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-        Self { unix_ns: unix.as_nanos() as u64, monotonic_ns: START.elapsed().as_nanos() as u64 }
-    }
-}
 
 /// Formats with milliseconds, the finest precision of FIX 4.4.
 pub fn format_timestamp(unix_ns: u64) -> [u8; 21] {

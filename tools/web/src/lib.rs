@@ -10,7 +10,7 @@
 //!   subscribers   their subscriptions and total memory
 //! checkpoint    the hub's market as bytes; with state_file, which saves it
 //! outbox        one subscriber's queue, between the hub and its connection
-//! server        accepts connections on its own threads; with rest, websocket, request and throttle
+//! server        serves connections on its own threads; with rest, websocket and request
 //! ```
 //! **Invariant:** on an open connection no message of a subscription is missing, unless a `snapshot` or an `error`
 //! says so. The hub never waits for a subscriber.
@@ -33,7 +33,6 @@ mod server;
 mod state_file;
 mod stream;
 mod subscribers;
-mod throttle;
 mod trades;
 mod upstream;
 mod websocket;

@@ -1,7 +1,6 @@
 //! The limits that an operator can set, and the time that the hub is given.
 
-use std::sync::LazyLock;
-use std::time::{Instant, SystemTime};
+pub use lockstep_service::clock::Now;
 
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
@@ -17,22 +16,5 @@ pub struct Limits {
 impl Default for Limits {
     fn default() -> Self {
         Self { connections_max: 2048, backlog_bytes_max: 4 << 20, memory_bytes_max: 256 << 20 }
-    }
-}
-
-/// A reading of both clocks.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Now {
-    /// For intervals.
-    pub monotonic_ns: u64,
-    /// Since the Unix epoch; for heartbeats and the ticker's window.
-    pub unix_ns: u64,
-}
-
-impl Now {
-    pub fn read() -> Self {
-        static START: LazyLock<Instant> = LazyLock::new(Instant::now);
-        let unix = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-        Self { monotonic_ns: START.elapsed().as_nanos() as u64, unix_ns: unix.as_nanos() as u64 }
     }
 }

@@ -20,11 +20,12 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Extension, Router};
 use lockstep_runtime::notation::Decimal;
+use lockstep_service::http::ConnectionPermit;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
-use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{Mutex, Semaphore};
 use tokio::time::{Instant, sleep_until};
 use tungstenite::handshake::server::create_response_with_body;
 
@@ -34,9 +35,6 @@ const TRADES_DEFAULT: usize = 100;
 /// The most periods in a request for candles, as at Coinbase.
 const PERIODS_MAX: u64 = 300;
 const SPARK_LINE_HOURS: usize = 24;
-
-/// One of the allowed connections. A WebSocket keeps that of its HTTP connection.
-pub(crate) type ConnectionPermit = Arc<OwnedSemaphorePermit>;
 
 #[derive(Clone)]
 struct Api {

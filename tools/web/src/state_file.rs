@@ -4,8 +4,9 @@ use crate::checkpoint::Checkpoint;
 use crate::hub::SharedHub;
 use crate::limits::Now;
 use lockstep_client::feed::Start;
+use lockstep_service::state_file;
 use std::fs::{self, File};
-use std::io::{self, Write};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::thread::{self, JoinHandle};
 
@@ -31,8 +32,8 @@ impl StateFile {
             Err(error) => return Err(error),
         };
         let _lock = lock(path)?;
-        File::create(temporary(path))?;
-        fs::remove_file(temporary(path))?;
+        let probe = path.with_added_extension("new");
+        File::create(&probe).and_then(|_| fs::remove_file(&probe))?;
         Ok((Self { path: path.to_owned(), hub: hub.clone(), next_save_ns: 0, writer: None }, start))
     }
 
@@ -64,12 +65,6 @@ impl StateFile {
     }
 }
 
-fn temporary(path: &Path) -> PathBuf {
-    let mut name = path.as_os_str().to_owned();
-    name.push(".new");
-    name.into()
-}
-
 /// Waits until no other process writes the temporary file. During an upgrade, the old process may still be saving.
 fn lock(path: &Path) -> io::Result<File> {
     let file = File::create(path.with_added_extension("lock"))?;
@@ -77,16 +72,8 @@ fn lock(path: &Path) -> io::Result<File> {
     Ok(file)
 }
 
-/// The directory is not synced: if a power loss undoes the rename, the previous checkpoint is used.
 fn save(path: &Path, checkpoint: &Checkpoint) {
-    let replace = || {
-        let _lock = lock(path)?;
-        let mut file = File::create(temporary(path))?;
-        file.write_all(&checkpoint.encode())?;
-        file.sync_all()?;
-        fs::rename(temporary(path), path)
-    };
-    if let Err(error) = replace() {
+    if let Err(error) = lock(path).and_then(|_lock| state_file::replace(path, &checkpoint.encode(), 0o666)) {
         tracing::warn!("cannot save {} (--state-file), so it keeps its previous checkpoint: {error}", path.display());
     }
 }

@@ -7,12 +7,12 @@ use crate::limits::Now;
 use crate::outbox::{FRAGMENT_BYTES, Frame, Outbox, close_code};
 use crate::request::{REQUEST_BYTES_MAX, Request};
 use crate::subscribers::SubscriberId;
-use crate::throttle::{Throttle, Throttled};
 use axum::body::Bytes;
 use futures_util::stream::{SplitSink, SplitStream};
 use futures_util::{SinkExt, StreamExt};
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
+use lockstep_service::throttle::{Throttle, Throttled};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 use tokio_tungstenite::WebSocketStream;
@@ -54,7 +54,8 @@ pub(crate) async fn serve(upgraded: Upgraded, hub: &SharedHub) {
 }
 
 async fn receive(mut stream: SplitStream<Socket>, hub: &SharedHub, id: SubscriberId, outbox: &Outbox) {
-    let (mut throttle, mut pings) = (Throttle::new(), 0);
+    let mut throttle = Throttle::default();
+    let mut pings = 0;
     loop {
         throttle.admit().await;
         let Ok(received) = timeout(PING_INTERVAL, stream.next()).await else {

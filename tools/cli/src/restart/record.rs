@@ -3,10 +3,10 @@
 //! It has one writer at a time: the node until it stops, then the supervisor, then a node that is not the supervisor's candidate.
 
 use lockstep_api::admin::protocol::RestartView;
+use lockstep_service::state_file;
 use serde::{Deserialize, Serialize};
-use std::fs::{self, File};
-use std::io::{self, Write};
 use std::path::Path;
+use std::{fs, io};
 
 const NAME: &str = "restart.json";
 /// A reader ignores unknown fields, so only an incompatible change raises it.
@@ -27,13 +27,9 @@ pub fn read(data: &Path) -> io::Result<RestartView> {
     Ok(restart)
 }
 
-/// Replaces the file atomically. A power loss may undo that, and the restart then counts as interrupted.
 pub fn write(data: &Path, restart: &RestartView) -> io::Result<()> {
     let record = Record { format: FORMAT, restart: restart.clone() };
-    let temporary = data.join(NAME).with_extension("new");
-    let _ = fs::remove_file(&temporary);
-    File::create_new(&temporary)?.write_all(&serde_json::to_vec(&record)?)?;
-    fs::rename(temporary, data.join(NAME))
+    state_file::replace(&data.join(NAME), &serde_json::to_vec(&record)?, 0o666)
 }
 
 #[cfg(test)]

@@ -50,9 +50,10 @@ const CRATES: &[Crate] = &[
     ("bench/testkit",         "lockstep-testkit",       "*"),
     ("bench/suite",           "lockstep-bench",         "*"),
     ("bench/dev",             "lockstep-dev",           "*"),
-    ("tools/web",             "lockstep-web",           "record wire net client runtime"),
-    ("tools/fix",             "lockstep-fix",           "random record core testkit-core wire client runtime"),
-    ("tools/monitor",         "lockstep-monitor",       "record wire net client runtime web api"),
+    ("tools/service",         "lockstep-service",       "runtime"),
+    ("tools/web",             "lockstep-web",           "record wire net client runtime service"),
+    ("tools/fix",             "lockstep-fix",           "random record core testkit-core wire client runtime service"),
+    ("tools/monitor",         "lockstep-monitor",       "record wire net client runtime service web api"),
     ("tools/cli",             "lockstep",               "*"),
     ("tools/checks/xtask",           "xtask",                  ""),
     // Last, so that nothing may depend on it.

@@ -6,11 +6,11 @@
 //! ```
 
 use crate::bridge::UserState;
+use lockstep_service::state_file;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::fs::{self, File};
-use std::io::{self, Write};
+use std::io;
 use std::path::Path;
 
 /// The point in a journal that a checkpoint stands for.
@@ -26,15 +26,7 @@ pub fn write(path: &Path, mark: Mark, state: &UserState) -> io::Result<u64> {
     let mut body = serde_json::to_vec(&(mark, state))?;
     body.push(b'\n');
     state.session.sent.write_messages(&mut body);
-    let temporary = path.with_added_extension("new");
-    let mut file = super::create(&temporary)?;
-    let written = file.set_len(0).and_then(|()| writeln!(file, "{}", first_line(2, &body)));
-    if let Err(error) = written.and_then(|()| file.write_all(&body)).and_then(|()| file.sync_all()) {
-        let _ = fs::remove_file(&temporary);
-        return Err(error);
-    }
-    fs::rename(temporary, path)?;
-    File::open(path.with_file_name("."))?.sync_all()?;
+    state_file::replace(path, &[first_line(2, &body).as_bytes(), b"\n", &body].concat(), 0o600)?;
     Ok(body.len() as u64)
 }
 

@@ -1,6 +1,6 @@
 //! Limits the requests and the input of one connection, by delaying them.
 
-use crate::limits::Now;
+use crate::clock::Now;
 use lockstep_runtime::event_log::Bucket;
 use std::io;
 use std::pin::Pin;
@@ -16,13 +16,15 @@ const PERIOD: Duration = Duration::from_millis(50);
 const UNIT_BYTES: usize = 512;
 
 #[derive(Debug)]
-pub(crate) struct Throttle(Bucket);
+pub struct Throttle(Bucket);
 
-impl Throttle {
-    pub fn new() -> Self {
+impl Default for Throttle {
+    fn default() -> Self {
         Self(Bucket::new(BURST, PERIOD.as_nanos() as u64))
     }
+}
 
+impl Throttle {
     pub async fn admit(&mut self) {
         while !self.try_admit() {
             sleep(PERIOD).await;
@@ -36,7 +38,8 @@ impl Throttle {
 
 /// A socket that is read at a limited rate. The work of a request grows with its length, and WebSocket fragments cost
 /// work even if they never complete a request.
-pub(crate) struct Throttled<T> {
+#[derive(Debug)]
+pub struct Throttled<T> {
     socket: T,
     throttle: Throttle,
     /// Read, but not yet admitted.
@@ -46,7 +49,7 @@ pub(crate) struct Throttled<T> {
 
 impl<T> Throttled<T> {
     pub fn new(socket: T) -> Self {
-        Self { socket, throttle: Throttle::new(), pending_bytes: 0, pause: None }
+        Self { socket, throttle: Throttle::default(), pending_bytes: 0, pause: None }
     }
 }
 

@@ -1,12 +1,11 @@
 //! TLS 1.2 and 1.3 for clients: rustls, with the cryptography of graviola, which needs no C compiler.
 
-use crate::config::TlsConfig;
 use rustls::ServerConfig;
 use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use tokio_rustls::TlsAcceptor;
+pub use tokio_rustls::TlsAcceptor;
 
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
@@ -21,16 +20,16 @@ pub enum TlsError {
     Processor,
 }
 
-pub fn acceptor(config: &TlsConfig) -> Result<TlsAcceptor, TlsError> {
+pub fn acceptor(certificate: &Path, key: &Path) -> Result<TlsAcceptor, TlsError> {
     // Otherwise graviola would panic.
     if !graviola::util::is_cpu_supported() {
         return Err(TlsError::Processor);
     }
     let unreadable = |key, path: &Path, error: pem::Error| TlsError::File { key, path: path.to_owned(), error };
-    let chain = CertificateDer::pem_file_iter(&config.certificate)
+    let chain = CertificateDer::pem_file_iter(certificate)
         .and_then(Iterator::collect::<Result<Vec<_>, _>>)
-        .map_err(|error| unreadable("tls.certificate", &config.certificate, error))?;
-    let key = PrivateKeyDer::from_pem_file(&config.key).map_err(|error| unreadable("tls.key", &config.key, error))?;
+        .map_err(|error| unreadable("tls.certificate", certificate, error))?;
+    let key = PrivateKeyDer::from_pem_file(key).map_err(|error| unreadable("tls.key", key, error))?;
     let server = ServerConfig::builder_with_provider(Arc::new(rustls_graviola::default_provider()))
         .with_safe_default_protocol_versions()?
         .with_no_client_auth()

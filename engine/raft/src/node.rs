@@ -15,9 +15,9 @@ use crate::log::Log;
 use crate::message::{Message, NodeState, Outgoing};
 use crate::store::Store;
 use crate::{AcknowledgePolicy, Health, LogEnd, LogEntry, LogIndex, Membership, NodeId, NodeSet, Restriction, Term};
-use follower::{IncomingBatches, Recovery};
-use leader::Peer;
+use follower::{FollowerState, Recovery};
 pub use leader::TransferRefused;
+use leader::{LeaderState, Peer};
 use raft::{Raft, StateRole};
 use restriction::{Ballot, Doubts};
 use std::collections::VecDeque;
@@ -110,6 +110,45 @@ struct EarlyVote {
     until_ns: u64,
 }
 
+/// The state that exists only in one role.
+///
+/// [`RaftNode::handle_role_change`] replaces it after `raft` has changed the role. So a leader that has just stepped
+/// down still has its `Leader` state: [`RaftNode::is_leader`] decides whether it may act on it.
+enum RoleState {
+    /// Also the state of a candidate, because a follower that loses a PreVote continues in the same term.
+    Follower(FollowerState),
+    Leader(LeaderState),
+}
+
+impl RoleState {
+    #[inline]
+    fn follower_mut(&mut self) -> &mut FollowerState {
+        let Self::Follower(follower) = self else { panic!("a leader has no follower state") };
+        follower
+    }
+
+    #[inline]
+    fn leader(&self) -> &LeaderState {
+        let Self::Leader(leader) = self else { panic!("a follower has no leader state") };
+        leader
+    }
+
+    #[inline]
+    fn leader_mut(&mut self) -> &mut LeaderState {
+        let Self::Leader(leader) = self else { panic!("a follower has no leader state") };
+        leader
+    }
+
+    /// The leader's view of its peers; empty on a follower.
+    #[inline]
+    fn peers(&self) -> &[Peer] {
+        match self {
+            Self::Follower(_) => &[],
+            Self::Leader(leader) => &leader.peers,
+        }
+    }
+}
+
 /// After this many missed heartbeats, the leader is suspected to have failed.
 const SILENT_HEARTBEATS: usize = 3;
 /// The maximum number of messages that wait to be polled, or for the hard state to be stored.
@@ -151,35 +190,24 @@ pub struct RaftNode {
     quick_attempts: u32,
     ballot: Ballot,
     doubts: Doubts,
+    role: RoleState,
 
-    // Used while following.
+    // The remaining fields serve mainly one role, but must survive a change of role.
+    /// The last batch that is known to match the log of this term's leader. A leader also reports it, to a stale one.
     matched: u64,
-    leader_commit: u64,
-    incoming: Option<IncomingBatches>,
     truncating: Option<u64>,
     truncation_requested: bool,
+    /// A reply that becomes due while this node leads is sent to the next leader.
     reply_due: bool,
     /// This node's state has changed, which the leader learns at the next tick.
     reply_stale: bool,
     /// The log has progress that no commit waits for. The leader learns it with the next reply or heartbeat reply.
     has_unreported_progress: bool,
-    /// This node has replied to an append of the current term.
-    has_replied: bool,
     recovery: Option<Recovery>,
-    // Used while leading.
-    peers: Vec<Peer>,
-    send_due: bool,
-    /// Nothing of this term is committed yet.
-    awaits_commit: bool,
-    /// The transferee, and the time at which the transfer begins.
-    successor: Option<(NodeId, u64)>,
-    /// When an unhealthy leader may next try to transfer leadership.
-    next_attempt_ns: u64,
+    /// The peers in the order in which they joined. A leader sends in this order, and it breaks ties among successors.
+    peer_order: Vec<NodeId>,
     /// See [`Self::avoid_successors`].
     avoided: [NodeSet; 2],
-    /// Term and [`Self::membership_at`] for which the batch that leaves the joint configuration was
-    /// requested.
-    completion_requested: (u64, u64),
 }
 
 impl RaftNode {
@@ -213,23 +241,16 @@ impl RaftNode {
             quick_attempts: 0,
             ballot: Ballot::with_capacity(2 * crate::VOTERS_MAX),
             doubts: Doubts::default(),
+            role: RoleState::Follower(FollowerState::default()),
             matched: log.committed.index.0,
-            leader_commit: 0,
-            incoming: None,
             truncating: None,
             truncation_requested: false,
             reply_due: false,
             reply_stale: false,
             has_unreported_progress: false,
-            has_replied: false,
             recovery: log.restriction.map(Recovery::new),
-            peers: Vec::new(),
-            send_due: false,
-            awaits_commit: false,
-            successor: None,
-            next_attempt_ns: 0,
+            peer_order: Vec::new(),
             avoided: Default::default(),
-            completion_requested: (0, 0),
         };
         for batch in &log.tail {
             if let Some(membership) = batch.membership {
@@ -274,7 +295,9 @@ impl RaftNode {
     pub fn handle_sequencer_stopped(&mut self) {
         if std::mem::take(&mut self.sequencer_runs) {
             // The sequencer may not have written the batch that leaves the joint configuration.
-            self.completion_requested = (0, 0);
+            if let RoleState::Leader(leader) = &mut self.role {
+                leader.completion_requested = None;
+            }
             self.request_retransmission();
             self.notify_transferee();
             self.advance();
@@ -289,7 +312,7 @@ impl RaftNode {
         self.log_changed();
         if self.raft.state == StateRole::Leader {
             assert_eq!(entry.term.0, self.raft.term, "the leader appended a batch of another term");
-            self.send_due = true;
+            self.role.leader_mut().send_due = true;
             if self.relies_on_memory() {
                 self.count_own();
             }
@@ -326,7 +349,7 @@ impl RaftNode {
         let committed = self.raft.raft_log.committed;
         if committed > self.committed.index.0 {
             self.committed = self.log_mut().commit(committed);
-            if std::mem::take(&mut self.awaits_commit) && self.is_leader() {
+            if self.is_leader() && std::mem::take(&mut self.role.leader_mut().awaits_commit) {
                 // Clients are admitted only when the followers have applied this batch too.
                 self.send_commit();
             }

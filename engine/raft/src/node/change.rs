@@ -46,16 +46,16 @@ impl RaftNode {
     /// the first batch of the change. Each leader requests it once. `published`: the commit index
     /// that the header of the next batch will carry.
     pub fn poll_membership(&mut self, published: LogIndex) -> Option<Membership> {
-        let request = (self.raft.term, self.membership_at);
+        let request = Some(self.membership_at);
         let is_due = self.membership.is_joint()
-            && self.completion_requested != request
             && self.leadership().is_some()
+            && self.role.leader().completion_requested != request
             && self.is_settled()
             && self.covers_membership(published, self.term());
         if !is_due {
             return None;
         }
-        self.completion_requested = request;
+        self.role.leader_mut().completion_requested = request;
         Some(self.membership.completed())
     }
 
@@ -89,7 +89,7 @@ impl RaftNode {
         self.recovery = None;
         // What other nodes have committed belongs to the timeline that ends here.
         self.doubts = Default::default();
-        self.incoming = None;
+        self.discard_incoming();
         self.health = Health::default();
         self.raft.leader_id = 0;
         self.outbox.clear();
@@ -149,7 +149,9 @@ impl RaftNode {
         }
         self.membership = next;
         self.update_peers();
-        self.send_due |= self.is_leader();
+        if self.is_leader() {
+            self.role.leader_mut().send_due = true;
+        }
         if is_leaving {
             self.notify_successor();
             self.step_down();

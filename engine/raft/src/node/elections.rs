@@ -333,10 +333,10 @@ impl RaftNode {
             self.quick_attempts = QUICK_ATTEMPTS;
             self.store_vote_early(now.1 + 1, self.config.node);
         }
-        match now.0 {
-            StateRole::Leader => self.begin_leading(),
-            _ if before.0 == StateRole::Leader => self.end_leading(),
-            _ => {}
+        if now.0 == StateRole::Leader {
+            self.begin_leading();
+        } else if before.0 == StateRole::Leader || before.1 != now.1 {
+            self.begin_following();
         }
     }
 

@@ -1,14 +1,23 @@
 //! The follower's side of replication: appending, truncating and acknowledging.
 
 use super::elections::raft_message;
-use super::{Batches, RaftNode, Refused, Restriction};
+use super::{Batches, RaftNode, Refused, Restriction, RoleState};
 use crate::message::{Append, AppendReply, Body, Heartbeat, Message, Mismatch};
 use crate::{LogEntry, LogIndex, NodeId, Term};
 use raft::eraftpb::MessageType;
 
+/// The state of a node that does not lead. It starts afresh in each term, and when a leader steps down.
+#[derive(Default)]
+pub(super) struct FollowerState {
+    leader_commit: u64,
+    incoming: Option<IncomingBatches>,
+    /// This node has replied to an append of the current term.
+    has_replied: bool,
+}
+
 /// The batches of the leader's last message, while the node writes them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct IncomingBatches {
+struct IncomingBatches {
     last: u64,
     term: u64,
 }
@@ -32,15 +41,23 @@ impl Recovery {
 }
 
 impl RaftNode {
+    pub(super) fn begin_following(&mut self) {
+        self.role = RoleState::Follower(FollowerState::default());
+    }
+
     pub(super) fn begin_term(&mut self) {
         // Committed batches are the same on all nodes. Later ones are not known to match the new
         // leader's log.
         self.matched = self.raft.raft_log.committed;
-        self.leader_commit = 0;
-        self.has_replied = false;
-        self.incoming = None;
         if let Some(recovery) = &mut self.recovery {
             recovery.until = None;
+        }
+    }
+
+    /// Stops expecting the batches of the leader's last message.
+    pub(super) fn discard_incoming(&mut self) {
+        if let RoleState::Follower(follower) = &mut self.role {
+            follower.incoming = None;
         }
     }
 
@@ -54,7 +71,7 @@ impl RaftNode {
             self.reply_to(from);
             return Ok(None);
         }
-        self.incoming = None;
+        self.discard_incoming();
         let mut input = raft_message(from, term, MessageType::MsgAppend);
         input.index = append.previous.0;
         input.log_term = append.previous_term.0;
@@ -95,11 +112,14 @@ impl RaftNode {
                 theirs: append.batch_term,
             });
         }
+        let follower = self.role.follower_mut();
         // No leader waits for the reply to a mere commit. If it is a probe as well, the next heartbeat brings the reply.
-        let is_mere_commit =
-            self.has_replied && append.batches() == 0 && last == self.matched && append.commit.0 > self.leader_commit;
+        let is_mere_commit = follower.has_replied
+            && append.batches() == 0
+            && last == self.matched
+            && append.commit.0 > follower.leader_commit;
         self.matched = if conflicts { common_end } else { self.matched.max(common_end) };
-        self.leader_commit = self.leader_commit.max(append.commit.0);
+        follower.leader_commit = follower.leader_commit.max(append.commit.0);
         self.follow_commit();
         if common_end == last {
             self.report_progress(!is_mere_commit);
@@ -112,7 +132,7 @@ impl RaftNode {
             self.truncate_after(common_end);
             return Ok(None);
         }
-        self.incoming = Some(IncomingBatches { last, term });
+        self.role.follower_mut().incoming = Some(IncomingBatches { last, term });
         Ok(Some(Batches { first: LogIndex(common_end + 1), last: append.last }))
     }
 
@@ -168,7 +188,8 @@ impl RaftNode {
         self.step(raft_message(from, term, MessageType::MsgHeartbeat));
         self.handle_role_change();
         self.reply_due |= self.has_unreported_progress;
-        self.leader_commit = self.leader_commit.max(heartbeat.commit.0);
+        let follower = self.role.follower_mut();
+        follower.leader_commit = follower.leader_commit.max(heartbeat.commit.0);
         self.follow_commit();
         if let Some(recovery) = &mut self.recovery {
             // It may have lost its vote in this term too. A restricted vote for another candidate must not become a full one.
@@ -183,7 +204,11 @@ impl RaftNode {
     /// Handles a new batch in the log buffer of a node that does not lead. It is from the leader,
     /// or the sequencer sealed it before it stopped.
     pub(super) fn handle_follower_append(&mut self, entry: LogEntry) {
-        let is_from_leader = self.incoming.is_some_and(|t| entry.index.0 <= t.last && entry.term.0 == t.term);
+        let incoming = match &self.role {
+            RoleState::Follower(follower) => follower.incoming,
+            RoleState::Leader(_) => None,
+        };
+        let is_from_leader = incoming.is_some_and(|t| entry.index.0 <= t.last && entry.term.0 == t.term);
         if !is_from_leader {
             assert!(self.sequencer_runs, "a batch from neither the leader nor the sequencer");
             return;
@@ -212,7 +237,7 @@ impl RaftNode {
     }
 
     fn follow_commit(&mut self) {
-        let commit = self.leader_commit.min(self.matched);
+        let commit = self.role.follower_mut().leader_commit.min(self.matched);
         self.raft.raft_log.commit_to(commit);
         self.apply_memberships();
     }
@@ -223,7 +248,7 @@ impl RaftNode {
             self.reply_due = false;
             self.reply_stale = false;
             self.has_unreported_progress = false;
-            self.has_replied = true;
+            self.role.follower_mut().has_replied = true;
         }
     }
 

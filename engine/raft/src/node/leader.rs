@@ -2,7 +2,7 @@
 
 use super::elections::raft_message;
 use super::round::Rounds;
-use super::{AcknowledgePolicy, RaftNode, Refused};
+use super::{AcknowledgePolicy, RaftNode, Refused, RoleState};
 use crate::message::{APPEND_BATCHES_MAX, Append, AppendReply, Body, HeartbeatReply, Mismatch, NodeState};
 use crate::status::{PeerStatus, Role, Status};
 use crate::{LogIndex, NodeId, NodeSet, Term};
@@ -42,6 +42,20 @@ pub enum TransferRefused {
     Recovering(NodeId),
     #[error("node {0} cannot lead: it lags and makes no progress. `lockstep cluster status` shows its state")]
     Stalled(NodeId),
+}
+
+/// The state of a leader. It starts afresh with each election that this node wins.
+pub(super) struct LeaderState {
+    pub peers: Vec<Peer>,
+    pub send_due: bool,
+    /// Nothing of this term is committed yet.
+    pub awaits_commit: bool,
+    /// The transferee, and the time at which the transfer begins.
+    successor: Option<(NodeId, u64)>,
+    /// When an unhealthy leader may next try to transfer leadership.
+    next_attempt_ns: u64,
+    /// The [`RaftNode::membership_at`] for which the batch that leaves the joint configuration was requested.
+    pub completion_requested: Option<u64>,
 }
 
 /// The leader's view of a peer. The next index and the match index are in the progress tracker of
@@ -105,10 +119,16 @@ impl RaftNode {
     /// Updates the list of peers from the membership.
     pub(super) fn update_peers(&mut self) {
         let (membership, this) = (self.membership, self.config.node);
-        self.peers.retain(|peer| membership.is_member(peer.node));
+        self.peer_order.retain(|node| membership.is_member(*node));
+        if let RoleState::Leader(leader) = &mut self.role {
+            leader.peers.retain(|peer| membership.is_member(peer.node));
+        }
         for node in membership.nodes() {
-            if node != this && self.peers.iter().all(|peer| peer.node != node) {
-                self.peers.push(Peer::new(node));
+            if node != this && !self.peer_order.contains(&node) {
+                self.peer_order.push(node);
+                if let RoleState::Leader(leader) = &mut self.role {
+                    leader.peers.push(Peer::new(node));
+                }
             }
         }
     }
@@ -118,22 +138,19 @@ impl RaftNode {
         let unstable = &mut self.raft.raft_log.unstable;
         unstable.entries.clear();
         unstable.entries_size = 0;
-        for peer in &mut self.peers {
-            *peer = Peer::new(peer.node);
-        }
         for (_, progress) in self.raft.mut_prs().iter_mut() {
             progress.resume();
         }
         // `raft` counts the leader's whole log as stored. This commits nothing, because there is no batch of this term
         // yet.
-        self.send_due = true;
-        self.awaits_commit = true;
-        self.next_attempt_ns = 0;
-    }
-
-    pub(super) fn end_leading(&mut self) {
-        self.send_due = false;
-        self.successor = None;
+        self.role = RoleState::Leader(LeaderState {
+            peers: self.peer_order.iter().copied().map(Peer::new).collect(),
+            send_due: true,
+            awaits_commit: true,
+            successor: None,
+            next_attempt_ns: 0,
+            completion_requested: None,
+        });
     }
 
     fn own_counted(&self) -> u64 {
@@ -162,8 +179,8 @@ impl RaftNode {
     /// index is lowered: what was counted earlier precedes the batch that changes the policy.
     pub(super) fn count_all(&mut self) {
         let policy = self.policy();
-        for at in 0..self.peers.len() {
-            let peer = self.peers[at];
+        for at in 0..self.role.peers().len() {
+            let peer = self.role.peers()[at];
             self.count(peer.node, peer.counted(policy));
         }
         self.count(self.config.node, self.own_counted());
@@ -171,10 +188,10 @@ impl RaftNode {
 
     pub(super) fn handle_reply(&mut self, from: NodeId, body: &Body) -> Result<(), Refused> {
         let now_ns = self.now_ns;
-        let Some(at) = self.peers.iter().position(|peer| peer.node == from) else {
+        let Some(at) = self.role.peers().iter().position(|peer| peer.node == from) else {
             return Ok(());
         };
-        self.peers[at].last_contact_ns = Some(now_ns);
+        self.role.leader_mut().peers[at].last_contact_ns = Some(now_ns);
         match body {
             Body::AppendReply(reply) => self.handle_append_reply(at, reply),
             Body::Mismatch(mismatch) => {
@@ -196,7 +213,7 @@ impl RaftNode {
             return Err(Refused::BeyondLog { index, last });
         }
         let (policy, now_ns) = (self.policy(), self.now_ns);
-        let peer = &mut self.peers[at];
+        let peer = &mut self.role.leader_mut().peers[at];
         peer.state = reply.state;
         // These may decrease: a peer may have lost batches in a restart.
         if reply.buffered.0 < peer.buffered {
@@ -217,14 +234,14 @@ impl RaftNode {
                 progress.next_idx = buffered + 1;
             }
         }
-        self.send_due |= progress.next_idx <= last;
+        self.role.leader_mut().send_due |= progress.next_idx <= last;
         self.count(node, counted);
         self.notify_transferee();
         Ok(())
     }
 
     fn handle_mismatch(&mut self, at: usize, mismatch: &Mismatch) {
-        let peer = &mut self.peers[at];
+        let peer = &mut self.role.leader_mut().peers[at];
         (peer.state, peer.has_refused) = (mismatch.state, true);
         let (node, counts) = (peer.node, peer.counts());
         let (hint, _) = self.raft.raft_log.find_conflict_by_term(mismatch.hint.0, mismatch.hint_term.0);
@@ -240,12 +257,12 @@ impl RaftNode {
             if progress.state == ProgressState::Replicate {
                 progress.become_probe();
             }
-            self.send_due = true;
+            self.role.leader_mut().send_due = true;
         }
     }
 
     fn handle_heartbeat_reply(&mut self, at: usize, reply: &HeartbeatReply) {
-        let peer = &mut self.peers[at];
+        let peer = &mut self.role.leader_mut().peers[at];
         peer.state = reply.state;
         let node = peer.node;
         let restarted = peer.incarnation != reply.incarnation && peer.incarnation != 0;
@@ -257,13 +274,13 @@ impl RaftNode {
         response.commit = reply.commit.0;
         self.step(response);
         self.probe_log_end(at);
-        self.send_due = true;
+        self.role.leader_mut().send_due = true;
     }
 
     /// Probes for the last batch that was sent. Messages can be lost even if the connection stays
     /// up.
     fn probe_log_end(&mut self, at: usize) {
-        let peer = &self.peers[at];
+        let peer = &self.role.peers()[at];
         let Some(progress) = self.raft.prs().get(peer.node.0) else {
             return;
         };
@@ -282,34 +299,34 @@ impl RaftNode {
         if !self.is_leader() {
             return;
         }
-        if let Some(peer) = self.peers.iter_mut().find(|known| known.node == peer) {
+        if let Some(peer) = self.role.leader_mut().peers.iter_mut().find(|known| known.node == peer) {
             peer.has_refused = false;
         }
         if let Some(progress) = self.raft.mut_prs().get_mut(peer.0) {
             progress.become_probe();
-            self.send_due = true;
+            self.role.leader_mut().send_due = true;
         }
     }
 
     /// The peer's incarnation, as last received.
     pub(super) fn incarnation_of(&self, node: NodeId) -> u64 {
-        let peer = self.peers.iter().find(|peer| peer.node == node);
+        let peer = self.role.peers().iter().find(|peer| peer.node == node);
         peer.map_or(0, |peer| peer.incarnation)
     }
 
     /// Sends each peer one append with all batches since the last call, or one for each term if
     /// they span several.
     pub(super) fn send_batches(&mut self) {
-        if !std::mem::take(&mut self.send_due) || !self.is_leader() {
+        if !self.is_leader() || !std::mem::take(&mut self.role.leader_mut().send_due) {
             return;
         }
-        for at in 0..self.peers.len() {
+        for at in 0..self.role.peers().len() {
             self.send_batches_to(at);
         }
     }
 
     fn send_batches_to(&mut self, at: usize) {
-        let node = self.peers[at].node;
+        let node = self.role.peers()[at].node;
         let (last, first_to_send) = (self.log().last(), self.log().first_to_send());
         loop {
             let Some(progress) = self.raft.mut_prs().get_mut(node.0) else {
@@ -324,14 +341,14 @@ impl RaftNode {
                 // is probed after each heartbeat.
                 progress.become_probe();
                 progress.pause();
-                self.peers[at].needs_state_sync = true;
+                self.role.leader_mut().peers[at].needs_state_sync = true;
                 return self.send_probe(at, first_to_send - 1);
             }
             if progress.state == ProgressState::Probe {
                 progress.pause();
                 return self.send_probe(at, next - 1);
             }
-            if next > last || next > self.peers[at].buffered + UNACKNOWLEDGED_BATCHES_MAX {
+            if next > last || next > self.role.peers()[at].buffered + UNACKNOWLEDGED_BATCHES_MAX {
                 return;
             }
             let end = self.log().end_of_term_of(next);
@@ -357,15 +374,15 @@ impl RaftNode {
             batch_term: term(last),
             commit: LogIndex(commit),
         };
-        self.peers[at].commit_sent = commit;
-        self.send_body(self.peers[at].node, Body::Append(append));
+        self.role.leader_mut().peers[at].commit_sent = commit;
+        self.send_body(self.role.peers()[at].node, Body::Append(append));
     }
 
     /// Sends the commit index to followers, unless an append has carried it.
     pub(super) fn send_commit(&mut self) {
         let commit = self.raft.raft_log.committed;
-        for at in 0..self.peers.len() {
-            let peer = &self.peers[at];
+        for at in 0..self.role.peers().len() {
+            let peer = &self.role.peers()[at];
             if peer.commit_sent < commit && peer.buffered > peer.commit_sent {
                 self.send_commit_probe(at);
             }
@@ -380,14 +397,14 @@ impl RaftNode {
             peer.node == node && peer.commit_sent < commit && commit <= peer.buffered + PROMPT_COMMIT_LAG_MAX
         };
         if self.is_leader()
-            && let Some(at) = self.peers.iter().position(is_due)
+            && let Some(at) = self.role.peers().iter().position(is_due)
         {
             self.send_commit_probe(at);
         }
     }
 
     fn send_commit_probe(&mut self, at: usize) {
-        let progress = self.raft.prs().get(self.peers[at].node.0);
+        let progress = self.raft.prs().get(self.role.peers()[at].node.0);
         if let Some(progress) = progress.filter(|p| p.state == ProgressState::Replicate) {
             self.send_probe(at, progress.next_idx - 1);
         }
@@ -404,17 +421,17 @@ impl RaftNode {
             Some(node) => self.check_successor(node)?,
             None => self.successor(false).ok_or(TransferRefused::NoSuccessor)?,
         };
-        let node = self.peers[at].node;
+        let node = self.role.peers()[at].node;
         let is_in_progress =
-            self.raft.lead_transferee == Some(node.0) || self.successor.is_some_and(|(to, _)| to == node);
+            self.raft.lead_transferee == Some(node.0) || self.role.leader().successor.is_some_and(|(to, _)| to == node);
         if !is_in_progress {
-            for at in 0..self.peers.len() {
-                self.peers[at].is_ready = false;
-                self.send_body(self.peers[at].node, Body::Successor(node));
+            for at in 0..self.role.peers().len() {
+                self.role.leader_mut().peers[at].is_ready = false;
+                self.send_body(self.role.peers()[at].node, Body::Successor(node));
             }
             self.store_vote_early(self.raft.term + 1, node);
             let lead_ns = HANDOVER_LEAD_HEARTBEATS * self.config.heartbeat_ns;
-            self.successor = Some((node, self.now_ns + lead_ns));
+            self.role.leader_mut().successor = Some((node, self.now_ns + lead_ns));
         }
         Ok(())
     }
@@ -422,19 +439,19 @@ impl RaftNode {
     /// Records that a voter has stored its vote for the successor. When a quorum has, the transfer
     /// begins.
     pub(super) fn handle_vote_stored(&mut self, from: NodeId) {
-        if let Some(peer) = self.peers.iter_mut().find(|peer| peer.node == from) {
+        if let Some(peer) = self.role.leader_mut().peers.iter_mut().find(|peer| peer.node == from) {
             peer.is_ready = true;
         }
-        let Some((to, _)) = self.successor else {
+        let Some((to, _)) = self.role.leader().successor else {
             return;
         };
         let voters = self.membership.voters;
         let is_ready = |peer: &&Peer| peer.is_ready && voters.contains(peer.node);
-        let ready = self.peers.iter().filter(is_ready);
+        let ready = self.role.peers().iter().filter(is_ready);
         let own = self.early_vote.map(|early_vote| early_vote.state) == Some(self.hard_state_stored);
         let has_successor = ready.clone().any(|peer| peer.node == to);
         if has_successor && ready.count() + usize::from(own) > voters.len() / 2 {
-            self.successor = Some((to, self.now_ns));
+            self.role.leader_mut().successor = Some((to, self.now_ns));
             self.begin_handover();
         }
     }
@@ -443,18 +460,18 @@ impl RaftNode {
     /// when the successor has the whole log.
     pub(super) fn begin_handover(&mut self) {
         let now_ns = self.now_ns;
-        if let Some((to, _)) = self.successor.take_if(|(_, at_ns)| now_ns >= *at_ns) {
+        if let Some((to, _)) = self.role.leader_mut().successor.take_if(|(_, at_ns)| now_ns >= *at_ns) {
             self.raft.lead_transferee = Some(to.0);
             self.raft.election_elapsed = 0;
             self.notify_transferee();
-            self.send_due = true;
+            self.role.leader_mut().send_due = true;
             self.advance();
         }
     }
 
     /// Whether a leadership transfer is in progress.
     fn is_leaving(&self) -> bool {
-        self.raft.lead_transferee.is_some() || self.successor.is_some()
+        self.raft.lead_transferee.is_some() || self.role.leader().successor.is_some()
     }
 
     /// Sends `TimeoutNow` to the transferee. It must have the whole log, and nothing more may be
@@ -464,16 +481,16 @@ impl RaftNode {
         let Some(to) = self.raft.lead_transferee.filter(|_| !self.sequencer_runs) else {
             return;
         };
-        if self.peers.iter().any(|peer| peer.node.0 == to && peer.buffered == last) {
+        if self.role.peers().iter().any(|peer| peer.node.0 == to && peer.buffered == last) {
             self.raft.send_timeout_now(to);
         }
     }
 
     fn check_successor(&self, node: NodeId) -> Result<usize, TransferRefused> {
-        let at = self.peers.iter().position(|peer| peer.node == node);
+        let at = self.role.peers().iter().position(|peer| peer.node == node);
         let at = at.filter(|_| self.membership.voters.contains(node));
         let at = at.ok_or(TransferRefused::NotVoter(node))?;
-        let peer = &self.peers[at];
+        let peer = &self.role.peers()[at];
         match self.may_succeed(peer) {
             true => Ok(at),
             false if !peer.counts() => Err(TransferRefused::Recovering(node)),
@@ -507,15 +524,15 @@ impl RaftNode {
     /// Measures how long each peer has lagged without progress. The time in which it is silent neither counts nor clears a stall.
     pub(super) fn track_progress(&mut self, passed_ns: u64) {
         let (policy, last) = (self.policy(), self.log().last());
-        for at in 0..self.peers.len() {
-            let peer = &self.peers[at];
+        for at in 0..self.role.peers().len() {
+            let peer = &self.role.peers()[at];
             let (acknowledged, (before, waited_ns)) = (peer.acknowledged(policy), peer.progress);
             let waited_ns = if acknowledged > before || acknowledged >= last {
                 0
             } else {
                 waited_ns + passed_ns * u64::from(self.is_in_contact(peer))
             };
-            self.peers[at].progress = (acknowledged, waited_ns);
+            self.role.leader_mut().peers[at].progress = (acknowledged, waited_ns);
         }
     }
 
@@ -527,7 +544,7 @@ impl RaftNode {
     /// The peers that lag and make no progress. Empty unless this node is the leader.
     pub fn stalled_peers(&self) -> impl Iterator<Item = NodeId> {
         let is_stalled = |peer: &&Peer| self.is_leader() && self.is_stalled(peer);
-        self.peers.iter().filter(is_stalled).map(|peer| peer.node)
+        self.role.peers().iter().filter(is_stalled).map(|peer| peer.node)
     }
 
     /// A transfer without a target chooses one of these voters only if no other is as healthy. The first set is the worse choice.
@@ -538,12 +555,12 @@ impl RaftNode {
     /// The node that a transfer without a target would choose now.
     pub fn best_successor(&self) -> Option<NodeId> {
         let at = self.successor(false).filter(|_| self.is_leader())?;
-        Some(self.peers[at].node)
+        Some(self.role.peers()[at].node)
     }
 
     /// The responsive voter with the longest log. Healthy voters come first, and among them those that are not avoided.
     fn successor(&self, only_healthy: bool) -> Option<usize> {
-        let candidates = self.peers.iter().enumerate();
+        let candidates = self.role.peers().iter().enumerate();
         candidates
             .filter(|(_, peer)| self.may_succeed(peer))
             .filter(|(_, peer)| !only_healthy || peer.state.health.is_healthy())
@@ -555,12 +572,15 @@ impl RaftNode {
     }
 
     pub(super) fn transfer_if_unhealthy(&mut self) {
-        let wants =
-            self.is_leader() && !self.health.is_healthy() && !self.is_leaving() && self.now_ns >= self.next_attempt_ns;
+        let wants = self.is_leader()
+            && !self.health.is_healthy()
+            && !self.is_leaving()
+            && self.now_ns >= self.role.leader().next_attempt_ns;
         if wants && let Some(at) = self.successor(true) {
-            self.next_attempt_ns = self.now_ns + TRANSFER_RETRY_TIMEOUTS * self.config.election_timeout_ns;
+            self.role.leader_mut().next_attempt_ns =
+                self.now_ns + TRANSFER_RETRY_TIMEOUTS * self.config.election_timeout_ns;
             // The successor was checked just now.
-            let _ = self.transfer(Some(self.peers[at].node));
+            let _ = self.transfer(Some(self.role.peers()[at].node));
         }
     }
 
@@ -588,7 +608,7 @@ impl RaftNode {
             is_stalled: self.is_stalled(peer),
         };
         let is_leader = self.role() == Role::Leader;
-        self.peers.iter().filter(move |_| is_leader).map(to_status)
+        self.role.peers().iter().filter(move |_| is_leader).map(to_status)
     }
 
     /// The status for operators. It allocates.
@@ -612,11 +632,14 @@ impl RaftNode {
     /// them. `terms`: as in [`LogState::terms`](crate::LogState::terms).
     pub fn handle_archived_terms(&mut self, terms: &[(LogIndex, Term)]) {
         self.log_mut().prepend_terms(terms);
+        let RoleState::Leader(leader) = &mut self.role else {
+            return;
+        };
         // Peers that needed a state sync may now catch up from the archive.
-        for peer in &mut self.peers {
+        for peer in &mut leader.peers {
             peer.needs_state_sync = false;
         }
-        self.send_due = true;
+        leader.send_due = true;
     }
 
     /// If followers need batches that this leader cannot send: the oldest batch whose term it must know to send them.
@@ -624,14 +647,14 @@ impl RaftNode {
         if !self.is_leader() {
             return None;
         }
-        let behind = self.peers.iter().filter(|peer| peer.needs_state_sync);
+        let behind = self.role.peers().iter().filter(|peer| peer.needs_state_sync);
         let next = behind.filter_map(|peer| Some(self.raft.prs().get(peer.node.0)?.next_idx));
         next.min().map(|next| LogIndex(next.saturating_sub(1)))
     }
 
     /// Returns a voter whose storage is volatile.
     pub(super) fn volatile_voter(&self, voters: &NodeSet) -> Option<NodeId> {
-        let others = self.peers.iter().filter(|peer| peer.state.is_volatile);
+        let others = self.role.peers().iter().filter(|peer| peer.state.is_volatile);
         let this = self.is_volatile.then_some(self.config.node);
         let mut all = this.into_iter().chain(others.map(|peer| peer.node));
         all.find(|node| voters.contains(*node))
@@ -640,7 +663,7 @@ impl RaftNode {
     /// Whether a quorum of `voters` is responsive.
     pub(super) fn is_quorum_up(&self, voters: &NodeSet) -> bool {
         let is_up = |peer: &&Peer| voters.contains(peer.node) && self.is_responsive(peer);
-        let others = self.peers.iter().filter(is_up).count();
+        let others = self.role.peers().iter().filter(is_up).count();
         others + usize::from(voters.contains(self.config.node)) > voters.len() / 2
     }
 
@@ -648,21 +671,21 @@ impl RaftNode {
     pub(super) fn unresponsive_of(&self, voters: NodeSet) -> NodeSet {
         let mut silent = voters;
         silent.remove(self.config.node);
-        let responsive = self.peers.iter().filter(|peer| self.is_responsive(peer));
+        let responsive = self.role.peers().iter().filter(|peer| self.is_responsive(peer));
         responsive.for_each(|peer| silent.remove(peer.node));
         silent
     }
 
     /// Whether a peer is responsive and caught up. Always false on a follower.
     pub fn is_caught_up(&self, node: NodeId) -> bool {
-        let mut peers = self.peers.iter();
+        let mut peers = self.role.peers().iter();
         let is_responsive = peers.any(|peer| peer.node == node && self.is_responsive(peer));
         self.is_leader() && is_responsive && self.peer_is_caught_up(node)
     }
 
     /// Whether a peer has replicated and applied the whole log, except for what is in flight.
     pub(super) fn peer_is_caught_up(&self, node: NodeId) -> bool {
-        let peer = self.peers.iter().find(|peer| peer.node == node);
+        let peer = self.role.peers().iter().find(|peer| peer.node == node);
         let round_ns = ROUND_TIMEOUTS * self.config.election_timeout_ns;
         peer.is_some_and(|peer| {
             let is_at_end = peer.buffered + APPEND_BATCHES_MAX >= self.log().last();
@@ -677,7 +700,7 @@ impl RaftNode {
     /// Sends `TimeoutNow` to the best successor of a leader that loses its vote.
     pub(super) fn notify_successor(&mut self) {
         if let Some(at) = self.successor(false) {
-            self.raft.send_timeout_now(self.peers[at].node.0);
+            self.raft.send_timeout_now(self.role.peers()[at].node.0);
         }
     }
 }

@@ -125,7 +125,7 @@ impl VenueDir {
     pub fn create(path: &Path, plan: VenueOptions) -> Result<Self, VenueError> {
         let password = random_password()?;
         let checked = Password::new(&password).map_err(|e| VenueError::Password(e.to_string()))?;
-        let password_hash = hash_password(&checked, plan.hash_cost).map_err(VenueError::Password)?;
+        let password_hash = hash_password(&checked, plan.hash_cost).map_err(|e| VenueError::Password(e.to_string()))?;
         let path = path.to_owned();
         let directory = Self { path, password, password_hash, plan };
         directory.write_config()?;

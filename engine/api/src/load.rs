@@ -1,7 +1,7 @@
 //! Reads a configuration and validates all of it. The definition in it is validated by planning it for an empty venue.
 
-use crate::config::Config;
 use crate::config::definition::{Requirement, activations};
+use crate::config::{Config, FileError, Invalid};
 use crate::proposals::{self, OPERATOR, VenueDefinition};
 use lockstep_core::{Capacity, StateMachine};
 use lockstep_record::batch::BatchKind;
@@ -26,10 +26,10 @@ impl Config {
     }
 
     /// Parses and checks TOML text. The error names the line, the key and the allowed values.
-    pub fn parse(text: &str) -> Result<Self, String> {
+    pub fn parse(text: &str) -> Result<Self, FileError> {
         let config = Self::parse_settings(text)?;
         let plan = proposals::plan(&config.definition(), &VenueDefinition::default(), false);
-        plan.map_err(|why| why.in_text(text))?;
+        plan.map_err(|why| FileError::Invalid(why.in_text(text)))?;
         Ok(config)
     }
 
@@ -56,7 +56,7 @@ impl Config {
         let plan = proposals::plan(&self.definition(), &VenueDefinition::of(&machine), false);
         let checked = plan.and_then(|plan| {
             let fits = capacity.check(&plan.bounds, &plan.risk_bounds);
-            fits.map_err(|why| format!("capacity: {why}"))?;
+            fits.map_err(|why| Invalid::new(format_args!("capacity: {why}")))?;
             let checked = machine.check_definition(plan.records());
             checked.map_err(|(position, refusal)| plan.refused(position, refusal.text()))
         });

@@ -74,7 +74,7 @@ fn size(bytes: usize) -> &'static str {
 }
 
 fn parse_size(text: &str) -> Result<usize, String> {
-    let bytes = Bytes::parse(text)?;
+    let bytes = Bytes::parse(text).map_err(|why| why.to_string())?;
     if bytes < SIZE_MIN {
         return Err(format!("the minimum is {}", Bytes::format(SIZE_MIN)));
     }

@@ -237,7 +237,7 @@ fn configuration(preset: Preset) -> Result<(String, Vec<(String, String)>), Fata
         let letter = |byte: &u8| char::from(LETTERS[usize::from(byte % 32)]);
         let chosen: String = random.iter().take(PASSWORD_LENGTH).map(letter).collect();
         let password = Password::new(&chosen).map_err(|e| failed(e.to_string()))?;
-        let hash = hash_password(&password, HashCost::DEFAULT).map_err(failed)?;
+        let hash = hash_password(&password, HashCost::DEFAULT).map_err(|why| failed(why.to_string()))?;
         session["password_argon2id"] = toml_edit::value(hash);
         let user = session["user"].as_str().ok_or_else(malformed)?;
         passwords.push((user.to_owned(), chosen));

@@ -51,7 +51,7 @@ enum Refusal {
 impl Access {
     /// Reads the token file. The error names the setting and the remedy.
     pub fn new(config: &MonitorConfig) -> Result<Self, String> {
-        config.check()?;
+        config.check().map_err(|why| why.to_string())?;
         let is_loopback = config.listen.ip().to_canonical().is_loopback();
         let token = config
             .token_file

@@ -51,7 +51,8 @@ impl Monitor {
     /// `Configuration` for a missing or invalid token, `Bind` for the address, and `Setup` for a thread.
     pub fn start(config: &MonitorConfig, sources: Sources) -> Result<Self, Fatal> {
         let invalid = |why: String| Fatal::new(ExitCode::Configuration, why);
-        let (access, consoles) = (Access::new(config).map_err(invalid)?, config.console_urls().map_err(invalid)?);
+        let access = Access::new(config).map_err(invalid)?;
+        let consoles = config.console_urls().map_err(|why| invalid(why.to_string()))?;
         let caches = Arc::new(Caches::new(sources.metrics_file, SharedHub::new(LIMITS), consoles));
         caches.sample();
         repeat("sampler", &caches, sampler::PERIOD, Caches::sample)?;

@@ -63,7 +63,7 @@ pub fn duration_in(range: RangeInclusive<Duration>) -> impl Fn(&str) -> Result<D
 /// Parses a size such as `64MiB` that must be within `range`, in bytes.
 pub fn size_in(range: RangeInclusive<u64>) -> impl Fn(&str) -> Result<u64, String> + Clone {
     move |text| {
-        let bytes = Bytes::parse(text)?;
+        let bytes = Bytes::parse(text).map_err(|why| why.to_string())?;
         let [min, max] = [*range.start(), *range.end()].map(Bytes::format);
         range.contains(&bytes).then_some(bytes).ok_or_else(|| format!("choose a size from {min} to {max}"))
     }

@@ -1,5 +1,6 @@
 //! The `[admin]` section: access control for the admin socket, based on the peer's credentials.
 
+use super::error::SettingError;
 use super::validate;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -81,7 +82,7 @@ impl Default for AdminConfig {
 pub const SOCKET_PATH_MAX: usize = 107;
 
 impl AdminConfig {
-    pub(super) fn check(&self) -> Result<(), String> {
+    pub(super) fn check(&self) -> Result<(), SettingError> {
         for OperatorName { name, .. } in &self.operators {
             let allowed = "letters, digits or `._@-`";
             validate::name("admin.operators.name", name, OPERATOR_NAME_MAX, allowed, is_name_byte)?;
@@ -99,7 +100,7 @@ impl AdminConfig {
     ///
     /// # Errors
     /// Names a group that is not in the file.
-    pub fn resolve_groups(&mut self, group_file: &str) -> Result<(), String> {
+    pub fn resolve_groups(&mut self, group_file: &str) -> Result<(), SettingError> {
         for (role, names, gids) in [
             ("view", &self.view_groups, &mut self.view_gids),
             ("transfer", &self.transfer_groups, &mut self.transfer_gids),
@@ -111,11 +112,7 @@ impl AdminConfig {
                     (fields.next()? == name).then_some(())?;
                     fields.nth(1)?.parse::<u32>().ok()
                 });
-                gids.push(gid.ok_or_else(|| {
-                    format!(
-                        "admin.{role}_groups: /etc/group has no group {name:?}; create it, or put its id into admin.{role}_gids"
-                    )
-                })?);
+                gids.push(gid.ok_or_else(|| SettingError::UnknownGroup { role, name: name.clone() })?);
             }
         }
         Ok(())
@@ -191,7 +188,7 @@ mod tests {
             operate_groups: vec!["ops-admin".into()],
             ..AdminConfig::default()
         };
-        let missing = named.clone().resolve_groups("ops:x:20:\n").unwrap_err();
+        let missing = named.clone().resolve_groups("ops:x:20:\n").unwrap_err().to_string();
         assert!(missing.contains("admin.operate_groups") && missing.contains("ops-admin"));
         named.resolve_groups("ops-admin:x:30:ops\nops:x:20:\n").unwrap();
         assert_eq!(named.role(&peer(8, &[20]), 7), Some(Role::View));

@@ -1,6 +1,7 @@
 //! The `[cluster]` section.
 
 use super::cluster_ids::ClusterIds;
+use super::error::SettingError;
 use super::units::{Milliseconds, Unit};
 use super::validate;
 use lockstep_journal::directory::AcknowledgementPolicy;
@@ -100,79 +101,69 @@ impl ClusterConfig {
         nodes.filter(|node| !self.standbys.contains(node))
     }
 
-    fn check_roles(&self) -> Result<(), String> {
+    fn check_roles(&self) -> Result<(), SettingError> {
         validate::unique("cluster.standbys: node", self.standbys.iter())?;
         let is_listed = |node: u64| self.nodes.iter().any(|entry| entry.node == node);
         if let Some(node) = self.standbys.iter().find(|node| !is_listed(**node)) {
-            return Err(format!("cluster.standbys: node {node} must be one of cluster.nodes"));
+            return Err(SettingError::UnlistedStandby { node: *node });
         }
         let (voters, standbys) = (self.voters().count(), self.standbys.len());
         if !(1..=VOTERS_MAX).contains(&voters) || standbys > VOTERS_MAX {
-            return Err(format!(
-                "cluster.nodes has {voters} voters and {standbys} standbys: must have a voter, and at most {VOTERS_MAX} of each"
-            ));
+            return Err(SettingError::NodeCount { voters, standbys, max: VOTERS_MAX });
         }
         if self.previous_node == Some(self.node) {
-            return Err(format!(
-                "cluster.previous_node = {}: must differ from cluster.node, because ids are never reused",
-                self.node
-            ));
+            return Err(SettingError::ReusedNodeId { node: self.node });
         }
         Ok(())
     }
 
-    pub(super) fn check(&self, policy: AcknowledgementPolicy) -> Result<(), String> {
+    pub(super) fn check(&self, policy: AcknowledgementPolicy) -> Result<(), SettingError> {
         validate::range("cluster.partition", self.partition, 0..=lockstep_record::PARTITION_MAX)?;
         if !self.is_enabled() {
             return match (self.node, policy) {
-                (0, AcknowledgementPolicy::Replicated) => {
-                    Err("acknowledge.policy = \"replicated\" needs cluster.nodes".into())
-                }
+                (0, AcknowledgementPolicy::Replicated) => Err(SettingError::ReplicatedWithoutCluster),
                 (0, _) => Ok(()),
-                (node, _) => Err(format!("cluster.node = {node}, but cluster.nodes is empty")),
+                (node, _) => Err(SettingError::NodeWithoutCluster { node }),
             };
         }
         if policy == AcknowledgementPolicy::Local {
-            return Err(
-                "acknowledge.policy = \"local\" is for a standalone node; in a cluster, use \"replicated\"".into()
-            );
+            return Err(SettingError::LocalInCluster);
         }
         self.check_roles()?;
         if self.nodes.iter().any(|entry| entry.node == 0) {
-            return Err("cluster.nodes: node = 0: ids start at 1".into());
+            return Err(SettingError::NodeIdZero);
         }
         validate::unique("cluster.nodes: node", self.nodes.iter().map(|entry| entry.node))?;
         validate::unique("cluster.nodes: address", self.nodes.iter().map(|entry| &entry.address))?;
         self.nodes.iter().try_for_each(ClusterNode::check)?;
         if self.this_node().is_none() {
-            return Err(format!("cluster.node = {}: must be one of cluster.nodes", self.node));
+            return Err(SettingError::UnlistedNode { node: self.node });
         }
         if self.key_file.is_none() {
-            return Err("cluster.key_file is missing: a cluster needs a shared key of at least 32 random bytes".into());
+            return Err(SettingError::MissingKeyFile);
         }
         validate::nonzero("cluster.heartbeat", self.heartbeat_ms)?;
         if self.election_timeout_ms < 3 * self.heartbeat_ms {
             let [timeout, heartbeat] = [self.election_timeout_ms, self.heartbeat_ms].map(Milliseconds::format);
-            return Err(format!(
-                "cluster.election_timeout = {timeout}: must be at least three times cluster.heartbeat ({heartbeat})"
-            ));
+            return Err(SettingError::ElectionTimeout { timeout, heartbeat });
         }
         Ok(())
     }
 }
 
 impl ClusterNode {
-    fn check(&self) -> Result<(), String> {
+    fn check(&self) -> Result<(), SettingError> {
         for (key, address, listen) in
             [("address", &self.address, "cluster.listen"), ("clients", &self.clients, "network.listen")]
         {
             let is_wildcard = address.socket_addr().is_some_and(|address| address.ip().is_unspecified());
             if is_wildcard || address.port() == 0 {
-                return Err(format!(
-                    "cluster.nodes: node {}: {key} = \"{address}\": must be a host and port that others can connect to. To listen on all \
-                     interfaces, set {listen}",
-                    self.node
-                ));
+                return Err(SettingError::UnreachableAddress {
+                    node: self.node,
+                    key,
+                    address: address.to_string(),
+                    listen,
+                });
             }
         }
         Ok(())
@@ -183,7 +174,7 @@ impl ClusterNode {
 mod tests {
     use crate::config::Config;
 
-    fn parse(cluster: &str, policy: &str) -> Result<Config, String> {
+    fn parse(cluster: &str, policy: &str) -> Result<Config, crate::config::FileError> {
         Config::parse(&format!(
             "[data]\ndirectory = \"d\"\n[network]\nlisten = \"127.0.0.1:0\"\n\
              [acknowledge]\npolicy = \"{policy}\"\n[cluster]\n{cluster}\n"
@@ -241,7 +232,7 @@ mod tests {
             (with("node = 1").replace("node = 2", "node = 1"), "durable", "node 1 is defined twice"),
         ];
         for (text, policy, why) in cases {
-            let refused = parse(&text, policy).unwrap_err();
+            let refused = parse(&text, policy).unwrap_err().to_string();
             assert!(refused.contains(why), "{text}: {refused}");
         }
     }

@@ -1,5 +1,6 @@
 //! The ids that all journals of a cluster share, in the text form that a new node is given.
 
+use super::error::ValueError;
 use lockstep_journal::{ClusterId, TimelineId};
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -22,23 +23,22 @@ impl fmt::Display for ClusterIds {
 }
 
 impl FromStr for ClusterIds {
-    type Err = String;
+    type Err = ValueError;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, ValueError> {
         let half = |digits| u128::from_str_radix(digits, 16).ok().map(u128::to_be_bytes);
         let is_valid = text.len() == 64 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
         let halves = is_valid.then(|| half(&text[..32]).zip(half(&text[32..])));
-        let (cluster, timeline) = halves.flatten().ok_or_else(|| {
-            format!("{text:?}: expected the 64 hexadecimal digits that `lockstep cluster add` prints")
-        })?;
+        let (cluster, timeline) =
+            halves.flatten().ok_or_else(|| ValueError::NotClusterIds { text: text.to_owned() })?;
         Ok(Self { cluster_id: ClusterId(cluster), timeline_id: TimelineId(timeline) })
     }
 }
 
 impl TryFrom<String> for ClusterIds {
-    type Error = String;
+    type Error = ValueError;
 
-    fn try_from(text: String) -> Result<Self, String> {
+    fn try_from(text: String) -> Result<Self, ValueError> {
         text.parse()
     }
 }

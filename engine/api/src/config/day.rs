@@ -1,5 +1,6 @@
 //! The `[day]` section: the venue's time zone, calendar and trading hours.
 
+use super::error::DayError;
 use super::units::ClockTime;
 use jiff::civil::Date;
 use jiff::tz::TimeZone;
@@ -84,14 +85,12 @@ impl Default for ZoneName {
 }
 
 impl TryFrom<String> for ZoneName {
-    type Error = String;
+    type Error = DayError;
 
-    fn try_from(name: String) -> Result<Self, String> {
+    fn try_from(name: String) -> Result<Self, DayError> {
         match TimeZone::get(&name) {
             Ok(zone) => Ok(Self { name, zone }),
-            Err(_) => Err(format!(
-                "unknown time zone {name:?}: use a name from the IANA database, such as \"Europe/Zurich\" or \"UTC\""
-            )),
+            Err(_) => Err(DayError::UnknownTimeZone { name }),
         }
     }
 }
@@ -112,13 +111,12 @@ pub enum CloseAt {
 }
 
 impl TryFrom<String> for CloseAt {
-    type Error = String;
+    type Error = DayError;
 
-    fn try_from(text: String) -> Result<Self, String> {
+    fn try_from(text: String) -> Result<Self, DayError> {
         match text.as_str() {
             "never" => Ok(Self::Never),
-            time => (time.parse().map(Self::Time))
-                .map_err(|e| format!("{e}; or \"never\" for a venue that trades around the clock")),
+            time => (time.parse().map(Self::Time)).map_err(|why| DayError::NotCloseTime { why }),
         }
     }
 }
@@ -179,33 +177,28 @@ impl DayConfig {
         }
     }
 
-    pub(crate) fn check(&self) -> Result<(), String> {
+    pub(crate) fn check(&self) -> Result<(), DayError> {
         check_dates("holidays", self.holidays.iter(), HOLIDAYS_MAX)?;
         check_dates("half_days", self.half_days.keys(), HALF_DAYS_MAX)?;
         if self.never_closes() && !(self.closed_weekdays.is_empty() && self.holidays.is_empty()) {
-            return Err(
-                "day.close_at = \"never\" excludes day.closed_weekdays and day.holidays: remove them, or set a time of day"
-                    .into(),
-            );
+            return Err(DayError::ClosedDaysWithoutClose);
         }
         let Some(close_at) = self.close_time() else {
             if self.open_at != TimeOfDay::MIDNIGHT && !self.never_closes() {
-                return Err("day.open_at requires day.close_at".into());
+                return Err(DayError::OpenWithoutClose);
             }
             if !self.half_days.is_empty() {
-                return Err("day.half_days requires day.close_at to be a time of day".into());
+                return Err(DayError::HalfDaysWithoutClose);
             }
             return Ok(());
         };
         if close_at == TimeOfDay::MIDNIGHT {
-            return Err("day.close_at: 00:00 is the start of the date; omit the key to close at midnight".into());
+            return Err(DayError::CloseAtMidnight);
         }
         let begins = if self.begins_on_the_evening_before() { TimeOfDay::MIDNIGHT } else { self.open_at };
         let wrong = |at: &TimeOfDay| *at <= begins || *at >= close_at;
         if let Some((date, at)) = self.half_days.iter().find(|(_, at)| wrong(at)) {
-            return Err(format!(
-                "day.half_days: {date} closes at {at}: must be after {begins} and before day.close_at ({close_at})"
-            ));
+            return Err(DayError::HalfDayOutOfRange { date: *date, at: *at, begins, close_at });
         }
         Ok(())
     }
@@ -222,7 +215,7 @@ impl DayConfig {
 
     /// Checks that each instrument still opens before it closes on half days. An instrument closes earlier by the same
     /// time as the day. If the day usually ends hours after the instrument, this could be before the instrument opens.
-    fn check_half_days(&self, schedule: &Schedule, begin_ms: u32) -> Result<(), String> {
+    fn check_half_days(&self, schedule: &Schedule, begin_ms: u32) -> Result<(), DayError> {
         let since = |time: u32| (time + DAY_MS - begin_ms) % DAY_MS;
         let (opening, closing) = schedule.times_ms.split_at(CLOSING);
         let given = |times: &[u32]| {
@@ -239,15 +232,12 @@ impl DayConfig {
         };
         match self.half_days.iter().find(|(_, at)| is_wrong(at)) {
             None => Ok(()),
-            Some((date, at)) => Err(format!(
-                "day.half_days: {date} closes at {at} instead of {close_at}, which moves the schedule's closing auction and \
-                 close to before the instrument has opened; set day.close_at to shortly after the instruments' close"
-            )),
+            Some((date, at)) => Err(DayError::HalfDayBeforeOpen { date: *date, at: *at, close_at }),
         }
     }
 
     /// Checks that an instrument's times ascend within a trading day.
-    pub fn check_schedule(&self, schedule: &Schedule) -> Result<(), String> {
+    pub fn check_schedule(&self, schedule: &Schedule) -> Result<(), DayError> {
         let begin = if self.begins_on_the_evening_before() { self.open_at.ms() } else { 0 };
         let times = schedule.times_ms.iter().filter(|time| **time < DAY_MS);
         let since: Vec<u32> = times.map(|time| (time + DAY_MS - begin) % DAY_MS).collect();
@@ -255,25 +245,22 @@ impl DayConfig {
             return self.check_half_days(schedule, begin);
         }
         let begin = TimeOfDay::from_ms(begin).unwrap_or_default();
-        Err(format!(
-            "schedule: the times must ascend from {begin} in this order: pre_open, opening_auction, trading, \
-             closing_auction, closed"
-        ))
+        Err(DayError::ScheduleOrder { begin })
     }
 }
 
 /// Checks that the dates fit into the calendar's record.
 fn check_dates<'a>(
-    key: &str,
+    key: &'static str,
     mut dates: impl ExactSizeIterator<Item = &'a Date>,
     count_max: usize,
-) -> Result<(), String> {
+) -> Result<(), DayError> {
     let count = dates.len();
     if count > count_max {
-        return Err(format!("day.{key} has {count} dates: must have at most {count_max}; remove past dates"));
+        return Err(DayError::TooManyDates { key, count, count_max });
     }
     match dates.find(|date| date.year() < 1970) {
-        Some(date) => Err(format!("day.{key}: {date} must not be before 1970")),
+        Some(date) => Err(DayError::DateTooEarly { key, date: *date }),
         None => Ok(()),
     }
 }

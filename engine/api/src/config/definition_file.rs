@@ -1,5 +1,6 @@
 //! A venue's definition as a file: what `lockstep admin apply` reads, and the part of a configuration that seeds a venue.
 
+use super::error::{DefinitionError, FileError};
 use super::{Config, DayConfig, FirmConfig, InstrumentConfig, Invalid, SessionConfig, explain};
 use super::{NotionalConfig, PrecisionConfig, SetCapacity, capacity_fields};
 use lockstep_runtime::notation::{escaped, without_hashes};
@@ -37,29 +38,25 @@ struct ClusterSection {
 
 impl DefinitionFile {
     /// Parses TOML text. `proposals::plan` checks the values, because their limits depend on the venue.
-    pub fn parse(text: &str) -> Result<Self, String> {
-        let file: Self = toml::from_str(text).map_err(|e| without_hashes(&explain(text, &e)))?;
+    pub fn parse(text: &str) -> Result<Self, FileError> {
+        let file: Self = toml::from_str(text).map_err(|e| FileError::Toml(without_hashes(&explain(text, &e))))?;
         super::invalid::check_floats(text)?;
         let schema = schemars::schema_for!(Config);
         let is_known = |name: &String| schema.as_value()["properties"].get(name).is_some();
         match file.node_settings.keys().find(|name| !is_known(name)) {
             None => Ok(file),
-            Some(name) => Err(Invalid::from(format!(
-                "{}: unknown section; a definition has [capacity], [day], [notional], [precision], [[firm]], [[session]] and [[instrument]]",
-                escaped(name)
-            ))
-            .in_text(text)),
+            Some(name) => {
+                let why = DefinitionError::UnknownSection { name: escaped(name).into_owned() };
+                Err(FileError::Invalid(Invalid::from(why).in_text(text)))
+            }
         }
     }
 
     /// Refuses the file of another partition, whose instruments would get a second book here. A node's file without the
     /// key belongs to partition 0; any other file without it fits every partition.
-    pub fn check_partition(&self, venue: u8) -> Result<(), String> {
+    pub fn check_partition(&self, venue: u8) -> Result<(), DefinitionError> {
         match self.cluster.partition.or((self.cluster.node != 0).then_some(0)) {
-            Some(file) if file != venue => Err(format!(
-                "cluster.partition: the file belongs to partition {file}, but this is partition {venue}; apply it there, or \
-                 remove its [cluster] section and that partition's instruments"
-            )),
+            Some(file) if file != venue => Err(DefinitionError::OtherPartition { file, venue }),
             _ => Ok(()),
         }
     }

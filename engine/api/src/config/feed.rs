@@ -1,5 +1,6 @@
 //! The `[feed]` section.
 
+use super::error::SettingError;
 use super::proxies::AddressRange;
 use super::validate;
 use schemars::JsonSchema;
@@ -71,16 +72,14 @@ impl FeedConfig {
     }
 
     /// `taken` has the node's other TCP listen addresses, each with its key.
-    pub(super) fn check(&self, mut taken: Vec<(&str, SocketAddr)>) -> Result<(), String> {
+    pub(super) fn check(&self, mut taken: Vec<(&'static str, SocketAddr)>) -> Result<(), SettingError> {
         let drop_copy = self.drop_copy_listen.map(|it| ("feed.drop_copy_listen", it));
         for (key, address) in [("feed.listen", self.listen)].into_iter().chain(drop_copy) {
             if address.ip().is_multicast() {
-                return Err(format!(
-                    "{key} = \"{address}\": must be an address of this host; the group belongs in feed.multicast"
-                ));
+                return Err(SettingError::MulticastListener { key, address });
             }
-            if let Some((other, _)) = taken.iter().find(|(_, it)| overlaps(*it, address)) {
-                return Err(format!("{key} = \"{address}\": {other} uses the same port; choose another one"));
+            if let Some(&(other, _)) = taken.iter().find(|(_, it)| overlaps(*it, address)) {
+                return Err(SettingError::PortInUse { key, address, other });
             }
             taken.push((key, address));
         }
@@ -90,21 +89,16 @@ impl FeedConfig {
         self.check_multicast()
     }
 
-    fn check_multicast(&self) -> Result<(), String> {
+    fn check_multicast(&self) -> Result<(), SettingError> {
         match (self.multicast, self.multicast_interface) {
-            (Some(group), _) if !group.ip().is_multicast() || group.port() == 0 => Err(format!(
-                "feed.multicast = \"{group}\": must be a group in 224.0.0.0/4 with a port above 0, such as \"239.1.1.1:9110\""
-            )),
-            (Some(_), None) => {
-                Err("feed.multicast requires feed.multicast_interface, the IPv4 address of the NIC that sends it"
-                    .to_owned())
+            (Some(group), _) if !group.ip().is_multicast() || group.port() == 0 => {
+                Err(SettingError::NotMulticastGroup { group })
             }
-            (_, Some(nic)) if nic.is_multicast() || nic.is_unspecified() || nic.is_broadcast() => Err(format!(
-                "feed.multicast_interface = \"{nic}\": must be the address of one NIC of this host, as shown by `ip address`"
-            )),
-            (None, Some(_)) => {
-                Err("feed.multicast_interface requires feed.multicast; set the group or remove this key".to_owned())
+            (Some(_), None) => Err(SettingError::MulticastWithoutInterface),
+            (_, Some(nic)) if nic.is_multicast() || nic.is_unspecified() || nic.is_broadcast() => {
+                Err(SettingError::NotInterfaceAddress { nic })
             }
+            (None, Some(_)) => Err(SettingError::InterfaceWithoutMulticast),
             _ => Ok(()),
         }
     }
@@ -136,7 +130,7 @@ mod defaults {
 mod tests {
     use crate::config::{AgentName, Config};
 
-    fn parse(feed: &str) -> Result<Config, String> {
+    fn parse(feed: &str) -> Result<Config, crate::config::FileError> {
         let node = "[data]\ndirectory = \"d\"\n[network]\nlisten = \"0.0.0.0:9001\"";
         Config::parse(&format!("{node}\n[feed]\n{feed}"))
     }
@@ -151,7 +145,7 @@ mod tests {
 
     #[test]
     fn errors_name_the_key() {
-        let why = parse("listen = \"127.0.0.1:9001\"").unwrap_err();
+        let why = parse("listen = \"127.0.0.1:9001\"").unwrap_err().to_string();
         assert!(why.starts_with("line 6: feed.listen") && why.contains("network.listen"), "{why}");
         for (keys, expected) in [
             ("drop_copy_listen = \"[::]:9100\"", "feed.listen uses the same port"),
@@ -162,7 +156,7 @@ mod tests {
             ("multicast_interface = \"0.0.0.0\"", "one NIC"),
             ("connections_max = 0", "must be 1 to 4096"),
         ] {
-            let why = parse(&format!("listen = \"127.0.0.1:9100\"\n{keys}")).unwrap_err();
+            let why = parse(&format!("listen = \"127.0.0.1:9100\"\n{keys}")).unwrap_err().to_string();
             assert!(why.contains(expected), "{keys}: {why}");
         }
     }

@@ -1,6 +1,7 @@
 //! `gateway.toml`: the configuration of `lockstep gateway`. It shares its sections with a node's file, except `[gateway]` and
 //! `[thread]`.
 
+use super::error::{FileError, SettingError};
 use super::units::{Bytes, Milliseconds, Unit};
 use super::{HostPort, Idle, Invalid, LogConfig, MonitorConfig, NetworkConfig, validate};
 use lockstep_runtime::counters::{CountersView, counters_path, counters_path_unresolved, resolved};
@@ -122,7 +123,7 @@ impl GatewayConfig {
     #[expect(clippy::disallowed_methods, reason = "a gateway has no storage; only the real process reads this file")]
     pub fn load(path: &Path) -> Result<Self, Fatal> {
         let text = std::fs::read_to_string(path).map_err(|error| format!("{error}; specify a readable file"));
-        let config = text.and_then(|text| Self::parse(&text)).map_err(|why| {
+        let config = text.and_then(|text| Self::parse(&text).map_err(|why| why.to_string())).map_err(|why| {
             let what = format!("configuration {}: {why}", path.display());
             Fatal::new(ExitCode::Configuration, what)
         })?;
@@ -136,22 +137,20 @@ impl GatewayConfig {
     }
 
     /// Parses and checks TOML text. The error names the line, the key and the allowed values.
-    pub fn parse(text: &str) -> Result<Self, String> {
-        let document = DeTable::parse(text).map_err(|why| why.to_string())?;
+    pub fn parse(text: &str) -> Result<Self, FileError> {
+        let document = DeTable::parse(text).map_err(|why| FileError::Toml(why.to_string()))?;
         // The parser would quote a line of a node's file, which may hold a password hash.
         if !document.get_ref().contains_key("gateway") {
-            return Err("it has no section [gateway], so it is not a gateway's file; \
-                 `lockstep init` writes one as gateway.toml"
-                .to_owned());
+            return Err(FileError::NotGateway);
         }
-        let config: Self = toml::from_str(text).map_err(|why| super::with_release(why.to_string()))?;
+        let config: Self = toml::from_str(text).map_err(|why| FileError::Toml(super::with_release(why.to_string())))?;
         let network = document.get_ref().get("network");
         let is_set = |key: &&str| network.is_some_and(|it| it.get_ref().get(*key).is_some());
         let checked = match NODE_ONLY_KEYS.into_iter().find(is_set) {
-            Some(key) => Err(format!("network.{key} has no effect in a gateway: set it in the nodes' files")),
+            Some(key) => Err(SettingError::NodeOnlyKey { key }),
             None => config.check(),
         };
-        checked.map_err(|why| Invalid::from(why).in_text(text))?;
+        checked.map_err(|why| FileError::Invalid(Invalid::from(why).in_text(text)))?;
         Ok(config)
     }
 
@@ -196,7 +195,7 @@ impl GatewayConfig {
         text.split_inclusive('\n').filter(applies).collect()
     }
 
-    fn check(&self) -> Result<(), String> {
+    fn check(&self) -> Result<(), SettingError> {
         let clients_max = self.network.connections_max;
         validate::range("network.connections_max", clients_max, 1..=CLIENTS_MAX_MAX)?;
         self.network.check()?;
@@ -207,17 +206,15 @@ impl GatewayConfig {
 }
 
 impl RelayConfig {
-    fn check(&self) -> Result<(), String> {
+    fn check(&self) -> Result<(), SettingError> {
         let (count, count_max) = (self.nodes.len(), lockstep_core::MEMBERS_MAX);
         if !(1..=count_max).contains(&count) {
-            return Err(format!(
-                "gateway.nodes has {count} addresses: list 1 to {count_max}, such as [\"10.0.0.1:9001\"]"
-            ));
+            return Err(SettingError::GatewayNodeCount { count, count_max });
         }
         validate::range("gateway.partition", self.partition, 0..=lockstep_record::PARTITION_MAX)?;
         validate::unique("gateway.nodes:", self.nodes.iter().map(ToString::to_string))?;
         if let Some(node) = self.nodes.iter().find(|node| node.port() == 0) {
-            return Err(format!("gateway.nodes: \"{node}\" has port 0; write the port on which the node listens"));
+            return Err(SettingError::GatewayNodePort { node: node.to_string() });
         }
         within::<Milliseconds>("gateway.stale_after", self.stale_after_ms, 500..=60_000)?;
         within::<Milliseconds>("gateway.grace", self.grace_ms, self.stale_after_ms..=600_000)?;
@@ -226,12 +223,12 @@ impl RelayConfig {
     }
 }
 
-fn within<U: Unit>(key: &str, value: u32, range: RangeInclusive<u32>) -> Result<(), String> {
+fn within<U: Unit>(key: &str, value: u32, range: RangeInclusive<u32>) -> Result<(), SettingError> {
     if range.contains(&value) {
         return Ok(());
     }
     let [value, min, max] = [value, *range.start(), *range.end()].map(|it| U::format(it.into()));
-    Err(format!("{key} = {value}: must be {min} to {max}"))
+    Err(SettingError::OutOfRange { key: key.to_owned(), value, min, max })
 }
 
 #[cfg(test)]
@@ -240,7 +237,7 @@ mod tests {
 
     const NODES: &str = "nodes = [\"a.example:9001\", \"10.0.0.2:9001\"]";
 
-    fn parse(gateway: &str, network: &str) -> Result<GatewayConfig, String> {
+    fn parse(gateway: &str, network: &str) -> Result<GatewayConfig, FileError> {
         GatewayConfig::parse(&format!("[gateway]\n{gateway}\n[network]\nlisten = \"127.0.0.1:9002\"\n{network}\n"))
     }
 
@@ -255,7 +252,7 @@ mod tests {
     #[test]
     fn errors_name_line_key_and_limit() {
         let check = |gateway: &str, network, expected: &str| {
-            let error = parse(gateway, network).unwrap_err();
+            let error = parse(gateway, network).unwrap_err().to_string();
             assert!(error.contains(expected), "{error}");
         };
         let with = |line| format!("{NODES}\n{line}");
@@ -272,7 +269,7 @@ mod tests {
         check(NODES, "connections_max = 5000", "must be 1 to 4900");
         let ring = "line 5: network.ingress_ring_bytes has no effect";
         check(NODES, "ingress_ring_bytes = \"4MiB\"", ring);
-        let error = GatewayConfig::parse("[data]\ndirectory = \"d\"").unwrap_err();
+        let error = GatewayConfig::parse("[data]\ndirectory = \"d\"").unwrap_err().to_string();
         assert!(error.contains("not a gateway's file"), "{error}");
     }
 }

@@ -1,6 +1,7 @@
 //! The `[[instrument]]` entries.
 
 use super::definition::{InstrumentFields, ScheduleTimes};
+use super::error::SettingError;
 use super::validate;
 use lockstep_core::inspect::Schedule;
 use schemars::JsonSchema;
@@ -31,7 +32,7 @@ impl InstrumentConfig {
         self.schedule.as_ref().map(ScheduleTimes::schedule)
     }
 
-    pub(crate) fn check_symbol(&self) -> Result<(), String> {
+    pub(crate) fn check_symbol(&self) -> Result<(), SettingError> {
         let allowed = "printable characters, because it is the code in OUCH and ITCH; a longer name such as SHIB-USDT \
             goes into `name`, with a symbol such as SHIBUSDT";
         validate::name("symbol", &self.symbol, 8, allowed, u8::is_ascii_graphic)

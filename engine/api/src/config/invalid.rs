@@ -1,5 +1,6 @@
 //! An error in a file that has parsed, and the line that causes it.
 
+use super::error::FileError;
 use lockstep_runtime::notation::{NotationError, escaped};
 use std::fmt;
 use toml::de::{DeTable, DeValue};
@@ -15,14 +16,14 @@ pub struct Entry {
 }
 
 impl Entry {
-    pub fn invalid(&self, message: impl Into<String>) -> Invalid {
-        Invalid { entry: Some(self.clone()), message: message.into() }
+    pub fn invalid(&self, why: impl fmt::Display) -> Invalid {
+        Invalid { entry: Some(self.clone()), message: why.to_string() }
     }
 }
 
 /// Refuses a TOML text with a float that the parser may have rounded. Only the source text still has all its digits.
-pub(super) fn check_floats(text: &str) -> Result<(), String> {
-    let document = DeTable::parse(text).map_err(|why| why.message().to_owned())?;
+pub(super) fn check_floats(text: &str) -> Result<(), FileError> {
+    let document = DeTable::parse(text).map_err(|why| FileError::Toml(why.message().to_owned()))?;
     let mut values: Vec<_> = document.get_ref().values().collect();
     while let Some(value) = values.pop() {
         match value.get_ref() {
@@ -31,7 +32,7 @@ pub(super) fn check_floats(text: &str) -> Result<(), String> {
             DeValue::Float(float) if !is_exact(float.as_str()) => {
                 let line = text[..value.span().start].matches('\n').count() + 1;
                 let why = NotationError::Inexact(float.as_str().to_owned());
-                return Err(format!("line {line}: {why}"));
+                return Err(FileError::InexactFloat { line, why });
             }
             _ => {}
         }
@@ -55,9 +56,9 @@ pub struct Invalid {
     message: String,
 }
 
-impl From<String> for Invalid {
-    fn from(message: String) -> Self {
-        Self { entry: None, message }
+impl<E: std::error::Error> From<E> for Invalid {
+    fn from(why: E) -> Self {
+        Self::new(why)
     }
 }
 
@@ -71,6 +72,11 @@ impl fmt::Display for Invalid {
 }
 
 impl Invalid {
+    /// An invalid value outside the arrays of tables.
+    pub(crate) fn new(why: impl fmt::Display) -> Self {
+        Self { entry: None, message: why.to_string() }
+    }
+
     /// The message with the line of its key in `text`. If the file omits the key, it is the line of its table.
     pub fn in_text(&self, text: &str) -> String {
         match self.offset(text).and_then(|offset| text.get(..offset)) {

@@ -1,6 +1,7 @@
 //! The risk limits of a firm or a session, and a session's throttle.
 
 use super::definition::record;
+use super::error::ValueError;
 use super::real::{common_exponent, exponent_part, units};
 use super::units::{Nanoseconds, Price, Unit};
 use lockstep_core::Limits;
@@ -77,7 +78,7 @@ impl LimitsConfig {
     }
 
     /// The record that gives these limits to a session (`scope` is `S`) or a firm (`F`). The error begins with the key.
-    pub fn record(&self, scope: u8, id: u32, operator: &str) -> Result<Vec<u8>, String> {
+    pub fn record(&self, scope: u8, id: u32, operator: &str) -> Result<Vec<u8>, ValueError> {
         let exponent = common_exponent(&[
             ("order_quantity_max", self.order_quantity_max, u32::MAX.into()),
             ("long_max", self.long_max, u64::MAX),

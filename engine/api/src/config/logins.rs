@@ -1,5 +1,6 @@
 //! The `[logins]` section.
 
+use super::error::SettingError;
 use super::units::{Milliseconds, Unit};
 use super::validate;
 use schemars::JsonSchema;
@@ -51,7 +52,7 @@ impl Default for LoginsConfig {
 
 impl LoginsConfig {
     /// Checks the ranges of the values.
-    pub fn check(&self) -> Result<(), String> {
+    pub fn check(&self) -> Result<(), SettingError> {
         validate::nonzero("logins.failure_period", self.failure_period_ms)?;
         validate::nonzero("logins.login_period", self.login_period_ms)?;
         validate::range("logins.addresses_max", self.addresses_max, 8..=1 << 20)?;

@@ -13,6 +13,7 @@ mod cluster_ids;
 mod day;
 pub mod definition;
 mod definition_file;
+mod error;
 mod feed;
 mod gateway;
 mod instrument;
@@ -41,6 +42,7 @@ pub use cluster_ids::ClusterIds;
 pub use day::{AfterOutage, CloseAt, DayConfig, DayOpening, Weekday, ZoneName, date_of, number_of};
 use definition::{InstrumentFields, SessionFields};
 pub use definition_file::DefinitionFile;
+pub use error::{DayError, DefinitionError, FileError, InstrumentError, PasswordError, SettingError, ValueError};
 pub use feed::FeedConfig;
 pub use gateway::{GATEWAY_PORT, GatewayConfig, GatewayName, REQUEST_BUFFER_BYTES_MIN, RelayConfig, RelayThreadConfig};
 pub use instrument::InstrumentConfig;
@@ -148,11 +150,12 @@ impl Config {
     }
 
     /// Like [`Self::parse`], but does not check the definition.
-    pub(crate) fn parse_settings(text: &str) -> Result<Self, String> {
-        let mut config: Self = toml::from_str(text).map_err(|e| without_hashes(&with_release(explain(text, &e))))?;
+    pub(crate) fn parse_settings(text: &str) -> Result<Self, FileError> {
+        let mut config: Self =
+            toml::from_str(text).map_err(|e| FileError::Toml(without_hashes(&with_release(explain(text, &e)))))?;
         invalid::check_floats(text)?;
         config.add_default_threads();
-        config.check().map_err(|why| why.in_text(text))?;
+        config.check().map_err(|why| FileError::Invalid(why.in_text(text)))?;
         Ok(config)
     }
 

@@ -1,5 +1,6 @@
 //! The `[monitor]` section.
 
+use super::error::SettingError;
 use super::validate;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -39,7 +40,7 @@ impl Default for MonitorConfig {
 
 impl MonitorConfig {
     /// Checks each value. A missing token is an error only for the monitor, because a flag can name it.
-    pub fn check(&self) -> Result<(), String> {
+    pub fn check(&self) -> Result<(), SettingError> {
         self.console_urls()?;
         let allowed = "letters, digits or `.-_`, without a port";
         let is_allowed = |byte: &u8| byte.is_ascii_alphanumeric() || b".-_".contains(byte);
@@ -48,14 +49,13 @@ impl MonitorConfig {
     }
 
     /// The URLs of [`Self::consoles`], by node. A browser follows them, so only HTTP and HTTPS are accepted.
-    pub fn console_urls(&self) -> Result<BTreeMap<u64, String>, String> {
+    pub fn console_urls(&self) -> Result<BTreeMap<u64, String>, SettingError> {
         let parse = |entry: &str| {
             let (node, url) = entry.split_once('=')?;
             let is_web = url.starts_with("http://") || url.starts_with("https://");
             Some((node.parse().ok().filter(|_| is_web)?, url.to_owned()))
         };
-        let invalid =
-            |entry| format!("monitor.consoles: {entry:?} is not NODE=URL, such as 2=https://node2.example.com/");
+        let invalid = |entry: &str| SettingError::NotConsole { entry: entry.to_owned() };
         self.consoles.iter().map(|entry| parse(entry).ok_or_else(|| invalid(entry))).collect()
     }
 }

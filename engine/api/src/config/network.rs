@@ -1,5 +1,6 @@
 //! The `[network]` section.
 
+use super::error::SettingError;
 use super::proxies::AddressRange;
 use super::units::{Bytes, Microseconds, Milliseconds, Unit};
 use super::validate;
@@ -92,23 +93,20 @@ pub struct NetworkConfig {
 }
 
 impl NetworkConfig {
-    pub(super) fn check(&self) -> Result<(), String> {
+    pub(super) fn check(&self) -> Result<(), SettingError> {
         let (ingress, egress) = (self.ingress_ring_bytes, self.egress_ring_bytes);
         validate::power_of_two("network.ingress_ring_bytes", ingress.into(), 64 << 10)?;
         validate::power_of_two("network.egress_ring_bytes", egress.into(), 64 << 10)?;
         validate::range("network.connections_max", self.connections_max, 1..=CONNECTIONS_MAX_MAX)?;
         if self.bypass == BypassChoice::Required && self.listen.is_ipv6() {
-            return Err("network.bypass = \"required\" needs an IPv4 address in network.listen".into());
+            return Err(SettingError::BypassWithoutIpv4);
         }
         if self.bypass_sessions_max == 0 {
-            return Err(
-                "network.bypass_sessions_max must be above 0; to disable kernel bypass, set network.bypass = \"off\""
-                    .into(),
-            );
+            return Err(SettingError::NoBypassSessions);
         }
         if self.send_buffer_bytes < 16 << 10 {
             let size = Bytes::format(self.send_buffer_bytes.into());
-            return Err(format!("network.send_buffer_bytes = {size}: must be at least 16KiB"));
+            return Err(SettingError::SendBufferTooSmall { size });
         }
         validate::nonzero("network.heartbeat", self.heartbeat_ms)?;
         validate::nonzero("network.peer_timeout", self.peer_timeout_ms)

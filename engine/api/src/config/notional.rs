@@ -1,6 +1,7 @@
 //! The `[notional]` section: the currency of notional limits, and the rates of other currencies.
 
 use super::definition::{record, trimmed};
+use super::error::DefinitionError;
 use super::real::units;
 use lockstep_core::{RATE_DECIMALS, RATE_MAX, RATES_MAX, Rates};
 use lockstep_record::command::SetRates;
@@ -36,28 +37,31 @@ impl From<Rates> for NotionalConfig {
 
 impl NotionalConfig {
     /// The record that sets these rates. The error begins with the key.
-    pub fn record(&self, operator: &str) -> Result<Vec<u8>, String> {
+    pub fn record(&self, operator: &str) -> Result<Vec<u8>, DefinitionError> {
         let own = self.currency.as_deref();
         let own = own.map(|text| currency("notional.currency", text)).transpose()?;
         if own.is_none() && !self.rates.is_empty() {
-            return Err(
-                "notional.rates: rates need a currency: set notional.currency in a file, and apply it".to_owned()
-            );
+            return Err(DefinitionError::RatesWithoutCurrency);
         }
         if self.rates.len() > RATES_MAX {
             let count = self.rates.len();
-            return Err(format!("notional.rates: {count} currencies; the limit is {RATES_MAX}"));
+            return Err(DefinitionError::TooManyRates { count, max: RATES_MAX });
         }
         let mut parts = Vec::new();
         for (text, rate) in &self.rates {
             let other = currency("notional.rates", text)?;
             let key = format!("notional.rates.{other}");
             if Some(other) == own {
-                return Err(format!("{key}: this is notional.currency, whose rate is always 1"));
+                return Err(DefinitionError::RateOfOwnCurrency { key });
             }
             let [least, most] = [1, RATE_MAX].map(|units| Decimal::new(units.into(), RATE_EXPONENT).trimmed());
             if !(least..=most).contains(rate) {
-                return Err(format!("{key} = {rate}: must be {least} to {most}"));
+                return Err(DefinitionError::RateOutOfRange {
+                    key,
+                    rate: rate.to_string(),
+                    min: least.to_string(),
+                    max: most.to_string(),
+                });
             }
             let rate: u64 = units(&key, *rate, RATE_EXPONENT)?;
             parts.push((PartTag::RATE, [other.padded(), rate.to_le_bytes()].concat()));
@@ -67,7 +71,7 @@ impl NotionalConfig {
     }
 }
 
-fn currency(key: &str, text: &str) -> Result<Currency, String> {
-    let invalid = || format!("{key}: {text:?} must be 1 to 8 upper-case letters or digits");
+fn currency(key: &'static str, text: &str) -> Result<Currency, DefinitionError> {
+    let invalid = || DefinitionError::NotCurrency { key, text: text.to_owned() };
     Currency::new(text.as_bytes()).ok_or_else(invalid)
 }

@@ -1,6 +1,7 @@
 //! The `[[firm]]` and `[[session]]` entries.
 
 use super::definition::{SessionDefinition, SessionFields, padded, permitted_firms};
+use super::error::{DefinitionError, SettingError};
 use super::password::{Secret, parse_hash};
 use super::{LimitsConfig, ThrottleConfig, validate};
 use lockstep_core::PERMITTED_FIRMS_MAX;
@@ -52,7 +53,7 @@ pub struct SessionConfig {
 }
 
 impl FirmConfig {
-    pub(crate) fn check_code(&self) -> Result<(), String> {
+    pub(crate) fn check_code(&self) -> Result<(), SettingError> {
         let is_allowed = |b: &u8| b.is_ascii_uppercase() || b.is_ascii_digit();
         validate::name("code", &self.code, 4, "upper-case letters or digits", is_allowed)
     }
@@ -66,13 +67,13 @@ impl SessionConfig {
         id: u32,
         current: Option<SessionDefinition>,
         firms: &HashMap<String, u32>,
-    ) -> Result<SessionDefinition, String> {
+    ) -> Result<SessionDefinition, DefinitionError> {
         if current.is_none() {
             let is_allowed = u8::is_ascii_alphanumeric;
             validate::name("user", &self.user, 6, "letters or digits", is_allowed)?;
         }
-        let id_of = |key: &str, code: &String| {
-            let undefined = || format!("{key}: {code:?} is not defined; add a [[firm]] with this code");
+        let id_of = |key: &'static str, code: &String| {
+            let undefined = || DefinitionError::UndefinedFirm { key, code: code.clone() };
             firms.get(code).copied().ok_or_else(undefined)
         };
         let (firm, user) = (id_of("firm", &self.firm)?, self.user.to_ascii_uppercase());
@@ -83,7 +84,7 @@ impl SessionConfig {
             let ids = permitted_firms(ids.collect::<Result<Vec<_>, _>>()?);
             definition.permitted_firms = ids.ok_or_else(|| {
                 let count = codes.len();
-                format!("permitted_firms has {count} entries: must have at most {PERMITTED_FIRMS_MAX}")
+                DefinitionError::TooManyPermittedFirms { count, max: PERMITTED_FIRMS_MAX }
             })?;
         }
         if let Some(hash) = &self.password_argon2id {

@@ -1,5 +1,6 @@
 //! Password hashes in definitions.
 
+use super::error::PasswordError;
 use argon2::password_hash::PasswordHasher;
 use argon2::password_hash::phc::PasswordHash;
 use argon2::{Algorithm, Argon2, Params, Version};
@@ -52,34 +53,36 @@ impl HashCost {
 }
 
 /// Creates the PHC string for `password_argon2id` in the configuration.
-pub fn hash_password(password: &Password, cost: HashCost) -> Result<String, String> {
-    let params = Params::new(cost.memory_kib, cost.passes, 1, None).map_err(|e| e.to_string())?;
+pub fn hash_password(password: &Password, cost: HashCost) -> Result<String, PasswordError> {
+    let params =
+        Params::new(cost.memory_kib, cost.passes, 1, None).map_err(|e| PasswordError::Hashing(e.to_string()))?;
     let argon2 = Argon2::new(Algorithm::Argon2id, Version::V0x13, params);
-    let hash = argon2.hash_password(password.as_bytes()).map_err(|e| e.to_string())?;
+    let hash = argon2.hash_password(password.as_bytes()).map_err(|e| PasswordError::Hashing(e.to_string()))?;
     Ok(hash.to_string())
 }
 
 /// Checks that `text` is an argon2id PHC string that a node can verify. The error does not contain `text`.
-pub fn parse_hash(text: &str) -> Result<lockstep_core::PasswordHash, String> {
-    check_hash(text).map_err(|e| format!("password_argon2id {e}; create a hash with `lockstep admin hash-password`"))
-}
-
-fn check_hash(text: &str) -> Result<lockstep_core::PasswordHash, String> {
-    let hash = PasswordHash::new(text).map_err(|e| format!("is not a PHC string: {e}"))?;
+pub fn parse_hash(text: &str) -> Result<lockstep_core::PasswordHash, PasswordError> {
+    let hash = PasswordHash::new(text).map_err(|e| PasswordError::NotPhc { why: e.to_string() })?;
     if hash.algorithm.as_str() != "argon2id" {
-        return Err(format!("uses {}, not argon2id", hash.algorithm));
+        return Err(PasswordError::Algorithm { algorithm: hash.algorithm.to_string() });
     }
     if hash.salt.is_none() || hash.hash.is_none() {
-        return Err("has no salt or no hash".to_owned());
+        return Err(PasswordError::Incomplete);
     }
-    let params = Params::try_from(&hash).map_err(|e| format!("has invalid parameters: {e}"))?;
+    let params = Params::try_from(&hash).map_err(|e| PasswordError::Parameters { why: e.to_string() })?;
     let (memory_kib, passes) = (params.m_cost(), params.t_cost());
     if memory_kib > MEMORY_KIB_MAX || passes > PASSES_MAX {
-        return Err(format!("has m={memory_kib},t={passes}: must be at most m={MEMORY_KIB_MAX},t={PASSES_MAX}"));
+        return Err(PasswordError::TooCostly {
+            memory_kib,
+            passes,
+            memory_kib_max: MEMORY_KIB_MAX,
+            passes_max: PASSES_MAX,
+        });
     }
     lockstep_core::PasswordHash::new(text.as_bytes()).ok_or_else(|| {
         let length = text.len();
-        format!("has {length} characters: must have at most {PASSWORD_HASH_MAX}")
+        PasswordError::TooLong { length, max: PASSWORD_HASH_MAX }
     })
 }
 
@@ -92,7 +95,7 @@ mod tests {
         let with = |cost: &str| format!("$argon2id$v=19${cost},p=1$c29tZXNhbHQ$aGFzaGhhc2hoYXNo");
         assert!(parse_hash(&with("m=262144,t=16")).is_ok());
         for cost in ["m=4000000000,t=1", "m=64,t=17"] {
-            let error = parse_hash(&with(cost)).unwrap_err();
+            let error = parse_hash(&with(cost)).unwrap_err().to_string();
             assert!(error.contains("at most m=262144,t=16"), "{error}");
         }
         assert!(parse_hash("$argon2id$v=19$m=64,t=1,p=1").is_err());

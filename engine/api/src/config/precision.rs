@@ -1,6 +1,7 @@
 //! The `[precision]` section: the decimal places of each asset's deposits and withdrawals.
 
 use super::definition::{Requirement, record};
+use super::error::DefinitionError;
 use lockstep_record::command::SetPrecision;
 use lockstep_record::{Amount, Currency};
 use schemars::JsonSchema;
@@ -27,11 +28,11 @@ impl PrecisionConfig {
     }
 
     /// The record that sets one asset's precision. The error begins with the key.
-    pub fn record(asset: &str, decimals: u8, operator: &str) -> Result<Vec<u8>, String> {
-        let code = Currency::new(asset.as_bytes())
-            .ok_or_else(|| format!("precision.decimals: {asset:?} must be 1 to 8 upper-case letters or digits"))?;
+    pub fn record(asset: &str, decimals: u8, operator: &str) -> Result<Vec<u8>, DefinitionError> {
+        let code =
+            Currency::new(asset.as_bytes()).ok_or_else(|| DefinitionError::NotAsset { asset: asset.to_owned() })?;
         if u32::from(decimals) > Amount::DECIMALS {
-            return Err(format!("precision.decimals.{asset} = {decimals}: must be at most {}", Amount::DECIMALS));
+            return Err(DefinitionError::TooManyDecimals { asset: asset.to_owned(), decimals, max: Amount::DECIMALS });
         }
         Ok(record(&SetPrecision { asset: code.padded(), decimals, _reserved: [0; 7] }, &[], operator))
     }

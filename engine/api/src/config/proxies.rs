@@ -1,5 +1,6 @@
 //! Address ranges of trusted proxies.
 
+use super::error::ValueError;
 use ipnet::IpNet;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -20,21 +21,21 @@ impl AddressRange {
 }
 
 impl FromStr for AddressRange {
-    type Err = String;
+    type Err = ValueError;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, ValueError> {
         let network = match text.parse::<IpNet>() {
             Ok(net) => IpNet::new(net.addr().to_canonical(), net.prefix_len()).ok(),
             Err(_) => text.parse().ok().map(|ip: IpAddr| ip.to_canonical().into()),
         };
-        network.map(Self).ok_or_else(|| format!("{text:?} is not an address (10.0.0.5) or a network (10.0.0.0/24)"))
+        network.map(Self).ok_or_else(|| ValueError::NotAddressRange { text: text.to_owned() })
     }
 }
 
 impl TryFrom<String> for AddressRange {
-    type Error = String;
+    type Error = ValueError;
 
-    fn try_from(text: String) -> Result<Self, String> {
+    fn try_from(text: String) -> Result<Self, ValueError> {
         text.parse()
     }
 }
@@ -61,7 +62,7 @@ mod tests {
         assert!(has("0.0.0.0/0", "1.2.3.4") && !has("0.0.0.0/0", "::1"));
         assert!(has("2001:db8::/32", "2001:db8:1::9") && !has("2001:db8::/32", "2001:db9::9"));
         for wrong in ["", "proxy", "10.0.0.0/33", "10.0.0.0/x", "10.0.0.0/", "::1/129"] {
-            let error = wrong.parse::<AddressRange>().unwrap_err();
+            let error = wrong.parse::<AddressRange>().unwrap_err().to_string();
             assert!(error.contains("10.0.0.0/24"), "{error}");
         }
     }

@@ -1,5 +1,6 @@
 //! Real prices and quantities in the file and in JSON. They are [`Decimal`]s, because their units depend on the instrument.
 
+use super::error::ValueError;
 use lockstep_record::{PartTag, Scale};
 use lockstep_runtime::notation::{Decimal, NotationError};
 use schemars::{JsonSchema, Schema, SchemaGenerator};
@@ -103,21 +104,26 @@ impl Visitor<'_> for PriceVisitor {
 }
 
 /// Converts the value of `key` to units of 10^`exponent`. The error names both.
-pub fn units<T: TryFrom<i128>>(key: &str, value: Decimal, exponent: i8) -> Result<T, String> {
+pub fn units<T: TryFrom<i128>>(key: &str, value: Decimal, exponent: i8) -> Result<T, ValueError> {
     let units = value.to_units(exponent);
-    units.map_err(|why| format!("{key}: {why}"))
+    units.map_err(|why| ValueError::Units { key: key.to_owned(), why })
 }
 
 /// The exponent in which a record states these quantities of no particular instrument: 0 if they allow it. Each has its
 /// key and the most units that its field holds.
-pub fn common_exponent(quantities: &[(&str, Decimal, u64)]) -> Result<i8, String> {
+pub fn common_exponent(quantities: &[(&str, Decimal, u64)]) -> Result<i8, ValueError> {
     let fit = |exponent: i8| {
         quantities.iter().try_for_each(|&(key, value, most)| {
             if units::<u64>(key, value, exponent)? <= most {
                 return Ok(());
             }
             let (most, unit) = (Decimal::new(most.into(), exponent), Decimal::new(1, exponent));
-            Err(format!("{key}: {value} is too large: with quantities in steps of {unit}, the maximum is {most}"))
+            Err(ValueError::QuantityTooLarge {
+                key: key.to_owned(),
+                value: value.to_string(),
+                unit: unit.to_string(),
+                max: most.to_string(),
+            })
         })
     };
     let max = Scale::QUANTITY_EXPONENT_MAX;
@@ -151,7 +157,7 @@ mod tests {
             ("0.0000000001", "0", "more than 9 decimal places"),
             ("1", "-1", "long: -1 is negative"),
         ] {
-            let error = exponent(order, long).unwrap_err();
+            let error = exponent(order, long).unwrap_err().to_string();
             assert!(error.contains(why), "{error}");
         }
     }

@@ -1,6 +1,7 @@
 //! The `[seed]` section.
 
 use super::definition::Requirement;
+use super::error::SettingError;
 use lockstep_core::{Feature, FeatureType};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -19,12 +20,10 @@ impl SeedConfig {
         *self == Self::default()
     }
 
-    pub(super) fn check(&self) -> Result<(), String> {
+    pub(super) fn check(&self) -> Result<(), SettingError> {
         match self.features.iter().find(|name| !is_flag(name)) {
             None => Ok(()),
-            Some(name) => Err(format!(
-                "seed.features: {name:?} is not a feature that is on or off; docs/reference/features.md lists them"
-            )),
+            Some(name) => Err(SettingError::NotFlag { name: name.clone() }),
         }
     }
 

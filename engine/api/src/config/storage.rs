@@ -1,6 +1,7 @@
 //! The sections on stored data: data directory, acknowledgement, journal, snapshots, streams, disk space, seals, archive
 //! and the capacity of the state.
 
+use super::error::SettingError;
 use super::units::{Bytes, Seconds, Unit};
 use super::validate;
 use lockstep_core::{Bounds, RiskBounds};
@@ -241,15 +242,12 @@ impl JournalConfig {
         least.max(lockstep_journal::RING_LENGTH_MIN)
     }
 
-    pub(super) fn check(&self) -> Result<(), String> {
+    pub(super) fn check(&self) -> Result<(), SettingError> {
         validate::power_of_two("journal.segment_bytes", self.segment_bytes, 1 << 20)?;
         validate::power_of_two("journal.log_buffer_bytes", self.log_buffer_bytes, 1 << 20)?;
         validate::range("journal.writes_in_flight", self.writes_in_flight, 1..=LANE_DEPTH_MAX as u32)?;
         if self.scrub_every_seconds == 0 {
-            return Err(
-                "journal.scrub_every = 0s: must be at least 1s; `scrub_bytes_per_second = 0` disables the scrub"
-                    .to_owned(),
-            );
+            return Err(SettingError::ScrubIntervalZero);
         }
         let batch = u64::from(self.batch_bytes_max);
         // Includes the header: a payload of exactly a quarter of the log buffer does not fit.
@@ -260,17 +258,14 @@ impl JournalConfig {
             || length * 4 > self.segment_bytes
         {
             let [batch, max] = [batch, BATCH_LENGTH_MAX].map(Bytes::format);
-            return Err(format!(
-                "journal.batch_bytes_max = {batch}: must be at least 8KiB and, including the batch header, at most \
-                 {max} and a quarter of both log_buffer_bytes and segment_bytes"
-            ));
+            return Err(SettingError::BatchSize { batch, max });
         }
         validate::range("journal.batch_records_max", self.batch_records_max, 1..=65_536)
     }
 }
 
 impl StreamsConfig {
-    pub(super) fn check(&self) -> Result<(), String> {
+    pub(super) fn check(&self) -> Result<(), SettingError> {
         validate::range("streams.readers_max", self.readers_max, 1..=4096)
     }
 }
@@ -299,7 +294,7 @@ impl CapacityConfig {
         (bounds, risk)
     }
 
-    pub(super) fn check(&self) -> Result<(), String> {
+    pub(super) fn check(&self) -> Result<(), SettingError> {
         let (bounds, risk) = self.bounds();
         let required = bounds.rows().map(|row| (row, 1));
         let optional = risk.rows().map(|row| (row, 0));

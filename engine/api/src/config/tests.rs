@@ -24,7 +24,7 @@ fn a_float_that_the_parser_rounds_is_refused() {
     for price in ["0.010000000000000000001", "1e-400"] {
         let text = file(price);
         for why in [Config::parse(&text).err(), DefinitionFile::parse(&text).err()] {
-            let why = why.expect(price);
+            let why = why.expect(price).to_string();
             assert!(why.contains("line 3") && why.contains("write it in quotes"), "{why}");
         }
     }
@@ -103,7 +103,7 @@ fn errors_name_the_invalid_entry() {
         ),
     ];
     for (text, expected) in cases {
-        let error = Config::parse(text).unwrap_err();
+        let error = Config::parse(text).unwrap_err().to_string();
         assert!(error.contains(expected), "{error} should name {expected}");
     }
 }
@@ -122,7 +122,7 @@ fn rejects_too_many_permitted_firms() {
         )
     };
     assert!(Config::parse(&session(16)).is_ok());
-    let error = Config::parse(&session(17)).unwrap_err();
+    let error = Config::parse(&session(17)).unwrap_err().to_string();
     assert!(error.contains("at most 16"), "{error}");
 }
 
@@ -130,12 +130,12 @@ fn rejects_too_many_permitted_firms() {
 #[test]
 fn explains_missing_double_brackets() {
     for section in ["firm", "session", "instrument", "thread"] {
-        let error = Config::parse(&format!("{SMALL}\n[{section}]\nid = 1\n")).unwrap_err();
+        let error = Config::parse(&format!("{SMALL}\n[{section}]\nid = 1\n")).unwrap_err().to_string();
         assert!(error.contains(&format!("write [[{section}]]")), "{error}");
     }
 }
 
-fn parse_instrument(keys: &str) -> Result<Config, String> {
+fn parse_instrument(keys: &str) -> Result<Config, FileError> {
     Config::parse(&format!("{SMALL}\n[[instrument]]\nid = 1\nsymbol = \"A\"\n{keys}\n"))
 }
 
@@ -166,10 +166,10 @@ fn values_that_do_not_fit_the_scale_are_refused_with_their_line() {
         ("tick_size = \"999999.00\"", "too large"),
         ("lot_size = 0.5", "lot_size: 0.5 is not a multiple of 1; see quantity_decimals"),
     ] {
-        let error = parse_instrument(line).unwrap_err();
+        let error = parse_instrument(line).unwrap_err().to_string();
         assert!(error.starts_with("line ") && error.contains(advice), "{error}");
     }
-    let error = Config::parse(&format!("{SMALL}\n[[instrument]]\nname = \"SHIB-USDT\"")).unwrap_err();
+    let error = Config::parse(&format!("{SMALL}\n[[instrument]]\nname = \"SHIB-USDT\"")).unwrap_err().to_string();
     assert!(error.contains("instrument SHIB-USDT: symbol is missing"), "{error}");
 }
 
@@ -191,10 +191,10 @@ fn rejects_invalid_values_and_points_at_their_key() {
         ("schedule = { trading = \"9:30\" }", "write it as 09:30"),
     ];
     for (line, advice) in cases {
-        let error = parse_instrument(line).unwrap_err();
+        let error = parse_instrument(line).unwrap_err().to_string();
         assert!(error.contains(line) && error.contains(advice), "{line}: {error}");
     }
-    let error = parse_instrument("static_colar = \"5%\"").unwrap_err();
+    let error = parse_instrument("static_colar = \"5%\"").unwrap_err().to_string();
     assert!(error.contains("unknown field `static_colar`"), "{error}");
     assert!(error.contains("`static_collar`"), "{error}");
 }
@@ -216,9 +216,9 @@ fn parses_sizes_with_a_unit_or_in_bytes() {
         assert!(effective.contains(&format!("keep_bytes = \"{printed}\"")), "{effective}");
         assert_eq!(Config::parse(&effective).unwrap(), config);
     }
-    assert!(parse("\"large\"").unwrap_err().contains("write it as 64MiB"));
-    let error = Config::parse(&format!("{SMALL}\nsend_buffer_bytes = \"4GiB\"")).unwrap_err();
+    assert!(parse("\"large\"").unwrap_err().to_string().contains("write it as 64MiB"));
+    let error = Config::parse(&format!("{SMALL}\nsend_buffer_bytes = \"4GiB\"")).unwrap_err().to_string();
     assert!(error.contains("4GiB is too large"), "{error}");
-    let error = parse("\"99999999999TiB\"").unwrap_err();
+    let error = parse("\"99999999999TiB\"").unwrap_err().to_string();
     assert!(error.contains("99999999999TiB is too large"), "{error}");
 }

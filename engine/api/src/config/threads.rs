@@ -1,5 +1,6 @@
 //! The `[[thread]]` entries, which assign agents to threads, and the `[memory]` section.
 
+use super::error::SettingError;
 use super::units::{Bytes, Unit};
 use super::validate;
 use lockstep_runtime::host_memory;
@@ -119,19 +120,19 @@ pub(super) fn add_defaults(threads: &mut Vec<ThreadConfig>, optional: &[AgentNam
     }
 }
 
-pub(super) fn check(threads: &[ThreadConfig], has_feed: bool) -> Result<(), String> {
+pub(super) fn check(threads: &[ThreadConfig], has_feed: bool) -> Result<(), SettingError> {
     for name in AgentName::ALL {
         let agents = threads.iter().flat_map(|t| &t.agents);
         let n = agents.filter(|a| **a == name).count();
         if n != 1 {
-            return Err(format!("[[thread]]: agent {name:?} is on {n} threads; each agent must be on exactly one"));
+            return Err(SettingError::AgentThreadCount { name: format!("{name:?}"), count: n });
         }
     }
     let snapshot = |thread: &&ThreadConfig| thread.agents.contains(&AgentName::Snapshot);
     let mut with_snapshot = threads.iter().filter(snapshot);
     let is_dedicated = with_snapshot.next().is_none_or(|thread| thread.agents.len() == 1);
     if !is_dedicated || with_snapshot.next().is_some() {
-        return Err("[[thread]]: agent Snapshot may block on the disk; give it one dedicated thread".to_owned());
+        return Err(SettingError::SharedSnapshotThread);
     }
     AgentName::FEED.into_iter().try_for_each(|name| check_feed_agent(threads, name, has_feed))?;
     for (thread, number) in threads.iter().zip(1..) {
@@ -141,18 +142,16 @@ pub(super) fn check(threads: &[ThreadConfig], has_feed: bool) -> Result<(), Stri
     validate::unique("[[thread]]: core", threads.iter().filter_map(|t| t.core))
 }
 
-fn check_feed_agent(threads: &[ThreadConfig], name: AgentName, has_feed: bool) -> Result<(), String> {
+fn check_feed_agent(threads: &[ThreadConfig], name: AgentName, has_feed: bool) -> Result<(), SettingError> {
     let agents = threads.iter().flat_map(|thread| &thread.agents);
     let count = agents.filter(|agent| **agent == name).count();
     let is_shared = |thread: &ThreadConfig| {
         thread.agents.contains(&name) && !thread.agents.iter().all(|it| AgentName::FEED.contains(it))
     };
     if count != 0 && !has_feed {
-        Err(format!("[[thread]]: agent {name:?} requires [feed]; add that section or remove the agent"))
+        Err(SettingError::AgentWithoutFeed { name: format!("{name:?}") })
     } else if count > 1 || threads.iter().any(is_shared) {
-        Err(format!(
-            "[[thread]]: agent {name:?} may block on the disk; give it one thread that runs only `publisher`, `feed_server` or both"
-        ))
+        Err(SettingError::SharedFeedThread { name: format!("{name:?}") })
     } else {
         Ok(())
     }

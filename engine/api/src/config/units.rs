@@ -3,6 +3,7 @@
 //! Each value is stored as an integer and written as text. A bare integer other than 0 is rejected, because it could be
 //! meant in either form. Sizes are the exception: a bare integer is a number of bytes.
 
+use super::error::ValueError;
 use bytesize::{ByteSize, GIB, KIB, MIB, TIB};
 use lockstep_runtime::notation::{self, Decimal, NotationError};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
@@ -25,7 +26,7 @@ pub trait Unit: Sized {
     /// Whether a bare integer is accepted as the stored value.
     const ACCEPTS_INTEGER: bool = false;
 
-    fn parse(text: &str) -> Result<u64, String>;
+    fn parse(text: &str) -> Result<u64, ValueError>;
     fn format(value: u64) -> String;
 
     fn deserialize<'de, T: Stored, D: Deserializer<'de>>(from: D) -> Result<T, D::Error> {
@@ -41,8 +42,8 @@ pub trait Unit: Sized {
     }
 }
 
-fn narrow<U: Unit, T: Stored>(raw: u64) -> Result<T, String> {
-    T::from_raw(raw).ok_or_else(|| format!("{} is too large", U::format(raw)))
+fn narrow<U: Unit, T: Stored>(raw: u64) -> Result<T, ValueError> {
+    T::from_raw(raw).ok_or_else(|| ValueError::TooLarge { value: U::format(raw) })
 }
 
 /// An integer that carries its unit, so that TOML, JSON and the command line all parse it in the same way.
@@ -62,9 +63,9 @@ impl<U> From<u32> for Value<U> {
 }
 
 impl<U: Unit> FromStr for Value<U> {
-    type Err = String;
+    type Err = ValueError;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, ValueError> {
         narrow::<U, Self>(U::parse(text)?)
     }
 }
@@ -114,8 +115,8 @@ impl Unit for Price {
     const FORMAT: &'static str = "price";
     const EXPECTED: &'static str = "a decimal price such as \"101.25\"";
 
-    fn parse(text: &str) -> Result<u64, String> {
-        notation::parse_price(text).map_err(|e| e.to_string())
+    fn parse(text: &str) -> Result<u64, ValueError> {
+        Ok(notation::parse_price(text)?)
     }
 
     fn format(value: u64) -> String {
@@ -132,8 +133,8 @@ impl Unit for Percent {
     const FORMAT: &'static str = "percentage";
     const EXPECTED: &'static str = "a percentage such as \"5%\"";
 
-    fn parse(text: &str) -> Result<u64, String> {
-        let basis_points = notation::parse_percent(text).map_err(|e| e.to_string())?;
+    fn parse(text: &str) -> Result<u64, ValueError> {
+        let basis_points = notation::parse_percent(text)?;
         Ok(basis_points.into())
     }
 
@@ -155,10 +156,10 @@ impl Unit for FeeRate {
     const FORMAT: &'static str = Percent::FORMAT;
     const EXPECTED: &'static str = "a percentage such as \"0.1%\"";
 
-    fn parse(text: &str) -> Result<u64, String> {
+    fn parse(text: &str) -> Result<u64, ValueError> {
         let number = text.strip_suffix('%').ok_or_else(|| NotationError::NotPercent(text.to_owned()));
         let units = number.and_then(|number| number.trim_end().parse::<Decimal>()?.to_units(Self::EXPONENT));
-        units.map_err(|why| why.to_string())
+        Ok(units?)
     }
 
     fn format(value: u64) -> String {
@@ -181,10 +182,10 @@ impl<const NS: u64> Unit for Duration<NS> {
     const FORMAT: &'static str = "duration-with-unit";
     const EXPECTED: &'static str = "a duration with a unit, such as \"30s\" or \"500ms\"";
 
-    fn parse(text: &str) -> Result<u64, String> {
-        let ns = notation::parse_duration(text).map_err(|e| e.to_string())?;
+    fn parse(text: &str) -> Result<u64, ValueError> {
+        let ns = notation::parse_duration(text)?;
         if !ns.is_multiple_of(NS) {
-            return Err(format!("{text:?} is not a multiple of {}", Self::format(1)));
+            return Err(ValueError::NotMultiple { text: text.to_owned(), unit: Self::format(1) });
         }
         Ok(ns / NS)
     }
@@ -203,8 +204,8 @@ impl Unit for ClockTime {
     const FORMAT: &'static str = "time-of-day";
     const EXPECTED: &'static str = "a time of day such as \"09:30\"";
 
-    fn parse(text: &str) -> Result<u64, String> {
-        let ms = notation::parse_clock_time(text).map_err(|e| e.to_string())?;
+    fn parse(text: &str) -> Result<u64, ValueError> {
+        let ms = notation::parse_clock_time(text)?;
         Ok(ms.into())
     }
 
@@ -223,12 +224,12 @@ impl Unit for Bytes {
     const EXPECTED: &'static str = "a size such as \"64MiB\", or a number of bytes";
     const ACCEPTS_INTEGER: bool = true;
 
-    fn parse(text: &str) -> Result<u64, String> {
+    fn parse(text: &str) -> Result<u64, ValueError> {
         let size = text.parse::<ByteSize>();
-        let size = size.map_err(|_| format!("{text:?} is not a size; write it as 64MiB"))?;
+        let size = size.map_err(|_| ValueError::NotSize { text: text.to_owned() })?;
         // `ByteSize` saturates.
         if size.as_u64() == u64::MAX && text != Self::format(u64::MAX) {
-            return Err(format!("{text} is too large; write a size below 16EiB"));
+            return Err(ValueError::SizeTooLarge { text: text.to_owned() });
         }
         Ok(size.as_u64())
     }

@@ -1,5 +1,6 @@
 //! Checks of single values. Each error names the key, the value and the limit.
 
+use super::error::SettingError;
 use super::units::{Bytes, Unit};
 use std::collections::HashSet;
 use std::fmt::{Debug, Display};
@@ -10,25 +11,30 @@ pub(super) fn range<T: PartialOrd + Display + Copy>(
     key: &str,
     value: T,
     range: RangeInclusive<T>,
-) -> Result<(), String> {
+) -> Result<(), SettingError> {
     let (min, max) = range.into_inner();
     if value < min || value > max {
-        return Err(format!("{key} = {value}: must be {min} to {max}"));
+        return Err(SettingError::OutOfRange {
+            key: key.to_owned(),
+            value: value.to_string(),
+            min: min.to_string(),
+            max: max.to_string(),
+        });
     }
     Ok(())
 }
 
-pub(super) fn nonzero(key: &str, value: u64) -> Result<(), String> {
+pub(super) fn nonzero(key: &str, value: u64) -> Result<(), SettingError> {
     if value == 0 {
-        return Err(format!("{key} must be above 0"));
+        return Err(SettingError::Zero { key: key.to_owned() });
     }
     Ok(())
 }
 
-pub(super) fn power_of_two(key: &str, bytes: u64, min: u64) -> Result<(), String> {
+pub(super) fn power_of_two(key: &str, bytes: u64, min: u64) -> Result<(), SettingError> {
     if !bytes.is_power_of_two() || bytes < min {
         let [bytes, min] = [bytes, min].map(Bytes::format);
-        return Err(format!("{key} = {bytes}: must be a power of two and at least {min}"));
+        return Err(SettingError::NotPowerOfTwo { key: key.to_owned(), bytes, min });
     }
     Ok(())
 }
@@ -40,18 +46,23 @@ pub(super) fn name(
     length_max: usize,
     allowed: &str,
     is_allowed: fn(&u8) -> bool,
-) -> Result<(), String> {
+) -> Result<(), SettingError> {
     if !(1..=length_max).contains(&value.len()) || !value.as_bytes().iter().all(is_allowed) {
-        return Err(format!("{key} = {value:?}: must be 1 to {length_max} {allowed}"));
+        return Err(SettingError::InvalidName {
+            key: key.to_owned(),
+            value: value.to_owned(),
+            length_max,
+            allowed: allowed.to_owned(),
+        });
     }
     Ok(())
 }
 
-pub(super) fn unique<T: Eq + Hash + Debug>(key: &str, values: impl Iterator<Item = T>) -> Result<(), String> {
+pub(super) fn unique<T: Eq + Hash + Debug>(key: &str, values: impl Iterator<Item = T>) -> Result<(), SettingError> {
     let mut seen = HashSet::new();
     for value in values {
         if let Some(value) = seen.replace(value) {
-            return Err(format!("{key} {value:?} is defined twice"));
+            return Err(SettingError::Duplicate { key: key.to_owned(), value: format!("{value:?}") });
         }
     }
     Ok(())

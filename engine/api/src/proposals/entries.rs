@@ -6,7 +6,8 @@ use super::{differences, set_schedule};
 use crate::admin::protocol::{Change, ChangeKind};
 use crate::config::definition::{Expiry, InstrumentDefinition, SessionDefinition, padded, record, trimmed};
 use crate::config::{
-    DayConfig, Entry, FirmConfig, InstrumentConfig, Invalid, LimitsConfig, SessionConfig, ThrottleConfig,
+    DayConfig, DefinitionError, Entry, FirmConfig, InstrumentConfig, Invalid, LimitsConfig, SessionConfig,
+    ThrottleConfig,
 };
 use lockstep_core::inspect::Schedule;
 use lockstep_core::{FeatureLimits, PasswordHash};
@@ -46,8 +47,7 @@ impl Plan {
             if limits != limits_before {
                 let key = limits.position_limit();
                 if let Some(key) = key.filter(|_| self.risk_bounds.positions_max == 0) {
-                    let what = format!("limits.{key} requires capacity.positions_max above 0");
-                    return Err(entry.invalid(what));
+                    return Err(entry.invalid(DefinitionError::LimitWithoutPositions { key }));
                 }
                 records.push(limits_record(b'F', id, &limits).map_err(|e| entry.invalid(e))?);
             }
@@ -126,8 +126,7 @@ impl Plan {
         if let Some(index) = configs.iter().position(|it| it.symbol.is_empty()) {
             let entry =
                 Entry { section: "instrument", index, name: configs[index].fields.name.clone().unwrap_or_default() };
-            let what = "symbol is missing: give the instrument a code of 1 to 8 characters for OUCH and ITCH";
-            return Err(entry.invalid(what.to_owned()));
+            return Err(entry.invalid(DefinitionError::MissingSymbol));
         }
         let current = venue.instruments.iter().map(|it| (it.definition.id, it));
         let mut current: BTreeMap<_, _> = current.collect();
@@ -181,7 +180,7 @@ impl Plan {
             let symbol = trimmed(&omitted.definition.symbol);
             if is_new_calendar && !prune {
                 let checked = calendar.check_schedule(&omitted.schedule);
-                checked.map_err(|e| format!("day: conflicts with the instrument {symbol}: {e}"))?;
+                checked.map_err(|why| DefinitionError::CalendarConflict { symbol: symbol.clone(), why })?;
             }
             let retire = RetireInstrument { instrument, _reserved: [0; 4] };
             removals.push((instrument, symbol, record(&retire, &[], OPERATOR)));
@@ -216,16 +215,13 @@ impl Plan {
         listed
     }
 
-    fn check_expiry(&self, definition: &InstrumentDefinition, now: Timestamp) -> Result<(), String> {
+    fn check_expiry(&self, definition: &InstrumentDefinition, now: Timestamp) -> Result<(), DefinitionError> {
         let (expiry, time) = (Expiry(definition.expires_at), Expiry(Some(now)));
         match definition.expires_at {
-            Some(at) if at <= now => Err(format!(
-                "expires_at = {expiry}: must be after {time}, because an instrument with this symbol is trading; \
-                 remove the entry, or end the instrument with `lockstep admin retire`"
-            )),
-            Some(_) if self.risk_bounds.positions_max == 0 => {
-                Err("expires_at requires capacity.positions_max above 0".to_owned())
+            Some(at) if at <= now => {
+                Err(DefinitionError::Expired { expiry: expiry.to_string(), time: time.to_string() })
             }
+            Some(_) if self.risk_bounds.positions_max == 0 => Err(DefinitionError::ExpiryWithoutPositions),
             _ => Ok(()),
         }
     }
@@ -272,7 +268,7 @@ fn session(
     id: u32,
     before: Option<&Session>,
     firms: &Firms,
-) -> Result<(Session, Vec<Vec<u8>>), String> {
+) -> Result<(Session, Vec<Vec<u8>>), DefinitionError> {
     let current = before.map(|it| it.definition);
     let definition = config.definition(id, current, &firms.ids)?;
     let mut records = Vec::new();
@@ -282,7 +278,7 @@ fn session(
     let limits_before = before.map_or(LimitsConfig::default(), |it| it.limits);
     let limits = config.limits.unwrap_or(limits_before);
     if let Some(key) = limits.position_limit() {
-        return Err(format!("limits.{key}: positions belong to firms; set it in the [[firm]]"));
+        return Err(DefinitionError::PositionLimitOfSession { key });
     }
     if limits != limits_before {
         records.push(limits_record(b'S', id, &limits)?);
@@ -291,7 +287,7 @@ fn session(
     let throttle = match config.throttle.unwrap_or(throttle_before) {
         // Without a limit, the state has no window.
         throttle if throttle.messages_max == 0 => ThrottleConfig::default(),
-        throttle if throttle.window_ns == 0 => return Err("throttle.window must be above 0".into()),
+        throttle if throttle.window_ns == 0 => return Err(DefinitionError::ThrottleWindowZero),
         throttle => throttle,
     };
     if throttle != throttle_before {
@@ -313,11 +309,10 @@ fn instrument(
     id: u32,
     before: Option<&Instrument>,
     feature_limits: FeatureLimits,
-) -> Result<(Instrument, Vec<Vec<u8>>), String> {
+) -> Result<(Instrument, Vec<Vec<u8>>), DefinitionError> {
     let base = match before {
         Some(before) if before.is_retired => {
-            let what = "symbol: the instrument is retired; remove it from the file, or list it again once it is deleted, when the next day begins";
-            return Err(what.to_owned());
+            return Err(DefinitionError::Retired);
         }
         Some(before) => *before,
         None => {
@@ -343,15 +338,14 @@ fn instrument(
     }
     if after.schedule != base.schedule {
         if !after.schedule.is_legal() {
-            let what = "schedule: the times must be in ascending order and before 24:00, and random_end at most 1h";
-            return Err(what.to_owned());
+            return Err(DefinitionError::IllegalSchedule);
         }
         records.push(record(&set_schedule(id, &after.schedule), &[], OPERATOR));
     }
     Ok((after, records))
 }
 
-fn limits_record(scope: u8, id: u32, limits: &LimitsConfig) -> Result<Vec<u8>, String> {
+fn limits_record(scope: u8, id: u32, limits: &LimitsConfig) -> Result<Vec<u8>, DefinitionError> {
     let record = limits.record(scope, id, OPERATOR);
-    record.map_err(|why| format!("limits.{why}"))
+    record.map_err(|why| DefinitionError::Limits { why })
 }

@@ -2,7 +2,7 @@
 //!
 //! **Invariant:** a file never changes which name an id has. Orders, positions and limits follow the id.
 
-use crate::config::{Entry, Invalid};
+use crate::config::{DefinitionError, Entry, Invalid};
 use lockstep_core::StateMachine;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
@@ -33,14 +33,12 @@ impl InstrumentIds {
     }
 
     /// Checks an id that an operator has chosen for a new instrument.
-    pub fn check_chosen(self, id: u32) -> Result<(), String> {
+    pub fn check_chosen(self, id: u32) -> Result<(), DefinitionError> {
         match self.deleted_max {
             _ if !(1..=CHOSEN_ID_MAX).contains(&id) => {
-                Err(format!("id = {id}: must be 1 to {CHOSEN_ID_MAX}; omit it to get the next id"))
+                Err(DefinitionError::ChosenIdOutOfRange { id, max: CHOSEN_ID_MAX })
             }
-            deleted if id <= deleted => Err(format!(
-                "id = {id}: ids are never reused, and instruments up to id {deleted} were deleted; omit it to list a new instrument"
-            )),
+            deleted if id <= deleted => Err(DefinitionError::ReusedId { id, deleted }),
             _ => Ok(()),
         }
     }
@@ -73,12 +71,12 @@ impl Names {
             let current = ids.get(&name).copied();
             let entry = Entry { section, index, name };
             if !names.insert(entry.name.clone()) {
-                return Err(entry.invalid(format!("{key} {:?} is defined twice", entry.name)));
+                return Err(entry.invalid(DefinitionError::DuplicateName { key, name: entry.name.clone() }));
             }
             if let Some(id) = written.filter(|id| Some(*id) != current) {
                 self.check_new_id(id, current).map_err(|e| entry.invalid(e))?;
                 if !used.insert(id) {
-                    return Err(entry.invalid(format!("id {id} is defined twice")));
+                    return Err(entry.invalid(DefinitionError::DuplicateId { id }));
                 }
             }
             resolved.push((entry, written.or(current)));
@@ -89,7 +87,7 @@ impl Names {
         let mut free = free_ids(&used, self.id_max);
         let allocate = |(entry, id): (Entry, Option<u32>)| match id.or_else(|| free.next()) {
             Some(id) => Ok((entry, id)),
-            None => Err(entry.invalid(format!("all {} ids are in use: raise capacity.{section}s_max", self.id_max))),
+            None => Err(entry.invalid(DefinitionError::NoFreeId { max: self.id_max, section })),
         };
         resolved.into_iter().map(allocate).collect()
     }
@@ -102,14 +100,11 @@ impl Names {
         let (mut count, count_max) = (self.defined.len(), self.id_max);
         let allocate = |(entry, id): (Entry, Option<u32>)| {
             let Some(id) = id.or_else(|| free.next()) else {
-                return Err(entry.invalid(InstrumentIds::EXHAUSTED.to_owned()));
+                return Err(entry.invalid(InstrumentIds::EXHAUSTED));
             };
             count += usize::from(!self.defined.contains_key(&id));
             if count > count_max as usize {
-                return Err(entry.invalid(format!(
-                    "all {count_max} locates are in use, also by retired and unsettled instruments: raise \
-                     capacity.instruments_max"
-                )));
+                return Err(entry.invalid(DefinitionError::NoFreeLocate { count_max }));
             }
             Ok((entry, id))
         };
@@ -117,24 +112,19 @@ impl Names {
     }
 
     /// Checks an id that the entry does not have in the venue. `current` is the one that it has.
-    fn check_new_id(&self, id: u32, current: Option<u32>) -> Result<(), String> {
+    fn check_new_id(&self, id: u32, current: Option<u32>) -> Result<(), DefinitionError> {
         let (section, id_max) = (self.section, self.id_max);
         if let Some(current) = current {
-            return Err(format!(
-                "id = {id}: the venue has this {section} under id {current}; write that id, or omit the key"
-            ));
+            return Err(DefinitionError::IdChanged { id, section, current });
         }
         if let Some(other) = self.defined.get(&id) {
-            return Err(format!(
-                "id = {id}: belongs to the {section} {other}; omit the key to get a free id, or rename {other} with \
-                 `lockstep admin define {section} --rename`"
-            ));
+            return Err(DefinitionError::IdInUse { id, section, other: other.clone() });
         }
         if let Some(ids) = self.instrument_ids {
             return ids.check_chosen(id);
         }
         if !(1..=id_max).contains(&id) {
-            return Err(format!("id = {id}: must be 1 to {id_max} (capacity.{section}s_max)"));
+            return Err(DefinitionError::IdOutOfRange { id, id_max, section });
         }
         Ok(())
     }

@@ -12,7 +12,7 @@ mod venue_state;
 use crate::admin::protocol::{Change, ChangeKind, SetCapacity};
 use crate::config::capacity_fields;
 use crate::config::definition::{self, Requirement, record};
-use crate::config::{DayConfig, DefinitionFile, Entry, Invalid, NotionalConfig, PrecisionConfig};
+use crate::config::{DayConfig, DefinitionError, DefinitionFile, Entry, Invalid, NotionalConfig, PrecisionConfig};
 use crate::day;
 pub use current::{Firm, Instrument, Session, Settings, VenueDefinition};
 pub use ids::{InstrumentIds, free_ids};
@@ -138,7 +138,7 @@ impl Plan {
         let steps = self.steps.iter();
         let mut steps = steps.flat_map(|step| step.records.iter().map(move |_| step));
         let Some(Step { change, entry, .. }) = steps.nth(position as usize) else {
-            return format!("day: {reason}").into();
+            return Invalid::new(format!("day: {reason}"));
         };
         let fields = match &change.fields[..] {
             [] => String::new(),
@@ -146,8 +146,10 @@ impl Plan {
         };
         match entry {
             Some(entry) => entry.invalid(format!("{fields}{reason}")),
-            None if change.kind == ChangeKind::Remove => format!("cannot remove {}: {reason}", change.title()).into(),
-            None => format!("{}: {fields}{reason}", change.section).into(),
+            None if change.kind == ChangeKind::Remove => {
+                Invalid::new(format!("cannot remove {}: {reason}", change.title()))
+            }
+            None => Invalid::new(format!("{}: {fields}{reason}", change.section)),
         }
     }
 
@@ -177,7 +179,7 @@ impl Plan {
         let (bounds, risk) = (self.bounds, self.risk_bounds);
         let mut rows = bounds.rows().into_iter().chain(risk.rows());
         if let Some((key, value, max)) = rows.find(|(_, value, max)| value > max) {
-            return Err(format!("capacity.{key} = {value}: must be at most {max}").into());
+            return Err(DefinitionError::CapacityTooHigh { key, value, max }.into());
         }
         if before != (bounds, risk) {
             let before = capacity_fields(&before.0, &before.1);

@@ -77,7 +77,7 @@ impl Venue {
     }
 
     fn plan(&self, text: &str, prune: bool) -> Result<Plan, String> {
-        let file = DefinitionFile::parse(text)?;
+        let file = DefinitionFile::parse(text).map_err(|why| why.to_string())?;
         plan(&file, &self.definition(), prune).map_err(|why| why.in_text(text))
     }
 
@@ -114,7 +114,7 @@ fn a_new_venue_starts_with_the_features_that_its_file_needs() {
     assert!(changes.len() == 1 && changes[0].contains("taker_fee") && changes[0].contains("0.25%"), "{changes:?}");
     venue.apply(&export, false);
     assert_eq!(venue.0.funding(InstrumentId(1)), Some(lockstep_record::Funding::default()));
-    let error = Config::parse(&format!("{NODE}[seed]\nfeatures = [\"work_max\"]")).unwrap_err();
+    let error = Config::parse(&format!("{NODE}[seed]\nfeatures = [\"work_max\"]")).unwrap_err().to_string();
     assert!(error.contains("\"work_max\" is not a feature that is on or off"), "{error}");
 }
 

@@ -35,7 +35,7 @@ impl CommandContext {
             let what = format!("{}. Nothing was changed", in_file(&why));
             Problem::new(ProblemCode::Configuration, what)
         };
-        let file = DefinitionFile::parse(&text).map_err(invalid)?;
+        let file = DefinitionFile::parse(&text).map_err(|why| invalid(why.to_string()))?;
         let venue = read_definition(&self.queries).await?;
         let plan = proposals::plan(&file, &venue, request.prune);
         let mut plan = plan.map_err(|why| invalid(why.in_text(&text)))?;

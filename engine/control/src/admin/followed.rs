@@ -38,7 +38,7 @@ impl Followed {
             Some(Ok(calendar)) => calendar,
             Some(Err(error)) => {
                 tracing::error!(
-                    error,
+                    error = error.to_string(),
                     "cannot read the venue's calendar, so this node opens and closes no trading day; upgrade its binary"
                 );
                 manual()

@@ -6,12 +6,12 @@ use lockstep_api::config::definition::{self, padded};
 use lockstep_api::proposals::VenueState;
 use lockstep_record::{Kind, TransferTerms};
 
-pub(super) fn malformed(what: impl Into<String>) -> Problem {
-    Problem::new(ProblemCode::Malformed, what)
+pub(super) fn malformed(what: impl std::fmt::Display) -> Problem {
+    Problem::new(ProblemCode::Malformed, what.to_string())
 }
 
-pub(super) fn refused(what: impl Into<String>) -> Problem {
-    Problem::new(ProblemCode::Refused, what)
+pub(super) fn refused(what: impl std::fmt::Display) -> Problem {
+    Problem::new(ProblemCode::Refused, what.to_string())
 }
 
 /// A record without an operator. The identity is added when the record is sent to the log.

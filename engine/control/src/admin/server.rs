@@ -81,7 +81,7 @@ impl AdminServer {
         if access.enabled {
             let groups = fs::read_to_string("/etc/group").unwrap_or_default();
             let resolved = access.resolve_groups(&groups);
-            resolved.map_err(|why| Fatal::new(ExitCode::Configuration, why))?;
+            resolved.map_err(|why| Fatal::new(ExitCode::Configuration, why.to_string()))?;
         }
         Ok(access)
     }

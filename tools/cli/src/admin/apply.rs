@@ -74,7 +74,7 @@ impl ApplyArguments {
         if length.map_err(|e| invalid(e.to_string()))? > DEFINITION_LENGTH_MAX {
             return Err(invalid(format!("longer than the limit of {DEFINITION_LENGTH_MAX} bytes: split it")));
         }
-        if DefinitionFile::parse(&text).map_err(invalid)?.has_node_settings() {
+        if DefinitionFile::parse(&text).map_err(|why| invalid(why.to_string()))?.has_node_settings() {
             output::print_error(format_args!(
                 "lockstep: only the venue's definition is compared; a node reads its own settings when it starts"
             ));

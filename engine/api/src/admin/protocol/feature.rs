@@ -1,6 +1,7 @@
 //! The arguments and replies of feature commands. Values are text, because a client cannot know the type of a feature
 //! that is newer than itself.
 
+use super::parse::ArgumentError;
 use clap::Args;
 use lockstep_record::event::RejectReason;
 use lockstep_runtime::notation::{parse_duration, utc};
@@ -113,12 +114,12 @@ pub enum FeatureTime {
 }
 
 impl FromStr for FeatureTime {
-    type Err = String;
+    type Err = ArgumentError;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, ArgumentError> {
         match text {
             "day-open" => Ok(Self::DayOpen),
-            text => utc::parse(text).map(|at| Self::Time(at.0)),
+            text => utc::parse(text).map(|at| Self::Time(at.0)).map_err(ArgumentError::NotTimestamp),
         }
     }
 }
@@ -145,11 +146,10 @@ pub struct FeatureGuard {
 }
 
 impl FromStr for FeatureGuard {
-    type Err = String;
+    type Err = ArgumentError;
 
-    fn from_str(text: &str) -> Result<Self, String> {
-        let invalid = || format!("`{text}`: write it as rejects=100/10s");
-        let duration = |text| parse_duration(text).map_err(|e| e.to_string());
+    fn from_str(text: &str) -> Result<Self, ArgumentError> {
+        let invalid = || ArgumentError::NotGuard { text: text.to_owned() };
         let mut options = text.split(',');
         let rule = options.next().and_then(|first| first.split_once('='));
         let (event, rate) = rule.ok_or_else(invalid)?;
@@ -163,7 +163,7 @@ impl FromStr for FeatureGuard {
                 let code = event.strip_prefix("reject-0x").ok_or_else(invalid)?;
                 let code = u16::from_str_radix(code, 16).map_err(|_| invalid())?;
                 if !RejectReason::ALL.iter().any(|known| *known as u16 == code) {
-                    return Err(format!("`{event}`: unknown reject code; see docs/reference/wire-protocol.md"));
+                    return Err(ArgumentError::UnknownRejectCode { event: event.to_owned() });
                 }
                 (FeatureEvent::Rejects, Some(code))
             }
@@ -172,16 +172,16 @@ impl FromStr for FeatureGuard {
             counts,
             reason,
             threshold: threshold.parse().map_err(|_| invalid())?,
-            window_ns: duration(window)?,
+            window_ns: parse_duration(window)?,
             firms: None,
             lifetime_ns: None,
             warn_only: false,
         };
         for option in options {
-            let unknown = || format!("`{option}`: the options of a guard are firms=3, for=24h and warn");
+            let unknown = || ArgumentError::UnknownGuardOption { option: option.to_owned() };
             match option.split_once('=') {
                 Some(("firms", firms)) => guard.firms = Some(firms.parse().map_err(|_| unknown())?),
-                Some(("for", lifetime)) => guard.lifetime_ns = Some(duration(lifetime)?),
+                Some(("for", lifetime)) => guard.lifetime_ns = Some(parse_duration(lifetime)?),
                 None if option == "warn" => guard.warn_only = true,
                 _ => return Err(unknown()),
             }

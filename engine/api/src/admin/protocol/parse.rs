@@ -1,23 +1,46 @@
 //! Parses command-line arguments into the integers of the protocol.
 
 use clap::builder::{PossibleValuesParser, TypedValueParser};
-use lockstep_runtime::notation::parse_duration;
+use lockstep_runtime::notation::{NotationError, parse_duration};
+use thiserror::Error;
+
+/// Why a command-line argument cannot be parsed.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+pub enum ArgumentError {
+    #[error("{text} is not a whole number of milliseconds")]
+    FractionalMilliseconds { text: String },
+    #[error("{text} is too large")]
+    TooLarge { text: String },
+    #[error("{text} is not a date; write it as 2026-12-18")]
+    NotDate { text: String },
+    #[error("`{text}`: write it as rejects=100/10s")]
+    NotGuard { text: String },
+    #[error("`{event}`: unknown reject code; see docs/reference/wire-protocol.md")]
+    UnknownRejectCode { event: String },
+    #[error("`{option}`: the options of a guard are firms=3, for=24h and warn")]
+    UnknownGuardOption { option: String },
+    /// The timestamp parser's message.
+    #[error("{0}")]
+    NotTimestamp(String),
+    #[error(transparent)]
+    Notation(#[from] NotationError),
+}
 
 /// Parses a duration such as `30s` into milliseconds.
-pub fn milliseconds<T: TryFrom<u64>>(text: &str) -> Result<T, String> {
-    let ns = parse_duration(text).map_err(|e| e.to_string())?;
+pub fn milliseconds<T: TryFrom<u64>>(text: &str) -> Result<T, ArgumentError> {
+    let ns = parse_duration(text)?;
     if ns % 1_000_000 != 0 {
-        return Err(format!("{text} is not a whole number of milliseconds"));
+        return Err(ArgumentError::FractionalMilliseconds { text: text.to_owned() });
     }
-    T::try_from(ns / 1_000_000).map_err(|_| format!("{text} is too large"))
+    T::try_from(ns / 1_000_000).map_err(|_| ArgumentError::TooLarge { text: text.to_owned() })
 }
 
 /// Parses `2026-12-18` or `20261218` into YYYYMMDD.
-pub fn date(text: &str) -> Result<u32, String> {
+pub fn date(text: &str) -> Result<u32, ArgumentError> {
     let is_plain = text.len() <= 10 && text.bytes().all(|b| b.is_ascii_digit() || b == b'-');
     let date = text.parse::<jiff::civil::Date>().ok();
     let date = date.filter(|date| is_plain && date.year() > 0);
-    let date = date.ok_or_else(|| format!("{text} is not a date; write it as 2026-12-18"))?;
+    let date = date.ok_or_else(|| ArgumentError::NotDate { text: text.to_owned() })?;
     Ok(date.year() as u32 * 10_000 + date.month() as u32 * 100 + date.day() as u32)
 }
 
@@ -37,7 +60,7 @@ mod tests {
         assert_eq!(date("2026-12-18"), Ok(20_261_218));
         assert_eq!(date("20261218"), Ok(20_261_218));
         for wrong in ["2026-02-30", "2026-1218", "202612-1-8", "tomorrow", "+2026121"] {
-            assert!(date(wrong).is_err_and(|e| e.contains("2026-12-18")), "{wrong}");
+            assert!(date(wrong).is_err_and(|e| e.to_string().contains("2026-12-18")), "{wrong}");
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use super::record::record;
 use crate::config::day::{date_of, number_of};
+use crate::config::error::DayError;
 use crate::config::{AfterOutage, CloseAt, DayConfig, DayOpening, TimeOfDay, Weekday};
 use lockstep_core::Calendar;
 use lockstep_record::PartTag;
@@ -56,9 +57,9 @@ impl DayConfig {
 
     /// Reads the calendar of the state. Fails if this binary's time zone database lacks its zone, or if a date does not
     /// exist.
-    pub fn of(calendar: &Calendar) -> Result<Self, String> {
+    pub fn of(calendar: &Calendar) -> Result<Self, DayError> {
         let body = &calendar.body;
-        let date = |date: u32| date_of(date).ok_or_else(|| format!("{date} is not a date"));
+        let date = |date: u32| date_of(date).ok_or(DayError::NotDate { date });
         // The state machine has checked the times.
         let time = |ms: u32| TimeOfDay::from_ms(ms).unwrap_or_default();
         let half_day = |(on, close_ms): (u32, u32)| Ok((date(on)?, time(close_ms)));
@@ -78,7 +79,7 @@ impl DayConfig {
             },
             closed_weekdays: closed.map(|(day, _)| day).collect(),
             holidays: calendar.holidays().map(date).collect::<Result<_, _>>()?,
-            half_days: (calendar.half_days().map(half_day)).collect::<Result<_, String>>()?,
+            half_days: (calendar.half_days().map(half_day)).collect::<Result<_, DayError>>()?,
             after_outage: match body.after_outage {
                 b'T' => AfterOutage::Trade,
                 _ => AfterOutage::Halt,

@@ -1,5 +1,6 @@
 //! The expiry time of a contract, as operators write it.
 
+use crate::config::error::ValueError;
 use lockstep_record::Timestamp;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::de::{self, Deserializer, Visitor};
@@ -15,16 +16,16 @@ const EXPECTED: &str = "a quoted time with its UTC offset, such as \"2027-03-19T
 pub struct Expiry(pub Option<Timestamp>);
 
 impl FromStr for Expiry {
-    type Err = String;
+    type Err = ValueError;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, ValueError> {
         if text == "never" {
             return Ok(Self(None));
         }
         // A leap second would be read as the second before it.
         let instant = text.parse::<jiff::Timestamp>().ok().filter(|_| !text.contains(":60"));
         let ns = instant.and_then(|instant| u64::try_from(instant.as_nanosecond()).ok());
-        let ns = ns.ok_or_else(|| format!("{text:?} is not a time from 1970 to 2554: expected {EXPECTED}"))?;
+        let ns = ns.ok_or_else(|| ValueError::NotExpiry { text: text.to_owned(), expected: EXPECTED })?;
         Ok(Self(Some(Timestamp(ns))))
     }
 }

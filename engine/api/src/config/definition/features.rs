@@ -4,6 +4,7 @@
 //! stop at it.
 
 use super::record::record;
+use crate::config::error::DefinitionError;
 use lockstep_core::{Feature, Features};
 use lockstep_record::PartTag;
 use lockstep_runtime::notation::feature_value;
@@ -38,12 +39,12 @@ impl Requirement {
     }
 
     /// The error begins with the key, and names the command that meets the requirement.
-    pub fn check(&self, features: &Features) -> Result<(), String> {
+    pub fn check(&self, features: &Features) -> Result<(), DefinitionError> {
         if self.is_met(features) {
             return Ok(());
         }
         let (key, name, value) = (self.key, self.feature.name, feature_value(self.feature, self.value));
-        Err(format!("{key} requires the feature {name}: run `lockstep feature activate {name}={value}`"))
+        Err(DefinitionError::InactiveFeature { key, name, value })
     }
 }
 

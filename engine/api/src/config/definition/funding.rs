@@ -2,20 +2,23 @@
 
 use super::instrument::InstrumentDefinition;
 use super::instrument_fields::InstrumentFields;
+use crate::config::error::InstrumentError;
 use crate::config::units::{FeeRate, Value};
 use lockstep_record::{Amount, Currency, Funding};
 
 impl InstrumentDefinition {
     /// Overrides the funding with the fields that are set. The error begins with the key.
-    pub(super) fn set_funding(&mut self, fields: &InstrumentFields) -> Result<(), String> {
+    pub(super) fn set_funding(&mut self, fields: &InstrumentFields) -> Result<(), InstrumentError> {
         let is_funded = fields.funded.unwrap_or(self.funding.is_some());
-        let rate = |key: &str, given: Option<Value<FeeRate>>, current: u32| match given {
+        let rate = |key: &'static str, given: Option<Value<FeeRate>>, current: u32| match given {
             None => Ok(current),
-            Some(rate) if rate.get() > Funding::FEE_MAX => {
-                Err(format!("{key} = {rate}: must be 0% to {}", Value::<FeeRate>::from(Funding::FEE_MAX)))
-            }
+            Some(rate) if rate.get() > Funding::FEE_MAX => Err(InstrumentError::FeeTooHigh {
+                key,
+                rate: rate.to_string(),
+                max: Value::<FeeRate>::from(Funding::FEE_MAX).to_string(),
+            }),
             Some(rate) if rate.get() != 0 && !is_funded => {
-                Err(format!("{key} = {rate}: only a funded instrument has fees; set funded = true, or remove the fee"))
+                Err(InstrumentError::FeeWithoutFunding { key, rate: rate.to_string() })
             }
             Some(rate) => Ok(rate.get()),
         };
@@ -47,50 +50,46 @@ impl InstrumentDefinition {
     }
 
     /// Checks a funded instrument as the state machine will.
-    pub(super) fn check_funding(&self) -> Result<(), String> {
+    pub(super) fn check_funding(&self) -> Result<(), InstrumentError> {
         let Some(funding) = self.funding else {
             return Ok(());
         };
         let (base, quote) = (self.entry.data.base_currency, self.entry.data.quote_currency);
         let places = -i32::from(self.scale().notional_exponent());
-        let why = if base == Currency::NONE || quote == Currency::NONE {
-            "set base_currency and quote_currency, the assets that a trade exchanges".to_owned()
+        Err(if base == Currency::NONE || quote == Currency::NONE {
+            InstrumentError::FundedWithoutCurrencies
         } else if base == quote {
-            format!("base_currency and quote_currency are both {base}, and must differ")
+            InstrumentError::FundedSameCurrency { base }
         } else if self.price_min.is_some() {
-            "a funded instrument has only positive prices; remove price_min".to_owned()
+            InstrumentError::FundedPriceMin
         } else if self.expires_at.is_some() {
-            "a contract cannot be funded, because there is no margin; remove expires_at or funded".to_owned()
+            InstrumentError::FundedContract
         } else if places > Amount::DECIMALS.cast_signed() {
-            format!(
-                "price_decimals and quantity_decimals add up to {places}, but an amount has {} decimal places; lower one of them",
-                Amount::DECIMALS
-            )
+            InstrumentError::FundedDecimals { places, max: Amount::DECIMALS }
         } else {
             return check_quote_fee(funding, places);
-        };
-        Err(format!("funded = true: {why}"))
+        })
     }
 }
 
 /// `places`: the decimal places of price times quantity.
-fn check_quote_fee(Funding { maker_fee, taker_fee, quote_fee_max }: Funding, places: i32) -> Result<(), String> {
+fn check_quote_fee(
+    Funding { maker_fee, taker_fee, quote_fee_max }: Funding,
+    places: i32,
+) -> Result<(), InstrumentError> {
     let percent = Value::<FeeRate>::from;
     let (key, highest) = if maker_fee > taker_fee { ("maker_fee", maker_fee) } else { ("taker_fee", taker_fee) };
     let places_max = Funding::QUOTE_FEE_DECIMALS_MAX.cast_signed();
-    let why = if quote_fee_max == 0 {
+    let max = percent(quote_fee_max).to_string();
+    Err(if quote_fee_max == 0 {
         return Ok(());
     } else if highest > quote_fee_max {
-        format!("{key} is {}; lower it, or raise quote_fee_max while the instrument has no orders", percent(highest))
+        InstrumentError::FeeAboveQuoteFeeMax { max, key, fee: percent(highest).to_string() }
     } else if places > places_max {
-        format!(
-            "price_decimals and quantity_decimals add up to {places}, but fees in the quote currency allow {places_max}; \
-             lower one of them, or set quote_fee_max to 0%"
-        )
+        InstrumentError::QuoteFeeDecimals { max, places, places_max }
     } else {
         return Ok(());
-    };
-    Err(format!("quote_fee_max = {}: {why}", percent(quote_fee_max)))
+    })
 }
 
 #[cfg(test)]
@@ -102,8 +101,9 @@ mod tests {
     const PAIR: &str = "base_currency = 'BTC'\nquote_currency = 'USD'\nfunded = true\ntaker_fee = '0.1%'";
 
     fn defined(base: &InstrumentDefinition, text: &str) -> Result<InstrumentDefinition, String> {
-        let definition = base.with(&toml::from_str(text).map_err(|why| why.to_string())?)?;
-        definition.check(FeatureLimits::NONE).map(|()| definition)
+        let fields = toml::from_str(text).map_err(|why| why.to_string())?;
+        let definition = base.with(&fields).map_err(|why| why.to_string())?;
+        definition.check(FeatureLimits::NONE).map(|()| definition).map_err(|why| why.to_string())
     }
 
     #[test]

@@ -5,6 +5,7 @@ use super::features::Requirement;
 use super::instrument_fields::{AllocationMethod, InstrumentFields, TickBand};
 use super::record::record;
 use super::text::trimmed;
+use crate::config::error::InstrumentError;
 use crate::config::real::{OrNone, units};
 use lockstep_core::inspect::{Allocation, AuctionRules};
 use lockstep_core::{DirectoryEntry, FeatureLimits, PRICE_CEILING, QUANTITY_CEILING, StateMachine, TICK_BANDS_MAX};
@@ -74,7 +75,7 @@ impl InstrumentDefinition {
 
     /// Overrides the fields that are set. Fails if no record can express them, whatever the current definition is; the
     /// state machine checks their ranges.
-    pub fn with(mut self, fields: &InstrumentFields) -> Result<Self, String> {
+    pub fn with(mut self, fields: &InstrumentFields) -> Result<Self, InstrumentError> {
         let before = self;
         self.entry.data = fields.reference_data(before.entry.data)?;
         self.set_prices(fields, &before)?;
@@ -91,7 +92,7 @@ impl InstrumentDefinition {
         self.expires_at = fields.expires_at.map_or(self.expires_at, |it| it.0);
         for (tag, raw) in fields.part_values() {
             let rules = self.rules.with(tag, raw);
-            self.rules = rules.ok_or_else(|| format!("part {} cannot store {raw}", tag.0))?;
+            self.rules = rules.ok_or(InstrumentError::PartOverflow { tag: tag.0, raw })?;
         }
         Ok(self)
     }
@@ -118,7 +119,7 @@ impl InstrumentDefinition {
     }
 
     /// If the scale changes, an omitted field keeps its real value, unless that was the old scale's default.
-    fn set_prices(&mut self, fields: &InstrumentFields, before: &Self) -> Result<(), String> {
+    fn set_prices(&mut self, fields: &InstrumentFields, before: &Self) -> Result<(), InstrumentError> {
         let (scale, kept) = (self.scale(), before.fields());
         let exponent = scale.price_exponent();
         let is_chosen = before.tick_size != default_tick_size(before.scale());
@@ -131,9 +132,7 @@ impl InstrumentDefinition {
         let bands = fields.tick_bands.clone().or(kept.tick_bands).unwrap_or_default();
         let is_empty = |band: &TickBand| band.from_price.is_zero() && band.tick_size.is_zero();
         if bands.len() > TICK_BANDS_MAX || bands.iter().any(is_empty) {
-            return Err(format!(
-                "tick_bands: specify at most {TICK_BANDS_MAX} bands, each with a price and a tick size above 0"
-            ));
+            return Err(InstrumentError::TickBandCount { max: TICK_BANDS_MAX });
         }
         self.tick_bands = [None; TICK_BANDS_MAX];
         for (slot, band) in self.tick_bands.iter_mut().zip(bands) {
@@ -146,11 +145,11 @@ impl InstrumentDefinition {
     }
 
     /// Like [`Self::set_prices`].
-    fn set_quantities(&mut self, fields: &InstrumentFields, before: &Self) -> Result<(), String> {
+    fn set_quantities(&mut self, fields: &InstrumentFields, before: &Self) -> Result<(), InstrumentError> {
         let (exponent, kept) = (self.scale().quantity_exponent(), before.fields());
         let convert = |key, value: Option<Decimal>, default: u32| {
             let converted = value.map_or(Ok(default), |value| units(key, value, exponent));
-            converted.map_err(|why| format!("{why}; see quantity_decimals and quantity_unit"))
+            converted.map_err(|why| InstrumentError::QuantityUnits { why })
         };
         let lot_size = fields.lot_size.or(kept.lot_size.filter(|_| before.lot_size != 1));
         let is_chosen = before.entry.quantity_max != DirectoryEntry::new(before.entry.data).quantity_max;
@@ -164,10 +163,7 @@ impl InstrumentDefinition {
             fields.allocation.is_none() && (fields.allocation_minimum.is_some() || fields.top_share.is_some());
         let method = source.allocation.filter(|_| !is_orphaned);
         let allocation = method.and_then(|it| Allocation::of(it as u8, minimum, source.top_share.unwrap_or(0)));
-        self.allocation = allocation.ok_or(
-            "allocation_minimum requires allocation \"pro-rata\"; top_share (1 to 100) and allocation \
-             \"top-share\" require each other",
-        )?;
+        self.allocation = allocation.ok_or(InstrumentError::Allocation)?;
         Ok(())
     }
 
@@ -197,7 +193,7 @@ impl InstrumentDefinition {
 
     /// Checks a settlement price, in units. It may be 0, between two ticks, or above the feature `price_max`, which
     /// limits only orders. The `price_max` in the definition limits it, and also rules out `force`, which lifts the floor.
-    pub fn check_settlement_price(&self, price: i64, force: bool) -> Result<(), String> {
+    pub fn check_settlement_price(&self, price: i64, force: bool) -> Result<(), InstrumentError> {
         let is_bounded = self.entry.limits.price_max != 0;
         let min = if force && !is_bounded { -PRICE_CEILING.cast_signed() } else { self.price_min.map_or(0, i64::from) };
         let max = self.price_ceiling().min(self.entry.limits.highest_price());
@@ -206,16 +202,16 @@ impl InstrumentDefinition {
         }
         let remedy = if price < min && !force && !is_bounded { "; --force allows a lower one" } else { "" };
         let [price, min, max] = [price, min, max].map(|units| self.price(units));
-        Err(format!("price = {price}: must be {min} to {max}{remedy}"))
+        Err(InstrumentError::SettlementPrice { price, min, max: max.to_string(), remedy })
     }
 
     /// Checks that a price, in units, is a multiple of the smallest tick.
-    pub fn check_tick(&self, price: i64) -> Result<(), String> {
+    pub fn check_tick(&self, price: i64) -> Result<(), InstrumentError> {
         if price.unsigned_abs().is_multiple_of(self.tick_size.into()) {
             return Ok(());
         }
         let (price, tick_size) = (self.price(price), self.price(self.tick_size));
-        Err(format!("price = {price}: must be a multiple of the tick size, {tick_size}"))
+        Err(InstrumentError::OffTick { price, tick_size })
     }
 
     /// One line about [`Self::range`], for the operator who defines the instrument.
@@ -256,12 +252,12 @@ impl InstrumentDefinition {
     }
 
     /// Checks the values as the state machine will. The error begins with the key, and names its value and its limit.
-    pub fn check(&self, limits: FeatureLimits) -> Result<(), String> {
+    pub fn check(&self, limits: FeatureLimits) -> Result<(), InstrumentError> {
         let (tick_size, unit) = (self.tick_size, self.price(1));
         let tick_size_max = limits.tick_size_max(self.scale());
         if !(1..=tick_size_max).contains(&tick_size) {
             let (value, max) = (self.price(tick_size), self.price(tick_size_max));
-            return Err(format!("tick_size = {value}: must be {unit} to {max}"));
+            return Err(InstrumentError::TickSize { value, min: unit, max });
         }
         for (key, value, max, limit) in [
             ("order_quantity_max", self.entry.quantity_max, QUANTITY_CEILING, "fewer quantity_decimals allow more"),
@@ -274,7 +270,13 @@ impl InstrumentDefinition {
         ] {
             if !(1..=max).contains(&value) {
                 let [value, min, max] = [value, 1, max].map(|units| self.quantity(units));
-                return Err(format!("{key} = {value}: must be {min} to {max} ({limit})"));
+                return Err(InstrumentError::Quantity {
+                    key,
+                    value: value.to_string(),
+                    min: min.to_string(),
+                    max: max.to_string(),
+                    limit,
+                });
             }
         }
         if let Some(price_min) = self.price_min.map(i64::from) {
@@ -283,17 +285,15 @@ impl InstrumentDefinition {
             if !(lowest..=0).contains(&price_min) || price_min % step != 0 {
                 let [value, lowest, step, width] =
                     [price_min, lowest, step, PRICE_CEILING.cast_signed()].map(|units| self.price(units));
-                return Err(format!(
-                    "price_min = {value}: must be {lowest} to 0, in multiples of {step}. The price range is {width} wide, \
-                     starts one tick below price_min and must reach 0; fewer price_decimals widen it"
-                ));
+                return Err(InstrumentError::PriceMin {
+                    value: value.to_string(),
+                    lowest: lowest.to_string(),
+                    step: step.to_string(),
+                    width: width.to_string(),
+                });
             }
             if self.rules.has_percent_collar() {
-                return Err(
-                    "price_min: collars in percent need positive prices. Set static_collar and dynamic_collar \
-                            to \"0%\", and use static_collar_ticks and dynamic_collar_ticks"
-                        .to_owned(),
-                );
+                return Err(InstrumentError::PercentCollarWithPriceMin);
             }
         }
         let bands = self.tick_bands.iter().flatten();
@@ -304,11 +304,11 @@ impl InstrumentDefinition {
         };
         let prices = bands.clone().map(|band| band.from_price);
         if !prices.is_sorted_by(|a, b| a < b) || !bands.clone().all(is_legal) {
-            return Err(format!(
-                "tick_bands: from_price must ascend within {unit} to {}, and each tick_size must be a multiple of {}",
-                self.price(PRICE_CEILING),
-                self.price(tick_size),
-            ));
+            return Err(InstrumentError::TickBands {
+                min: unit,
+                max: self.price(PRICE_CEILING),
+                step: self.price(tick_size),
+            });
         }
         self.check_limits()?;
         self.check_funding()?;
@@ -317,7 +317,7 @@ impl InstrumentDefinition {
 
     /// Checks the rules as the state machine will. The error quotes the documentation of the field, which has its
     /// range.
-    fn check_rules(&self) -> Result<(), String> {
+    fn check_rules(&self) -> Result<(), InstrumentError> {
         if self.rules.is_legal() {
             return Ok(());
         }
@@ -330,9 +330,9 @@ impl InstrumentDefinition {
             let (key, value) = InstrumentFields::part_entry(tag, raw)?;
             let help = schema.pointer(&format!("/properties/{key}/description"))?;
             let help = help.as_str()?.replace('\n', " ");
-            Some(format!("{key} = {value:?} is out of range. {help}"))
+            Some(InstrumentError::RuleOutOfRange { key: key.to_string(), value: format!("{value:?}"), help })
         });
-        Err(out_of_range.unwrap_or_else(|| "its fields contradict each other".to_owned()))
+        Err(out_of_range.unwrap_or(InstrumentError::Contradictory))
     }
 
     /// The tick bands in ascending order of price.
@@ -385,8 +385,8 @@ const fn default_tick_size(scale: Scale) -> u32 {
     if scale.price_decimals() == Scale::DEFAULT.price_decimals() { 100 } else { 1 }
 }
 
-fn price_units<T: TryFrom<i128>>(key: &str, price: Decimal, exponent: i8) -> Result<T, String> {
-    units(key, price, exponent).map_err(|why| format!("{why}; price_decimals is {}", -exponent))
+fn price_units<T: TryFrom<i128>>(key: &str, price: Decimal, exponent: i8) -> Result<T, InstrumentError> {
+    units(key, price, exponent).map_err(|why| InstrumentError::PriceUnits { why, decimals: -exponent })
 }
 
 #[cfg(test)]
@@ -431,8 +431,9 @@ mod tests {
     }
 
     fn defined(base: InstrumentDefinition, text: &str) -> Result<InstrumentDefinition, String> {
-        let definition = base.with(&toml::from_str(text).map_err(|why| why.to_string())?)?;
-        definition.check(FeatureLimits::NONE).map(|()| definition)
+        let fields = toml::from_str(text).map_err(|why| why.to_string())?;
+        let definition = base.with(&fields).map_err(|why| why.to_string())?;
+        definition.check(FeatureLimits::NONE).map(|()| definition).map_err(|why| why.to_string())
     }
 
     const NEW: InstrumentDefinition = InstrumentDefinition::new(1, *b"A       ");

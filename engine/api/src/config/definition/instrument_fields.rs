@@ -6,13 +6,14 @@
 
 use super::expiry::Expiry;
 use super::text::{List, entries, parse_list};
+use crate::config::error::ValueError;
 use crate::config::real::{self, OrNone};
 use crate::config::units::{FeeRate, Milliseconds, Percent, Stored, Value};
 use clap::{Args, ValueEnum};
 use lockstep_core::Features;
 use lockstep_core::inspect::AuctionRules;
 use lockstep_record::PartTag;
-use lockstep_runtime::notation::{Decimal, NotationError};
+use lockstep_runtime::notation::Decimal;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::str::FromStr;
@@ -260,13 +261,11 @@ pub struct TickBand {
 }
 
 impl FromStr for TickBand {
-    type Err = String;
+    type Err = ValueError;
 
-    fn from_str(text: &str) -> Result<Self, String> {
-        let (from_price, tick_size) =
-            text.split_once(':').ok_or("write a tick band as FROM_PRICE:TICK_SIZE, such as 10.00:0.05")?;
-        let price = |text: &str| text.parse().map_err(|why: NotationError| why.to_string());
-        Ok(Self { from_price: price(from_price)?, tick_size: price(tick_size)? })
+    fn from_str(text: &str) -> Result<Self, ValueError> {
+        let (from_price, tick_size) = text.split_once(':').ok_or(ValueError::NotTickBand)?;
+        Ok(Self { from_price: from_price.parse()?, tick_size: tick_size.parse()? })
     }
 }
 

@@ -3,6 +3,7 @@
 use super::features::Requirement;
 use super::instrument::InstrumentDefinition;
 use super::instrument_fields::InstrumentFields;
+use crate::config::error::InstrumentError;
 use crate::config::real::{OrNone, units};
 use lockstep_core::InstrumentLimits;
 use lockstep_record::PartTag;
@@ -10,7 +11,7 @@ use lockstep_runtime::notation::Decimal;
 
 impl InstrumentDefinition {
     /// If the scale changes, an omitted limit keeps its real value.
-    pub(super) fn set_limits(&mut self, fields: &InstrumentFields, before: &Self) -> Result<(), String> {
+    pub(super) fn set_limits(&mut self, fields: &InstrumentFields, before: &Self) -> Result<(), InstrumentError> {
         let (scale, kept) = (self.scale(), before.limit_fields(InstrumentFields::default()));
         self.entry.limits = InstrumentLimits {
             price_max: limit("price_max", fields.price_max.or(kept.price_max), scale.price_exponent())?,
@@ -60,41 +61,39 @@ impl InstrumentDefinition {
     }
 
     /// Checks the limits as the state machine will, and that they leave a valid order. The tick size must be valid.
-    pub(super) fn check_limits(&self) -> Result<(), String> {
+    pub(super) fn check_limits(&self) -> Result<(), InstrumentError> {
         let InstrumentLimits { price_max, position_max, order_notional_min } = self.entry.limits;
         let (tick_size, ceiling) = (self.tick_size, self.price_ceiling());
         if price_max != 0 && (i64::from(price_max) > ceiling || !price_max.is_multiple_of(tick_size)) {
             let (value, step, ceiling) = (self.price(price_max), self.price(tick_size), self.price(ceiling));
-            return Err(format!("price_max = {value}: must be a multiple of the tick size, {step}, up to {ceiling}"));
+            return Err(InstrumentError::PriceMax { value, step, ceiling });
         }
         if (1..self.lot_size.into()).contains(&position_max) {
             let (value, lot_size) = (self.quantity(position_max), self.quantity(self.lot_size));
-            return Err(format!("position_max = {value}: must be at least the lot size, {lot_size}"));
+            return Err(InstrumentError::PositionMax { value, lot_size });
         }
         if order_notional_min == 0 {
             return Ok(());
         }
         let value = self.notional(order_notional_min);
         if self.price_min.is_some() {
-            return Err(format!(
-                "order_notional_min = {value}: no order at a price of 0 could reach it. Set it or price_min to \"none\""
-            ));
+            return Err(InstrumentError::NotionalMinWithPriceMin { value });
         }
         let price = ceiling.min(self.entry.limits.highest_price()).unsigned_abs();
         let largest = price * u64::from(self.entry.quantity_max);
         if order_notional_min > largest {
-            return Err(format!("order_notional_min = {value}: the largest order is worth {}", self.notional(largest)));
+            return Err(InstrumentError::NotionalMinTooHigh { value, max: self.notional(largest) });
         }
         Ok(())
     }
 }
 
 /// A limit in units of 10^`exponent`; 0 = none.
-fn limit<T: TryFrom<i128> + Default>(key: &str, value: Option<OrNone>, exponent: i8) -> Result<T, String> {
+fn limit<T: TryFrom<i128> + Default>(key: &str, value: Option<OrNone>, exponent: i8) -> Result<T, InstrumentError> {
     match value.and_then(|value| value.0) {
         None => Ok(T::default()),
         // Someone who writes 0 may mean that nothing is allowed.
-        Some(value) if value.is_zero() => Err(format!("{key} = 0: must be above 0, or \"none\" for no limit")),
-        Some(value) => units(key, value, exponent),
+        Some(value) if value.is_zero() => Err(InstrumentError::ZeroLimit { key: key.to_owned() }),
+        Some(value) => Ok(units(key, value, exponent)?),
     }
 }

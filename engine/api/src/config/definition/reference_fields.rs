@@ -1,6 +1,7 @@
 //! Converts between an instrument's reference data and its fields.
 
 use super::instrument_fields::InstrumentFields;
+use crate::config::error::InstrumentError;
 use lockstep_record::{Currency, InstrumentName, Isin, ReferenceData, Scale};
 use lockstep_runtime::notation::Decimal;
 
@@ -9,7 +10,7 @@ const NONE: &str = "none";
 
 impl InstrumentFields {
     /// `current` with the fields that are set. The error begins with the key.
-    pub(super) fn reference_data(&self, current: ReferenceData) -> Result<ReferenceData, String> {
+    pub(super) fn reference_data(&self, current: ReferenceData) -> Result<ReferenceData, InstrumentError> {
         let name = "1 to 32 upper-case letters, digits and -./_:+, beginning with a letter or digit";
         let currency = "1 to 8 upper-case letters or digits";
         let isin = "2 upper-case letters, 9 letters or digits, and the correct check digit (ISO 6166)";
@@ -23,27 +24,25 @@ impl InstrumentFields {
         })
     }
 
-    fn scale(&self, current: Scale) -> Result<Scale, String> {
+    fn scale(&self, current: Scale) -> Result<Scale, InstrumentError> {
         let max = Scale::QUANTITY_EXPONENT_MAX;
         let exponent = match (self.quantity_decimals, self.quantity_unit) {
             (None, None) => current.quantity_exponent(),
             (Some(decimals), None) if decimals <= max => -(decimals as i8),
             (Some(decimals), None) => {
-                return Err(format!("quantity_decimals = {decimals}: must be 0 to {max}"));
+                return Err(InstrumentError::QuantityDecimals { decimals, max });
             }
             (None, Some(unit)) => {
                 let found = (0..=max as i8).find(|exponent| Decimal::new(1, *exponent) == unit);
-                found.ok_or_else(|| {
-                    format!("quantity_unit = {unit}: must be a power of ten from 1 to 1000000000; for fractions, set quantity_decimals")
-                })?
+                found.ok_or(InstrumentError::QuantityUnit { unit })?
             }
             (Some(_), Some(_)) => {
-                return Err("quantity_unit: specify either this or quantity_decimals".to_owned());
+                return Err(InstrumentError::QuantityUnitAndDecimals);
             }
         };
         let decimals = self.price_decimals.unwrap_or(current.price_decimals());
         let max = Scale::PRICE_DECIMALS_MAX;
-        Scale::new(decimals, exponent).ok_or_else(|| format!("price_decimals = {decimals}: must be 0 to {max}"))
+        Scale::new(decimals, exponent).ok_or(InstrumentError::PriceDecimals { decimals, max })
     }
 
     /// Sets the fields of the reference data.
@@ -65,14 +64,19 @@ impl InstrumentFields {
 
 /// Parses a field, if it is set. `allowed` describes what `parse` accepts.
 fn code<T: Default>(
-    key: &str,
+    key: &'static str,
     text: Option<&str>,
     parse: fn(&[u8]) -> Option<T>,
-    allowed: &str,
-) -> Result<Option<T>, String> {
+    allowed: &'static str,
+) -> Result<Option<T>, InstrumentError> {
     let read = |text: &str| match text {
         NONE => Ok(T::default()),
-        _ => parse(text.as_bytes()).ok_or_else(|| format!("{key} = {text:?}: must be {allowed}, or \"{NONE}\"")),
+        _ => parse(text.as_bytes()).ok_or_else(|| InstrumentError::InvalidCode {
+            key,
+            text: text.to_owned(),
+            allowed,
+            none: NONE,
+        }),
     };
     text.map(read).transpose()
 }

@@ -1,6 +1,7 @@
 //! A session's fields, and its definition as the state stores it.
 
 use super::record::record;
+use crate::config::error::DefinitionError;
 use clap::{Args, ValueEnum};
 use lockstep_core::{DropCopy, PERMITTED_FIRMS_MAX, PasswordHash, StateMachine};
 use lockstep_record::command::DefineSession;
@@ -147,15 +148,12 @@ impl SessionDefinition {
 
     /// Checks the firm that a command or a file gives this session (decision 0112). The state machine accepts another one,
     /// because release 0.1.0 has written such records.
-    pub fn check_firm(&self, firm: u32) -> Result<(), String> {
+    pub fn check_firm(&self, firm: u32) -> Result<(), DefinitionError> {
         if firm == self.firm {
             return Ok(());
         }
         let id = self.id;
-        Err(format!(
-            "firm: session {id} keeps its firm, because its stream has that firm's orders and trades. Define a new session; to \
-             reuse the user's name, first run `lockstep admin define session --id {id} --rename --user NAME --password-argon2id none`"
-        ))
+        Err(DefinitionError::FirmChanged { id })
     }
 
     /// Overrides the fields that are set.

@@ -1,5 +1,6 @@
 //! Definitions as text: padded names, and fields as key-value pairs for display and comparison.
 
+use crate::config::error::ValueError;
 use serde::Serialize;
 use std::fmt::Display;
 use std::str::FromStr;
@@ -69,11 +70,11 @@ pub fn padded<const N: usize>(text: &str) -> [u8; N] {
 pub type List<T> = Vec<T>;
 
 /// Parses a comma-separated list. The empty list is `none`, so that an unset shell variable cannot erase a list.
-pub fn parse_list<T: FromStr<Err: Display>>(text: &str) -> Result<List<T>, String> {
-    let parse = |item: &str| item.parse().map_err(|error: T::Err| error.to_string());
+pub fn parse_list<T: FromStr<Err: Display>>(text: &str) -> Result<List<T>, ValueError> {
+    let parse = |item: &str| item.parse().map_err(|error: T::Err| ValueError::ListItem(error.to_string()));
     match text {
         "none" => Ok(Vec::new()),
-        "" => Err("specify a comma-separated list, or `none` for an empty one".to_owned()),
+        "" => Err(ValueError::EmptyList),
         _ => text.split(',').map(parse).collect(),
     }
 }

@@ -10,38 +10,22 @@
 //! LOCKSTEP_BLESS=1 cargo test -p lockstep --test journal_tools -- --ignored golden::bless
 //! ```
 
-use crate::busy::{Busy, SECOND_DAY};
-use crate::fixture::{ClosedJournal, begin_with, fingerprint, run_tool};
-use crate::{golden_files, golden_metrics};
+use crate::support::busy::{Busy, SECOND_DAY};
+use crate::support::fixture::{ClosedJournal, begin_with, fingerprint, run_tool};
+use crate::support::golden_journal::{copy_of_golden, golden};
+use crate::support::{golden_files, golden_metrics};
 use lockstep_journal::FORMAT_VERSION;
 use lockstep_record::event::NullSink;
 use serde_json::{Value, json};
 use std::fs;
-use std::path::{Path, PathBuf};
-use tempfile::TempDir;
+use std::path::Path;
 
 const REMEDY: &str = "released logs would now replay differently; make the change a feature (docs/design/testing.md)";
-
-pub fn golden(version: u16) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(format!("version-{version}"))
-}
 
 fn tool(directory: &Path, arguments: &[&str]) -> Value {
     let output = run_tool(directory, arguments);
     assert_eq!(output.code, 0, "{arguments:?}: {} {}\n{REMEDY}", output.out, output.err);
     serde_json::from_str(&output.out).unwrap_or_else(|error| panic!("{error}: {}", output.out))
-}
-
-/// Copies the golden files. No test may write to the directory in the repository, not even a lock file.
-pub fn copy_of_golden(version: u16) -> TempDir {
-    let directory = TempDir::new().unwrap();
-    let journal = directory.path().join("journal");
-    fs::create_dir(&journal).unwrap();
-    for entry in fs::read_dir(golden(version).join("journal")).unwrap() {
-        let entry = entry.unwrap();
-        fs::copy(entry.path(), journal.join(entry.file_name())).unwrap();
-    }
-    directory
 }
 
 /// The expected values, whichever tool reads the journal.
@@ -124,7 +108,7 @@ fn another_format_is_refused_by_name() {
         ("0000000000000000.segment", FORMAT_VERSION + 1, 1, &["verify"], "newer"),
     ] {
         let directory = copy_of_golden(FORMAT_VERSION);
-        crate::fixture::patch(&directory.path().join("journal").join(name), |bytes| {
+        crate::support::fixture::patch(&directory.path().join("journal").join(name), |bytes| {
             bytes[8..10].copy_from_slice(&version.to_le_bytes());
             let checksum = Checksum::of_without_field(&bytes[..4096], CHECKSUM);
             bytes[CHECKSUM..CHECKSUM + 16].copy_from_slice(&checksum.0);

@@ -7,6 +7,7 @@ mod imports;
 mod links;
 mod monitoring;
 mod rejects;
+mod test_helpers;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

@@ -4,53 +4,12 @@ use crate::common::{
     Command, Request, command, define_instrument, disconnected, enter, gateway_login, login, open_day, operator,
     resume, risk_bounds, small_venue, stale, start_cancel_only,
 };
-use crate::export::csv;
-use crate::feed_book::put;
-use crate::fixture::{ClosedJournal, memory_directory};
-use crate::itch_reader::{Reader, messages};
-use lockstep_bench::replay::builder::{BuildOptions, JournalBuilder, Records};
-use lockstep_record::batch::BatchKind;
-use lockstep_record::command::{BreakTrade, CommitDefinition, Disconnect};
-use lockstep_record::event::NullSink;
+use crate::support::export::rows;
+use crate::support::itch_reader::{Reader, messages};
+use crate::support::trades::{break_trade, journal};
+use lockstep_record::command::{CommitDefinition, Disconnect};
 use lockstep_record::{PartTag, ResumeRefusal};
-use std::collections::BTreeMap;
-use std::path::Path;
 use tempfile::TempDir;
-
-pub fn journal(batches: &[Vec<Command>]) -> ClosedJournal {
-    let memory = memory_directory();
-    let options = BuildOptions {
-        directory: memory.path().join("journal"),
-        log_buffer: memory.path().join("log-buffer"),
-        segment_data_length: 64 << 10,
-        ring_length: 1 << 20,
-    };
-    let mut builder = JournalBuilder::create(&options).unwrap();
-    let mut records = Records::default();
-    for batch in batches {
-        records.clear();
-        for command in batch {
-            put(command, &mut records);
-        }
-        let kind = BatchKind::Commands;
-        builder.append(kind, &records, &mut NullSink).unwrap();
-    }
-    let machine = builder.stop().unwrap();
-    ClosedJournal { directory: memory, machine }
-}
-
-pub fn break_trade(match_number: u64) -> Command {
-    let body = BreakTrade { match_number, reason: b'E', _reserved: [0; 7] };
-    let request = match_number.to_le_bytes();
-    operator(body).option(PartTag::OPERATOR, "anna").option(PartTag::OPERATOR_REQUEST, request)
-}
-
-/// Returns the rows of a table, each as a map from column name to value.
-pub fn rows(directory: &Path, table: &str) -> Vec<BTreeMap<String, String>> {
-    let lines = csv(&directory.join(format!("{table}.csv")));
-    let row = |line: &Vec<String>| lines[0].iter().cloned().zip(line.iter().cloned()).collect();
-    lines[1..].iter().map(row).collect()
-}
 
 /// Regression: an auditor asked which firms made the trades of a day, which trades were still valid, who
 /// had broken the rest, and which requests were rejected. The exported tables had only session

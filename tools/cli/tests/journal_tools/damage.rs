@@ -1,6 +1,8 @@
 //! Damages journals at chosen bytes and checks each kind of finding, its position, and the exit code.
 
-use crate::fixture::{BatchLocation, ClosedJournal, SEGMENT_DATA_LENGTH, forge, killed, patch, run_tool, stopped};
+use crate::support::fixture::{
+    BatchLocation, ClosedJournal, SEGMENT_DATA_LENGTH, forge, killed, patch, run_tool, stopped,
+};
 use lockstep_journal::BatchHeader;
 use serde_json::Value;
 use std::fs;

@@ -1,12 +1,12 @@
 //! Exports and journal tools on a venue with several scales, negative prices and contracts that expire.
 
-use crate::auditor::{journal, rows};
 use crate::common::{
     Command, command, define_instrument, enter, operator, replace, risk_bounds, roll_day, small_venue,
 };
-use crate::export::{compare, export, printed};
-use crate::fixture::ClosedJournal;
-use crate::itch_reader::{Message, messages};
+use crate::support::export::{compare, export, printed, rows};
+use crate::support::fixture::ClosedJournal;
+use crate::support::itch_reader::{Message, messages};
+use crate::support::trades::journal;
 use lockstep_bench::replay::builder::{BATCH_STEP_NS, BEGIN_NS};
 use lockstep_record::command::{EnterOrder, SettleInstrument};
 use lockstep_record::{PartTag, Price};

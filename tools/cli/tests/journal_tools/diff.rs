@@ -1,6 +1,6 @@
 //! `journal diff`: finds the first difference between two journals, by header field, record and byte.
 
-use crate::fixture::{BatchLocation, ClosedJournal, copy, forge, killed, stopped};
+use crate::support::fixture::{BatchLocation, ClosedJournal, copy, forge, killed, stopped};
 use lockstep_journal::{BATCH_HEADER_LENGTH, BatchHeader};
 use lockstep_record::RECORD_HEADER_LENGTH;
 use lockstep_record::command::EnterOrder;

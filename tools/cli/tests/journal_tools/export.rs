@@ -1,26 +1,17 @@
 //! `journal export`: tables of what clients received, and an ITCH file that reproduces the venue's
 //! order book.
 
-use crate::busy::{Busy, FIRST_DAY, SECOND_DAY, two_days};
-use crate::feed_book::{displayed, queues};
-use crate::fixture::{ClosedJournal, begin, stopped};
-use crate::itch_reader::{Reader, Side, added_queues, messages};
+use crate::support::book::{displayed, queues};
+use crate::support::busy::{Busy, FIRST_DAY, SECOND_DAY, two_days};
+use crate::support::export::{compare, csv, export};
+use crate::support::fixture::{ClosedJournal, begin, stopped};
+use crate::support::itch_reader::{Reader, Side, added_queues, messages};
 use lockstep_record::event::{Control, Delivery, Event, EventSink, NullSink};
-use parquet::file::reader::{FileReader, SerializedFileReader};
-use parquet::record::Field;
 use serde_json::Value;
 use std::collections::BTreeMap;
-use std::fs::{self, File};
-use std::path::{Path, PathBuf};
+use std::fs;
+use std::path::PathBuf;
 use tempfile::TempDir;
-
-pub fn export(fixture: &ClosedJournal, directory: &Path, more: &[&str]) -> Value {
-    let mut arguments = vec!["export", "{dir}", "--json", "--out", directory.to_str().unwrap()];
-    arguments.extend(more);
-    let (code, report) = fixture.json(&arguments);
-    assert_eq!(code, 0, "{report}");
-    report
-}
 
 /// Returns the displayed order book after a replay.
 fn book(fixture: &ClosedJournal, until: u64) -> Value {
@@ -84,7 +75,7 @@ fn day_is_selectable_and_complete_day_has_end_marker() {
     // Orders that stay in the book after the day are not in the feed of that day, either.
     let report = export(&fixture, directory.path(), &["--format", "itch"]);
     assert_eq!((&report["day"], &report["complete"]), (&SECOND_DAY.into(), &false.into()));
-    let (second, ended) = crate::itch_reader::messages(&directory.path().join("20260103.itch"));
+    let (second, ended) = crate::support::itch_reader::messages(&directory.path().join("20260103.itch"));
     assert!(!ended && second.len() > 100);
     let absent = TempDir::new().unwrap();
     let out = absent.path().to_str().unwrap();
@@ -180,48 +171,6 @@ impl EventSink for Delivered {
     fn control(&mut self, _: &Control) {}
 }
 
-/// Returns the heading and the rows of a CSV file. The fixture's text contains commas and quotes.
-pub fn csv(path: &Path) -> Vec<Vec<String>> {
-    let text = fs::read_to_string(path).unwrap();
-    text.lines().map(csv_line).collect()
-}
-
-fn csv_line(line: &str) -> Vec<String> {
-    let (mut cells, mut cell, mut quoted) = (Vec::new(), String::new(), false);
-    let mut letters = line.chars().peekable();
-    while let Some(letter) = letters.next() {
-        match letter {
-            '"' if quoted && letters.peek() == Some(&'"') => cell.extend(letters.next()),
-            '"' => quoted = !quoted,
-            ',' if !quoted => cells.push(std::mem::take(&mut cell)),
-            _ => cell.push(letter),
-        }
-    }
-    cells.push(cell);
-    cells
-}
-
-fn trim_zeros(decimal: &str) -> &str {
-    if decimal.contains('.') { decimal.trim_end_matches('0').trim_end_matches('.') } else { decimal }
-}
-
-/// Formats a Parquet value as the CSV file does, but a decimal without trailing zeros. It uses none of the venue's code.
-pub fn printed(field: &Field) -> String {
-    match field {
-        Field::Null => String::new(),
-        Field::ULong(number) => number.to_string(),
-        Field::Str(text) => text.clone(),
-        Field::Decimal(decimal) => {
-            let value = i128::from_be_bytes(decimal.data().try_into().unwrap());
-            let (sign, places) = (if value < 0 { "-" } else { "" }, decimal.scale() as usize);
-            let one = 10i128.pow(places as u32);
-            let (whole, fraction) = (value.abs() / one, value.abs() % one);
-            trim_zeros(&format!("{sign}{whole}.{fraction:0places$}")).to_owned()
-        }
-        other => panic!("{other:?}"),
-    }
-}
-
 #[test]
 fn tables_contain_the_messages_to_clients() {
     let mut delivered = Delivered::default();
@@ -263,32 +212,6 @@ fn tables_contain_the_messages_to_clients() {
     ] {
         compare(&directory.path().join(name));
     }
-}
-
-/// The CSV file and the Parquet file have the same rows.
-pub fn compare(path: &Path) {
-    let rows = csv(&path.with_extension("csv"));
-    let file = File::open(path.with_extension("parquet")).unwrap();
-    let reader = SerializedFileReader::new(file).unwrap();
-    let mut compared = 0;
-    for (row, expected) in reader.get_row_iter(None).unwrap().zip(&rows[1..]) {
-        let row = row.unwrap();
-        for ((name, field), (heading, cell)) in row.get_column_iter().zip(rows[0].iter().zip(expected)) {
-            assert_eq!(name, heading);
-            if name == "time" || (name.ends_with("_at") && !cell.is_empty()) {
-                // For other types, only the presence of a value is compared. The sequence in the same row is compared
-                // exactly.
-                assert_ne!(field, &Field::Null);
-            } else {
-                let is_decimal = matches!(field, Field::Decimal(_));
-                let cell = if is_decimal { trim_zeros(cell) } else { cell };
-                assert_eq!(printed(field), cell, "{name}");
-            }
-        }
-        compared += 1;
-    }
-    assert_eq!(compared, rows.len() - 1);
-    assert_eq!(reader.metadata().file_metadata().num_rows(), compared as i64);
 }
 
 #[test]

@@ -1,10 +1,10 @@
 //! The feed store has the same messages under the same numbers as the export, wherever either of them starts.
 
-use crate::busy::{Busy, FIRST_DAY};
-use crate::export::export;
-use crate::fixture::{ClosedJournal, OpenJournal, begin, copy, patch, run_tool};
-use crate::itch_reader::messages;
-use crate::selection::rolled_days;
+use crate::support::busy::{Busy, FIRST_DAY};
+use crate::support::days::rolled_days;
+use crate::support::export::export;
+use crate::support::fixture::{ClosedJournal, OpenJournal, begin, copy, patch, run_tool};
+use crate::support::itch_reader::messages;
 use lockstep_core::Capacity;
 use lockstep_feed::{Checkpoint, Feed, Mark, StreamId};
 use lockstep_journal::reader::{JournalReader, ReadOptions};

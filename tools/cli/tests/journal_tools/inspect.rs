@@ -1,6 +1,6 @@
 //! `journal inspect`: identity, segments, records and filters.
 
-use crate::fixture::{ClosedJournal, begin, fingerprint, run_on, stopped};
+use crate::support::fixture::{ClosedJournal, begin, fingerprint, run_on, stopped};
 use lockstep_record::event::NullSink;
 use lockstep_testkit::child::Running;
 use serde_json::Value;

@@ -1,26 +1,24 @@
 //! Runs `lockstep journal …` as an operator does, on complete, live and damaged journals.
 
 mod auditor;
-mod busy;
 mod damage;
 mod decimals;
 mod diff;
 mod export;
 mod feed_book;
 mod feed_store;
-mod fixture;
 #[path = "../golden.rs"]
 mod golden;
 mod golden_files;
 mod golden_metrics;
 mod inspect;
-mod itch_reader;
 mod pipes;
 mod rehearse;
 mod repair;
 mod replay;
 mod selection;
 mod snapshots;
+mod support;
 mod trace;
 mod verify;
 

@@ -3,7 +3,7 @@
 //! Regression: `lockstep doctor | head -3` ended with a panic and a backtrace. And output written to a
 //! full disk was lost, with exit code 0.
 
-use crate::fixture::stopped;
+use crate::support::fixture::stopped;
 use lockstep_testkit::child::{Running, WithDeadline};
 use std::fs::{self, OpenOptions};
 use std::process::{Command, Output, Stdio};

@@ -1,14 +1,14 @@
 //! `lockstep feature rehearse`.
 
-use crate::auditor::{break_trade, journal};
-use crate::busy::{Busy, SECOND_DAY};
 use crate::common::{
     Command, Message, Output, Recorder, Request, USERS, activate, command, define_instrument, define_rule, enter,
     gateway_login, login, members, only_for, replace, resume, revert, risk_bounds, small_venue,
 };
-use crate::feed_book::put;
-use crate::fixture::{ClosedJournal, OpenJournal, ToolOutput, begin, fingerprint, run_tool, stopped};
-use crate::selection::rolled_days;
+use crate::support::book::put;
+use crate::support::busy::{Busy, SECOND_DAY};
+use crate::support::days::rolled_days;
+use crate::support::fixture::{ClosedJournal, OpenJournal, ToolOutput, begin, fingerprint, run_tool, stopped};
+use crate::support::trades::{break_trade, journal};
 use lockstep_bench::replay::builder::{BuildError, Records};
 use lockstep_record::PartTag;
 use lockstep_record::batch::BatchKind;

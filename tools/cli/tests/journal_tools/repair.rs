@@ -1,6 +1,8 @@
 //! `journal repair`: truncates the log on request. Tests what it keeps and what it refuses.
 
-use crate::fixture::{BatchLocation, ClosedJournal, begin, fingerprint, killed, patch, run_on, run_tool, stopped};
+use crate::support::fixture::{
+    BatchLocation, ClosedJournal, begin, fingerprint, killed, patch, run_on, run_tool, stopped,
+};
 use lockstep_record::event::NullSink;
 use std::fs;
 use std::path::Path;

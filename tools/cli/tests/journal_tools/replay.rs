@@ -1,6 +1,6 @@
 //! `journal replay`: to the end and to a sequence, with and without the log buffer.
 
-use crate::fixture::{ClosedJournal, begin, forge, run_on, stopped};
+use crate::support::fixture::{ClosedJournal, begin, forge, run_on, stopped};
 use lockstep_bench::replay::builder::Records;
 use lockstep_journal::directory::{HardState, HardStateFile};
 use lockstep_journal::storage::DirectStorage;

@@ -1,72 +1,18 @@
 //! `journal export --day` and `--from-time`, on a venue that rolls.
 
-use crate::auditor::{break_trade, journal, rows};
-use crate::busy::{Busy, FIRST_DAY};
 use crate::common::{command, enter, risk_bounds, roll_day, small_venue};
-use crate::export::export;
-use crate::feed_book::{Book, displayed, queues};
-use crate::fixture::{ClosedJournal, OpenJournal, begin, run_tool};
-use crate::itch_reader::{Queues, Reader, added_queues, messages};
-use lockstep_record::event::NullSink;
+use crate::support::book::displayed;
+use crate::support::busy::FIRST_DAY;
+use crate::support::days::{Day, Point, rolled_days};
+use crate::support::export::{export, rows};
+use crate::support::fixture::ClosedJournal;
+use crate::support::itch_reader::{Reader, added_queues, messages};
+use crate::support::trades::{break_trade, journal};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 use tempfile::TempDir;
-
-const DAYS: u32 = 4;
-
-/// A point of the log between two batches.
-pub struct Point {
-    pub sequence: u64,
-    /// Of the preceding batch.
-    pub time: u64,
-    book: Book,
-    queues: Queues,
-}
-
-impl Point {
-    fn at(open_journal: &OpenJournal) -> Self {
-        let machine = &open_journal.builder.machine;
-        Self {
-            sequence: machine.last_sequence().0,
-            time: machine.last_timestamp().0,
-            book: displayed(machine),
-            queues: queues(machine),
-        }
-    }
-}
-
-pub struct Day {
-    /// After the roll that begins the day.
-    start: Point,
-    pub snapshot: Point,
-    /// Between the snapshot and the end.
-    afternoon: Point,
-    end: Point,
-}
-
-/// Days that follow each other by rolls, with a snapshot in the middle of each.
-pub fn rolled_days() -> (ClosedJournal, Vec<Day>) {
-    let mut open_journal = begin(&mut NullSink);
-    let mut busy = Busy::new(5);
-    let days = (FIRST_DAY..FIRST_DAY + DAYS).map(|date| {
-        if date != FIRST_DAY {
-            busy.roll(&mut open_journal, date, &mut NullSink);
-        }
-        let mut trade = |open_journal: &mut OpenJournal, batches| {
-            busy.batches(open_journal, batches, &mut NullSink);
-            Point::at(open_journal)
-        };
-        let (start, snapshot) = (trade(&mut open_journal, 0), trade(&mut open_journal, 40));
-        open_journal.builder.drain().unwrap();
-        let take = ["snapshot", "take", "{dir}", "--log-buffer", "{log}"];
-        assert_eq!(run_tool(open_journal.directory.path(), &take).code, 0);
-        Day { start, snapshot, afternoon: trade(&mut open_journal, 20), end: trade(&mut open_journal, 20) }
-    });
-    let days = days.collect();
-    (open_journal.stop(), days)
-}
 
 type Rows = Vec<BTreeMap<String, String>>;
 

@@ -1,8 +1,8 @@
 //! `snapshot …`, `journal archive`, `journal restore`, and every journal command on a log whose first segments were
 //! removed.
 
-use crate::busy::{Busy, SECOND_DAY};
-use crate::fixture::{BatchLocation, ClosedJournal, begin, fingerprint, run_tool, stopped};
+use crate::support::busy::{Busy, SECOND_DAY};
+use crate::support::fixture::{BatchLocation, ClosedJournal, begin, fingerprint, run_tool, stopped};
 use lockstep_record::event::NullSink;
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -71,7 +71,7 @@ fn snapshots_are_listed_shown_and_verified() {
     assert_eq!((code, &report["snapshots"]), (0, &2.into()));
     // Flips one bit of the state.
     let path = fixture.journal().join(format!("{:016}.snapshot", indices[1]));
-    crate::fixture::patch(&path, |bytes| {
+    crate::support::fixture::patch(&path, |bytes| {
         let at = bytes.len() / 2 / 4096 * 4096;
         bytes[at] ^= 1;
     });
@@ -161,7 +161,7 @@ fn result_without_trimmed_records_is_marked_incomplete() {
     assert_eq!(history.code, 0, "{}", history.err);
     let logins = ["inspect", "{dir}", "--show=records", "--kind", "login"];
     let shown = fixture.run(&logins);
-    let untouched = crate::fixture::copy(&fixture);
+    let untouched = crate::support::fixture::copy(&fixture);
 
     let archive = TempDir::new().unwrap();
     let to = archive.path().to_str().unwrap();

@@ -1,6 +1,6 @@
 //! `journal trace`: shows the history of an order, by each of its identifiers.
 
-use crate::fixture::{ClosedJournal, begin};
+use crate::support::fixture::{ClosedJournal, begin};
 use lockstep_bench::replay::builder::Records;
 use lockstep_record::batch::BatchKind;
 use lockstep_record::command::{CancelOrder, EnterOrder, ReplaceOrder};

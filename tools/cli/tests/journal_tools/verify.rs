@@ -1,6 +1,6 @@
 //! `journal verify` on complete journals, and on directories that are not journals.
 
-use crate::fixture::{begin, fingerprint, killed, patch, run_on, stopped};
+use crate::support::fixture::{begin, fingerprint, killed, patch, run_on, stopped};
 use lockstep_journal::Checksum;
 use lockstep_record::event::NullSink;
 use serde_json::Value;

@@ -1,8 +1,10 @@
 //! Host names, moves and lost interfaces, with the real resolver and the kernel's interfaces.
 
 use crate::cluster::{Cluster, LAYOUT, free_addresses};
-use crate::common::{binary, plan, wait_until};
-use crate::replace::{CLUSTER, NODES, cluster_command, status};
+use crate::support::cluster::{CLUSTER, NODES, cluster_command, status};
+use crate::support::fixture::plan;
+use crate::support::process::binary;
+use crate::support::wait::wait_until;
 use crate::venue::VenueOptions;
 use lockstep_api::admin::protocol::MemberView;
 use lockstep_testkit::child::WithDeadline;
@@ -72,7 +74,7 @@ fn ip(arguments: &str) {
 
 /// Node 1 serves clients on a virtual NIC, and the peers use the loopback device of its namespace.
 fn check_handover(listen: &str, network: &str, fail: impl FnOnce(&VirtualWire)) {
-    let Some(wire) = crate::bypass::wire() else {
+    let Some(wire) = crate::support::bypass::wire() else {
         return;
     };
     let temporary = tempfile::tempdir().expect("temporary directory");

@@ -1,7 +1,9 @@
 //! The admin socket of a running venue, tested through `lockstep admin`.
 
-use crate::common::{Fixture, LAYOUT, binary, plan, run, stop_cleanly};
-use crate::raw::{Raw, Witness, bid};
+use crate::support::admin::{admin, apply, bad, good, json};
+use crate::support::fixture::{Fixture, LAYOUT, plan, stop_cleanly};
+use crate::support::process::{binary, run};
+use crate::support::raw::{Raw, Witness, bid};
 use crate::venue::{VenueDir, VenueOptions};
 use lockstep_api::admin::client::AdminClient;
 use lockstep_api::admin::protocol::{Command, InstrumentView, ShowOrders};
@@ -10,52 +12,6 @@ use serde_json::Value;
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
-use std::path::PathBuf;
-use std::process::Output;
-
-pub fn socket(directory: &VenueDir) -> PathBuf {
-    directory.data().join("admin.sock")
-}
-
-/// Runs `lockstep admin --config … ARGUMENTS`.
-pub fn admin(directory: &VenueDir, arguments: &[&str]) -> Output {
-    let config = directory.config();
-    let mut all = vec!["admin", "--config", config.to_str().expect("UTF-8")];
-    all.extend(arguments);
-    run(&all)
-}
-
-/// Runs a command that must succeed, and returns its standard output.
-#[track_caller]
-pub fn good(directory: &VenueDir, arguments: &[&str]) -> String {
-    let output = admin(directory, arguments);
-    let error = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{arguments:?}: {error}");
-    String::from_utf8(output.stdout).expect("UTF-8")
-}
-
-/// Runs `admin apply` with the venue's configuration file, which must succeed, and returns its standard output.
-#[track_caller]
-pub fn apply(directory: &VenueDir, flags: &[&str]) -> String {
-    let config = directory.config();
-    let command = ["apply", config.to_str().expect("UTF-8")];
-    good(directory, &[&command, flags].concat())
-}
-
-#[track_caller]
-pub fn json(directory: &VenueDir, arguments: &[&str]) -> Value {
-    let mut all = vec!["--json"];
-    all.extend(arguments);
-    serde_json::from_str(&good(directory, &all)).expect("JSON")
-}
-
-#[track_caller]
-pub fn bad(directory: &VenueDir, arguments: &[&str], code: i32, names: &str) {
-    let output = admin(directory, arguments);
-    let error = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert_eq!(output.status.code(), Some(code), "{arguments:?}: {error}");
-    assert!(error.contains(names), "{error} should name {names:?}");
-}
 
 #[test]
 fn show_commands_report_venue_state() {
@@ -97,7 +53,7 @@ fn show_commands_report_venue_state() {
     bad(directory, &["show", "orders", "9"], 1, "session 9");
     bad(directory, &["show", "book", "AAPL", "--levels", "0"], 2, "levels");
     stop_cleanly(venue);
-    assert!(!socket(directory).exists(), "the socket is removed at shutdown");
+    assert!(!directory.admin_socket().exists(), "the socket is removed at shutdown");
 }
 
 /// Orders are paginated. A page continues after the last order of the previous page, even if that
@@ -111,7 +67,7 @@ fn order_pagination_survives_cancels() {
         client.message(&bid(user_ref));
         client.receive_for(b'A', user_ref);
     }
-    let mut operator = AdminClient::connect(&socket(directory)).expect("a socket");
+    let mut operator = AdminClient::connect(&directory.admin_socket()).expect("a socket");
     let mut page = |after| -> lockstep_api::admin::protocol::OrdersView {
         let ask = ShowOrders { session: 1.into(), after, limit: Some(20) };
         operator.ask(Command::ShowOrders(ask), None).expect("orders")
@@ -120,7 +76,7 @@ fn order_pagination_survives_cancels() {
     assert_eq!(first.orders.len(), 20);
     // Cancels the last order of the first page and the one after it.
     for user_ref in [20, 21] {
-        client.message(&crate::raw::cancel(user_ref));
+        client.message(&crate::support::raw::cancel(user_ref));
         client.receive_for(b'C', user_ref);
     }
     let second = page(first.next);
@@ -267,7 +223,7 @@ fn apply_shows_the_difference_then_applies_it() {
     assert_eq!(json(directory, &["show", "instruments"]).as_array().expect("all").len(), 3);
     let applied = apply(directory, &["--yes"]);
     assert!(applied.starts_with(&format!("{shown}applied")), "{applied}");
-    let mut operator = AdminClient::connect(&socket(directory)).expect("a socket");
+    let mut operator = AdminClient::connect(&directory.admin_socket()).expect("a socket");
     let all: Vec<InstrumentView> = operator.ask(Command::ShowInstruments, None).expect("all");
     assert_eq!(all.last().map(|i| i.symbol.as_str()), Some("NEWI"));
     let mut client = Raw::logged_in(venue.address, directory, 9, 1);
@@ -276,7 +232,7 @@ fn apply_shows_the_difference_then_applies_it() {
     witness.is_served();
     // A file with an error changes nothing.
     std::fs::write(directory.config(), "speed = 1").expect("write");
-    let path = socket(directory);
+    let path = directory.admin_socket();
     let output = run(&["admin", "--socket", path.to_str().expect("UTF-8"), "apply", config]);
     assert_eq!(output.status.code(), Some(10));
     witness.is_served();
@@ -290,7 +246,7 @@ fn client_explains_unreachable_node() {
     good(directory, &["show", "day"]);
     venue.kill().expect("an exit");
     bad(directory, &["show", "day"], 24, "connection refused");
-    std::fs::remove_file(socket(directory)).expect("it was left behind");
+    std::fs::remove_file(directory.admin_socket()).expect("it was left behind");
     bad(directory, &["show", "day"], 24, "no such socket");
     assert_eq!(run(&["admin", "show", "day"]).status.code(), Some(2));
     // A stale socket file from a killed node does not prevent the next start.
@@ -320,7 +276,7 @@ fn roles_come_from_peer_credentials() {
     // writing would leak into the forks of other tests, and executing the copy would fail with ETXTBSY.
     let copy = open.path().join("lockstep");
     let mut cp = std::process::Command::new("cp");
-    crate::common::succeed(cp.arg(binary()).arg(&copy));
+    crate::support::process::succeed(cp.arg(binary()).arg(&copy));
     std::fs::set_permissions(&copy, mode).expect("permissions");
     let path = open.path().join("venue.sock");
     let path = path.to_str().expect("UTF-8");
@@ -373,8 +329,8 @@ fn pipelined_requests_do_not_starve_another_connection() {
         sequence.unwrap_or_else(|| panic!("{response}"))
     };
     let [busy, urgent] = [(); 2].map(|()| {
-        let stream = UnixStream::connect(socket(&fixture.directory)).expect("connect");
-        let timeout = Some(crate::common::TIMEOUT);
+        let stream = UnixStream::connect(fixture.directory.admin_socket()).expect("connect");
+        let timeout = Some(crate::support::wait::TIMEOUT);
         stream.set_read_timeout(timeout).expect("a timeout");
         send(&stream, 1);
         next_sequence(&stream);
@@ -393,7 +349,7 @@ fn garbage_on_the_admin_socket_closes_only_that_connection() {
     let (fixture, venue) = Fixture::serving(plan());
     let directory = &fixture.directory;
     let mut witness = Witness::new(venue.address, directory);
-    let path = socket(directory);
+    let path = directory.admin_socket();
     let cases: [&[u8]; 6] = [
         &[0xFF; 64],
         &[4, 0, 0, 0, b'n', b'u', b'l', b'l'],
@@ -407,7 +363,7 @@ fn garbage_on_the_admin_socket_closes_only_that_connection() {
         stream.write_all(case).expect("write");
         stream.shutdown(std::net::Shutdown::Write).expect("shutdown");
         let mut response = Vec::new();
-        stream.set_read_timeout(Some(crate::common::TIMEOUT)).expect("a timeout");
+        stream.set_read_timeout(Some(crate::support::wait::TIMEOUT)).expect("a timeout");
         // A reset also counts as a close.
         let ended = stream.read_to_end(&mut response).map_err(|error| error.kind());
         assert_ne!(ended, Err(std::io::ErrorKind::WouldBlock), "{case:?}");

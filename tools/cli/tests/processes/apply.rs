@@ -2,9 +2,10 @@
 //!
 //! Users T1 to T4 have different passwords here, so a successful login shows which password is valid.
 
-use crate::admin::{admin, apply, good, json};
-use crate::common::{Fixture, plan, run, stop_cleanly};
-use crate::raw::{Packet, Raw, bid, login_packet};
+use crate::support::admin::{admin, apply, good, json};
+use crate::support::fixture::{Fixture, plan, stop_cleanly};
+use crate::support::process::run;
+use crate::support::raw::{Packet, Raw, bid, login_packet};
 use crate::venue::{VenueDir, VenueProcess};
 use lockstep_api::config::{HashCost, hash_password};
 use lockstep_wire::soup::{Login, Password};

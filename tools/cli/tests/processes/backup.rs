@@ -1,16 +1,18 @@
 //! `archive.continuous`: a continuous backup of the whole log, from which a venue can be restored when
 //! everything else is lost.
 
-use crate::admin::good;
 use crate::cluster::{Cluster, ClusterNode};
-use crate::common::{
-    Fixture, LAYOUT, Page, TIMEOUT, assert_exit, binary, plan, run_page, shell, stop_cleanly, succeed, wait_until,
-};
 use crate::flow::Flow;
-use crate::raw::{Raw, bid};
-use crate::replace::{CLUSTER, NODES, cluster_command, status};
-use crate::snapshots::take;
-use crate::standbys::add_standby;
+use crate::support::admin::good;
+use crate::support::cluster::{
+    CLUSTER, NODES, add_standby, backed_up_cluster, cluster_command, status, trade_and_back_up,
+};
+use crate::support::fixture::{Fixture, LAYOUT, assert_exit, plan, stop_cleanly};
+use crate::support::guides::{Page, run_page};
+use crate::support::process::{binary, shell, succeed};
+use crate::support::raw::{Raw, bid};
+use crate::support::snapshots::take;
+use crate::support::wait::{TIMEOUT, wait_until};
 use crate::venue::{VenueDir, VenueOptions, VenueProcess};
 use lockstep_journal::archive::MANIFEST_NAME;
 use lockstep_runtime::counters::CounterId;
@@ -67,34 +69,6 @@ fn cluster_restores_from_backup_of_one_node() {
 #[test]
 fn cluster_restores_from_backup_with_snapshot() {
     restore_cluster(true);
-}
-
-/// Starts three nodes with their initial membership and a continuous backup. Returns them and the
-/// leader's index.
-pub fn backed_up_cluster(path: &Path) -> (Cluster, usize) {
-    let plan =
-        VenueOptions { more: format!("{LAYOUT}\n[archive]\ndirectory = \"copy\"\ncontinuous = true\n"), ..plan() };
-    let cluster = Cluster::create(binary(), path, NODES, &plan, CLUSTER);
-    let mut cluster = cluster.expect("three nodes");
-    (0..NODES).for_each(|at| cluster.start(at).expect("a node listens"));
-    let serving = |cluster: &Cluster| (0..NODES).find(|at| status(&cluster.nodes[*at].directory).serving);
-    let mut leader = None;
-    wait_until("a leader", || {
-        leader = serving(&cluster);
-        leader.is_some()
-    });
-    (cluster, leader.expect("a leader"))
-}
-
-/// Enters the orders 1 to 50, and waits until the backup has them.
-pub fn trade_and_back_up(node: &ClusterNode) {
-    let mut client = Raw::logged_in(node.clients, &node.directory, 1, 1);
-    for user_ref in 1..=50 {
-        client.message(&bid(user_ref));
-        client.receive_for(b'A', user_ref);
-    }
-    let applied = node.counter(CounterId::AppliedSequence);
-    wait_until("the backup has caught up", || node.counter(CounterId::BackupSequence) >= applied);
 }
 
 /// Checks that the venue rejects an order and says why, and accepts one after the runbook's command.

@@ -1,9 +1,11 @@
 //! A real block device with a sector that cannot be read: ext4 on a loop device, whose file is served through FUSE.
 
-use crate::common::{Fixture, LAYOUT, plan, stop_cleanly, succeed, wait_until};
-use crate::full_disk::SmallDisk;
-use crate::raw::{Raw, bid};
-use crate::snapshots::fill;
+use crate::support::fixture::{Fixture, LAYOUT, plan, stop_cleanly};
+use crate::support::mounts::SmallDisk;
+use crate::support::process::succeed;
+use crate::support::raw::{Raw, bid};
+use crate::support::snapshots::fill;
+use crate::support::wait::wait_until;
 use crate::venue::{VenueOptions, VenueProcess};
 use lockstep_runtime::counters::CounterId;
 use lockstep_testkit::child::WithDeadline;

@@ -1,7 +1,7 @@
 //! What a participant sees of a funded instrument on a real node: `lockstep order`, and the Python client on OUCH, drop
 //! copy and reference data.
 
-use crate::tutorial::{free_port, run_as_written};
+use crate::support::guides::{free_port, run_as_written};
 use lockstep_testkit::child::WithDeadline;
 use std::process::Command;
 

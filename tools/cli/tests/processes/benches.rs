@@ -1,7 +1,7 @@
 //! Smoke tests for the benches that run whole nodes. The workloads are too small for meaningful
 //! results.
 
-use crate::common::binary;
+use crate::support::process::binary;
 use clap::Parser;
 use lockstep_bench::runner::Verdict;
 use lockstep_testkit::child::WithDeadline;

@@ -1,47 +1,19 @@
 //! The shipped binary with kernel bypass, in dedicated network namespaces. The tests need root and
 //! are skipped otherwise.
 
-use crate::admin::{bad, good};
-use crate::common::{Fixture, TIMEOUT, assert_exit, plan, run, stop_cleanly, wait_until};
 use crate::flow::Flow;
-use crate::raw::{Raw, bid, typed};
+use crate::support::admin::{bad, good};
+use crate::support::bypass::{bypass_plan, trade_until, wire};
+use crate::support::fixture::{Fixture, assert_exit, plan, stop_cleanly};
+use crate::support::process::run;
+use crate::support::raw::{Raw, bid, typed};
+use crate::support::wait::{TIMEOUT, wait_until};
 use crate::venue::VenueOptions;
 use lockstep_api::admin::client::AdminClient;
 use lockstep_api::admin::protocol::{BypassStatus, Command, SetBypass};
 use lockstep_runtime::counters::CounterId;
 use lockstep_xdp::VirtualWire;
 use std::time::Duration;
-
-const SESSIONS: u32 = 3;
-
-/// A virtual network for this test's thread. Prints the reason and returns `None` if the host does
-/// not allow it.
-pub fn wire() -> Option<VirtualWire> {
-    let wire = VirtualWire::new(1);
-    if let Err(error) = &wire {
-        eprintln!("SKIP: kernel bypass needs root and `ip`: {error}");
-    }
-    wire.ok()
-}
-
-pub fn bypass_plan(bypass: &str) -> VenueOptions {
-    VenueOptions {
-        sessions: SESSIONS,
-        listen: format!("{}:0", VirtualWire::VENUE),
-        network: format!("bypass = \"{bypass}\""),
-        ..plan()
-    }
-}
-
-/// Trades until `done` accepts the bypass status. A session is bypassed only after a quiet moment,
-/// which can take a while on a busy host.
-pub fn trade_until(flow: &mut Flow, admin: &mut AdminClient, what: &str, done: impl Fn(&BypassStatus) -> bool) {
-    wait_until(what, || {
-        let trade = flow.trade(Duration::from_millis(50), 400, &mut |_| true);
-        trade.expect("trading continues");
-        done(&admin.ask(Command::ShowBypass, None).expect("the status"))
-    });
-}
 
 /// Checks that `admin capture` writes a pcap file with packets in both directions.
 fn check_capture(fixture: &Fixture, flow: &mut Flow) {
@@ -161,7 +133,7 @@ fn a_failed_fallback_is_reported_and_does_not_delay_cancel_on_disconnect() {
     });
     // User space needs no route, but the fallback does.
     let mut ip = std::process::Command::new("ip");
-    crate::common::succeed(ip.args(["route", "flush", "dev", VirtualWire::NIC]));
+    crate::support::process::succeed(ip.args(["route", "flush", "dev", VirtualWire::NIC]));
     let cause = "cannot find a route to the client";
     let heartbeat = typed(b'R', b"");
     for which in ["1", "--all"] {

@@ -1,15 +1,18 @@
 //! The preflight checks of kernel bypass at start-up and in `doctor`, and the capabilities that a
 //! venue needs and keeps. Needs root, `nft` and `setpriv`.
 
-use crate::admin::{bad, good};
-use crate::bypass::{bypass_plan, trade_until};
-use crate::common::{Fixture, TIMEOUT, assert_exit, binary, stop_cleanly, succeed, wait_until};
 use crate::flow::Flow;
-use crate::restart::{AT_ONCE, Binaries, node_process, restart};
+use crate::support::admin::{bad, good};
+use crate::support::bypass::{bypass_plan, trade_until};
+use crate::support::capabilities::{FOR_BYPASS, FOR_FALLBACK, LAYOUT, assert_capabilities, capabilities, threads};
+use crate::support::fixture::{Fixture, assert_exit, stop_cleanly};
+use crate::support::process::{binary, succeed};
+use crate::support::restart::{AT_ONCE, Binaries, node_process, restart};
+use crate::support::wait::TIMEOUT;
 use crate::venue::{VenueOptions, VenueProcess};
 use lockstep_api::admin::client::AdminClient;
 use lockstep_api::admin::protocol::{BypassStatus, Command as Admin, SetBypass};
-use lockstep_testkit::child::{WithDeadline, children_of};
+use lockstep_testkit::child::WithDeadline;
 use lockstep_xdp::VirtualWire;
 use std::fs;
 use std::net::{TcpListener, TcpStream};
@@ -18,17 +21,8 @@ use std::time::Duration;
 
 /// The capabilities in docs/how-to/bypass.md, for `setpriv`.
 const DOCUMENTED: &str = "+bpf,+net_admin,+net_raw";
-/// `CAP_NET_ADMIN` and `CAP_NET_RAW`.
-pub const FOR_FALLBACK: u64 = 1 << 12 | 1 << 13;
-/// These, `CAP_PERFMON` and `CAP_BPF`.
-const FOR_BYPASS: u64 = FOR_FALLBACK | 1 << 38 | 1 << 39;
 const UNPRIVILEGED_ID: &str = "65534";
 const PORT: u16 = 9001;
-
-/// Order entry runs on `agents-1`. It shares this thread with the journal, whose io_uring starts
-/// worker threads.
-pub const LAYOUT: &str = "[[thread]]\nidle = \"park\"\nagents = [\"stream\"]\n\
-    [[thread]]\nidle = \"park\"\nagents = [\"order_entry\", \"sequencer\", \"consensus\", \"journal\", \"engine\"]";
 
 /// An ordinary stateful firewall.
 const FIREWALL: &str = "table ip firewall { chain input { type filter hook input priority 0; policy drop; \
@@ -42,9 +36,9 @@ fn plan(bypass: &str) -> VenueOptions {
     }
 }
 
-/// As [`crate::bypass::wire`], if the host also has the tools that these tests run.
+/// As [`crate::support::bypass::wire`], if the host also has the tools that these tests run.
 fn wire() -> Option<VirtualWire> {
-    let wire = crate::bypass::wire()?;
+    let wire = crate::support::bypass::wire()?;
     for probe in ["nft list ruleset", "prlimit true", "setpriv true"] {
         let (tool, arguments) = probe.split_once(' ').expect("two words");
         let output = Command::new(tool).args(arguments.split(' ')).output_in_time();
@@ -144,51 +138,6 @@ fn trade_and_fall_back(wire: &VirtualWire, fixture: &Fixture, venue: &VenueProce
         flow.log_out(TIMEOUT).expect("logout");
     };
     wire.as_client(trade).expect("the client namespace");
-}
-
-/// A thread's name, and its effective, permitted, inheritable and ambient set.
-fn capabilities(status: &str) -> (String, [u64; 4]) {
-    let field = |name| {
-        let value = status.lines().find_map(|line| line.strip_prefix(name));
-        value.expect(name).trim()
-    };
-    let set = |name| u64::from_str_radix(field(name), 16).expect(name);
-    let sets = ["CapEff:", "CapPrm:", "CapInh:", "CapAmb:"].map(set);
-    (field("Name:").to_owned(), sets)
-}
-
-/// The capabilities of all threads of a process and of its child processes.
-fn threads(process: u32) -> Vec<(String, [u64; 4])> {
-    let tasks = fs::read_dir(format!("/proc/{process}/task"));
-    let tasks = tasks.into_iter().flatten().flatten();
-    // A thread may end meanwhile.
-    let statuses = tasks.filter_map(|task| fs::read_to_string(task.path().join("status")).ok());
-    let own = statuses.map(|status| capabilities(&status));
-    own.chain(children_of(process).flat_map(threads)).collect()
-}
-
-/// Checks that of the capabilities for kernel bypass, the order entry thread has `of_order_entry` and
-/// no other thread has any.
-#[track_caller]
-pub fn assert_capabilities(venue: &VenueProcess, of_order_entry: u64) {
-    let mut last = Vec::new();
-    // A thread drops them when it first runs, which can be after order entry has begun to listen.
-    wait_until("the threads drop their capabilities", || {
-        let now = threads(venue.id());
-        if now != last {
-            println!("{now:x?}");
-            last = now;
-        }
-        let is_right = |(name, sets): &(String, [u64; 4])| {
-            let held = sets.iter().fold(0, |all, set| all | set) & FOR_BYPASS;
-            // The kernel's io_uring workers are copies of the thread that submits.
-            let may_keep = name == "agents-1" || name.starts_with("iou-wrk");
-            // It passes them to the next binary after `admin restart`, and has no network socket.
-            name == "supervisor" || held == 0 && name != "agents-1" || may_keep && held == of_order_entry
-        };
-        let has = |wanted| last.iter().any(|(name, _)| name == wanted);
-        ["log", "agents-0", "agents-1"].into_iter().all(has) && last.iter().all(is_right)
-    });
 }
 
 /// Regression: on Linux 6.1 and 6.12 the verifier rejected the XDP program without `CAP_PERFMON`, while `doctor` passed. And

@@ -1,10 +1,12 @@
 //! Raises the capacities of a cluster of real processes.
 
-use crate::admin::{bad, good, json};
 use crate::cluster::Cluster;
-use crate::common::{Fixture, TIMEOUT, assert_exit, binary, plan, wait_until};
-use crate::raw::{Raw, bid};
-use crate::replace::{CLUSTER, NODES, status};
+use crate::support::admin::{bad, good, json};
+use crate::support::cluster::{CLUSTER, NODES, await_leader};
+use crate::support::fixture::{Fixture, assert_exit, plan};
+use crate::support::process::binary;
+use crate::support::raw::{Raw, bid};
+use crate::support::wait::{TIMEOUT, wait_until};
 use crate::venue::{VenueDir, VenueOptions};
 use lockstep_api::config::{HashCost, hash_password};
 use lockstep_wire::soup::Password;
@@ -18,17 +20,6 @@ fn set_memory(directory: &VenueDir, size: &str) {
     std::fs::write(directory.config(), text).expect("the file");
 }
 
-/// The index of the node that serves clients.
-fn leader(cluster: &Cluster) -> usize {
-    let mut leader = None;
-    wait_until("a leader", || {
-        let mut nodes = cluster.nodes.iter();
-        leader = nodes.position(|node| node.process.is_some() && status(&node.directory).serving);
-        leader.is_some()
-    });
-    leader.expect("a leader")
-}
-
 #[test]
 fn a_raise_waits_for_the_smallest_node_and_survives_a_failover() {
     let temporary = tempfile::tempdir().expect("temporary directory");
@@ -39,10 +30,10 @@ fn a_raise_waits_for_the_smallest_node_and_survives_a_failover() {
     (0..NODES).for_each(|at| cluster.start(at).expect("a node listens"));
     let await_report = |cluster: &Cluster, bytes: u64| {
         wait_until("the report of node 3", || {
-            let leading = &cluster.nodes[leader(cluster)].directory;
+            let leading = &cluster.nodes[await_leader(cluster)].directory;
             json(leading, &["show", "capacity"])["nodes"][2]["state_bytes_max"] == bytes
         });
-        cluster.nodes[leader(cluster)].directory.clone()
+        cluster.nodes[await_leader(cluster)].directory.clone()
     };
     let leading = await_report(&cluster, 64 << 20);
     let id = SESSION.to_string();
@@ -61,14 +52,14 @@ fn a_raise_waits_for_the_smallest_node_and_survives_a_failover() {
     let user = VenueDir::user(SESSION);
     let define = ["define", "session", "--id", &id, "--user", &user, "--firm", "DEMO"];
     good(&leading, &[&define[..], &["--password-argon2id", &hash]].concat());
-    let first = leader(&cluster);
+    let first = await_leader(&cluster);
     let mut client = Raw::logged_in(cluster.nodes[first].clients, &leading, SESSION, 1);
     client.message(&bid(1));
     let accepted = client.receive_for(b'A', 1);
 
     // No file has the new capacity or the session.
     cluster.kill(first).expect("an exit");
-    let second = cluster.nodes[leader(&cluster)].clients;
+    let second = cluster.nodes[await_leader(&cluster)].clients;
     let mut client = Raw::logged_in(second, &leading, SESSION, 1);
     assert_eq!(client.receive_for(b'A', 1), accepted);
     client.message(&bid(2));

@@ -1,7 +1,8 @@
 //! Another process reads a running node's checksums by batch (docs/reference/metrics.md, "Checksums").
 
-use crate::common::{Fixture, plan, stop_cleanly, wait_until};
-use crate::raw::Witness;
+use crate::support::fixture::{Fixture, plan, stop_cleanly};
+use crate::support::raw::Witness;
+use crate::support::wait::wait_until;
 use crate::venue::{VenueDir, VenueOptions};
 use lockstep_core::{Capacity, StateMachine};
 use lockstep_journal::directory::read_meta;

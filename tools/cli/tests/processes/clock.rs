@@ -1,7 +1,9 @@
 //! Start-up with a system clock that contradicts the log.
 
-use crate::admin::{good, json};
-use crate::common::{Fixture, TIMEOUT, assert_exit, binary, plan, stop_cleanly, wait_until};
+use crate::support::admin::{good, json};
+use crate::support::fixture::{Fixture, assert_exit, plan, stop_cleanly};
+use crate::support::process::binary;
+use crate::support::wait::{TIMEOUT, wait_until};
 use crate::venue::{VenueDir, VenueProcess};
 use lockstep_api::config::Config;
 use lockstep_journal::SealFields;

@@ -1,8 +1,9 @@
 //! Valid and invalid configurations and command lines.
 
 use crate::cluster::Cluster;
-use crate::common::{Fixture, assert_exit, binary, plan, run, stop_cleanly};
-use crate::replace::CLUSTER;
+use crate::support::cluster::CLUSTER;
+use crate::support::fixture::{Fixture, assert_exit, plan, stop_cleanly};
+use crate::support::process::{binary, run};
 use crate::venue::{VenueDir, VenueOptions, format};
 use argon2::Argon2;
 use argon2::password_hash::PasswordVerifier;

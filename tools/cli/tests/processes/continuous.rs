@@ -1,35 +1,17 @@
 //! Clients of a venue that never closes: one connection across rolls, and a stream that was trimmed.
 
-use crate::admin::{good, json, socket};
-use crate::bypass::{bypass_plan, wire};
-use crate::common::{Fixture, LAYOUT, TIMEOUT, plan, stop_cleanly, wait_until};
 use crate::flow::Flow;
-use crate::raw::{Packet, Raw, bid, login_packet, user_ref_of};
-use crate::venue::{VenueDir, VenueOptions};
+use crate::support::bypass::{bypass_plan, wire};
+use crate::support::calendar::{continuous, roll};
+use crate::support::fixture::{Fixture, plan, stop_cleanly};
+use crate::support::raw::{Packet, Raw, bid, gtc, login_packet, user_ref_of};
+use crate::support::wait::{TIMEOUT, wait_until};
+use crate::venue::VenueDir;
 use lockstep_api::admin::client::AdminClient;
 use lockstep_api::admin::protocol::{BypassStatus, Command};
 use lockstep_client::OrderId;
 use lockstep_record::Price;
 use std::net::SocketAddr;
-
-/// Only the test rolls the day: the calendar's roll is 12 hours away.
-pub fn continuous(options: VenueOptions) -> VenueOptions {
-    let hour = (jiff::Timestamp::now().as_second() / 3600 + 12) % 24;
-    let day = format!("[day]\nopen_at = \"{hour:02}:00\"\nclose_at = \"never\"");
-    VenueOptions { more: format!("{day}\n[streams]\nkeep_days = 1\n{LAYOUT}"), ..options }
-}
-
-pub fn roll(directory: &VenueDir) {
-    let date = json(directory, &["show", "day"])["date"].as_u64().expect("a date");
-    let next = lockstep_api::day::dates_from(date as u32).nth(1).expect("a date");
-    good(directory, &["--yes", "open-day", "--far-ahead", "--date", &next.to_string()]);
-}
-
-pub fn gtc(user_ref: u32) -> Vec<u8> {
-    let mut order = bid(user_ref);
-    order[26] = b'1';
-    order
-}
 
 /// The type and the UserRefNum of the next message.
 fn next(client: &mut Raw) -> (char, Option<u32>) {
@@ -57,7 +39,7 @@ fn trade_across_rolls(address: SocketAddr, directory: &VenueDir, mut before_roll
         client.message(&bid(number));
     }
     let mut seller = Raw::logged_in(address, directory, 2, 0);
-    seller.message(&crate::raw::order(1, lockstep_record::Side::Sell, 10_000));
+    seller.message(&crate::support::raw::order(1, lockstep_record::Side::Sell, 10_000));
     assert_eq!(next(&mut client), ('E', Some(1)));
 }
 
@@ -72,7 +54,7 @@ fn one_connection_outlasts_rolls_and_its_user_ref_nums() {
 fn one_bypassed_connection_outlasts_rolls() {
     let Some(wire) = wire() else { return };
     let (fixture, venue) = Fixture::serving(continuous(bypass_plan("required")));
-    let mut admin = AdminClient::connect_within(&socket(&fixture.directory), TIMEOUT).expect("the admin socket");
+    let mut admin = AdminClient::connect_within(&fixture.directory.admin_socket(), TIMEOUT).expect("the admin socket");
     let until_bypassed = |client: &mut Raw| {
         wait_until("the session is bypassed", || {
             client.message(b"Q");

@@ -1,8 +1,9 @@
 //! A data directory and its copies on one host: each has its own log, and they are isolated from
 //! each other.
 
-use crate::common::{Fixture, binary, plan, run, stop_cleanly};
-use crate::raw::{Packet, Raw, bid, login_packet};
+use crate::support::fixture::{Fixture, plan, stop_cleanly};
+use crate::support::process::{binary, run};
+use crate::support::raw::{Packet, Raw, bid, login_packet};
 use crate::venue::{VenueDir, VenueOptions, VenueProcess};
 use lockstep_journal::log_buffer::{DEFAULT_DIRECTORY, list};
 use lockstep_testkit::child::WithDeadline;
@@ -99,7 +100,7 @@ fn trades_of_copy_never_appear_in_original() {
     stop_cleanly(production);
     let copy = copy(&fixture, "rehearsal");
     let rehearsal = start(&copy);
-    crate::admin::good(&copy, &["enable", "--venue"]);
+    crate::support::admin::good(&copy, &["enable", "--venue"]);
     trade(rehearsal.address, &copy, 6..13);
     rehearsal.kill().expect("an exit");
     let production = fixture.start();
@@ -153,7 +154,7 @@ fn the_default_configuration_starts_with_64_mib_of_shared_memory() {
         ..by_default("durable")
     });
     let script = "mount -t tmpfs -o size=64m tmpfs /dev/shm";
-    let Some(wrapped) = crate::directory::namespace(&fixture, script) else {
+    let Some(wrapped) = crate::support::mounts::namespace(&fixture, script) else {
         println!("SKIP: no mount namespace here");
         return;
     };

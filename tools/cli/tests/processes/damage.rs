@@ -2,10 +2,11 @@
 //! which it must not truncate.
 
 use crate::audit::replay;
-use crate::backup::{backed_up_cluster, trade_and_back_up};
-use crate::common::{Fixture, TIMEOUT, assert_exit, binary, plan, run, segments, stop_cleanly, succeed, wait_until};
-use crate::raw::{Raw, bid};
-use crate::replace::{NODES, cluster_command, status};
+use crate::support::cluster::{NODES, backed_up_cluster, cluster_command, status, trade_and_back_up};
+use crate::support::fixture::{Fixture, assert_exit, plan, segments, stop_cleanly};
+use crate::support::process::{binary, run, succeed};
+use crate::support::raw::{Raw, bid};
+use crate::support::wait::{TIMEOUT, wait_until};
 use crate::venue::{VenueDir, VenueOptions, VenueProcess};
 use lockstep_api::admin::protocol::NodeRole;
 use lockstep_journal::directory::read_meta;
@@ -99,7 +100,7 @@ fn torn_tail_is_truncated_and_reported() {
     assert!(report.contains(&good.to_string()), "names the last good sequence {good}: {report}");
     // The client's last order is in the truncated batch or an earlier one. The client can continue
     // to trade once the venue is enabled.
-    crate::admin::good(&fixture.directory, &["enable", "--venue"]);
+    crate::support::admin::good(&fixture.directory, &["enable", "--venue"]);
     let mut client = Raw::logged_in(venue.address, &fixture.directory, 1, 1);
     client.message(&bid(41));
     client.receive_for(b'A', 41);

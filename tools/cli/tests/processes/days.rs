@@ -1,27 +1,16 @@
 //! Trading days of a running venue: the calendar, outages, and days closed by mistake.
 
-use crate::admin::{apply, bad, good, json};
-use crate::common::{Fixture, LAYOUT, plan, stop_cleanly, wait_until};
-use crate::raw::{Packet, Raw, bid, cancel, login_packet, order};
-use crate::venue::{VenueDir, VenueOptions};
+use crate::support::admin::{apply, bad, good, json};
+use crate::support::calendar::{with_day, zones_at_noon};
+use crate::support::fixture::{Fixture, plan, stop_cleanly};
+use crate::support::raw::{Packet, Raw, bid, cancel, login_packet, order};
+use crate::support::wait::wait_until;
+use crate::venue::VenueDir;
 use lockstep_api::config::DayConfig;
 use lockstep_api::day;
 use lockstep_record::Side;
 use lockstep_wire::soup::Login;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
-
-pub fn with_day(section: &str) -> VenueOptions {
-    VenueOptions { more: format!("{LAYOUT}\n[day]\n{section}\n"), ..plan() }
-}
-
-/// Returns a time zone in which it is about noon, and the zone one hour west of it, so that midnight never comes during
-/// a test.
-pub fn zones_at_noon() -> [String; 2] {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH);
-    let hour = since.expect("after 1970").as_secs() / 3600 % 24;
-    // In the names of the time zone database, fixed offsets have the opposite sign, as in POSIX.
-    [hour as i64 - 12, hour as i64 - 11].map(|west| format!("Etc/GMT{west:+}"))
-}
+use std::time::Duration;
 
 fn replace(directory: &VenueDir, old: &str, new: &str) {
     let text = std::fs::read_to_string(directory.config()).expect("read");

@@ -1,11 +1,12 @@
 //! A file seeds a venue once. Afterwards its definition is only in the log, and no tool prints a password hash from there.
 
-use crate::admin::{admin, bad, good, json};
 use crate::cluster::Cluster;
-use crate::common::{Fixture, TIMEOUT, binary, plan, run, stop_cleanly, wait_until};
-use crate::raw::{Packet, Raw, bid, login_packet};
-use crate::replace::status;
-use crate::standbys::{add_standby, promote, three_nodes};
+use crate::support::admin::{admin, bad, good, json};
+use crate::support::cluster::{add_standby, await_leader, promote, status, three_nodes};
+use crate::support::fixture::{Fixture, plan, stop_cleanly};
+use crate::support::process::{binary, run};
+use crate::support::raw::{Packet, Raw, bid, login_packet};
+use crate::support::wait::{TIMEOUT, wait_until};
 use crate::venue::VenueDir;
 use lockstep_api::config::{Config, HashCost, hash_password};
 use lockstep_testkit::child::WithDeadline;
@@ -62,20 +63,6 @@ fn definition(directory: &VenueDir) -> Vec<Value> {
         pick(&["show", "sessions"], &["id", "user", "firm", "has_password"]),
         pick(&["show", "instruments"], &["id", "symbol", "lot_size", "retired"]),
     ]
-}
-
-/// Waits until one of the running nodes serves clients.
-fn await_leader(cluster: &Cluster) -> usize {
-    let serves = |at: &usize| {
-        let node = &cluster.nodes[*at];
-        node.process.is_some() && status(&node.directory).serving
-    };
-    let mut leader = None;
-    wait_until("a leader", || {
-        leader = (0..cluster.nodes.len()).find(serves);
-        leader.is_some()
-    });
-    leader.expect("a leader")
 }
 
 /// Regressions: a restart listed the instruments of its file again, a failover revived a revoked password and changed the calendar,
@@ -139,7 +126,7 @@ fn definition_survives_restart_failover_and_promotion_with_other_files() {
     check(&cluster, next);
     if leader != empty && next != empty {
         let to = (empty + 1).to_string();
-        let mut transfer = crate::replace::cluster_command(&directories[next], &["transfer", &to]);
+        let mut transfer = crate::support::cluster::cluster_command(&directories[next], &["transfer", &to]);
         wait_until("the node without a definition leads", || {
             transfer.output_in_time().expect("the binary runs");
             await_leader(&cluster) == empty
@@ -207,7 +194,7 @@ fn no_tool_prints_a_password_hash() {
     bad(directory, &refused, 2, "at most m=262144");
     assert!(is_accepted(venue.address, "T2", "new"));
     let exported = good(directory, &["export"]);
-    let applied = crate::admin::apply(directory, &["--yes"]);
+    let applied = crate::support::admin::apply(directory, &["--yes"]);
     assert!(exported.contains("T2") && applied.contains("password"));
     assert!(!reveals((exported + &applied).as_bytes(), &hashes));
 
@@ -257,7 +244,7 @@ fn password_from_standard_input_survives_a_restart_without_a_definition() {
         "echo typed | \"$0\" admin --config \"$1\" define session --id 5 --user NEW --firm DEMO --password-stdin";
     let mut define = Command::new("bash");
     define.args(["-c", script]).arg(binary());
-    crate::common::succeed(define.arg(directory.config()));
+    crate::support::process::succeed(define.arg(directory.config()));
     assert!(is_accepted(venue.address, "NEW", "typed"));
     venue.kill().expect("SIGKILL");
     edit(directory, without_definition);

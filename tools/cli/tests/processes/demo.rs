@@ -1,6 +1,7 @@
 //! Runs the demo as a new user would.
 
-use crate::common::{run, wait_until};
+use crate::support::process::run;
+use crate::support::wait::wait_until;
 use lockstep_runtime::counters::{CountersView, counters_path};
 use lockstep_testkit::child::WithDeadline;
 use std::process::{Command, Stdio};
@@ -29,12 +30,12 @@ fn demo_passes_its_audit_and_names_its_files() {
 fn demo_with_stay_shows_a_book_and_stops_cleanly() {
     let temporary = tempfile::tempdir().expect("temporary directory");
     let directory = temporary.path().join("demo");
-    let mut demo = Command::new(crate::common::binary())
+    let mut demo = Command::new(crate::support::process::binary())
         .args(["demo", "--duration", "2s", "--stay", "--dir"])
         .arg(&directory)
         .start()
         .expect("the binary runs");
-    let binary = crate::common::binary().canonicalize().expect("a path");
+    let binary = crate::support::process::binary().canonicalize().expect("a path");
     let prefix = format!("  {} admin ", binary.display());
     let console = demo.wait_for_line("console of node 1 ").expect("a URL");
     let (_, address) = console.split_once("http://").expect("a URL");
@@ -66,7 +67,7 @@ fn demo_with_stay_shows_a_book_and_stops_cleanly() {
 fn interrupted_demo_stops_venue_and_removes_log_buffer() {
     let temporary = tempfile::tempdir().expect("temporary directory");
     let directory = temporary.path().join("demo");
-    let mut demo = Command::new(crate::common::binary())
+    let mut demo = Command::new(crate::support::process::binary())
         .args(["demo", "--duration", "60s", "--dir"])
         .arg(&directory)
         .start()
@@ -88,7 +89,7 @@ fn interrupted_demo_stops_venue_and_removes_log_buffer() {
 fn venue_exits_when_demo_is_killed() {
     let temporary = tempfile::tempdir().expect("temporary directory");
     let directory = temporary.path().join("demo");
-    let mut demo = Command::new(crate::common::binary())
+    let mut demo = Command::new(crate::support::process::binary())
         .args(["demo", "--duration", "60s", "--dir"])
         .arg(&directory)
         .stdout(Stdio::null())

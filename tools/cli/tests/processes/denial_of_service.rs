@@ -1,7 +1,9 @@
 //! Denial of service by unauthenticated clients, and hosts with low resource limits.
 
-use crate::common::{Fixture, LAYOUT, TIMEOUT, assert_exit, binary, plan, stop_cleanly, write_script};
-use crate::raw::{Packet, Raw, Witness, bid, login_packet};
+use crate::support::fixture::{Fixture, LAYOUT, assert_exit, plan, stop_cleanly};
+use crate::support::process::{binary, write_script};
+use crate::support::raw::{Packet, Raw, Witness, bid, login_packet};
+use crate::support::wait::TIMEOUT;
 use crate::venue::{VenueOptions, VenueProcess};
 use lockstep_runtime::counters::CounterId;
 use std::net::TcpStream;

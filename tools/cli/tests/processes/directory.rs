@@ -2,13 +2,13 @@
 //! directory.
 
 use crate::audit::replay;
-use crate::common::{Fixture, LAYOUT, assert_exit, binary, plan, segments, stop_cleanly, write_script};
-use crate::raw::{Raw, Witness, bid};
+use crate::support::fixture::{Fixture, LAYOUT, assert_exit, plan, segments, stop_cleanly};
+use crate::support::mounts::namespace;
+use crate::support::process::binary;
+use crate::support::raw::{Raw, Witness, bid};
 use crate::venue::{VenueOptions, format};
 use lockstep_journal::Checksum;
-use lockstep_testkit::child::WithDeadline;
 use std::path::Path;
-use std::process::Command;
 
 #[test]
 fn missing_journal_exits_with_11_and_is_not_created() {
@@ -58,28 +58,6 @@ fn an_old_lock_file_does_not_prevent_a_start() {
     venue.kill().expect("an exit");
     // The kernel removes the lock when the process is killed, even if the lock file remains.
     stop_cleanly(fixture.start());
-}
-
-/// Runs `script` in a new mount namespace, and then the binary in it.
-fn in_namespace(fixture: &Fixture, script: &str) -> std::path::PathBuf {
-    let wrapper = fixture.directory.path.join("in-namespace.sh");
-    let text = format!(
-        "exec unshare --mount --propagation private -- /bin/sh -c '{script} && exec \"$0\" \"$@\"' \
-         {binary:?} \"$@\"",
-        binary = binary()
-    );
-    write_script(&wrapper, &text);
-    wrapper
-}
-
-/// Creates a wrapper script that runs the binary in such a namespace. Returns `None` if this host
-/// does not allow namespaces.
-pub fn namespace(fixture: &Fixture, script: &str) -> Option<std::path::PathBuf> {
-    let can = Command::new("unshare")
-        .args(["--mount", "--propagation", "private"])
-        .args(["--", "/bin/sh", "-c", script])
-        .output_in_time();
-    can.is_ok_and(|output| output.status.success()).then(|| in_namespace(fixture, script))
 }
 
 #[test]

@@ -1,7 +1,8 @@
 //! `lockstep fix upgrade` and the operator's commands. Both services share the mechanism; `json_feed.rs` has the feed's part.
 
-use crate::common::{binary, wait_until};
-use crate::fix_session::{Setup, assert_logout, buy, tls_client, tls_settings};
+use crate::support::fix::{Setup, assert_logout, buy, tls_client, tls_settings};
+use crate::support::process::binary;
+use crate::support::wait::wait_until;
 use lockstep_runtime::signals;
 use lockstep_testkit::child::WithDeadline;
 use serde_json::Value;

@@ -1,13 +1,13 @@
 //! Drop copy on real nodes, and the walk-through of docs/how-to/drop-copy.md.
 
-use crate::admin::good;
 use crate::cluster::Cluster;
-use crate::common::{Fixture, binary, plan, wait_until};
-use crate::continuous::{continuous, roll};
-use crate::raw::{Packet, Raw, login_packet, order};
-use crate::replace::{CLUSTER, NODES, status};
-use crate::standbys::add_standby;
-use crate::tutorial::{blocks, free_port, run_as_written};
+use crate::support::admin::good;
+use crate::support::calendar::{continuous, roll};
+use crate::support::cluster::{add_standby, await_leader, start_cluster};
+use crate::support::fixture::{Fixture, plan};
+use crate::support::guides::{blocks, free_port, run_as_written};
+use crate::support::raw::{Packet, Raw, login_packet, order};
+use crate::support::wait::wait_until;
 use crate::venue::{VenueDir, VenueOptions, VenueProcess};
 use lockstep_api::config::{HashCost, hash_password};
 use lockstep_record::Side;
@@ -82,20 +82,6 @@ fn outline(messages: &[(u64, Vec<u8>)]) -> String {
     messages.iter().map(word).collect::<Vec<_>>().join(" ")
 }
 
-/// Waits until one of the running voters serves clients.
-pub fn leader(cluster: &Cluster) -> usize {
-    let mut found = None;
-    wait_until("a serving leader", || {
-        let is_serving = |at: &usize| {
-            let node = &cluster.nodes[*at];
-            node.process.is_some() && status(&node.directory).serving
-        };
-        found = (0..NODES).find(is_serving);
-        found.is_some()
-    });
-    found.expect("a leader")
-}
-
 /// Session 1 of DEMO buys from session 2 of BETA.
 fn trade(cluster: &Cluster, at: usize, user_ref: u32) {
     let node = &cluster.nodes[at];
@@ -111,9 +97,8 @@ fn stream_resumes_by_number_on_any_node_and_only_for_its_user() {
     let temporary = tempfile::tempdir().expect("temporary directory");
     let plan =
         continuous(VenueOptions { sessions: 1, feed: Some("drop_copy_listen = \"127.0.0.1:0\"".to_owned()), ..plan() });
-    let mut cluster = Cluster::create(binary(), temporary.path(), NODES, &plan, CLUSTER).expect("three nodes");
-    (0..NODES).for_each(|at| cluster.start(at).expect("a node listens"));
-    let first = leader(&cluster);
+    let mut cluster = start_cluster(temporary.path(), &plan);
+    let first = await_leader(&cluster);
     let directory = cluster.nodes[first].directory.clone();
     good(&directory, &["define", "firm", "--code", "BETA"]);
     let hash = hash_password(&Password::new(&directory.password).expect("a password"), HashCost::CHEAP);
@@ -136,7 +121,7 @@ fn stream_resumes_by_number_on_any_node_and_only_for_its_user() {
     assert_eq!(order_entry.receive_until_closed(), [Packet::Rejected(b'A')]);
 
     cluster.kill(first).expect("an exit");
-    let second = leader(&cluster);
+    let second = await_leader(&cluster);
     let directory = cluster.nodes[second].directory.clone();
     roll(&directory);
     trade(&cluster, second, 2);

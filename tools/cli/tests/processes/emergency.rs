@@ -1,9 +1,11 @@
 //! Emergency commands: they must work while something else is broken, and must be hard to misuse
 //! under pressure.
 
-use crate::admin::{admin, bad, good, json, socket};
-use crate::common::{Fixture, plan, run, stop_cleanly, wait_until};
-use crate::raw::{Packet, Raw, bid, login_packet, order};
+use crate::support::admin::{admin, bad, good, json};
+use crate::support::fixture::{Fixture, plan, stop_cleanly};
+use crate::support::process::run;
+use crate::support::raw::{Packet, Raw, bid, login_packet, order};
+use crate::support::wait::wait_until;
 use crate::venue::VenueOptions;
 use lockstep_record::Side;
 use lockstep_runtime::counters::CounterId;
@@ -39,7 +41,7 @@ fn a_halt_works_with_a_broken_configuration_file() {
 fn idle_connections_do_not_block_operators() {
     let (fixture, venue) = Fixture::serving(plan());
     let directory = &fixture.directory;
-    let connect = |_| UnixStream::connect(socket(directory)).expect("connect");
+    let connect = |_| UnixStream::connect(directory.admin_socket()).expect("connect");
     let silent: Vec<_> = (0..300).map(connect).collect();
     std::thread::scope(|scope| {
         let halt = |symbol| move || good(directory, &["--timeout", "20s", "halt", symbol]);

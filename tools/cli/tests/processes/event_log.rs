@@ -1,8 +1,10 @@
 //! The event log: its content, and that a stalled reader cannot block the venue.
 
-use crate::admin::{good, json};
-use crate::common::{Fixture, TIMEOUT, binary, plan, wait_until};
-use crate::raw::{Packet, Raw, bid, login_packet, typed};
+use crate::support::admin::{good, json};
+use crate::support::fixture::{Fixture, plan};
+use crate::support::process::binary;
+use crate::support::raw::{Packet, Raw, bid, login_packet, typed};
+use crate::support::wait::{TIMEOUT, wait_for, wait_until};
 use crate::venue::{VenueDir, VenueOptions, listening};
 use lockstep_runtime::counters::CounterId;
 use lockstep_runtime::signals::{self, Signal};
@@ -121,13 +123,10 @@ fn with_log_file(more: &str) -> VenueOptions {
 }
 
 fn address(directory: &VenueDir) -> SocketAddr {
-    let mut found = None;
-    wait_until("the log names the address", || {
+    wait_for("the log names the address", || {
         let listens = |entry: &Value| Some(listening(entry["event"].as_str()?)?.0);
-        found = entries(directory, "events.log").iter().find_map(listens);
-        found.is_some()
-    });
-    found.expect("found")
+        entries(directory, "events.log").iter().find_map(listens)
+    })
 }
 
 /// Regression: with `serve | less`, the operator thread blocked until the reader continued, and so did

@@ -1,9 +1,10 @@
 //! `lockstep feature` on a running venue: changes take effect between two orders, survive a
 //! restart, and can be reverted.
 
-use crate::common::{Fixture, LAYOUT, assert_exit, plan, run, segments, stop_cleanly};
-use crate::days::{with_day, zones_at_noon};
-use crate::raw::{Raw, bid};
+use crate::support::calendar::{with_day, zones_at_noon};
+use crate::support::fixture::{Fixture, LAYOUT, assert_exit, plan, segments, stop_cleanly};
+use crate::support::process::run;
+use crate::support::raw::{Raw, bid};
 use crate::venue::{VenueDir, VenueOptions};
 use lockstep_api::config::DayConfig;
 use lockstep_api::day;
@@ -159,7 +160,7 @@ fn history_shows_scheduler_and_retired_overrides() {
     let (fixture, venue) = Fixture::serving(with_day(&section));
     let directory = &fixture.directory;
     let admin = |arguments: &[&str]| {
-        crate::admin::good(directory, &[&["--yes"], arguments].concat());
+        crate::support::admin::good(directory, &[&["--yes"], arguments].concat());
     };
     let planned = ["activate", "looks_max=20", "--note", "ann", "--at", "day-open"];
     good(directory, &[&planned[..], &["--guard", "rejects=5/10s"]].concat());
@@ -179,7 +180,7 @@ fn history_shows_scheduler_and_retired_overrides() {
     bad(directory, &["finalise", "quantity_max"], 2, &["AAPL 50"]);
     admin(&["retire", "AAPL"]);
     let calendar: DayConfig = toml::from_str(&section).expect("a calendar");
-    let today = crate::admin::json(directory, &["show", "day"])["date"].as_u64();
+    let today = crate::support::admin::json(directory, &["show", "day"])["date"].as_u64();
     let today = u32::try_from(today.expect("a date")).expect("a date");
     let ends_ns = day::venue_day(&calendar, today).expect("today").ends_ns;
     let tomorrow = day::day_at(&calendar, ends_ns + 2 * 3_600_000_000_000).expect("tomorrow");
@@ -244,7 +245,7 @@ fn stale_finalisation_and_revert_of_needed_override_are_rejected() {
     good(directory, &["activate", "quantity_max=99"]);
     good(directory, &["activate", "quantity_max=600", "--symbol", "AAPL"]);
     let lot = ["--yes", "define", "instrument", "--id", "1", "--lot-size", "100"];
-    crate::admin::good(directory, &lot);
+    crate::support::admin::good(directory, &lot);
     let revert = ["revert", "quantity_max", "--symbol", "AAPL"];
     bad(directory, &revert, 1, &["AAPL could not trade", "99"]);
     good(directory, &["activate", "quantity_max=100"]);

@@ -4,9 +4,10 @@
 //! Multicast stays on the loopback interface, with a time to live of 0, so the test needs no root.
 
 use crate::cluster::{Cluster, ClusterNode, free_addresses};
-use crate::common::{TIMEOUT, binary, from_environment, plan, wait_until};
-use crate::drop_copy::leader;
-use crate::replace::{CLUSTER, NODES};
+use crate::support::cluster::{NODES, await_leader, start_cluster};
+use crate::support::fixture::plan;
+use crate::support::process::from_environment;
+use crate::support::wait::{TIMEOUT, wait_until};
 use crate::venue::VenueOptions;
 use lockstep_bench::market::link::{LinkError, VenueLink};
 use lockstep_bench::market::lobster::LobsterFiles;
@@ -133,9 +134,8 @@ impl Scenario {
             feed: Some(feed),
             ..plan()
         };
-        let mut cluster = Cluster::create(binary(), path, NODES, &plan, CLUSTER).expect("three nodes");
-        (0..NODES).for_each(|at| cluster.start(at).expect("a node listens"));
-        let leader = leader(&cluster);
+        let cluster = start_cluster(path, &plan);
+        let leader = await_leader(&cluster);
         let order = [0, 1, 2].map(|after| (leader + after) % NODES);
         let nodes = order.map(|at| cluster.nodes[at].feed).to_vec();
         let groups = [order[0], order[1]].map(|at| format!("{prefix}.{}:{port}", at + 1).parse().expect("a group"));
@@ -210,7 +210,7 @@ impl VenueLink for Scenario {
         self.requests += 1;
         if self.requests == self.kill_at {
             self.cluster.kill(self.leader).expect("an exit");
-            self.leader = leader(&self.cluster);
+            self.leader = await_leader(&self.cluster);
             self.link = connect(&self.cluster.nodes[self.leader]);
         }
         if self.requests == self.join_at {

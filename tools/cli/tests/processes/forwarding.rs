@@ -1,13 +1,14 @@
 //! Commands and load on a follower, with real processes.
 
-use crate::common::{TIMEOUT, binary, succeed, wait_until};
-use crate::replace::{NODES, cluster_command, status};
-use crate::standbys::three_nodes;
+use crate::support::admin::read_frame;
+use crate::support::cluster::{NODES, cluster_command, status, three_nodes};
+use crate::support::process::{binary, succeed};
+use crate::support::wait::{wait_for, wait_until};
 use crate::venue::VenueDir;
 use lockstep_runtime::counters::CounterId;
 use lockstep_testkit::child::WithDeadline;
 use serde_json::Value;
-use std::io::{Read, Write};
+use std::io::Write;
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::process::Command;
 
@@ -26,17 +27,9 @@ fn json(command: &mut Command) -> Value {
 
 /// Passes one request to the node, and returns the response frame.
 fn relay(client: &mut UnixStream, node: &VenueDir) -> Vec<u8> {
-    let read_frame = |stream: &mut UnixStream| {
-        stream.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
-        let mut length = [0; 4];
-        stream.read_exact(&mut length).expect("a length");
-        let mut content = vec![0; u32::from_le_bytes(length) as usize];
-        stream.read_exact(&mut content).expect("a frame");
-        [&length[..], &content].concat()
-    };
     let mut node = UnixStream::connect(node.admin_socket()).expect("the node");
-    node.write_all(&read_frame(client)).expect("a request");
-    read_frame(&mut node)
+    node.write_all(&read_frame(client).expect("a frame")).expect("a request");
+    read_frame(&mut node).expect("a frame")
 }
 
 /// The response to a halt is lost, the leader dies, and another operator resumes. The command's own retry must not halt again.
@@ -55,14 +48,7 @@ fn follower_forwards_commands_and_a_retry_takes_effect_once() {
     let path = follower.path.join("proxy.sock");
     let listener = UnixListener::bind(&path).expect("a socket");
     listener.set_nonblocking(true).expect("non-blocking");
-    let accept = || {
-        let mut accepted = None;
-        wait_until("the command to connect", || {
-            accepted = listener.accept().ok();
-            accepted.is_some()
-        });
-        accepted.expect("a connection").0
-    };
+    let accept = || wait_for("the command to connect", || listener.accept().ok()).0;
     let mut halt = Command::new(binary());
     halt.args(["admin", "halt", symbol, "--timeout", "600s", "--socket"]);
     let mut halt = halt.arg(&path).start().expect("the binary runs");
@@ -72,7 +58,7 @@ fn follower_forwards_commands_and_a_retry_takes_effect_once() {
     cluster.kill(leader).expect("an exit");
     wait_until("a new leader", || status(&follower).leader.is_some_and(|id| id != leader as u64 + 1));
     // A command waits only 3 s for the takeover.
-    crate::drop_copy::leader(&cluster);
+    crate::support::cluster::await_leader(&cluster);
     json(&mut lockstep(&follower, &["admin", "resume", symbol]));
     drop(first);
     let mut second = accept();
@@ -94,7 +80,7 @@ fn follower_forwards_commands_and_a_retry_takes_effect_once() {
 #[test]
 fn cluster_status_is_complete_on_every_node() {
     let temporary = tempfile::tempdir().expect("temporary directory");
-    let (cluster, _) = crate::backup::backed_up_cluster(temporary.path());
+    let (cluster, _) = crate::support::cluster::backed_up_cluster(temporary.path());
     for node in &cluster.nodes {
         let print = |arguments: &[&str]| {
             let output = cluster_command(&node.directory, arguments).output_in_time();

@@ -1,14 +1,14 @@
 //! Deposits, withdrawals, balances and the exported ledger, on clusters of real processes.
 
-use crate::admin::{admin, good, json};
 use crate::cluster::Cluster;
-use crate::common::{Page, TIMEOUT, binary, plan, shell, succeed, wait_until};
-use crate::monitor::Monitor;
-use crate::replace::{CLUSTER, NODES, await_leader};
-use crate::site::loss;
-use crate::snapshots::take_on_all;
-use crate::standbys::{add_standby, promote};
-use crate::tutorial::{free_port, run_as_written};
+use crate::support::admin::{admin, good, json};
+use crate::support::cluster::{CLUSTER, NODES, add_standby, await_leader, loss, promote, start_cluster};
+use crate::support::fixture::plan;
+use crate::support::guides::{Page, free_port, run_as_written};
+use crate::support::monitor::Monitor;
+use crate::support::process::{binary, shell, succeed};
+use crate::support::snapshots::take_on_all;
+use crate::support::wait::{TIMEOUT, wait_for, wait_until};
 use crate::venue::{VenueDir, VenueOptions};
 use lockstep_api::admin::protocol::{AccountView, CommandResult};
 use lockstep_api::config::{HashCost, hash_password};
@@ -58,13 +58,10 @@ fn summed(ledger: &[HashMap<String, String>]) -> Balances {
 /// Repeats a transfer until it succeeds, as an operator would during an election.
 fn transfer(directory: &VenueDir, line: &str) -> CommandResult {
     let arguments: Vec<_> = line.split(' ').chain(["--json"]).collect();
-    let mut result = None;
-    wait_until(line, || {
+    wait_for(line, || {
         let output = admin(directory, &arguments);
-        result = output.status.success().then(|| serde_json::from_slice(&output.stdout).expect("a result"));
-        result.is_some()
-    });
-    result.expect("a result")
+        output.status.success().then(|| serde_json::from_slice(&output.stdout).expect("a result"))
+    })
 }
 
 /// The firms DEMO and BETA, and a funded instrument.
@@ -94,8 +91,7 @@ fn trade(cluster: &Cluster) {
 #[test]
 fn transfers_pay_once_across_failovers_and_the_ledger_reproduces_the_balances() {
     let temporary = tempfile::tempdir().expect("temporary directory");
-    let mut cluster = Cluster::create(binary(), temporary.path(), NODES, &funded_plan(), CLUSTER).expect("three nodes");
-    (0..NODES).for_each(|at| cluster.start(at).expect("a node listens"));
+    let mut cluster = start_cluster(temporary.path(), &funded_plan());
     let first = cluster.nodes[await_leader(&cluster)].directory.clone();
     let mut done = vec!["deposit DEMO 1000.25 USD --id 1", "deposit BETA 2 BTC --id 1"];
     for line in &done {

@@ -1,183 +1,27 @@
 //! `lockstep gateway` between real nodes and a client that cannot reconnect. `setup.rs` runs its guide.
 
-use crate::admin;
 use crate::cluster::{Cluster, free_addresses};
-use crate::common::{Fixture, TIMEOUT, assert_exit, binary, plan, stop_cleanly, wait_until};
-use crate::continuous::{continuous, gtc, roll};
-use crate::drop_copy::leader;
-use crate::raw::{Packet, Raw, bid, cancel, login_packet, user_ref_of};
-use crate::replace::{CLUSTER, NODES, cluster_command};
+use crate::support::admin;
+use crate::support::calendar::{continuous, roll};
+use crate::support::cluster::{NODES, await_leader, cluster_command};
+use crate::support::fixture::{Fixture, assert_exit, plan, stop_cleanly};
+use crate::support::gateway::{LONG_GRACE, Plain, cancel_on_disconnect, cluster_with_client};
+use crate::support::process::binary;
+use crate::support::raw::{Raw, bid, cancel};
+use crate::support::wait::{TIMEOUT, wait_until};
 use crate::venue::{VenueDir, VenueOptions, VenueProcess};
 use lockstep_record::ResumeRefusal;
-use lockstep_record::event::RejectReason;
 use lockstep_runtime::counters::CounterId;
 use lockstep_testkit::child::WithDeadline;
 use lockstep_testkit::gateway::GatewayDir;
 use lockstep_testkit::standby;
-use lockstep_wire::ouch::Outbound;
-use lockstep_wire::soup::{CLIENT_HEARTBEAT, Login};
-use std::net::SocketAddr;
-use std::path::Path;
+use lockstep_wire::soup::CLIENT_HEARTBEAT;
 use std::process::Command;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
-/// The default could expire on a loaded host.
-const LONG_GRACE: &str = "grace = \"2m\"";
 /// Longer than the default of `gateway.stale_after`.
 const STALE: Duration = Duration::from_millis(1_300);
-const ACCOUNT_QUERY: &[u8] = b"Q";
-
-/// A client with one TCP connection for its whole life, which never resends.
-pub struct Plain {
-    raw: Raw,
-    /// Encodes its order with a UserRefNum.
-    order: fn(u32) -> Vec<u8>,
-    /// The last UserRefNum that was sent, and the last one whose responses were checked.
-    sent: u32,
-    checked: u32,
-}
-
-impl Plain {
-    /// Logs in, and leaves an order in the book, which nothing may cancel.
-    pub fn new(address: SocketAddr, login: &Login) -> Self {
-        let mut this = Self { raw: log_in(address, login), order: bid, sent: 0, checked: 0 };
-        this.leave_order();
-        this
-    }
-
-    fn leave_order(&mut self) {
-        wait_until("a resting order", || {
-            self.sent += 1;
-            self.raw.message(&(self.order)(self.sent));
-            self.is_accepted(self.sent)
-        });
-        self.checked = self.sent;
-    }
-
-    fn of_session(gateway: &GatewayDir, venue: &VenueDir, session: u32) -> Self {
-        Self::new(gateway.address, &venue.login(session, 0).expect("a login"))
-    }
-
-    /// Continues on a new connection.
-    pub fn move_to(&mut self, address: SocketAddr, login: &Login) {
-        self.raw = log_in(address, login);
-    }
-
-    /// Sends one round of requests. If one of them were lost, repeated or reordered, the responses would differ: the first
-    /// cancel is silent only before the order, and each query has a response.
-    fn send_round(&mut self) {
-        self.sent += 1;
-        let (order, cancel) = ((self.order)(self.sent), cancel(self.sent));
-        for request in [&cancel, &order, ACCOUNT_QUERY, &cancel] {
-            self.raw.message(request);
-        }
-    }
-
-    /// Checks the responses to all rounds. Returns the number of orders that were rejected as stale.
-    fn check_rounds(&mut self) -> u32 {
-        let mut stale = 0;
-        while self.checked < self.sent {
-            self.checked += 1;
-            let is_accepted = self.is_accepted(self.checked);
-            assert_eq!(self.response(), (b'Q', None), "round {}", self.checked);
-            if is_accepted {
-                assert_eq!(self.response(), (b'C', Some(self.checked)));
-            }
-            stale += u32::from(!is_accepted);
-        }
-        stale
-    }
-
-    /// Reads the response to an order, which is either accepted or stale.
-    fn is_accepted(&mut self, user_ref: u32) -> bool {
-        let message = self.message();
-        assert_eq!(user_ref_of(&message), Some(user_ref), "{message:?}");
-        match Outbound::parse(&message).expect("a valid message") {
-            Outbound::Accepted(_) => true,
-            Outbound::Rejected(it) if it.reason() == RejectReason::Stale as u16 => false,
-            _ => panic!("order {user_ref}: {message:?}"),
-        }
-    }
-
-    fn response(&mut self) -> (u8, Option<u32>) {
-        let message = self.message();
-        (message[0], user_ref_of(&message))
-    }
-
-    /// The next message that is not a System Event. Any other packet than a heartbeat is a failure.
-    fn message(&mut self) -> Vec<u8> {
-        loop {
-            match self.raw.next_packet() {
-                Packet::Message(_, message) if message[0] == b'S' => {}
-                Packet::Message(_, message) => return message,
-                other => panic!("after round {}: {other:?}", self.checked),
-            }
-        }
-    }
-
-    /// Checks that a new order is accepted.
-    #[track_caller]
-    pub fn trade(&mut self) {
-        wait_until("an order that is not stale", || {
-            self.send_round();
-            self.check_rounds() == 0
-        });
-    }
-
-    /// Sends rounds without waiting for responses while `fault` runs, then checks them all and trades. Returns the number of
-    /// stale orders.
-    pub fn through(&mut self, fault: impl FnOnce()) -> u32 {
-        struct SetOnDrop<'a>(&'a AtomicBool);
-        impl Drop for SetOnDrop<'_> {
-            fn drop(&mut self) {
-                self.0.store(true, Ordering::Relaxed);
-            }
-        }
-        let is_over = AtomicBool::new(false);
-        self.send_round();
-        thread::scope(|scope| {
-            scope.spawn(|| {
-                while !is_over.load(Ordering::Relaxed) {
-                    self.send_round();
-                    thread::sleep(Duration::from_millis(3));
-                }
-            });
-            // Also if `fault` panics.
-            let _over = SetOnDrop(&is_over);
-            fault();
-        });
-        let stale = self.check_rounds();
-        self.trade();
-        stale
-    }
-
-    /// Waits for the end of the connection, which must bring nothing but a Debug packet. Returns its text.
-    fn debug_text(mut self) -> String {
-        match &self.raw.receive_until_closed()[..] {
-            [Packet::Debug(text)] => text.clone(),
-            other => panic!("expected one Debug packet: {other:?}"),
-        }
-    }
-}
-
-/// A gateway rejects logins while it has no leader, and after a stall.
-fn log_in(address: SocketAddr, login: &Login) -> Raw {
-    let mut accepted = None;
-    wait_until("a login", || {
-        let mut raw = Raw::connect(address);
-        raw.try_send(&login_packet(login));
-        accepted = matches!(raw.next_packet(), Packet::Accepted(_)).then_some(raw);
-        accepted.is_some()
-    });
-    accepted.expect("a connection")
-}
-
-fn cancel_on_disconnect(venue: &VenueDir, user: &str) {
-    let flag = "--cancel-on-disconnect=true";
-    admin::good(venue, &["define", "session", "--user", user, flag]);
-}
 
 /// A single node that keeps its address across restarts.
 fn single_node() -> Fixture {
@@ -188,25 +32,6 @@ fn start_gateway(venue: &VenueDir, name: &str, more: &str) -> (GatewayDir, Venue
     let gateway = GatewayDir::for_venue(&venue.path.join(name), venue, more).expect("its files");
     let process = gateway.start(binary()).expect("the gateway listens");
     (gateway, process)
-}
-
-/// A running cluster with a gateway. Its client has cancel-on-disconnect.
-pub fn cluster_with_client(
-    binary: &Path,
-    path: &Path,
-    nodes: usize,
-    plan: &VenueOptions,
-) -> (Cluster, GatewayDir, VenueProcess, Plain) {
-    let mut cluster = Cluster::create(binary, path, nodes, plan, CLUSTER).expect("nodes");
-    let gateway = GatewayDir::for_cluster(&path.join("gateway"), &cluster, LONG_GRACE);
-    let gateway = gateway.expect("its files");
-    let process = gateway.start(binary).expect("the gateway listens");
-    (0..nodes).for_each(|at| cluster.start(at).expect("a node listens"));
-    gateway.await_leader().expect("a leader");
-    let venue = &cluster.nodes[0].directory;
-    cancel_on_disconnect(venue, "T1");
-    let client = Plain::of_session(&gateway, venue, 1);
-    (cluster, gateway, process, client)
 }
 
 /// The gateway's configuration does not have the standby, so it must learn of it. Returns its index.
@@ -242,14 +67,14 @@ fn a_client_stays_connected_through_a_kill_a_freeze_a_transfer_and_a_site_switch
         wait_until("all voters", || gateway.counter(CounterId::GatewayNodesConnected) == NODES as u64);
     };
     client.through(|| {
-        let old = leader(&cluster);
+        let old = await_leader(&cluster);
         let new = resumed_after(&gateway, || cluster.kill(old).expect("an exit"));
         assert_ne!(new, old);
         cluster.start(old).expect("the node listens");
         await_all();
     });
     client.through(|| {
-        let old = leader(&cluster);
+        let old = await_leader(&cluster);
         let process = cluster.nodes[old].process.as_ref().expect("a process");
         let new = resumed_after(&gateway, || process.freeze().expect("a signal"));
         assert_ne!(new, old);
@@ -257,7 +82,7 @@ fn a_client_stays_connected_through_a_kill_a_freeze_a_transfer_and_a_site_switch
         await_all();
     });
     client.through(|| {
-        let venue = &cluster.nodes[leader(&cluster)].directory;
+        let venue = &cluster.nodes[await_leader(&cluster)].directory;
         resumed_after(&gateway, || {
             wait_until("a transfer", || {
                 let output = cluster_command(venue, &["transfer"]).output_in_time();
@@ -266,7 +91,7 @@ fn a_client_stays_connected_through_a_kill_a_freeze_a_transfer_and_a_site_switch
         });
     });
     client.through(|| {
-        let old = leader(&cluster);
+        let old = await_leader(&cluster);
         let at = add_standby(&mut cluster, &gateway, old);
         let mut operator = standby::operator(&cluster, old).expect("the admin socket");
         let switch = || drop(standby::switch(&mut operator, at as u64 + 1).expect("a switch"));
@@ -287,7 +112,7 @@ fn clients_stay_connected_through_rolls_and_leader_kills() {
     assert_eq!(busy.response(), (b'C', Some(busy.sent)));
     busy.order = gtc;
     for rolls_first in [true, false] {
-        let old = leader(&cluster);
+        let old = await_leader(&cluster);
         busy.through(|| {
             resumed_after(&gateway, || {
                 if rolls_first {
@@ -296,7 +121,7 @@ fn clients_stay_connected_through_rolls_and_leader_kills() {
                 } else {
                     process.freeze().expect("a signal");
                     cluster.kill(old).expect("an exit");
-                    roll(&cluster.nodes[leader(&cluster)].directory);
+                    roll(&cluster.nodes[await_leader(&cluster)].directory);
                     process.thaw().expect("a signal");
                 }
             });

@@ -1,13 +1,13 @@
 //! `lockstep feed` in front of real nodes.
 
-use crate::admin::good;
-use crate::cluster::Cluster;
-use crate::common::{Fixture, TIMEOUT, binary, plan, run, stop_cleanly, wait_until};
-use crate::continuous::{continuous, roll};
-use crate::drop_copy::leader;
-use crate::raw::{Raw, order};
-use crate::replace::{CLUSTER, NODES};
-use crate::venue::{VenueDir, VenueOptions};
+use crate::support::admin::good;
+use crate::support::calendar::{continuous, roll};
+use crate::support::cluster::{NODES, await_leader, start_cluster};
+use crate::support::fixture::{Fixture, stop_cleanly, with_feed};
+use crate::support::process::{binary, run};
+use crate::support::raw::{Raw, order};
+use crate::support::wait::{TIMEOUT, wait_until};
+use crate::venue::VenueDir;
 use lockstep_record::Side;
 use lockstep_runtime::signals;
 use lockstep_testkit::child::{Running, WithDeadline};
@@ -17,10 +17,6 @@ use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::process::Command;
 use tungstenite::{Message, WebSocket};
-
-fn with_feed() -> VenueOptions {
-    VenueOptions { feed: Some(String::new()), ..plan() }
-}
 
 /// The process, and one subscriber of AAPL's book and trades.
 struct Gateway {
@@ -113,20 +109,19 @@ fn is_ready(address: &str) -> bool {
 fn subscribers_notice_neither_the_death_of_their_upstream_leader_nor_a_roll() {
     let temporary = tempfile::tempdir().expect("temporary directory");
     let plan = continuous(with_feed());
-    let mut cluster = Cluster::create(binary(), temporary.path(), NODES, &plan, CLUSTER).expect("three nodes");
-    (0..NODES).for_each(|at| cluster.start(at).expect("a node listens"));
-    let first = leader(&cluster);
+    let mut cluster = start_cluster(temporary.path(), &plan);
+    let first = await_leader(&cluster);
     cluster.await_converged(TIMEOUT).expect("equal logs");
     // The other upstream node is down, so the gateway follows the leader.
     let spare = (first + 1) % NODES;
     cluster.stop(spare).expect("an exit");
     let mut gateway = Gateway::start(&[cluster.nodes[spare].feed, cluster.nodes[first].feed], &[]);
-    let node = &cluster.nodes[leader(&cluster)];
+    let node = &cluster.nodes[await_leader(&cluster)];
     gateway.trade(node.clients, &node.directory, 1);
 
     cluster.start(spare).expect("a node listens");
     cluster.kill(first).expect("an exit");
-    let second = leader(&cluster);
+    let second = await_leader(&cluster);
     let node = &cluster.nodes[second];
     gateway.trade(node.clients, &node.directory, 2);
     roll(&node.directory);

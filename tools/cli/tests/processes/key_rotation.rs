@@ -1,9 +1,11 @@
 //! Rotates the cluster key of real processes with the commands in docs/how-to/rotate-key.md.
 
 use crate::cluster::{Cluster, write_key};
-use crate::common::{TIMEOUT, binary, plan, wait_until};
 use crate::flow::Flow;
-use crate::replace::{CLUSTER, NODES, status};
+use crate::support::cluster::{CLUSTER, NODES, status};
+use crate::support::fixture::plan;
+use crate::support::process::binary;
+use crate::support::wait::{TIMEOUT, wait_until};
 use crate::venue::VenueDir;
 use lockstep_runtime::counters::CounterId;
 use lockstep_testkit::child::WithDeadline;

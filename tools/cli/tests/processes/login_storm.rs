@@ -4,8 +4,10 @@
 //! verification has its production cost and the timeout is three seconds. The test prints its
 //! measurements.
 
-use crate::common::{Fixture, TIMEOUT, from_environment, plan, stop_cleanly};
-use crate::raw::login_packet;
+use crate::support::fixture::{Fixture, plan, stop_cleanly};
+use crate::support::process::from_environment;
+use crate::support::raw::login_packet;
+use crate::support::wait::TIMEOUT;
 use crate::venue::{VenueDir, VenueOptions, VenueProcess};
 use lockstep_api::config::{HashCost, hash_password};
 use lockstep_runtime::counters::CounterId;

@@ -1,8 +1,9 @@
 //! Rejected and misplaced logins, and sessions that change connections: tables C, L and P8 to P11
 //! of docs/reference/wire-protocol.md.
 
-use crate::common::{Fixture, plan, stop_cleanly, wait_until};
-use crate::raw::{Packet, Raw, Witness, bid, login_packet};
+use crate::support::fixture::{Fixture, plan, stop_cleanly};
+use crate::support::raw::{Packet, Raw, Witness, bid, login_packet};
+use crate::support::wait::wait_until;
 use crate::venue::{VenueOptions, VenueProcess};
 use lockstep_runtime::counters::CounterId;
 use lockstep_wire::soup::{CLIENT_HEARTBEAT, Login};
@@ -96,7 +97,7 @@ fn orders_before_half_close_are_sequenced() {
     for user_ref in 1..=50 {
         let (number, payload) = again.receive();
         assert_eq!((number, payload[0]), (u64::from(user_ref) + 1, b'A'));
-        assert_eq!(crate::raw::user_ref_of(&payload), Some(user_ref));
+        assert_eq!(crate::support::raw::user_ref_of(&payload), Some(user_ref));
     }
     stop_cleanly(venue);
 }
@@ -123,7 +124,7 @@ fn session_and_stream_survive_connection_resets() {
         if payload[0] != b'A' {
             continue;
         }
-        let user_ref = crate::raw::user_ref_of(&payload).expect("a number");
+        let user_ref = crate::support::raw::user_ref_of(&payload).expect("a number");
         assert!(user_ref > last, "{user_ref} after {last}");
         last = user_ref;
         if user_ref == 21 {
@@ -185,7 +186,7 @@ fn closing_in(seconds: u64) -> String {
 /// close if start-up is slow, as on a busy host.
 fn closing_soon() -> (Fixture, VenueProcess) {
     for seconds in [12, 30, 90] {
-        let more = crate::common::LAYOUT.to_owned() + &closing_in(seconds);
+        let more = crate::support::fixture::LAYOUT.to_owned() + &closing_in(seconds);
         let close = Instant::now() + Duration::from_secs(seconds);
         // The clients are silent until the close.
         let network = "peer_timeout = \"1h\"".to_owned();

@@ -1,8 +1,10 @@
 //! Market buys from every client, on the venue that `lockstep init --preset continuous` writes.
 
-use crate::admin::good;
-use crate::common::{Fixture, shell, stop_cleanly, succeed, wait_until};
-use crate::fix_session::Translator;
+use crate::support::admin::good;
+use crate::support::fix::Translator;
+use crate::support::fixture::{Fixture, stop_cleanly};
+use crate::support::process::{shell, succeed};
+use crate::support::wait::wait_until;
 use lockstep_client::{Login, Traders};
 use lockstep_fix::testing::Client;
 use lockstep_testkit::child::WithDeadline;

@@ -4,8 +4,9 @@
 #[path = "../../../../net/client/examples/market_maker.rs"]
 mod example;
 
-use crate::admin::good;
-use crate::common::{Fixture, stop_cleanly, wait_until};
+use crate::support::admin::good;
+use crate::support::fixture::{Fixture, stop_cleanly};
+use crate::support::wait::wait_until;
 use lockstep_client::feed::{Book, Subscriber, Subscription};
 use lockstep_client::{Change, NewOrder, Price, Side, Traders};
 use lockstep_net::EpollDriver;

@@ -1,7 +1,8 @@
 //! A bit flips in the memory of a running venue: the page "A bit flips in memory" of docs/reference/recovery.md.
 
-use crate::common::{Fixture, LAYOUT, TIMEOUT, assert_exit, plan, stop_cleanly, wait_until};
-use crate::raw::{Raw, bid};
+use crate::support::fixture::{Fixture, LAYOUT, assert_exit, plan, stop_cleanly};
+use crate::support::raw::{Raw, bid};
+use crate::support::wait::{TIMEOUT, wait_until};
 use crate::venue::VenueOptions;
 use lockstep_runtime::counters::CounterId;
 use std::fs::{self, File, OpenOptions};

@@ -1,9 +1,10 @@
 //! The metrics file of real nodes: where it is, and that its values follow trading, roles and failures.
 
-use crate::common::{Fixture, assert_exit, binary, plan, run, stop_cleanly, succeed, wait_until};
-use crate::raw::{Raw, Witness, bid, cancel, order};
-use crate::replace::NODES;
-use crate::standbys::three_nodes;
+use crate::support::cluster::{NODES, three_nodes};
+use crate::support::fixture::{Fixture, assert_exit, plan, stop_cleanly};
+use crate::support::process::{binary, run, succeed};
+use crate::support::raw::{Raw, Witness, bid, cancel, order};
+use crate::support::wait::wait_until;
 use crate::venue::VenueDir;
 use lockstep_record::Side;
 use lockstep_runtime::counters::{CounterId as Id, CountersView, Sample};

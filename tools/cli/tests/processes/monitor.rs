@@ -1,162 +1,26 @@
 //! `lockstep monitor` beside real nodes.
 
 use crate::cluster::Cluster;
-use crate::common::{Fixture, TIMEOUT, binary, plan, run, stop_cleanly, wait_until};
-use crate::drop_copy::leader;
-use crate::raw::{Packet, Raw, bid, login_packet, order};
-use crate::replace::{CLUSTER, NODES};
-use crate::venue::{VenueDir, VenueOptions, VenueProcess};
+use crate::support::cluster::{CLUSTER, NODES};
+use crate::support::fixture::{Fixture, plan, stop_cleanly, with_feed};
+use crate::support::monitor::{Monitor, Response, await_message};
+use crate::support::process::{binary, run};
+use crate::support::raw::{Packet, Raw, bid, login_packet, order};
+use crate::support::wait::wait_until;
+use crate::venue::VenueProcess;
 use lockstep_api::admin::frame::FrameReader;
 use lockstep_record::Side;
 use lockstep_runtime::counters::CounterId;
-use lockstep_runtime::signals;
-use lockstep_testkit::child::{Running, WithDeadline};
 use lockstep_testkit::gateway::GatewayDir;
-use serde_json::{Value, json};
+use serde_json::Value;
 use std::io::{Read, Write};
-use std::net::TcpStream;
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 use std::time::Instant;
-use tungstenite::{Message, WebSocket};
-
-/// The headers that open a WebSocket.
-const UPGRADE: &str = "Connection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\n\
-    Sec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n";
-
-pub struct Monitor {
-    process: Running,
-    address: String,
-}
-
-struct Response {
-    status: u16,
-    head: String,
-    body: String,
-}
-
-impl Monitor {
-    pub fn beside(directory: &VenueDir) -> Self {
-        Self::start(&[("--config", &directory.config())])
-    }
-
-    fn start(flags: &[(&str, &Path)]) -> Self {
-        let mut command = Command::new(binary());
-        command.args(["monitor", "--listen", "127.0.0.1:0"]);
-        for (flag, path) in flags {
-            command.arg(flag).arg(path);
-        }
-        let mut process = command.start().expect("the binary runs");
-        let address = process.wait_for_line("listening on ").expect("an address");
-        Self { process, address }
-    }
-
-    fn connect(&self) -> TcpStream {
-        let stream = TcpStream::connect(&self.address).expect("a connection");
-        stream.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
-        stream
-    }
-
-    /// `line` is the method and the path. Each of `headers` ends with CRLF.
-    fn request(&self, line: &str, headers: &str) -> Response {
-        let (mut stream, mut text) = (self.connect(), String::new());
-        let request = format!("{line} HTTP/1.0\r\n{headers}\r\n");
-        stream.write_all(request.as_bytes()).expect("a request");
-        stream.read_to_string(&mut text).expect("a response");
-        let (head, body) = text.split_once("\r\n\r\n").expect("a header");
-        Response { status: head[9..12].parse().expect("a status"), head: head.to_owned(), body: body.to_owned() }
-    }
-
-    /// Tries to open the WebSocket. Returns the status and the connection.
-    fn upgrade(&self, headers: &str) -> (u16, TcpStream) {
-        let (mut stream, mut line) = (self.connect(), [0; 12]);
-        let request = format!("GET /feed/ HTTP/1.1\r\n{UPGRADE}{headers}\r\n");
-        stream.write_all(request.as_bytes()).expect("a request");
-        stream.read_exact(&mut line).expect("a response");
-        let status = String::from_utf8_lossy(&line[9..]).parse();
-        (status.expect("a status"), stream)
-    }
-
-    fn get(&self, path: &str) -> Response {
-        self.request(&format!("GET {path}"), "Host: localhost:1\r\n")
-    }
-
-    fn json(&self, path: &str) -> Value {
-        serde_json::from_str(&self.get(path).body).expect("JSON")
-    }
-
-    /// The samples of a scrape.
-    fn scrape(&self) -> Vec<String> {
-        let response = self.get("/metrics");
-        assert_eq!(response.status, 200);
-        let samples = response.body.lines().filter(|line| !line.starts_with('#'));
-        samples.map(str::to_owned).collect()
-    }
-
-    /// Waits until `/ready` names this state, then checks all three endpoints. Returns the samples.
-    #[track_caller]
-    fn expect(&self, state: &str, is_up: bool) -> Vec<String> {
-        wait_until(state, || self.get("/ready").body.trim() == state);
-        let (samples, is_ready) = (self.scrape_until(is_up), state == "running");
-        assert_eq!(self.get("/ready").status, if is_ready { 200 } else { 503 });
-        assert!(is_ready || self.get("/leader").status == 503);
-        samples
-    }
-
-    fn scrape_until(&self, is_up: bool) -> Vec<String> {
-        let (mut samples, up) = (Vec::new(), format!("lockstep_up {}", u8::from(is_up)));
-        wait_until(&up, || {
-            samples = self.scrape();
-            samples.contains(&up)
-        });
-        samples
-    }
-
-    pub fn await_state(&self, what: &str, is_done: impl Fn(&Value) -> bool) -> Value {
-        let mut state = Value::Null;
-        wait_until(what, || {
-            state = self.json("/api/state");
-            is_done(&state)
-        });
-        state
-    }
-
-    fn await_marker(&self, kinds: &[&str]) {
-        wait_until(kinds[0], || {
-            let history = self.json("/api/history");
-            let mut markers = history["markers"].as_array().expect("markers").iter();
-            markers.any(|marker| kinds.iter().any(|kind| marker["kind"] == *kind))
-        });
-    }
-
-    fn subscribe(&self) -> WebSocket<TcpStream> {
-        let (mut socket, _) = tungstenite::client("ws://localhost/feed/", self.connect()).expect("a WebSocket");
-        let request = json!({"type": "subscribe", "product_ids": ["AAPL-XXX"], "channels": ["matches"]});
-        socket.send(Message::text(request.to_string())).expect("a request");
-        await_message(&mut socket, "subscriptions");
-        socket
-    }
-
-    pub fn stop(mut self) {
-        signals::terminate(self.process.id()).expect("a signal");
-        let output = self.process.finish().expect("an exit");
-        assert!(output.status.success(), "{output:?}");
-    }
-}
-
-fn await_message(socket: &mut WebSocket<TcpStream>, kind: &str) {
-    let wanted = format!("\"type\":\"{kind}\"");
-    while !socket.read().expect("a message").to_string().contains(&wanted) {}
-}
-
-fn with_feed() -> VenueOptions {
-    VenueOptions { feed: Some(String::new()), ..plan() }
-}
 
 #[test]
 fn monitor_follows_a_node_that_is_absent_frozen_killed_and_restarted() {
@@ -267,7 +131,7 @@ fn leader_check_follows_a_failover() {
     let await_leader = |cluster: &Cluster| {
         let mut at = 0;
         wait_until("only the leader passes", || {
-            at = leader(cluster);
+            at = await_leader(cluster);
             (0..NODES).filter(|it| monitors[*it].get("/leader").status == 200).eq([at])
         });
         at

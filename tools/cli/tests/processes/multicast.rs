@@ -1,6 +1,8 @@
 //! Multicast through the kernel, inside the test's own network namespaces.
 
-use crate::common::{Fixture, assert_exit, plan, run, stop_cleanly, wait_until};
+use crate::support::fixture::{Fixture, assert_exit, plan, stop_cleanly};
+use crate::support::process::run;
+use crate::support::wait::wait_until;
 use crate::venue::VenueOptions;
 use lockstep_client::feed::{Book, MulticastSockets, Start, Status, Subscriber, Subscription};
 use lockstep_net::{DatagramSocket, Endpoint};
@@ -94,7 +96,7 @@ fn the_rust_subscriber_joins_late_by_snapshot_and_by_retransmission() {
         (wire.as_client(|| wait_until(&format!("{status:?}"), &mut poll))).expect("the namespace");
     };
     reach(Status::InSync);
-    crate::admin::good(&fixture.directory, &["--yes", "close-day"]);
+    crate::support::admin::good(&fixture.directory, &["--yes", "close-day"]);
     reach(Status::Ended);
     stop_cleanly(venue);
 

@@ -1,9 +1,10 @@
 //! Operator commands for the instruments, sessions and auctions of a running venue, and the
 //! corresponding views.
 
-use crate::admin::{admin, apply, bad, good, json, socket};
-use crate::common::{Fixture, plan, run, stop_cleanly};
-use crate::raw::{Raw, bid, order};
+use crate::support::admin::{admin, apply, bad, good, json};
+use crate::support::fixture::{Fixture, plan, stop_cleanly};
+use crate::support::process::run;
+use crate::support::raw::{Raw, bid, order};
 use crate::venue::{VenueDir, VenueOptions};
 use lockstep_api::admin::client::AdminClient;
 use lockstep_api::admin::protocol::{BookView, Command, ShowBook};
@@ -261,7 +262,7 @@ fn show_book_paginates_to_last_level() {
     assert_eq!((&asks[0]["orders"], &asks[0]["quantity"]), (&Value::Null, &"60000".into()));
     assert_eq!((&asks[1]["orders"], &asks[1]["quantity"]), (&1.into(), &"100".into()));
     assert!(good(directory, &["show", "book", "AAPL"]).contains("many"));
-    let mut operator = AdminClient::connect(&socket(directory)).expect("a socket");
+    let mut operator = AdminClient::connect(&directory.admin_socket()).expect("a socket");
     let mut ask = |bids_below: Option<u64>, asks_above: Option<u64>| -> BookView {
         let real = |units| Decimal::price(units, Scale::DEFAULT);
         let show = ShowBook {

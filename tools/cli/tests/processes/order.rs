@@ -1,8 +1,9 @@
 //! `lockstep order` on the venue that `lockstep init --preset continuous` writes.
 
 use crate::cluster::free_addresses;
-use crate::common::{shell, small_sizes, succeed};
-use crate::tutorial::{free_port, run_as_written};
+use crate::support::fixture::small_sizes;
+use crate::support::guides::{free_port, run_as_written};
+use crate::support::process::{shell, succeed};
 use parquet::file::reader::{FileReader, SerializedFileReader};
 use parquet::record::Field;
 use std::fs::File;

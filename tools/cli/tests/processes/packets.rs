@@ -1,8 +1,9 @@
 //! Invalid input, tables P and M of docs/reference/wire-protocol.md: the response is the one in the table,
 //! the connection is closed, and all other clients are still served.
 
-use crate::common::{Fixture, plan, stop_cleanly, wait_until};
-use crate::raw::{Packet, Raw, Witness, bid, login_packet, packet, typed};
+use crate::support::fixture::{Fixture, plan, stop_cleanly};
+use crate::support::raw::{Packet, Raw, Witness, bid, login_packet, packet, typed};
+use crate::support::wait::wait_until;
 use lockstep_runtime::counters::CounterId;
 use lockstep_testkit::random::Random;
 

@@ -1,14 +1,17 @@
 //! A record whose application aborts the process, on a single node and in a cluster.
 
-use crate::admin::{good, json};
 use crate::cluster::Cluster;
-use crate::common::{Fixture, TIMEOUT, assert_exit, binary, plan, run, run_page, stop_cleanly, wait_until};
-use crate::raw::{Raw, Witness, bid};
+use crate::support::admin::{good, json};
+use crate::support::cluster::CLUSTER;
+use crate::support::fixture::{Fixture, assert_exit, plan, stop_cleanly};
+use crate::support::guides::run_page;
+use crate::support::process::{binary, run};
+use crate::support::raw::{Raw, Witness, bid};
+use crate::support::wait::{TIMEOUT, wait_for, wait_until};
 use crate::venue::{Ended, VenueDir, VenueProcess};
 use serde_json::Value;
 
 const PAGE: &str = "A record stops every node";
-const CLUSTER: &str = "heartbeat = \"50ms\"\nelection_timeout = \"1s\"";
 
 /// Only debug builds have such records.
 fn poison(user_ref: u32) -> Vec<u8> {
@@ -139,12 +142,7 @@ fn cluster_skips_poison_record() {
     };
     // The restarts may still cause an election, so a second query could find no leader.
     let await_leader = |cluster: &Cluster, must_serve: bool| {
-        let mut found = None;
-        wait_until("a leader", || {
-            found = leader(cluster).filter(|&at| !must_serve || serves(cluster, at));
-            found.is_some()
-        });
-        found.expect("a leader")
+        wait_for("a leader", || leader(cluster).filter(|&at| !must_serve || serves(cluster, at)))
     };
     let first = await_leader(&cluster, true);
     let directory = cluster.nodes[first].directory.clone();

@@ -1,12 +1,13 @@
 //! Cluster commands poll the leader until their change is complete. Whatever happens between two requests, they cause one change.
 
-use crate::common::{TIMEOUT, binary, succeed, wait_until};
-use crate::replace::{NODES, cluster_command, status};
-use crate::standbys::three_nodes;
+use crate::support::admin::read_frame;
+use crate::support::cluster::{NODES, cluster_command, status, three_nodes};
+use crate::support::process::{binary, succeed};
+use crate::support::wait::{wait_for, wait_until};
 use crate::venue::VenueDir;
 use lockstep_api::admin::protocol::ClusterPolicy;
 use lockstep_testkit::child::WithDeadline;
-use std::io::{self, Read, Write};
+use std::io::Write;
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::process::{Command, Output};
 
@@ -20,12 +21,7 @@ fn run_stepped(leader: &VenueDir, arguments: &[&str], mut between: impl FnMut())
     command.arg("cluster").args(arguments);
     command.args(["--timeout", "600s", "--socket"]).arg(&path);
     let mut running = command.start().expect("the binary runs");
-    let mut accepted = None;
-    wait_until("the command to connect", || {
-        accepted = listener.accept().ok();
-        accepted.is_some()
-    });
-    let (mut client, _) = accepted.expect("a connection");
+    let (mut client, _) = wait_for("the command to connect", || listener.accept().ok());
     wait_until("the command to end", || {
         let Ok(request) = read_frame(&mut client) else {
             return true;
@@ -38,15 +34,6 @@ fn run_stepped(leader: &VenueDir, arguments: &[&str], mut between: impl FnMut())
         false
     });
     running.finish().expect("an exit")
-}
-
-fn read_frame(stream: &mut UnixStream) -> io::Result<Vec<u8>> {
-    stream.set_read_timeout(Some(TIMEOUT))?;
-    let mut length = [0; 4];
-    stream.read_exact(&mut length)?;
-    let mut content = vec![0; u32::from_le_bytes(length) as usize];
-    stream.read_exact(&mut content)?;
-    Ok([&length[..], &content].concat())
 }
 
 /// The ids of all nodes, once the changes that were requested so far are committed.

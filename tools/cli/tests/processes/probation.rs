@@ -2,13 +2,14 @@
 //!
 //! Regression: a release that misread prices passed on all three nodes, because it first led when no old node was left.
 
-use crate::admin::json;
 use crate::cluster::Cluster;
-use crate::common::{TIMEOUT, binary, plan, succeed, wait_until};
-use crate::drop_copy::leader;
 use crate::flow::Flow;
-use crate::replace::{CLUSTER, NODES, status};
-use crate::restart::{Binaries, executable, node_process};
+use crate::support::admin::json;
+use crate::support::cluster::{CLUSTER, NODES, await_leader, status};
+use crate::support::fixture::plan;
+use crate::support::process::{binary, succeed};
+use crate::support::restart::{Binaries, executable, node_process};
+use crate::support::wait::{TIMEOUT, wait_until};
 use crate::venue::VenueProcess;
 use lockstep_runtime::counters::CounterId;
 use lockstep_runtime::signals;
@@ -46,7 +47,7 @@ impl Venue {
         let mut flow = Flow::new(&cluster.nodes[0].directory, 7).expect("clients");
         flow.find_leader(&[gateway.address], TIMEOUT).expect("logins");
         flow.take_responses();
-        let first = leader(&cluster);
+        let first = await_leader(&cluster);
         let order = [0, 1, 2].map(|step| (first + step) % NODES);
         let mut this =
             Self { cluster, gateway, _gateway: process, flow, order, binaries: Binaries::new(), _temporary: temporary };
@@ -157,7 +158,7 @@ fn the_next_upgrade_waits_for_the_verdict_and_the_leader_changes_once() {
     assert!(orders.as_u64() > Some(0), "{orders}");
     let verdict = format!("the verdict rests on {orders} orders");
     assert!(waited.contains("waiting") && waited.contains(&verdict) && last.contains(&verdict), "{waited}{last}");
-    assert_eq!((leader(&venue.cluster), status(&venue.cluster.nodes[first].directory).term), (first, term));
+    assert_eq!((await_leader(&venue.cluster), status(&venue.cluster.nodes[first].directory).term), (first, term));
     assert!(venue.cluster.nodes.iter().all(|node| executable(&node.directory) == Path::new(&new)));
     assert_eq!(venue.gateway.counter(CounterId::GatewayDropped), 0);
 }
@@ -166,7 +167,7 @@ fn the_next_upgrade_waits_for_the_verdict_and_the_leader_changes_once() {
 fn rejects_that_were_going_on_and_the_loss_of_the_old_leader_cause_no_rollback() {
     let mut venue = Venue::start();
     let [previous, first, _] = venue.order;
-    crate::admin::good(&venue.cluster.nodes[previous].directory, &["disable", "--venue", "--yes"]);
+    crate::support::admin::good(&venue.cluster.nodes[previous].directory, &["disable", "--venue", "--yes"]);
     let command = venue.upgrade(first, &venue.binaries.next_release(), "3s");
     venue.await_takeover();
     venue.cluster.kill(previous).expect("an exit");
@@ -180,12 +181,12 @@ fn an_idle_venue_passes_and_admin_restart_does_not_lead() {
     let mut venue = Venue::start();
     let ([previous, first, second], new) = (venue.order, venue.binaries.next_release());
     venue.flow.log_out(TIMEOUT).expect("logout");
-    crate::admin::good(&venue.cluster.nodes[second].directory, &["restart", &new, "--probation", "0s"]);
-    assert_eq!(leader(&venue.cluster), previous);
+    crate::support::admin::good(&venue.cluster.nodes[second].directory, &["restart", &new, "--probation", "0s"]);
+    assert_eq!(await_leader(&venue.cluster), previous);
     let mut command = Command::new(&new);
     command.args("upgrade --duration 0s --probation 0s --leader-probation 1s --allow-idle --json --config".split(' '));
     let outcome = succeed(command.arg(venue.cluster.nodes[first].directory.config()));
     let outcome: Value = serde_json::from_str(&outcome).expect("JSON");
     assert_eq!(outcome["probation"]["leader"]["orders"], 0, "{outcome}");
-    assert_eq!(leader(&venue.cluster), first);
+    assert_eq!(await_leader(&venue.cluster), first);
 }

@@ -1,11 +1,12 @@
 //! Upgrades a trading cluster to another build and back. `cargo xtask nightly upgrade` builds the other binaries.
 
-use crate::common::{TIMEOUT, binary, plan, succeed, wait_until};
-use crate::drop_copy::leader;
-use crate::gateway::cluster_with_client;
-use crate::handover::rig::EndGateways;
-use crate::replace::{NODES, cluster_command};
-use crate::restart::{Binaries, Trading, executable};
+use crate::support::cluster::{NODES, await_leader, cluster_command};
+use crate::support::fixture::plan;
+use crate::support::gateway::cluster_with_client;
+use crate::support::handover::EndGateways;
+use crate::support::process::{binary, succeed};
+use crate::support::restart::{Binaries, Trading, executable};
+use crate::support::wait::{TIMEOUT, wait_until};
 use crate::venue::{VenueDir, VenueOptions};
 use lockstep_journal::directory::read_meta;
 use lockstep_journal::snapshot::{self, SnapshotFile};
@@ -136,7 +137,7 @@ fn a_release_is_upgraded_downgraded_and_gets_a_rule_and_funds_behind_a_gateway_w
         while !pending.is_empty() {
             // The order is decided anew for each attempt, because an unplanned election can refuse one.
             wait_until(command, || {
-                let leader = leader(&cluster);
+                let leader = await_leader(&cluster);
                 pending.sort_by_key(|at| *at != leader);
                 let node = &cluster.nodes[pending[pending.len() - 1]].directory;
                 let mut result = Ok(String::new());

@@ -1,10 +1,12 @@
 //! Nodes repair damaged and missing files without an operator.
 
 use crate::cluster::Cluster;
-use crate::common::{Fixture, LAYOUT, TIMEOUT, binary, plan, segments, stop_cleanly, succeed, wait_until};
-use crate::raw::{Raw, bid};
-use crate::replace::{CLUSTER, NODES, await_leader, cluster_command, status};
-use crate::snapshots::{fill, take};
+use crate::support::cluster::{NODES, await_leader, cluster_command, start_cluster, status};
+use crate::support::fixture::{Fixture, LAYOUT, plan, segments, stop_cleanly};
+use crate::support::process::{binary, succeed};
+use crate::support::raw::{Raw, bid};
+use crate::support::snapshots::{fill, take};
+use crate::support::wait::{TIMEOUT, wait_until};
 use crate::venue::{VenueDir, VenueOptions, VenueProcess};
 use lockstep_runtime::counters::CounterId;
 use lockstep_testkit::child::WithDeadline;
@@ -37,9 +39,7 @@ fn scrubbing(more: &str) -> VenueOptions {
 }
 
 fn traded(path: &Path) -> Cluster {
-    let cluster = Cluster::create(binary(), path, NODES, &scrubbing(""), CLUSTER);
-    let mut cluster = cluster.expect("three nodes");
-    (0..NODES).for_each(|at| cluster.start(at).expect("a node listens"));
+    let cluster = start_cluster(path, &scrubbing(""));
     let node = &cluster.nodes[await_leader(&cluster)];
     trade(node.clients, &node.directory);
     cluster.await_converged(TIMEOUT).expect("equal states");
@@ -272,8 +272,7 @@ fn the_remedy_for_deleted_last_segments_works() {
 #[test]
 fn a_promotion_beside_a_waiting_peer_is_refused_before_the_command_ends() {
     let temporary = tempfile::tempdir().expect("temporary directory");
-    let mut cluster = Cluster::create(binary(), temporary.path(), NODES, &scrubbing(""), CLUSTER).expect("three nodes");
-    (0..NODES).for_each(|at| cluster.start(at).expect("a node listens"));
+    let mut cluster = start_cluster(temporary.path(), &scrubbing(""));
     let damaged = await_leader(&cluster);
     let (stale, intact) = ((damaged + 1) % NODES, (damaged + 2) % NODES);
     cluster.await_converged(TIMEOUT).expect("equal states");
@@ -308,11 +307,11 @@ fn assert_reports_repair(directory: &VenueDir) {
         assert_eq!((output.status.code(), &shown["state"]), (Some(1), &"repairing".into()));
         shown["reason"].as_str().expect("a reason").contains("0000000000000001.segment")
     });
-    let admin = |arguments: &[&str]| crate::admin::admin(directory, arguments);
+    let admin = |arguments: &[&str]| crate::support::admin::admin(directory, arguments);
     for (output, code) in [(status(&["status"]), 1), (admin(&["status"]), 1), (admin(&["show", "day"]), 24)] {
         let message = String::from_utf8_lossy(&output.stderr);
         assert!(output.status.code() == Some(code) && message.contains("Start all nodes"), "{output:?}");
     }
-    let doctor = crate::common::run(&["doctor", "--config", directory.config().to_str().expect("UTF-8")]);
+    let doctor = crate::support::process::run(&["doctor", "--config", directory.config().to_str().expect("UTF-8")]);
     assert!(String::from_utf8_lossy(&doctor.stdout).contains("is repairing its journal"), "{doctor:?}");
 }

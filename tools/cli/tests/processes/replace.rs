@@ -1,23 +1,23 @@
 //! `lockstep cluster replace` with real processes: a node loses its disk and is replaced under
 //! load.
 
-use crate::admin::good;
-use crate::cluster::{Cluster, ClusterNode};
-use crate::common::{TIMEOUT, assert_succeeds, binary, plan, segments, wait_until};
+use crate::cluster::Cluster;
 use crate::flow::Flow;
-use crate::raw::{Raw, bid};
-use crate::snapshots::{fill_a_segment, small_segments, take_on_all};
+use crate::support::admin::good;
+use crate::support::cluster::{CLUSTER, NODES, await_leader, cluster_command, start_cluster, status};
+use crate::support::fixture::{plan, segments};
+use crate::support::process::{assert_succeeds, binary};
+use crate::support::raw::{Raw, bid};
+use crate::support::snapshots::{fill_a_segment, small_segments, take_on_all};
+use crate::support::wait::{TIMEOUT, wait_until};
 use crate::venue::VenueDir;
-use lockstep_api::admin::protocol::ClusterView;
 use lockstep_runtime::counters::CounterId;
 use lockstep_testkit::child::WithDeadline;
 use std::process::Command;
 use std::time::Duration;
 
-pub const NODES: usize = 3;
 /// The test machine has two cores for three nodes and their clients.
 const RATE_PER_S: u64 = 1_000;
-pub const CLUSTER: &str = "heartbeat = \"50ms\"\nelection_timeout = \"1s\"";
 
 /// Clients trade for a moment.
 fn trade(flow: &mut Flow) {
@@ -30,9 +30,7 @@ fn trade(flow: &mut Flow) {
 #[test]
 fn replacement_under_load_restores_fault_tolerance() {
     let temporary = tempfile::tempdir().expect("temporary directory");
-    let cluster = Cluster::create(binary(), temporary.path(), NODES, &plan(), CLUSTER);
-    let mut cluster = cluster.expect("three nodes");
-    (0..NODES).for_each(|at| cluster.start(at).expect("a node listens"));
+    let mut cluster = start_cluster(temporary.path(), &plan());
     let mut flow = Flow::new(&cluster.nodes[0].directory, 7).expect("clients");
     let find_leader = |flow: &mut Flow, cluster: &Cluster| {
         let address = flow.find_leader(&cluster.addresses(), TIMEOUT).expect("a leader");
@@ -74,30 +72,6 @@ fn replacement_under_load_restores_fault_tolerance() {
     cluster.await_converged(TIMEOUT).expect("equal states");
 }
 
-pub fn cluster_command(directory: &VenueDir, arguments: &[&str]) -> Command {
-    let mut command = Command::new(binary());
-    command.arg("cluster").args(arguments);
-    command.arg("--config").arg(directory.config());
-    command
-}
-
-pub fn status(directory: &VenueDir) -> ClusterView {
-    let output = cluster_command(directory, &["status", "--json"]).output_in_time();
-    let output = output.expect("the binary runs");
-    serde_json::from_slice(&output.stdout).expect("the status")
-}
-
-/// Waits until a node accepts logins, and returns its index. An elected leader refuses them until it has taken over.
-pub fn await_leader(cluster: &Cluster) -> usize {
-    let serves = |node: &ClusterNode| node.process.is_some() && status(&node.directory).serving;
-    let mut leader = None;
-    wait_until("a leader that serves", || {
-        leader = cluster.nodes.iter().position(serves);
-        leader.is_some()
-    });
-    leader.expect("a leader")
-}
-
 /// Regression: a venue had traded for years when a node lost its disk. Its replacement received and
 /// applied every batch of those years before it could vote. The same happened to one of two new
 /// nodes that shared a configuration: only the one with the highest id used a snapshot.
@@ -105,9 +79,7 @@ pub fn await_leader(cluster: &Cluster) -> usize {
 fn new_node_syncs_from_snapshot_before_current_day() {
     let temporary = tempfile::tempdir().expect("temporary directory");
     let plan = small_segments();
-    let cluster = Cluster::create(binary(), temporary.path(), NODES, &plan, CLUSTER);
-    let mut cluster = cluster.expect("three nodes");
-    (0..NODES).for_each(|at| cluster.start(at).expect("a node listens"));
+    let mut cluster = start_cluster(temporary.path(), &plan);
     let leader = await_leader(&cluster);
     let (directory, address) = {
         let node = &cluster.nodes[leader];

@@ -1,12 +1,14 @@
 //! Bypassed clients of a killed venue. The tests need root and are skipped otherwise.
 
-use crate::bypass::{bypass_plan, wire};
-use crate::bypass_preflight::{FOR_FALLBACK, LAYOUT, assert_capabilities};
 use crate::cluster::Cluster;
-use crate::common::{Fixture, TIMEOUT, binary, plan, stop_cleanly, wait_until};
 use crate::flow::Flow;
-use crate::raw::{Raw, bid};
-use crate::replace::{self, CLUSTER, NODES};
+use crate::support::bypass::{bypass_plan, wire};
+use crate::support::capabilities::{FOR_FALLBACK, LAYOUT, assert_capabilities};
+use crate::support::cluster::{CLUSTER, NODES};
+use crate::support::fixture::{Fixture, plan, stop_cleanly};
+use crate::support::process::binary;
+use crate::support::raw::{Raw, bid};
+use crate::support::wait::{TIMEOUT, wait_for, wait_until};
 use crate::venue::{VenueDir, VenueOptions, VenueProcess};
 use lockstep_api::admin::client::AdminClient;
 use lockstep_api::admin::protocol::{BypassStatus, Command};
@@ -44,12 +46,9 @@ fn status(process: u32, field: &str) -> Option<String> {
 }
 
 fn watcher_of(venue: &VenueProcess) -> u32 {
-    let mut found = None;
-    wait_until("the reset watcher runs", || {
-        found = children_of(venue.id()).find(|&child| status(child, "Name:").as_deref() == Some("reset-watcher"));
-        found.is_some()
-    });
-    found.expect("it was found")
+    wait_for("the reset watcher runs", || {
+        children_of(venue.id()).find(|&child| status(child, "Name:").as_deref() == Some("reset-watcher"))
+    })
 }
 
 fn wait_for_exit(process: u32) {
@@ -103,9 +102,9 @@ fn a_quiet_bypassed_client_of_a_killed_leader_is_reset() {
         wait_until("node 1 is the leader", || {
             for node in &cluster.nodes[1..] {
                 // A follower refuses this.
-                let _ = replace::cluster_command(&node.directory, &["transfer", "1"]).output_in_time();
+                let _ = crate::support::cluster::cluster_command(&node.directory, &["transfer", "1"]).output_in_time();
             }
-            replace::status(&cluster.nodes[0].directory).leader == Some(1)
+            crate::support::cluster::status(&cluster.nodes[0].directory).leader == Some(1)
         });
         let leader = &mut cluster.nodes[0];
         let venue = leader.process.take().expect("a running process");

@@ -1,7 +1,9 @@
 //! Resources used while a venue serves: no thread allocates memory for an order, and memory does not grow.
 
-use crate::common::{Fixture, TIMEOUT, TWO_THREADS, from_environment, plan, segments, stop_cleanly, wait_until};
 use crate::flow::Flow;
+use crate::support::fixture::{Fixture, TWO_THREADS, plan, segments, stop_cleanly};
+use crate::support::process::from_environment;
+use crate::support::wait::{TIMEOUT, wait_until};
 use crate::venue::VenueOptions;
 use lockstep_runtime::counters::CounterId;
 use std::time::{Duration, Instant};
@@ -39,7 +41,7 @@ fn no_thread_of_serve_allocates_per_order() {
     let seconds = begun.elapsed().as_secs();
     assert!(allocations <= (records / 200).max(10 * seconds), "{allocations} over {records} records in {seconds} s");
     // Shows that the counter works: verifying a password allocates.
-    drop(crate::raw::Raw::logged_in(venue.address, &fixture.directory, 1, 0));
+    drop(crate::support::raw::Raw::logged_in(venue.address, &fixture.directory, 1, 0));
     fixture.wait_for_process_counters();
     assert!(fixture.counter(CounterId::Allocations) > before);
     stop_cleanly(venue);

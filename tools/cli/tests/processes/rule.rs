@@ -1,7 +1,8 @@
 //! Runs docs/how-to/rules.md as it is written, and checks each rule with orders.
 
-use crate::common::{Fixture, plan, run_page, shell, stop_cleanly, succeed};
-use crate::tutorial::blocks;
+use crate::support::fixture::{Fixture, plan, stop_cleanly};
+use crate::support::guides::{blocks, run_page};
+use crate::support::process::{shell, succeed};
 use lockstep_testkit::child::WithDeadline;
 use serde_json::{Value, json};
 use std::path::Path;

@@ -3,10 +3,14 @@
 //! are the defaults.
 
 use crate::cluster::free_addresses;
-use crate::common::{Page, TIMEOUT, assert_succeeds, shell, small_sizes, succeed, wait_until};
-use crate::gateway::Plain;
-use crate::raw::{Packet, Raw, bid, login_packet, packet};
-use crate::restart::Binaries;
+use crate::support::cluster::join_command;
+use crate::support::fixture::small_sizes;
+use crate::support::gateway::Plain;
+use crate::support::guides::Page;
+use crate::support::process::{assert_succeeds, shell, succeed};
+use crate::support::raw::{Packet, Raw, bid, login_packet, packet};
+use crate::support::restart::Binaries;
+use crate::support::wait::{TIMEOUT, wait_for, wait_until};
 use lockstep_api::admin::protocol::ClusterView;
 use lockstep_testkit::child::{Running, WithDeadline};
 use lockstep_testkit_base::sized;
@@ -18,13 +22,6 @@ use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use tempfile::TempDir;
-
-/// Returns the `lockstep join` command for `node`, once `adding` has printed it.
-#[track_caller]
-pub fn join_command(adding: &mut Running, node: u64) -> String {
-    let prefix = format!("lockstep join {node} ");
-    prefix.clone() + &adding.wait_for_line(&prefix).expect("the command")
-}
 
 /// Machines are named by their directories.
 struct Machines {
@@ -441,12 +438,8 @@ fn the_gateways_of_the_guide_survive_the_loss_of_the_leader() {
     let login = Login::new("BETA01", &machines.beta_password, 0).expect("a login");
     let mut client = Plain::new(first, &login);
     client.through(|| {
-        let mut leader = None;
-        wait_until("a leader", || {
-            leader = machines.status("node-1").leader;
-            leader.is_some()
-        });
-        machines.kill(BOOTSTRAPPED[leader.expect("a leader") as usize - 1]);
+        let leader = wait_for("a leader", || machines.status("node-1").leader);
+        machines.kill(BOOTSTRAPPED[leader as usize - 1]);
     });
     client.move_to(second, &login);
     client.trade();

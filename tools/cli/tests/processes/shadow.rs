@@ -1,11 +1,13 @@
 //! `lockstep shadow` and `lockstep upgrade` beside running nodes. `setup.rs` runs the guide, and `releases.rs` a real release.
 
-use crate::admin::{admin, good};
-use crate::common::{Fixture, binary, plan, stop_cleanly, succeed, wait_until};
-use crate::continuous::{continuous, roll};
-use crate::raw::{Raw, bid, cancel};
-use crate::replace::cluster_command;
-use crate::restart::{Binaries, Trading, executable, node_process};
+use crate::support::admin::{admin, good};
+use crate::support::calendar::{continuous, roll};
+use crate::support::cluster::cluster_command;
+use crate::support::fixture::{Fixture, plan, stop_cleanly};
+use crate::support::process::{binary, succeed};
+use crate::support::raw::{Raw, bid, cancel};
+use crate::support::restart::{Binaries, Trading, executable, node_process};
+use crate::support::wait::wait_until;
 use crate::venue::{VenueDir, VenueOptions, VenueProcess};
 use lockstep_journal::BootId;
 use lockstep_journal::storage::DirectStorage;

@@ -1,16 +1,17 @@
 //! Two sites, with real processes. Runs the runbooks of docs/how-to exactly as written.
 
-use crate::admin;
 use crate::cluster::Cluster;
-use crate::common::{Page, TIMEOUT, assert_exit, assert_succeeds, binary, plan, shell, succeed, wait_until};
 use crate::flow::Flow;
-use crate::replace::{CLUSTER, NODES, cluster_command, status};
-use crate::setup::join_command;
+use crate::support::admin;
+use crate::support::cluster::{NODES, cluster_command, join_command, loss, start_cluster, status};
+use crate::support::fixture::{assert_exit, plan};
+use crate::support::guides::Page;
+use crate::support::process::{assert_succeeds, binary, shell, succeed};
+use crate::support::wait::{TIMEOUT, wait_until};
 use crate::venue::{VenueDir, VenueProcess};
 use lockstep_testkit::child::WithDeadline;
 use serde_json::Value;
 use std::fs;
-use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 use tempfile::TempDir;
@@ -18,12 +19,6 @@ use tempfile::TempDir;
 /// The index of node 4, which is at site B.
 const STANDBY: usize = 3;
 const RATE_PER_S: u64 = 1_000;
-
-pub fn loss(old: &Path) -> Command {
-    let mut command = Command::new(binary());
-    command.args(["cluster", "loss"]).arg(old);
-    command
-}
 
 /// Runs a command that must fail. Returns its standard error.
 #[track_caller]
@@ -58,9 +53,7 @@ struct Sites {
 impl Sites {
     fn new() -> Self {
         let temporary = tempfile::tempdir().expect("temporary directory");
-        let cluster = Cluster::create(binary(), temporary.path(), NODES, &plan(), CLUSTER);
-        let mut cluster = cluster.expect("three nodes");
-        (0..NODES).for_each(|at| cluster.start(at).expect("a node listens"));
+        let cluster = start_cluster(temporary.path(), &plan());
         let flow = Flow::new(&cluster.nodes[0].directory, 7).expect("clients");
         let mut sites = Self { _temporary: temporary, cluster, flow, leader: 0 };
         sites.find_leader();

@@ -1,8 +1,8 @@
 //! A client that does not read (row C7 of docs/reference/wire-protocol.md): other clients are served, memory
 //! stays bounded, and the client's stream is complete when it reads again.
 
-use crate::common::{Fixture, plan, stop_cleanly};
-use crate::raw::{Raw, Witness, bid, cancel, packet, user_ref_of};
+use crate::support::fixture::{Fixture, plan, stop_cleanly};
+use crate::support::raw::{Raw, Witness, bid, cancel, packet, user_ref_of};
 use crate::venue::VenueOptions;
 use lockstep_runtime::counters::CounterId;
 

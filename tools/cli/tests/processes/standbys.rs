@@ -1,47 +1,14 @@
 //! Two standbys that are both promoted, with real processes.
 
-use crate::admin::good;
 use crate::cluster::Cluster;
-use crate::common::{TIMEOUT, assert_exit, assert_succeeds, binary, plan, succeed, wait_until};
-use crate::raw::{Raw, bid};
-use crate::replace::{CLUSTER, NODES, await_leader, cluster_command, status};
-use crate::site::loss;
+use crate::support::admin::good;
+use crate::support::cluster::{NODES, add_standby, cluster_command, loss, promote, status, three_nodes};
+use crate::support::fixture::assert_exit;
+use crate::support::process::succeed;
+use crate::support::raw::{Raw, bid};
+use crate::support::wait::{TIMEOUT, wait_until};
 use lockstep_api::admin::protocol::ClusterPolicy;
 use lockstep_testkit::child::WithDeadline;
-use std::path::Path;
-
-pub fn three_nodes(path: &Path) -> (Cluster, usize) {
-    let cluster = Cluster::create(binary(), path, NODES, &plan(), CLUSTER);
-    let mut cluster = cluster.expect("three nodes");
-    (0..NODES).for_each(|at| cluster.start(at).expect("a node listens"));
-    let leader = await_leader(&cluster);
-    (cluster, leader)
-}
-
-/// Force-promotes the node at index `at`, and resumes trading.
-pub fn promote(cluster: &Cluster, at: usize) {
-    let directory = &cluster.nodes[at].directory;
-    let arguments = ["promote", "--force", "--yes", "--fenced-by", "it burned", "--accept-loss", "unknown"];
-    wait_until("its promotion", || {
-        let promoted = cluster_command(directory, &arguments).arg("--enable-venue").output_in_time();
-        promoted.expect("the binary runs").status.success()
-    });
-}
-
-pub fn add_standby(cluster: &mut Cluster, leader: usize, number: usize) -> usize {
-    let leading = cluster.nodes[leader].directory.clone();
-    let arguments = ["add", "--standby", &number.to_string()];
-    let adding = cluster_command(&leading, &arguments).start();
-    let adding = adding.expect("the binary runs");
-    wait_until("the standby is added", || {
-        let members = status(&leading).members;
-        members.iter().any(|member| member.node == number as u64)
-    });
-    let at = cluster.create_additional(number).expect("a new node");
-    cluster.start(at).expect("the node listens");
-    assert_succeeds(adding);
-    at
-}
 
 /// Regression: after a site was lost, two operators independently force-promoted one standby each. Both
 /// venues accepted orders for an hour, until the link between them was repaired.

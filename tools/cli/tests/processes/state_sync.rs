@@ -1,11 +1,13 @@
 //! Failures during the state sync of a new node.
 
-use crate::admin::good;
 use crate::cluster::Cluster;
-use crate::common::{TIMEOUT, assert_exit, assert_succeeds, binary, segments, wait_until};
-use crate::raw::Raw;
-use crate::replace::{CLUSTER, NODES, await_leader, cluster_command, status};
-use crate::snapshots::{fill_a_segment, small_segments, take_on_all};
+use crate::support::admin::good;
+use crate::support::cluster::{NODES, await_leader, cluster_command, start_cluster, status};
+use crate::support::fixture::{assert_exit, segments};
+use crate::support::process::{assert_succeeds, binary};
+use crate::support::raw::Raw;
+use crate::support::snapshots::{fill_a_segment, small_segments, take_on_all};
+use crate::support::wait::{TIMEOUT, wait_until};
 use crate::venue::{VenueDir, VenueProcess};
 use lockstep_api::config::ClusterIds;
 use lockstep_journal::directory::read_meta;
@@ -22,9 +24,7 @@ use std::time::Duration;
 /// returns the leader's index.
 fn venue(path: &std::path::Path) -> (Cluster, usize) {
     let plan = small_segments();
-    let cluster = Cluster::create(binary(), path, NODES, &plan, CLUSTER);
-    let mut cluster = cluster.expect("three nodes");
-    (0..NODES).for_each(|at| cluster.start(at).expect("a node listens"));
+    let cluster = start_cluster(path, &plan);
     let leader = await_leader(&cluster);
     let node = &cluster.nodes[leader];
     let trade = || {

@@ -1,9 +1,11 @@
 //! The outbound streams of a day are complete: for a client that connects late, while others trade, after a crash and
 //! after the close.
 
-use crate::admin::good;
-use crate::common::{Fixture, LAYOUT, from_environment, plan, stop_cleanly, wait_until};
-use crate::raw::{Packet, Raw, Witness, bid, cancel, login_packet, packet, user_ref_of};
+use crate::support::admin::good;
+use crate::support::fixture::{Fixture, LAYOUT, plan, stop_cleanly};
+use crate::support::process::from_environment;
+use crate::support::raw::{Packet, Raw, Witness, bid, cancel, login_packet, packet, user_ref_of};
+use crate::support::wait::wait_until;
 use crate::venue::{VenueDir, VenueOptions};
 use lockstep_runtime::counters::CounterId;
 use lockstep_testkit_base::sized;

@@ -1,11 +1,12 @@
 //! What a node reports to systemd and in its metrics file: state, readiness and the watchdog. The test is the service manager.
-#![allow(unsafe_code)]
 
-use crate::admin::good;
 use crate::cluster::Cluster;
-use crate::common::{Fixture, TIMEOUT, binary, plan, stop_cleanly, wait_until};
-use crate::replace::{CLUSTER, NODES};
-use crate::restart::{AT_ONCE, Binaries, begin, restart};
+use crate::support::cluster::{CLUSTER, NODES};
+use crate::support::fixture::{Fixture, plan, stop_cleanly};
+use crate::support::process::binary;
+use crate::support::restart::{AT_ONCE, Binaries, begin, restart};
+use crate::support::systemd::{FEED, Manager};
+use crate::support::wait::{TIMEOUT, wait_until};
 use crate::venue::{VenueDir, VenueOptions, VenueProcess};
 use lockstep_api::config::ClusterIds;
 use lockstep_journal::directory::read_meta;
@@ -15,72 +16,7 @@ use lockstep_runtime::health::{Health, NodeState};
 use lockstep_testkit::child::Running;
 use lockstep_testkit::gateway::GatewayDir;
 use std::fs;
-use std::os::unix::net::UnixDatagram;
 use std::process::{Command, Stdio};
-use std::sync::mpsc::{Receiver, channel};
-use std::time::Instant;
-use tempfile::TempDir;
-
-const FEED: &str = "WATCHDOG=1";
-
-/// Receives the notifications of one process. A thread drains the socket, because a full one drops notifications.
-pub struct Manager {
-    directory: TempDir,
-    lines: Receiver<String>,
-}
-
-impl Manager {
-    pub fn new() -> Self {
-        let directory = tempfile::tempdir().expect("temporary directory");
-        let socket = UnixDatagram::bind(directory.path().join("notify")).expect("a socket");
-        socket.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
-        let (sender, lines) = channel();
-        std::thread::spawn(move || {
-            let mut bytes = [0; 1024];
-            loop {
-                match socket.recv(&mut bytes) {
-                    Ok(length) => {
-                        let line = String::from_utf8_lossy(&bytes[..length]);
-                        let _ = sender.send(line.trim_end().to_owned());
-                    }
-                    Err(error) if error.kind() == std::io::ErrorKind::Interrupted => {}
-                    Err(_) => return,
-                }
-            }
-        });
-        Self { directory, lines }
-    }
-
-    pub fn command(&self) -> Command {
-        let mut command = Command::new(binary());
-        command.env("NOTIFY_SOCKET", self.directory.path().join("notify"));
-        command.env("WATCHDOG_USEC", "400000").env_remove("WATCHDOG_PID");
-        command
-    }
-
-    fn serve(&self, directory: &VenueDir) -> VenueProcess {
-        VenueProcess::spawn_command(self.command(), directory, &[]).expect("a process")
-    }
-
-    /// Waits for a notification, and returns those before it.
-    #[track_caller]
-    pub fn expect(&self, wanted: &str) -> Vec<String> {
-        let (mut before, until) = (Vec::new(), Instant::now() + TIMEOUT);
-        loop {
-            match self.lines.recv_timeout(until.saturating_duration_since(Instant::now())) {
-                Ok(line) if line == wanted => return before,
-                Ok(line) => before.push(line),
-                Err(_) => panic!("no {wanted}, but {before:?}"),
-            }
-        }
-    }
-
-    /// Waits for ten timeouts' worth of feeds.
-    #[track_caller]
-    fn expect_feeds(&self) {
-        (0..40).for_each(|_| drop(self.expect(FEED)));
-    }
-}
 
 fn health(directory: &VenueDir) -> Health {
     CountersView::open(&directory.counters()).expect("the metrics file").health()

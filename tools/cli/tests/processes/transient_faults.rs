@@ -1,8 +1,10 @@
 //! Transient faults: a port that is in use, and a snapshot that temporarily cannot be written.
 
-use crate::admin::{json, socket};
-use crate::common::{Fixture, LAYOUT, assert_exit, plan, run, stop_cleanly, wait_until};
-use crate::raw::Witness;
+use crate::support::admin::json;
+use crate::support::fixture::{Fixture, LAYOUT, assert_exit, plan, stop_cleanly};
+use crate::support::process::run;
+use crate::support::raw::Witness;
+use crate::support::wait::wait_until;
 use crate::venue::VenueOptions;
 use lockstep_api::admin::client::AdminClient;
 use lockstep_api::admin::protocol::{Command, SnapshotView};
@@ -42,7 +44,7 @@ fn failed_snapshot_is_retried_soon() {
     let lock = fixture.directory.journal().join("snapshot.lock");
     let _ = std::fs::remove_file(&lock);
     std::fs::create_dir(&lock).expect("an obstacle");
-    let mut operator = AdminClient::connect(&socket(&fixture.directory)).expect("a socket");
+    let mut operator = AdminClient::connect(&fixture.directory.admin_socket()).expect("a socket");
     let asked: SnapshotView = operator.ask(Command::TakeSnapshot, None).expect("a ticket");
     assert!(asked.ticket > 0);
     wait_until("it fails", || fixture.counter(CounterId::SnapshotFailures) > 0);

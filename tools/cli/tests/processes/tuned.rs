@@ -1,7 +1,7 @@
 //! `lockstep init --tuned` on this host. Other topologies are tested with fixtures in `tools/cli/src/tuning`.
 
-use crate::common::binary;
-use crate::tutorial::{free_port, run_as_written};
+use crate::support::guides::{free_port, run_as_written};
+use crate::support::process::binary;
 use lockstep_runtime::affinity::parse_cores;
 use lockstep_testkit::child::WithDeadline;
 use std::process::Command;

@@ -1,8 +1,11 @@
 //! Runs the procedure of docs/how-to/features.md on a cluster, as an operator would type it.
 
 use crate::cluster::Cluster;
-use crate::common::{TIMEOUT, binary, plan, run, wait_until};
 use crate::flow::Flow;
+use crate::support::cluster::CLUSTER;
+use crate::support::fixture::plan;
+use crate::support::process::{binary, run};
+use crate::support::wait::{TIMEOUT, wait_until};
 use lockstep_testkit::child::WithDeadline;
 use serde_json::Value;
 use std::process::Command;
@@ -12,7 +15,6 @@ const DOCUMENT: &str = include_str!("../../../../docs/how-to/features.md");
 const NODES: usize = 3;
 /// The test machine has two cores for three nodes and their clients.
 const RATE_PER_S: u64 = 1_000;
-const CLUSTER: &str = "heartbeat = \"50ms\"\nelection_timeout = \"1s\"";
 
 /// The capabilities of all nodes, as reported by node `at`.
 fn members(cluster: &Cluster, at: usize) -> Vec<Value> {

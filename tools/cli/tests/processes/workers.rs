@@ -1,7 +1,8 @@
 //! Worker threads sleep until they are needed, because each wake-up can interrupt a client on their core.
 
-use crate::common::{Fixture, TIMEOUT, plan, segments, stop_cleanly, wait_until};
 use crate::flow::Flow;
+use crate::support::fixture::{Fixture, plan, segments, stop_cleanly};
+use crate::support::wait::{TIMEOUT, wait_until};
 use std::collections::BTreeMap;
 use std::fs;
 use std::time::{Duration, Instant};

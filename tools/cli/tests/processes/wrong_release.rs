@@ -1,11 +1,13 @@
 //! The runbook docs/how-to/wrong-release.md, on nodes without a snapshot agent. The wrong release ignores order rules.
 
-use crate::admin::{bad, good, json};
 use crate::cluster::Cluster;
-use crate::common::{TIMEOUT, binary, plan, succeed, wait_until};
-use crate::raw::{Raw, bid, cancel};
-use crate::replace::{CLUSTER, NODES, await_leader, cluster_command, status};
-use crate::restart::{Binaries, restart};
+use crate::support::admin::{bad, good, json};
+use crate::support::cluster::{NODES, await_leader, cluster_command, start_cluster, status};
+use crate::support::fixture::plan;
+use crate::support::process::{binary, succeed};
+use crate::support::raw::{Raw, bid, cancel};
+use crate::support::restart::{Binaries, restart};
+use crate::support::wait::{TIMEOUT, wait_until};
 use crate::venue::{VenueDir, VenueProcess};
 use std::process::Command;
 use tempfile::TempDir;
@@ -32,8 +34,7 @@ impl Venue {
         let patch = format!("printf 1 | dd of={wrong} bs=1 seek={offset} conv=notrunc");
         succeed(Command::new("sh").args(["-c", &patch]));
         let temporary = tempfile::tempdir().expect("temporary directory");
-        let mut cluster = Cluster::create(binary(), temporary.path(), NODES, &plan(), CLUSTER).expect("three nodes");
-        (0..NODES).for_each(|at| cluster.start(at).expect("a node listens"));
+        let cluster = start_cluster(temporary.path(), &plan());
         Self { cluster, wrong, previous: binaries.good_release(), _directories: (binaries, temporary) }
     }
 
@@ -147,7 +148,7 @@ fn two_wrong_nodes_that_have_outvoted_the_old_one_are_rolled_back() {
 
     let follower = first + second - await_leader(&venue.cluster);
     wait_until("the leader misses the node", || {
-        let output = crate::admin::admin(venue.node(follower), &restart(&venue.previous, &["--dry-run"]));
+        let output = crate::support::admin::admin(venue.node(follower), &restart(&venue.previous, &["--dry-run"]));
         String::from_utf8_lossy(&output.stderr).contains("would lose its quorum")
     });
     bad(venue.node(follower), &restart(&venue.previous, &[]), 1, "--allow-downtime");

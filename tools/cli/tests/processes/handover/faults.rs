@@ -1,8 +1,9 @@
 //! Either process is killed, or hangs, at every step of a handover.
 
-use super::rig::{Load, Rig};
-use crate::common::{binary, wait_until};
-use crate::raw::Raw;
+use crate::support::handover::{Load, Rig};
+use crate::support::process::binary;
+use crate::support::raw::Raw;
+use crate::support::wait::wait_until;
 use lockstep_runtime::signals;
 use lockstep_testkit::child::{Running, WithDeadline};
 use std::fs;

@@ -1,7 +1,8 @@
 //! Upgrades in a container, and through symbolic links that a deployment changes.
 
-use super::rig::{Rig, trade};
-use crate::common::{binary, succeed, wait_until};
+use crate::support::handover::{Rig, trade};
+use crate::support::process::{binary, succeed};
+use crate::support::wait::wait_until;
 use lockstep_runtime::signals;
 use lockstep_testkit::child::{Running, WithDeadline, children_of};
 use std::fs;

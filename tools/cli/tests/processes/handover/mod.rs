@@ -2,18 +2,18 @@
 
 mod faults;
 mod hosting;
-pub mod rig;
 
-use crate::bypass::wire;
-use crate::common::{binary, from_environment, wait_until};
-use crate::raw::{Packet, Raw, bid, login_packet, packet};
-use crate::supervision::Manager;
+use crate::support::bypass::wire;
+use crate::support::handover::{Load, Rig, trade};
+use crate::support::process::{binary, from_environment};
+use crate::support::raw::{Packet, Raw, bid, login_packet, packet};
+use crate::support::systemd::Manager;
+use crate::support::wait::wait_until;
 use lockstep_gateway::handover::{Message, Versions};
 use lockstep_runtime::counters::CounterId;
 use lockstep_runtime::signals;
 use lockstep_testkit::child::WithDeadline;
 use lockstep_xdp::VirtualWire;
-use rig::{Load, Rig, trade};
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::process::Command;

@@ -4,8 +4,9 @@
 use super::journal::{check_journal, missing, truncate_before};
 use super::runs::{KillLoop, RATE_PER_S, TRADERS, Termination};
 use crate::audit::{AuditError, compare_hashes, compare_sessions, compare_traders, replay};
-use crate::common::{TIMEOUT, plan, stop_cleanly};
 use crate::flow::{FlowError, Totals};
+use crate::support::fixture::{plan, stop_cleanly};
+use crate::support::wait::TIMEOUT;
 use crate::venue::{Ended, VenueProcess};
 use std::time::Duration;
 

@@ -1,6 +1,6 @@
 //! Checks the journal of a killed venue with the shipped tools.
 
-use crate::common::run;
+use crate::support::process::run;
 use crate::venue::VenueDir;
 use lockstep_client::Trader;
 use serde_json::Value;

@@ -11,7 +11,8 @@ mod journal;
 mod runs;
 mod slow;
 
-use crate::common::{LAYOUT, TWO_THREADS, from_environment, plan};
+use crate::support::fixture::{LAYOUT, TWO_THREADS, plan};
+use crate::support::process::from_environment;
 use crate::venue::VenueOptions;
 use lockstep_testkit::random::Random;
 use lockstep_testkit_base::sized;

@@ -2,8 +2,10 @@
 
 use super::journal::JournalReport;
 use super::slow::SlowReaders;
-use crate::common::{Fixture, LAYOUT, TIMEOUT, TWO_THREADS, binary, stop_cleanly, succeed};
 use crate::flow::{Flow, FlowError};
+use crate::support::fixture::{Fixture, LAYOUT, TWO_THREADS, stop_cleanly};
+use crate::support::process::{binary, succeed};
+use crate::support::wait::TIMEOUT;
 use crate::venue::{VenueOptions, VenueProcess};
 use lockstep_client::{SessionEnd, Trader};
 use lockstep_runtime::counters::CounterId;

@@ -1,18 +1,14 @@
 //! Starts a venue for one test, and reads its counters.
 
+use crate::support::process::{binary, succeed};
+use crate::support::wait::{TIMEOUT, wait_until};
 use crate::venue::{Ended, VenueDir, VenueOptions, VenueProcess, format};
 use lockstep_runtime::counters::{CounterId, read_counter};
-use lockstep_testkit::child::{Running, WithDeadline};
 use lockstep_testkit_base::sized;
 use lockstep_wire::soup::Login;
-use std::cell::Cell;
-use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output};
-use std::time::{Duration, Instant};
+use std::process::Command;
 use tempfile::TempDir;
-
-pub const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// All agents on one thread that parks when idle, because the tests share two cores.
 pub const LAYOUT: &str = "[[thread]]\nidle = \"park\"\n\
@@ -22,33 +18,6 @@ pub const LAYOUT: &str = "[[thread]]\nidle = \"park\"\n\
 pub const TWO_THREADS: &str = "[[thread]]\nidle = \"yield\"\n\
     agents = [\"order_entry\", \"sequencer\", \"consensus\", \"engine\"]\n\
     [[thread]]\nidle = \"park\"\nagents = [\"journal\", \"stream\"]";
-
-pub fn binary() -> &'static Path {
-    avoid_midnight();
-    Path::new(env!("CARGO_BIN_EXE_lockstep"))
-}
-
-/// The default calendar closes the day at midnight UTC, which cancels all orders and ends all sessions. So a test that would
-/// begin in the last minute of a day begins on the next one.
-fn avoid_midnight() {
-    const DAY_S: i64 = 86_400;
-    thread_local!(static HAS_BEGUN: Cell<bool> = const { Cell::new(false) });
-    // Each test has a named thread. Those that it spawns later have no name, and must not wait.
-    if HAS_BEGUN.replace(true) || std::thread::current().name().is_none() {
-        return;
-    }
-    while jiff::Timestamp::now().as_second() % DAY_S >= DAY_S - 60 {
-        std::thread::sleep(Duration::from_millis(100));
-    }
-}
-
-/// Creates an executable shell script. A child process writes it: a descriptor of this process would leak into the forks of
-/// other tests, and until they call `execve`, executing the script would fail with ETXTBSY.
-#[track_caller]
-pub fn write_script(path: &Path, body: &str) {
-    let write = r#"printf '#!/bin/sh\n%s\n' "$1" > "$0" && chmod 755 "$0""#;
-    succeed(Command::new("sh").args(["-c", write]).arg(path).arg(body));
-}
 
 /// Small limits, for a fast start-up. The default of a million orders would prefault hundreds of
 /// megabytes.
@@ -180,126 +149,6 @@ pub fn assert_exit(ended: &Ended, code: i32, names: &[&str]) {
     }
 }
 
-pub fn run(arguments: &[&str]) -> Output {
-    Command::new(binary()).args(arguments).output_in_time().expect("the binary runs")
-}
-
-/// A section of a guide in docs/how-to, from its title or a second-level heading, whose commands are run as written.
-pub struct Page {
-    heading: &'static str,
-    blocks: VecDeque<String>,
-}
-
-impl Page {
-    #[track_caller]
-    pub fn open(heading: &'static str) -> Self {
-        let guides = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/how-to");
-        let guides = std::fs::read_dir(guides).expect("the guides");
-        let read = |entry: std::io::Result<std::fs::DirEntry>| std::fs::read_to_string(entry?.path());
-        let guides: Vec<_> = guides.map(|entry| read(entry).expect("a guide")).collect();
-        let sections = guides.iter().flat_map(|guide| guide.trim_start_matches("# ").split("\n## "));
-        let found: Vec<_> = sections.filter(|it| it.lines().next() == Some(heading)).collect();
-        let [page] = found[..] else {
-            panic!("{} sections of docs/how-to have the heading {heading:?}", found.len());
-        };
-        let mut blocks = VecDeque::new();
-        let mut lines = page.lines().map(str::trim);
-        while lines.any(|line| line == "```sh") {
-            let block = lines.by_ref().take_while(|line| *line != "```");
-            blocks.push_back(block.collect::<Vec<_>>().join("\n"));
-        }
-        assert!(!blocks.is_empty(), "{heading:?} has no commands");
-        Self { heading, blocks }
-    }
-
-    /// Replaces a text in all blocks, such as an address.
-    pub fn replacing(mut self, from: &str, to: &str) -> Self {
-        for block in &mut self.blocks {
-            *block = block.replace(from, to);
-        }
-        self
-    }
-
-    /// Returns the next block as a command in a node's directory.
-    #[track_caller]
-    pub fn next(&mut self, node: &str, directory: &VenueDir) -> Command {
-        self.next_in(node, &directory.path)
-    }
-
-    #[track_caller]
-    pub fn next_in(&mut self, node: &str, directory: &Path) -> Command {
-        shell(&self.next_text(node), directory)
-    }
-
-    /// Returns the next block. `node` must match its first line, `# on NODE`.
-    #[track_caller]
-    pub fn next_text(&mut self, node: &str) -> String {
-        let block = self.blocks.pop_front();
-        let block = block.unwrap_or_else(|| panic!("{:?} has no further commands", self.heading));
-        let first = block.lines().next();
-        assert_eq!(first, Some(&*format!("# on {node}")), "{block}");
-        block
-    }
-
-    /// Checks that every block was run.
-    #[track_caller]
-    pub fn close(self) {
-        assert!(self.blocks.is_empty(), "blocks were not run: {:?}", self.blocks);
-    }
-}
-
-/// A shell script in `directory`, with the binary in its path.
-pub fn shell(script: &str, directory: &Path) -> Command {
-    let bin = binary().parent().expect("a directory").display();
-    let path = std::env::var("PATH").unwrap_or_default();
-    let mut command = Command::new("bash");
-    command.args(["-e", "-c", script]).current_dir(directory).env("PATH", format!("{bin}:{path}"));
-    command
-}
-
-/// Runs all blocks of a page in a venue's directory. Returns what they printed.
-#[track_caller]
-pub fn run_page(heading: &'static str, directory: &Path) -> String {
-    let blocks = Page::open(heading).blocks;
-    let run = |block: &String| succeed(&mut shell(block, directory));
-    blocks.iter().map(run).collect()
-}
-
-/// Runs a command that must succeed. Returns its standard output.
-#[track_caller]
-pub fn succeed(command: &mut Command) -> String {
-    let output = command.output_in_time().expect("the command runs");
-    let printed = String::from_utf8_lossy(&output.stdout).into_owned();
-    let errors = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{command:?}\n{printed}\n{errors}");
-    printed
-}
-
-/// Waits for a command that must succeed.
-#[track_caller]
-pub fn assert_succeeds(mut running: Running) {
-    let output = running.finish().expect("an exit");
-    assert!(output.status.success(), "{output:?}");
-}
-
-/// Repeats `done` until it returns true.
-#[track_caller]
-pub fn wait_until(what: &str, mut done: impl FnMut() -> bool) {
-    let until = Instant::now() + TIMEOUT;
-    while !done() {
-        assert!(Instant::now() < until, "timed out waiting for: {what}");
-        std::thread::sleep(Duration::from_millis(5));
-    }
-}
-
-/// Returns a number from the environment, which can make a test run longer.
-pub fn from_environment(name: &str, default: u64) -> u64 {
-    match std::env::var(name) {
-        Ok(text) => text.parse().unwrap_or_else(|_| panic!("{name}={text} is not a number")),
-        Err(_) => default,
-    }
-}
-
 /// Returns the segment files of a venue in their order, including the prepared one.
 pub fn segments(directory: &VenueDir) -> Vec<PathBuf> {
     let names = std::fs::read_dir(directory.journal()).expect("journal directory");
@@ -309,4 +158,8 @@ pub fn segments(directory: &VenueDir) -> Vec<PathBuf> {
         .collect();
     segments.sort();
     segments
+}
+
+pub fn with_feed() -> VenueOptions {
+    VenueOptions { feed: Some(String::new()), ..plan() }
 }

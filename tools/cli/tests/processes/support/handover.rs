@@ -1,8 +1,10 @@
 //! A node, a gateway whose process changes, and clients that check every response.
 
 use crate::cluster::free_addresses;
-use crate::common::{Fixture, binary, plan, wait_until};
-use crate::raw::{Raw, bid, cancel, user_ref_of};
+use crate::support::fixture::{Fixture, plan};
+use crate::support::process::binary;
+use crate::support::raw::{Raw, bid, cancel, user_ref_of};
+use crate::support::wait::wait_until;
 use crate::venue::{VenueOptions, VenueProcess};
 use lockstep_runtime::counters::is_in_use;
 use lockstep_runtime::signals;
@@ -85,7 +87,7 @@ impl Rig {
     /// Upgrades to the same binary, and waits until the old process is gone. Returns the new one.
     #[track_caller]
     pub fn upgrade(&self) -> u32 {
-        let printed = crate::common::succeed(&mut self.upgrade_command());
+        let printed = crate::support::process::succeed(&mut self.upgrade_command());
         print!("{printed}");
         let pid = self.await_one_process();
         assert!(printed.contains(&format!("process {pid} took over")), "{printed}");
@@ -107,7 +109,7 @@ impl Rig {
         let (source, path) = (self.gateway.path.join("script"), self.gateway.path.join(name));
         fs::write(&source, format!("#!/bin/sh\n{body}\n")).expect("write");
         // A file that this process has written may still be open in a child of another test, and then cannot be executed.
-        crate::common::succeed(Command::new("cp").arg(source).arg(&path));
+        crate::support::process::succeed(Command::new("cp").arg(source).arg(&path));
         fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).expect("chmod");
         path.display().to_string()
     }

@@ -1,6 +1,6 @@
 //! A low-level client that can send arbitrary bytes and makes no assumptions about the responses.
 
-use crate::common::TIMEOUT;
+use crate::support::wait::TIMEOUT;
 use crate::venue::VenueDir;
 use lockstep_wire::ouch::Outbound;
 use lockstep_wire::soup::{
@@ -9,6 +9,12 @@ use lockstep_wire::soup::{
 use std::io::{ErrorKind, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
+
+pub fn gtc(user_ref: u32) -> Vec<u8> {
+    let mut order = bid(user_ref);
+    order[26] = b'1';
+    order
+}
 
 /// A packet from the venue, other than a heartbeat, or the close of the connection.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -3,7 +3,7 @@
 //!
 //! The flow has hidden and reserve orders, prevented self-trades, reductions, modifications, expiries and halts.
 
-use super::fixture::{OpenJournal, begin};
+use crate::support::fixture::{OpenJournal, begin};
 use lockstep_bench::replay::builder::Records;
 use lockstep_record::batch::BatchKind;
 use lockstep_record::command::{

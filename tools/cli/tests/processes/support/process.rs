@@ -1,0 +1,72 @@
+//! Runs the binary and shell scripts.
+
+use lockstep_testkit::child::{Running, WithDeadline};
+use std::cell::Cell;
+use std::path::Path;
+use std::process::{Command, Output};
+use std::time::Duration;
+
+pub fn binary() -> &'static Path {
+    avoid_midnight();
+    Path::new(env!("CARGO_BIN_EXE_lockstep"))
+}
+
+/// The default calendar closes the day at midnight UTC, which cancels all orders and ends all sessions. So a test that would
+/// begin in the last minute of a day begins on the next one.
+fn avoid_midnight() {
+    const DAY_S: i64 = 86_400;
+    thread_local!(static HAS_BEGUN: Cell<bool> = const { Cell::new(false) });
+    // Each test has a named thread. Those that it spawns later have no name, and must not wait.
+    if HAS_BEGUN.replace(true) || std::thread::current().name().is_none() {
+        return;
+    }
+    while jiff::Timestamp::now().as_second() % DAY_S >= DAY_S - 60 {
+        std::thread::sleep(Duration::from_millis(100));
+    }
+}
+
+/// Creates an executable shell script. A child process writes it: a descriptor of this process would leak into the forks of
+/// other tests, and until they call `execve`, executing the script would fail with ETXTBSY.
+#[track_caller]
+pub fn write_script(path: &Path, body: &str) {
+    let write = r#"printf '#!/bin/sh\n%s\n' "$1" > "$0" && chmod 755 "$0""#;
+    succeed(Command::new("sh").args(["-c", write]).arg(path).arg(body));
+}
+
+pub fn run(arguments: &[&str]) -> Output {
+    Command::new(binary()).args(arguments).output_in_time().expect("the binary runs")
+}
+
+/// A shell script in `directory`, with the binary in its path.
+pub fn shell(script: &str, directory: &Path) -> Command {
+    let bin = binary().parent().expect("a directory").display();
+    let path = std::env::var("PATH").unwrap_or_default();
+    let mut command = Command::new("bash");
+    command.args(["-e", "-c", script]).current_dir(directory).env("PATH", format!("{bin}:{path}"));
+    command
+}
+
+/// Runs a command that must succeed. Returns its standard output.
+#[track_caller]
+pub fn succeed(command: &mut Command) -> String {
+    let output = command.output_in_time().expect("the command runs");
+    let printed = String::from_utf8_lossy(&output.stdout).into_owned();
+    let errors = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{command:?}\n{printed}\n{errors}");
+    printed
+}
+
+/// Waits for a command that must succeed.
+#[track_caller]
+pub fn assert_succeeds(mut running: Running) {
+    let output = running.finish().expect("an exit");
+    assert!(output.status.success(), "{output:?}");
+}
+
+/// Returns a number from the environment, which can make a test run longer.
+pub fn from_environment(name: &str, default: u64) -> u64 {
+    match std::env::var(name) {
+        Ok(text) => text.parse().unwrap_or_else(|_| panic!("{name}={text} is not a number")),
+        Err(_) => default,
+    }
+}

@@ -13,4 +13,5 @@ pub mod random;
 pub mod reconnect;
 pub mod standby;
 pub mod test_data;
+pub mod time_zone;
 pub mod venue;

@@ -3,6 +3,7 @@
 //! Dropping the guard kills the child by its process id. No other process is ever signalled.
 
 use crate::child::WithDeadline;
+use crate::time_zone::{noon_zone, with_zone};
 use lockstep_api::config::{HashCost, hash_password};
 use lockstep_runtime::counters::{CounterId, counters_path, read_counter};
 use lockstep_runtime::pulse::scheduler_state;
@@ -57,7 +58,7 @@ pub struct VenueOptions {
     pub policy: &'static str,
     pub sessions: u32,
     pub symbols: Vec<String>,
-    /// More lines for `[journal]`, then other tables: layout, day.
+    /// More lines for `[journal]`, then other tables: layout, day. The default time zone is [`noon_zone`].
     pub more: String,
     /// Start-up prefaults the tables for all orders and price levels.
     pub open_orders_max: u32,
@@ -212,7 +213,7 @@ impl VenueDir {
             orders = plan.open_orders_max,
             levels = plan.price_levels_max,
             bounds = plan.bounds,
-            more = plan.more,
+            more = with_zone(&plan.more, noon_zone()),
             firm = plan.firm,
         );
         if let Some(feed) = &plan.feed {

@@ -82,6 +82,11 @@ agents = ["order_entry", "sequencer", "engine", "stream"]
 """
 
 
+def noon_zone():
+    """Returns a time zone in which it is about noon, so that no trading day ends during a run."""
+    return f"Etc/GMT{datetime.now(timezone.utc).hour - 12:+d}"
+
+
 def run_isolated(run_all, addresses=()):
     """Runs the script again in network and mount namespaces of its own, and there `run_all(BINARY, DIRECTORY)`.
 

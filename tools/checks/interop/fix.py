@@ -19,7 +19,7 @@ from contextlib import suppress
 from decimal import Decimal
 from pathlib import Path
 
-from cluster import NODES, PASSWORD, WAIT_SECONDS_MAX, Processes, eventually, expect, run_isolated
+from cluster import NODES, PASSWORD, WAIT_SECONDS_MAX, Processes, eventually, expect, noon_zone, run_isolated
 
 HERE = Path(__file__).absolute().parent
 PUBLISHED = HERE.parents[2] / "docs/reference/fix"
@@ -56,6 +56,7 @@ listen = "127.0.0.1:9001"
 segment_bytes = "4MiB"
 log_buffer_bytes = "4MiB"
 [day]
+time_zone = "{zone}"
 close_at = "never"
 [capacity]
 open_orders_max = 10000
@@ -84,7 +85,7 @@ class Site(Processes):
 
     async def serve(self):
         password_hash = (await self.lockstep("admin", "hash-password", input=PASSWORD + "\n")).strip()
-        (self.directory / "template.toml").write_text(TEMPLATE.format(hash=password_hash, name=NAME))
+        (self.directory / "template.toml").write_text(TEMPLATE.format(zone=noon_zone(), hash=password_hash, name=NAME))
         await self.lockstep("init", "--hosts", ",".join(HOSTS), "--template", "template.toml", "--set", "cluster.election_timeout=1s")
         edit(self.directory / "gateway-1/gateway.toml", r"^\[gateway\]$", '[gateway]\nstale_after = "1m"\ngrace = "2m"')
         edit(self.directory / "gateway-1/fix.toml", r"\A", 'stale_after = "10m"\ngateway_timeout = "2m"\nstall_timeout = "2m"\n')

@@ -15,7 +15,7 @@ from types import SimpleNamespace
 
 import ouch50
 from client import Client, Ledger, RawClient
-from cluster import NODES, ORDER_PORT, PASSWORD, Processes, eventually, expect, run_isolated
+from cluster import NODES, ORDER_PORT, PASSWORD, Processes, eventually, expect, noon_zone, run_isolated
 
 GATEWAY = SimpleNamespace(address=("10.0.0.1", 9002))
 HOSTS = {node: f"10.0.0.{node}" for node in NODES}
@@ -37,6 +37,7 @@ listen = "127.0.0.1:9001"
 segment_bytes = "4MiB"
 log_buffer_bytes = "4MiB"
 [day]
+time_zone = "{zone}"
 close_at = "never"
 [capacity]
 open_orders_max = 10000
@@ -50,7 +51,7 @@ class Site(Processes):
 
     async def serve(self):
         password_hash = (await self.lockstep("admin", "hash-password", input=PASSWORD + "\n")).strip()
-        (self.directory / "template.toml").write_text(TEMPLATE.format(hash=password_hash))
+        (self.directory / "template.toml").write_text(TEMPLATE.format(zone=noon_zone(), hash=password_hash))
         await self.lockstep("init", "--hosts", ",".join(HOSTS.values()), "--template", "template.toml")
         self.starts = itertools.count()
         self.nodes = {node: self.start_node(node) for node in NODES}

@@ -25,7 +25,7 @@ import aiohttp
 from lockstep_client import DropCopy, Feed, Orders, SessionEnded, reference_data
 
 from capture import Capture, mold_datagrams
-from cluster import DROP_COPY_PORT, FEED_PORT, NODES, ORDER_PORT, PASSWORD, Cluster, Processes, eventually, expect, run_isolated
+from cluster import DROP_COPY_PORT, FEED_PORT, NODES, ORDER_PORT, PASSWORD, Cluster, Processes, eventually, expect, noon_zone, run_isolated
 from flow import CENTERS, Flow
 from receivers import MARKETS, Ccxt, SoupReceiver, binary_file, ccxt_levels, decimal, rebuild
 
@@ -60,6 +60,8 @@ async def await_books(feed, check):
 async def examples_run_against_the_default_configuration(binary, directory):
     with Processes(binary, directory) as venue:
         passwords = dict(re.findall(r"^  (\w+01)  (\w+)$", await venue.lockstep("init"), re.MULTILINE))
+        config = venue.directory / "venue.toml"
+        config.write_text(re.sub(r"(?m)^#time_zone = .*", f'time_zone = "{noon_zone()}"', config.read_text()))
         await venue.lockstep("format")
         venue.start("serve", binary, "serve", "--end-with-parent")
         options = {"env": os.environ | {"LOCKSTEP_PASSWORD": passwords["ALFA01"]}}

@@ -17,7 +17,7 @@ import urllib.parse
 import urllib.request
 from pathlib import Path
 
-from cluster import PASSWORD, Processes, eventually, expect, run_isolated
+from cluster import PASSWORD, Processes, eventually, expect, noon_zone, run_isolated
 
 SHIPPED = Path(__file__).resolve().parents[2] / "dist/monitoring"
 HOSTS = {1: "10.0.0.1", 2: "10.0.0.2", 3: "10.0.0.3", 4: "10.0.1.1"}
@@ -51,6 +51,7 @@ listen = "127.0.0.1:9001"
 segment_bytes = "4MiB"
 log_buffer_bytes = "4MiB"
 [day]
+time_zone = "{zone}"
 close_at = "never"
 [capacity]
 open_orders_max = 10000
@@ -120,7 +121,7 @@ class Site(Processes):
 
     async def serve(self):
         password_hash = (await self.lockstep("admin", "hash-password", input=PASSWORD + "\n")).strip()
-        (self.directory / "template.toml").write_text(TEMPLATE.format(hash=password_hash))
+        (self.directory / "template.toml").write_text(TEMPLATE.format(zone=noon_zone(), hash=password_hash))
         voters = ",".join(host for node, host in HOSTS.items() if node != STANDBY)
         # One host runs all nodes, so a healthy leader may be descheduled for a while.
         await self.lockstep("init", "--hosts", voters, "--standbys", HOSTS[STANDBY], "--template", "template.toml",

@@ -210,7 +210,7 @@ impl<'a> Demo<'a> {
         let plan = VenueOptions {
             sessions: SESSIONS,
             symbols: ["AAPL", "AMZN", "GOOG", "INTC", "MSFT"].map(str::to_owned).into(),
-            more: without_day_end(venue::ONE_THREAD),
+            more: venue::ONE_THREAD.to_owned(),
             allow_volatile,
             segment_bytes: 16 << 20,
             log_buffer_bytes: 8 << 20,
@@ -499,29 +499,6 @@ impl Progress {
     fn end(&self) {
         if self.is_terminal {
             print_line("");
-        }
-    }
-}
-
-/// Adds a time zone to these tables of a configuration. The trading day ends at its midnight, and disconnects all clients.
-fn without_day_end(tables: &str) -> String {
-    let utc_hour = jiff::Timestamp::now().as_second().rem_euclid(86_400) / 3600;
-    format!("{tables}\n[day]\ntime_zone = \"{}\"\n", zone_in_daytime(utc_hour))
-}
-
-/// A time zone in which midnight is at least six hours away.
-fn zone_in_daytime(utc_hour: i64) -> &'static str {
-    if (6..18).contains(&utc_hour) { "UTC" } else { "Etc/GMT+12" }
-}
-
-#[cfg(test)]
-mod tests {
-    /// A demo that ran at midnight UTC reported that the gateway had disconnected its clients.
-    #[test]
-    fn midnight_is_hours_away() {
-        for hour in 0..24 {
-            let now = jiff::Timestamp::from_second(hour * 3600).unwrap().in_tz(super::zone_in_daytime(hour)).unwrap();
-            assert!((6..18).contains(&now.hour()), "{now}");
         }
     }
 }

@@ -13,6 +13,7 @@ use lockstep_runtime::signals;
 use lockstep_storage::replay::Replayer;
 use lockstep_testkit::child::{Running, WithDeadline};
 use lockstep_testkit::test_data;
+use lockstep_testkit::time_zone::noon_zone;
 use lockstep_testkit_base::sized;
 use std::path::Path;
 use std::process::Command;
@@ -35,6 +36,7 @@ fn hashed(password: &str) -> String {
 /// Returns a venue configuration with these `[[instrument]]` tables.
 fn configuration(instruments: &str) -> String {
     let hash = hashed("secret");
+    let zone = noon_zone();
     let mut text = format!(
         "[data]\ndirectory = \"data\"\n\
          [acknowledge]\npolicy = \"local\"\n\
@@ -43,6 +45,7 @@ fn configuration(instruments: &str) -> String {
          [capacity]\nopen_orders_max = 65536\nprice_levels_max = 65536\ntrades_max = 4096\n\
          [[thread]]\nidle = \"yield\"\n\
          agents = [\"order_entry\", \"sequencer\", \"consensus\", \"journal\", \"engine\", \"stream\"]\n\
+         [day]\ntime_zone = \"{zone}\"\n\
          [[firm]]\nid = 1\ncode = \"ACME\"\n\
          {instruments}\n"
     );

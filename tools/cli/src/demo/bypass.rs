@@ -42,7 +42,7 @@ pub fn run(binary: &Path, path: &Path, load: Duration) -> Result<(), DemoError> 
         // An extra session for the latency measurement, which trades a separate symbol.
         sessions: SESSIONS + 1,
         symbols: ["AAPL", "MSFT", latency::SYMBOL].map(str::to_owned).into(),
-        more: super::without_day_end(cores.layout()),
+        more: cores.layout().to_owned(),
         network: "bypass = \"required\"".to_owned(),
         listen: format!("{}:0", VirtualWire::VENUE),
         allow_volatile: true,

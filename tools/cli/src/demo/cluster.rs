@@ -94,7 +94,7 @@ impl ClusterDemo {
         let plan = VenueOptions {
             sessions: SESSIONS,
             symbols: ["AAPL", "AMZN", "GOOG", "INTC", "MSFT"].map(str::to_owned).into(),
-            more: super::without_day_end(LAYOUT),
+            more: LAYOUT.to_owned(),
             allow_volatile: volatility != Volatility::Durable,
             segment_bytes: 16 << 20,
             log_buffer_bytes: 8 << 20,

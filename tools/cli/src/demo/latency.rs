@@ -95,7 +95,7 @@ pub fn measure(
         policy,
         sessions: 1,
         symbols: vec![SYMBOL.to_owned()],
-        more: super::without_day_end(cores.layout()),
+        more: cores.layout().to_owned(),
         allow_volatile,
         log_buffer: Some(log_buffer),
         ..VenueOptions::default()

@@ -10,6 +10,7 @@ use crate::support::wait::{TIMEOUT, wait_until};
 use crate::venue::VenueDir;
 use lockstep_api::config::{Config, HashCost, hash_password};
 use lockstep_testkit::child::WithDeadline;
+use lockstep_testkit::time_zone::noon_zone;
 use lockstep_wire::soup::{Login, Password};
 use serde_json::Value;
 use std::fs;
@@ -103,7 +104,7 @@ fn definition_survives_restart_failover_and_promotion_with_other_files() {
             } else {
                 let text = text.replace("\"AAPL\"", "\"AAPL\"\nlot_size = 100");
                 let text = text + "[[instrument]]\nid = 4\nsymbol = \"RAIN\"\n";
-                text + "[day]\ntime_zone = \"Asia/Tokyo\"\nopening = \"operator\"\n"
+                text.replace(noon_zone(), "Asia/Tokyo").replace("[day]\n", "[day]\nopening = \"operator\"\n")
             }
         });
     }

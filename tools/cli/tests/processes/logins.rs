@@ -175,7 +175,7 @@ fn idle_session_gets_heartbeats_and_silent_peer_times_out() {
 fn closing_in(seconds: u64) -> String {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970");
     let second_of_day = since.as_secs() % 86_400;
-    let is_late = second_of_day + seconds + 60 >= 86_400;
+    let is_late = second_of_day >= 18 * 3600;
     let (zone, at) =
         if is_late { ("Etc/GMT+12", second_of_day + seconds - 43_200) } else { ("UTC", second_of_day + seconds) };
     let (hour, minute, second) = (at / 3600, at / 60 % 60, at % 60);

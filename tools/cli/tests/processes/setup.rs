@@ -3,8 +3,9 @@
 //! are the defaults.
 
 use crate::cluster::free_addresses;
+use crate::support::calendar::set_noon_zone;
 use crate::support::cluster::join_command;
-use crate::support::fixture::small_sizes;
+use crate::support::fixture::init_settings;
 use crate::support::gateway::Plain;
 use crate::support::guides::Page;
 use crate::support::process::{assert_succeeds, shell, succeed};
@@ -72,7 +73,7 @@ impl Machines {
         // By default, a disk that stalls for 300 ms makes its nodes unhealthy for 10 s, and a site switch to them is refused.
         let timeout = sized("--set cluster.election_timeout=1s", "");
         Page::open(heading)
-            .replacing("init --hosts 10.0.0.1,", &format!("init {} {timeout} --hosts 10.0.0.1,", small_sizes()))
+            .replacing("init --hosts 10.0.0.1,", &format!("init {} {timeout} --hosts 10.0.0.1,", init_settings()))
             .replacing("10.0.0.", &format!("{}.", self.network))
             .replacing("10.0.1.", &format!("{}.1", self.network))
     }
@@ -249,7 +250,7 @@ fn the_clients_of_one_partition_notice_nothing_of_the_other() {
     write("common.toml", sample.split("[[instrument]]").next().expect("a start"));
     write("instruments-1.toml", "[[instrument]]\nid = 2\nsymbol = \"MSFT\"\n");
     write("instruments-2.toml", "[[instrument]]\nid = 1\nsymbol = \"AAPL\"\n");
-    let options = format!("{} {} --template", small_sizes(), sized("--set cluster.election_timeout=1s", ""));
+    let options = format!("{} {} --template", init_settings(), sized("--set cluster.election_timeout=1s", ""));
     let page = machines.page("Create two partitions").replacing("--template", &options);
     let mut page = page.replacing("/opt/lockstep/new", &binaries.next_release());
     succeed(&mut page.next_in("any machine", &root));
@@ -451,7 +452,8 @@ fn a_single_node_grows_into_a_cluster() {
     let mut machines = Machines::new();
     fs::create_dir(machines.at("first")).expect("a machine");
     let first = machines.at("first");
-    let printed = succeed(&mut shell("lockstep init && lockstep format", &first));
+    let printed =
+        succeed(&mut shell(&format!("lockstep init && {} && lockstep format", set_noon_zone("venue.toml")), &first));
     machines.read_password(&printed);
     let mut page = machines.page("From one node to a cluster");
     succeed(&mut page.next_in("the node", &first));

@@ -3,12 +3,11 @@
 use crate::support::admin::{good, json};
 use crate::support::fixture::{LAYOUT, plan};
 use crate::venue::{VenueDir, VenueOptions};
-use std::time::{SystemTime, UNIX_EPOCH};
+use lockstep_testkit::time_zone::noon_zone;
 
-/// Only the test rolls the day: the calendar's roll is 12 hours away.
+/// Only the test rolls the day: the calendar's roll is at least 10 hours away.
 pub fn continuous(options: VenueOptions) -> VenueOptions {
-    let hour = (jiff::Timestamp::now().as_second() / 3600 + 12) % 24;
-    let day = format!("[day]\nopen_at = \"{hour:02}:00\"\nclose_at = \"never\"");
+    let day = "[day]\nopen_at = \"23:00\"\nclose_at = \"never\"";
     VenueOptions { more: format!("{day}\n[streams]\nkeep_days = 1\n{LAYOUT}"), ..options }
 }
 
@@ -25,8 +24,11 @@ pub fn with_day(section: &str) -> VenueOptions {
 /// Returns a time zone in which it is about noon, and the zone one hour west of it, so that midnight never comes during
 /// a test.
 pub fn zones_at_noon() -> [String; 2] {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH);
-    let hour = since.expect("after 1970").as_secs() / 3600 % 24;
-    // In the names of the time zone database, fixed offsets have the opposite sign, as in POSIX.
-    [hour as i64 - 12, hour as i64 - 11].map(|west| format!("Etc/GMT{west:+}"))
+    let west: i32 = noon_zone().trim_start_matches("Etc/GMT").parse().expect("an offset");
+    [west, west + 1].map(|west| format!("Etc/GMT{west:+}"))
+}
+
+/// A shell command that moves the venue in a file of `lockstep init` to the time zone in which it is about noon.
+pub fn set_noon_zone(file: &str) -> String {
+    format!("sed -i -E 's|^#?time_zone = .*|time_zone = \"{}\"|' '{file}'", noon_zone())
 }

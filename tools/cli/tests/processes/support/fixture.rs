@@ -1,9 +1,11 @@
 //! Starts a venue for one test, and reads its counters.
 
-use crate::support::process::{binary, succeed};
+use crate::support::calendar::set_noon_zone;
+use crate::support::process::{binary, shell, succeed};
 use crate::support::wait::{TIMEOUT, wait_until};
 use crate::venue::{Ended, VenueDir, VenueOptions, VenueProcess, format};
 use lockstep_runtime::counters::{CounterId, read_counter};
+use lockstep_testkit::time_zone::noon_zone;
 use lockstep_testkit_base::sized;
 use lockstep_wire::soup::Login;
 use std::path::{Path, PathBuf};
@@ -33,11 +35,11 @@ pub fn plan() -> VenueOptions {
     }
 }
 
-/// Arguments for `lockstep init --hosts`, for the same reason. A long run keeps the defaults.
-pub fn small_sizes() -> &'static str {
+/// Arguments for `lockstep init --hosts`, with the time zone and small limits. A long run keeps the default limits.
+pub fn init_settings() -> String {
     let small = "--set capacity.open_orders_max=16384 --set capacity.price_levels_max=16384 --set capacity.trades_max=4096 \
         --set journal.segment_bytes=8388608 --set journal.log_buffer_bytes=4194304";
-    sized(small, "")
+    format!("--set day.time_zone={} {}", noon_zone(), sized(small, ""))
 }
 
 /// A venue's directory, removed at the end of the test.
@@ -78,7 +80,8 @@ impl Fixture {
         let file = fixture.directory.config();
         std::fs::remove_file(&file).expect("remove");
         let printed = succeed(Command::new(binary()).args(["init", "--config"]).arg(&file).args(options));
-        // Only host-specific settings are changed: ports, disk, shared memory and cores.
+        succeed(&mut shell(&set_noon_zone("venue.toml"), &fixture.directory.path));
+        // Otherwise only host-specific settings are changed: ports, disk, shared memory and cores.
         let log_buffer = format!("[data]\nlog_buffer = {:?}", fixture.directory.log_buffer());
         let text = std::fs::read_to_string(&file)
             .expect("read")

@@ -1,5 +1,6 @@
 //! Runs the commands of the guides and the tutorial as written.
 
+use crate::support::calendar::set_noon_zone;
 use crate::support::process::{shell, succeed};
 use crate::venue::VenueDir;
 use std::collections::VecDeque;
@@ -103,6 +104,7 @@ pub fn run_as_written(blocks: &[&str], directory: &Path, port: &str) -> String {
             // those of this machine.
             init if init.starts_with("lockstep init") => {
                 let _ = writeln!(script, "{init} | tee init.txt");
+                let _ = writeln!(script, "{}", set_noon_zone("venue.toml"));
                 let _ = writeln!(
                     script,
                     "sed -i 's/:9001/:{port}/; s/:9100/:0/; s/^\\[acknowledge\\]/&\\nallow_volatile = true/' venue.toml"

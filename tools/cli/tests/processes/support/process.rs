@@ -1,28 +1,11 @@
 //! Runs the binary and shell scripts.
 
 use lockstep_testkit::child::{Running, WithDeadline};
-use std::cell::Cell;
 use std::path::Path;
 use std::process::{Command, Output};
-use std::time::Duration;
 
 pub fn binary() -> &'static Path {
-    avoid_midnight();
     Path::new(env!("CARGO_BIN_EXE_lockstep"))
-}
-
-/// The default calendar closes the day at midnight UTC, which cancels all orders and ends all sessions. So a test that would
-/// begin in the last minute of a day begins on the next one.
-fn avoid_midnight() {
-    const DAY_S: i64 = 86_400;
-    thread_local!(static HAS_BEGUN: Cell<bool> = const { Cell::new(false) });
-    // Each test has a named thread. Those that it spawns later have no name, and must not wait.
-    if HAS_BEGUN.replace(true) || std::thread::current().name().is_none() {
-        return;
-    }
-    while jiff::Timestamp::now().as_second() % DAY_S >= DAY_S - 60 {
-        std::thread::sleep(Duration::from_millis(100));
-    }
 }
 
 /// Creates an executable shell script. A child process writes it: a descriptor of this process would leak into the forks of

@@ -125,7 +125,7 @@ fn traders_receive_everything_exactly_once_across_crashes() {
         traders.rewind();
         traders.connect(server.address).expect("connect");
         poll_until(&mut traders, "ready", Traders::are_ready);
-        (0..USERS.len()).for_each(|trader| traders.settle(trader).expect("sent"));
+        (0..USERS.len()).for_each(|trader| traders.send_barrier(trader).expect("sent"));
         poll_until(&mut traders, "the responses", |traders| traders.unanswered_count() == 0);
         // Executions caused by other traders' last requests may still be in flight.
         let published: Vec<u64> =

@@ -273,18 +273,18 @@ impl Flow {
     }
 
     /// Waits until every request has a response.
-    pub fn settle(&mut self, timeout: Duration) -> Result<(), FlowError> {
+    pub fn drain(&mut self, timeout: Duration) -> Result<(), FlowError> {
         let until = Instant::now() + timeout;
         for trader in 0..self.traders.traders().len() {
-            self.settle_one(trader, until)?;
+            self.drain_one(trader, until)?;
         }
         self.wait("requests are still outstanding", timeout, |traders| traders.unanswered_count() == 0)
     }
 
     /// Retries while the send buffer is full, which is normal after a burst on a busy host.
-    fn settle_one(&mut self, trader: usize, until: Instant) -> Result<(), FlowError> {
+    fn drain_one(&mut self, trader: usize, until: Instant) -> Result<(), FlowError> {
         loop {
-            match self.traders.settle(trader) {
+            match self.traders.send_barrier(trader) {
                 Err(RequestError::Send(SendError::Full { .. })) if Instant::now() < until => {
                     if self.poll()? == 0 {
                         self.traders.wait(WAIT_MAX);
@@ -307,7 +307,7 @@ impl Flow {
             let received: u64 = traders.traders().iter().map(|t| t.verified_count()).sum();
             received - before.verified >= before.acknowledgements
         })?;
-        self.settle(timeout)?;
+        self.drain(timeout)?;
         Ok(self.totals().verified - before.verified)
     }
 

@@ -128,7 +128,7 @@ pub fn prepare<S: Storage>(
     // Batches that a node has although it never connected to a peer, and that name no cluster, were written by a single node.
     let was_single =
         !stored.membership.is_cluster() && logged.is_empty() && stored.members.highest() == 0 && ends.tail.index != 0;
-    let evidence = if was_single { stored.judged_alone(&ends.tail) } else { stored };
+    let evidence = if was_single { stored.for_sole_copy(&ends.tail) } else { stored };
     let loss_term = if evidence.loss_term == LOSS_TERM_NEXT { 0 } else { evidence.loss_term };
     let state = log_state((changed_at, membership), &recovered, restriction(&evidence), ends, log)?;
     recovered.follower.set_timeline(timeline_id);

@@ -2,14 +2,14 @@
 //!
 //! A batch first triggers everything that is due at its timestamp, such as expiries. Then its records are applied one
 //! by one. All consequences of a record are complete before the next record begins, unless they exceed the work limit
-//! (`rules/settle.rs`).
+//! (`matching/cascade.rs`).
 
 mod look_ahead;
 pub(crate) mod records;
 
 use crate::error::ApplyError;
-use crate::rules::outbox::Outbox;
-use crate::rules::positions::PURGE_SLICE;
+use crate::matching::outbox::Outbox;
+use crate::matching::positions::PURGE_SLICE;
 use crate::state::machine::StateMachine;
 use crate::state::work::Work;
 use lockstep_record::batch::BatchKind;
@@ -42,7 +42,7 @@ impl StateMachine {
 
     /// Like [`Self::apply_with_prefetch`], monomorphized for one sink type.
     ///
-    /// Each sink type instantiates all rules again: several seconds of build time and 200 KB of
+    /// Each sink type instantiates all of `matching` again: several seconds of build time and 200 KB of
     /// code. Use it only on the order path and in benches that measure that path.
     pub fn apply_for<S: EventSink>(
         &mut self,
@@ -125,13 +125,13 @@ impl StateMachine {
     #[inline(always)]
     fn finish<S: EventSink>(&mut self, out: &mut Outbox<'_, S>) {
         if self.touched.any() {
-            self.settle_all(out);
+            self.run_cascades(out);
         }
-        self.pull_if_tripped(out);
+        self.cancel_if_protection_triggered(out);
         while self.touched.any() && self.has_work_left() {
             // Orders were cancelled, so the quote may have changed.
-            self.settle_all(out);
-            self.pull_if_tripped(out);
+            self.run_cascades(out);
+            self.cancel_if_protection_triggered(out);
         }
     }
 

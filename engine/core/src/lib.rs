@@ -1,17 +1,17 @@
 //! The deterministic state machine of the venue: trading days, sessions, order books, matching.
 //!
 //! It takes committed batches of records and reports events to a sink. The same batches give the same events, digest
-//! and state hash on every node and in every build. `docs/reference/matching.md` describes the rules.
+//! and state hash on every node and in every build. `docs/reference/matching.md` describes the behaviour.
 //!
-//! `StateMachine` is one struct, and each rule is a method of it, in the file named after the rule. Each module imports
+//! `StateMachine` is one struct, and each operation is a method of it, in a file named after it. Each module imports
 //! only from those below it:
 //!
 //! | module | purpose |
 //! |---|---|
 //! | `image` | the state as bytes, for snapshots and the state hash |
 //! | `view` | read-only views for tools and operators; a check of the whole state |
-//! | `apply` | applies a batch and sends each record to its rule |
-//! | `rules` | decisions: the rule for price collars is in `rules/collar.rs` |
+//! | `apply` | applies a batch and sends each record to its handler |
+//! | `matching` | decisions: price collars are in `matching/collar.rs` |
 //! | `state` | stored data: stop orders are in `state/stop.rs` |
 //! | `book` | price levels, orders, matching; usable without the rest |
 //! | `table`, `error` | tables of bounded size; errors of `apply` |
@@ -64,19 +64,19 @@ mod apply;
 pub mod book;
 mod error;
 pub mod image;
-mod rules;
+mod matching;
 mod state;
 mod table;
 mod view;
 
 pub use error::{ApplyError, InvariantError, ShortText, TooSmall};
-pub use rules::confirmation::CONFIRMATION_TIME;
-pub use rules::feature::Changes;
+pub use matching::confirmation::CONFIRMATION_TIME;
+pub use matching::feature::Changes;
 #[cfg(feature = "future")]
-pub use rules::future::SetOrderCount;
-pub use rules::rehearsal::RuleRefusal;
-pub use rules::revert::UNDO_TIME;
-pub use rules::transfer::UNREPORTED_MAX;
+pub use matching::future::SetOrderCount;
+pub use matching::rehearsal::RuleRefusal;
+pub use matching::revert::UNDO_TIME;
+pub use matching::transfer::UNREPORTED_MAX;
 pub use state::active::{AT_DAY_OPEN, Active, FeatureState, OVERRIDES_MAX, Override, Planned, PreviousValue, Since};
 pub use state::bounds::{Bounds, Capacity, SESSIONS_MAX, state_bytes};
 pub use state::calendar::{Calendar, HALF_DAYS_MAX, HOLIDAYS_MAX, TIME_ZONE_MAX};
@@ -104,7 +104,7 @@ pub use state::risk::{EntryState, Exposure, RiskBounds, Scope};
 pub use state::session::PERMITTED_FIRMS_MAX;
 pub use state::staging::STAGED_BYTES_MAX;
 pub use state::tick::{TICK_BANDS_MAX, TickBand};
-pub use view::invariants::{Counted, Part};
+pub use view::invariants::{Part, PartTotals};
 
 /// Read-only views of the state, for tools, tests and administration.
 pub mod inspect {

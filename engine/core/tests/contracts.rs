@@ -175,8 +175,8 @@ fn a_locate_is_reused_on_a_later_day_but_an_id_never() {
     let machine = &driver.machine;
     let state = |id| {
         let view = machine.instrument(id).unwrap();
-        let rules = (machine.auction_rules(id), machine.feature_limits(id), view.expires_at);
-        (rules, machine.auction(id), machine.statistics(id), machine.position(FirmId(1), id))
+        let parameters = (machine.auction_parameters(id), machine.feature_limits(id), view.expires_at);
+        (parameters, machine.auction(id), machine.statistics(id), machine.position(FirmId(1), id))
     };
     assert_eq!(state(new), state(fresh));
 }

@@ -428,11 +428,11 @@ fn orders_and_a_revert_by_a_guard_do_not_allocate() {
 #[test]
 fn a_supposed_rule_needs_no_record() {
     let mut venue = Venue { driver: venue(), number: 0 };
-    assert!(matches!(venue.driver.machine.suppose_rule(halves(1).as_bytes()), Err(RuleRefusal::Invalid(_))));
+    assert!(matches!(venue.driver.machine.rehearse_rule(halves(1).as_bytes()), Err(RuleRefusal::Invalid(_))));
     for source in [COUNTER, &halves(1)] {
         let machine = &mut venue.driver.machine;
-        let number = machine.suppose_rule(source.as_bytes()).unwrap();
-        machine.suppose(Feature::of_name("order_rule").unwrap(), InstrumentId(0), number.into()).unwrap();
+        let number = machine.rehearse_rule(source.as_bytes()).unwrap();
+        machine.rehearse(Feature::of_name("order_rule").unwrap(), InstrumentId(0), number.into()).unwrap();
         venue.count(2);
     }
     assert_eq!(venue.state(), "2: halves=2");

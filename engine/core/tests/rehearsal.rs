@@ -21,7 +21,7 @@ fn a_supposed_value_is_validated_like_an_activation() {
     ] {
         let (feature, instrument) = (Feature::of_name(name).unwrap(), InstrumentId(instrument));
         let before = driver.machine.value_for(feature.number, instrument);
-        assert_eq!(driver.machine.suppose(feature, instrument, value), result, "{name}={value}");
+        assert_eq!(driver.machine.rehearse(feature, instrument, value), result, "{name}={value}");
         assert_eq!(driver.machine.value_for(feature.number, instrument), result.map_or(before, |()| value));
         driver.machine.check_invariants().unwrap();
     }

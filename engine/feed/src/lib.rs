@@ -15,7 +15,7 @@
 mod checkpoint;
 mod drop_copy;
 mod itch;
-pub mod ledger;
+pub mod order_tracker;
 mod scales;
 mod snapshot;
 mod streams;

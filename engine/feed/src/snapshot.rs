@@ -114,11 +114,11 @@ fn extended_terms(machine: &StateMachine, view: &InstrumentView) -> ExtendedTerm
 fn collars(machine: &StateMachine, view: &InstrumentView) -> Option<Collars> {
     let collars = machine.collars(view.instrument).filter(|_| machine.features().corrections_0_3)?;
     Some(Collars {
-        starts_auction: collars.rules.collar_action == b'V',
+        starts_auction: collars.parameters.collar_action == b'V',
         reference_price: collars.reference_price.map(narrow),
         static_band: collars.static_band.map(|(low, high)| (narrow(low), narrow(high))),
         dynamic_centre: collars.dynamic_centre.map(narrow),
-        dynamic_width: collars.rules.dynamic_collar,
-        dynamic_ticks: collars.rules.dynamic_collar_ticks,
+        dynamic_width: collars.parameters.dynamic_collar,
+        dynamic_ticks: collars.parameters.dynamic_collar_ticks,
     })
 }

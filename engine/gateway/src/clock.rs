@@ -7,7 +7,7 @@
 use serde::{Deserialize, Serialize};
 
 /// A backlog is drained when its connection has had no full read for this much [`Clock::read_ns`].
-const SETTLE_NS: u64 = 10_000_000;
+const DRAINED_AFTER_NS: u64 = 10_000_000;
 /// After this many reads that emptied the socket, full reads are new bursts. One is no proof: it may have begun before a stall, or
 /// the sender may be waiting for its TCP window.
 const SHORT_READS_MAX: u32 = 8;
@@ -72,7 +72,7 @@ impl Backlog {
 
     /// Records that the backlog, if there is one, is not drained yet.
     pub fn extend(&mut self, clock: &Clock) {
-        (self.until_ns, self.short_reads) = (clock.read_ns + SETTLE_NS, 0);
+        (self.until_ns, self.short_reads) = (clock.read_ns + DRAINED_AFTER_NS, 0);
     }
 
     /// Records a read during the backlog. One that `is_full` has probably left bytes in the socket.
@@ -80,7 +80,7 @@ impl Backlog {
         if !is_full {
             self.short_reads = self.short_reads.saturating_add(1);
         } else if self.short_reads < SHORT_READS_MAX {
-            self.until_ns = clock.read_ns + SETTLE_NS;
+            self.until_ns = clock.read_ns + DRAINED_AFTER_NS;
         }
     }
 

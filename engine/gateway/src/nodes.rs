@@ -346,7 +346,7 @@ impl Nodes {
         let serving = self.nodes.iter().filter_map(Node::up).filter(is_serving);
         let best = serving.max_by_key(rank);
         let before = std::mem::replace(&mut self.followed, best);
-        self.forget_removed(cx, net);
+        self.prune_removed(cx, net);
         let must_relink = std::mem::take(&mut self.must_relink);
         if best == before {
             return must_relink;
@@ -369,7 +369,7 @@ impl Nodes {
     }
 
     /// Forgets the learned nodes that are unreachable and that the leader no longer lists.
-    fn forget_removed(&mut self, cx: &mut Context, net: &mut Connections) {
+    fn prune_removed(&mut self, cx: &mut Context, net: &mut Connections) {
         let Some(leader) = self.followed.and_then(|it| self.index_of(it.watch)) else {
             return;
         };

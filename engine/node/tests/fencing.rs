@@ -240,7 +240,7 @@ fn a_node_that_stated_no_timeline_is_fenced_in_time() {
     restart_and_assert_fenced(cluster, &[0]);
 }
 
-/// Asserts that no running node refuses a handshake, or is refused, once the cluster has settled.
+/// Asserts that no running node refuses a handshake, or is refused, once the cluster is stable.
 #[track_caller]
 fn assert_no_refusals(cluster: &mut Cluster) {
     let refusals = |cluster: &Cluster| -> Vec<_> {

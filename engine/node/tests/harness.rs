@@ -286,9 +286,9 @@ impl Cluster {
 
     /// Takes longer steps after the first 200 ms, because most of a long wait is idle. They are still shorter than a heartbeat.
     pub fn run_for(&mut self, time: Duration) {
-        let (until, settled, long_step) = (self.now + time, self.now + 200 * STEP, sized(5, 1) * STEP);
+        let (until, stable, long_step) = (self.now + time, self.now + 200 * STEP, sized(5, 1) * STEP);
         while self.now < until {
-            self.step_by(if self.now >= settled && self.now + long_step <= until { long_step } else { STEP });
+            self.step_by(if self.now >= stable && self.now + long_step <= until { long_step } else { STEP });
         }
     }
 

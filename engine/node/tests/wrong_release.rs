@@ -19,7 +19,7 @@ use std::time::Duration;
 
 /// The rule rejects this quantity, and the wrong release accepts it.
 const RESTRICTED: u32 = 13;
-const SETTLE: Duration = Duration::from_secs(2);
+const STABILIZATION_TIME: Duration = Duration::from_secs(2);
 
 struct Venue {
     cluster: Cluster,
@@ -37,7 +37,7 @@ impl Venue {
         for (at, is_wrong) in nodes.into_iter().zip(is_wrong) {
             cluster.stop(at);
             start(&mut cluster, at, is_wrong);
-            cluster.run_for(SETTLE);
+            cluster.run_for(STABILIZATION_TIME);
         }
         let current = cluster.await_leader();
         if current != leader {
@@ -49,7 +49,7 @@ impl Venue {
         assert_eq!(order(&mut cluster, &mut client, 1), 'A');
         apply(&mut cluster, leader, ENABLE);
         deploy(&mut cluster, leader, &format!("reject restricted if quantity == {RESTRICTED}"));
-        cluster.run_for(SETTLE);
+        cluster.run_for(STABILIZATION_TIME);
         Self { cluster, client, nodes }
     }
 
@@ -70,9 +70,9 @@ impl Venue {
         fatal
     }
 
-    /// Whether the venue is cancel-only on a new timeline, once it has settled.
+    /// Whether the venue is cancel-only on a new timeline, once it is stable.
     fn is_suspended(&mut self) -> bool {
-        self.cluster.run_for(SETTLE);
+        self.cluster.run_for(STABILIZATION_TIME);
         let leader = self.cluster.await_leader();
         let is_suspended = self.cluster.nodes[leader].status().unwrap().suspension.is_suspended();
         let [client, _] = self.cluster.log_in(Default::default());
@@ -97,7 +97,7 @@ impl Venue {
         self.cluster.stop(at);
         self.take_snapshot(at, index).unwrap();
         start(&mut self.cluster, at, false);
-        self.cluster.run_for(SETTLE);
+        self.cluster.run_for(STABILIZATION_TIME);
     }
 }
 
@@ -175,7 +175,7 @@ fn a_wrong_node_that_has_answered_no_client_suspends_nothing_even_if_it_is_elect
     venue.cluster.nodes[third].running = None;
     let leads = |cluster: &Cluster| cluster.nodes[wrong].status().unwrap().leading().is_some();
     let is_elected = (0..20).any(|_| {
-        venue.cluster.run_for(SETTLE);
+        venue.cluster.run_for(STABILIZATION_TIME);
         if !leads(&venue.cluster) {
             venue.cluster.nodes[right].running = None;
             venue.cluster.nodes[right].start();
@@ -228,7 +228,7 @@ fn a_rollback_from_snapshots_of_the_serving_release_loses_nothing() {
 fn a_later_digest_that_matches_does_not_permit_a_snapshot() {
     let mut venue = Venue::new([true; 3]);
     assert_eq!([RESTRICTED, 1, 1, 1].map(|quantity| venue.order(quantity)), ['A'; 4]);
-    venue.cluster.run_for(SETTLE);
+    venue.cluster.run_for(STABILIZATION_TIME);
     let journal = venue.cluster.nodes[0].disk.open_directory(JOURNAL_DIRECTORY).unwrap();
     let mut reader = JournalReader::new(journal.clone(), &read_meta(&journal).unwrap(), ReadOptions::ALL);
     let mut replayer = Replayer::new(StateMachine::new(Capacity::default())).clustered(true);

@@ -21,7 +21,7 @@ struct Tally {
 }
 
 impl Tally {
-    fn settle(&mut self, now_ns: u64, period_ns: u64) {
+    fn decay(&mut self, now_ns: u64, period_ns: u64) {
         let periods = now_ns.saturating_sub(self.since_ns) / period_ns;
         if periods >= u64::from(self.count) {
             *self = Self::default();
@@ -108,7 +108,7 @@ impl LoginLimits {
         let set = (self.hash.of(address) % self.addresses.len() as u64) as usize;
         let set = &mut self.addresses[set];
         for entry in set.iter_mut() {
-            entry.failures.settle(now_ns, self.failure_period_ns);
+            entry.failures.decay(now_ns, self.failure_period_ns);
         }
         let own = |e: &AddressEntry| e.failures.count != 0 && e.address == address;
         let free = |e: &AddressEntry| e.failures.count == 0;
@@ -117,7 +117,7 @@ impl LoginLimits {
             set[i].address = address;
             return (&mut set[i].failures, true);
         }
-        self.overflow.settle(now_ns, self.failure_period_ns);
+        self.overflow.decay(now_ns, self.failure_period_ns);
         (&mut self.overflow, false)
     }
 
@@ -127,8 +127,8 @@ impl LoginLimits {
         let (failure_period, login_period) = (self.failure_period_ns, self.login_period_ns);
         let mut is_usual_address = false;
         if let Some(entry) = self.users.get_mut(user) {
-            entry.failures.settle(now_ns, failure_period);
-            entry.logins.settle(now_ns, login_period);
+            entry.failures.decay(now_ns, failure_period);
+            entry.logins.decay(now_ns, login_period);
             is_usual_address = entry.good_address == Some(address);
             if reached(entry.logins, self.config.user_logins_max) {
                 return Allowance::Nothing;
@@ -149,7 +149,7 @@ impl LoginLimits {
         self.failures(network_of(address), now_ns).0.add(now_ns);
         if known {
             let entry = self.users.entry(*user).or_default();
-            entry.failures.settle(now_ns, self.failure_period_ns);
+            entry.failures.decay(now_ns, self.failure_period_ns);
             entry.failures.add(now_ns);
         }
     }
@@ -157,7 +157,7 @@ impl LoginLimits {
     /// Counts a correct password.
     pub fn record_success(&mut self, user: &[u8; 6], address: IpAddr, now_ns: u64) {
         let entry = self.users.entry(*user).or_default();
-        entry.logins.settle(now_ns, self.login_period_ns);
+        entry.logins.decay(now_ns, self.login_period_ns);
         entry.logins.add(now_ns);
         entry.good_address = Some(network_of(address));
     }

@@ -8,7 +8,7 @@
 
 use crate::budgets::Budgets;
 use crate::feed::Reference;
-use crate::gateway::Ledger;
+use crate::gateway::ConnectionModel;
 use crate::invariant::{Invariant, Violation};
 use crate::lifetimes::Lifetimes;
 use crate::machine::Recovery;
@@ -62,7 +62,7 @@ struct Streams {
     has_enabled: bool,
     lifetimes: Lifetimes,
     budgets: Budgets,
-    ledger: Ledger,
+    connection_model: ConnectionModel,
 }
 
 /// The image of a state.
@@ -117,11 +117,11 @@ impl EventSink for Streams {
         self.new.push(message);
         self.lifetimes.handle_event(to.session.0, event);
         self.budgets.handle_event(to.session.0, event);
-        self.ledger.handle_event(to.session.0, event);
+        self.connection_model.handle_event(to.session.0, event);
     }
 
     fn record(&mut self, sequence: Sequence, record: &Record<'_>) {
-        self.ledger.handle_record(sequence, record);
+        self.connection_model.handle_record(sequence, record);
         self.command = Idempotency::of(record);
         let operator = record.parts().find(PartTag::OPERATOR);
         self.has_enabled |= record.header().kind == Kind::SET_ENTRY_STATE
@@ -131,7 +131,7 @@ impl EventSink for Streams {
     fn control(&mut self, control: &Control) {
         self.lifetimes.handle_control(control);
         self.budgets.handle_control(control);
-        self.ledger.handle_control(control);
+        self.connection_model.handle_control(control);
         if let (Control::OperatorResult { sequence, refusal, .. }, Some(command)) = (control, self.command) {
             if *refusal != Some(Refusal::Duplicate) && self.executed.contains(&command.key) {
                 let what = format!("record {sequence} executes the command with key {} again", command.key);
@@ -236,12 +236,12 @@ impl Auditor {
         &self.streams.lifetimes
     }
 
-    pub fn ledger(&self) -> &Ledger {
-        &self.streams.ledger
+    pub fn connection_model(&self) -> &ConnectionModel {
+        &self.streams.connection_model
     }
 
-    pub fn ledger_mut(&mut self) -> &mut Ledger {
-        &mut self.streams.ledger
+    pub fn connection_model_mut(&mut self) -> &mut ConnectionModel {
+        &mut self.streams.connection_model
     }
 
     /// Whether the log has the same content under this message's number; `None` if it does not have that number.
@@ -298,7 +298,7 @@ impl Auditor {
             }
             self.tail = LogTail::after(&batch.header, batch.position);
             let (timeline, known) = (self.day().timeline, self.streams.new.len());
-            (self.streams.ledger).begin_batch(&batch.header, &self.replayer.machine);
+            (self.streams.connection_model).begin_batch(&batch.header, &self.replayer.machine);
             self.feed.apply(&mut self.replayer, &batch, &mut self.streams).map_err(|fatal| {
                 let invariant = match fatal.code {
                     ExitCode::Diverged => Invariant::Replay,
@@ -306,7 +306,7 @@ impl Auditor {
                 };
                 Violation::new(invariant, fatal.message)
             })?;
-            self.streams.ledger.end_batch(&self.replayer.machine)?;
+            self.streams.connection_model.end_batch(&self.replayer.machine)?;
             let committed = batch.header.commit_index;
             self.unproven.retain(|(index, _)| *index > committed);
             let is_fork = self.day().timeline != timeline;

@@ -457,7 +457,7 @@ impl SimClient {
     }
 
     /// Sends an Account Query. Its response follows those of all earlier requests.
-    pub fn settle(&mut self, now_ns: u64) {
+    pub fn send_barrier(&mut self, now_ns: u64) {
         let mut query = [0; REQUEST_LENGTH_MAX];
         let length = encode_account_query(&mut query);
         self.send(&query[..length], now_ns);

@@ -1,19 +1,19 @@
 //! Gateway processes, clients that rely on them, and the checks of what a gateway promises.
 //!
 //! The checks compare two independent accounts: what each client did on each connection (`checker.rs`), and what the committed
-//! log says about that connection (`ledger.rs`). Both identify it by the client's address, which the gateway passes on. Neither
-//! uses the gateway's own state.
+//! log says about that connection (`model.rs`). Both identify it by the client's address, which the gateway passes on.
+//! Neither uses the gateway's own state.
 
 mod checker;
 mod client;
 mod host;
-mod ledger;
+mod model;
 mod requests;
 
 pub use checker::{Checker, Departure};
 pub use client::{Context, PlainClient};
 pub use host::{GatewayHost, HandoverEnd};
-pub use ledger::Ledger;
+pub use model::ConnectionModel;
 
 const MS: u64 = 1_000_000;
 /// The gateways' `stale_after`. Shorter than the default, so that more failovers exceed it.

@@ -43,7 +43,7 @@ pub(crate) fn simulate(run: &Run, trace: &Trace) -> Result<Summary, Violation> {
         cluster.run_term()?;
     }
     trace.note("faults end");
-    cluster.settle()?;
+    cluster.converge()?;
     cluster.compare_disks()?;
     Ok(Summary {
         digest: trace.digest(),
@@ -220,7 +220,7 @@ impl Cluster {
     }
 
     /// Runs without faults until every replica has the whole log and all of it is committed.
-    fn settle(&mut self) -> Result<(), Violation> {
+    fn converge(&mut self) -> Result<(), Violation> {
         self.elect()?;
         let whole = self.replicas[self.leader].tail();
         let has_all = |m: &Replica| m.tail() == whole && m.commit_index() == whole.index;

@@ -88,11 +88,11 @@ pub struct DayStreams<S: Storage = DirectStorage> {
     open_day: live::OpenDay,
     rolled: Arc<live::RolledDirectories>,
     deleted: Arc<live::DeletedDays>,
-    /// Until [`DayStreams::settle`]: the retention of earlier days, which a replay rewrites and
+    /// Until [`DayStreams::finish_recovery`]: the retention of earlier days, which a replay rewrites and
     /// prunes as it proceeds.
     keep: Option<StreamsConfig>,
-    /// Until [`DayStreams::settle`]: true if the files were written by an earlier process in this boot and can be
-    /// continued.
+    /// Until [`DayStreams::finish_recovery`]: true if the files were written by an earlier process in this boot and can
+    /// be continued.
     continuing: bool,
     /// Set if the current day's files are incomplete. Until the next day begins, messages are only counted.
     abandoned: Option<StreamMarks>,
@@ -256,7 +256,7 @@ impl<S: Storage> DayStreams<S> {
     }
 
     /// Clears the damage marker, so that the next start may continue the files. Call it after
-    /// [`Self::settle`].
+    /// [`Self::finish_recovery`].
     pub fn clear_damage(&self) {
         // If this fails, the next start rebuilds them again.
         let _ = self.root.delete(DAMAGED);
@@ -264,7 +264,7 @@ impl<S: Storage> DayStreams<S> {
 
     /// Ends a replay. Truncates each session's file to the number of messages sent according to the
     /// state.
-    pub fn settle(&mut self, sent: impl Iterator<Item = (u32, u64)>) -> Result<(), Fatal> {
+    pub fn finish_recovery(&mut self, sent: impl Iterator<Item = (u32, u64)>) -> Result<(), Fatal> {
         self.continuing = false;
         self.keep = None;
         self.begun.clear();
@@ -285,10 +285,10 @@ impl<S: Storage> DayStreams<S> {
         let unsent = (0..self.own_slots.len() as u32)
             .filter(|session| self.slot(*session).is_some() && !sent.contains_key(session));
         let unsent: Vec<_> = unsent.map(|session| (session, 0)).collect();
-        unsent.into_iter().chain(sent).try_for_each(|(session, count)| self.settle_session(session, count))
+        unsent.into_iter().chain(sent).try_for_each(|(session, count)| self.recover_session(session, count))
     }
 
-    fn settle_session(&mut self, session: u32, count: u64) -> Result<(), Fatal> {
+    fn recover_session(&mut self, session: u32, count: u64) -> Result<(), Fatal> {
         let slot = match self.slot(session) {
             Some(slot) => slot,
             None => self.add_session(SessionId(session))?,

@@ -243,7 +243,7 @@ impl<S: Storage> Journal<S> {
     pub fn record_lost_writes(&mut self, commit_mode: CommitMode) -> Result<(), StorageError> {
         let mut state = HardState { owed_index: OWED_UNKNOWN, ..*self.hard_state.state() };
         if commit_mode == CommitMode::SingleNode {
-            state = state.judged_alone(&self.recovery.tail);
+            state = state.for_sole_copy(&self.recovery.tail);
         }
         self.hard_state.store(&state)
     }
@@ -345,7 +345,7 @@ fn recover_and_apply<S: Storage>(
     let ambiguous = ambiguous.filter(|tail| tail.needs_copies(&state, options.has_backup));
     // In a cluster the next election judges the evidence, because other voters may have what this one has lost.
     if ambiguous.is_none() && options.commit_mode == CommitMode::SingleNode {
-        state = state.judged_alone(&recovery.tail);
+        state = state.for_sole_copy(&recovery.tail);
         if state.loss_term != recovery.hard_state.loss_term {
             recovery.findings.push(Finding::PossibleDataLoss { sequence: recovery.tail.next_sequence });
         }

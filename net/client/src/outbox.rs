@@ -1,6 +1,6 @@
 //! Unacknowledged requests, which are in doubt when a connection is lost.
 //!
-//! The venue responds to a session's requests in order, so a response also settles all earlier
+//! The venue responds to a session's requests in order, so a response also acknowledges all earlier
 //! requests: OUCH silently ignores redundant cancels, and replaces of ended orders. After a
 //! reconnect, the client first receives all messages that it missed. Requests that remain after
 //! that were either ignored or never processed, so they can be resent unchanged. Resending any
@@ -74,12 +74,12 @@ impl Outbox {
         self.pending.len()
     }
 
-    /// Returns whether every request has been settled.
+    /// Returns whether every request has been acknowledged.
     pub fn is_empty(&self) -> bool {
         self.pending.is_empty()
     }
 
-    /// Number of requests that were settled by the response to a later one.
+    /// Number of requests that were acknowledged by the response to a later one.
     pub fn ignored_count(&self) -> u64 {
         self.ignored
     }
@@ -131,12 +131,12 @@ impl Outbox {
 
     /// Removes the request that the response belongs to, and all earlier ones.
     pub fn handle_response(&mut self, response: &Outbound<'_>) {
-        let Some(settles) = Settles::of(response) else {
+        let Some(acknowledges) = Acknowledges::of(response) else {
             return;
         };
-        if let Some(at) = self.pending.iter().position(|pending| settles.matches(pending)) {
+        if let Some(at) = self.pending.iter().position(|pending| acknowledges.matches(pending)) {
             self.ignored += at as u64;
-            if let Settles::Number(_) = settles {
+            if let Acknowledges::Number(_) = acknowledges {
                 let mut passed = self.pending.range(..at);
                 let lost = passed.find(|pending| pending.kind == Kind::Enter);
                 self.lost_order = self.lost_order.or(lost.map(|order| order.user_ref));
@@ -157,13 +157,13 @@ impl Outbox {
 }
 
 /// Identifies the request that a response belongs to.
-enum Settles {
+enum Acknowledges {
     Number(u32),
     CancelOf(u32),
     Query,
 }
 
-impl Settles {
+impl Acknowledges {
     fn of(response: &Outbound<'_>) -> Option<Self> {
         Some(match response {
             Outbound::Accepted(accepted) => Self::Number(accepted.user_ref_num()),

@@ -45,7 +45,7 @@ fn canceled(user_ref_num: u32, reason: u8) -> impl FnOnce(&mut [u8]) -> usize {
 }
 
 #[test]
-fn response_settles_its_request_and_earlier_ones() {
+fn response_acknowledges_its_request_and_earlier_ones() {
     let mut outbox = Outbox::new(10);
     push(&mut outbox, enter(1));
     push(&mut outbox, |out| encode_cancel(9, 0, out));
@@ -64,7 +64,7 @@ fn response_settles_its_request_and_earlier_ones() {
 }
 
 #[test]
-fn a_query_settles_everything_before_it() {
+fn a_query_acknowledges_everything_before_it() {
     let mut outbox = Outbox::new(10);
     push(&mut outbox, |out| encode_cancel(9, 0, out));
     push(&mut outbox, encode_account_query);
@@ -88,7 +88,7 @@ fn rejects_unsupported_requests_and_overflow() {
 }
 
 /// Regression: the venue dropped a new order when its batch was full. Later orders were
-/// acknowledged, so the client treated the lost one as settled.
+/// acknowledged, so the client treated the lost one as received.
 #[test]
 fn detects_lost_order() {
     let mut outbox = Outbox::new(10);

@@ -225,7 +225,7 @@ impl Trader {
         &self.history
     }
 
-    /// The requests that are not yet settled.
+    /// The requests that are not yet acknowledged.
     pub fn outbox(&self) -> &Outbox {
         &self.outbox
     }
@@ -268,7 +268,7 @@ impl Trader {
         user_ref
     }
 
-    /// Call this before sending a request. It stays in the outbox until a response settles it.
+    /// Call this before sending a request. It stays in the outbox until a response acknowledges it.
     pub fn handle_request(&mut self, message: &[u8]) -> Result<(), TraderError> {
         Ok(self.outbox.push(message)?)
     }
@@ -330,7 +330,7 @@ impl Trader {
             Outbound::SystemEvent(event) => self.handle_system_event(event.code(), number),
             _ => self.outbox.handle_response(&message),
         }
-        self.settle_resends();
+        self.prune_resends();
         let result = match self.view {
             View::Complete => self.orders.handle_response(&message),
             View::Restating if change == Change::None => self.orders.handle_restating(&message),
@@ -366,7 +366,7 @@ impl Trader {
         }
         let mark = response.appendage().value::<u8>(OptionTag::OPEN_ORDERS);
         // Until the session has caught up, this may be the response to the post-login query or to
-        // an older one, so it does not settle other requests.
+        // an older one, so it does not acknowledge other requests.
         if mark.is_none() && (self.phase != Phase::CatchingUp || self.outbox.begins_with_query()) {
             self.outbox.handle_response(response);
         }
@@ -380,7 +380,7 @@ impl Trader {
             (View::Restating, Some(b'E')) => {
                 self.view = View::Complete;
                 if !self.outbox.is_empty() {
-                    // It settles the requests that the venue ignores. If the outbox is full, they
+                    // It acknowledges the requests that the venue ignores. If the outbox is full, they
                     // stay until a later response does.
                     let mut query = [0; 8];
                     let length = encode_account_query(&mut query);
@@ -416,11 +416,11 @@ impl Trader {
     pub fn handle_resent(&mut self) {
         self.resent += 1;
         self.resend_left = self.resend_left.saturating_sub(1);
-        self.settle_resends();
+        self.prune_resends();
     }
 
-    /// Excludes requests that were settled in the meantime from those to resend.
-    fn settle_resends(&mut self) {
+    /// Excludes requests that were acknowledged in the meantime from those to resend.
+    fn prune_resends(&mut self) {
         self.resend_left = self.resend_left.min(self.outbox.len());
         if self.phase == Phase::Resending && self.resend_left == 0 {
             self.phase = Phase::Ready;

@@ -27,7 +27,7 @@ fn catches_up_after_reconnect() {
     trader.handle_ended(SessionEnd::Closed(CloseReason::Reset));
     assert_eq!((trader.phase(), trader.in_doubt().count()), (Phase::Down, 1));
     trader.handle_logged_in(2);
-    // The missed response arrives first and settles the only request.
+    // The missed response arrives first and acknowledges the only request.
     trader.handle_message(2, &query_response(6)).expect("consistent");
     pass_marker(&mut trader);
     assert_eq!((trader.phase(), trader.resent_count()), (Phase::Ready, 0));
@@ -58,10 +58,10 @@ fn resends_in_doubt_requests_before_ready() {
 }
 
 /// Regression: a cancel and an account query were lost with their connection. The response to
-/// the post-login query was attributed to the lost one, so the cancel counted as settled and
+/// the post-login query was attributed to the lost one, so the cancel counted as acknowledged and
 /// was never resent.
 #[test]
-fn post_login_query_settles_no_request() {
+fn post_login_query_acknowledges_no_request() {
     let mut trader = Trader::new(TraderLimits::default(), false);
     trader.handle_logged_in(1);
     trader.handle_message(1, &query_response(1)).expect("consistent");

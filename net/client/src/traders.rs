@@ -253,7 +253,7 @@ impl<D: Driver, C: TimeSource> Traders<D, C> {
     /// that have no live order of their side and price. A partly filled order keeps its priority.
     ///
     /// Call it in every duty cycle. It does nothing until the trader is ready and all its requests are
-    /// settled, so it never acts on an outdated order table. Its time is linear in the size of that table.
+    /// acknowledged, so it never acts on an outdated order table. Its time is linear in the size of that table.
     /// For a second after [`Change::Refused`] it only cancels, because the same quote would be refused again.
     pub fn quote(&mut self, trader: usize, symbol: [u8; 8], quotes: &[NewOrder]) -> Result<(), RequestError> {
         let state = &self.traders[trader];
@@ -282,16 +282,16 @@ impl<D: Driver, C: TimeSource> Traders<D, C> {
         }
         if !live.is_empty() {
             // The cancel of an order that has just been filled gets no response.
-            self.settle(trader)?;
+            self.send_barrier(trader)?;
         }
         self.flush();
         Ok(())
     }
 
-    /// Sends an Account Query. Its response settles all earlier requests: those without a response
+    /// Sends an Account Query. Its response acknowledges all earlier requests: those without a response
     /// of their own were ignored (such as a cancel of an ended order) and leave the outbox. Events
     /// caused by other traders may still be in flight.
-    pub fn settle(&mut self, trader: usize) -> Result<(), RequestError> {
+    pub fn send_barrier(&mut self, trader: usize) -> Result<(), RequestError> {
         self.ready(trader)?;
         let mut message = [0; REQUEST_LENGTH_MAX];
         let length = encode_account_query(&mut message);

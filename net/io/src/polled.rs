@@ -11,7 +11,7 @@ use std::time::Duration;
 use crate::budget::{Budget, Budgets};
 use crate::clock::Clock;
 use crate::close_reason::CloseReason;
-use crate::connections::{Connections, Settled};
+use crate::connections::{CloseProgress, Connections};
 use crate::delivery::Delivery;
 use crate::driver::{Driver, Handler};
 use crate::error::NetError;
@@ -272,14 +272,14 @@ impl<T: Transport> PolledDriver<T> {
                 if wants_bytes && self.readiness[index as usize].readable {
                     self.queue_read(index);
                 }
-                match self.connections.settle(index) {
-                    Settled::Waiting => {}
-                    Settled::AllSent => {
+                match self.connections.close_progress(index) {
+                    CloseProgress::Waiting => {}
+                    CloseProgress::AllSent => {
                         if let Some(socket) = &self.sockets[index as usize] {
                             self.transport.finish_sending(socket);
                         }
                     }
-                    Settled::BothEnded => self.finish(index),
+                    CloseProgress::BothEnded => self.finish(index),
                 }
             }
         }

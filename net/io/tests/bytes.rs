@@ -134,7 +134,7 @@ fn tail_at_the_limit_is_kept(kind: Kind) {
     world.recorder.consume = Box::new(move |_, _, bytes| if bytes.len() <= tail_max { 0 } else { bytes.len() });
     world.write(&mut peer, &pattern(0, tail_max));
     world.until("all arrived", |world| world.driver.stats().bytes_received == tail_max as u64);
-    world.settle();
+    world.run_until_idle();
     assert!(world.recorder.bytes_of(connection).is_empty());
     world.write(&mut peer, &pattern(tail_max, 1));
     world.until("all consumed", |world| world.recorder.bytes_of(connection).len() == tail_max + 1);
@@ -182,7 +182,7 @@ fn resume_offers_what_was_kept_without_new_bytes(kind: Kind) {
     world.write(&mut peer, b"0123456789");
     for expected in [3, 6, 9, 10] {
         world.until("the next part", |world| world.recorder.bytes_of(connection).len() == expected);
-        world.settle();
+        world.run_until_idle();
         assert_eq!(world.recorder.bytes_of(connection).len(), expected, "offered while paused");
         world.driver.resume(connection);
         world.driver.resume(connection);
@@ -199,7 +199,7 @@ fn stalled_peer_does_not_delay_other_connections(kind: Kind) {
     assert_eq!(world.driver.send_capacity(stalled_id), 0);
     assert_eq!(world.driver.send_pending(stalled_id), capacity);
     assert!(world.driver.stats().sends_short > 0);
-    world.settle();
+    world.run_until_idle();
     world.recorder.callbacks.retain(|callback| *callback != Callback::Sendable(stalled_id));
     for _ in 0..20 {
         world.driver.send(other_id, b"ping");

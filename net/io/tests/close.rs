@@ -62,7 +62,7 @@ fn held_connection_reports_hang_up(kind: Kind) {
     let (mut stream, id) = world.peer();
     world.write(&mut stream, b"a login");
     world.until("it is held", |world| world.driver.stats().pauses == 1);
-    world.settle();
+    world.run_until_idle();
     assert!(!world.has_callback(Callback::HungUp(id)));
     world.write(&mut stream, b" and more");
     drop(stream);
@@ -86,7 +86,7 @@ fn half_close_while_paused_waits_for_the_bytes(kind: Kind) {
     world.write(&mut stream, b"last words");
     stream.finish_sending();
     world.until("the bytes are here", |world| world.driver.stats().bytes_received == 10);
-    world.settle();
+    world.run_until_idle();
     assert!(!world.has_callback(Callback::PeerFinished(id)));
     world.recorder.consume = Box::new(|_, _, bytes| bytes.len());
     world.driver.resume(id);
@@ -103,7 +103,7 @@ fn reports_reset(kind: Kind) {
     let (_other, other_id) = world.peer();
     world.driver.send(id, b"never read");
     world.until("it is out", |world| world.driver.send_pending(id) == 0);
-    world.settle();
+    world.run_until_idle();
     drop(stream);
     assert_eq!(world.until_closed(id), CloseReason::Reset);
     assert!(world.driver.connections().is_open(other_id));
@@ -175,7 +175,7 @@ fn close_while_lingering_is_at_once(kind: Kind) {
     let mut world = World::new(kind, small_limits());
     let (_silent, id) = world.peer();
     world.driver.close(id, Close::AfterFlush);
-    world.settle();
+    world.run_until_idle();
     assert_eq!(world.driver.connections().live(), 1, "waits for the peer");
     world.driver.close(id, Close::AfterFlush);
     world.driver.close(id, Close::Now);

@@ -19,7 +19,7 @@ on_drivers!(
 fn idle_polls_cost_at_most_one_call(kind: Kind) {
     let mut world = World::new(kind, small_limits());
     let _peers: Vec<_> = (0..20).map(|_| world.peer()).collect();
-    world.settle();
+    world.run_until_idle();
     let before = *world.driver.stats();
     for _ in 0..10_000 {
         assert_eq!(world.poll_once(), 0);
@@ -34,7 +34,7 @@ fn idle_polls_cost_at_most_one_call(kind: Kind) {
 fn one_enter_sends_for_all(kind: Kind) {
     let mut world = World::new(kind, small_limits());
     let mut peers: Vec<_> = (0..50).map(|_| world.peer()).collect();
-    world.settle();
+    world.run_until_idle();
     for round in 0..10 {
         let before = world.driver.stats().enters;
         for (_, id) in &peers {
@@ -49,11 +49,11 @@ fn one_enter_sends_for_all(kind: Kind) {
         for (stream, _) in &mut peers {
             assert_eq!(world.read(stream, 2), [round, round]);
         }
-        world.settle();
+        world.run_until_idle();
     }
-    // A poll handles only some results, and on a busy host there are few polls while the world settles.
+    // A poll handles only some results, and on a busy host there are few polls while the world becomes idle.
     world.until("all sends end", |world| world.driver.stats().sends >= 500);
-    world.settle();
+    world.run_until_idle();
     assert_eq!(world.driver.stats().sends, 500, "one send per connection and flush");
 }
 
@@ -61,13 +61,13 @@ fn wait_ends_when_bytes_come(kind: Kind) {
     let mut world = World::new(kind, small_limits());
     let (peer, id) = world.peer();
     let mut stream = peer.into_socket();
-    world.settle();
+    world.run_until_idle();
     let writer = thread::spawn(move || {
         thread::sleep(Duration::from_millis(50));
         stream.write_all(b"wake").unwrap();
         stream
     });
-    // Settling polls in a loop. On a fast machine this alone took more polls than this test allows.
+    // `run_until_idle` polls in a loop. On a fast machine this alone took more polls than this test allows.
     let before = world.driver.stats().polls;
     let start = Instant::now();
     while world.recorder.bytes_of(id).is_empty() {
@@ -82,7 +82,7 @@ fn wait_ends_when_bytes_come(kind: Kind) {
 fn wait_ends_in_time(kind: Kind) {
     let mut world = World::new(kind, small_limits());
     let _peer = world.peer();
-    world.settle();
+    world.run_until_idle();
     for millis in [1, 20] {
         let start = Instant::now();
         world.driver.wait(Duration::from_millis(millis));

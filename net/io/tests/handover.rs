@@ -115,7 +115,7 @@ fn pause_kept_bytes_and_fin_move(kind: Kind) {
     peer.finish_sending();
     world.until("a byte", |world| world.recorder.bytes_of(id).len() == 1);
     assert_eq!(hand_over(&mut world), [Stage::Open]);
-    world.settle();
+    world.run_until_idle();
     assert_eq!(world.recorder.bytes_of(id).len(), 1, "it is still paused");
     world.recorder.consume = Box::new(|_, _, bytes| bytes.len());
     world.driver.resume(id);
@@ -124,7 +124,7 @@ fn pause_kept_bytes_and_fin_move(kind: Kind) {
     assert!(world.recorder.bytes_of(id) == pattern(0, 5_000));
     world.recorder.callbacks.clear();
     hand_over(&mut world);
-    world.settle();
+    world.run_until_idle();
     assert_eq!(world.recorder.callbacks, [], "the FIN is reported once");
     world.driver.send(id, b"last");
     world.driver.close(id, Close::AfterFlush);
@@ -136,7 +136,7 @@ fn a_held_connection_still_reports_its_hang_up(kind: Kind) {
     let mut world = World::new(kind, small_limits());
     let (peer, id) = world.peer();
     world.driver.connections().hold(id);
-    world.settle();
+    world.run_until_idle();
     peer.finish_sending();
     hand_over(&mut world);
     world.until("the FIN", |world| world.has_callback(Callback::HungUp(id)));
@@ -179,7 +179,7 @@ fn due_callbacks_move(kind: Kind) {
 
 fn no_new_connection_is_lost(kind: Kind) {
     let mut world = World::new(kind, small_limits());
-    world.settle();
+    world.run_until_idle();
     let mut peers: Vec<_> = (0..3).map(|_| world.topology.connect(world.address)).collect();
     let stages = hand_over(&mut world);
     if kind == Kind::IoUring {

@@ -71,7 +71,7 @@ fn suspended_accepts_wait_in_the_backlog(kind: Kind) {
     let (_peer, _) = world.peer();
     world.driver.connections().suspend_accepts(true);
     let _peers: Vec<_> = (0..5).map(|_| world.topology.connect(world.address)).collect();
-    world.settle();
+    world.run_until_idle();
     let taken = world.driver.stats().accepted;
     assert!(taken <= 2, "{taken}: at most one more than before");
     world.driver.connections().suspend_accepts(false);

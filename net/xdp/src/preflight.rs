@@ -143,7 +143,7 @@ fn evaluate(facts: &Facts) -> Vec<PreflightFinding> {
         queues(&facts.nic),
         offloads(facts),
         attaching(&facts.nic),
-        capture_notice(),
+        capture_warning(),
     ]
 }
 
@@ -409,7 +409,7 @@ fn connection_tracking(conntrack: Conntrack, port: u16) -> PreflightFinding {
 }
 
 /// Operators should learn this before an incident, not when packets are missing from a capture.
-fn capture_notice() -> PreflightFinding {
+fn capture_warning() -> PreflightFinding {
     let what = "do not see the packets of these connections; `lockstep admin capture` does";
     PreflightFinding::new("firewall and tcpdump", PreflightStatus::Good, what)
 }

@@ -1,6 +1,6 @@
 """Clients for the tests: the independent PyPI client, and a small raw one for input that it cannot send.
 
-Both write what they receive into one `Ledger`. It checks that a message number of a user's stream always
+Both write what they receive into one `Transcript`. It checks that a message number of a user's stream always
 has the same content, also after repeated messages, new connections, restarts and changes of the driver.
 """
 
@@ -13,7 +13,7 @@ from nasdaq_protocols.soup._reader import SoupMessageReader
 WAIT_SECONDS_MAX = 40
 
 
-class Ledger:
+class Transcript:
     """Every sequenced message that any client ever received: user -> number -> bytes."""
 
     def __init__(self):
@@ -50,8 +50,8 @@ class _RecordingReader(SoupMessageReader):
 class Client:
     """A logged-in `nasdaq-protocols` SoupBinTCP session that speaks OUCH 5.0."""
 
-    def __init__(self, user, ledger):
-        self.user, self.ledger = user, ledger
+    def __init__(self, user, transcript):
+        self.user, self.transcript = user, transcript
         self.messages = asyncio.Queue()
         self.heartbeats = 0
         self.debugs = []
@@ -61,9 +61,9 @@ class Client:
         self.session = None
 
     @classmethod
-    async def log_in(cls, venue, ledger, user, sequence, password="secret1", session=""):
+    async def log_in(cls, venue, transcript, user, sequence, password="secret1", session=""):
         """Raises ConnectionRefusedError when the venue rejects the login or closes."""
-        self = cls(user, ledger)
+        self = cls(user, transcript)
 
         async def ignore(_):
             """Records messages when the library's reader parses them."""
@@ -84,7 +84,7 @@ class Client:
         if isinstance(packet, soup.LoginAccepted):
             self.accepted, self.next_number = packet, packet.sequence
         elif isinstance(packet, soup.SequencedData):
-            self.ledger.put(self.user, self.next_number, bytes(packet.data))
+            self.transcript.put(self.user, self.next_number, bytes(packet.data))
             self.messages.put_nowait((self.next_number, ouch50.decode(bytes(packet.data))))
             self.next_number += 1
         elif isinstance(packet, soup.ServerHeartbeat):
@@ -144,13 +144,13 @@ class RawClient:
     """A client that builds its packets itself. It pads numbers on the left, as specified, and can also
     send invalid packets."""
 
-    def __init__(self, reader, writer, ledger):
-        self.reader, self.writer, self.ledger = reader, writer, ledger
+    def __init__(self, reader, writer, transcript):
+        self.reader, self.writer, self.transcript = reader, writer, transcript
         self.user, self.next_number = None, None
 
     @classmethod
-    async def connect(cls, venue, ledger):
-        return cls(*await asyncio.open_connection(*venue.address), ledger)
+    async def connect(cls, venue, transcript):
+        return cls(*await asyncio.open_connection(*venue.address), transcript)
 
     def send(self, raw):
         self.writer.write(raw)
@@ -175,7 +175,7 @@ class RawClient:
         if kind == "A":
             self.next_number = int(payload[10:])
         if kind == "S":
-            self.ledger.put(self.user, self.next_number, payload)
+            self.transcript.put(self.user, self.next_number, payload)
             self.next_number += 1
         return kind, payload
 

@@ -14,7 +14,7 @@ import time
 from types import SimpleNamespace
 
 import ouch50
-from client import Client, Ledger, RawClient
+from client import Client, Transcript, RawClient
 from cluster import NODES, ORDER_PORT, PASSWORD, Processes, eventually, expect, noon_zone, run_isolated
 
 GATEWAY = SimpleNamespace(address=("10.0.0.1", 9002))
@@ -116,8 +116,8 @@ class Trader:
 async def trade_through_kills(site, kills):
     await site.serve()
     await site.leader()
-    ledger = Ledger()
-    client = await Client.log_in(GATEWAY, ledger, USER, 1, PASSWORD)
+    transcript = Transcript()
+    client = await Client.log_in(GATEWAY, transcript, USER, 1, PASSWORD)
     trader = Trader(client)
     # Cancel-on-disconnect would cancel this order, and that message would be out of order.
     client.send(ouch50.enter(1, "B", 100, "LKST", 900_000, time_in_force="1"))
@@ -143,9 +143,9 @@ async def trade_through_kills(site, kills):
     expect((await trader.next_message()).get("reason"), "U", "the reason of the last cancel")
     await client.log_out()
 
-    # The ledger compares the leader's stream with what the gateway has relayed.
+    # The transcript compares the leader's stream with what the gateway has relayed.
     leader, _ = await site.leader()
-    direct = await RawClient.connect(SimpleNamespace(address=(HOSTS[leader], ORDER_PORT)), ledger)
+    direct = await RawClient.connect(SimpleNamespace(address=(HOSTS[leader], ORDER_PORT)), transcript)
     direct.send_login(USER, 1, PASSWORD)
     while direct.next_number != client.next_number:
         assert await direct.packet(), f"the leader's stream ends before message {direct.next_number}"

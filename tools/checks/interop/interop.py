@@ -18,7 +18,7 @@ from pathlib import Path
 
 import scenarios
 from capture import Capture, check_capture
-from client import Ledger
+from client import Transcript
 from venue import Venue
 
 # Packets that the capture must contain. Without them the result proves nothing.
@@ -70,7 +70,7 @@ async def run_scenarios(desk):
     return failed
 
 
-def report_captures(venue, ledger, load_sent):
+def report_captures(venue, transcript, load_sent):
     """Returns the errors that tshark found."""
     wrong, packets, unseen, padded, resent = [], Counter(), Counter(), 0, 0
     for capture in venue.captures:
@@ -88,8 +88,8 @@ def report_captures(venue, ledger, load_sent):
         wrong.append(f"{packets['U']} requests captured, the load generator sent {load_sent}")
     # If a client breaks its connection, the capture may have more messages than the client received, but never fewer.
     captured = packets["S"] + unseen["S"]
-    if captured < ledger.received:
-        wrong.append(f"{captured} sequenced packets captured, {ledger.received} received")
+    if captured < transcript.received:
+        wrong.append(f"{captured} sequenced packets captured, {transcript.received} received")
     print("captured packets by type:", dict(sorted(packets.items())))
     print("after a Login Accepted segment that ends mid-packet, not decoded by tshark:", dict(unseen))
     print("right-padded logins of the PyPI client, flagged as expected:", padded)
@@ -105,15 +105,15 @@ def main():
     binary, directory = sys.argv[1], Path(sys.argv[2])
     shutil.rmtree(directory, ignore_errors=True)
     directory.mkdir(parents=True)
-    ledger = Ledger()
+    transcript = Transcript()
     venue = CapturedVenue(binary, directory)
     try:
         venue.start()
-        desk = scenarios.Desk(venue, ledger)
+        desk = scenarios.Desk(venue, transcript)
         failed = asyncio.run(run_scenarios(desk))
         if venue.process.poll() is None:
             venue.terminate()
-        wrong = report_captures(venue, ledger, desk.shared.get("load_sent", 0))
+        wrong = report_captures(venue, transcript, desk.shared.get("load_sent", 0))
     finally:
         venue.clean_up()
     for line in wrong[:20]:

@@ -183,7 +183,7 @@ class Run:
         self.cluster.nodes[self.first_leader].send_signal(signal.SIGSTOP)
         self.flow.send(40)
         self.cluster.kill(self.first_leader)
-        await self.flow.settle()
+        await self.flow.drain()
         await self.flow.trade(3)
         self.broken = self.flow.trades("XBT")[-2][0]
         await self.cluster.admin("break-trade", str(self.broken))
@@ -286,7 +286,7 @@ class Run:
                     session.cancel(order.ref)
         for session, side, price in zip(self.flow.sessions, ["buy", "sell"], ["250001", "249999"]):
             self.flow.entered.append((session, session.enter(side, "0.002" if side == "buy" else "0.001", "XBT", price)))
-        await self.flow.settle()
+        await self.flow.drain()
         await self.cluster.admin("set-state", "trading", "XBT")
         self.books = {symbol: await self.cluster.book(symbol) for symbol in CENTERS}
 

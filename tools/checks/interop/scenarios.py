@@ -17,22 +17,22 @@ PRICE = 25 * ouch50.PRICE_UNIT
 
 
 class Desk:
-    """The context of a scenario: the venue, the ledger of all received messages, and login methods."""
+    """The context of a scenario: the venue, the transcript of all received messages, and login methods."""
 
-    def __init__(self, venue, ledger):
-        self.venue, self.ledger = venue, ledger
+    def __init__(self, venue, transcript):
+        self.venue, self.transcript = venue, transcript
         self.shared = {}
 
     async def log_in(self, user, sequence=None, **more):
         """Logs in at the next number of the user, or at `sequence`, and receives the retransmitted messages."""
-        wanted = self.ledger.next_number(user) if sequence is None else sequence
-        client = await Client.log_in(self.venue, self.ledger, user, wanted, **more)
+        wanted = self.transcript.next_number(user) if sequence is None else sequence
+        client = await Client.log_in(self.venue, self.transcript, user, wanted, **more)
         assert client.accepted.sequence == wanted or wanted == 0, client.accepted
         return client
 
     async def refused(self, reason, user, sequence=1, **more):
         try:
-            client = await Client.log_in(self.venue, self.ledger, user, sequence, **more)
+            client = await Client.log_in(self.venue, self.transcript, user, sequence, **more)
         except ConnectionRefusedError as refusal:
             assert reason in str(refusal), f"refused with {refusal}, expected {reason}"
             return
@@ -40,7 +40,7 @@ class Desk:
         raise AssertionError(f"login of {user} was accepted, expected {reason}")
 
     async def raw(self):
-        return await RawClient.connect(self.venue, self.ledger)
+        return await RawClient.connect(self.venue, self.transcript)
 
 
 async def login_accepted(desk):
@@ -51,7 +51,7 @@ async def login_accepted(desk):
     assert await client.next_ref() == 1
     await client.log_out()
     again = await desk.log_in("alice", 1, session=name)
-    await again.skip_to(desk.ledger.next_number("ALICE"))
+    await again.skip_to(desk.transcript.next_number("ALICE"))
     assert again.accepted.session_id == name
     await again.log_out()
 
@@ -221,16 +221,16 @@ async def replay_of_what_was_missed(desk):
 
 
 async def replay_from_one_is_the_same_bytes(desk):
-    """The ledger compares every byte with the messages that were received live."""
+    """The transcript compares every byte with the messages that were received live."""
     for user in ("ALICE", "BOB"):
-        end, before = desk.ledger.next_number(user), desk.ledger.received
+        end, before = desk.transcript.next_number(user), desk.transcript.received
         client = await desk.log_in(user, 1)
         await client.skip_to(end)
-        assert desk.ledger.received - before == end - 1 > 10
+        assert desk.transcript.received - before == end - 1 > 10
         await client.log_out()
     raw = await desk.raw()
     raw.send_login("ALICE", 1)
-    while raw.next_number is None or raw.next_number < desk.ledger.next_number("ALICE"):
+    while raw.next_number is None or raw.next_number < desk.transcript.next_number("ALICE"):
         assert await raw.packet() is not None
     raw.send_packet("O")
     await raw.until_closed()

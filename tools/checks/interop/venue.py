@@ -14,7 +14,7 @@ PASSWORD = "Secret1"
 # user -> (session id, firm, cancel on disconnect)
 USERS = {"ALICE": (1, "ALFA", False), "BOB": (2, "BRVO", False),
          "CAROL": (3, "BRVO", True), "RAW": (4, "ALFA", False),
-         # Used by the load generator. What they receive is not in the ledger.
+         # Used by the load generator. What they receive is not in the transcript.
          "LOAD1": (5, "ALFA", False), "LOAD2": (6, "BRVO", False)}
 # Each scenario has its own instrument, so that it does not see the orders of others.
 SYMBOLS = [f"SYM{i:02}" for i in range(1, 25)]

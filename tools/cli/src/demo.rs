@@ -427,7 +427,7 @@ fn trade_enough(flow: &mut Flow) -> Result<(), DemoError> {
         let traded = flow.trade(TIMEOUT, cluster::RATE_PER_S, &mut keep_trading);
         traded.map_err(DemoError::of_clients)?;
     }
-    flow.settle(TIMEOUT).map_err(DemoError::of_clients)
+    flow.drain(TIMEOUT).map_err(DemoError::of_clients)
 }
 
 fn at_least(what: &'static str, compared: u64, least: u64) -> Result<(), DemoError> {

@@ -29,7 +29,7 @@ impl Memory {
         let text = serde_json::to_vec(message).expect("messages have only string keys");
         self.0.fetch_add(text.capacity(), Ordering::Relaxed);
         let memory = self.clone();
-        Bytes::from_owner(Counted { text, memory })
+        Bytes::from_owner(TrackedBuffer { text, memory })
     }
 
     pub fn bytes(&self) -> usize {
@@ -37,18 +37,18 @@ impl Memory {
     }
 }
 
-struct Counted {
+struct TrackedBuffer {
     text: Vec<u8>,
     memory: Memory,
 }
 
-impl AsRef<[u8]> for Counted {
+impl AsRef<[u8]> for TrackedBuffer {
     fn as_ref(&self) -> &[u8] {
         &self.text
     }
 }
 
-impl Drop for Counted {
+impl Drop for TrackedBuffer {
     fn drop(&mut self) {
         let bytes = self.text.capacity();
         self.memory.0.fetch_sub(bytes, Ordering::Relaxed);

@@ -7,7 +7,7 @@ use lockstep_testkit::standby;
 use std::time::{Duration, Instant};
 
 /// Long enough for in-flight responses to arrive.
-const SETTLE: Duration = Duration::from_millis(50);
+const STABILIZATION_TIME: Duration = Duration::from_millis(50);
 /// Interval between promotion requests while the standby has not yet detected the loss.
 const PAUSE: Duration = Duration::from_millis(5);
 
@@ -22,7 +22,7 @@ impl Run {
         let calm = CALM_MS + u64::from(number) * 37 % 100;
         self.clients.trade(Duration::from_millis(calm))?;
         // Without `--accept-loss`, a standby that lags is not promoted.
-        std::thread::sleep(SETTLE);
+        std::thread::sleep(STABILIZATION_TIME);
         standby::await_caught_up(&self.cluster, leader, standby)?;
         let mut operator = standby::operator(&self.cluster, standby)?;
         self.cluster.kill(leader)?;

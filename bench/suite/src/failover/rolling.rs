@@ -77,7 +77,7 @@ pub(super) fn measure(binary: &Path, disk: &Path, plan: &VenueOptions, rounds: u
         let took = flow.take_responses().iter().map(|response| response.took).max();
         slowest.record(took.unwrap_or_default().as_nanos() as u64);
     }
-    flow.settle(TIMEOUT)?;
+    flow.drain(TIMEOUT)?;
     let disconnects = flow.totals().disconnects - disconnects;
     // A clean shutdown removes the log buffers.
     (0..NODES).try_for_each(|at| cluster.stop(at).map(drop))?;

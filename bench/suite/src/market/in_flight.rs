@@ -30,14 +30,14 @@ pub(super) struct InFlight {
     /// Comparisons to make when the request completes.
     pub comparisons: Vec<Comparison>,
     /// For an aggressor: the quantity executed or cancelled so far, and both sides of the trades.
-    settled: u32,
+    done_quantity: u32,
     takers: Vec<HalfTrade>,
     makers: Vec<HalfTrade>,
 }
 
 impl InFlight {
     pub fn new(request: Request) -> Self {
-        Self { request, comparisons: Vec::new(), settled: 0, takers: Vec::new(), makers: Vec::new() }
+        Self { request, comparisons: Vec::new(), done_quantity: 0, takers: Vec::new(), makers: Vec::new() }
     }
 
     /// Handles a change of an order of the session with this `role`.
@@ -75,17 +75,17 @@ impl InFlight {
                 let half = HalfTrade { match_number, key, quantity, price };
                 if is_own {
                     self.takers.push(half);
-                    self.settled += quantity;
+                    self.done_quantity += quantity;
                 } else {
                     self.makers.push(half);
                 }
             }
             // The venue cancelled the aggressor's unfilled remainder. The comparison of the fills
             // will report it.
-            Cause::Canceled(_) if is_own => self.settled += quantity,
+            Cause::Canceled(_) if is_own => self.done_quantity += quantity,
             _ => return Match::Wrong,
         }
-        if self.settled >= wanted && self.takers.len() == self.makers.len() { Match::Done } else { Match::More }
+        if self.done_quantity >= wanted && self.takers.len() == self.makers.len() { Match::Done } else { Match::More }
     }
 
     /// Returns the orders that the aggressor traded with, in order, and whether both sides of each execution agree with

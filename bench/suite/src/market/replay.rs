@@ -174,7 +174,7 @@ impl Replay {
             let what = format!("{role:?}: unexpected response {change:?} to {request:?}");
             self.note(request.row, what);
         } else {
-            self.settle(&mut head);
+            self.complete(&mut head);
         }
         for comparison in &head.comparisons {
             self.compare(comparison);
@@ -182,7 +182,7 @@ impl Replay {
     }
 
     /// Compares an aggressor's executions with price-time priority, and counts the event.
-    fn settle(&mut self, head: &mut InFlight) {
+    fn complete(&mut self, head: &mut InFlight) {
         let (row, key) = (head.request.row, head.request.key);
         let mut traded = (Price(0), Vec::new());
         if let Action::Cross(order, want) = &head.request.action {

@@ -31,12 +31,12 @@ pub enum FenceState {
     /// that.
     Notified = 1,
     /// An operator has rejoined its machine under another id, or has removed it.
-    Settled = 2,
+    Resolved = 2,
 }
 
 impl FenceState {
     const ALL: [(Self, &'static str); 3] =
-        [(Self::Pending, "waits"), (Self::Notified, "told"), (Self::Settled, "settled")];
+        [(Self::Pending, "waits"), (Self::Notified, "told"), (Self::Resolved, "settled")];
 
     pub fn of_number(number: u8) -> Option<Self> {
         Self::ALL.get(usize::from(number)).map(|(state, _)| *state)
@@ -112,9 +112,9 @@ impl FencedNodes {
             return is_later;
         }
         let free = self.nodes.iter().position(Option::is_none);
-        // If the list is full, a pending node evicts a settled or notified one.
-        let settled = || self.slot_of(FenceState::Settled);
-        let at = free.or_else(settled).or_else(|| self.slot_of(FenceState::Notified));
+        // If the list is full, a pending node evicts a resolved or notified one.
+        let resolved = || self.slot_of(FenceState::Resolved);
+        let at = free.or_else(resolved).or_else(|| self.slot_of(FenceState::Notified));
         match at {
             Some(at) if free.is_some() || received.state == FenceState::Pending => {
                 self.nodes[at] = Some(received);
@@ -200,7 +200,7 @@ mod tests {
         let nodes = [
             fenced(1, 1 << 60, FenceState::Pending),
             fenced(2, 7, FenceState::Notified),
-            fenced(3, 7, FenceState::Settled),
+            fenced(3, 7, FenceState::Resolved),
         ];
         for node in nodes {
             assert!(all.merge(node) && !all.merge(node));
@@ -217,7 +217,7 @@ mod tests {
     #[test]
     fn fence_state_only_advances() {
         let update =
-            [fenced(1, 7, FenceState::Pending), fenced(1, 7, FenceState::Settled), fenced(1, 7, FenceState::Notified)];
+            [fenced(1, 7, FenceState::Pending), fenced(1, 7, FenceState::Resolved), fenced(1, 7, FenceState::Notified)];
         for order in [[0, 1, 2], [2, 1, 0], [1, 0, 2], [1, 2, 0]] {
             let mut all = FencedNodes::default();
             for at in order {
@@ -238,7 +238,7 @@ mod tests {
         let mut all = FencedNodes::default();
         for node in 1..=FENCED_NODES_MAX as u64 {
             let state = match node {
-                5 => FenceState::Settled,
+                5 => FenceState::Resolved,
                 3 => FenceState::Notified,
                 _ => FenceState::Pending,
             };

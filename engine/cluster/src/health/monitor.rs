@@ -425,10 +425,10 @@ impl HealthMonitor {
     #[inline]
     pub fn may_defer_reports(&self, now: Now, log: &ReplicatedLog) -> bool {
         let now_ns = now.monotonic_ns;
-        let is_term_settled = log.raft.term().0 == self.term && now_ns.saturating_sub(self.term_ns) >= NEW_TERM_NS;
+        let is_term_stable = log.raft.term().0 == self.term && now_ns.saturating_sub(self.term_ns) >= NEW_TERM_NS;
         let is_searching = self.peer_reports.is_searching() || self.stream_reports.is_searching();
-        let has_news = self.position_sent_ns == 0 || self.feed.have_receivers_changed(&self.status.feed);
-        is_term_settled && !is_searching && !has_news && now_ns.saturating_sub(self.reported_ns) < DEFERRAL_NS_MAX
+        let has_changes = self.position_sent_ns == 0 || self.feed.have_receivers_changed(&self.status.feed);
+        is_term_stable && !is_searching && !has_changes && now_ns.saturating_sub(self.reported_ns) < DEFERRAL_NS_MAX
     }
 
     /// Returns true periodically while this node has no leader. It then warns if it is also connected to no peer.

@@ -92,8 +92,8 @@ impl<D: Driver> Replica<D> {
             }
             node == self.node || self.peers.contains(node)
         });
-        let unsettled = Vec::from_iter(self.fenced_nodes().iter().map(|known| known.node));
-        self.peers.set_fenced(&fenced, &unsettled);
+        let unresolved = Vec::from_iter(self.fenced_nodes().iter().map(|known| known.node));
+        self.peers.set_fenced(&fenced, &unresolved);
         let is_member = |known: &&NodeAddress| members::is_member(&current, NodeId(known.node));
         let ports = table.iter().filter(is_member);
         let ports = ports.map(|known| (known.node, known.clients.to_string()));

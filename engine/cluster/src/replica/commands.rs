@@ -94,17 +94,17 @@ impl<D: Driver> Replica<D> {
     pub(super) fn fenced_nodes(&self) -> Vec<FencedNode> {
         let timeline_id = self.log.raft.membership().timeline_id;
         let waiting = self.fencing.nodes.valid(timeline_id);
-        let waiting = waiting.filter(|known| known.state != FenceState::Settled);
+        let waiting = waiting.filter(|known| known.state != FenceState::Resolved);
         waiting.copied().collect()
     }
 
     /// Records an operator's statement that a fenced node will not return. Returns whether there
     /// was such a node.
-    fn settle(&mut self, node: NodeId) -> bool {
+    fn resolve_fence(&mut self, node: NodeId) -> bool {
         if !self.log.raft.is_leader() || self.log.raft.membership().is_member(node) {
             return false;
         }
-        let update = self.fencing.nodes.advance(node, FenceState::Settled);
+        let update = self.fencing.nodes.advance(node, FenceState::Resolved);
         if let Some(update) = &update {
             tracing::warn!(%node, "cluster: an operator has removed this fenced node. If it ever returns, it is still notified");
             self.handle_fenced_node_changed(update);
@@ -182,7 +182,7 @@ impl<D: Driver> Replica<D> {
                 let begun = self.log.raft.transfer(to);
                 AdminResponse::Transfer(begun.map(|()| self.send_audit_entry()))
             }
-            AdminRequest::Remove(node) if self.settle(node) => AdminResponse::Remove(Ok(ChangeProgress::Done)),
+            AdminRequest::Remove(node) if self.resolve_fence(node) => AdminResponse::Remove(Ok(ChangeProgress::Done)),
             AdminRequest::Remove(node) => {
                 let highest = self.highest_node_id();
                 AdminResponse::Remove(change::remove(&mut self.log, self.node, node, highest))

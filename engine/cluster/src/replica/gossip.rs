@@ -86,7 +86,7 @@ impl<D: Driver> Replica<D> {
                     }
                     // The fenced node has rejoined: it is this node now.
                     if self.fencing.previous_id == Some(received.node)
-                        && let Some(update) = self.fencing.nodes.advance(received.node, FenceState::Settled)
+                        && let Some(update) = self.fencing.nodes.advance(received.node, FenceState::Resolved)
                     {
                         self.handle_fenced_node_changed(&update);
                     }

@@ -95,7 +95,7 @@ impl<D: Driver> Replica<D> {
     fn state_to_store(&self, next: Option<HardState>, inputs: &PersistInputs) -> PersistentState {
         let (current, stored) = (&self.membership.current, &self.persistence.stored);
         let journals = *self.peers.journals();
-        let is_settled = if current.index == 0 {
+        let is_stable = if current.index == 0 {
             // Until a bootstrapping node has reached all voters, its configuration may still turn out to be wrong. A joining node
             // learns the membership from the log.
             self.membership.may_bootstrap && self.peers.peer_membership_index() == 0 && self.knows_all_voters(&journals)
@@ -106,7 +106,7 @@ impl<D: Driver> Replica<D> {
         // A node does not store its own removal, so that it can detect at its next start that it
         // was a member.
         let has_left = members::is_member(&stored.membership, self.node) && !members::is_member(current, self.node);
-        let membership = if is_settled && !has_left { *current } else { stored.membership };
+        let membership = if is_stable && !has_left { *current } else { stored.membership };
         // A crash undoes a promotion whose membership is not stored, so the restriction must outlast it.
         let promotion = self.lifecycle.promotion();
         let restriction = if promotion.is_some_and(|promotion| promotion.timeline_id != membership.timeline_id) {

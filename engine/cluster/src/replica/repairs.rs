@@ -43,7 +43,7 @@ impl<D: Driver> Replica<D> {
             (self.peers).send_control(self.driver.connections(), |_| control);
         }
         let log_version = repairs.log_version();
-        if log_version != self.repairs.log_version && self.log.forget_archived_terms() {
+        if log_version != self.repairs.log_version && self.log.invalidate_archived_terms() {
             self.repairs.log_version = log_version;
         }
         let needed = self.log.raft.needed_archived_index();

@@ -516,7 +516,7 @@ impl ReplicatedLog {
     }
 
     /// Has the terms read again when a peer needs them, because the journal has gained batches. Returns false while they are being read.
-    pub fn forget_archived_terms(&mut self) -> bool {
+    pub fn invalidate_archived_terms(&mut self) -> bool {
         let is_idle = !matches!(self.archived_terms, ArchivedTerms::Requested(_));
         if is_idle {
             self.archived_terms = ArchivedTerms::Unknown;

@@ -77,7 +77,7 @@ impl Peers {
             } else {
                 RETRY_NS
             };
-        let Some(address) = peer.route.take_turn() else {
+        let Some(address) = peer.route.rotate() else {
             return;
         };
         // Without a timeline of its own, this node cannot fence another.

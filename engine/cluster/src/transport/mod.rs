@@ -143,7 +143,7 @@ struct Peer {
     /// The peer is a former member that must be notified that it is fenced.
     is_fenced: bool,
     /// It is fenced, and no operator has rejoined or removed it.
-    is_unsettled: bool,
+    is_unresolved: bool,
     /// When to connect again; 0 = not scheduled.
     retry_ns: u64,
     /// The membership index in its hello.
@@ -279,7 +279,7 @@ impl Peer {
             shared_key: None,
             has_other_key: false,
             is_fenced: false,
-            is_unsettled: false,
+            is_unresolved: false,
             retry_ns: 0,
             membership_index: 0,
             start: NodeStart::default(),

@@ -123,7 +123,7 @@ impl Peers {
         self.keys.accepted.iter().chain(of_members.map(|(_, key)| key)).cloned().collect()
     }
 
-    /// Keeps the shared key of each member and each unsettled fenced node, unless it is this node's preferred key.
+    /// Keeps the shared key of each member and each unresolved fenced node, unless it is this node's preferred key.
     #[cold]
     pub(super) fn update_retired_keys(&mut self) {
         let (keys, mut retired) = (&self.keys, Vec::new());
@@ -131,7 +131,7 @@ impl Peers {
             let reported = keys.accepted.iter().find(|key| peer.last_keys.contains(&Some(key.fingerprint)));
             let known = reported.cloned().or(peer.shared_key.take()).or_else(|| keys.retired_for(peer.node));
             let key = peer.shared_key.insert(known.unwrap_or_else(|| keys.accepted[keys.accepted.len() - 1].clone()));
-            let is_needed = peer.is_unsettled || members::is_member(&self.identity.membership, peer.node);
+            let is_needed = peer.is_unresolved || members::is_member(&self.identity.membership, peer.node);
             if is_needed && *key != keys.accepted[0] {
                 retired.push((peer.node, key.clone()));
             }

@@ -17,7 +17,7 @@ struct Target {
 
 impl Route {
     /// Returns the address to dial now, and moves it to the end.
-    pub fn take_turn(&mut self) -> Option<SocketAddr> {
+    pub fn rotate(&mut self) -> Option<SocketAddr> {
         let address = self.0.first()?.address;
         self.0.rotate_left(1);
         Some(address)
@@ -76,9 +76,9 @@ impl Peers {
 
     /// Sets the peers that must be notified that they are fenced, and those of them that may still return. Call it also after a
     /// membership change.
-    pub fn set_fenced(&mut self, nodes: &[NodeId], unsettled: &[NodeId]) {
+    pub fn set_fenced(&mut self, nodes: &[NodeId], unresolved: &[NodeId]) {
         for peer in &mut self.peers {
-            (peer.is_fenced, peer.is_unsettled) = (nodes.contains(&peer.node), unsettled.contains(&peer.node));
+            (peer.is_fenced, peer.is_unresolved) = (nodes.contains(&peer.node), unresolved.contains(&peer.node));
         }
         self.update_retired_keys();
     }

@@ -153,8 +153,8 @@ fn resume_record(it: &PhaseView, marker: u32, identity: &str) -> Option<Vec<u8>>
     let next = if state == TradingState::ClosingAuction { TradingState::Closed } else { TradingState::Trading };
     let auction = StartAuction {
         instrument,
-        duration_ms: if it.rules.duration_ms == 0 { AUCTION_MS } else { it.rules.duration_ms },
-        random_end_ms: it.rules.random_end_ms,
+        duration_ms: if it.parameters.duration_ms == 0 { AUCTION_MS } else { it.parameters.duration_ms },
+        random_end_ms: it.parameters.random_end_ms,
         state: state as u8,
         next_state: next as u8,
         _reserved: [0; 2],

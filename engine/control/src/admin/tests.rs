@@ -169,7 +169,7 @@ fn instrument_change_keeps_omitted_fields() {
     for (field, differences) in fields {
         venue.accepts(&change(field));
         let now = at_once(VenueState::instrument(&venue.machine, 1)).unwrap();
-        let (a, b) = (all.rules, now.rules);
+        let (a, b) = (all.parameters, now.parameters);
         let found = [
             all.symbol != now.symbol,
             all.tick_size != now.tick_size,

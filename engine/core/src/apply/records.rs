@@ -1,10 +1,10 @@
-//! Checks the sender of a record and dispatches it to its rule in `rules`.
+//! Checks the sender of a record and dispatches it to its handler in `matching`.
 
 use crate::error::ApplyError;
-use crate::rules::operator_parts::is_operator_part;
-use crate::rules::options::{Halt, Options};
-use crate::rules::outbox::Outbox;
-use crate::rules::staging::{is_definition, is_staged};
+use crate::matching::operator_parts::is_operator_part;
+use crate::matching::options::{Halt, Options};
+use crate::matching::outbox::Outbox;
+use crate::matching::staging::{is_definition, is_staged};
 use crate::state::bounds::Bounds;
 use crate::state::machine::StateMachine;
 use lockstep_record::command::{
@@ -169,8 +169,8 @@ impl StateMachine {
                 self.operator_with::<DefineRule, S>(record, is_known, out, Self::define_rule)
             }
             #[cfg(feature = "future")]
-            crate::rules::future::SetOrderCount::KIND if self.features.orders_max != u32::MAX => {
-                self.operator::<crate::rules::future::SetOrderCount, S>(record, out, Self::set_order_count)
+            crate::matching::future::SetOrderCount::KIND if self.features.orders_max != u32::MAX => {
+                self.operator::<crate::matching::future::SetOrderCount, S>(record, out, Self::set_order_count)
             }
             Kind::REVERT_FEATURE => self.operator::<RevertFeature, S>(record, out, Self::revert_or_defer),
             Kind::FINALISE_FEATURE => self.operator::<FinaliseFeature, S>(record, out, Self::finalise_or_defer),

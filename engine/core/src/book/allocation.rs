@@ -56,7 +56,7 @@ impl Allocation {
 
 /// An allocation algorithm and the lot size to which it rounds.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct AllocationRule {
+pub(crate) struct AllocationPolicy {
     pub allocation: Allocation,
     pub lot_size: u32,
 }
@@ -97,7 +97,7 @@ impl OrderPool {
         side: Side,
         limit: Limit,
         mut open: u32,
-        rule: &AllocationRule,
+        policy: &AllocationPolicy,
         sink: &mut S,
     ) -> u32 {
         let against = side.opposite();
@@ -110,7 +110,7 @@ impl OrderPool {
             open = if lane & 2 != 0 {
                 self.take_level(book, lane, open, sink)
             } else {
-                self.allocate_level(book, lane, open, rule, sink)
+                self.allocate_level(book, lane, open, policy, sink)
             };
         }
         open
@@ -140,7 +140,7 @@ impl OrderPool {
         book: &mut Book,
         lane: usize,
         open: u32,
-        rule: &AllocationRule,
+        policy: &AllocationPolicy,
         sink: &mut S,
     ) -> u32 {
         let Best { key, level } = book.best[lane];
@@ -148,10 +148,10 @@ impl OrderPool {
         let displayed = self.levels.level(level).quantity;
         let open = if u64::from(open) >= displayed {
             self.fill_all(level, lane, tick, open, sink)
-        } else if let Allocation::TopShare { percent } = rule.allocation {
-            self.fill_top_share(level, lane, tick, open, (percent, rule.lot_size), sink)
+        } else if let Allocation::TopShare { percent } = policy.allocation {
+            self.fill_top_share(level, lane, tick, open, (percent, policy.lot_size), sink)
         } else {
-            self.fill_pro_rata(level, lane, tick, open, rule, sink)
+            self.fill_pro_rata(level, lane, tick, open, policy, sink)
         };
         if self.levels.level(level).head == NONE {
             self.levels.vacate(&mut book.best[lane], &mut book.ladders[lane], level);
@@ -215,17 +215,17 @@ impl OrderPool {
         lane: usize,
         tick: u32,
         wanted: u32,
-        rule: &AllocationRule,
+        policy: &AllocationPolicy,
         sink: &mut S,
     ) -> u32 {
         let Level { head, quantity, .. } = *self.level(level);
-        let Allocation::ProRata { minimum } = rule.allocation else {
+        let Allocation::ProRata { minimum } = policy.allocation else {
             return self.fill_all(level, lane, tick, wanted, sink);
         };
         let round = Round {
             wanted: u64::from(wanted),
             displayed: quantity,
-            lot_size: u64::from(rule.lot_size),
+            lot_size: u64::from(policy.lot_size),
             minimum: u64::from(minimum),
         };
         let (first, open_min) = match round.open_min() {
@@ -274,13 +274,13 @@ impl OrderPool {
         sink: &mut S,
     ) -> u32 {
         let fill = self.match_order(slot, lane, tick, (open, allocated), sink);
-        self.settle_fill(level, &fill, sink);
+        self.apply_fill(level, &fill, sink);
         open - fill.aggressor_loss
     }
 
     /// Reports a fill, subtracts its quantity from the level, and removes the order if it is
     /// exhausted.
-    fn settle_fill<S: FillSink>(&mut self, level: u32, fill: &Fill, sink: &mut S) {
+    fn apply_fill<S: FillSink>(&mut self, level: u32, fill: &Fill, sink: &mut S) {
         let refresh_quantity = sink.filled(fill);
         self.levels.level_mut(level).quantity -= u64::from(fill.resting_loss);
         let order = self.orders[fill.slot as usize];

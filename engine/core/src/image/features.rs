@@ -10,7 +10,7 @@ use crate::error::ShortText;
 use crate::state::active::{Active, FeatureState, Override, Planned, PreviousValue, Since};
 use crate::state::features::Features;
 use crate::state::guard::{FirmCount, GUARDS_MAX, Guard, Guarded, Guards};
-use crate::state::registry::{Feature, LAST_IN_RULES, NAME_LENGTH_MAX, REGISTRY, RELEASE_LENGTH_MAX};
+use crate::state::registry::{Feature, LAST_FIXED_FIELD, NAME_LENGTH_MAX, REGISTRY, RELEASE_LENGTH_MAX};
 use lockstep_record::{InstrumentId, Sequence, Timestamp};
 
 /// Identifies a feature, even to a binary that lacks it.
@@ -95,7 +95,7 @@ impl StateMachine {
 
     /// Reads the per-instrument overrides. `check_overrides` validates their instruments once
     /// those are loaded.
-    fn read_overrides(&mut self, reader: &mut Reader<'_>, rules: &Features) -> Result<(), LoadError> {
+    fn read_overrides(&mut self, reader: &mut Reader<'_>, expected: &Features) -> Result<(), LoadError> {
         let mut last = None;
         let count = reader.get()?;
         for _ in 0..count {
@@ -116,7 +116,7 @@ impl StateMachine {
             let key = Some((feature.number, own.instrument));
             let mut values = [own.value].into_iter().chain(own.earlier.value(feature));
             // Under `instrument_limits` the range is that of the scale that the instrument had at the time.
-            let is_wide = rules.instrument_limits && feature.limits_orders();
+            let is_wide = expected.instrument_limits && feature.limits_orders();
             let highest = if is_wide { u64::MAX } else { feature.highest };
             let legal = feature.per_instrument && values.all(|value| (feature.lowest..=highest).contains(&value));
             let in_time = sequence == own.since.sequence && sequence <= self.position.sequence;
@@ -141,10 +141,10 @@ impl StateMachine {
         }
     }
 
-    /// Reads the features. The rules in force must equal the defaults with the active features
+    /// Reads the features. The values in force must equal the defaults with the active features
     /// applied.
     pub(super) fn read_active(&mut self, reader: &mut Reader<'_>) -> Result<(), LoadError> {
-        let mut rules = Features::default();
+        let mut expected = Features::default();
         if self.features.set_version != 0 {
             let mut last = 0;
             let count = reader.get()?;
@@ -169,22 +169,22 @@ impl StateMachine {
                     return Err(reader.invalid("a feature is out of order, out of range or has an invalid sequence"));
                 }
                 last = feature.number;
-                rules.set(feature, value);
+                expected.set(feature, value);
                 self.active.set(feature, state);
             }
             if count & OVERRIDES_FOLLOW != 0 {
-                self.read_overrides(reader, &rules)?;
+                self.read_overrides(reader, &expected)?;
             }
-            rules.set_version = self.active.set_version(&rules);
+            expected.set_version = self.active.set_version(&expected);
         }
         reader.check()?;
-        for feature in REGISTRY.iter().filter(|f| f.number > LAST_IN_RULES) {
-            self.features.set(feature, rules.value(feature));
+        for feature in REGISTRY.iter().filter(|f| f.number > LAST_FIXED_FIELD) {
+            self.features.set(feature, expected.value(feature));
         }
         // Each instrument lowers them when it is read.
-        rules.reset_fast_limits();
+        expected.reset_fast_limits();
         self.features.reset_fast_limits();
-        if rules != self.features {
+        if expected != self.features {
             return Err(reader.invalid("the rules do not match the active features"));
         }
         Ok(())

@@ -3,7 +3,7 @@
 use super::Walk;
 use crate::book::allocation::Allocation;
 use crate::state::instrument::Instrument;
-use crate::state::schedule::{AuctionRules, Contract, Phase, Schedule};
+use crate::state::schedule::{AuctionParameters, Contract, Phase, Schedule};
 use crate::state::statistics::Statistics;
 use crate::state::tick::{TICK_BANDS_MAX, TickBand, TickTable};
 use crate::state::trading_state::TradingState;
@@ -23,7 +23,7 @@ pub(super) fn walk_instrument(walk: &mut impl Walk, instrument: &mut Instrument)
         state,
         last_price,
         allocation,
-        collared: _, // follows from its rules
+        collared: _, // follows from its parameters
         book: _,     // written level by level
         statistics,
     } = instrument;
@@ -94,7 +94,7 @@ pub(super) fn walk_phase(walk: &mut impl Walk, phase: &mut Phase) {
         call_ms,
         interrupted,
         indicates,
-        rules,
+        parameters,
         reference_price,
         recentred_at,
         contract,
@@ -127,7 +127,7 @@ pub(super) fn walk_phase(walk: &mut impl Walk, phase: &mut Phase) {
         None => walk.refuse("an interrupted auction has an unknown state"),
     }
     walk.u64(&mut indicates.0);
-    walk_rules(walk, rules);
+    walk_parameters(walk, parameters);
     walk.i32(&mut reference_price.0);
     walk_contract(walk, contract);
     if !phase.is_legal() {
@@ -145,8 +145,8 @@ fn walk_contract(walk: &mut impl Walk, contract: &mut Contract) {
     *settlement_price = Some(Price(bits.cast_signed())).filter(|price| *price != Price::NONE);
 }
 
-pub(super) fn walk_rules(walk: &mut impl Walk, rules: &mut AuctionRules) {
-    let AuctionRules {
+pub(super) fn walk_parameters(walk: &mut impl Walk, parameters: &mut AuctionParameters) {
+    let AuctionParameters {
         static_collar,
         dynamic_collar,
         static_collar_ticks,
@@ -155,7 +155,7 @@ pub(super) fn walk_rules(walk: &mut impl Walk, rules: &mut AuctionRules) {
         duration_ms,
         random_end_ms,
         indication_interval_ms,
-    } = rules;
+    } = parameters;
     walk.u32(static_collar);
     walk.u32(dynamic_collar);
     walk.u32(static_collar_ticks);

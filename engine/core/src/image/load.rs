@@ -30,7 +30,7 @@ use crate::state::session::{UNDEFINED, owner, owner_session};
 use crate::state::stop::{Trigger, Waiting};
 use crate::state::sweep::{OrderFilter, RESTATEMENTS_MAX, Restatement, Sweep};
 use crate::table::NONE;
-use crate::view::invariants::{Counted, Part};
+use crate::view::invariants::{Part, PartTotals};
 use alloc::vec::Vec;
 use core::hint::black_box;
 use lockstep_record::event::CancelReason;
@@ -58,7 +58,7 @@ impl StateMachine {
     pub fn load_image_with(
         capacity: Capacity,
         sections: &[(Section, &[u8])],
-        both: impl FnOnce(Part<'_>, Part<'_>) -> (Counted, Counted),
+        both: impl FnOnce(Part<'_>, Part<'_>) -> (PartTotals, PartTotals),
     ) -> Result<Self, LoadError> {
         // The image of an order is longer than 32 bytes.
         let with_orders = sections.iter().filter(|(section, _)| matches!(section, Section::Books | Section::Waiting));
@@ -274,7 +274,7 @@ impl StateMachine {
         (listing.banded, listing.retired) = (banded, instrument.retired);
         (listing.state, listing.last_price) = (instrument.state, instrument.last_price);
         listing.statistics = instrument.statistics;
-        listing.collared = phase.rules.collars();
+        listing.collared = phase.parameters.collars();
         self.set_allocation(id, instrument.allocation);
         self.arm(id);
         for book_kind in BookKind::ALL {
@@ -459,7 +459,7 @@ impl StateMachine {
                 return Err(reader.invalid("triggered orders are not sorted by instrument"));
             }
             last = instrument;
-            self.stops.pull_trigger(index, instrument);
+            self.stops.mark_triggered(index, instrument);
         }
         self.read_sweeps(reader)
     }

@@ -10,7 +10,7 @@ use crate::state::risk::position::{FREE_POSITION, Position};
 use crate::state::risk::protection::{FREE_PROTECTION, Protection};
 use crate::state::risk::throttle::Throttle;
 use crate::state::risk::trade::{NO_TRADE, Trade, TradeSide, Trades};
-use crate::state::risk::{Account, EntryState, Firm, Grace, Risk, RiskBounds};
+use crate::state::risk::{EntryState, Firm, Grace, LimitUsage, Risk, RiskBounds};
 use crate::state::session::owner_session;
 use crate::table::NONE;
 use alloc::vec::Vec;
@@ -71,7 +71,7 @@ impl StateMachine {
     }
 
     pub(super) fn write_session_risk(&self, id: SessionId, writer: &mut Writer<'_>) {
-        walk_account(writer, &mut self.risk.session(id).clone());
+        walk_usage(writer, &mut self.risk.session(id).clone());
         walk_throttle(writer, &mut self.risk.throttle(id).clone());
         let first = self.sessions.get(id).first_protection;
         let list = self.risk.protections.list(first);
@@ -116,7 +116,7 @@ impl StateMachine {
     }
 
     fn read_session_risk(&mut self, id: SessionId, reader: &mut Reader<'_>) -> Loaded {
-        walk_account(reader, self.risk.session_mut(id));
+        walk_usage(reader, self.risk.session_mut(id));
         let throttle = self.risk.throttle_mut(id);
         walk_throttle(reader, throttle);
         let Throttle { window, messages_max, .. } = *throttle;
@@ -236,7 +236,7 @@ impl StateMachine {
             let mut slot = self.sessions.get(id).first_order;
             let mut all = true;
             while slot != NONE {
-                let order = self.counted(slot);
+                let order = self.order_risk(slot);
                 let position = self.risk.positions.find(order.firm, order.instrument);
                 all &= position.is_some();
                 slot = self.details[slot as usize].next;
@@ -300,16 +300,16 @@ fn walk_grace(walk: &mut impl Walk, grace: &mut Grace) {
 }
 
 fn walk_firm(walk: &mut impl Walk, firm: &mut Firm) {
-    let Firm { entry, account } = firm;
+    let Firm { entry, usage } = firm;
     entry.walk(walk);
-    walk_account(walk, account);
+    walk_usage(walk, usage);
 }
 
-fn walk_account(walk: &mut impl Walk, account: &mut Account) {
-    let Account {
+fn walk_usage(walk: &mut impl Walk, usage: &mut LimitUsage) {
+    let LimitUsage {
         limits,
         exposure: _, // calculated from the live orders
-    } = account;
+    } = usage;
     limits.walk(walk);
 }
 

@@ -4,7 +4,7 @@
 use super::directory::walk_currency;
 use super::load::Loaded;
 use super::walk::{Reader, Walk, Writer};
-use crate::rules::transfer::UNREPORTED_MAX;
+use crate::matching::transfer::UNREPORTED_MAX;
 use crate::state::machine::StateMachine;
 use crate::state::risk::ledger::{ASSETS_MAX, StoredTransfer, TransferState};
 use lockstep_record::event::{Refusal, Transferred};

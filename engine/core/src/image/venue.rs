@@ -33,7 +33,7 @@ pub(super) fn walk_features(walk: &mut impl Walk, features: &mut Features) {
         price_max,
         quantity_max,
         displays_max,
-        looks_max,
+        scan_limit,
         sweep_first,
         sweep_slice,
         sweep_cancel_cost,
@@ -64,7 +64,7 @@ pub(super) fn walk_features(walk: &mut impl Walk, features: &mut Features) {
     walk.u64(price_max);
     walk.u32(quantity_max);
     walk.u32(displays_max);
-    walk.u32(looks_max);
+    walk.u32(scan_limit);
     walk.u32(sweep_first);
     walk.u32(sweep_slice);
     walk.u32(sweep_cancel_cost);

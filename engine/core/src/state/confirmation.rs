@@ -1,4 +1,4 @@
-//! Whether a rule change needs a second operator, and the change that awaits confirmation.
+//! Whether a feature change needs a second operator, and the change that awaits confirmation.
 
 use crate::state::active::Since;
 use lockstep_record::{RECORD_LENGTH_MAX, Record};

@@ -1,4 +1,4 @@
-//! Which orders have expired but are not removed yet. `rules/expiry.rs` removes them in slices.
+//! Which orders have expired but are not removed yet. `matching/expiry.rs` removes them in slices.
 //!
 //! Nothing here is in the image: it follows from the batch's time, the sweeps and the instruments.
 

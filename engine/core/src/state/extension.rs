@@ -109,7 +109,7 @@ pub(crate) struct Extensions {
     /// A field that all live orders have while a feature is active.
     pub first: InitialQuantities,
     /// Whether a feature-only order has been entered since the last withdrawal
-    /// (`rules/withdrawal.rs`). If not, no sweep for them is needed. It decides whether such a
+    /// (`matching/withdrawal.rs`). If not, no sweep for them is needed. It decides whether such a
     /// sweep starts, so it is part of the image.
     pub has_feature_only_orders: bool,
 }

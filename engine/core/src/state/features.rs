@@ -1,7 +1,7 @@
-//! The rules of matching and order entry that a venue may choose or change, as one value in the state.
+//! The parameters of matching and order entry that a venue may choose or change, as one value in the state.
 //!
-//! They are in the state and not in the configuration, because a replay must use the rules that
-//! were in force at the time. Only the log can change them (`rules/feature.rs`), and only those in
+//! They are in the state and not in the configuration, because a replay must use the values that
+//! were in force at the time. Only the log can change them (`matching/feature.rs`), and only those in
 //! the registry (`registry.rs`).
 //!
 //! These values apply to new requests. Existing orders are checked against `PRICE_CEILING` and
@@ -13,7 +13,7 @@ pub const QUANTITY_CEILING: u32 = i32::MAX as u32;
 /// The largest quantity that OUCH 5.0 allows, and so the default for an instrument with the default scale.
 pub const OUCH_QUANTITY_MAX: u32 = 999_999;
 
-/// The rules in force.
+/// The feature values in force.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Features {
     /// Hash of the active features and their values; 0 = none is active (`active.rs`).
@@ -27,7 +27,7 @@ pub struct Features {
     pub displays_max: u32,
     /// Scan limit of a minimum-quantity check: the number of price levels, or of orders where they
     /// are scanned individually.
-    pub looks_max: u32,
+    pub scan_limit: u32,
     /// Maximum number of orders that the first slice of a sweep may visit or cancel.
     pub sweep_first: u32,
     /// Budget of each later slice. Visiting an order costs 1, and cancelling one costs
@@ -52,13 +52,13 @@ pub struct Features {
     /// Orders can show their firm to the other side of a trade, and sessions can have a protocol level above 0.
     pub attribution: bool,
     /// Maximum number of executions per aggressor, including prevented self-trades. Also the work
-    /// budget after which a record activates no further triggered order (`rules/settle.rs`).
+    /// budget after which a record activates no further triggered order (`matching/cascade.rs`).
     pub work_max: u32,
-    /// Operators can define order rules (`rules/deployment.rs`).
+    /// Operators can define order rules (`matching/deployment.rs`).
     pub rules: bool,
     /// The number of the order rule in force; 0 = none.
     pub order_rule: u32,
-    /// Rejected has a distinct reason instead of `Other` (`rules/reject.rs`).
+    /// Rejected has a distinct reason instead of `Other` (`matching/reject.rs`).
     pub reject_reasons: bool,
     /// The market data feed reports the venue's status. Matching does not depend on it.
     pub market_status: bool,
@@ -68,7 +68,7 @@ pub struct Features {
     pub instrument_limits: bool,
     /// The price grid of a live book can be extended, settlement prices are published, and a broken trade is no last price.
     pub live_prices: bool,
-    /// The top 8 bits of order references and match numbers (`rules/partition.rs`); 0 = the venue is one cluster.
+    /// The top 8 bits of order references and match numbers (`matching/partition.rs`); 0 = the venue is one cluster.
     pub partition: u8,
     /// All changes of matching in release 0.3.0 (decision 0129).
     pub corrections_0_3: bool,
@@ -95,7 +95,7 @@ impl Default for Features {
             price_max: PRICE_CEILING,
             quantity_max: OUCH_QUANTITY_MAX,
             displays_max: 100,
-            looks_max: 1_000,
+            scan_limit: 1_000,
             sweep_first: 1_000,
             sweep_slice: 1_000,
             sweep_cancel_cost: 10,

@@ -32,7 +32,7 @@ pub(crate) struct Instrument {
     pub collared: bool,
     /// True if it has a tick table (`tick.rs`).
     pub banded: bool,
-    /// True if it has expired or was removed from trading; see `rules/retire.rs`.
+    /// True if it has expired or was removed from trading; see `matching/retire.rs`.
     pub retired: bool,
     pub allocation: Allocation,
     pub statistics: Statistics,

@@ -1,4 +1,4 @@
-//! The limits in an instrument's definition. This file only stores them; `rules/instrument_limits.rs` enforces them.
+//! The limits in an instrument's definition. This file only stores them; `matching/instrument_limits.rs` enforces them.
 
 use crate::state::price::Grid;
 use lockstep_record::{PartTag, Parts};

@@ -5,7 +5,7 @@ use crate::book::take::Limit;
 use crate::state::book_kind::BookKind;
 use crate::state::machine::StateMachine;
 use crate::state::peg::{Peg, PegInputs, PricedPeg};
-use crate::state::risk::Counted;
+use crate::state::risk::OrderRisk;
 use crate::state::session::owner_session;
 use crate::state::sweep::OrderFilter;
 use crate::table::NONE;
@@ -80,7 +80,7 @@ impl StateMachine {
 
     /// A live order's contribution to the risk totals. An order without an extension is never held.
     #[inline(always)]
-    pub(crate) fn counted(&self, slot: u32) -> Counted {
+    pub(crate) fn order_risk(&self, slot: u32) -> OrderRisk {
         let (order, detail) = (self.pool.order(slot), &self.details[slot as usize]);
         let instrument = order.instrument();
         let price = if detail.extension == NONE && order.book_kind() == BookKind::Continuous {
@@ -92,15 +92,15 @@ impl StateMachine {
         } else {
             self.price_of(slot).unsigned_abs()
         };
-        Counted { session: owner_session(order.owner), firm: detail.firm(), instrument, side: order.side(), price }
+        OrderRisk { session: owner_session(order.owner), firm: detail.firm(), instrument, side: order.side(), price }
     }
 
     /// A live order as the methods of `risk/exposure.rs` take it.
     #[inline(always)]
-    pub(crate) fn tracked(&self, slot: u32) -> Option<Counted> {
+    pub(crate) fn tracked(&self, slot: u32) -> Option<OrderRisk> {
         self.risk.tracked(
             #[inline(always)]
-            || self.counted(slot),
+            || self.order_risk(slot),
         )
     }
 

@@ -144,7 +144,7 @@ pub struct Counters {
     /// Operator commands that are out of range or contradict the state, and records of unknown kind
     /// with the reject policy.
     pub refused: u64,
-    /// Client requests that the rules ignore without a response.
+    /// Client requests that the engine ignores without a response.
     pub silent: u64,
 }
 
@@ -180,7 +180,7 @@ pub struct StateMachine {
     pub(crate) random: Random,
     pub(crate) stops: Stops,
     pub(crate) pegs: Pegs,
-    /// Instruments that have to be settled; see `rules/settle.rs`.
+    /// Instruments whose cascade must run; see `matching/cascade.rs`.
     pub(crate) touched: Touched,
     pub(crate) work: Work,
     pub(crate) risk: Risk,

@@ -85,7 +85,7 @@ impl Feature {
 }
 
 /// A one-byte, nonzero fingerprint of a feature's definition, computed from its activation record.
-/// Two binaries that define one feature number differently would trade by different rules.
+/// Two binaries that define one feature number differently would trade differently.
 pub(crate) fn fingerprint(name: &[u8], body: &ActivateFeature) -> u8 {
     let words = [body.lowest, body.highest, body.default_value];
     let words = words.iter().flat_map(|word| word.to_le_bytes());

@@ -1,6 +1,6 @@
 //! The data of the state machine: one file for each table or value.
 //!
-//! The code here makes no decision about orders and sends no events; `rules` does that.
+//! The code here makes no decision about orders and sends no events; `matching` does that.
 
 pub(crate) mod active;
 pub(crate) mod book_kind;

@@ -1,4 +1,4 @@
-//! The fields of an order that the book does not need, but events and rules do.
+//! The fields of an order that the book does not need, but events and `matching` do.
 
 use crate::state::ouch::tif;
 use crate::table::NONE;

@@ -195,10 +195,11 @@ struct Roots {
     by_limit: [[u32; KINDS]; 2],
     live: u32,
     /// The last quote at which no pegged order crossed another order. `None` if unknown.
-    settled: Option<Quote>,
+    matched_quote: Option<Quote>,
 }
 
-const EMPTY: Roots = Roots { by_offset: [[NONE; KINDS]; 2], by_limit: [[NONE; KINDS]; 2], live: 0, settled: None };
+const EMPTY: Roots =
+    Roots { by_offset: [[NONE; KINDS]; 2], by_limit: [[NONE; KINDS]; 2], live: 0, matched_quote: None };
 
 /// A pegged order and its current price.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -293,7 +294,7 @@ impl Pegs {
         let trees = &mut self.trees[instrument as usize];
         trees.live += 1;
         // The cached quote does not cover the new order.
-        trees.settled = None;
+        trees.matched_quote = None;
         let (side, kind) = (side as usize, peg.kind.index());
         // The best order has the lowest rank.
         let (by_offset, by_limit) = (!terms.offset, !terms.limit);
@@ -333,7 +334,7 @@ impl Pegs {
     pub fn regrid(&mut self, instrument: u32, from: Grid, to: Grid, progress: Progress<'_>) {
         let (trees, nodes) = (&mut self.trees[instrument as usize], &mut self.nodes);
         let terms = |node: &Node| Terms::new(node.side, node.peg.offset, node.peg.limit(to));
-        trees.settled = None;
+        trees.matched_quote = None;
         for root in trees.by_offset.as_flattened_mut() {
             self.by_offset.rerank(root, |index| {
                 progress();
@@ -425,18 +426,18 @@ impl Pegs {
     }
 
     /// Returns whether at this quote no pegged order of the instrument could trade with another order.
-    pub fn is_settled(&self, instrument: u32, quote: Quote) -> bool {
-        self.trees[instrument as usize].settled == Some(quote)
+    pub fn is_matched_at(&self, instrument: u32, quote: Quote) -> bool {
+        self.trees[instrument as usize].matched_quote == Some(quote)
     }
 
-    /// Invalidates the settled quote, because orders may have rested without being matched against
+    /// Invalidates the matched quote, because orders may have rested without being matched against
     /// the pegged orders.
-    pub fn unsettle(&mut self, instrument: u32) {
-        self.trees[instrument as usize].settled = None;
+    pub fn clear_matched_quote(&mut self, instrument: u32) {
+        self.trees[instrument as usize].matched_quote = None;
     }
 
-    pub fn settle(&mut self, instrument: u32, quote: Quote) {
-        self.trees[instrument as usize].settled = Some(quote);
+    pub fn set_matched_quote(&mut self, instrument: u32, quote: Quote) {
+        self.trees[instrument as usize].matched_quote = Some(quote);
     }
 
     /// Checks the rankings. The error describes the violated invariant.

@@ -1,7 +1,8 @@
 //! Signed prices, and their conversion to and from the unsigned ticks of an order book.
 //!
 //! Prices are in units of 10^-`price_decimals` of their instrument. Zero is a price like any other, so "no price" is an
-//! [`OptionalPrice`]. Rules calculate with real prices; only the books and the stop trees are offset, by a [`Grid`].
+//! [`OptionalPrice`]. Matching calculates with real prices; only the books and the stop trees are offset, by a
+//! [`Grid`].
 
 use crate::book::TICK_MAX;
 use crate::state::features::PRICE_CEILING;

@@ -20,7 +20,7 @@ pub enum FeatureType {
     Price = b'P',
 }
 
-/// A matching rule that a venue can change at run time.
+/// A matching parameter that a venue can change at run time.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Feature {
     pub number: u32,
@@ -60,7 +60,7 @@ const PLAIN: Feature = Feature {
 pub(crate) const QUANTITY_MAX: u32 = 1;
 pub(crate) const PRICE_MAX: u32 = 2;
 pub(crate) const DISPLAYS_MAX: u32 = 3;
-pub(crate) const LOOKS_MAX: u32 = 4;
+pub(crate) const SCAN_LIMIT: u32 = 4;
 pub(crate) const POST_ONLY_REPRICE: u32 = 5;
 pub(crate) const LIVE_ALLOCATION: u32 = 6;
 pub(crate) const REDUCED_PERCENT_MIN: u32 = 7;
@@ -80,7 +80,7 @@ pub(crate) const CORRECTIONS_0_3: u32 = 20;
 
 /// Features up to this number have a fixed field in every image. Later ones appear only in the list
 /// of active features.
-pub(crate) const LAST_IN_RULES: u32 = LOOKS_MAX;
+pub(crate) const LAST_FIXED_FIELD: u32 = SCAN_LIMIT;
 
 /// All features, by number.
 pub const REGISTRY: [Feature; 20 + cfg!(feature = "future") as usize] = [
@@ -118,7 +118,7 @@ pub const REGISTRY: [Feature; 20 + cfg!(feature = "future") as usize] = [
         ..PLAIN
     },
     Feature {
-        number: LOOKS_MAX,
+        number: SCAN_LIMIT,
         name: "looks_max",
         text: "price levels or orders that are searched for a minimum quantity",
         value_type: FeatureType::Number,
@@ -367,7 +367,7 @@ impl Features {
             QUANTITY_MAX => u64::from(self.quantity_max),
             PRICE_MAX => self.price_max,
             DISPLAYS_MAX => u64::from(self.displays_max),
-            LOOKS_MAX => u64::from(self.looks_max),
+            SCAN_LIMIT => u64::from(self.scan_limit),
             POST_ONLY_REPRICE => u64::from(self.post_only_reprice),
             LIVE_ALLOCATION => u64::from(self.live_allocation),
             REDUCED_PERCENT_MIN => u64::from(self.reduced_percent_min),
@@ -399,7 +399,7 @@ impl Features {
             QUANTITY_MAX => self.quantity_max = small,
             PRICE_MAX => self.price_max = value,
             DISPLAYS_MAX => self.displays_max = small,
-            LOOKS_MAX => self.looks_max = small,
+            SCAN_LIMIT => self.scan_limit = small,
             POST_ONLY_REPRICE => self.post_only_reprice = value == 1,
             LIVE_ALLOCATION => self.live_allocation = value == 1,
             REDUCED_PERCENT_MIN => self.reduced_percent_min = small,

@@ -1,4 +1,4 @@
-//! Former names, which only their last holder may take again (`rules/reserved.rs`).
+//! Former names, which only their last holder may take again (`matching/reserved.rs`).
 
 use alloc::collections::BTreeMap;
 

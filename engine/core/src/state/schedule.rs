@@ -1,4 +1,4 @@
-//! The planned trading states of an instrument: its daily schedule, its auction rules and the current call phase.
+//! The planned trading states of an instrument: its daily schedule, its auction parameters and the current call phase.
 
 use crate::book::pool::Book;
 use crate::state::book_kind::BookKind;
@@ -78,9 +78,9 @@ impl Schedule {
     }
 }
 
-/// Collars and auction rules in an instrument's definition.
+/// Collars and auction parameters in an instrument's definition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct AuctionRules {
+pub struct AuctionParameters {
     /// Width of the collar in 1/10,000 of its price; 0 = none.
     pub static_collar: u32,
     pub dynamic_collar: u32,
@@ -96,24 +96,24 @@ pub struct AuctionRules {
     pub indication_interval_ms: u32,
 }
 
-/// Accessor for a field of [`AuctionRules`]. The variant is the width of its record part.
+/// Accessor for a field of [`AuctionParameters`]. The variant is the width of its record part.
 #[derive(Clone, Copy)]
 enum Field {
-    U8(fn(&mut AuctionRules) -> &mut u8),
-    U32(fn(&mut AuctionRules) -> &mut u32),
+    U8(fn(&mut AuctionParameters) -> &mut u8),
+    U32(fn(&mut AuctionParameters) -> &mut u32),
 }
 
 /// The record part of each field, in the order in which a definition stores the parts.
 #[rustfmt::skip]
 const FIELDS: &[(PartTag, Field)] = &[
-    (PartTag::STATIC_COLLAR, Field::U32(|rules| &mut rules.static_collar)),
-    (PartTag::DYNAMIC_COLLAR, Field::U32(|rules| &mut rules.dynamic_collar)),
-    (PartTag::AUCTION_DURATION, Field::U32(|rules| &mut rules.duration_ms)),
-    (PartTag::AUCTION_RANDOM_END, Field::U32(|rules| &mut rules.random_end_ms)),
-    (PartTag::INDICATION_INTERVAL, Field::U32(|rules| &mut rules.indication_interval_ms)),
-    (PartTag::COLLAR_ACTION, Field::U8(|rules| &mut rules.collar_action)),
-    (PartTag::STATIC_COLLAR_TICKS, Field::U32(|rules| &mut rules.static_collar_ticks)),
-    (PartTag::DYNAMIC_COLLAR_TICKS, Field::U32(|rules| &mut rules.dynamic_collar_ticks)),
+    (PartTag::STATIC_COLLAR, Field::U32(|parameters| &mut parameters.static_collar)),
+    (PartTag::DYNAMIC_COLLAR, Field::U32(|parameters| &mut parameters.dynamic_collar)),
+    (PartTag::AUCTION_DURATION, Field::U32(|parameters| &mut parameters.duration_ms)),
+    (PartTag::AUCTION_RANDOM_END, Field::U32(|parameters| &mut parameters.random_end_ms)),
+    (PartTag::INDICATION_INTERVAL, Field::U32(|parameters| &mut parameters.indication_interval_ms)),
+    (PartTag::COLLAR_ACTION, Field::U8(|parameters| &mut parameters.collar_action)),
+    (PartTag::STATIC_COLLAR_TICKS, Field::U32(|parameters| &mut parameters.static_collar_ticks)),
+    (PartTag::DYNAMIC_COLLAR_TICKS, Field::U32(|parameters| &mut parameters.dynamic_collar_ticks)),
 ];
 
 impl Field {
@@ -122,22 +122,22 @@ impl Field {
         row.map(|(_, field)| *field)
     }
 
-    fn get(self, mut rules: AuctionRules) -> u64 {
+    fn get(self, mut parameters: AuctionParameters) -> u64 {
         match self {
-            Self::U8(field) => u64::from(*field(&mut rules)),
-            Self::U32(field) => u64::from(*field(&mut rules)),
+            Self::U8(field) => u64::from(*field(&mut parameters)),
+            Self::U32(field) => u64::from(*field(&mut parameters)),
         }
     }
 
-    fn encode(self, mut rules: AuctionRules) -> Vec<u8> {
+    fn encode(self, mut parameters: AuctionParameters) -> Vec<u8> {
         match self {
-            Self::U8(field) => field(&mut rules).to_le_bytes().to_vec(),
-            Self::U32(field) => field(&mut rules).to_le_bytes().to_vec(),
+            Self::U8(field) => field(&mut parameters).to_le_bytes().to_vec(),
+            Self::U32(field) => field(&mut parameters).to_le_bytes().to_vec(),
         }
     }
 }
 
-impl AuctionRules {
+impl AuctionParameters {
     pub const NONE: Self = Self {
         static_collar: 0,
         dynamic_collar: 0,
@@ -149,21 +149,21 @@ impl AuctionRules {
         indication_interval_ms: 0,
     };
 
-    /// Reads the rules from an instrument's definition. `None` if a part is malformed or out of
+    /// Reads the parameters from an instrument's definition. `None` if a part is malformed or out of
     /// range.
     pub(crate) fn of(record: &Record<'_>) -> Option<Self> {
-        let mut rules = Self::NONE;
+        let mut parameters = Self::NONE;
         for (tag, field) in FIELDS {
             match (record.parts().find(*tag), field) {
                 (None, _) => {}
-                (Some(part), Field::U8(field)) => *field(&mut rules) = part.u8()?,
-                (Some(part), Field::U32(field)) => *field(&mut rules) = part.u32()?,
+                (Some(part), Field::U8(field)) => *field(&mut parameters) = part.u8()?,
+                (Some(part), Field::U32(field)) => *field(&mut parameters) = part.u32()?,
             }
         }
-        rules.is_legal().then_some(rules)
+        parameters.is_legal().then_some(parameters)
     }
 
-    /// The record parts that store these rules. A field with its default value has no part.
+    /// The record parts that store these parameters. A field with its default value has no part.
     pub fn parts(self) -> impl Iterator<Item = (PartTag, Vec<u8>)> {
         let fields = FIELDS.iter();
         let set = fields.filter(move |(_, field)| field.get(self) != field.get(Self::NONE));
@@ -180,7 +180,7 @@ impl AuctionRules {
         Some(Field::of(tag)?.get(self))
     }
 
-    /// These rules with a new value in the field that `tag` stores. `None` if there is no such field or the value
+    /// These parameters with a new value in the field that `tag` stores. `None` if there is no such field or the value
     /// overflows it.
     pub fn with(mut self, tag: PartTag, value: u64) -> Option<Self> {
         match Field::of(tag)? {
@@ -217,7 +217,7 @@ impl AuctionRules {
     }
 }
 
-/// The expiry and the settlement of an instrument (`rules/contract.rs`).
+/// The expiry and the settlement of an instrument (`matching/contract.rs`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Contract {
     /// `None` = the instrument is not a contract.
@@ -248,10 +248,10 @@ pub(crate) struct Phase {
     pub interrupted: TradingState,
     /// When the next indication is due; 0 = none.
     pub indicates: Timestamp,
-    pub rules: AuctionRules,
+    pub parameters: AuctionParameters,
     pub reference_price: OptionalPrice,
     /// The day's number of trades when the reference price was set by an operator or a breach. Until the next trade that
-    /// price outranks the last one (`rules/reference_price.rs`). A flag would have to be cleared on the order path.
+    /// price outranks the last one (`matching/reference_price.rs`). A flag would have to be cleared on the order path.
     pub recentred_at: Option<u32>,
     pub contract: Contract,
     /// Auction-only orders for the current or the next auction.
@@ -270,7 +270,7 @@ impl Phase {
             call_ms: NEVER,
             interrupted: TradingState::PreOpen,
             indicates: Timestamp(0),
-            rules: AuctionRules::NONE,
+            parameters: AuctionParameters::NONE,
             reference_price: OptionalPrice::NONE,
             recentred_at: None,
             contract: Contract { expires_at: None, settlement_price: None },
@@ -292,7 +292,7 @@ impl Phase {
             && next.is_none_or(|&time| time != NEVER)
             && (self.call_ms <= DAY_MS || self.call_ms == NEVER)
             && (self.interrupted == TradingState::PreOpen || self.interrupted.is_auction())
-            && self.rules.is_legal()
+            && self.parameters.is_legal()
     }
 
     /// The next scheduled state of the day, and its time.

@@ -63,8 +63,8 @@ pub(crate) struct Session {
     pub order_entry: bool,
     /// The order entry state that the operator has set.
     pub entry: EntryState,
-    /// True if its requests leave the hot path for `rules/screening.rs`. It is derived, and matters only while the session
-    /// is connected.
+    /// True if its requests leave the hot path for `matching/screening.rs`. It is derived, and matters only while the
+    /// session is connected.
     pub is_screened: bool,
     /// Its protocol level: 0, or 1 if its executions carry the counterparty.
     pub level: u8,
@@ -176,7 +176,7 @@ pub(crate) struct Sessions {
     /// Last user reference number of each owner (session and channel); 0 = none yet. Channel 0
     /// is here only once it has wrapped.
     numbers: Vec<u32>,
-    /// By session id: when the cost of its earlier balance queries is paid off (`rules/account_query.rs`).
+    /// By session id: when the cost of its earlier balance queries is paid off (`matching/account_query.rs`).
     pub balances_paid_at: Vec<Timestamp>,
     /// By session id: whether it gets Session Terms at the start of each day and timeline.
     pub wants_terms: Vec<bool>,

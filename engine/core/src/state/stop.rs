@@ -265,7 +265,7 @@ impl Stops {
 
     fn insert(&mut self, index: u32, instrument: u32, trigger: Trigger, waiting: Waiting) {
         self.nodes[index as usize] = Node { trigger, waiting, ..FREE };
-        self.pull_up(index);
+        self.update_aggregates(index);
         let root = self.root(instrument, waiting.side);
         let (below, above) = self.split(root, trigger.extreme);
         let lower = self.merge(below, index);
@@ -339,7 +339,7 @@ impl Stops {
         self.set_parent(merged, parent);
         let mut above = parent;
         while above != NONE {
-            self.pull_up(above);
+            self.update_aggregates(above);
             above = self.nodes[above as usize].parent;
         }
     }
@@ -358,7 +358,7 @@ impl Stops {
             while count < count_max
                 && let Some(index) = self.next_reached(instrument, side, price)
             {
-                self.pull_trigger(index, instrument);
+                self.mark_triggered(index, instrument);
                 count += 1;
             }
         }
@@ -377,7 +377,7 @@ impl Stops {
     }
 
     /// Triggers one waiting stop.
-    pub fn pull_trigger(&mut self, index: u32, instrument: u32) {
+    pub fn mark_triggered(&mut self, index: u32, instrument: u32) {
         // A pending lazy update no longer matters for triggering, but the image contains the
         // extreme.
         let trigger = self.trigger(index);
@@ -482,7 +482,7 @@ impl Stops {
         let node = &mut self.nodes[index as usize];
         node.trigger.extreme = extreme;
         node.lazy_extreme = extreme;
-        self.pull_up(index);
+        self.update_aggregates(index);
     }
 
     /// Pushes a lazy update down to the children.
@@ -512,7 +512,7 @@ impl Stops {
     }
 
     /// Recomputes a node's subtree aggregates.
-    fn pull_up(&mut self, index: u32) {
+    fn update_aggregates(&mut self, index: u32) {
         let node = self.nodes[index as usize];
         let (mut next, mut next_level) = (index, node.trigger.signed_level());
         let mut closest = index;
@@ -558,7 +558,7 @@ impl Stops {
             self.set_parent(above, index);
             (below, index)
         };
-        self.pull_up(index);
+        self.update_aggregates(index);
         cut
     }
 
@@ -585,7 +585,7 @@ impl Stops {
             self.set_parent(left, other);
             other
         };
-        self.pull_up(top);
+        self.update_aggregates(top);
         top
     }
 

@@ -1,4 +1,4 @@
-//! Sweeps (incremental mass cancels) in progress, oldest first. `rules/sweep.rs` advances them.
+//! Sweeps (incremental mass cancels) in progress, oldest first. `matching/sweep.rs` advances them.
 
 use crate::state::features::Features;
 use alloc::collections::VecDeque;
@@ -26,8 +26,8 @@ pub(crate) struct Sweep {
     /// Its session. For a withdrawal or an expiry, which visit all sessions in turn, the current one.
     pub session: SessionId,
     pub filter: OrderFilter,
-    /// `Withdrawn`: the sweep is a withdrawal (`rules/withdrawal.rs`). `Closed`: it removes the day orders that a
-    /// roll has expired (`rules/expiry.rs`).
+    /// `Withdrawn`: the sweep is a withdrawal (`matching/withdrawal.rs`). `Closed`: it removes the day orders that a
+    /// roll has expired (`matching/expiry.rs`).
     pub reason: CancelReason,
     /// Orders with a higher reference came later and are not selected.
     pub last_reference: u64,
@@ -55,7 +55,7 @@ impl Sweep {
 /// Maximum number of restatements in progress. Each removal of an order visits all of them.
 pub(crate) const RESTATEMENTS_MAX: usize = 16;
 
-/// A restatement of a session's open orders that is in progress (`rules/account_query.rs`).
+/// A restatement of a session's open orders that is in progress (`matching/account_query.rs`).
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Restatement {
     /// The session and channel of the query.

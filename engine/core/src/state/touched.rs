@@ -1,4 +1,4 @@
-//! The instruments that `rules/settle.rs` must process. They stay here from one record to the next only if the
+//! The instruments that `matching/cascade.rs` must process. They stay here from one record to the next only if the
 //! work limit was reached.
 
 use crate::table::grow_table;

@@ -2,7 +2,7 @@
 //!
 //! It works on any copy of the state, so it does not need the engine thread.
 
-use crate::rules::reduction::initial_quantity;
+use crate::matching::reduction::initial_quantity;
 use crate::state::machine::StateMachine;
 use crate::state::registry::Feature;
 use crate::view::OrderView;

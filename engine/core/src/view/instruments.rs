@@ -4,7 +4,7 @@ use crate::book::allocation::Allocation;
 use crate::state::directory::DirectoryEntry;
 use crate::state::machine::StateMachine;
 use crate::state::ouch::imbalance;
-use crate::state::schedule::{AuctionRules, NEVER, SCHEDULED, Schedule};
+use crate::state::schedule::{AuctionParameters, NEVER, SCHEDULED, Schedule};
 use crate::state::statistics::Statistics;
 use crate::state::tick::TickBand;
 use crate::state::trading_state::TradingState;
@@ -52,7 +52,7 @@ pub struct OrderLimits {
 /// The current position of an instrument's collars.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct CollarView {
-    pub rules: AuctionRules,
+    pub parameters: AuctionParameters,
     pub reference_price: Option<Price>,
     /// The lowest price to which the static collar lets a sell trade, and the highest for a buy.
     pub static_band: Option<(Price, Price)>,
@@ -97,7 +97,7 @@ pub struct PhaseView {
     pub is_crossed: bool,
     /// Whether a timer, a new day, a cancel or a broken trade could make its orders trade.
     pub may_trade_without_orders: bool,
-    pub rules: AuctionRules,
+    pub parameters: AuctionParameters,
 }
 
 impl StateMachine {
@@ -120,7 +120,7 @@ impl StateMachine {
             is_crossed: self.is_crossed(id, TradingState::Trading),
             may_trade_without_orders: has_matches
                 && (scheduled.is_some() || state == TradingState::Trading || state.is_auction()),
-            rules: phase.rules,
+            parameters: phase.parameters,
         })
     }
 
@@ -236,11 +236,11 @@ impl StateMachine {
         defined.then(|| self.instruments.get(id).statistics)
     }
 
-    /// Collars and auction rules in an instrument's definition.
-    pub fn auction_rules(&self, id: InstrumentId) -> Option<AuctionRules> {
+    /// Collars and auction parameters in an instrument's definition.
+    pub fn auction_parameters(&self, id: InstrumentId) -> Option<AuctionParameters> {
         let id = self.instruments.locate(id);
         let defined = self.instruments.is_defined(id);
-        defined.then(|| self.instruments.phase(id).rules)
+        defined.then(|| self.instruments.phase(id).parameters)
     }
 
     /// Where a defined instrument's collars are now. `None` if it has none.
@@ -253,7 +253,7 @@ impl StateMachine {
         let edge =
             |side| self.collar_ticks(id, side)[0].map(|tick| Price(grid.price(tick.min(self.tick_max(id)).max(1))));
         Some(CollarView {
-            rules: phase.rules,
+            parameters: phase.parameters,
             reference_price: phase.reference_price.get().map(Price),
             static_band: edge(Side::Sell).zip(edge(Side::Buy)),
             dynamic_centre: self.collar_centres(id)[1].map(Price),

@@ -14,7 +14,7 @@ mod venue;
 pub use crate::book::allocation::Allocation;
 pub use crate::state::price::OptionalPrice;
 pub use crate::state::risk::EntryState;
-pub use crate::state::schedule::{AuctionRules, Schedule};
+pub use crate::state::schedule::{AuctionParameters, Schedule};
 pub use crate::state::statistics::Statistics;
 pub use crate::state::trading_state::TradingState;
 pub use dry_run::DryRunResult;

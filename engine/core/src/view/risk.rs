@@ -90,7 +90,7 @@ impl StateMachine {
 
     pub fn firm_limits(&self, id: FirmId) -> Option<Limits> {
         let defined = self.firms.is_defined(id);
-        defined.then(|| self.risk.firm(id).account.limits)
+        defined.then(|| self.risk.firm(id).usage.limits)
     }
 
     /// The tracked totals of a session's live orders. `None` while no limits or positions are in
@@ -103,7 +103,7 @@ impl StateMachine {
     /// The tracked totals of a firm's live orders. `None` while no limits or positions are in use.
     pub fn tracked_firm_exposure(&self, id: FirmId) -> Option<Exposure> {
         let counted = self.risk.is_tracking() && self.firms.is_defined(id);
-        counted.then(|| self.risk.firm(id).account.exposure)
+        counted.then(|| self.risk.firm(id).usage.exposure)
     }
 
     /// The limit currency and the rates of other currencies.
@@ -155,7 +155,7 @@ impl StateMachine {
         let mut sum = Exposure::default();
         let mut slot = self.sessions.find(id).map_or(NONE, |session| session.first_order);
         while slot != NONE {
-            let order = self.counted(slot);
+            let order = self.order_risk(slot);
             if selected(order.firm) {
                 sum.open_orders += 1;
                 if self.risk.conversion.units(order.instrument).is_plain() {

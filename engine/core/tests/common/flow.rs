@@ -137,7 +137,7 @@ impl Step {
             1000..=1032 if matches!(mix, Mix::Stops | Mix::Allocations | Mix::Pegs) => {
                 self.special(self.enter(session, epoch, oracle, mix), mix)
             }
-            1040.. if mix == Mix::All => self.change_rules(oracle),
+            1040.. if mix == Mix::All => self.change_features(oracle),
             0..=549 | 1040.. => self.special(self.enter(session, epoch, oracle, mix), mix),
             550..=719 => self.special(self.replace(session, epoch, target, oracle), mix),
             720..=839 => {
@@ -387,7 +387,7 @@ impl Step {
     }
 
     /// Activates a feature with a value that has an effect in a small venue, or reverts it.
-    fn change_rules(&self, oracle: &Oracle) -> Command {
+    fn change_features(&self, oracle: &Oracle) -> Command {
         let few = u64::from(self.price);
         // It can be activated only now.
         let repriced = if oracle.has_feature("post_only_reprice") {

@@ -56,7 +56,7 @@ fn a_stall_marks_what_waited_but_not_the_later_bursts() {
     rig.connect(LOGIN);
     rig.run(1_200);
     rig.is_stalled = false;
-    // Each burst fills a read, and follows the last before the backlog has settled.
+    // Each burst fills a read, and follows the last before the backlog has drained.
     for _ in 0..40 {
         rig.run(5);
         rig.send(50);

@@ -103,7 +103,7 @@ impl<S: Storage, N: Network> FeedServerAgent<S, N> {
         self.addresses
     }
 
-    fn answer_requests(&mut self, now_ns: u64) -> usize {
+    fn serve_requests(&mut self, now_ns: u64) -> usize {
         let Some((socket, retransmitter)) = &mut self.retransmission else {
             return 0;
         };
@@ -163,7 +163,7 @@ impl<S: Storage, N: Network> Agent for FeedServerAgent<S, N> {
         self.server.shared.set_receivers(self.has_multicast || !self.server.subscribers.is_empty());
         work += self.server.do_work(self.driver.connections());
         self.driver.flush();
-        work += self.answer_requests(now.monotonic_ns);
+        work += self.serve_requests(now.monotonic_ns);
         // A send frees space in a send buffer, which the next duty cycle may fill.
         let (counter, sent_bytes) = (&self.server.counters.sent_bytes, self.driver.stats().bytes_sent);
         if counter.get() != sent_bytes {

@@ -116,7 +116,7 @@ impl<S: Storage> FeedServer<S> {
     }
 
     /// Accepts or refuses the logins that ask for a stream.
-    pub(super) fn answer_logins(&mut self, out: &mut Connections) -> usize {
+    pub(super) fn serve_logins(&mut self, out: &mut Connections) -> usize {
         let (mut work, now_ns) = (0, self.now_ns);
         for subscriber in self.subscribers.values_mut() {
             let Phase::Seeking(wanted) = subscriber.phase else {

@@ -122,7 +122,7 @@ impl<S: Storage> FeedServer<S> {
 
     fn do_work(&mut self, out: &mut Connections) -> usize {
         // Verdicts come first, so that a revoked subscriber gets nothing more.
-        let mut work = self.poll_verdicts(out) + self.answer_logins(out);
+        let mut work = self.poll_verdicts(out) + self.serve_logins(out);
         work += self.take_snapshots(out) + self.send_messages(out);
         if self.now_ns >= self.next_timers_ns {
             self.next_timers_ns = self.now_ns + TIMER_INTERVAL_NS;

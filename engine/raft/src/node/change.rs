@@ -15,7 +15,7 @@ impl RaftNode {
         }
         // A leader can rule out an unfinished change by a predecessor only after it has committed a
         // batch of its own term.
-        if !self.is_settled() {
+        if !self.is_stable() {
             return Err(ChangeRefused::InProgress);
         }
         let next = self.membership.with(change)?;
@@ -50,7 +50,7 @@ impl RaftNode {
         let is_due = self.membership.is_joint()
             && self.leadership().is_some()
             && self.role.leader().completion_requested != request
-            && self.is_settled()
+            && self.is_stable()
             && self.covers_membership(published, self.term());
         if !is_due {
             return None;
@@ -109,7 +109,7 @@ impl RaftNode {
         pending.map(|(_, membership)| *membership)
     }
 
-    fn is_settled(&self) -> bool {
+    fn is_stable(&self) -> bool {
         self.raft.commit_to_current_term() && self.raft.raft_log.store.memberships.is_empty()
     }
 

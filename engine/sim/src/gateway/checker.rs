@@ -1,7 +1,7 @@
 //! Compares what the clients did on their connections with what the logs say about them.
 
 use super::host::GatewayHost;
-use super::ledger::{Applied, Entry, Ledger};
+use super::model::{Applied, ConnectionModel, Entry};
 use super::{GRACE_NS, MS, RESUMES_WITHIN_NS, SLACK_NS, STALE_AFTER_NS};
 use crate::invariant::{Invariant, Violation};
 use crate::message::StreamMessage;
@@ -119,9 +119,9 @@ impl Checker {
         Ok(())
     }
 
-    /// Checks the new entries of a ledger.
-    pub fn check(&mut self, ledger: &mut Ledger, gateways: &[GatewayHost]) -> Result<(), Violation> {
-        for (address, log_ns, entry) in std::mem::take(&mut ledger.entries) {
+    /// Checks the new entries of the model.
+    pub fn check(&mut self, connection_model: &mut ConnectionModel, gateways: &[GatewayHost]) -> Result<(), Violation> {
+        for (address, log_ns, entry) in std::mem::take(&mut connection_model.entries) {
             if !self.connections.contains_key(&address) {
                 let what = format!("the log has a login from {address}, which is no client's address");
                 return Err(Violation::new(Invariant::Connection, what));
@@ -220,9 +220,13 @@ impl Checker {
     }
 
     /// Checks that the log has ended the connections that clients have left, if their gateway could report that.
-    pub fn check_departures(&self, ledger: &Ledger, gateways: &[GatewayHost]) -> Result<(), Violation> {
-        let now_ns = self.time_of(ledger.now_ns);
-        for address in ledger.linked().filter(|_| self.has_true_clocks) {
+    pub fn check_departures(
+        &self,
+        connection_model: &ConnectionModel,
+        gateways: &[GatewayHost],
+    ) -> Result<(), Violation> {
+        let now_ns = self.time_of(connection_model.now_ns);
+        for address in connection_model.linked().filter(|_| self.has_true_clocks) {
             let connection = &self.connections[&address];
             let since_ns = now_ns - RESUMES_WITHIN_NS;
             let gateway = &gateways[connection.gateway];

@@ -41,7 +41,7 @@ impl World {
     }
 
     /// Whether all nodes have applied the whole log, and every client has received everything that follows from it.
-    pub(super) fn has_settled(&self) -> bool {
+    pub(super) fn has_converged(&self) -> bool {
         let last = self.auditor.index();
         let has_applied_all = |machine: &Machine| {
             let node = machine.node.as_ref();

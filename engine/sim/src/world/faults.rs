@@ -213,7 +213,7 @@ fn inject(world: &mut World, kind: FaultKind, random: &mut Random) -> Result<(),
             world.clients[client].poison();
         }
         FaultKind::Features if is_up => {
-            let command = releases::change_rules(world, random);
+            let command = releases::change_features(world, random);
             command_node(world, at, command, Some(kind));
         }
         FaultKind::Rules if is_up => world.change_rule(at, random)?,

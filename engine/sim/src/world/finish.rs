@@ -31,11 +31,11 @@ impl World {
         self.step_until(until_ns, "the day has rolled", Self::has_rolled_to_today)?;
         while !self.open_venue(until_ns)? {}
         let opened_ns = self.now_ns;
-        self.settle_gateways()?;
+        self.drain_gateways()?;
         // The gateways have their own deadline.
         let until_ns = until_ns + (self.now_ns - opened_ns);
         for client in &mut self.clients {
-            client.settle(self.now_ns);
+            client.send_barrier(self.now_ns);
         }
         // A disconnected client has not received the fate of its orders.
         let has_no_pending = |client: &SimClient| client.is_ready() && client.trader.outbox().is_empty();
@@ -46,7 +46,7 @@ impl World {
         let until_ns = until_ns + (self.now_ns - feed_began_ns);
         if self.is_cluster() {
             let what = "all nodes and clients have the whole log";
-            self.step_until(until_ns, what, Self::has_settled)?;
+            self.step_until(until_ns, what, Self::has_converged)?;
             let what = "every node has stored the addresses of all";
             self.step_until(until_ns, what, Self::have_moves_spread)?;
             while let Some(file) = self.unrestored() {

@@ -170,7 +170,7 @@ impl World {
         };
         let has_one_history = self.sites.history == 0;
         for auditor in self.sites.abandoned().chain([&mut self.auditor]) {
-            checker.check(auditor.ledger_mut(), hosts)?;
+            checker.check(auditor.connection_model_mut(), hosts)?;
             checker.received.retain(|message| {
                 let is_logged = auditor.agrees(message) == Some(true);
                 if is_logged {
@@ -186,29 +186,29 @@ impl World {
             let what = format!("session {session} received message {number} with content that differs from the log");
             return Err(Violation::new(Invariant::Streams, what));
         }
-        checker.check_departures(self.auditor.ledger(), hosts)
+        checker.check_departures(self.auditor.connection_model(), hosts)
     }
 
     /// Without faults, each client's connection must deliver all requests and messages. Then the clients leave, and the log
     /// must show that.
-    pub(super) fn settle_gateways(&mut self) -> Result<(), Violation> {
+    pub(super) fn drain_gateways(&mut self) -> Result<(), Violation> {
         if self.gateways.is_none() {
             return Ok(());
         }
         let until_ns = self.now_ns + SERVES_WITHIN.as_nanos() as u64;
         self.with_plain_clients(|client, _| client.is_trading = false);
         let what = "each gateway's client has all its requests in the log, and has received its whole stream";
-        self.step_until(until_ns, what, Self::have_plain_clients_settled)?;
+        self.step_until(until_ns, what, Self::have_plain_clients_drained)?;
         self.with_plain_clients(|client, cx| {
             let departures = [Departure::Reset, Departure::Logout, Departure::HalfClose];
             client.leave(departures[client.session as usize % 3], cx);
             client.is_finished = true;
         });
         let what = "the log has the end of each connection through a gateway";
-        self.step_until(until_ns, what, |world| world.auditor.ledger().is_empty())
+        self.step_until(until_ns, what, |world| world.auditor.connection_model().is_empty())
     }
 
-    fn have_plain_clients_settled(&self) -> bool {
+    fn have_plain_clients_drained(&self) -> bool {
         let Some(gateways) = &self.gateways else {
             return true;
         };
@@ -217,7 +217,7 @@ impl World {
                 return false;
             };
             let (connection, (name, next)) = (&gateways.checker.connections[&address], client.position);
-            self.auditor.ledger().linked().any(|it| it == address)
+            self.auditor.connection_model().linked().any(|it| it == address)
                 && connection.applied == connection.sent.len()
                 && self.auditor.sent(name, client.session) + 1 == next
         })

@@ -65,7 +65,7 @@ enum Verdict {
     /// time `due_ns`, which is unknown until such a disk has connected.
     Owed { kept: usize, due_ns: Option<u64> },
     /// Nothing is lost, no disk holds proof, or the timeline has changed.
-    Settled { kept: usize },
+    Resolved { kept: usize },
 }
 
 impl Loss {
@@ -79,7 +79,7 @@ impl Loss {
     fn kept(&self) -> Option<usize> {
         match self.verdict {
             Verdict::Pending => None,
-            Verdict::Owed { kept, .. } | Verdict::Settled { kept } => Some(kept),
+            Verdict::Owed { kept, .. } | Verdict::Resolved { kept } => Some(kept),
         }
     }
 
@@ -242,7 +242,7 @@ impl World {
     /// `end`: where the log that continues had ended before its new term.
     fn judge(&mut self, kept: usize, end: LogPosition) -> Result<(), Violation> {
         let loss = self.outages.current.as_mut().expect("a verdict is pending");
-        loss.verdict = Verdict::Settled { kept };
+        loss.verdict = Verdict::Resolved { kept };
         if kept == loss.committed.len() {
             return Ok(());
         }
@@ -291,7 +291,7 @@ impl World {
         };
         let mut holders = self.machines.iter().enumerate().filter(|(at, _)| loss.proves(*at, kept));
         if start.is_some() {
-            loss.verdict = Verdict::Settled { kept };
+            loss.verdict = Verdict::Resolved { kept };
         } else if due_ns.is_none() && has_leader && holders.any(|(_, machine)| is_connected(machine)) {
             loss.verdict = Verdict::Owed { kept, due_ns: Some(true_ns + GRACE_NS) };
         }
@@ -300,7 +300,7 @@ impl World {
 
     /// Ends the outage once all nodes follow the log that has continued.
     pub(super) fn end_outage_if_over(&mut self) {
-        let Some(Loss { verdict: Verdict::Settled { kept }, .. }) = self.outages.current else {
+        let Some(Loss { verdict: Verdict::Resolved { kept }, .. }) = self.outages.current else {
             return;
         };
         let has_caught_up = |(at, machine): (usize, &Machine)| {

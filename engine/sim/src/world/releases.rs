@@ -32,7 +32,7 @@ pub fn restart(world: &mut World, at: usize, random: &mut Random) {
 }
 
 /// A command that activates a feature, changes its value or reverts it.
-pub fn change_rules(world: &mut World, random: &mut Random) -> Command {
+pub fn change_features(world: &mut World, random: &mut Random) -> Command {
     // Activate a feature with a migration often enough that it is reactivated within one run.
     let feature = match REGISTRY.iter().find(|feature| feature.migrates) {
         Some(migrates) if random.happens(25) => migrates,

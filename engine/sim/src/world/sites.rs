@@ -27,7 +27,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// A new node must catch up within this time, although clients trade and nodes fail.
 const JOINS_WITHIN_NS: u64 = 30_000_000_000;
 /// After this time without an event, each node has its peers' log positions.
-const SETTLED_NS: u64 = 1_000_000_000;
+const STABLE_NS: u64 = 1_000_000_000;
 
 /// Time until a connection attempt to a partitioned host is given up.
 const PROBE_NS: u64 = 1_000_000_000;
@@ -227,7 +227,7 @@ impl World {
         self.sites.lost_ns = self.now_ns;
         // Half of the operators act before the nodes have exchanged their log positions.
         let notices = random.happens(50);
-        self.sites.noticed_ns = self.now_ns + u64::from(notices) * 2 * SETTLED_NS;
+        self.sites.noticed_ns = self.now_ns + u64::from(notices) * 2 * STABLE_NS;
         self.network.heal_all();
         self.partition_lost_site();
         let left = self.left();
@@ -480,11 +480,11 @@ impl World {
                 self.sites.step = Step::Promote(at);
             }
         }
-        let is_settled = |machine: &Machine| machine.since_ns + SETTLED_NS < self.now_ns;
+        let is_stable = |machine: &Machine| machine.since_ns + STABLE_NS < self.now_ns;
         self.sites.candidates.clear();
-        if self.sites.lost_ns + SETTLED_NS < self.now_ns && is_settled(&self.machines[at]) {
+        if self.sites.lost_ns + STABLE_NS < self.now_ns && is_stable(&self.machines[at]) {
             let others = self.left().into_iter().filter(|other| *other != at);
-            let others = others.filter(|other| is_settled(&self.machines[*other]));
+            let others = others.filter(|other| is_stable(&self.machines[*other]));
             let candidates = others.filter_map(|other| {
                 let node = self.machines[other].node.as_ref()?;
                 Some((other, node.status.applied()))

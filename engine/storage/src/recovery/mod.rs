@@ -358,7 +358,7 @@ pub fn try_recover<S: Storage>(
     };
     let Replayed { mut journal, machine, digests, terms, members } = replayed;
     let sent = |session: SessionView| (session.session.0, session.next_outbound.0 - 1);
-    streams.settle(machine.sessions().map(sent))?;
+    streams.finish_recovery(machine.sessions().map(sent))?;
     let replayed = extent.is_some().then(|| StreamExtent::of(streams.root(), streams.day().directory()));
     let replayed = replayed.transpose().map_err(|e| storage_fatal(&e))?;
     // Only committed batches reach the stream files, so no crash leaves them ahead of a log that has lost nothing.

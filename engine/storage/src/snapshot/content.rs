@@ -3,7 +3,7 @@
 use super::coverage::MessageTypes;
 use crate::stream_agent::begun_day;
 use lockstep_core::image::{IMAGE_VERSION, ImageHash, ImageSink, LoadError, Section};
-use lockstep_core::{Capacity, Counted, Part, StateMachine};
+use lockstep_core::{Capacity, Part, PartTotals, StateMachine};
 use lockstep_feed::Checkpoint;
 use lockstep_journal::snapshot::{self, SnapshotError, SnapshotFile, SnapshotHeader, SnapshotInfo, SnapshotWriter};
 use lockstep_journal::storage::{Storage, StorageError};
@@ -222,7 +222,7 @@ fn is_of_day(checkpoint: &Checkpoint, machine: &StateMachine) -> bool {
 }
 
 #[expect(clippy::disallowed_methods, reason = "joins a pure computation, so scheduling cannot change the result")]
-fn both_at_once(one: Part<'_>, other: Part<'_>) -> (Counted, Counted) {
+fn both_at_once(one: Part<'_>, other: Part<'_>) -> (PartTotals, PartTotals) {
     std::thread::scope(|scope| {
         let one = scope.spawn(one);
         let other = other();

@@ -191,8 +191,8 @@ impl<S: Storage> Storage for LayeredStorage<S> {
         self.journal.lock(name)
     }
 
-    fn settle(&self, name: &str) -> Result<(), StorageError> {
-        self.journal.settle(name)
+    fn wait_for_writes(&self, name: &str) -> Result<(), StorageError> {
+        self.journal.wait_for_writes(name)
     }
 
     fn lane(&self, source: Arc<LogBuffer>) -> Result<S::Lane, StorageError> {

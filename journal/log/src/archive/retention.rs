@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn retention_rules() {
+    fn retention_policy() {
         check(&[], 2, 0, &[], 0);
         // No day is open, so only count and age matter.
         check(&[(10, 0), (20, 0), (30, 0)], 2, 0, &[10], 20);

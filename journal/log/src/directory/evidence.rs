@@ -40,7 +40,7 @@ impl HardState {
     /// Applies the rule to a log that only this node has acknowledged, and that ends at `tail`. The result replaces the evidence: after
     /// possible data loss, the next term starts a new timeline.
     #[must_use]
-    pub fn judged_alone(self, tail: &LogTail) -> Self {
+    pub fn for_sole_copy(self, tail: &LogTail) -> Self {
         let term = self.term.max(tail.term);
         // Nothing is acknowledged before the first term. After a restore, however, the term itself may be lost.
         let may_have_traded = term != 0 || self.loss_term == LOSS_TERM_NEXT;

@@ -39,7 +39,7 @@ pub const ADDRESSES_NAME: &str = "addresses";
 
 /// Segments that an earlier process may have been writing to: the last used one, the next one, and
 /// one as a margin.
-const SETTLED_SEGMENTS: usize = 3;
+const AWAITED_SEGMENTS: usize = 3;
 
 /// The reason why a directory cannot be used as a journal.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
@@ -313,8 +313,8 @@ impl<S: Storage> JournalDirectory<S> {
         // The last writes of a killed process may still be in flight to the newest segments.
         let names = storage.list()?;
         let segments = names.iter().filter(|name| segment_number(name).is_some());
-        for name in segments.rev().take(SETTLED_SEGMENTS) {
-            storage.settle(name)?;
+        for name in segments.rev().take(AWAITED_SEGMENTS) {
+            storage.wait_for_writes(name)?;
         }
         Ok(Self { storage, meta, _lock: lock })
     }

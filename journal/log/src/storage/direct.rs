@@ -15,7 +15,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 /// The longest wait for writes that a killed process left in flight.
-const SETTLE_TIME_MAX: Duration = Duration::from_secs(30);
+const WRITE_WAIT_MAX: Duration = Duration::from_secs(30);
 const CREATE: &str = "create";
 
 /// A directory on a real file system.
@@ -244,11 +244,11 @@ impl Storage for DirectStorage {
     /// A segment is locked by the open file through which it is written. An operation in flight
     /// keeps that file open after its process has died, so the lock is released only when the last
     /// one has completed.
-    fn settle(&self, name: &str) -> Result<(), StorageError> {
+    fn wait_for_writes(&self, name: &str) -> Result<(), StorageError> {
         let path = self.path(name);
         let failed = |error| StorageError::from_io("settle", &path, &error);
         let file = File::open(&path).map_err(failed)?;
-        let deadline = Instant::now() + SETTLE_TIME_MAX;
+        let deadline = Instant::now() + WRITE_WAIT_MAX;
         while !crate::os::try_lock(&file).map_err(failed)? {
             if Instant::now() > deadline {
                 return Err(StorageError::from_code("settle", &path, libc::ETIMEDOUT));

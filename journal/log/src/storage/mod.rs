@@ -122,7 +122,7 @@ pub trait Storage: Clone + Send + Sync + std::fmt::Debug + 'static {
     /// Locks out other processes. [`StorageError::Locked`] names the process that holds the lock.
     fn lock(&self, name: &str) -> Result<Self::Lock, StorageError>;
     /// Waits until a dead process's writes to `name` have completed.
-    fn settle(&self, name: &str) -> Result<(), StorageError>;
+    fn wait_for_writes(&self, name: &str) -> Result<(), StorageError>;
     /// Creates a lane that writes from this log buffer's memory to files. Only the calling thread may use it.
     fn lane(&self, source: Arc<LogBuffer>) -> Result<Self::Lane, StorageError>;
     /// Runs one unit of bulk I/O. On a real disk it then pauses, so that log writes seldom queue

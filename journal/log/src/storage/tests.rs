@@ -157,7 +157,7 @@ fn an_abandoned_write_is_waited_for() {
     let file = storage.create("data", WriteMode::DirectSync).unwrap();
     lane.submit_write(&file, 0, LogBytes::new(&buffer, LogPosition(0), 1 << 20), 1).unwrap();
     drop((lane, file));
-    storage.settle("data").unwrap();
+    storage.wait_for_writes("data").unwrap();
     assert_eq!(storage.map("data").unwrap().len(), 1 << 20);
 }
 
@@ -198,7 +198,7 @@ fn a_file_open_for_direct_writes_is_locked() {
     let second = storage.open("data", WriteMode::Direct);
     assert!(matches!(second, Err(StorageError::Locked { .. })));
     drop(file);
-    storage.settle("data").unwrap();
+    storage.wait_for_writes("data").unwrap();
     storage.open("data", WriteMode::Direct).unwrap();
 }
 

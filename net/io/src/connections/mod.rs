@@ -37,7 +37,7 @@ pub enum Close {
 
 /// The next step of a graceful close.
 #[derive(Copy, Clone, Eq, PartialEq, Debug)]
-pub(crate) enum Settled {
+pub(crate) enum CloseProgress {
     /// There is nothing to do now.
     Waiting,
     /// Every byte is sent: shut down our side.
@@ -396,16 +396,16 @@ impl Connections {
     }
 
     /// Continues a graceful close if nothing is in flight. Returns what the driver has to do.
-    pub(crate) fn settle(&mut self, index: u32) -> Settled {
+    pub(crate) fn close_progress(&mut self, index: u32) -> CloseProgress {
         let slot = self.slot_mut(index);
         let all_sent = slot.phase == Phase::Draining && slot.out.length() == 0;
         if all_sent {
             slot.phase = Phase::Lingering;
         }
         match slot.phase {
-            Phase::Lingering if slot.peer_finished => Settled::BothEnded,
-            Phase::Lingering if all_sent => Settled::AllSent,
-            _ => Settled::Waiting,
+            Phase::Lingering if slot.peer_finished => CloseProgress::BothEnded,
+            Phase::Lingering if all_sent => CloseProgress::AllSent,
+            _ => CloseProgress::Waiting,
         }
     }
 

@@ -26,7 +26,7 @@ use rustix::net::SocketAddrAny;
 
 use crate::budget::{Budget, Budgets};
 use crate::clock::Clock;
-use crate::connections::{Connections, Settled};
+use crate::connections::{CloseProgress, Connections};
 use crate::delivery::Delivery;
 use crate::driver::{Driver, Handler};
 use crate::error::NetError;
@@ -212,15 +212,15 @@ impl UringDriver {
         if outstanding.sending {
             return;
         }
-        match self.memory.connections.settle(index) {
-            Settled::Waiting => {}
-            Settled::AllSent => {
+        match self.memory.connections.close_progress(index) {
+            CloseProgress::Waiting => {}
+            CloseProgress::AllSent => {
                 if let Some(socket) = &self.sockets[index as usize] {
                     socket::finish_sending(socket);
                 }
             }
-            Settled::BothEnded if outstanding.uses_slot() => {}
-            Settled::BothEnded => {
+            CloseProgress::BothEnded if outstanding.uses_slot() => {}
+            CloseProgress::BothEnded => {
                 self.sockets[index as usize] = None;
                 self.memory.connections.finish(index);
             }

@@ -199,7 +199,7 @@ impl World {
     }
 
     /// Waits long enough for everything in flight to arrive.
-    pub fn settle(&mut self) {
+    pub fn run_until_idle(&mut self) {
         let start = self.topology.now();
         while self.topology.now() - start < Duration::from_millis(30) {
             self.poll_once();

@@ -76,49 +76,53 @@ impl Frame<'_> {
 }
 
 /// The length that a packet type must have.
-enum Rule {
+enum PacketLength {
     Exactly(usize),
     AtLeastOne,
     OtherEnd,
     Unknown,
 }
 
-fn client_rule(packet_type: u8) -> Rule {
+fn client_packet_length(packet_type: u8) -> PacketLength {
     match packet_type {
-        b'U' | b'+' => Rule::AtLeastOne,
-        b'R' | b'O' => Rule::Exactly(1),
-        b'L' => Rule::Exactly(1 + LOGIN_REQUEST_PAYLOAD),
-        b'A' | b'J' | b'S' | b'H' | b'Z' => Rule::OtherEnd,
-        _ => Rule::Unknown,
+        b'U' | b'+' => PacketLength::AtLeastOne,
+        b'R' | b'O' => PacketLength::Exactly(1),
+        b'L' => PacketLength::Exactly(1 + LOGIN_REQUEST_PAYLOAD),
+        b'A' | b'J' | b'S' | b'H' | b'Z' => PacketLength::OtherEnd,
+        _ => PacketLength::Unknown,
     }
 }
 
-fn server_rule(packet_type: u8) -> Rule {
+fn server_packet_length(packet_type: u8) -> PacketLength {
     match packet_type {
         // `U` from the server was added in version 4.00 of the protocol. It has no number.
-        b'S' | b'U' | b'+' => Rule::AtLeastOne,
-        b'H' | b'Z' => Rule::Exactly(1),
-        b'A' => Rule::Exactly(1 + LOGIN_ACCEPTED_PAYLOAD),
-        b'J' => Rule::Exactly(2),
-        b'L' | b'R' | b'O' => Rule::OtherEnd,
-        _ => Rule::Unknown,
+        b'S' | b'U' | b'+' => PacketLength::AtLeastOne,
+        b'H' | b'Z' => PacketLength::Exactly(1),
+        b'A' => PacketLength::Exactly(1 + LOGIN_ACCEPTED_PAYLOAD),
+        b'J' => PacketLength::Exactly(2),
+        b'L' | b'R' | b'O' => PacketLength::OtherEnd,
+        _ => PacketLength::Unknown,
     }
 }
 
 /// The packet at the start of bytes from a client. `None`: more bytes are needed.
 #[inline]
 pub fn split_client(bytes: &[u8]) -> Result<Option<Frame<'_>>, FrameError> {
-    split(bytes, CLIENT_FRAME_LENGTH_MAX, client_rule)
+    split(bytes, CLIENT_FRAME_LENGTH_MAX, client_packet_length)
 }
 
 /// The packet at the start of bytes from a server. `None`: more bytes are needed.
 #[inline]
 pub fn split_server(bytes: &[u8]) -> Result<Option<Frame<'_>>, FrameError> {
-    split(bytes, SERVER_FRAME_LENGTH_MAX, server_rule)
+    split(bytes, SERVER_FRAME_LENGTH_MAX, server_packet_length)
 }
 
 #[inline(always)]
-fn split(bytes: &[u8], length_max: usize, rule: impl Fn(u8) -> Rule) -> Result<Option<Frame<'_>>, FrameError> {
+fn split(
+    bytes: &[u8],
+    length_max: usize,
+    length_of: impl Fn(u8) -> PacketLength,
+) -> Result<Option<Frame<'_>>, FrameError> {
     let Some(&field) = bytes.first_chunk::<2>() else {
         return Ok(None);
     };
@@ -132,14 +136,14 @@ fn split(bytes: &[u8], length_max: usize, rule: impl Fn(u8) -> Rule) -> Result<O
     let Some(&packet_type) = bytes.get(2) else {
         return Ok(None);
     };
-    match rule(packet_type) {
-        Rule::AtLeastOne => {}
-        Rule::Exactly(expected) if expected == length => {}
-        Rule::Exactly(expected) => {
+    match length_of(packet_type) {
+        PacketLength::AtLeastOne => {}
+        PacketLength::Exactly(expected) if expected == length => {}
+        PacketLength::Exactly(expected) => {
             return Err(FrameError::Length { packet_type, length, expected });
         }
-        Rule::OtherEnd => return Err(FrameError::WrongDirection(packet_type)),
-        Rule::Unknown => return Err(FrameError::UnknownType(packet_type)),
+        PacketLength::OtherEnd => return Err(FrameError::WrongDirection(packet_type)),
+        PacketLength::Unknown => return Err(FrameError::UnknownType(packet_type)),
     }
     Ok(bytes.get(FRAME_HEADER_LENGTH..2 + length).map(|payload| Frame { packet_type, payload }))
 }

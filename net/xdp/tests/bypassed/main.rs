@@ -355,7 +355,7 @@ fn a_connection_with_long_packets_stays_with_the_kernel(kind: Kind) {
     for round in 1..=20 {
         world.write(&mut peer, &pattern(0, 1_400));
         assert_eq!(world.read(&mut peer, 1_400), pattern(0, 1_400), "{round}");
-        world.settle();
+        world.run_until_idle();
         assert!(!driver(&mut world).path_status(id).unwrap().is_bypassed);
     }
     let reason = driver(&mut world).path_status(id).unwrap().reason;
@@ -417,7 +417,7 @@ fn until_bypassed(world: &mut World, peer: &mut Peer, id: ConnectionId) {
     let start = Instant::now();
     while !is_bypassed(world, id) {
         exchange(world, peer);
-        world.settle();
+        world.run_until_idle();
         let path_status = driver(world).path_status(id);
         assert!(start.elapsed() < Duration::from_secs(60), "{path_status:?}");
     }

@@ -88,7 +88,7 @@ fn kernel_has_a_short_rto_after_fallback(kind: Kind) {
         until_bypassed(&mut world, &mut peer, id);
         driver(&mut world).fall_back(Some(id));
         driver(&mut world).enable_bypass(Some(id));
-        world.settle();
+        world.run_until_idle();
         wire::retransmission_timeout(world.address.port()) < Duration::from_millis(500)
     });
     assert!(is_soon);

@@ -218,16 +218,16 @@ fn requests_that_come_through_another_nic_are_noticed(kind: Kind) {
 fn a_client_connects_again_from_the_same_port(kind: Kind) {
     let mut world = echoing(kind);
     let (first, old) = connect_from_one_port(&mut world);
-    world.settle();
+    world.run_until_idle();
     // The venue notices the end of a paused connection only when it reads again.
     world.driver.pause(old);
     wire::reset(first);
     let (second, new) = connect_from_one_port(&mut world);
     second.set_nonblocking(true).unwrap();
-    world.settle();
+    world.run_until_idle();
     world.driver.resume(old);
     world.until_closed(old);
-    world.settle();
+    world.run_until_idle();
     until_bypassed(&mut world, &mut Peer::Kernel(second), new);
 }
 
@@ -259,7 +259,7 @@ fn kernel_retransmits_nothing_of_a_bypassed_connection(kind: Kind) {
     while bypassed < 5 {
         driver(&mut world).fall_back(Some(id));
         driver(&mut world).enable_bypass(Some(id));
-        world.settle();
+        world.run_until_idle();
         let Peer::Kernel(stream) = &peer else { unreachable!() };
         wire::delay_acks(stream);
         world.driver.send(id, b"fill");
@@ -282,7 +282,7 @@ fn response_after_a_long_sleep_is_sent_once(kind: Kind) {
     // A machine that stops for some milliseconds rightly retransmits the response, but not in every round.
     let is_sent_once = (0..20).any(|_| {
         until_bypassed(&mut world, &mut peer, id);
-        world.settle();
+        world.run_until_idle();
         let (before, slept) = (sent(&mut world), Instant::now());
         world.driver.wait(Duration::from_millis(20));
         let has_slept = slept.elapsed() > Duration::from_millis(10);
@@ -313,7 +313,7 @@ fn connections_return_a_few_at_a_time(kind: Kind) {
         for (peer, _) in &mut peers {
             exchange(&mut world, peer);
         }
-        world.settle();
+        world.run_until_idle();
         assert!(start.elapsed() < Duration::from_secs(60), "not all are bypassed");
     }
     let operator = thread::spawn(move || {

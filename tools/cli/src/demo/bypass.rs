@@ -143,7 +143,7 @@ impl Demo {
             flow.connect(address, TIMEOUT).map_err(DemoError::of_clients)?;
             let loss = PacketLoss::new(VirtualWire::CLIENT_NIC, LOSS_PPM).map_err(DemoError::Wire)?;
             flow.trade(load, RATE_PER_S, &mut |_| !signals::stop_requested()).map_err(DemoError::of_clients)?;
-            flow.settle(TIMEOUT).map_err(DemoError::of_clients)?;
+            flow.drain(TIMEOUT).map_err(DemoError::of_clients)?;
             drop(loss);
             let recorded = flow.totals();
             flow.reread_streams(address, TIMEOUT).map_err(DemoError::of_clients)?;

@@ -151,12 +151,12 @@ impl ClusterDemo {
 
     /// Waits until every request has a response, and returns the disconnects since there were `before`. Fails if there is one.
     pub fn count_disconnects(&mut self, before: u64) -> Result<u64, DemoError> {
-        let settled = self.flow.settle(TIMEOUT);
+        let drained = self.flow.drain(TIMEOUT);
         let count = self.flow.totals().disconnects - before;
         if count > 0 {
             return Err(DemoError::Disconnected(count));
         }
-        settled.map(|()| count).map_err(DemoError::of_clients)
+        drained.map(|()| count).map_err(DemoError::of_clients)
     }
 
     /// Connects the clients to the gateway, which rejects logins until there is a leader.

@@ -19,7 +19,7 @@ impl ClusterDemo {
             standby + 1
         ));
         self.trade(self.load / 5)?;
-        self.flow.settle(TIMEOUT).map_err(DemoError::of_clients)?;
+        self.flow.drain(TIMEOUT).map_err(DemoError::of_clients)?;
         standby::await_caught_up(&self.cluster, self.leader, standby)?;
         let (old, before) = (self.leader, self.flow.totals().disconnects);
         let mut operator = standby::operator(&self.cluster, standby)?;
@@ -78,7 +78,7 @@ impl ClusterDemo {
     fn fail_back(&mut self, standby: usize) -> Result<(), DemoError> {
         let back = self.add_standby(standby + 2)?;
         self.trade(self.load / 5)?;
-        self.flow.settle(TIMEOUT).map_err(DemoError::of_clients)?;
+        self.flow.drain(TIMEOUT).map_err(DemoError::of_clients)?;
         let mut operator = standby::operator(&self.cluster, standby)?;
         let before = self.flow.totals().disconnects;
         let moved = standby::switch(&mut operator, back as u64 + 1)?;

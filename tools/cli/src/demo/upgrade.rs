@@ -175,13 +175,13 @@ fn deploy(operator: &mut Operator, name: &str, source: &str) -> Result<(), DemoE
 
 /// Audits the cluster, and prints what the clients have counted.
 fn conclude(operator: &mut Operator) -> Result<(), DemoError> {
-    let settled = match operator.demo.flow.settle(TIMEOUT) {
+    let drained = match operator.demo.flow.drain(TIMEOUT) {
         Err(FlowError::Interrupted) => return Err(DemoError::Interrupted),
-        settled => settled.map_err(DemoError::of_clients),
+        drained => drained.map_err(DemoError::of_clients),
     };
     // The audit reconnects the clients, so the counts are taken before it.
     let (disconnects, orders, pause) = (operator.disconnects(), operator.demo.flow.order_counts(), operator.pause());
-    let result = check_counts(disconnects, orders).and(settled).and_then(|()| {
+    let result = check_counts(disconnects, orders).and(drained).and_then(|()| {
         print_line("");
         operator.demo.verify()
     });

@@ -47,7 +47,7 @@ struct History {
     /// Origin of the current record. Empty for client records and timer events.
     origin: Origin,
     /// Origin of the last record that changed the two-operator rule or the pending change.
-    rules: Origin,
+    policy: Origin,
     /// The change that was awaiting confirmation after the last batch.
     pending: Option<UnconfirmedChange>,
     requires_two: bool,
@@ -75,9 +75,9 @@ impl EventSink for History {
             self.origin.operator.push_str(&by);
             self.origin.guards = first.guards;
         }
-        let about_rules = [Kind::CONFIRM_FEATURE, Kind::SET_FEATURE_OPERATORS, Kind::REVERT_FEATURE];
-        if about_rules.contains(&kind) {
-            self.rules = self.origin.clone();
+        let about_features = [Kind::CONFIRM_FEATURE, Kind::SET_FEATURE_OPERATORS, Kind::REVERT_FEATURE];
+        if about_features.contains(&kind) {
+            self.policy = self.origin.clone();
         }
     }
 
@@ -225,18 +225,18 @@ impl History {
             } else {
                 "activation now requires one operator"
             };
-            rows.push(request(event.to_owned(), None, &self.rules.operator));
+            rows.push(request(event.to_owned(), None, &self.policy.operator));
         }
         if let Some(previous) = previous.filter(|previous| !is_same(previous)) {
             let (feature, wanted) = wanted(machine, &previous.record());
             let has_expired = self.timestamp.saturating_sub(previous.since.timestamp.0) > CONFIRMATION_TIME;
-            let is_confirmed = self.rules.operator.contains(", confirming the request of ");
+            let is_confirmed = self.policy.operator.contains(", confirming the request of ");
             if has_expired {
                 let event = format!("{wanted} expired without confirmation");
                 rows.push(request(event, feature, ""));
             } else if !is_confirmed {
                 let event = format!("{wanted} is no longer pending");
-                rows.push(request(event, feature, &self.rules.operator));
+                rows.push(request(event, feature, &self.policy.operator));
             }
         }
         if let Some(pending) = pending.filter(|pending| previous.is_none_or(|k| k.since != pending.since)) {
@@ -248,7 +248,7 @@ impl History {
         self.rows.extend(rows);
         self.pending = pending.copied();
         self.requires_two = requires_two;
-        self.rules = Origin::default();
+        self.policy = Origin::default();
     }
 }
 

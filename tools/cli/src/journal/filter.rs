@@ -3,7 +3,7 @@
 use super::fields::{self, trimmed};
 use super::output::Failure;
 use clap::Args;
-use lockstep_feed::ledger::OrderKey;
+use lockstep_feed::order_tracker::OrderKey;
 use lockstep_journal::BatchHeader;
 use lockstep_record::command::{
     CancelOrder, DefineInstrument, DefineSession, EnterOrder, MassCancel, ModifyOrder, OperatorCancel, ReplaceOrder,

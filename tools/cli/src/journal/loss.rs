@@ -22,7 +22,7 @@ use super::scales::scale_of_record;
 use crate::output::counted;
 use clap::Args;
 use lockstep_core::StateMachine;
-use lockstep_feed::ledger::Ledger;
+use lockstep_feed::order_tracker::OrderTracker;
 use lockstep_journal::{BatchHeader, BatchView};
 use lockstep_pipeline::timeline;
 use lockstep_record::Scale;
@@ -77,7 +77,7 @@ pub fn run(arguments: &LossArguments, json: bool, out: &mut impl Write) -> Resul
         firm: arguments.firm.as_deref(),
         names: Names::default(),
         lists: BTreeMap::new(),
-        ledger: Ledger::default(),
+        tracker: OrderTracker::default(),
         now: (0, 0),
         committed_index: log_end::committed_index(&old)?,
         is_committed: true,
@@ -282,7 +282,7 @@ struct Lost<'a, W> {
     firm: Option<&'a str>,
     names: Names,
     lists: BTreeMap<List, Vec<String>>,
-    ledger: Ledger,
+    tracker: OrderTracker,
     /// Sequence and time of the current record.
     now: (u64, u64),
     /// The last batch known to be committed, and whether the current batch is.
@@ -323,7 +323,7 @@ impl<W: Write> Lost<'_, W> {
         }
         let by = record.parts().find(PartTag::OPERATOR).filter(|by| by.value != timeline::IDENTITY.as_bytes())?;
         let (by, kind) = (String::from_utf8_lossy(by.value), fields::kind_name(kind));
-        let scale = scale_of_record(record, &self.ledger);
+        let scale = scale_of_record(record, &self.tracker);
         let signature = [PartTag::OPERATOR, PartTag::OPERATOR_REQUEST, PartTag::IDEMPOTENCY_KEY];
         if self.json {
             let parts = record.parts().filter(|part| !signature.contains(&part.tag));
@@ -375,16 +375,16 @@ impl<W: Write> EventSink for Lost<'_, W> {
     }
 
     fn listed(&mut self, instrument: InstrumentId, locate: Locate) {
-        self.ledger.listed(instrument, locate);
+        self.tracker.listed(instrument, locate);
     }
 
     fn defined(&mut self, record: &Record<'_>) {
-        self.ledger.defined(record);
+        self.tracker.defined(record);
         self.names.defined(record);
     }
 
     fn deliver(&mut self, to: &Delivery, event: Event<'_>) {
-        let touched = self.ledger.event(to, &event);
+        let touched = self.tracker.event(to, &event);
         if self.now.0 <= self.after {
             return;
         }
@@ -417,7 +417,7 @@ impl<W: Write> EventSink for Lost<'_, W> {
 
 impl<W: Write> LogSink for Lost<'_, W> {
     fn begin(&mut self, machine: &StateMachine) -> Result<(), Failure> {
-        self.ledger.begin(machine);
+        self.tracker.begin(machine);
         self.names.begin(machine);
         // The replay may start after the point of divergence.
         if machine.last_sequence().0 > self.after {

@@ -6,18 +6,18 @@ use super::extent::Extent;
 use super::filter::{instrument_of, key};
 use super::journal_dir::OpenedJournal;
 use super::start::{self, newest_snapshot};
-use lockstep_feed::ledger::Ledger;
+use lockstep_feed::order_tracker::OrderTracker;
 use lockstep_journal::BatchHeader;
 use lockstep_record::command::{CancelOrder, EnterOrder, ModifyOrder, ReplaceOrder};
 use lockstep_record::event::{Control, Delivery, Event, EventSink};
 use lockstep_record::{InstrumentId, Locate, Record, Scale, Sequence};
 use lockstep_storage::replay::Replayer;
 
-/// `ledger` must be in the state before the record. `None` if the record names no known instrument or live order, and
+/// `tracker` must be in the state before the record. `None` if the record names no known instrument or live order, and
 /// the venue has had more than the default scale.
-pub fn scale_of_record(record: &Record<'_>, ledger: &Ledger) -> Option<Scale> {
-    let of_order = |number: u32| ledger.get(&key(record, number)).map(|order| order.scale);
-    let scales = ledger.scales();
+pub fn scale_of_record(record: &Record<'_>, tracker: &OrderTracker) -> Option<Scale> {
+    let of_order = |number: u32| tracker.get(&key(record, number)).map(|order| order.scale);
+    let scales = tracker.scales();
     let named = if let Some(order) = record.body::<EnterOrder>() {
         scales.of_symbol(order.symbol)
     } else if let Some(replace) = record.body::<ReplaceOrder>() {
@@ -47,7 +47,7 @@ pub struct RecordScales<'a> {
 /// The scales of the last applied batch.
 #[derive(Default)]
 struct BatchScales {
-    ledger: Ledger,
+    tracker: OrderTracker,
     first_sequence: u64,
     scales: Vec<Option<Scale>>,
 }
@@ -68,7 +68,7 @@ impl<'a> RecordScales<'a> {
         let at = sequence.checked_sub(self.batch.first_sequence);
         match at.and_then(|at| self.batch.scales.get(at as usize)) {
             Some(scale) => *scale,
-            None => scale_of_record(record, &self.batch.ledger),
+            None => scale_of_record(record, &self.batch.tracker),
         }
     }
 
@@ -77,7 +77,7 @@ impl<'a> RecordScales<'a> {
         // Without an earlier snapshot, the oldest one still has the instruments.
         extent.from_snapshot = newest_snapshot(self.opened, &extent, |machine| machine.last_index().0 < header.index);
         if let Ok(begin) = start::begin(self.opened, &extent) {
-            self.batch.ledger.begin(&begin.replayer.machine);
+            self.batch.tracker.begin(&begin.replayer.machine);
             let replayer = begin.replayer.clustered(true);
             self.replay = Some((replayer, Cursor::after(self.opened, begin.tail)));
         }
@@ -97,19 +97,19 @@ impl<'a> RecordScales<'a> {
 
 impl EventSink for BatchScales {
     fn record(&mut self, _: Sequence, record: &Record<'_>) {
-        self.scales.push(scale_of_record(record, &self.ledger));
+        self.scales.push(scale_of_record(record, &self.tracker));
     }
 
     fn listed(&mut self, instrument: InstrumentId, locate: Locate) {
-        self.ledger.listed(instrument, locate);
+        self.tracker.listed(instrument, locate);
     }
 
     fn defined(&mut self, record: &Record<'_>) {
-        self.ledger.defined(record);
+        self.tracker.defined(record);
     }
 
     fn deliver(&mut self, to: &Delivery, event: Event<'_>) {
-        self.ledger.event(to, &event);
+        self.tracker.event(to, &event);
     }
 
     fn control(&mut self, _: &Control) {}

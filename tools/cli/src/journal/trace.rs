@@ -18,7 +18,7 @@ use super::replay::{LogSink, replay};
 use super::scales::scale_of_record;
 use clap::Args;
 use lockstep_core::StateMachine;
-use lockstep_feed::ledger::{LIFE_BEFORE, Ledger, LiveOrder, OrderKey};
+use lockstep_feed::order_tracker::{LIFE_BEFORE, LiveOrder, OrderKey, OrderTracker};
 use lockstep_journal::BatchHeader;
 use lockstep_record::command::{CancelOrder, DefineSession, EnterOrder, ModifyOrder, ReplaceOrder};
 use lockstep_record::event::{Control, Delivery, Event, EventSink};
@@ -109,7 +109,7 @@ pub fn run(arguments: &TraceArguments, out: &mut impl Write) -> Result<(), Failu
     let opened = arguments.journal.open_with_archive(&arguments.archive)?;
     let search = Search {
         name: arguments.name,
-        ledger: Ledger::default(),
+        tracker: OrderTracker::default(),
         sequence: 0,
         entering: false,
         found: BTreeSet::new(),
@@ -137,7 +137,7 @@ pub fn run(arguments: &TraceArguments, out: &mut impl Write) -> Result<(), Failu
         chains: search.found,
         json: arguments.json,
         out,
-        ledger: Ledger::default(),
+        tracker: OrderTracker::default(),
         keys: HashMap::new(),
         matches: HashMap::new(),
         now: Now::default(),
@@ -153,7 +153,7 @@ pub fn run(arguments: &TraceArguments, out: &mut impl Write) -> Result<(), Failu
 /// Finds the chains that match a name.
 struct Search {
     name: Name,
-    ledger: Ledger,
+    tracker: OrderTracker,
     sequence: u64,
     /// True if the current record enters an order.
     entering: bool,
@@ -199,7 +199,7 @@ impl EventSink for Search {
     }
 
     fn record(&mut self, sequence: Sequence, record: &Record<'_>) {
-        self.ledger.record(sequence.0);
+        self.tracker.record(sequence.0);
         self.sequence = sequence.0;
         self.entering = false;
         if let Some(order) = record.body::<EnterOrder>() {
@@ -210,7 +210,7 @@ impl EventSink for Search {
         } else if let Some(replace) = record.body::<ReplaceOrder>() {
             let original = key(record, replace.original_user_ref_num.to_native());
             if self.named_by(record, replace.user_ref_num.to_native(), replace.client_order_id)
-                && let Some(order) = self.ledger.get(&original)
+                && let Some(order) = self.tracker.get(&original)
             {
                 self.find(order.life);
             }
@@ -218,7 +218,7 @@ impl EventSink for Search {
     }
 
     fn deliver(&mut self, to: &Delivery, event: Event<'_>) {
-        let Some(touched) = self.ledger.event(to, &event) else {
+        let Some(touched) = self.tracker.event(to, &event) else {
             return;
         };
         let order = &touched.after;
@@ -237,7 +237,7 @@ impl EventSink for Search {
 
 impl LogSink for Search {
     fn begin(&mut self, machine: &StateMachine) -> Result<(), Failure> {
-        self.ledger.begin(machine);
+        self.tracker.begin(machine);
         for session in machine.sessions() {
             self.define(session.session.0, session.user);
         }
@@ -263,7 +263,7 @@ struct Printer<'a, W> {
     chains: BTreeSet<u64>,
     json: bool,
     out: &'a mut W,
-    ledger: Ledger,
+    tracker: OrderTracker,
     /// The chain of each order key, retained after the order has ended.
     keys: HashMap<OrderKey, u64>,
     /// Match numbers of their trades, with the session.
@@ -304,7 +304,7 @@ impl<W: Write> Printer<'_, W> {
             batch: &batch,
             sequence,
             record,
-            scale: scale_of_record(record, &self.ledger),
+            scale: scale_of_record(record, &self.tracker),
             after_break: false,
             log_buffer: false,
         };
@@ -387,15 +387,15 @@ impl<W: Write> Printer<'_, W> {
 
 impl<W: Write> EventSink for Printer<'_, W> {
     fn listed(&mut self, instrument: InstrumentId, locate: Locate) {
-        self.ledger.listed(instrument, locate);
+        self.tracker.listed(instrument, locate);
     }
 
     fn defined(&mut self, record: &Record<'_>) {
-        self.ledger.defined(record);
+        self.tracker.defined(record);
     }
 
     fn record(&mut self, sequence: Sequence, record: &Record<'_>) {
-        self.ledger.record(sequence.0);
+        self.tracker.record(sequence.0);
         let header = record.header();
         self.now = Now {
             batch: self.now.batch,
@@ -411,7 +411,7 @@ impl<W: Write> EventSink for Printer<'_, W> {
     }
 
     fn deliver(&mut self, to: &Delivery, event: Event<'_>) {
-        let touched = self.ledger.event(to, &event);
+        let touched = self.tracker.event(to, &event);
         if let Some(touched) = &touched {
             let order = &touched.after;
             if !self.chains.contains(&order.life) {
@@ -443,9 +443,9 @@ impl<W: Write> EventSink for Printer<'_, W> {
 
 impl<W: Write> LogSink for Printer<'_, W> {
     fn begin(&mut self, machine: &StateMachine) -> Result<(), Failure> {
-        self.ledger.begin(machine);
+        self.tracker.begin(machine);
         let ours = |order: &&LiveOrder| self.chains.contains(&order.life);
-        let ours = self.ledger.live().filter(ours);
+        let ours = self.tracker.live().filter(ours);
         self.keys = ours.map(|order| (order.key, order.life)).collect();
         Ok(())
     }

@@ -4,7 +4,7 @@ use lockstep_api::admin::protocol::OrderTally;
 use std::time::Duration;
 
 /// Resends and cancellations follow every change of leader, so the first moment alone is not judged.
-const SETTLE: Duration = Duration::from_secs(1);
+const OBSERVATION_MIN: Duration = Duration::from_secs(1);
 /// How much longer a probation lasts while its evidence is doubtful.
 pub const EXTENSION: Duration = Duration::from_secs(10);
 /// Fewer events than this are no evidence by themselves.
@@ -60,7 +60,7 @@ impl Baseline {
         };
         // The standard deviation of a binomial count is at most half the root of the trials, so this is four of them.
         let is_significant = failed >= EVENTS_MIN && excess > 2.0 * (orders as f64).sqrt();
-        if is_significant && elapsed >= SETTLE.min(duration) {
+        if is_significant && elapsed >= OBSERVATION_MIN.min(duration) {
             return Verdict::Failed(failures());
         }
         let doubt = if 2 * observed.sessions < self.sessions {

@@ -140,7 +140,7 @@ fn the_top_level_is_one_line_of_dependencies() {
 }
 
 /// The modules of the core, from the top layer down. A module may import only those after it.
-const CORE_LAYERS: &[&str] = &["image", "view", "apply", "rules", "state", "book", "table", "error"];
+const CORE_LAYERS: &[&str] = &["image", "view", "apply", "matching", "state", "book", "table", "error"];
 
 #[test]
 fn core_modules_import_only_lower_layers() {

@@ -65,7 +65,7 @@ fn killed_venue_restarts_immediately() {
     flow.wait_down(TIMEOUT).expect("the kernel resets the connections of a killed venue");
     trade(&mut flow, venue.address);
     let end = || {
-        flow.settle(TIMEOUT).expect("responses");
+        flow.drain(TIMEOUT).expect("responses");
         flow.check_trades().expect("both sides");
         flow.log_out(TIMEOUT).expect("logout");
     };
@@ -102,7 +102,7 @@ fn sessions_trade_bypassed_until_operator_disables_it() {
             it.takeovers > off.takeovers
         });
         assert!(admin.execute(set(true, Some(99)), None).is_err());
-        flow.settle(TIMEOUT).expect("responses");
+        flow.drain(TIMEOUT).expect("responses");
         flow.reread_streams(venue.address, TIMEOUT).expect("identical streams");
         flow.check_trades().expect("both sides");
         flow.log_out(TIMEOUT).expect("logout");

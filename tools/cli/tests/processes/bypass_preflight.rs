@@ -133,7 +133,7 @@ fn trade_and_fall_back(wire: &VirtualWire, fixture: &Fixture, venue: &VenueProce
         assert_eq!(view.bypassed, 0, "{view:?}");
         let traded = flow.trade(Duration::from_millis(200), 400, &mut |_| true);
         traded.expect("trading continues");
-        flow.settle(TIMEOUT).expect("responses");
+        flow.drain(TIMEOUT).expect("responses");
         flow.check_trades().expect("both sides");
         flow.log_out(TIMEOUT).expect("logout");
     };

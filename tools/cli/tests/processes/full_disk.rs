@@ -47,7 +47,7 @@ fn full_disk_exits_with_14_and_loses_nothing() {
     disk.run("rm", &fixture.directory.data().join("ballast"));
     let venue = start();
     flow.connect(venue.address, TIMEOUT).expect("sessions resume");
-    flow.settle(TIMEOUT).expect("responses");
+    flow.drain(TIMEOUT).expect("responses");
     let same = flow.reread_streams(venue.address, TIMEOUT).expect("identical streams");
     assert!(same >= recorded);
     flow.check_trades().expect("consistent trades");

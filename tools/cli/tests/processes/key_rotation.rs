@@ -73,7 +73,7 @@ fn key_rotates_as_documented_while_clients_trade() {
         trade_until("the old key to be gone", &|| status(leading).members[at].accepted_keys == [new.clone()]);
     }
     trade_until("the end", &|| shows(&format!("cluster key {new}\n"), 1));
-    flow.settle(TIMEOUT).expect("responses");
+    flow.drain(TIMEOUT).expect("responses");
     flow.check_trades().expect("two sides of each trade");
     assert_eq!(status(leading).term, term);
     for node in &cluster.nodes {

@@ -93,7 +93,7 @@ impl Venue {
         self.flow.find_leader(&[self.gateway.address], TIMEOUT).expect("logins");
         self.flow.take_responses();
         self.trade_until("an accepted order", |this| this.flow.take_responses().iter().any(|it| !it.is_rejected));
-        self.flow.settle(TIMEOUT).expect("responses");
+        self.flow.drain(TIMEOUT).expect("responses");
         assert!(self.flow.reread_streams(self.gateway.address, TIMEOUT).expect("the same messages") > 0);
         self.flow.log_out(TIMEOUT).expect("logout");
         self.cluster.await_converged(TIMEOUT).expect("equal states");

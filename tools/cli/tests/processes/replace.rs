@@ -62,7 +62,7 @@ fn replacement_under_load_restores_fault_tolerance() {
     flow.wait_down(TIMEOUT).expect("lost connections");
     let next = find_leader(&mut flow, &cluster);
     trade(&mut flow);
-    flow.settle(TIMEOUT).expect("responses");
+    flow.drain(TIMEOUT).expect("responses");
     let recorded = flow.totals().acknowledgements;
     let address = cluster.nodes[next].clients;
     let received = flow.reread_streams(address, TIMEOUT).expect("the same messages");

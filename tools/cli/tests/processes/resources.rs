@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 fn trade(fixture: &Fixture, flow: &mut Flow, requests: u64) {
     let goal = flow.totals().requests + requests;
     flow.trade(Duration::from_secs(3600), 1_000_000, &mut |sums| sums.requests < goal).expect("flow");
-    flow.settle(TIMEOUT).expect("responses");
+    flow.drain(TIMEOUT).expect("responses");
     fixture.wait_for_process_counters();
 }
 

@@ -132,8 +132,8 @@ impl Machines {
                 members.map(|it| it.node).collect::<Vec<_>>()
             };
             roles = [with(false), with(true)];
-            let is_settled = members.iter().all(|it| it.connected && it.voter != it.standby);
-            is_settled && members.iter().any(|it| it.node == newest)
+            let is_stable = members.iter().all(|it| it.connected && it.voter != it.standby);
+            is_stable && members.iter().any(|it| it.node == newest)
         });
         roles
     }

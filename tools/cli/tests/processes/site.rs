@@ -75,7 +75,7 @@ impl Sites {
         let load = Duration::from_millis(300);
         let traded = self.flow.trade(load, RATE_PER_S, &mut |_| true);
         traded.expect("trading");
-        self.flow.settle(TIMEOUT).expect("responses");
+        self.flow.drain(TIMEOUT).expect("responses");
         self.flow.totals().acknowledgements
     }
 

@@ -61,7 +61,7 @@ fn the_procedure_works_as_written_under_load() {
         assert!(output.status.success(), "{printed}\n{errors}");
         flow.trade(load, RATE_PER_S, &mut |_| true).expect("trading");
     }
-    flow.settle(TIMEOUT).expect("responses");
+    flow.drain(TIMEOUT).expect("responses");
     flow.log_out(TIMEOUT).expect("logout");
     cluster.await_converged(TIMEOUT).expect("equal states");
 }

@@ -36,7 +36,7 @@ fn sleeps(process: u32) -> BTreeMap<(u32, String), u64> {
 /// Counts the wake-ups of the worker threads for at least `COUNTED` and compares them with the limit. `meanwhile` must
 /// last that long.
 #[track_caller]
-fn assert_calm(process: u32, what: &str, meanwhile: impl FnOnce()) {
+fn assert_workers_sleep(process: u32, what: &str, meanwhile: impl FnOnce()) {
     let (before, begun) = (sleeps(process), Instant::now());
     meanwhile();
     let (after, seconds) = (sleeps(process), begun.elapsed().as_secs_f64());
@@ -70,10 +70,10 @@ fn worker_threads_sleep_until_they_are_needed() {
     let mut flow = Flow::new(&fixture.directory, 16).expect("clients");
     flow.connect(venue.address, TIMEOUT).expect("sessions");
     wait_until("the next segment is prepared", || segments(&fixture.directory).len() >= 2);
-    assert_calm(venue.id(), "an idle venue", || std::thread::sleep(COUNTED));
-    assert_calm(venue.id(), "a lightly loaded venue", || {
+    assert_workers_sleep(venue.id(), "an idle venue", || std::thread::sleep(COUNTED));
+    assert_workers_sleep(venue.id(), "a lightly loaded venue", || {
         flow.trade(COUNTED, 100, &mut |_| true).expect("flow");
     });
-    flow.settle(TIMEOUT).expect("responses");
+    flow.drain(TIMEOUT).expect("responses");
     stop_cleanly(venue);
 }

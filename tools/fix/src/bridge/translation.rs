@@ -130,7 +130,7 @@ impl UserState {
 
     /// Call this if messages may have been sent that the state does not have.
     pub fn mark_stale(&mut self) {
-        self.session.forget_numbers();
+        self.session.invalidate_numbers();
         self.orders.handle_stale_state();
     }
 }

@@ -212,8 +212,8 @@ impl Relay {
         self.input.consume(consumed);
         let has_unhandled = !matches!(Frame::split(self.input.bytes()), Frame::Incomplete);
         // Just after a stall, the runtime may not know yet that the socket is readable.
-        let is_settled = now.monotonic_ns - self.resumed_ns > STALL_NS / 2;
-        if read.is_pending() && is_settled && !has_unhandled && !self.bridge.session.has_gap() {
+        let is_stable = now.monotonic_ns - self.resumed_ns > STALL_NS / 2;
+        if read.is_pending() && is_stable && !has_unhandled && !self.bridge.session.has_gap() {
             self.drained_ns = now.monotonic_ns;
         }
         // While requests are held back, the answer to a TestRequest cannot be read.

@@ -78,7 +78,7 @@ pub struct Replacement {
 }
 
 /// The common fields of Accepted and Open Order.
-struct Stated {
+struct OrderFields {
     user_ref: u64,
     id: ClientId,
     reference: u64,
@@ -89,11 +89,11 @@ struct Stated {
     open: u32,
 }
 
-macro_rules! stated {
+macro_rules! order_fields {
     ($message:expr, $executed:expr) => {{
         let (fields, options) = ($message.values(), $message.appendage());
         let user_ref = user_ref(options, fields.user_ref_num);
-        Stated {
+        OrderFields {
             user_ref,
             id: ClientId::from_wire(fields.client_order_id, user_ref),
             reference: fields.order_reference.0,
@@ -182,7 +182,7 @@ impl Orders {
 
     fn handle_accepted(&mut self, message: &AcceptedView, stamp: Stamp, out: &mut Output) {
         let Some(key) = self.find_pending(message) else {
-            let key = self.adopt(stated!(message, 0), out);
+            let key = self.adopt(order_fields!(message, 0), out);
             return report::execution(out, &self.table[key], ExecType::New, stamp, |_, _| {});
         };
         let order = &mut self.table[key];
@@ -201,35 +201,36 @@ impl Orders {
     }
 
     fn handle_open_order(&mut self, message: &OpenOrderView, stamp: Stamp, out: &mut Output) {
-        let stated = stated!(message, message.executed());
-        let same = self.table.find_live(stated.user_ref).filter(|key| self.table[*key].id.wire == stated.id.wire);
+        let order_fields = order_fields!(message, message.executed());
+        let same =
+            self.table.find_live(order_fields.user_ref).filter(|key| self.table[*key].id.wire == order_fields.id.wire);
         let is_replace_lost = |key: &Key| self.is_rewound && self.table[*key].is_unconfirmed;
-        let known = same.or_else(|| self.table.find(&stated.id).filter(is_replace_lost));
-        if known.map_or(0, |key| self.table[key].executed) != stated.executed {
-            let id = known.map_or(&stated.id, |key| &self.table[key].id);
+        let known = same.or_else(|| self.table.find(&order_fields.id).filter(is_replace_lost));
+        if known.map_or(0, |key| self.table[key].executed) != order_fields.executed {
+            let id = known.map_or(&order_fields.id, |key| &self.table[key].id);
             out.send_news(format_args!(
                 "the fills that were reported for the order {} do not add up to its CumQty",
                 id.text
             ));
         }
         let Some(key) = known else {
-            self.adopt(stated, out);
+            self.adopt(order_fields, out);
             return;
         };
         if same.is_none() {
-            self.table.rename(key, stated.id);
-            self.table.renumber(key, stated.user_ref);
-            self.table[key].instructions = stated.instructions;
+            self.table.rename(key, order_fields.id);
+            self.table.renumber(key, order_fields.user_ref);
+            self.table[key].instructions = order_fields.instructions;
         }
         let order = &mut self.table[key];
         order.is_unconfirmed = false;
-        order.set_open(stated.executed, stated.open);
+        order.set_open(order_fields.executed, order_fields.open);
         restate(out, order, stamp, Restatement::Renewal, "the order is open in this trading session");
     }
 
     /// Adds an order that was not entered here, or before the state was lost.
-    fn adopt(&mut self, stated: Stated, out: &mut Output) -> Key {
-        let Stated { user_ref, id, reference, symbol, side, instructions, executed, open } = stated;
+    fn adopt(&mut self, order_fields: OrderFields, out: &mut Output) -> Key {
+        let OrderFields { user_ref, id, reference, symbol, side, instructions, executed, open } = order_fields;
         self.vacate(user_ref, out);
         let key = self.table.insert(Order {
             id,

@@ -71,7 +71,7 @@ impl SessionState {
     }
 
     /// Makes the client reset.
-    pub fn forget_numbers(&mut self) {
+    pub fn invalidate_numbers(&mut self) {
         self.first_day = None;
     }
 }

@@ -7,7 +7,7 @@ use super::record::record;
 use super::text::trimmed;
 use crate::config::error::InstrumentError;
 use crate::config::real::{OrNone, units};
-use lockstep_core::inspect::{Allocation, AuctionRules};
+use lockstep_core::inspect::{Allocation, AuctionParameters};
 use lockstep_core::{DirectoryEntry, FeatureLimits, PRICE_CEILING, QUANTITY_CEILING, StateMachine, TICK_BANDS_MAX};
 use lockstep_record::Scale;
 use lockstep_record::command::DefineInstrument;
@@ -28,7 +28,7 @@ pub struct InstrumentDefinition {
     /// Ascending by price, followed by the unused slots.
     pub tick_bands: [Option<lockstep_core::TickBand>; TICK_BANDS_MAX],
     pub allocation: Allocation,
-    pub rules: AuctionRules,
+    pub parameters: AuctionParameters,
     /// `None` if it is not funded.
     pub funding: Option<Funding>,
     /// `None` if it is not a contract.
@@ -47,7 +47,7 @@ impl InstrumentDefinition {
             lot_size: 1,
             tick_bands: [None; TICK_BANDS_MAX],
             allocation: Allocation::PriceTime,
-            rules: AuctionRules::NONE,
+            parameters: AuctionParameters::NONE,
             funding: None,
             expires_at: None,
         }
@@ -67,7 +67,7 @@ impl InstrumentDefinition {
             lot_size: instrument.lot_size,
             tick_bands: std::array::from_fn(|_| bands.next()),
             allocation: instrument.allocation,
-            rules: machine.auction_rules(id)?,
+            parameters: machine.auction_parameters(id)?,
             funding: machine.funding(id),
             expires_at: instrument.expires_at,
         })
@@ -82,7 +82,7 @@ impl InstrumentDefinition {
         self.set_quantities(fields, &before)?;
         if self.scale() == before.scale() && self.tick_size != 0 {
             // An omitted collar in ticks keeps its real width. Otherwise a finer tick would narrow it unnoticed.
-            for ticks in [&mut self.rules.static_collar_ticks, &mut self.rules.dynamic_collar_ticks] {
+            for ticks in [&mut self.parameters.static_collar_ticks, &mut self.parameters.dynamic_collar_ticks] {
                 let width = u64::from(*ticks) * u64::from(before.tick_size);
                 *ticks = u32::try_from(width.div_ceil(self.tick_size.into())).unwrap_or(u32::MAX);
             }
@@ -91,8 +91,8 @@ impl InstrumentDefinition {
         self.set_funding(fields)?;
         self.expires_at = fields.expires_at.map_or(self.expires_at, |it| it.0);
         for (tag, raw) in fields.part_values() {
-            let rules = self.rules.with(tag, raw);
-            self.rules = rules.ok_or(InstrumentError::PartOverflow { tag: tag.0, raw })?;
+            let parameters = self.parameters.with(tag, raw);
+            self.parameters = parameters.ok_or(InstrumentError::PartOverflow { tag: tag.0, raw })?;
         }
         Ok(self)
     }
@@ -247,7 +247,7 @@ impl InstrumentDefinition {
             maker_fee: self.funding.map(|it| it.maker_fee.into()),
             taker_fee: self.funding.map(|it| it.taker_fee.into()),
             quote_fee_max: self.funding.map(|it| it.quote_fee_max.into()),
-            ..InstrumentFields::from_parts(|tag| self.rules.get(tag)).with_reference_data(&self.entry.data)
+            ..InstrumentFields::from_parts(|tag| self.parameters.get(tag)).with_reference_data(&self.entry.data)
         })
     }
 
@@ -292,7 +292,7 @@ impl InstrumentDefinition {
                     width: width.to_string(),
                 });
             }
-            if self.rules.has_percent_collar() {
+            if self.parameters.has_percent_collar() {
                 return Err(InstrumentError::PercentCollarWithPriceMin);
             }
         }
@@ -312,19 +312,19 @@ impl InstrumentDefinition {
         }
         self.check_limits()?;
         self.check_funding()?;
-        self.check_rules()
+        self.check_parameters()
     }
 
     /// Checks the rules as the state machine will. The error quotes the documentation of the field, which has its
     /// range.
-    fn check_rules(&self) -> Result<(), InstrumentError> {
-        if self.rules.is_legal() {
+    fn check_parameters(&self) -> Result<(), InstrumentError> {
+        if self.parameters.is_legal() {
             return Ok(());
         }
         let schema = schemars::schema_for!(InstrumentFields);
-        let out_of_range = AuctionRules::tags().find_map(|tag| {
-            let raw = self.rules.get(tag)?;
-            if AuctionRules::NONE.with(tag, raw)?.is_legal() {
+        let out_of_range = AuctionParameters::tags().find_map(|tag| {
+            let raw = self.parameters.get(tag)?;
+            if AuctionParameters::NONE.with(tag, raw)?.is_legal() {
                 return None;
             }
             let (key, value) = InstrumentFields::part_entry(tag, raw)?;
@@ -365,7 +365,7 @@ impl InstrumentDefinition {
             let value = [band.from_price, band.tick_size].map(u32::to_le_bytes);
             parts.push((PartTag::TICK_BAND, value.concat()));
         }
-        parts.extend(self.rules.parts());
+        parts.extend(self.parameters.parts());
         parts.extend(self.price_min.map(|price| (PartTag::PRICE_MIN, price.to_le_bytes().to_vec())));
         self.entry.data.write(|tag, value| parts.push((tag, value.to_vec())));
         if self.entry.quantity_max != DirectoryEntry::new(self.entry.data).quantity_max {
@@ -447,8 +447,8 @@ mod tests {
             ("tick_size = '0.001'\ndynamic_collar_ticks = 5", (500, 5)),
             ("tick_size = '0.1'", (5, 1)),
         ] {
-            let rules = defined(before, text).unwrap().rules;
-            assert_eq!((rules.static_collar_ticks, rules.dynamic_collar_ticks), ticks, "{text}");
+            let parameters = defined(before, text).unwrap().parameters;
+            assert_eq!((parameters.static_collar_ticks, parameters.dynamic_collar_ticks), ticks, "{text}");
         }
     }
 

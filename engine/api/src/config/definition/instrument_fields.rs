@@ -11,7 +11,7 @@ use crate::config::real::{self, OrNone};
 use crate::config::units::{FeeRate, Milliseconds, Percent, Stored, Value};
 use clap::{Args, ValueEnum};
 use lockstep_core::Features;
-use lockstep_core::inspect::AuctionRules;
+use lockstep_core::inspect::AuctionParameters;
 use lockstep_record::PartTag;
 use lockstep_runtime::notation::Decimal;
 use schemars::JsonSchema;
@@ -226,10 +226,10 @@ impl InstrumentFields {
 /// Cached, because the journal tools look up every field of every record.
 static PART_KEYS: LazyLock<Vec<(PartTag, String)>> = LazyLock::new(|| {
     let key = |tag| {
-        let (key, _) = InstrumentFields::part_entry(tag, AuctionRules::NONE.get(tag)?)?;
+        let (key, _) = InstrumentFields::part_entry(tag, AuctionParameters::NONE.get(tag)?)?;
         Some((tag, key))
     };
-    AuctionRules::tags().filter_map(key).collect()
+    AuctionParameters::tags().filter_map(key).collect()
 });
 
 /// An optional field, accessed by its stored value.
@@ -312,7 +312,7 @@ mod tests {
     fn fields_and_state_have_the_same_parts() {
         let mut fields = InstrumentFields::default();
         let mut declared: Vec<_> = fields.parts().into_iter().map(|(tag, _)| tag).collect();
-        let mut stored: Vec<_> = AuctionRules::tags().collect();
+        let mut stored: Vec<_> = AuctionParameters::tags().collect();
         declared.sort_unstable();
         stored.sort_unstable();
         assert_eq!(declared, stored);

@@ -93,7 +93,7 @@ fn details(machine: &StateMachine, id: InstrumentId) -> Option<Details> {
 pub async fn collar_warning(queries: &EngineQueries, ids: Vec<u32>) -> Option<String> {
     let visit = |machine: &StateMachine, id, (count, first): &mut (u32, Option<[u8; 8]>)| {
         let id = InstrumentId(id);
-        if machine.collars(id).is_some_and(|it| it.rules.has_static_collar() && it.static_band.is_none()) {
+        if machine.collars(id).is_some_and(|it| it.parameters.has_static_collar() && it.static_band.is_none()) {
             *count += 1;
             *first = first.or(machine.instrument(id).map(|it| it.symbol));
         }

@@ -18,14 +18,14 @@ use lockstep_runtime::notation::Decimal;
 
 /// Limits of a session or a firm, and the totals that count against them.
 #[derive(Clone, Copy, Default)]
-pub struct Account {
+pub struct LimitUsage {
     pub limits: Option<Limits>,
     pub used: Option<Exposure>,
     pub notional: Option<Notional>,
 }
 
-pub fn limits_view(account: &Account) -> LimitsView {
-    let limits = LimitsConfig::from(account.limits.unwrap_or_default());
+pub fn limits_view(usage: &LimitUsage) -> LimitsView {
+    let limits = LimitsConfig::from(usage.limits.unwrap_or_default());
     let amount = |units: u64| Decimal::notional(units, Scale::DEFAULT);
     LimitsView {
         order_quantity_max: limits.order_quantity_max,
@@ -35,9 +35,9 @@ pub fn limits_view(account: &Account) -> LimitsView {
         long_max: limits.long_max,
         short_max: limits.short_max,
         gross_max: limits.gross_max,
-        used: account.used.map(|used| ExposureView {
+        used: usage.used.map(|used| ExposureView {
             open_orders: used.open_orders,
-            open_notional: account.notional.map(|notional| notional.to_string()),
+            open_notional: usage.notional.map(|notional| notional.to_string()),
         }),
     }
 }
@@ -57,16 +57,16 @@ pub(super) async fn firm_id(queries: &EngineQueries, firm: &IdOrName) -> Result<
 pub async fn firm(queries: &EngineQueries, request: &ShowFirm) -> Result<FirmDetail, Problem> {
     let bounds = capacity(queries).await?;
     let id = firm_id(queries, &request.firm).await?;
-    let details = (None, Account::default());
+    let details = (None, LimitUsage::default());
     let details = queries
-        .ask(details, move |machine: &StateMachine, (firm, account)| {
+        .ask(details, move |machine: &StateMachine, (firm, usage)| {
             *firm = machine.firm_of(id);
-            account.limits = machine.firm_limits(FirmId(id));
-            account.used = machine.tracked_firm_exposure(FirmId(id));
-            account.notional = machine.open_notional(Scope::Firm(FirmId(id)));
+            usage.limits = machine.firm_limits(FirmId(id));
+            usage.used = machine.tracked_firm_exposure(FirmId(id));
+            usage.notional = machine.open_notional(Scope::Firm(FirmId(id)));
         })
         .await;
-    let (firm, account) = details.ok_or_else(timed_out)?;
+    let (firm, usage) = details.ok_or_else(timed_out)?;
     let firm = firm.ok_or_else(|| not_found(format!("no firm {id}")))?;
     let count = move |machine: &StateMachine, session, (sessions, orders): &mut (u32, u64)| {
         let session = SessionId(session);
@@ -77,7 +77,7 @@ pub async fn firm(queries: &EngineQueries, request: &ShowFirm) -> Result<FirmDet
         }
     };
     let (sessions, open_orders) = scan(queries, 1..=bounds.sessions_max, (0, 0), count).await?;
-    Ok(FirmDetail { sessions, open_orders, firm: firm_view(&firm), limits: limits_view(&account) })
+    Ok(FirmDetail { sessions, open_orders, firm: firm_view(&firm), limits: limits_view(&usage) })
 }
 
 /// A trade that can be broken, with names instead of ids.

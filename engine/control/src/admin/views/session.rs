@@ -1,6 +1,6 @@
 //! Shows sessions: a list by id, and one with its limits and their use.
 
-use super::risk::{Account, limits_view};
+use super::risk::{LimitUsage, limits_view};
 use super::{Page, by_id, capacity, id_named, lower, names, not_found, text, timed_out, unknown_user};
 use lockstep_api::admin::protocol::{
     IdOrName, Problem, ProtectionView, SessionDetail, SessionView, ShowSession, ThrottleView,
@@ -91,7 +91,7 @@ pub async fn session_id(queries: &EngineQueries, session: &IdOrName) -> Result<u
 
 struct Details {
     session: Option<SessionEntry>,
-    account: Account,
+    usage: LimitUsage,
     throttle: Option<inspect::ThrottleView>,
     protections: Vec<inspect::ProtectionView>,
     more: bool,
@@ -102,7 +102,7 @@ pub async fn session(queries: &EngineQueries, request: &ShowSession) -> Result<S
     let most = PAGE_SCAN as usize;
     let details = Details {
         session: None,
-        account: Account::default(),
+        usage: LimitUsage::default(),
         throttle: None,
         protections: Vec::with_capacity(most),
         more: false,
@@ -111,9 +111,9 @@ pub async fn session(queries: &EngineQueries, request: &ShowSession) -> Result<S
         .ask(details, move |machine: &StateMachine, details| {
             let session = SessionId(id);
             details.session = session_entry(machine, id);
-            details.account.limits = machine.session_limits(session);
-            details.account.used = machine.tracked_session_exposure(session);
-            details.account.notional = machine.open_notional(Scope::Session(session));
+            details.usage.limits = machine.session_limits(session);
+            details.usage.used = machine.tracked_session_exposure(session);
+            details.usage.notional = machine.open_notional(Scope::Session(session));
             details.throttle = machine.throttle(session);
             let mut protections = machine.protections(session);
             details.protections.extend(protections.by_ref().take(most));
@@ -124,7 +124,7 @@ pub async fn session(queries: &EngineQueries, request: &ShowSession) -> Result<S
     let session = details.session.ok_or_else(|| not_found(format!("no session {id}")))?;
     Ok(SessionDetail {
         session: session_view(&session),
-        limits: limits_view(&details.account),
+        limits: limits_view(&details.usage),
         throttle: details.throttle.map(|throttle| ThrottleView {
             messages_max: throttle.messages_max,
             window_ns: throttle.window,

@@ -51,14 +51,14 @@ fn called() -> StateMachine {
     apply(&mut machine, 0, &schedule, &[]);
     let instrument =
         DefineInstrument { symbol: *b"AAAA    ", instrument: 1, tick_size: 100, lot_size: 1, _reserved: [0; 12] };
-    let rules: &[(PartTag, &[u8])] = &[
+    let parameters: &[(PartTag, &[u8])] = &[
         (PartTag::STATIC_COLLAR, &1_000u32.to_le_bytes()),
         (PartTag::DYNAMIC_COLLAR, &500u32.to_le_bytes()),
         (PartTag::COLLAR_ACTION, b"V"),
         (PartTag::AUCTION_DURATION, &7u32.to_le_bytes()),
         (PartTag::INDICATION_INTERVAL, &10u32.to_le_bytes()),
     ];
-    apply(&mut machine, 0, &instrument, rules);
+    apply(&mut machine, 0, &instrument, parameters);
     let close = |number, side, price| EnterOrder { cross_type: b'C', ..order(number, side, 6, price) };
     apply(&mut machine, 1, &close(17, b'B', 10_500), &[]);
     apply(&mut machine, 1, &close(18, b'S', 2_000_000_000), &[]);

@@ -6,10 +6,10 @@
 //! currency, and converted only when they are compared. A new rate therefore visits no order.
 //!
 //! A price and a quantity have at most 32 bits each, the shift to `QUOTE_DECIMALS` 100, a rate 60 and the number of
-//! orders 27. So every sum fits the 256 bits of an [`Amount`].
+//! orders 27. So every sum fits the 256 bits of a [`U256`].
 
-use super::amount::Amount;
 use super::rates::{RATE_DECIMALS, RATES_MAX, Rates};
+use super::u256::U256;
 use crate::table::{Progress, grow_in_steps};
 use alloc::vec::Vec;
 use core::fmt;
@@ -31,12 +31,12 @@ pub(crate) fn quantity_unit(exponent: i8) -> u64 {
 
 /// An exact amount of the limit currency. It prints as a decimal with four places, or as many as it needs.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
-pub struct Notional(Amount);
+pub struct Notional(U256);
 
 impl Notional {
     /// The value of a limit or of a plain notional, in 1/10,000.
     pub(crate) fn plain(units: u128) -> Self {
-        Self(Amount::new(units).shifted_left((NOTIONAL_DECIMALS - LIMIT_DECIMALS).into()))
+        Self(U256::new(units).shifted_left((NOTIONAL_DECIMALS - LIMIT_DECIMALS).into()))
     }
 
     pub(crate) fn plus(self, other: Self) -> Self {
@@ -58,8 +58,8 @@ impl fmt::Display for Notional {
 
 /// The open notional of a session or a firm in instruments that are not plain: by currency index, in
 /// 10^-`QUOTE_DECIMALS` of that currency.
-pub(crate) type Totals = [Amount; 1 + RATES_MAX];
-pub(crate) const NO_TOTALS: Totals = [Amount::ZERO; 1 + RATES_MAX];
+pub(crate) type Totals = [U256; 1 + RATES_MAX];
+pub(crate) const NO_TOTALS: Totals = [U256::ZERO; 1 + RATES_MAX];
 
 /// What one unit of an instrument's numbers is worth.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -90,9 +90,9 @@ impl Units {
     }
 
     /// Applies `change` to the total of this currency, and `notional`, which is a price times a quantity.
-    pub fn update(self, totals: &mut Totals, notional: u128, change: fn(Amount, Amount) -> Amount) {
+    pub fn update(self, totals: &mut Totals, notional: u128, change: fn(U256, U256) -> U256) {
         let total = &mut totals[usize::from(self.currency)];
-        *total = change(*total, Amount::new(notional).shifted_left(self.digits()));
+        *total = change(*total, U256::new(notional).shifted_left(self.digits()));
     }
 }
 
@@ -140,14 +140,14 @@ impl Conversion {
     /// The value of `notional`, which is a price times a quantity of this instrument.
     pub fn value(&self, instrument: Locate, notional: u128) -> Notional {
         let units = self.units(instrument);
-        let quoted = Amount::new(notional).shifted_left(units.digits());
+        let quoted = U256::new(notional).shifted_left(units.digits());
         Notional(quoted.times(self.rates.at(units.currency.into())))
     }
 
     /// The value of all open orders of a session or a firm. `plain` is that of its [`Exposure`](super::Exposure).
     pub fn sum(&self, plain: u128, totals: &Totals) -> Notional {
         let used = totals.iter().take(1 + self.rates.iter().count());
-        let value = |(index, total): (usize, &Amount)| Notional(total.times(self.rates.at(index)));
+        let value = |(index, total): (usize, &U256)| Notional(total.times(self.rates.at(index)));
         let values = used.enumerate().map(value);
         values.fold(Notional::plain(plain), Notional::plus)
     }

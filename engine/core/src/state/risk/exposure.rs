@@ -1,13 +1,13 @@
 //! The only interface through which orders and trades change limit totals, positions and balances.
 //!
-//! A rule calls [`Risk::reserve`] when an order becomes live, [`Risk::resize`] when it loses quantity,
+//! Matching calls [`Risk::reserve`] when an order becomes live, [`Risk::resize`] when it loses quantity,
 //! [`Risk::release`] when it ends, and [`Risk::fill`] for each trade. It does so unconditionally: what is kept is decided
 //! here. An aggressor that never rests reserves nothing, because it executes within the step that checked it.
 
-use super::amount::Amount;
-use super::counted::Counted;
 use super::ledger::Sale;
+use super::order_risk::OrderRisk;
 use super::trade::Trade;
+use super::u256::U256;
 use super::{Exposure, Risk, notional};
 use lockstep_record::event::{Refusal, Settlement};
 use lockstep_record::{FirmId, Locate, MatchNumber, SessionId, Side};
@@ -28,14 +28,14 @@ pub(crate) enum Matching {
 impl Risk {
     /// Describes an order for the calls below. If nothing is tracked, this is their only branch.
     #[inline(always)]
-    pub fn tracked(&self, order: impl FnOnce() -> Counted) -> Option<Counted> {
+    pub fn tracked(&self, order: impl FnOnce() -> OrderRisk) -> Option<OrderRisk> {
         // `bool::then` would not be inlined. On the order path, mark `order` as `#[inline(always)]` too.
         if self.tracking.0 { Some(order()) } else { None }
     }
 
     /// Adds a new live order with this open quantity.
     #[inline(always)]
-    pub fn reserve(&mut self, order: Option<Counted>, quantity: u32) {
+    pub fn reserve(&mut self, order: Option<OrderRisk>, quantity: u32) {
         let Some(order) = &order else {
             return;
         };
@@ -51,7 +51,7 @@ impl Risk {
 
     /// Subtracts quantity that a live order has lost, by a trade or otherwise.
     #[inline(always)]
-    pub fn resize(&mut self, order: Option<Counted>, lost: u32) {
+    pub fn resize(&mut self, order: Option<OrderRisk>, lost: u32) {
         if let Some(order) = &order
             && lost != 0
         {
@@ -61,7 +61,7 @@ impl Risk {
 
     /// Subtracts an order that is no longer live, with its last open quantity.
     #[inline(always)]
-    pub fn release(&mut self, order: Option<Counted>, quantity: u32) {
+    pub fn release(&mut self, order: Option<OrderRisk>, quantity: u32) {
         let Some(order) = &order else {
             return;
         };
@@ -108,12 +108,13 @@ impl Risk {
     }
 
     /// Counts a live order's notional at another price, while an auction is checked. Its hold stays.
-    pub fn revalue(&mut self, from: &Counted, to: &Counted, quantity: u32) {
+    pub fn revalue(&mut self, from: &OrderRisk, to: &OrderRisk, quantity: u32) {
         self.subtract_notional(from, quantity);
         self.add_notional(to, quantity);
     }
 
-    /// Returns whether limits, positions or balances are in use. If not, no risk check can fail, and a rule may skip it.
+    /// Returns whether limits, positions or balances are in use. If not, no risk check can fail, and the caller may
+    /// skip it.
     #[inline(always)]
     pub fn is_tracking(&self) -> bool {
         self.tracking.0
@@ -123,10 +124,10 @@ impl Risk {
     pub fn restart_tracking(&mut self) {
         self.tracking.0 = true;
         for session in &mut self.sessions {
-            session.account.exposure = Exposure::default();
+            session.usage.exposure = Exposure::default();
         }
         for firm in &mut self.firms {
-            firm.account.exposure = Exposure::default();
+            firm.usage.exposure = Exposure::default();
         }
         self.conversion.reset_totals();
         self.positions.reset_open();
@@ -141,7 +142,7 @@ impl Risk {
     }
 
     #[inline(always)]
-    fn subtract(&mut self, order: &Counted, quantity: u32) {
+    fn subtract(&mut self, order: &OrderRisk, quantity: u32) {
         self.subtract_notional(order, quantity);
         if let Some(position) = self.positions.find_mut(order.firm, order.instrument) {
             position.closed(order.side, quantity);
@@ -150,16 +151,16 @@ impl Risk {
     }
 
     #[inline(always)]
-    fn add_notional(&mut self, order: &Counted, quantity: u32) {
-        let notional = self.count(order, quantity, Amount::plus);
+    fn add_notional(&mut self, order: &OrderRisk, quantity: u32) {
+        let notional = self.count(order, quantity, U256::plus);
         for exposure in self.exposures(order) {
             exposure.open_notional += notional;
         }
     }
 
     #[inline(always)]
-    fn subtract_notional(&mut self, order: &Counted, quantity: u32) {
-        let notional = self.count(order, quantity, Amount::minus);
+    fn subtract_notional(&mut self, order: &OrderRisk, quantity: u32) {
+        let notional = self.count(order, quantity, U256::minus);
         for exposure in self.exposures(order) {
             exposure.open_notional -= notional;
         }
@@ -168,7 +169,7 @@ impl Risk {
     /// Returns the notional by which the exposures change. If the instrument is not plain, that is 0, and `change` is
     /// applied to the totals of its currency instead.
     #[inline(always)]
-    fn count(&mut self, order: &Counted, quantity: u32, change: fn(Amount, Amount) -> Amount) -> u128 {
+    fn count(&mut self, order: &OrderRisk, quantity: u32, change: fn(U256, U256) -> U256) -> u128 {
         let notional = notional(order.price, quantity);
         if self.converts && self.count_converted((order.session, order.firm, order.instrument), notional, change) {
             return 0;
@@ -183,7 +184,7 @@ impl Risk {
         &mut self,
         (session, firm, instrument): (SessionId, FirmId, Locate),
         notional: u128,
-        change: fn(Amount, Amount) -> Amount,
+        change: fn(U256, U256) -> U256,
     ) -> bool {
         let units = self.conversion.units(instrument);
         if units.is_plain() {
@@ -196,10 +197,10 @@ impl Risk {
     }
 
     #[inline(always)]
-    fn exposures(&mut self, order: &Counted) -> [&mut Exposure; 2] {
+    fn exposures(&mut self, order: &OrderRisk) -> [&mut Exposure; 2] {
         [
-            &mut self.sessions[order.session.0 as usize].account.exposure,
-            &mut self.firms[order.firm.0 as usize].account.exposure,
+            &mut self.sessions[order.session.0 as usize].usage.exposure,
+            &mut self.firms[order.firm.0 as usize].usage.exposure,
         ]
     }
 }

@@ -3,30 +3,30 @@
 //! The totals of live orders are kept only while a limit, a position or a balance needs them (`tracking`), and change only
 //! through `exposure.rs`. They must always equal the sum over the live orders; `check_invariants` verifies this.
 
-pub(crate) mod amount;
 pub(crate) mod bounds;
 pub(crate) mod conversion;
-mod counted;
 pub(crate) mod exposure;
 pub(crate) mod ledger;
 pub(crate) mod limits;
+mod order_risk;
 pub(crate) mod position;
 pub(crate) mod protection;
 pub(crate) mod rates;
 pub(crate) mod throttle;
 pub(crate) mod trade;
+pub(crate) mod u256;
 
 use crate::state::NEVER;
 use crate::table::{Progress, grow_in_steps};
 use alloc::vec::Vec;
 use conversion::{Conversion, Notional, Totals};
-pub(crate) use counted::Counted;
 use exposure::Tracking;
 use ledger::Ledger;
 use limits::Limits;
 use lockstep_prefetch::{prefetch, prefetch_line};
 use lockstep_record::event::{CancelReason, RejectReason};
 use lockstep_record::{FirmId, Locate, SessionId, Timestamp};
+pub(crate) use order_risk::OrderRisk;
 use position::Positions;
 use protection::Protections;
 use throttle::Throttle;
@@ -93,7 +93,7 @@ pub struct Exposure {
 /// Limits and totals of a session or a firm.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 #[repr(C)]
-pub(crate) struct Account {
+pub(crate) struct LimitUsage {
     /// Correct only while `tracking` is on.
     pub exposure: Exposure,
     pub limits: Limits,
@@ -102,18 +102,18 @@ pub(crate) struct Account {
 /// Risk data of a session. It shares no cache line with another session.
 #[derive(Clone, Copy, Debug, Default)]
 #[repr(C, align(64))]
-pub(crate) struct SessionAccount {
-    pub account: Account,
+pub(crate) struct SessionRisk {
+    pub usage: LimitUsage,
     pub throttle: Throttle,
 }
 
-const _: () = assert!(size_of::<SessionAccount>() == 128);
+const _: () = assert!(size_of::<SessionRisk>() == 128);
 
 /// Risk data of a firm. It shares no cache line with another firm.
 #[derive(Clone, Copy, Debug, Default)]
 #[repr(C, align(64))]
 pub(crate) struct Firm {
-    pub account: Account,
+    pub usage: LimitUsage,
     pub entry: EntryState,
 }
 
@@ -154,13 +154,13 @@ pub(crate) struct Risk {
     /// until then a conversion would change nothing.
     pub converts: bool,
     pub conversion: Conversion,
-    /// True if the current request may not add risk (`rules/screening.rs`), for the reason `restriction`. They are not an
-    /// `Option`, so that the hot path writes and tests one byte.
+    /// True if the current request may not add risk (`matching/screening.rs`), for the reason `restriction`. They are
+    /// not an `Option`, so that the hot path writes and tests one byte.
     pub is_restricted: bool,
     pub restriction: RejectReason,
     pub grace: Grace,
     /// By session id; entry 0 is never used.
-    pub sessions: Vec<SessionAccount>,
+    pub sessions: Vec<SessionRisk>,
     /// By firm id; entry 0 is never used.
     pub firms: Vec<Firm>,
     pub positions: Positions,
@@ -195,7 +195,7 @@ impl Risk {
         let ids_max = [instruments_max, sessions_max, firms_max];
         let [instruments, sessions, firms] = ids_max.map(|id_max| id_max as usize + 1);
         self.conversion.grow(instruments, sessions, firms, progress);
-        grow_in_steps(&mut self.sessions, sessions, SessionAccount::default(), progress);
+        grow_in_steps(&mut self.sessions, sessions, SessionRisk::default(), progress);
         grow_in_steps(&mut self.firms, firms, Firm::default(), progress);
         self.ledger.grow(firms, progress);
     }
@@ -205,8 +205,8 @@ impl Risk {
     pub fn warm_session(&self, id: SessionId) {
         let last = self.sessions.len().saturating_sub(1);
         if let Some(session) = self.sessions.get((id.0 as usize).min(last)) {
-            prefetch_line(&session.account.exposure);
-            prefetch_line(&session.account.limits.gross_max);
+            prefetch_line(&session.usage.exposure);
+            prefetch_line(&session.usage.limits.gross_max);
         }
     }
 
@@ -229,12 +229,12 @@ impl Risk {
 
     /// The risk data of a session. The caller has checked that the id is in range.
     #[inline(always)]
-    pub fn session(&self, id: SessionId) -> &Account {
-        &self.sessions[id.0 as usize].account
+    pub fn session(&self, id: SessionId) -> &LimitUsage {
+        &self.sessions[id.0 as usize].usage
     }
 
-    pub fn session_mut(&mut self, id: SessionId) -> &mut Account {
-        &mut self.sessions[id.0 as usize].account
+    pub fn session_mut(&mut self, id: SessionId) -> &mut LimitUsage {
+        &mut self.sessions[id.0 as usize].usage
     }
 
     pub fn throttle(&self, id: SessionId) -> &Throttle {
@@ -246,11 +246,11 @@ impl Risk {
         &mut self.sessions[id.0 as usize].throttle
     }
 
-    /// The accounts of a session and a firm, each with its totals by currency.
-    pub fn accounts(&self, session: SessionId, firm: FirmId) -> [(&Account, &Totals); 2] {
+    /// The limit usage of a session and a firm, each with its totals by currency.
+    pub fn usages(&self, session: SessionId, firm: FirmId) -> [(&LimitUsage, &Totals); 2] {
         [
             (self.session(session), self.conversion.of_session(session)),
-            (&self.firm(firm).account, self.conversion.of_firm(firm)),
+            (&self.firm(firm).usage, self.conversion.of_firm(firm)),
         ]
     }
 
@@ -274,11 +274,11 @@ impl Risk {
 
     /// The highest price at which an order's `open` quantity fits the notional limits of its session and its firm.
     /// `order.price` is the price at which the totals include it now; 0 if they do not.
-    pub fn price_cap(&self, order: &Counted, open: u32, executed: u32) -> u64 {
+    pub fn price_cap(&self, order: &OrderRisk, open: u32, executed: u32) -> u64 {
         if self.converts {
             return self.converted_price_cap(order, open, executed);
         }
-        let cap = |Account { exposure, limits }: &Account| {
+        let cap = |LimitUsage { exposure, limits }: &LimitUsage| {
             let by_order = match limits.order_notional_max {
                 0 => u64::MAX,
                 limit => limit / u64::from(open + executed),
@@ -290,15 +290,15 @@ impl Risk {
             };
             by_order.min(by_open)
         };
-        cap(self.session(order.session)).min(cap(&self.firm(order.firm).account))
+        cap(self.session(order.session)).min(cap(&self.firm(order.firm).usage))
     }
 
     #[cold]
-    fn converted_price_cap(&self, order: &Counted, open: u32, executed: u32) -> u64 {
+    fn converted_price_cap(&self, order: &OrderRisk, open: u32, executed: u32) -> u64 {
         let (conversion, id) = (&self.conversion, order.instrument);
         let own = conversion.value(id, notional(order.price, open));
         let mut cap = u64::MAX;
-        for (Account { exposure, limits }, totals) in self.accounts(order.session, order.firm) {
+        for (LimitUsage { exposure, limits }, totals) in self.usages(order.session, order.firm) {
             if limits.order_notional_max != 0 {
                 let budget = Notional::plain(limits.order_notional_max.into());
                 cap = cap.min(conversion.price_within(id, open + executed, budget));

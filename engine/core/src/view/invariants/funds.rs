@@ -1,7 +1,7 @@
 //! Checks that no money was created or lost, and that the holds are those of the live orders.
 
 use crate::state::machine::StateMachine;
-use crate::state::risk::Counted;
+use crate::state::risk::OrderRisk;
 use crate::table::NONE;
 use alloc::collections::BTreeMap;
 use lockstep_record::{Amount, Currency, FirmId, Price, Side};
@@ -41,9 +41,9 @@ impl StateMachine {
             let mut slot = self.sessions.get(id).first_order;
             while slot != NONE {
                 let limit = Price(self.limit_of(slot));
-                let order = Counted { price: limit.0.unsigned_abs(), ..self.counted(slot) };
+                let order = OrderRisk { price: limit.0.unsigned_abs(), ..self.order_risk(slot) };
                 if let Some((asset, cost)) = self.risk.ledger.cost(&order, self.open_of(slot)) {
-                    if order.side == Side::Buy && (limit.is_market() || order.price != self.counted(slot).price) {
+                    if order.side == Side::Buy && (limit.is_market() || order.price != self.order_risk(slot).price) {
                         return Err("a buy in a funded instrument has no limit, or is not tracked at its limit");
                     }
                     if !self.directory.is_used(order.instrument) {

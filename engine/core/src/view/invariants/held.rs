@@ -29,8 +29,8 @@ impl StateMachine {
 
     /// Checks that no stop could trigger or activate and no pegged order could trade now, unless
     /// they are in the backlog.
-    pub(crate) fn check_settled(&self, id: Locate) -> Result<(), &'static str> {
-        if self.is_unsettled(id) && !self.touched.has(id.0) {
+    pub(crate) fn check_cascade(&self, id: Locate) -> Result<(), &'static str> {
+        if self.has_pending_cascade(id) && !self.touched.has(id.0) {
             return Err("a stop or a pegged order is due, but is not in the backlog");
         }
         Ok(())

@@ -23,10 +23,10 @@ use lockstep_record::{Locate, SessionId, Side, Timestamp};
 pub(crate) type Check = Result<(), InvariantError>;
 
 /// The two counts that one part of the check returns.
-pub type Counted = Result<(u32, u32), InvariantError>;
+pub type PartTotals = Result<(u32, u32), InvariantError>;
 
 /// A part of the check, which may run on another thread.
-pub type Part<'a> = &'a (dyn Fn() -> Counted + Sync);
+pub type Part<'a> = &'a (dyn Fn() -> PartTotals + Sync);
 
 pub(crate) fn state(what: &'static str) -> InvariantError {
     InvariantError::State { what }
@@ -52,13 +52,13 @@ impl StateMachine {
     pub(crate) fn check_loaded(
         &self,
         listed: &[(u64, u32)],
-        both: impl FnOnce(Part<'_>, Part<'_>) -> (Counted, Counted),
+        both: impl FnOnce(Part<'_>, Part<'_>) -> (PartTotals, PartTotals),
     ) -> Check {
         let (books, lists) = both(&|| self.check_books(), &|| self.check_lists(listed));
         self.check_counts(books?, lists?)
     }
 
-    fn check_books(&self) -> Counted {
+    fn check_books(&self) -> PartTotals {
         let (mut orders, mut levels) = (0, 0);
         for id in self.instruments.defined() {
             let (in_book, on_levels) = self.check_book(id)?;
@@ -117,7 +117,7 @@ impl StateMachine {
             }
         }
         self.check_phase(id).map_err(wrong)?;
-        self.check_settled(id).map_err(wrong)?;
+        self.check_cascade(id).map_err(wrong)?;
         if self.instruments.find(instrument.symbol) != Some(id) {
             return Err(wrong("the symbol does not resolve to the instrument"));
         }
@@ -165,10 +165,10 @@ impl StateMachine {
         if self.timers.of(id) != self.next_time(id) {
             return Err("an instrument's timer is not its earliest event");
         }
-        if self.instruments.get(id).collared != phase.rules.collars() {
+        if self.instruments.get(id).collared != phase.parameters.collars() {
             return Err("an instrument and its rules disagree on collars");
         }
-        if self.instruments.get(id).grid().is_signed() && phase.rules.has_percent_collar() {
+        if self.instruments.get(id).grid().is_signed() && phase.parameters.has_percent_collar() {
             return Err("an instrument with zero or negative prices has a percentage collar");
         }
         Ok(())
@@ -235,7 +235,7 @@ impl StateMachine {
     }
 
     /// Returns the number of orders in all sessions' lists, and of those with an extension.
-    fn check_sessions(&self) -> Counted {
+    fn check_sessions(&self) -> PartTotals {
         let mut counts = (0, 0);
         for id in self.sessions.defined() {
             let (orders, extensions) = self.check_session(id)?;
@@ -246,7 +246,7 @@ impl StateMachine {
 
     /// Checks the same as [`Self::check_sessions`]: each list has exactly the orders of `listed` that belong to its
     /// session, in their order.
-    fn check_lists(&self, listed: &[(u64, u32)]) -> Counted {
+    fn check_lists(&self, listed: &[(u64, u32)]) -> PartTotals {
         // For each session's list so far: its last slot, the reference of that order, and the number of orders.
         let mut ends = alloc::vec![(NONE, 0u64, 0u32); self.sessions.id_end() as usize];
         let mut extended = 0;

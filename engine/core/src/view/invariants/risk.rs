@@ -1,8 +1,8 @@
 //! Checks of positions and of the totals that count against limits.
 
 use crate::state::machine::StateMachine;
-use crate::state::risk::amount::Amount;
 use crate::state::risk::conversion::NO_TOTALS;
+use crate::state::risk::u256::U256;
 use crate::state::risk::{Exposure, notional};
 use crate::table::NONE;
 use crate::view::invariants::{Check, state};
@@ -26,14 +26,14 @@ impl StateMachine {
             let mut own = (Exposure::default(), NO_TOTALS);
             let mut slot = self.sessions.get(id).first_order;
             while slot != NONE {
-                let (order, quantity) = (self.counted(slot), self.open_of(slot));
+                let (order, quantity) = (self.order_risk(slot), self.open_of(slot));
                 let (units, notional) = (conversion.units(order.instrument), notional(order.price, quantity));
                 for (sum, totals) in [&mut own, &mut firms[order.firm.0 as usize]] {
                     sum.open_orders += 1;
                     if units.is_plain() {
                         sum.open_notional += notional;
                     } else {
-                        units.update(totals, notional, Amount::plus);
+                        units.update(totals, notional, U256::plus);
                     }
                 }
                 let pair = open.entry((order.firm.0, order.instrument.0)).or_default();
@@ -45,7 +45,7 @@ impl StateMachine {
             }
         }
         for (id, _) in self.firms.defined() {
-            if (self.risk.firm(id).account.exposure, *conversion.of_firm(id)) != firms[id.0 as usize] {
+            if (self.risk.firm(id).usage.exposure, *conversion.of_firm(id)) != firms[id.0 as usize] {
                 return Err(state("a firm's exposure does not match its live orders"));
             }
         }

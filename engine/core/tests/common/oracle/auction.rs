@@ -264,13 +264,14 @@ impl Oracle {
     /// Returns the worst price at which an order of a side may trade; `None`: any.
     pub(super) fn collar(&self, id: u32, buy: bool) -> Option<i64> {
         let instrument = &self.instruments[&id];
-        let (rules, reference) = (instrument.rules, instrument.reference);
+        let (parameters, reference) = (instrument.parameters, instrument.reference);
         let last = instrument.prices.last_price.get().filter(|_| !instrument.is_recentred).or(reference);
         let reference = reference.or(last.filter(|_| self.is_corrected()));
         let mut bounds = Vec::new();
-        for (around, width, ticks) in
-            [(reference, rules.static_collar, rules.static_ticks), (last, rules.dynamic_collar, rules.dynamic_ticks)]
-        {
+        for (around, width, ticks) in [
+            (reference, parameters.static_collar, parameters.static_ticks),
+            (last, parameters.dynamic_collar, parameters.dynamic_ticks),
+        ] {
             let Some(price) = around.filter(|price| *price > instrument.lowest() - instrument.tick_size) else {
                 continue;
             };
@@ -296,7 +297,7 @@ impl Oracle {
     pub(super) fn ensure_reference(&mut self, id: u32) {
         let is_corrected = self.is_corrected();
         let instrument = self.instruments.get_mut(&id).unwrap();
-        if is_corrected && (instrument.rules.static_collar != 0 || instrument.rules.static_ticks != 0) {
+        if is_corrected && (instrument.parameters.static_collar != 0 || instrument.parameters.static_ticks != 0) {
             instrument.reference = instrument.reference.or(instrument.prices.last_price.get());
         }
     }

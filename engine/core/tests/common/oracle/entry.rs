@@ -244,13 +244,14 @@ impl Oracle {
             || !self.on_tick(instrument, price);
         fail((!is_market || post_only) && bad, RejectReason::InvalidPrice)?;
         fail(!self.stop_is_right(terms, options), RejectReason::InvalidPrice)?;
-        let takes = state == b'T' && !cross && price < MARKET && !instrument.rules.calls;
+        let takes = state == b'T' && !cross && price < MARKET && !instrument.parameters.calls;
         let stop = self.stop_of(terms, options).is_some();
         let beyond = takes && self.beyond_collar(terms.instrument, is_buy(terms.side), price);
         let plain = !stop && pegs::peg_of(options).is_none();
-        let rules = instrument.rules;
+        let parameters = instrument.parameters;
         let is_collared =
-            [rules.static_collar, rules.dynamic_collar, rules.static_ticks, rules.dynamic_ticks] != [0; 4];
+            [parameters.static_collar, parameters.dynamic_collar, parameters.static_ticks, parameters.dynamic_ticks]
+                != [0; 4];
         let evades = self.is_corrected() && is_collared && state == b'V' && is_market && !cross && !stop;
         self.corrected[1].update(|count| count + usize::from(evades));
         fail(evades, RejectReason::InvalidPrice)?;

@@ -219,7 +219,7 @@ pub enum Fault {
     /// Due events happen before each record, not only before a batch's first.
     DueBetweenRecords,
     /// Pegged orders trade, and tripped protections cancel, only at the end of the batch.
-    SettledWithTheBatch,
+    CascadeWithTheBatch,
     /// A reserve order holds funds only for its displayed quantity.
     ReserveNotHeld,
     /// A stop holds nothing until it is triggered.
@@ -342,7 +342,7 @@ pub const FAULTS: [Fault; 88] = [
 ];
 
 /// Faults that are visible only in batches with several records.
-pub const BATCH_FAULTS: [Fault; 2] = [Fault::DueBetweenRecords, Fault::SettledWithTheBatch];
+pub const BATCH_FAULTS: [Fault; 2] = [Fault::DueBetweenRecords, Fault::CascadeWithTheBatch];
 
 /// Faults that need frequent rolls and small slices.
 pub const EXPIRY_FAULTS: [Fault; 5] = [

@@ -59,8 +59,10 @@ impl Oracle {
         options: &Read,
         replaces: bool,
     ) -> Result<(), RejectReason> {
-        let Instrument { state, rules, .. } = &self.instruments[&terms.instrument];
-        let has_collar = [rules.static_collar, rules.dynamic_collar, rules.static_ticks, rules.dynamic_ticks] != [0; 4];
+        let Instrument { state, parameters, .. } = &self.instruments[&terms.instrument];
+        let has_collar =
+            [parameters.static_collar, parameters.dynamic_collar, parameters.static_ticks, parameters.dynamic_ticks]
+                != [0; 4];
         let waits = self.stop_of(terms, options).is_some() || pegs::peg_of(options).is_some();
         let is_plain = !waits && !replaces && terms.cross_type == b'N' && options.integer(3) == 0;
         if !self.has_feature("corrections_0_3") || !has_collar || !is_plain || *state != b'T' {

@@ -218,7 +218,7 @@ impl Oracle {
             return self.cancel_entering(&order, CancelReason::BudgetSpent);
         }
         let stopped = collar.is_some() && enough && self.would_take(&order);
-        if stopped && self.instruments[&id].rules.calls {
+        if stopped && self.instruments[&id].parameters.calls {
             if rests(&order.terms, state) {
                 order.shown = order.floor.min(order.open);
                 self.rest_remainder(order);

@@ -36,7 +36,7 @@ use auction::{Only, accumulates};
 use fault::Fault;
 use lockstep_core::inspect::{OptionalPrice, Statistics as Prices};
 use options::{Read, read};
-use phase::Rules;
+use phase::AuctionParameters;
 use protection::Protection;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -93,7 +93,7 @@ struct Instrument {
     /// The call phase that the end of the day interrupted: state, length, next state.
     interrupted: Option<(u8, Option<u32>, u8)>,
     indicates: Option<u64>,
-    rules: Rules,
+    parameters: AuctionParameters,
     /// 0 = none.
     reference: Option<i64>,
     /// An operator or a breach has set the reference price since the last trade.
@@ -362,7 +362,7 @@ impl Oracle {
         } else if self.is_current(command) {
             self.request(command.session, &command.request, &options);
         }
-        if self.fault != Fault::SettledWithTheBatch {
+        if self.fault != Fault::CascadeWithTheBatch {
             self.finish();
         }
         std::mem::take(&mut self.output)
@@ -370,7 +370,7 @@ impl Oracle {
 
     /// Ends a batch, which has no effect.
     pub fn end_batch(&mut self) -> Vec<Output> {
-        if self.fault == Fault::SettledWithTheBatch {
+        if self.fault == Fault::CascadeWithTheBatch {
             self.finish();
         }
         std::mem::take(&mut self.output)
@@ -379,9 +379,9 @@ impl Oracle {
     /// Completes the consequences of a record before the next one.
     fn finish(&mut self) {
         loop {
-            self.settle();
+            self.run_cascades();
             let before = self.output.len();
-            self.pull_tripped();
+            self.cancel_protected_orders();
             if self.output.len() == before {
                 break;
             }

@@ -184,7 +184,7 @@ impl Oracle {
     }
 
     pub(super) fn define_instrument(&mut self, body: &DefineInstrument, parts: &[(u16, Policy, Vec<u8>)]) {
-        let Some(rules) = Rules::of(parts) else {
+        let Some(parameters) = AuctionParameters::of(parts) else {
             return;
         };
         let id = body.instrument;
@@ -231,7 +231,7 @@ impl Oracle {
             let Ok(price) = value.as_slice().try_into().map(i32::from_le_bytes).map(i64::from) else {
                 return;
             };
-            let has_percent = rules.static_collar != 0 || rules.dynamic_collar != 0;
+            let has_percent = parameters.static_collar != 0 || parameters.dynamic_collar != 0;
             if price > 0 || price % tick_size != 0 || tick_size - price > 1_999_999_900 || has_percent {
                 return;
             }
@@ -290,7 +290,7 @@ impl Oracle {
             call_ms: None,
             interrupted: None,
             indicates: None,
-            rules,
+            parameters,
             reference: None,
             is_recentred: false,
             prices: Prices::default(),
@@ -312,7 +312,7 @@ impl Oracle {
         }
         (instrument.units, instrument.quantity_max) = (units, quantity_max);
         instrument.limits = limits;
-        instrument.rules = rules;
+        instrument.parameters = parameters;
         instrument.last = last.filter(|price| instrument.has_price(*price));
         instrument.allocation = allocation;
         instrument.bands = bands;
@@ -460,7 +460,7 @@ impl Oracle {
         self.after_outage = self.is_after_outage(parts);
         self.end_instruments_day();
         self.after_outage = false;
-        self.pull_tripped();
+        self.cancel_protected_orders();
         if self.fault != Fault::DayOrdersSurvive {
             for instrument in self.instrument_ids() {
                 // Displayed before hidden orders; bids before asks; best price first; then time.

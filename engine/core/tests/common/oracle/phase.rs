@@ -7,7 +7,7 @@ const MS: u64 = 1_000_000;
 
 /// The rules for collars and auctions in an instrument's definition.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Rules {
+pub(super) struct AuctionParameters {
     pub static_collar: u32,
     pub dynamic_collar: u32,
     pub static_ticks: u32,
@@ -18,7 +18,7 @@ pub(super) struct Rules {
     pub interval_ms: u32,
 }
 
-impl Rules {
+impl AuctionParameters {
     pub(super) fn of(parts: &[(u16, Policy, Vec<u8>)]) -> Option<Self> {
         let part = |tag: u16| parts.iter().find(|part| part.0 == tag).map(|part| &part.2);
         let number = |tag: u16, most: u32| match part(tag) {
@@ -30,7 +30,7 @@ impl Rules {
         };
         let action = part(272).map_or(&b"R"[..], |value| value.as_slice());
         let interval_ms = number(275, 3_600_000)?;
-        let rules = Self {
+        let parameters = Self {
             static_collar: number(270, 10_000)?,
             dynamic_collar: number(271, 10_000)?,
             static_ticks: number(331, u32::MAX)?,
@@ -41,7 +41,7 @@ impl Rules {
             interval_ms,
         };
         let legal = (action == b"R" || action == b"V") && (interval_ms == 0 || interval_ms >= 10);
-        legal.then_some(rules)
+        legal.then_some(parameters)
     }
 }
 
@@ -228,7 +228,7 @@ impl Oracle {
     fn plan_indication(&mut self, id: u32, from: u64) {
         let now = self.now;
         let instrument = self.instruments.get_mut(&id).unwrap();
-        let interval = u64::from(instrument.rules.interval_ms) * MS;
+        let interval = u64::from(instrument.parameters.interval_ms) * MS;
         instrument.indicates = None;
         if interval != 0 {
             let mut next = from + interval;
@@ -279,7 +279,7 @@ impl Oracle {
         match kind {
             0 => {
                 let (_, next) = instrument.call_ends.unwrap();
-                let may_extend = (instrument.state, next) == (b'V', b'T') && instrument.rules.calls;
+                let may_extend = (instrument.state, next) == (b'V', b'T') && instrument.parameters.calls;
                 if !may_extend || !self.extend_auction(id) {
                     self.enter_state(id, next);
                 }
@@ -312,9 +312,9 @@ impl Oracle {
         if !self.follow_breach(id, buy, self.collar(id, buy).unwrap()) || breach(self).is_none() {
             return false;
         }
-        let rules = self.instruments[&id].rules;
-        let duration_ms = rules.duration_ms.max(1);
-        self.end_call_after(id, self.now + u64::from(duration_ms) * MS, rules.random_end_ms, b'T');
+        let parameters = self.instruments[&id].parameters;
+        let duration_ms = parameters.duration_ms.max(1);
+        self.end_call_after(id, self.now + u64::from(duration_ms) * MS, parameters.random_end_ms, b'T');
         self.instruments.get_mut(&id).unwrap().call_ms = Some(duration_ms);
         self.indicate(id);
         self.corrected[3].update(|count| count + 1);
@@ -365,7 +365,7 @@ impl Oracle {
                 }
                 self.enter_state(id, call);
                 if let Some(length) = length {
-                    let random_end_ms = self.instruments[&id].rules.random_end_ms;
+                    let random_end_ms = self.instruments[&id].parameters.random_end_ms;
                     let at = self.now + u64::from(length) * MS;
                     self.end_call_after(id, at, random_end_ms, next);
                     self.instruments.get_mut(&id).unwrap().call_ms = Some(length);
@@ -418,10 +418,10 @@ impl Oracle {
     /// Starts a volatility auction, because a collar stopped an order.
     pub(super) fn call_volatility_auction(&mut self, id: u32) {
         self.enter_state(id, b'V');
-        let rules = self.instruments[&id].rules;
-        let at = self.now + u64::from(rules.duration_ms) * MS;
-        self.end_call_after(id, at, rules.random_end_ms, b'T');
-        self.instruments.get_mut(&id).unwrap().call_ms = Some(rules.duration_ms);
+        let parameters = self.instruments[&id].parameters;
+        let at = self.now + u64::from(parameters.duration_ms) * MS;
+        self.end_call_after(id, at, parameters.random_end_ms, b'T');
+        self.instruments.get_mut(&id).unwrap().call_ms = Some(parameters.duration_ms);
     }
 }
 

@@ -407,7 +407,7 @@ impl Oracle {
     }
 
     /// Cancels the orders of tripped protections: by session, first those for all orders, then by group.
-    pub(super) fn pull_tripped(&mut self) {
+    pub(super) fn cancel_protected_orders(&mut self) {
         let guards = self.protection.risk.guards.iter_mut();
         let mut pending = Vec::new();
         for (key, guard) in guards.filter(|(_, guard)| guard.pending) {

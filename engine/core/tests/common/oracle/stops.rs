@@ -192,7 +192,7 @@ impl Oracle {
 
     /// Completes a record's effects, instrument by instrument: activates triggered stops, then
     /// matches crossing pegged orders, until nothing more is triggered.
-    pub(super) fn settle(&mut self) {
+    pub(super) fn run_cascades(&mut self) {
         for instrument in self.instrument_ids() {
             while self.is_trading(instrument) && self.has_work_left() {
                 let late = self.act_on_triggered(instrument);

@@ -186,7 +186,7 @@ fn rejected_clients_that_stay_connected_do_not_fill_a_port() {
     let ids = logins.lock().unwrap().begun.clone();
     let denials = ids.iter().map(|id| (*id, Verdict::Denied));
     logins.lock().unwrap().verdicts.extend(denials);
-    node.settle();
+    node.run_until_idle();
     assert_eq!(node.count(CounterId::FeedLoginsRejected), 2);
     assert_eq!(node.login_at(DROP_COPY, "CLEAR", "", 1).take(), []);
     assert_eq!(logins.lock().unwrap().begun.len(), 3);

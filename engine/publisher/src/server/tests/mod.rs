@@ -158,7 +158,7 @@ impl Harness {
     }
 
     /// Runs until the server is idle, which takes a few ms.
-    fn settle(&mut self) {
+    fn run_until_idle(&mut self) {
         let mut idle_cycles = 0;
         for _ in 0..10_000 {
             let is_idle = self.step(Duration::from_micros(50)) == 0;
@@ -174,19 +174,19 @@ impl Harness {
         for _ in 0..ms / 50 {
             self.step(Duration::from_millis(50));
         }
-        self.settle();
+        self.run_until_idle();
     }
 
     fn connect(&mut self, from: u8, to: SocketAddr) -> Client {
         let stream = self.network.connect(host(from), to);
-        self.settle();
+        self.run_until_idle();
         Client { stream, bytes: Vec::new(), is_closed: false }
     }
 
     fn login_at(&mut self, to: SocketAddr, user: &str, session: &str, number: u64) -> Client {
         let mut client = self.connect(2, to);
         client.send(&login_packet(user, session, &number.to_string()));
-        self.settle();
+        self.run_until_idle();
         client
     }
 
@@ -196,9 +196,9 @@ impl Harness {
 
     /// Everything that the server sends while the client reads.
     fn drain(&mut self, client: &mut Client) -> Vec<Seen> {
-        self.settle();
+        self.run_until_idle();
         while client.read() {
-            self.settle();
+            self.run_until_idle();
         }
         client.take()
     }

@@ -12,7 +12,7 @@ impl Harness {
 
     fn ask(&mut self, socket: &DatagramSocket, datagram: &[u8]) -> Vec<Vec<u8>> {
         socket.send_to(datagram, PUBLIC).unwrap();
-        self.settle();
+        self.run_until_idle();
         responses(socket)
     }
 }
@@ -121,7 +121,7 @@ fn a_node_that_is_not_live_stops_retransmitting() {
     let mut node = Harness::new();
     node.publish(ITCH, 1);
     let (socket, valid) = (node.bind(2, 0), request(FIRST, 1, 1));
-    node.settle();
+    node.run_until_idle();
     for (live_until_ns, ms, count) in [(0, 2_500, 1), (0, 600, 0), (u64::MAX, 0, 1)] {
         node.shared.set_live_until(live_until_ns);
         node.run_ms(ms);

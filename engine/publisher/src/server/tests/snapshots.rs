@@ -19,7 +19,7 @@ impl Harness {
         let mut snapshot = Snapshot::new(padded(session));
         numbers.for_each(|number| snapshot.push(&message(BOOK, number)));
         self.shared.deliver_snapshot(ticket, snapshot);
-        self.settle();
+        self.run_until_idle();
     }
 }
 

@@ -66,7 +66,7 @@ fn a_login_ahead_of_the_node_waits_for_its_position() {
 
     let mut next_session = node.login("ANY", SECOND, 2);
     node.writer.end_session();
-    node.settle();
+    node.run_until_idle();
     node.begin_day(SECOND, 20_261_218, false);
     node.publish(ITCH, 3);
     assert_eq!(node.drain(&mut next_session), [accepted(SECOND, 2), itch(2..4)]);

@@ -223,7 +223,7 @@ impl Storage for FaultyStorage {
         self.inner.lock(name)
     }
 
-    fn settle(&self, _name: &str) -> Result<(), StorageError> {
+    fn wait_for_writes(&self, _name: &str) -> Result<(), StorageError> {
         Ok(())
     }
 

@@ -287,7 +287,7 @@ impl Storage for MemoryStorage {
         Ok(MemoryLock { directory: Arc::clone(&self.directory), name: name.to_owned() })
     }
 
-    fn settle(&self, _name: &str) -> Result<(), StorageError> {
+    fn wait_for_writes(&self, _name: &str) -> Result<(), StorageError> {
         Ok(())
     }
 

@@ -104,7 +104,7 @@ fn keys(view: &ClusterView) -> String {
     let Some(first) = known().next().map(|member| &member.accepted_keys) else {
         return String::new();
     };
-    let is_settled =
+    let has_only_this_key =
         |member: &MemberView| member.accepted_keys == *first && member.key.iter().all(|key| *key == first[0]);
     let line = |member: &MemberView| {
         let used = member.key.as_ref().map(|key| format!("; its connection uses {key}"));
@@ -112,7 +112,7 @@ fn keys(view: &ClusterView) -> String {
         format!("node {node} accepts key {accepted}{}\n", used.unwrap_or_default())
     };
     let mut text = match &first[..] {
-        [key] if known().all(is_settled) => format!("cluster key {key}\n"),
+        [key] if known().all(has_only_this_key) => format!("cluster key {key}\n"),
         _ => known().map(line).collect(),
     };
     for member in view.members.iter().filter(|m| m.encrypted == Some(false)) {

@@ -7,7 +7,7 @@ use crate::journal::record_line::{fields_text, value_of_feature};
 use crate::order::{cancel_reason, reject_reason};
 use lockstep_api::admin::protocol::FEE_ACCOUNT;
 use lockstep_core::{Feature, StateMachine};
-use lockstep_feed::ledger::LiveOrder;
+use lockstep_feed::order_tracker::LiveOrder;
 use lockstep_record::command::{
     ActivateFeature, DefineFirm, DefineInstrument, DefineSession, OperatorMassCancel, RevertFeature, SetEntryState,
     SetInstrumentState, Transfer,

@@ -47,7 +47,7 @@ impl<'a> Wanted<'a> {
         let Self { feature, symbol, value } = self;
         let (value, file) = match value {
             WantedValue::Text(text) => (text.to_owned(), None),
-            WantedValue::RuleFile { path, source } => match end.suppose_rule(&source) {
+            WantedValue::RuleFile { path, source } => match end.rehearse_rule(&source) {
                 Ok(number) => (number.to_string(), Some(path.display().to_string())),
                 Err(RuleRefusal::Invalid(error)) => return Err(diagnostic::render(path, &source, &error)),
                 Err(refusal) => return Err(format!("{} would be refused: {refusal}", path.display())),
@@ -96,16 +96,16 @@ pub struct Change {
 impl Change {
     /// Makes the change. Returns false if it is in force already, or not possible yet: the instrument or a required
     /// feature may come later in the log.
-    pub fn suppose(&mut self, machine: &mut StateMachine) -> bool {
+    pub fn rehearse(&mut self, machine: &mut StateMachine) -> bool {
         // A rule is usually defined after the orders on which it is rehearsed. It may get another number here.
         if let Some(rule) = self.rule.as_ref().filter(|rule| machine.last_sequence().0 < rule.defined_at) {
-            let Ok(number) = machine.suppose_rule(rule.text.as_bytes()) else {
+            let Ok(number) = machine.rehearse_rule(rule.text.as_bytes()) else {
                 return false;
             };
             self.value = number.into();
         }
         self.rule = None;
-        machine.suppose(self.feature, self.instrument, self.value).is_ok()
+        machine.rehearse(self.feature, self.instrument, self.value).is_ok()
     }
 }
 

@@ -123,7 +123,7 @@ impl LogSink for Rehearsal<'_> {
         let (header, second) = (&batch.header, &mut self.second.machine);
         let is_due = header.index > self.after_index && self.from_time.is_none_or(|from| from <= Utc(header.timestamp));
         // It is repeated for each batch, because a revert that the venue refused undoes the change in the second machine.
-        if is_due && recorded.day().open && self.change.suppose(second) && self.comparison.is_none() {
+        if is_due && recorded.day().open && self.change.rehearse(second) && self.comparison.is_none() {
             let first = Point { sequence: header.first_sequence, time_ns: header.timestamp };
             let findings = Findings { first, ..Findings::default() };
             self.comparison = Some(([Observer::new(recorded), Observer::new(second)], findings));

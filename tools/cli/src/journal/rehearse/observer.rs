@@ -6,7 +6,7 @@
 use crate::journal::fields::trimmed;
 use crate::journal::readable::is_market;
 use lockstep_core::StateMachine;
-use lockstep_feed::ledger::{Ledger, LiveOrder, OrderKey};
+use lockstep_feed::order_tracker::{LiveOrder, OrderKey, OrderTracker};
 use lockstep_record::command::{EnterOrder, ReplaceOrder};
 use lockstep_record::event::{CancelReason, Control, Delivery, Event, EventSink, OrderState, RejectReason, UserRef};
 use lockstep_record::{InstrumentId, Kind, Locate, PartTag, Price, Record, Scale, Sequence, SessionId};
@@ -156,25 +156,25 @@ pub struct Observer {
     pub refused: Vec<u64>,
     /// Sequences of the operator commands that name a match number or an order reference.
     pub numbered: Vec<u64>,
-    ledger: Ledger,
+    tracker: OrderTracker,
     sequence: u64,
     /// The order that the current record enters or replaces. A reject names neither its instrument nor its firm.
     request: Option<Order>,
-    /// True if the current record defines a rule or activates a feature. A supposed rule has taken the next rule number and
-    /// has activated `rules`, so such a record may be refused without any effect on orders.
+    /// True if the current record defines a rule or activates a feature. A rehearsed rule has taken the next rule
+    /// number and has activated `rules`, so such a record may be refused without any effect on orders.
     may_be_redundant: bool,
 }
 
 impl Observer {
     pub fn new(machine: &StateMachine) -> Self {
-        let mut ledger = Ledger::default();
-        ledger.begin(machine);
+        let mut tracker = OrderTracker::default();
+        tracker.begin(machine);
         let sequence = machine.last_sequence().0;
         Self {
             responses: Vec::new(),
             refused: Vec::new(),
             numbered: Vec::new(),
-            ledger,
+            tracker,
             sequence,
             request: None,
             may_be_redundant: false,
@@ -197,14 +197,14 @@ impl Observer {
         let index = record.parts().find(PartTag::USER_REF_IDX).and_then(|part| part.u8()).unwrap_or(0);
         let key = |number| OrderKey::new(record.header().source.session.0, UserRef { number, index });
         if let Some(replace) = record.body::<ReplaceOrder>() {
-            let original = self.ledger.get(&key(replace.original_user_ref_num.to_native()))?;
+            let original = self.tracker.get(&key(replace.original_user_ref_num.to_native()))?;
             return Some(Order { key: key(replace.user_ref_num.to_native()), ..Order::from(original) });
         }
         let enter = record.body::<EnterOrder>()?;
         let firm = record.parts().find(PartTag::FIRM).and_then(|part| part.value.try_into().ok());
         Some(Order {
             key: key(enter.user_ref_num.to_native()),
-            instrument: Instrument::new(enter.symbol, self.ledger.scales().of_symbol(enter.symbol)),
+            instrument: Instrument::new(enter.symbol, self.tracker.scales().of_symbol(enter.symbol)),
             is_buy: enter.side == b'B',
             firm: firm.unwrap_or([b' '; 4]),
         })
@@ -223,17 +223,17 @@ impl EventSink for Observer {
     }
 
     fn defined(&mut self, record: &Record<'_>) {
-        self.ledger.defined(record);
+        self.tracker.defined(record);
     }
 
     fn listed(&mut self, instrument: InstrumentId, locate: Locate) {
-        self.ledger.listed(instrument, locate);
+        self.tracker.listed(instrument, locate);
     }
 
     fn deliver(&mut self, to: &Delivery, event: Event<'_>) {
         let order = match event {
             Event::Rejected(_) => self.request,
-            _ => self.ledger.event(to, &event).map(|touched| Order::from(&touched.after)),
+            _ => self.tracker.event(to, &event).map(|touched| Order::from(&touched.after)),
         };
         if let Some((order, outcome)) = order.zip(Outcome::of(&event)) {
             self.responses.push(Response { sequence: self.sequence, order, outcome });

@@ -33,8 +33,8 @@ impl KillLoop {
         // A trader whose connection was dropped a moment ago must reconnect first.
         self.flow.wait_ready(TIMEOUT).expect("sessions come back");
         self.flow.trade(TIMEOUT, RATE_PER_S, &mut |totals| !is_enough(totals)).expect("consistent responses");
-        self.flow.settle(TIMEOUT).expect("responses");
-        self.slow.settle(TIMEOUT);
+        self.flow.drain(TIMEOUT).expect("responses");
+        self.slow.drain(TIMEOUT);
         let totals = self.flow.totals();
         assert!(is_enough(&totals), "{totals:?}");
         let same = self.flow.reread_streams(venue.address, TIMEOUT).expect("identical streams");

@@ -107,14 +107,14 @@ impl SlowReaders {
         }
     }
 
-    pub fn settle(&mut self, at_most: Duration) {
+    pub fn drain(&mut self, at_most: Duration) {
         self.wait("reconnected", at_most, |traders| traders.are_ready());
         for trader in 0..self.traders.traders().len() {
             let until = Instant::now() + at_most;
             // The send buffer is full until the venue has read the last burst, so poll until the
             // request can be sent.
             loop {
-                match self.traders.settle(trader) {
+                match self.traders.send_barrier(trader) {
                     Err(RequestError::Send(SendError::Full { .. })) if Instant::now() < until => {
                         self.poll();
                     }
@@ -137,7 +137,7 @@ impl SlowReaders {
             verified - before
         };
         self.wait("caught up", at_most, |traders| received(traders) >= recorded);
-        self.settle(at_most);
+        self.drain(at_most);
         (recorded, received(&self.traders))
     }
 

@@ -162,7 +162,7 @@ impl Trading {
     pub fn verify(&mut self) {
         let leader = self.trade();
         let (flow, address) = (&mut self.flow, self.cluster.nodes[leader].clients);
-        flow.settle(TIMEOUT).expect("responses");
+        flow.drain(TIMEOUT).expect("responses");
         assert!(flow.reread_streams(address, TIMEOUT).expect("the same messages") > 0);
         flow.check_trades().expect("two sides of each trade");
         flow.log_out(TIMEOUT).expect("logout");

@@ -342,7 +342,7 @@ fn the_state_stops_growing() {
         rig.send(&format!("{REPLACE}|41=r{}|11=r{round}|38=1|44=0.5", round - 1));
         rig.send(&format!("{BUY}|11=b{round}|38=1|40=2|44=1"))
             .send(&format!("35=D|11=s{round}|55=AAAA|54=2|38=1|40=1"));
-        assert_eq!(rig.settle().len(), 5);
+        assert_eq!(rig.run_until_idle().len(), 5);
         if (round - 10_000) % (RETIRED_MAX / 2) == 0 {
             let mut orders = rig.orders.clone();
             orders.table.begin_day();

@@ -89,7 +89,7 @@ fn every_request_gets_one_answer_and_the_quantities_equal_the_venues() {
             assert_eq!(rig.orders.has_unanswered(), !client.unanswered.is_empty());
 
             if step % 250 == 0 {
-                rig.settle().iter().for_each(|report| client.handle(report));
+                rig.run_until_idle().iter().for_each(|report| client.handle(report));
                 assert_eq!(client.unanswered, BTreeSet::new());
                 let mut ours = Vec::from_iter(client.open.values().map(|order| (order.1, order.2)));
                 let mut theirs =

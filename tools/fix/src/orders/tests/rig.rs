@@ -175,7 +175,7 @@ impl Rig {
     }
 
     /// Delivers everything, and returns the reports since the last call.
-    pub fn settle(&mut self) -> Vec<Report> {
+    pub fn run_until_idle(&mut self) -> Vec<Report> {
         loop {
             while self.step_venue() || self.step_translator() {}
             if !self.orders.is_due(self.harness.now) {
@@ -194,7 +194,7 @@ impl Rig {
     /// `tag=~part` for a part of the value.
     #[track_caller]
     pub fn expect(&mut self, patterns: &[&str]) -> Vec<Report> {
-        let reports = self.settle();
+        let reports = self.run_until_idle();
         assert_eq!(reports.len(), patterns.len(), "{reports:#?}");
         for (report, pattern) in reports.iter().zip(patterns) {
             for (tag, expected) in fields(pattern) {

@@ -12,7 +12,7 @@ mod market;
 mod tests;
 mod transfer;
 
-use super::Counted;
+use super::OrderRisk;
 use crate::table::{Progress, grow_in_steps};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -130,7 +130,7 @@ impl Ledger {
 
     /// Returns whether the firm has the funds for a new order. `replaced` is the order that it replaces, in the same
     /// instrument and on the same side, with its open quantity.
-    pub fn covers(&self, order: &Counted, quantity: u32, replaced: Option<(Counted, u32)>) -> bool {
+    pub fn covers(&self, order: &OrderRisk, quantity: u32, replaced: Option<(OrderRisk, u32)>) -> bool {
         self.market(order.instrument).is_none_or(|market| {
             let (asset, cost) = market.cost(order.side, order.price, quantity);
             let freed = replaced.map_or(0, |(old, open)| market.cost(old.side, old.price, open).1);
@@ -152,7 +152,7 @@ impl Ledger {
 
     /// Holds what this quantity of an order could cost, if its instrument is funded.
     #[inline(always)]
-    pub(super) fn hold(&mut self, order: &Counted, quantity: u32) {
+    pub(super) fn hold(&mut self, order: &OrderRisk, quantity: u32) {
         if self.is_funded(order.instrument) {
             self.add_hold((order.firm, order.instrument, order.side), order.price, quantity);
         }
@@ -160,7 +160,7 @@ impl Ledger {
 
     /// The inverse of [`Self::hold`].
     #[inline(always)]
-    pub(super) fn release(&mut self, order: &Counted, quantity: u32) {
+    pub(super) fn release(&mut self, order: &OrderRisk, quantity: u32) {
         if self.is_funded(order.instrument) {
             self.subtract_hold((order.firm, order.instrument, order.side), order.price, quantity);
         }
@@ -237,7 +237,7 @@ impl Ledger {
     }
 
     /// The asset and the amount that this quantity of an order holds. `None` if its instrument is not funded.
-    pub fn cost(&self, order: &Counted, quantity: u32) -> Option<(Currency, u128)> {
+    pub fn cost(&self, order: &OrderRisk, quantity: u32) -> Option<(Currency, u128)> {
         let (asset, cost) = self.market(order.instrument)?.cost(order.side, order.price, quantity);
         Some((self.assets[asset].code, cost))
     }

@@ -1,7 +1,7 @@
 //! The ledger on its own. `tests/` has the scenarios with orders.
 
 use super::*;
-use crate::state::risk::amount::Amount as Wide;
+use crate::state::risk::u256::U256 as Wide;
 use lockstep_record::event::{Refusal, Transferred};
 use lockstep_record::{Direction, Scale, SessionId, TransferTerms};
 
@@ -10,7 +10,7 @@ const BUYER: FirmId = FirmId(1);
 const SELLER: FirmId = FirmId(2);
 
 impl Ledger {
-    /// The steps of the rule without the feature `corrections_0_3`.
+    /// The steps without the feature `corrections_0_3`.
     fn decide(&mut self, terms: &TransferTerms) -> Result<Transferred, Refusal> {
         self.transfers.check_id(terms)?;
         self.check_transfer(terms)?;
@@ -48,8 +48,8 @@ fn withdrawal(firm: FirmId, id: u64, asset: &str, text: &str) -> TransferTerms {
     TransferTerms { direction: Direction::Withdrawal, ..deposit(firm, id, asset, text) }
 }
 
-fn buy(price: u64) -> Counted {
-    Counted { session: SessionId(1), firm: BUYER, instrument: MARKET, side: Side::Buy, price }
+fn buy(price: u64) -> OrderRisk {
+    OrderRisk { session: SessionId(1), firm: BUYER, instrument: MARKET, side: Side::Buy, price }
 }
 
 fn sale(price: u64, quantity: u32, taker: Option<Side>) -> Sale {

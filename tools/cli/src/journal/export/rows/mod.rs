@@ -14,7 +14,7 @@ use super::table::{Cell, Table, TableWriter, Writers};
 use audit::AuditTrail;
 use definitions::Definitions;
 use lockstep_core::StateMachine;
-use lockstep_feed::ledger::{LIFE_BEFORE, Ledger, LiveOrder};
+use lockstep_feed::order_tracker::{LIFE_BEFORE, LiveOrder, OrderTracker};
 use lockstep_journal::BatchHeader;
 use lockstep_record::event::{Control, Delivery, Event, EventSink, Executed, ExecutedWithFee, Posting};
 use lockstep_record::{FirmId, InstrumentId, Locate, Price, Record, Sequence};
@@ -92,7 +92,7 @@ impl Out {
 
 pub struct Rows {
     out: Out,
-    ledger: Ledger,
+    tracker: OrderTracker,
     definitions: Definitions,
     audit: AuditTrail,
     postings: Postings,
@@ -113,7 +113,7 @@ impl Rows {
         }
         Self {
             out,
-            ledger: Ledger::default(),
+            tracker: OrderTracker::default(),
             definitions: Definitions::default(),
             audit: AuditTrail::default(),
             postings: Postings::default(),
@@ -249,7 +249,7 @@ impl Rows {
 
     /// Writes the last settlement, or a firm's final position in it.
     fn settlement_row(&mut self, id: InstrumentId, position: Option<(FirmId, i128)>) {
-        let scales = self.ledger.scales();
+        let scales = self.tracker.scales();
         let (symbol, scale) = (scales.symbol(id).unwrap_or([b' '; 8]), scales.of(id).unwrap_or_default());
         let price = Decimal::price(self.settlement_price.0, scale);
         let settlement: [Cell<'_>; 3] = [id.0.into(), (&symbol).into(), price.into()];
@@ -315,21 +315,21 @@ fn quantity_cell(quantity: u32, order: &LiveOrder) -> Cell<'static> {
 
 impl EventSink for Rows {
     fn record(&mut self, sequence: Sequence, record: &Record<'_>) {
-        self.ledger.record(sequence.0);
+        self.tracker.record(sequence.0);
         let header = record.header();
         self.location.sequence = sequence.0;
         self.location.cause = header.kind.name().unwrap_or("unknown");
         self.location.session = Some(header.source.session.0);
-        let scale = scale_of_record(record, &self.ledger);
+        let scale = scale_of_record(record, &self.tracker);
         self.audit.record(record, scale, &self.location, &self.definitions, &mut self.out);
     }
 
     fn listed(&mut self, instrument: InstrumentId, locate: Locate) {
-        self.ledger.listed(instrument, locate);
+        self.tracker.listed(instrument, locate);
     }
 
     fn defined(&mut self, record: &Record<'_>) {
-        self.ledger.defined(record);
+        self.tracker.defined(record);
         self.definitions.define(record, &self.location);
     }
 
@@ -339,7 +339,7 @@ impl EventSink for Rows {
             _ => None,
         };
         let event = event.plain();
-        let touched = self.ledger.event(to, &event);
+        let touched = self.tracker.event(to, &event);
         if !self.out.selects(&self.location) {
             return;
         }
@@ -375,7 +375,7 @@ impl EventSink for Rows {
                 self.settlement_row(instrument, None);
             }
             Control::TradeSettled(trade) => {
-                let symbol = self.ledger.scales().symbol(trade.instrument);
+                let symbol = self.tracker.scales().symbol(trade.instrument);
                 self.post(
                     trade.postings(),
                     &Cause { match_number: Some(trade.match_number.0), symbol, transfer: None },
@@ -419,7 +419,7 @@ impl LogSink for Rows {
             cause: "snapshot",
             session: None,
         };
-        self.ledger.begin(machine);
+        self.tracker.begin(machine);
         self.definitions.take(machine);
         self.postings.take(machine);
         self.begin_if_selected();

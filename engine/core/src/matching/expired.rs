@@ -1,0 +1,188 @@
+//! Keeps expired orders from having an effect until a slice removes them (`matching/expiry.rs`).
+//!
+//! Matching does not know about expiry. Instead an aggressor, a pegged order or an auction first removes the expired
+//! orders that it could reach. Callers test `expiry.is_pending` first, so all of this is off the hot path.
+//!
+//! Each function that takes a `budget` removes at most that many orders, and returns false if one is left.
+
+use crate::book::Limit;
+use crate::book::allocation::Allocation;
+use crate::book::pool::{LANES, Order, lane, side_of};
+use crate::matching::execution::Aggressor;
+use crate::matching::minimum::{Liquidity, Next};
+use crate::matching::outbox::Outbox;
+use crate::state::book_kind::BookKind;
+use crate::state::machine::StateMachine;
+use crate::state::ouch::self_trade;
+use crate::state::peg::{Peg, PricedPeg};
+use crate::state::trading_state::TradingState;
+use crate::table::NONE;
+use lockstep_record::event::EventSink;
+use lockstep_record::{Locate, Side, Timestamp};
+
+impl StateMachine {
+    /// Prepares for an aggressor. Returns false if more than `work_max` expired orders are in its way.
+    #[cold]
+    #[inline(never)]
+    pub(crate) fn clear_for_order<S: EventSink>(&mut self, order: &Aggressor, out: &mut Outbox<'_, S>) -> bool {
+        // Otherwise large batches of short-lived orders could expire faster than the slices remove them.
+        if order.admitted.deadline != Timestamp(0)
+            && let Some(slot) = self.first_timed_out()
+        {
+            self.remove_expired(slot, out);
+        }
+        let (id, budget) = (order.instrument, &mut { self.features.work_max });
+        (!self.pegs.any_of(id.0) || self.clear_quote(id, budget, out)) && self.clear_reach(order, budget, out)
+    }
+
+    /// Like [`Self::clear_for_order`], for a new pegged order.
+    pub(crate) fn clear_for_new_peg<S: EventSink>(
+        &mut self,
+        mut order: Aggressor,
+        peg: &Peg,
+        out: &mut Outbox<'_, S>,
+    ) -> bool {
+        let (id, budget) = (order.instrument, &mut { self.features.work_max });
+        if !self.clear_quote(id, budget, out) {
+            return false;
+        }
+        self.peg_tick(id, order.admitted.side, peg).is_none_or(|tick| {
+            order.admitted.limit = Limit::Tick(tick);
+            self.clear_reach(&order, budget, out)
+        })
+    }
+
+    /// Prepares for a resting pegged order that crosses. Returns whether it removed an order; then the pegged order may
+    /// be gone or no longer cross.
+    #[cold]
+    pub(crate) fn clear_for_crossing_peg<S: EventSink>(
+        &mut self,
+        priced: &PricedPeg,
+        id: Locate,
+        out: &mut Outbox<'_, S>,
+    ) -> bool {
+        let work_max = self.features.work_max;
+        let mut budget = work_max;
+        if self.is_expired(priced.slot) {
+            return self.clear_one(priced.slot, &mut budget, out);
+        }
+        self.clear_quote(id, &mut budget, out);
+        if budget == work_max {
+            self.clear_reach(&self.aggressor_from_peg(priced, id), &mut budget, out);
+        }
+        budget != work_max
+    }
+
+    /// Removes expired orders until the best displayed bid and offer, which pegged orders follow, are live.
+    fn clear_quote<S: EventSink>(&mut self, id: Locate, budget: &mut u32, out: &mut Outbox<'_, S>) -> bool {
+        for side in [Side::Buy, Side::Sell] {
+            while let Some(slot) =
+                self.first_in_lane(id, BookKind::Continuous, lane(side, false)).filter(|&slot| self.is_expired(slot))
+            {
+                if !self.clear_one(slot, budget, out) {
+                    return false;
+                }
+            }
+        }
+        true
+    }
+
+    /// Removes the expired orders within an aggressor's limit, in priority order, until the live ones before them would
+    /// fill it or use up its executions.
+    fn clear_reach<S: EventSink>(&mut self, order: &Aggressor, budget: &mut u32, out: &mut Outbox<'_, S>) -> bool {
+        let post_only = order.admitted.post_only;
+        let is_allocated = !post_only && self.instruments.get(order.instrument).allocation != Allocation::PriceTime;
+        let mut wanted = order.open;
+        // The order after the last execution decides whether the work limit has stopped the aggressor.
+        let mut visits = if post_only { 1 } else { self.features.work_max + 1 };
+        let mut liquidity = Liquidity::new(self, order);
+        while let Some(next) = liquidity.next(self) {
+            // An allocation depends on all displayed orders at the price.
+            let (mut slot, whole) = match next {
+                Next::Level(level, displayed) => {
+                    (self.pool.level(level).head, (displayed && is_allocated).then_some(level))
+                }
+                Next::Pegged(priced) => (priced.slot, None),
+            };
+            let fills = |level| {
+                order.self_trade != self_trade::CANCEL_OLDEST && self.pool.level(level).quantity >= u64::from(wanted)
+            };
+            if whole.is_some_and(|level| self.is_clean(level) && fills(level)) {
+                break;
+            }
+            while slot != NONE && (whole.is_some() || (wanted != 0 && visits != 0)) {
+                let resting = *self.pool.order(slot);
+                if !self.is_expired(slot) {
+                    wanted = wanted.saturating_sub(self.absorbed(order, &resting, &next));
+                    visits = visits.saturating_sub(1);
+                } else if !self.clear_one(slot, budget, out) {
+                    return false;
+                }
+                slot = resting.next;
+            }
+            if let Some(level) = whole {
+                self.set_clean(level);
+            }
+            if wanted == 0 || visits == 0 {
+                break;
+            }
+        }
+        true
+    }
+
+    /// The quantity that an aggressor is certain to lose before it can pass a live order.
+    fn absorbed(&self, order: &Aggressor, resting: &Order, at: &Next) -> u32 {
+        let is_over_notional = matches!(at, Next::Pegged(priced) if self.exceeds_notional(priced));
+        let is_prevented =
+            order.self_trade == self_trade::CANCEL_OLDEST && self.sessions.same_party(order.owner, resting.owner);
+        if is_over_notional || is_prevented { 0 } else { resting.open }
+    }
+
+    /// Removes the expired orders that cross in the auction that ends `state`. No other order influences its result.
+    #[cold]
+    pub(crate) fn clear_auction<S: EventSink>(
+        &mut self,
+        id: Locate,
+        state: TradingState,
+        mut budget: u32,
+        out: &mut Outbox<'_, S>,
+    ) -> bool {
+        let books = self.auction_books(id, state);
+        let best = |side| books.iter().filter_map(move |book| book.best_of_all(side));
+        let (Some(bid), Some(ask)) = (best(Side::Buy).max(), best(Side::Sell).min()) else {
+            return true;
+        };
+        let takes_part = |kind: &BookKind| *kind != BookKind::Close || state == TradingState::ClosingAuction;
+        for kind in BookKind::ALL.into_iter().filter(takes_part) {
+            for lane in 0..LANES {
+                let crosses = |&(_, tick): &(u32, u32)| match side_of(lane) {
+                    Side::Buy => tick >= ask,
+                    Side::Sell => tick <= bid,
+                };
+                let mut next = self.pool.next_level(self.instruments.book(id, kind), lane, None);
+                while let Some((level, _)) = next.filter(crosses) {
+                    next = self.pool.next_level(self.instruments.book(id, kind), lane, Some(level));
+                    let mut slot = self.pool.level(level).head;
+                    while slot != NONE {
+                        let behind = self.pool.order(slot).next;
+                        if self.is_expired(slot) && !self.clear_one(slot, &mut budget, out) {
+                            return false;
+                        }
+                        slot = behind;
+                    }
+                }
+            }
+        }
+        true
+    }
+
+    fn clear_one<S: EventSink>(&mut self, slot: u32, budget: &mut u32, out: &mut Outbox<'_, S>) -> bool {
+        if *budget == 0 {
+            return false;
+        }
+        *budget -= 1;
+        self.work.done += 1;
+        self.remove_expired(slot, out);
+        true
+    }
+}

@@ -1,0 +1,141 @@
+//! The feature `funds`: funded instruments, the check of an order's cost, and the reports of fees and
+//! balances (`docs/reference/funds.md`). The amounts are in `state/risk/ledger`.
+
+use crate::matching::attribution::counterparty_for;
+use crate::matching::limits::IncomingOrder;
+use crate::matching::options::Options;
+use crate::matching::outbox::Outbox;
+use crate::matching::staging::Pending;
+use crate::state::firm::Firms;
+use crate::state::machine::StateMachine;
+use crate::state::order::Detail;
+use crate::state::risk::OrderRisk;
+use crate::state::risk::ledger::{ASSETS_MAX, is_fundable};
+use crate::state::session::Sessions;
+use lockstep_record::command::ArchivedDefineInstrument;
+use lockstep_record::event::{Balance, Event, EventSink, Executed, ExecutedWithFee, Refusal, RejectReason, Settlement};
+use lockstep_record::{Amount, Funding, Locate, PartTag, Record, ReferenceData, SessionId, Side};
+
+impl StateMachine {
+    /// Returns the funding in an instrument's definition, whose other parts have been checked.
+    pub(crate) fn check_funding(
+        &self,
+        record: &Record<'_>,
+        body: &ArchivedDefineInstrument,
+        data: &ReferenceData,
+        pending: &Pending,
+    ) -> Result<Option<Funding>, Refusal> {
+        let (ledger, id) = (&self.risk.ledger, self.locate(body.instrument.to_native()));
+        let is_defined = self.instruments.is_defined(id);
+        let is_funded = is_defined && ledger.is_funded(id);
+        // With the policy `Ignore`, the part reaches this rule even without the feature.
+        let Some(part) = record.parts().find(PartTag::FUNDING).filter(|_| self.features.funds) else {
+            return if is_funded && self.directory.is_used(id) { Err(Refusal::FundingFixed) } else { Ok(None) };
+        };
+        let quote_fee_max = record.parts().find(PartTag::QUOTE_FEE_MAX).filter(|_| self.features.corrections_0_3);
+        let quote_fee_max = quote_fee_max.map_or(Some(0), |part| part.u32()).ok_or(Refusal::Value)?;
+        let funding = part.alpha().and_then(|fees| Funding::from_bytes(fees, quote_fee_max)).ok_or(Refusal::Value)?;
+        let has = |tag| record.parts().find(tag).is_some();
+        if !is_fundable(data, &funding) || has(PartTag::PRICE_MIN) || has(PartTag::EXPIRES_AT) {
+            return Err(Refusal::FundingInvalid);
+        }
+        if is_defined && !is_funded && self.has_orders(id) {
+            return Err(Refusal::LiveOrders);
+        }
+        if is_funded && ledger.funding(id).is_some_and(|now| now.quote_fee_max != quote_fee_max) && self.has_orders(id)
+        {
+            return Err(Refusal::QuoteFeeFixed);
+        }
+        let staged = &pending.units.assets;
+        let own = [data.base_currency, data.quote_currency].into_iter().filter(|code| !staged.contains(code));
+        let added = own.chain(staged.iter().copied()).filter(|code| !ledger.has_asset(*code));
+        if ledger.assets().len() + added.count() > ASSETS_MAX {
+            return Err(Refusal::AssetCapacity);
+        }
+        Ok(Some(funding))
+    }
+
+    /// Stores the funding of an instrument that has its directory entry.
+    pub(crate) fn set_funding<S: EventSink>(&mut self, id: Locate, funding: Option<Funding>, out: &mut Outbox<'_, S>) {
+        let (ids, data) = ((id, self.instruments.id(id)), &self.directory.get(id).data);
+        self.risk.ledger.set_funding(ids, data, funding, &mut || out.sink.progress());
+        if funding.is_some() {
+            self.ensure_tracking();
+        }
+    }
+
+    /// Checks that the firm can pay for an order in a funded instrument, which may replace the one at `replaced`.
+    #[inline(never)]
+    pub(crate) fn check_funds(
+        &self,
+        incoming: &IncomingOrder,
+        is_market: bool,
+        options: &Options,
+        replaced: Option<u32>,
+    ) -> Result<(), RejectReason> {
+        let IncomingOrder { session, firm, instrument, side, price, open, .. } = *incoming;
+        if is_market && side == Side::Buy {
+            return self.check_market_buy(incoming, options, replaced.is_some());
+        }
+        let replaced = replaced.map(|slot| (self.order_risk(slot), self.open_of(slot)));
+        let is_covered = self.risk.ledger.covers(&OrderRisk { session, firm, instrument, side, price }, open, replaced);
+        if is_covered { Ok(()) } else { Err(RejectReason::InsufficientFunds) }
+    }
+
+    /// Called after a revert, so that an earlier release can load the image. A revert is possible only while there is no
+    /// asset, so no other refusal of the feature can be stored.
+    pub(super) fn remove_funds_state(&mut self) {
+        self.risk.ledger.transfers.precisions.clear();
+        // They may set a precision.
+        if self.features.corrections_0_3 {
+            self.discard_staged();
+        }
+        for refusal in self.executions.0.iter_mut().filter_map(|execution| execution.refusal.as_mut()) {
+            if matches!(refusal, Refusal::FundingInvalid | Refusal::AssetCapacity | Refusal::AssetUnknown) {
+                *refusal = Refusal::Unspecified;
+            }
+        }
+    }
+
+    /// Returns whether a buyer of this instrument pays its fee in the quote currency.
+    pub(crate) fn has_quote_fees(&self, id: Locate) -> bool {
+        self.risk.ledger.funding(id).is_some_and(|funding| funding.quote_fee_max != 0)
+    }
+
+    /// Sends the balances of the firm with this code, if the session may trade for it. A blank code means its own.
+    /// Returns their number.
+    pub(crate) fn report_balances<S: EventSink>(
+        &mut self,
+        session: SessionId,
+        code: [u8; 4],
+        out: &mut Outbox<'_, S>,
+    ) -> usize {
+        let Some(id) = self.named_firm(session, code) else {
+            return 0;
+        };
+        let mut count = 0;
+        let firm = self.firms.code(id);
+        for (asset, balance) in self.risk.ledger.balances_of(id) {
+            let balance = Balance { firm, asset, total: Amount(balance.total), held: Amount(balance.held) };
+            out.deliver(&mut self.sessions, session, Event::Balance(&balance));
+            count += 1;
+        }
+        count
+    }
+}
+
+/// Reports one side of a settled trade. `other` is the order on the other side.
+#[inline(never)]
+pub(crate) fn deliver_with_fee<S: EventSink>(
+    (sessions, firms): (&mut Sessions, &Firms),
+    (session, side): (SessionId, Side),
+    executed: &Executed,
+    other: &Detail,
+    settlement: &Settlement,
+    out: &mut Outbox<'_, S>,
+) {
+    let (fee, asset) = settlement.fee_of(side);
+    let counterparty = counterparty_for(sessions, firms, session, other);
+    let executed = ExecutedWithFee { executed: *executed, counterparty, fee, asset };
+    out.deliver(sessions, session, Event::ExecutedWithFee(&executed));
+}

@@ -1,0 +1,86 @@
+//! Mass Cancel: a client cancels many orders of its own session.
+//!
+//! The client gets the response first, then the cancels.
+
+use crate::matching::options::Options;
+use crate::matching::outbox::Outbox;
+use crate::state::machine::StateMachine;
+use crate::state::ouch::side;
+use crate::state::session::{owner, owner_ref};
+use crate::state::sweep::OrderFilter;
+use crate::table::NONE;
+use lockstep_record::command::ArchivedMassCancel;
+use lockstep_record::event::{CancelReason, Event, EventSink, MassCancelResponse, RejectReason};
+use lockstep_record::{PartTag, SessionId};
+
+impl StateMachine {
+    pub(crate) fn mass_cancel<S: EventSink>(
+        &mut self,
+        session: SessionId,
+        body: &ArchivedMassCancel,
+        options: &Options,
+        out: &mut Outbox<'_, S>,
+    ) {
+        let number = body.user_ref_num.to_native();
+        if !self.consume_number(session, number, options) {
+            return;
+        }
+        let user_ref = owner_ref(owner(session, options.user_ref_idx), number);
+        match self.mass_cancel_filter(session, body, options) {
+            Ok(filter) => {
+                let (firm, symbol) = (body.firm, body.symbol);
+                let response = MassCancelResponse { user_ref, firm, symbol };
+                out.deliver(&mut self.sessions, session, Event::MassCancelResponse(&response));
+                self.sweep(session, &filter, CancelReason::User, out);
+            }
+            Err(reason) => self.reject_request(session, number, options, reason, out),
+        }
+    }
+
+    pub(crate) fn mass_cancel_filter(
+        &self,
+        session: SessionId,
+        body: &ArchivedMassCancel,
+        options: &Options,
+    ) -> Result<OrderFilter, RejectReason> {
+        if options.faulty {
+            return Err(RejectReason::InvalidOption);
+        }
+        let firm = self.named_firm(session, body.firm).ok_or(RejectReason::FirmNotAuthorized)?;
+        let instrument = match self.instruments.find(body.symbol) {
+            _ if body.symbol == [b' '; 8] => None,
+            None => return Err(RejectReason::InvalidSymbol),
+            found => found,
+        };
+        let side = options.has(PartTag::SIDE).then_some(options.side);
+        if side.is_some_and(|side| !matches!(side, side::BUY | side::SELL | side::SELL_SHORT | side::SELL_SHORT_EXEMPT))
+        {
+            return Err(RejectReason::InvalidSide);
+        }
+        if !self.sessions.sweeps.has_capacity(session, &self.features) {
+            return Err(RejectReason::TooManyMassCancels);
+        }
+        let group_id = options.has(PartTag::GROUP_ID).then_some(options.group_id);
+        Ok(OrderFilter { firm: Some(firm), instrument, side, group_id })
+    }
+
+    /// Cancels all selected orders in one step, oldest order reference first. Used for operators' commands and tripped
+    /// protections.
+    pub(crate) fn cancel_all<S: EventSink>(
+        &mut self,
+        session: SessionId,
+        filter: &OrderFilter,
+        reason: CancelReason,
+        out: &mut Outbox<'_, S>,
+    ) {
+        let mut slot = self.sessions.get(session).first_order;
+        while slot != NONE {
+            out.sink.progress();
+            let next = self.details[slot as usize].next;
+            if self.matches_filter(slot, filter) {
+                self.cancel_live(slot, reason, out);
+            }
+            slot = next;
+        }
+    }
+}

@@ -1,0 +1,63 @@
+//! Modify Order: reduces an order's quantity or changes its sell type (long, short, short exempt).
+//! The order keeps its priority.
+
+use crate::matching::options::Options;
+use crate::matching::outbox::Outbox;
+use crate::state::machine::StateMachine;
+use crate::state::ouch::side;
+use crate::state::session::{owner, owner_ref};
+use crate::table::NONE;
+use lockstep_record::SessionId;
+use lockstep_record::command::ArchivedModifyOrder;
+use lockstep_record::event::{CancelReason, Event, EventSink, Modified};
+
+impl StateMachine {
+    pub(crate) fn modify_order<S: EventSink>(
+        &mut self,
+        session: SessionId,
+        body: &ArchivedModifyOrder,
+        options: &Options,
+        out: &mut Outbox<'_, S>,
+    ) {
+        let owner = owner(session, options.user_ref_idx);
+        let slot = self.pool.find(owner, body.user_ref_num.to_native());
+        if slot == NONE || options.faulty {
+            self.counters.silent += 1;
+            return;
+        }
+        let order = *self.pool.order(slot);
+        let side = self.details[slot as usize].side;
+        let new_open = self.new_open(slot, body.quantity.to_native());
+        let changes_side = match (side, body.side) {
+            (side::SELL, side::SELL_SHORT_EXEMPT | side::SELL_SHORT) | (side::SELL_SHORT_EXEMPT, side::SELL_SHORT) => {
+                true
+            }
+            (now, wanted) if now == wanted => false,
+            _ => {
+                self.counters.silent += 1;
+                return;
+            }
+        };
+        let is_checked = changes_side && self.features.corrections_0_3;
+        let open = new_open.unwrap_or_else(|| self.open_of(slot));
+        if open == 0 || (is_checked && !self.admit_sell_type(slot, body.side, open, out)) {
+            return self.cancel_live(slot, CancelReason::User, out);
+        }
+        match new_open {
+            Some(open) => self.lower(slot, open, out),
+            None if changes_side => {}
+            None => {
+                self.counters.silent += 1;
+                return;
+            }
+        }
+        let detail = &mut self.details[slot as usize];
+        let order_counts = &mut self.sessions.order_counts;
+        order_counts.leave(session, order.instrument(), detail);
+        detail.side = body.side;
+        order_counts.enter(session, order.instrument(), detail);
+        let modified =
+            Modified { user_ref: owner_ref(owner, order.number), side: body.side, quantity: self.open_of(slot) };
+        out.deliver(&mut self.sessions, session, Event::Modified(&modified));
+    }
+}

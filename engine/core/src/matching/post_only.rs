@@ -1,0 +1,83 @@
+//! Post-only orders that would trade: they are cancelled or, if the feature `post_only_reprice` is active, rest at the
+//! nearest price at which they do not trade.
+
+use crate::book::take::Limit;
+use crate::matching::execution::{Aggressor, Outcome};
+use crate::matching::outbox::Outbox;
+use crate::state::machine::StateMachine;
+use crate::state::order::Detail;
+use crate::state::registry::{POST_ONLY_REPRICE, REPRICE_TICKS_MAX};
+use crate::state::session::{owner_ref, owner_session};
+use lockstep_record::event::{CancelReason, Event, EventSink, PriorityUpdate};
+use lockstep_record::{OrderReference, Price, Side};
+
+impl StateMachine {
+    /// Handles an accepted post-only order that would trade now.
+    #[cold]
+    pub(crate) fn handle_post_only<S: EventSink>(
+        &mut self,
+        order: &Aggressor,
+        detail: &Detail,
+        out: &mut Outbox<'_, S>,
+    ) {
+        let reason = CancelReason::PostOnlyContra;
+        let reprices = self.value_at(POST_ONLY_REPRICE, order.instrument) == 1;
+        let tick = reprices.then(|| self.nearest_passive_tick(order)).flatten();
+        let grid = self.instruments.get(order.instrument).grid();
+        // Repricing can raise the absolute price, and so the notional.
+        let fits = |tick: &u32| !self.risk.is_tracking() || grid.magnitude(*tick) <= self.cap(order, detail);
+        let total = order.open + order.executed;
+        let is_large_enough = |tick: &u32| {
+            !(self.features.corrections_0_3
+                && self.is_below_notional_min(order.instrument, grid.magnitude(*tick), total))
+        };
+        let Some(tick) = tick.filter(fits).filter(is_large_enough) else {
+            return self.cancel_remainder(order, order.open, reason, out);
+        };
+        let update = PriorityUpdate {
+            user_ref: owner_ref(order.owner, order.number),
+            price: Price(grid.price(tick)),
+            display: detail.display,
+            order_reference: OrderReference(detail.reference),
+        };
+        let session = owner_session(order.owner);
+        out.deliver(&mut self.sessions, session, Event::PriorityUpdate(&update));
+        let mut order = *order;
+        order.admitted.limit = Limit::Tick(tick);
+        order.admitted.rests_at = Some(tick);
+        let whole = Outcome::untraded(&order);
+        self.rest_remainder(&order, whole, reason, detail, out);
+    }
+
+    /// The most aggressive valid price at which an order does not trade. `None` if there is none,
+    /// or if no price level is free for it.
+    fn nearest_passive_tick(&self, order: &Aggressor) -> Option<u32> {
+        let (id, side, limit) = (order.instrument, order.admitted.side, order.admitted.limit);
+        let instrument = self.instruments.get(id);
+        let against = side.opposite();
+        let resting = instrument.book.best_of_all(against);
+        let pegged = self.pegs.any() && self.pegs.any_of(id.0);
+        let pegged = pegged.then(|| self.first_peg_against(id, side, limit));
+        let pegged = pegged.flatten().map(|priced| priced.tick);
+        let contra = resting.into_iter().chain(pegged);
+        let (first, down) = match side {
+            Side::Buy => (contra.min()?.checked_sub(1)?, true),
+            Side::Sell => (contra.max()? + 1, false),
+        };
+        let grid = instrument.grid();
+        let price = self.ticks.get(id).nearest(grid.price(first), grid.tick_size, down);
+        if !grid.contains(price) || self.is_above_price_max(id, price) {
+            return None;
+        }
+        let tick = grid.tick(price);
+        let Limit::Tick(wanted) = limit else {
+            return None;
+        };
+        if u64::from(wanted.abs_diff(tick)) > self.value_at(REPRICE_TICKS_MAX, id) {
+            return None;
+        }
+        let book = self.instruments.book(id, order.admitted.book);
+        let lacks = self.pool.lacks_level(book, order.admitted.lane(), tick);
+        (!lacks).then_some(tick)
+    }
+}

@@ -1,0 +1,116 @@
+//! Sets the capacity for positions, trades and protections, and starts tracking live orders against
+//! risk limits.
+
+use crate::error::ApplyError;
+use crate::matching::staging::Pending;
+use crate::state::bounds::Bounds;
+use crate::state::machine::StateMachine;
+use crate::state::risk::RiskBounds;
+use crate::table::{NONE, Progress};
+use alloc::collections::BTreeSet;
+use lockstep_record::SessionId;
+use lockstep_record::command::ArchivedSetRiskBounds;
+use lockstep_record::event::Refusal;
+
+impl StateMachine {
+    /// Sets the capacities. Unlike most operator records, this one stops the node if it exceeds the
+    /// node's capacity.
+    pub(crate) fn set_risk_bounds(
+        &mut self,
+        body: &ArchivedSetRiskBounds,
+        progress: Progress<'_>,
+    ) -> Result<Result<(), Refusal>, ApplyError> {
+        let bounds = RiskBounds::of(body);
+        if let Err(refusal) = self.check_risk_bounds(&bounds, &self.nothing_pending()) {
+            return Ok(Err(refusal));
+        }
+        self.check_capacity(&self.bounds, &bounds)?;
+        Ok(self.grow_risk(&bounds, progress))
+    }
+
+    /// Fails if this node cannot hold the tables for these limits.
+    pub(crate) fn check_capacity(&self, bounds: &Bounds, risk: &RiskBounds) -> Result<(), ApplyError> {
+        let sequence = self.position.sequence;
+        let checked = self.capacity.check(bounds, risk);
+        checked.map_err(|source| ApplyError::BoundsExceedNode { sequence, source })
+    }
+
+    pub(crate) fn check_risk_bounds(&self, bounds: &RiskBounds, pending: &Pending) -> Result<(), Refusal> {
+        if !bounds.may_follow(&pending.risk_bounds) {
+            return Err(Refusal::BoundLowered);
+        }
+        let begins_positions = pending.risk_bounds.positions_max == 0 && bounds.positions_max != 0;
+        if begins_positions && self.positions_of_live_orders() > bounds.positions_max as usize {
+            return Err(Refusal::PositionCapacity);
+        }
+        Ok(())
+    }
+
+    /// The number of pairs of firm and instrument that have a live order.
+    fn positions_of_live_orders(&self) -> usize {
+        let mut pairs = BTreeSet::new();
+        for id in self.sessions.defined() {
+            let mut slot = self.sessions.get(id).first_order;
+            while slot != NONE {
+                let order = self.order_risk(slot);
+                pairs.insert((order.firm.0, order.instrument.0));
+                slot = self.details[slot as usize].next;
+            }
+        }
+        pairs.len()
+    }
+
+    /// Allocates the tables, and creates positions for the firms that have live orders. Refused if
+    /// those exceed `positions_max`.
+    fn grow_risk(&mut self, bounds: &RiskBounds, progress: Progress<'_>) -> Result<(), Refusal> {
+        if bounds.positions_max != 0 {
+            let began = !self.risk.positions.are_kept();
+            self.risk.positions.grow(bounds.positions_max, progress);
+            if began && !self.live_orders_have_positions() {
+                self.risk.positions.clear();
+                return Err(Refusal::PositionCapacity);
+            }
+            if began {
+                self.track();
+            }
+        }
+        self.risk.trades.grow(bounds.trades_max, progress);
+        self.risk.protections.grow(bounds.protections_max, progress);
+        self.risk.bounds = *bounds;
+        Ok(())
+    }
+
+    fn live_orders_have_positions(&mut self) -> bool {
+        for id in (1..self.sessions.id_end()).map(SessionId) {
+            let mut slot = self.sessions.get(id).first_order;
+            while slot != NONE {
+                let order = self.order_risk(slot);
+                let position = self.risk.positions.claim(order.firm, order.instrument);
+                if position.is_none() {
+                    return false;
+                }
+                slot = self.details[slot as usize].next;
+            }
+        }
+        true
+    }
+
+    /// Starts tracking the risk totals, unless they are tracked already.
+    pub(crate) fn ensure_tracking(&mut self) {
+        if !self.risk.is_tracking() {
+            self.track();
+        }
+    }
+
+    /// Tracks the risk totals from now on, and counts the existing orders again.
+    pub(crate) fn track(&mut self) {
+        self.risk.restart_tracking();
+        for id in (1..self.sessions.id_end()).map(SessionId) {
+            let mut slot = self.sessions.get(id).first_order;
+            while slot != NONE {
+                self.risk.reserve(self.tracked(slot), self.open_of(slot));
+                slot = self.details[slot as usize].next;
+            }
+        }
+    }
+}

@@ -1,0 +1,180 @@
+//! Executes an accepted order: it trades with the book, and the remainder rests or is cancelled.
+
+use crate::book::pool::NewOrder;
+use crate::matching::admission::Admitted;
+use crate::matching::budget::Budget;
+use crate::matching::collar::Remainder;
+use crate::matching::execution::{Aggressor, Outcome};
+use crate::matching::outbox::Outbox;
+use crate::state::extension::Extension;
+use crate::state::guard::Guarded;
+use crate::state::machine::StateMachine;
+use crate::state::order::Detail;
+use crate::state::risk::OrderRisk;
+use crate::state::session::{owner_ref, owner_session};
+use crate::state::trading_state::TradingState;
+use lockstep_record::FirmId;
+use lockstep_record::event::{BookEvent, CancelReason, Canceled, Event, EventSink};
+
+impl StateMachine {
+    /// Matches an order, then rests or cancels the remainder.
+    #[inline(always)]
+    pub(crate) fn trade_and_rest<S: EventSink>(&mut self, order: &Aggressor, detail: &Detail, out: &mut Outbox<'_, S>) {
+        self.touch(order.instrument);
+        if !order.admitted.takes {
+            let whole = Outcome::untraded(order);
+            return self.rest_remainder(order, whole, CancelReason::ImmediateOrCancel, detail, out);
+        }
+        if self.expiry.is_pending && !self.clear_for_order(order, out) {
+            return self.cancel_remainder(order, order.open, CancelReason::WorkLimit, out);
+        }
+        if order.admitted.post_only && self.would_take(order) {
+            return self.handle_post_only(order, detail, out);
+        }
+        if self.instruments.get(order.instrument).collared {
+            return self.trade_in_collar(order, None, detail, out);
+        }
+        let outcome = self.execute(order, None, detail, out);
+        self.rest_remainder(order, outcome, CancelReason::ImmediateOrCancel, detail, out);
+    }
+
+    #[cold]
+    pub(crate) fn trade_in_collar<S: EventSink>(
+        &mut self,
+        order: &Aggressor,
+        budget: Option<&mut Budget>,
+        detail: &Detail,
+        out: &mut Outbox<'_, S>,
+    ) {
+        let (outcome, left) = self.execute_in_collar(order, budget, detail, out);
+        self.ensure_reference_price(order.instrument, out);
+        match left {
+            Remainder::Normal => {
+                self.rest_remainder(order, outcome, CancelReason::ImmediateOrCancel, detail, out);
+            }
+            Remainder::Canceled(reason) => {
+                if self.active.is_guarded && reason == CancelReason::MarketCollar {
+                    self.count_order_event(Guarded::CollarCancels, order, order.admitted.limit);
+                }
+                self.cancel_remainder(order, outcome.left, reason, out);
+            }
+            Remainder::Auction => {
+                // The remainder crosses the book, so subscribers must learn of the auction first.
+                let auction = BookEvent::State(TradingState::VolatilityAuction as u8);
+                out.book(order.instrument, || auction);
+                self.rest_remainder(order, outcome, CancelReason::MarketCollar, detail, out);
+                if self.active.is_guarded {
+                    self.count_order_event(Guarded::VolatilityAuctions, order, order.admitted.limit);
+                }
+                self.call_volatility_auction(order.instrument, out);
+            }
+        }
+    }
+
+    /// Rests the remainder of an order, or cancels it if it may not rest.
+    #[inline(always)]
+    pub(crate) fn rest_remainder<S: EventSink>(
+        &mut self,
+        order: &Aggressor,
+        outcome: Outcome,
+        reason: CancelReason,
+        detail: &Detail,
+        out: &mut Outbox<'_, S>,
+    ) {
+        let session = owner_session(order.owner);
+        let Outcome { left, traded, limited } = outcome;
+        if left == 0 {
+            return;
+        }
+        if limited {
+            return self.cancel_remainder(order, left, CancelReason::WorkLimit, out);
+        }
+        let Some(tick) = order.admitted.rests_at else {
+            return self.cancel_remainder(order, left, reason, out);
+        };
+        let shown = match order.admitted.max_floor {
+            // In an auction a reserve order takes part with its whole quantity.
+            floor if floor != 0 && order.admitted.takes => left.min(floor),
+            _ => left,
+        };
+        let new = NewOrder {
+            owner: order.owner,
+            number: order.number,
+            open: shown,
+            executed: order.executed + traded,
+            hidden: order.admitted.hidden,
+        };
+        let book = self.instruments.book_mut(order.instrument, order.admitted.book);
+        if self.pool.lacks_level(book, order.admitted.lane(), tick) {
+            // Only a triggered stop can run out of price levels here. All other orders were checked
+            // at entry.
+            return self.cancel_remainder(order, left, CancelReason::System, out);
+        }
+        let slot = self.pool.rest(book, order.admitted.side, tick, &new);
+        self.details[slot as usize] = *detail;
+        self.sessions.link(&mut self.details, session, order.instrument, slot);
+        if order.admitted.is_extended() {
+            self.extend(slot, order, left - shown);
+        }
+        self.publish_added(slot, out);
+        if self.extensions.first.is_kept {
+            self.record_initial_quantity(slot);
+        }
+        let tracked = self.risk.tracked(
+            #[inline(always)]
+            || self.order_risk_at_rest(slot, order, detail.firm(), tick),
+        );
+        self.risk.reserve(tracked, left);
+    }
+
+    /// The contribution of a newly resting order to the risk totals. Uses the known price instead
+    /// of looking it up.
+    #[inline(always)]
+    fn order_risk_at_rest(&self, slot: u32, order: &Aggressor, firm: FirmId, tick: u32) -> OrderRisk {
+        if !order.admitted.takes || order.admitted.peg {
+            return self.order_risk(slot);
+        }
+        let price = self.instruments.get(order.instrument).grid().magnitude(tick);
+        OrderRisk {
+            session: owner_session(order.owner),
+            firm,
+            instrument: order.instrument,
+            side: order.admitted.side,
+            price,
+        }
+    }
+
+    #[cold]
+    pub(crate) fn extend(&mut self, slot: u32, order: &Aggressor, reserve: u32) {
+        let Admitted { deadline, max_floor, random_reserves, .. } = order.admitted;
+        self.extensions.deadlines.add(slot, deadline, &self.details);
+        if max_floor == 0 {
+            return;
+        }
+        let extension = Extension {
+            max_floor,
+            random: random_reserves,
+            reserve,
+            exposed: self.pool.order(slot).open.saturating_sub(max_floor),
+            ..Extension::NONE
+        };
+        let detail = &mut self.details[slot as usize];
+        detail.extension = self.extensions.add(extension, slot);
+        self.extensions.link(detail.extension, order.instrument);
+    }
+
+    /// Cancels the remainder of an accepted order that may not rest.
+    #[inline(never)]
+    pub(crate) fn cancel_remainder<S: EventSink>(
+        &mut self,
+        order: &Aggressor,
+        quantity: u32,
+        reason: CancelReason,
+        out: &mut Outbox<'_, S>,
+    ) {
+        let user_ref = owner_ref(order.owner, order.number);
+        let canceled = Canceled { user_ref, quantity, reason };
+        let session = owner_session(order.owner);
+        out.deliver(&mut self.sessions, session, Event::Canceled(&canceled));
+    }
+}

@@ -1,0 +1,140 @@
+//! Deposits, withdrawals and transfers between accounts (`docs/reference/funds.md`, decision 0132).
+//!
+//! **Invariant:** with the feature `corrections_0_3`, each id or number gets one outcome, which never changes and which
+//! drop copy reports. A refusal that decides nothing uses no id, and emits no control.
+
+use crate::matching::confirmation::user;
+use crate::matching::outbox::Outbox;
+use crate::state::digest;
+use crate::state::machine::StateMachine;
+use crate::state::risk::ledger::{ASSETS_MAX, StoredTransfer, TRANSFERS_KEPT, TRANSFERS_KEPT_MAX, TransferState};
+use lockstep_record::command::{ArchivedSetPrecision, ArchivedTransfer, Transfer};
+use lockstep_record::event::{Control, EventSink, Refusal, Transferred};
+use lockstep_record::{Amount, Body, Currency, FirmId, Parts, Record, TransferTerms};
+
+/// The most outcomes that can wait for the next trading session.
+pub const UNREPORTED_MAX: usize = 100_000;
+
+impl StateMachine {
+    pub(crate) fn transfer<S: EventSink>(
+        &mut self,
+        record: &Record<'_>,
+        body: &ArchivedTransfer,
+        out: &mut Outbox<'_, S>,
+    ) -> Result<(), Refusal> {
+        // With the policy `Ignore`, the parts reach this rule even without their feature.
+        let parts = if self.features.corrections_0_3 { record.parts() } else { Parts::NONE };
+        let terms = TransferTerms::read(&Transfer::from_archived(body), parts).ok_or(Refusal::Value)?;
+        self.check_undecided(&terms)?;
+        let verdict = self.check_terms(&terms);
+        // Until the first asset exists, the feature `funds` can be reverted, and would take the outcome with it.
+        let is_final = self.features.corrections_0_3 && self.risk.ledger.is_used();
+        let outcome = match verdict {
+            Err(why) if !is_final => return Err(why),
+            Err(why) => Transferred::refused(terms, why),
+            Ok(()) => {
+                self.confirm_transfer(&terms, record)?;
+                self.risk.ledger.transfer(&terms)
+            }
+        };
+        self.store_transfer(terms, outcome.refusal.map_or(TransferState::Applied, TransferState::Refused));
+        if is_final && !self.day.open {
+            self.risk.ledger.transfers.unreported.push(outcome);
+        }
+        out.control(&Control::Transferred(outcome));
+        verdict
+    }
+
+    /// Checks a transfer as applying its record would, except for the two-operator rule.
+    pub fn validate_transfer(&self, terms: &TransferTerms) -> Result<(), Refusal> {
+        if !self.features.funds {
+            return Err(Refusal::UnknownKind);
+        }
+        self.check_undecided(terms)?;
+        self.check_terms(terms)
+    }
+
+    /// A retry is recognised before the terms are checked, because the balance may have changed since.
+    fn check_undecided(&self, terms: &TransferTerms) -> Result<(), Refusal> {
+        let transfers = &self.risk.ledger.transfers;
+        // A manual transfer's id belongs to its account.
+        if terms.series == 0 && !self.is_account(terms.firm) {
+            return Err(Refusal::Undefined);
+        }
+        transfers.check_id(terms)?;
+        if transfers.unreported.len() < UNREPORTED_MAX { Ok(()) } else { Err(Refusal::TransfersUnreported) }
+    }
+
+    fn check_terms(&self, terms: &TransferTerms) -> Result<(), Refusal> {
+        if terms.amount == Amount::ZERO {
+            return Err(Refusal::TransferVoid);
+        }
+        if !self.is_account(terms.firm) || terms.payee.is_some_and(|payee| !self.is_account(payee)) {
+            return Err(Refusal::TransferFirmUnknown);
+        }
+        self.risk.ledger.check_transfer(terms)
+    }
+
+    /// The two-operator rule: a manual transfer takes effect when a second operator sends the same terms.
+    fn confirm_transfer(&mut self, terms: &TransferTerms, record: &Record<'_>) -> Result<(), Refusal> {
+        if terms.series != 0 || !self.confirmation.is_needed || !self.features.corrections_0_3 {
+            return Ok(());
+        }
+        let own = TransferState::Unconfirmed(digest::bytes(user(record)));
+        if self.risk.ledger.transfers.find(terms.firm, terms.id).is_some_and(|first| first.state != own) {
+            return Ok(());
+        }
+        self.store_transfer(*terms, own);
+        Err(Refusal::TransferUnconfirmed)
+    }
+
+    fn store_transfer(&mut self, terms: TransferTerms, state: TransferState) {
+        let kept = self.transfers_kept();
+        self.risk.ledger.transfers.store(StoredTransfer { terms, state }, kept);
+    }
+
+    /// The number of manual transfers that each account stores.
+    pub fn transfers_kept(&self) -> usize {
+        if self.features.corrections_0_3 { TRANSFERS_KEPT_MAX } else { TRANSFERS_KEPT }
+    }
+
+    /// Reports the outcomes that were decided while no trading session, and so no stream, existed.
+    pub(crate) fn report_earlier_transfers<S: EventSink>(&mut self, out: &mut Outbox<'_, S>) {
+        for outcome in core::mem::take(&mut self.risk.ledger.transfers.unreported) {
+            out.control(&Control::TransferReported(outcome));
+        }
+    }
+
+    pub(crate) fn is_account(&self, firm: FirmId) -> bool {
+        firm == FirmId::FEES || self.firms.is_defined(firm)
+    }
+
+    pub(crate) fn has_precisions(&self) -> bool {
+        self.features.funds && self.features.corrections_0_3
+    }
+
+    /// Returns the asset. `staged` is the number of precisions that earlier records of the same commit add.
+    pub(crate) fn check_precision(&self, body: &ArchivedSetPrecision, staged: usize) -> Result<Currency, Refusal> {
+        let asset = Currency::from_padded(body.asset).filter(|asset| *asset != Currency::NONE);
+        let asset = asset.filter(|_| u32::from(body.decimals) <= Amount::DECIMALS).ok_or(Refusal::Value)?;
+        let precisions = &self.risk.ledger.transfers.precisions;
+        let others = precisions.len() + staged - usize::from(precisions.contains_key(&asset));
+        if others < ASSETS_MAX { Ok(asset) } else { Err(Refusal::AssetCapacity) }
+    }
+
+    pub(crate) fn set_precision<S: EventSink>(
+        &mut self,
+        _: &Record<'_>,
+        body: &ArchivedSetPrecision,
+        _: &mut Outbox<'_, S>,
+    ) -> Result<(), Refusal> {
+        let asset = self.check_precision(body, 0)?;
+        let precisions = &mut self.risk.ledger.transfers.precisions;
+        if u32::from(body.decimals) == Amount::DECIMALS {
+            precisions.remove(&asset);
+        } else {
+            precisions.insert(asset, body.decimals);
+        }
+        Ok(())
+    }
+}

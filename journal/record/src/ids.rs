@@ -44,6 +44,8 @@ newtype! {
     /// A price in units of 10^-`price_decimals` of its instrument, as on the wire (two's complement). Zero and
     /// negative values are ordinary prices of an instrument that allows them.
     Price(i64);
+    /// The quantity of one order or execution, in units of 10^-`quantity_decimals` of its instrument.
+    Quantity(u32);
     /// Number of a message on a session's outbound stream, from 1 each trading day.
     StreamNumber(u64);
 }

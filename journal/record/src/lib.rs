@@ -27,6 +27,7 @@ pub mod funds;
 pub mod gateway;
 pub mod idempotency;
 pub mod ids;
+mod quantity;
 pub mod record;
 pub mod reference_data;
 pub mod session_name;

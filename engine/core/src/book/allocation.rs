@@ -11,7 +11,7 @@ use super::ladder::{Best, Level};
 use super::pool::{Book, LANES, OrderPool};
 use super::take::{Fill, FillSink, Limit};
 use crate::table::NONE;
-use lockstep_record::Side;
+use lockstep_record::{Quantity, Side};
 
 /// The allocation algorithm of an instrument.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -74,11 +74,11 @@ struct Round {
 
 impl Round {
     /// An order's pro-rata share, before the rounding remainder is distributed.
-    fn share(&self, open: u32) -> u32 {
+    fn share(&self, open: Quantity) -> Quantity {
         let share = u64::from(open) * self.wanted / self.displayed;
         let share = share - share % self.lot_size;
         // The share is at most the aggressor's quantity, so it fits in a u32.
-        if share < self.minimum { 0 } else { share as u32 }
+        if share < self.minimum { Quantity::ZERO } else { Quantity(share as u32) }
     }
 
     /// The smallest size of an order that gets a share; `None` if no order is that large.
@@ -96,13 +96,13 @@ impl OrderPool {
         book: &mut Book,
         side: Side,
         limit: Limit,
-        mut open: u32,
+        mut open: Quantity,
         policy: &AllocationPolicy,
         sink: &mut S,
-    ) -> u32 {
+    ) -> Quantity {
         let against = side.opposite();
         let limit = limit.key(against);
-        while open != 0 && sink.executions_left() != 0 {
+        while !open.is_zero() && sink.executions_left() != 0 {
             let lane = book.next_lane(against);
             if book.best[lane].key > limit {
                 break;
@@ -139,10 +139,10 @@ impl OrderPool {
         &mut self,
         book: &mut Book,
         lane: usize,
-        open: u32,
+        open: Quantity,
         policy: &AllocationPolicy,
         sink: &mut S,
-    ) -> u32 {
+    ) -> Quantity {
         let Best { key, level } = book.best[lane];
         let tick = key.tick(super::pool::side_of(lane));
         let displayed = self.levels.level(level).quantity;
@@ -160,14 +160,21 @@ impl OrderPool {
     }
 
     /// Fills every displayed order of a level. The aggressor's quantity covers them all.
-    fn fill_all<S: FillSink>(&mut self, level: u32, lane: usize, tick: u32, mut open: u32, sink: &mut S) -> u32 {
+    fn fill_all<S: FillSink>(
+        &mut self,
+        level: u32,
+        lane: usize,
+        tick: u32,
+        mut open: Quantity,
+        sink: &mut S,
+    ) -> Quantity {
         // Reserve orders refresh at the back of the queue; the next round matches them.
         let last = self.levels.level(level).tail;
         let mut slot = self.levels.level(level).head;
         loop {
             let next = self.orders[slot as usize].next;
             open = self.fill_order(level, slot, lane, tick, open, open, sink);
-            if slot == last || open == 0 || sink.executions_left() == 0 {
+            if slot == last || open.is_zero() || sink.executions_left() == 0 {
                 return open;
             }
             slot = next;
@@ -181,10 +188,10 @@ impl OrderPool {
         level: u32,
         lane: usize,
         tick: u32,
-        wanted: u32,
+        wanted: Quantity,
         (percent, lot_size): (u32, u32),
         sink: &mut S,
-    ) -> u32 {
+    ) -> Quantity {
         let Level { head, quantity, .. } = *self.level(level);
         let first = u64::from(self.order(head).open);
         let lot = u64::from(lot_size);
@@ -195,12 +202,12 @@ impl OrderPool {
         // The first order also gets what the orders behind it cannot absorb.
         let back = over.saturating_sub(quantity - first);
         let (mut open, mut left) = (wanted, wanted);
-        let (mut slot, mut allocated) = (head, (share + back) as u32);
+        let (mut slot, mut allocated) = (head, Quantity((share + back) as u32));
         loop {
             let next = self.orders[slot as usize].next;
             open = self.fill_order(level, slot, lane, tick, open, allocated, sink);
             left -= allocated;
-            if left == 0 || open == 0 || sink.executions_left() == 0 {
+            if left.is_zero() || open.is_zero() || sink.executions_left() == 0 {
                 return open;
             }
             slot = next;
@@ -214,10 +221,10 @@ impl OrderPool {
         level: u32,
         lane: usize,
         tick: u32,
-        wanted: u32,
+        wanted: Quantity,
         policy: &AllocationPolicy,
         sink: &mut S,
-    ) -> u32 {
+    ) -> Quantity {
         let Level { head, quantity, .. } = *self.level(level);
         let Allocation::ProRata { minimum } = policy.allocation else {
             return self.fill_all(level, lane, tick, wanted, sink);
@@ -239,7 +246,7 @@ impl OrderPool {
             if executions == 0 {
                 // The work limit cuts the round short, and computing the remainder would visit all
                 // remaining orders.
-                over = 0;
+                over = Quantity::ZERO;
                 break;
             }
             executions -= 1;
@@ -247,13 +254,13 @@ impl OrderPool {
             slot = self.sizes.next(slot, open_min);
         }
         let (mut open, mut left) = (wanted, wanted);
-        slot = if over == 0 { first } else { head };
-        while left != 0 && open != 0 && sink.executions_left() != 0 {
+        slot = if over.is_zero() { first } else { head };
+        while !left.is_zero() && !open.is_zero() && sink.executions_left() != 0 {
             let order = self.orders[slot as usize];
             let share = round.share(order.open);
             let more = over.min(order.open - share);
             over -= more;
-            let next = if over == 0 { self.sizes.next(slot, open_min) } else { order.next };
+            let next = if over.is_zero() { self.sizes.next(slot, open_min) } else { order.next };
             open = self.fill_order(level, slot, lane, tick, open, share + more, sink);
             left -= share + more;
             slot = next;
@@ -269,10 +276,10 @@ impl OrderPool {
         slot: u32,
         lane: usize,
         tick: u32,
-        open: u32,
-        allocated: u32,
+        open: Quantity,
+        allocated: Quantity,
         sink: &mut S,
-    ) -> u32 {
+    ) -> Quantity {
         let fill = self.match_order(slot, lane, tick, (open, allocated), sink);
         self.apply_fill(level, &fill, sink);
         open - fill.aggressor_loss
@@ -284,13 +291,13 @@ impl OrderPool {
         let refresh_quantity = sink.filled(fill);
         self.levels.level_mut(level).quantity -= u64::from(fill.resting_loss);
         let order = self.orders[fill.slot as usize];
-        if fill.resting_open != 0 {
+        if !fill.resting_open.is_zero() {
             self.sizes.change(fill.slot, &order);
             return;
         }
         self.sizes.leave(fill.slot, &order);
         self.detach(level, fill.slot);
-        if refresh_quantity == 0 {
+        if refresh_quantity.is_zero() {
             self.index.remove(fill.owner, fill.number, fill.slot);
             self.release(fill.slot);
         } else {
@@ -301,7 +308,7 @@ impl OrderPool {
     }
 
     /// Moves a resting order to the back of its level, with a new open quantity.
-    pub fn requeue(&mut self, slot: u32, open: u32) {
+    pub fn requeue(&mut self, slot: u32, open: Quantity) {
         let order = self.orders[slot as usize];
         self.levels.level_mut(order.level).quantity -= u64::from(order.open);
         self.sizes.leave(slot, &order);
@@ -327,7 +334,7 @@ impl OrderPool {
     }
 
     /// Appends an order to the queue of its level.
-    fn attach(&mut self, level: u32, slot: u32, open: u32) {
+    fn attach(&mut self, level: u32, slot: u32, open: Quantity) {
         let entry = self.levels.level_mut(level);
         entry.quantity += u64::from(open);
         let last = entry.tail;

@@ -33,7 +33,7 @@ impl OrderPool {
             at
         });
         let slots = levels.flat_map(|level| self.level_orders(level));
-        let orders = slots.map(|slot| (slot, self.order(slot).open));
+        let orders = slots.map(|slot| (slot, self.order(slot).open.0));
         self.sizes.check((book.id, lane), orders)
     }
 
@@ -42,7 +42,7 @@ impl OrderPool {
         let (mut count, mut quantity, mut last) = (0, 0u64, NONE);
         for slot in self.level_orders(id) {
             let order = self.order(slot);
-            if order.open == 0 {
+            if order.open.is_zero() {
                 return Err("a resting order has no open quantity");
             }
             if order.level != id || order.book() != book.id || order.lane() != lane {

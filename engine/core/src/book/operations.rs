@@ -6,6 +6,7 @@ use super::pool::{Book, NewOrder, OrderPool, lane};
 use super::take::{Fill, FillSink, Limit};
 use super::{BookError, OrderKey, Side, Trade, TradeSink};
 use crate::table::NONE;
+use lockstep_record::Quantity;
 
 impl OrderPool {
     /// Validates the values of a new order.
@@ -54,7 +55,13 @@ impl OrderPool {
             open = self.take_for(book, key, side, Limit::Tick(tick), quantity, sink);
         }
         if open != 0 {
-            let new = NewOrder { owner: key.owner, number: key.number, open, executed: 0, hidden: false };
+            let new = NewOrder {
+                owner: key.owner,
+                number: key.number,
+                open: Quantity(open),
+                executed: Quantity::ZERO,
+                hidden: false,
+            };
             self.rest(book, side, tick, &new);
         }
         open
@@ -72,16 +79,16 @@ impl OrderPool {
         sink: &mut S,
     ) -> u32 {
         let mut trades = Trades { aggressor: key, sink };
-        self.take(book, side, limit, quantity, &mut trades)
+        self.take(book, side, limit, Quantity(quantity), &mut trades).0
     }
 
     /// Reduces a live order, as [`super::OrderBook::reduce`] does.
     pub(super) fn lower(&mut self, book: &mut Book, slot: u32, bucket: Bucket, open: u32) -> u32 {
-        let before = self.order(slot).open;
+        let before = self.order(slot).open.0;
         if open == 0 {
             self.remove_at(book, slot, bucket);
         } else if open < before {
-            self.reduce(slot, open);
+            self.reduce(slot, Quantity(open));
         }
         before.saturating_sub(open)
     }
@@ -122,14 +129,14 @@ struct Trades<'a, S> {
 
 impl<S: TradeSink> FillSink for Trades<'_, S> {
     #[inline(always)]
-    fn filled(&mut self, fill: &Fill) -> u32 {
+    fn filled(&mut self, fill: &Fill) -> Quantity {
         self.sink.traded(&Trade {
             resting: OrderKey { owner: fill.owner, number: fill.number },
             aggressor: self.aggressor,
             tick: fill.tick,
-            quantity: fill.quantity,
-            resting_open: fill.resting_open,
+            quantity: fill.quantity.0,
+            resting_open: fill.resting_open.0,
         });
-        0
+        Quantity::ZERO
     }
 }

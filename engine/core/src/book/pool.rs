@@ -15,7 +15,7 @@ use crate::table::{NONE, Progress, grow_in_steps, in_steps};
 use alloc::vec::Vec;
 use core::hint::select_unpredictable;
 use lockstep_prefetch::work;
-use lockstep_record::Side;
+use lockstep_record::{Quantity, Side};
 use sizes::Sizes;
 
 /// Maximum number of live orders. Slots are `u32`, and `u32::MAX` is reserved for "no slot".
@@ -31,9 +31,9 @@ pub(crate) struct Order {
     pub prev: u32,
     pub level: u32,
     /// Open quantity; never 0 in a live order.
-    pub open: u32,
+    pub open: Quantity,
     /// Executed quantity, cumulative over the replace chain.
-    pub executed: u32,
+    pub executed: Quantity,
     pub number: u32,
     pub owner: u32,
     /// `book << 2 | hidden << 1 | side`.
@@ -41,8 +41,16 @@ pub(crate) struct Order {
 }
 const _: () = assert!(size_of::<Order>() == 32);
 
-pub(crate) const FREE_ORDER: Order =
-    Order { next: NONE, prev: NONE, level: NONE, open: 0, executed: 0, number: 0, owner: 0, location: 0 };
+pub(crate) const FREE_ORDER: Order = Order {
+    next: NONE,
+    prev: NONE,
+    level: NONE,
+    open: Quantity::ZERO,
+    executed: Quantity::ZERO,
+    number: 0,
+    owner: 0,
+    location: 0,
+};
 
 impl Order {
     #[inline(always)]
@@ -78,8 +86,8 @@ impl Order {
 pub(crate) struct NewOrder {
     pub owner: u32,
     pub number: u32,
-    pub open: u32,
-    pub executed: u32,
+    pub open: Quantity,
+    pub executed: Quantity,
     /// Not displayed: trades after all displayed orders of its price.
     pub hidden: bool,
 }
@@ -192,7 +200,7 @@ impl OrderPool {
         if orders_max != from {
             // The new slots are free.
             let slots = self.orders[..from as usize].iter().zip(0..);
-            let slots = slots.map(|(order, slot)| (order.open != 0).then_some((order.owner, order.number, slot)));
+            let slots = slots.map(|(order, slot)| (!order.open.is_zero()).then_some((order.owner, order.number, slot)));
             self.index.grow(orders_max, seed, slots, progress);
         }
         self.levels.grow(levels_max, progress);
@@ -230,7 +238,7 @@ impl OrderPool {
     #[inline(always)]
     pub fn live_order(&self, slot: u32) -> LiveOrder {
         let order = self.order(slot);
-        LiveOrder { side: order.side(), tick: self.tick(order), quantity: order.open }
+        LiveOrder { side: order.side(), tick: self.tick(order), quantity: order.open.0 }
     }
 
     /// Slot of the live order of this key, or `NONE`.
@@ -270,7 +278,7 @@ impl OrderPool {
     /// The caller has checked that neither orders nor levels are full, and that the key is not live.
     #[inline(always)]
     pub fn rest(&mut self, book: &mut Book, side: Side, tick: u32, new: &NewOrder) -> u32 {
-        debug_assert!(new.open != 0 && self.free != NONE);
+        debug_assert!(!new.open.is_zero() && self.free != NONE);
         let (slot, lane) = (self.free, lane(side, new.hidden));
         let level = self.levels.occupy(&mut book.best[lane], &mut book.ladders[lane], Key::of(side, tick));
         let entry = self.levels.level_mut(level);
@@ -302,7 +310,7 @@ impl OrderPool {
     /// Stores a live order outside the book. Returns its slot. The caller has checked that the pool
     /// is not full and that the key is not live.
     pub fn hold(&mut self, book: &Book, side: Side, new: &NewOrder) -> u32 {
-        debug_assert!(new.open != 0);
+        debug_assert!(!new.open.is_zero());
         let slot = self.free;
         let order = &mut self.orders[slot as usize];
         self.free = order.next;
@@ -332,23 +340,23 @@ impl OrderPool {
     /// Removes a held order.
     pub fn remove_held(&mut self, slot: u32) -> Order {
         let order = self.orders[slot as usize];
-        debug_assert!(order.open != 0 && order.is_held());
+        debug_assert!(!order.open.is_zero() && order.is_held());
         self.index.remove(order.owner, order.number, slot);
         self.release(slot);
         order
     }
 
     /// Reduces the open quantity of a held order.
-    pub fn reduce_held(&mut self, slot: u32, open: u32) {
+    pub fn reduce_held(&mut self, slot: u32, open: Quantity) {
         let order = &mut self.orders[slot as usize];
-        debug_assert!(open != 0 && open < order.open && order.is_held());
+        debug_assert!(!open.is_zero() && open < order.open && order.is_held());
         order.open = open;
     }
 
     /// Records a partial fill of a held order, which leaves `open`.
-    pub fn fill_held(&mut self, slot: u32, open: u32, traded: u32) {
+    pub fn fill_held(&mut self, slot: u32, open: Quantity, traded: Quantity) {
         let order = &mut self.orders[slot as usize];
-        debug_assert!(open != 0 && open < order.open && order.is_held());
+        debug_assert!(!open.is_zero() && open < order.open && order.is_held());
         order.open = open;
         order.executed += traded;
     }
@@ -387,7 +395,7 @@ impl OrderPool {
 
     #[inline(always)]
     fn leave_level(&mut self, book: &mut Book, order: &Order) {
-        debug_assert!(order.open != 0 && order.book() == book.id);
+        debug_assert!(!order.open.is_zero() && order.book() == book.id);
         let (is_first, is_last) = (order.prev == NONE, order.next == NONE);
         let entry = self.levels.level_mut(order.level);
         entry.quantity -= u64::from(order.open);
@@ -405,7 +413,7 @@ impl OrderPool {
     #[inline(always)]
     pub(super) fn release(&mut self, slot: u32) {
         let order = &mut self.orders[slot as usize];
-        order.open = 0;
+        order.open = Quantity::ZERO;
         order.next = self.free;
         self.free = slot;
         self.live -= 1;
@@ -414,9 +422,9 @@ impl OrderPool {
     /// Reduces an order's open quantity and keeps its priority. `open` must be above 0 and below
     /// the current quantity.
     #[inline(always)]
-    pub fn reduce(&mut self, slot: u32, open: u32) {
+    pub fn reduce(&mut self, slot: u32, open: Quantity) {
         let order = &mut self.orders[slot as usize];
-        debug_assert!(open != 0 && open < order.open);
+        debug_assert!(!open.is_zero() && open < order.open);
         self.levels.level_mut(order.level).quantity -= u64::from(order.open - open);
         order.open = open;
         self.sizes.change(slot, order);

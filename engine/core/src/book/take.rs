@@ -8,7 +8,7 @@ use super::ladder::{Best, Key, TICK_MAX};
 use super::pool::{Book, OrderPool, side_of};
 use crate::table::NONE;
 use lockstep_prefetch::{prefetch, work};
-use lockstep_record::Side;
+use lockstep_record::{Quantity, Side};
 
 /// The worst price at which an aggressor trades.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -60,15 +60,15 @@ pub(crate) struct Fill {
     pub owner: u32,
     pub number: u32,
     /// Quantity that trades, or would have traded without self-trade prevention.
-    pub quantity: u32,
+    pub quantity: Quantity,
     /// Quantity removed from the resting order.
-    pub resting_loss: u32,
+    pub resting_loss: Quantity,
     /// Quantity removed from the aggressor.
-    pub aggressor_loss: u32,
+    pub aggressor_loss: Quantity,
     /// The resting order's price.
     pub tick: u32,
     /// Open quantity of the resting order after the match.
-    pub resting_open: u32,
+    pub resting_open: Quantity,
     pub hidden: bool,
 }
 
@@ -93,7 +93,7 @@ pub(crate) trait FillSink {
 
     /// Reports a fill. If the resting order has no open quantity left, returns its next display
     /// quantity; 0 removes the order.
-    fn filled(&mut self, fill: &Fill) -> u32;
+    fn filled(&mut self, fill: &Fill) -> Quantity;
 }
 
 impl Book {
@@ -109,10 +109,17 @@ impl OrderPool {
     /// Matches an order against the opposite side up to `limit`, by price, then displayed before
     /// hidden, then time. Returns the unfilled quantity.
     #[inline]
-    pub fn take<S: FillSink>(&mut self, book: &mut Book, side: Side, limit: Limit, mut open: u32, sink: &mut S) -> u32 {
+    pub fn take<S: FillSink>(
+        &mut self,
+        book: &mut Book,
+        side: Side,
+        limit: Limit,
+        mut open: Quantity,
+        sink: &mut S,
+    ) -> Quantity {
         let against = side.opposite();
         let limit = limit.key(against);
-        while open != 0 && sink.executions_left() != 0 {
+        while !open.is_zero() && sink.executions_left() != 0 {
             let lane = book.next_lane(against);
             // The best key of an empty ladder is worse than every limit.
             if book.best[lane].key > limit {
@@ -123,12 +130,18 @@ impl OrderPool {
         open
     }
 
-    pub(super) fn take_level<S: FillSink>(&mut self, book: &mut Book, lane: usize, mut open: u32, sink: &mut S) -> u32 {
+    pub(super) fn take_level<S: FillSink>(
+        &mut self,
+        book: &mut Book,
+        lane: usize,
+        mut open: Quantity,
+        sink: &mut S,
+    ) -> Quantity {
         let Best { key, level } = book.best[lane];
         let tick = key.tick(side_of(lane));
         let mut lost = 0;
         let mut slot = self.levels.level(level).head;
-        while slot != NONE && open != 0 && sink.executions_left() != 0 {
+        while slot != NONE && !open.is_zero() && sink.executions_left() != 0 {
             let next = self.orders[slot as usize].next;
             prefetch(&self.orders, next as usize);
             sink.prefetch_next(next);
@@ -136,11 +149,14 @@ impl OrderPool {
             open -= fill.aggressor_loss;
             lost += u64::from(fill.resting_loss);
             let refresh_quantity = sink.filled(&fill);
-            if fill.resting_open != 0 {
+            if !fill.resting_open.is_zero() {
                 break;
             }
-            slot =
-                if refresh_quantity == 0 { self.leave(&fill) } else { self.move_back(level, slot, refresh_quantity) };
+            slot = if refresh_quantity.is_zero() {
+                self.leave(&fill)
+            } else {
+                self.move_back(level, slot, refresh_quantity)
+            };
         }
         let entry = self.levels.level_mut(level);
         entry.head = slot;
@@ -156,12 +172,12 @@ impl OrderPool {
 
     /// Matches an aggressor against a held order at `tick`. A held order never refreshes. Returns
     /// the aggressor's remaining quantity.
-    pub fn take_held<S: FillSink>(&mut self, slot: u32, tick: u32, open: u32, sink: &mut S) -> u32 {
+    pub fn take_held<S: FillSink>(&mut self, slot: u32, tick: u32, open: Quantity, sink: &mut S) -> Quantity {
         let lane = self.orders[slot as usize].lane();
         let fill = self.match_order(slot, lane, tick, (open, open), sink);
         let refresh_quantity = sink.filled(&fill);
-        debug_assert!(refresh_quantity == 0);
-        if fill.resting_open == 0 {
+        debug_assert!(refresh_quantity.is_zero());
+        if fill.resting_open.is_zero() {
             self.leave(&fill);
         }
         open - fill.aggressor_loss
@@ -174,7 +190,7 @@ impl OrderPool {
         slot: u32,
         lane: usize,
         tick: u32,
-        (open, wanted): (u32, u32),
+        (open, wanted): (Quantity, Quantity),
         sink: &mut S,
     ) -> Fill {
         work::step();
@@ -183,8 +199,8 @@ impl OrderPool {
         let quantity = wanted.min(order.open);
         let (resting_loss, aggressor_loss) = match action {
             MatchAction::Trade | MatchAction::Decrement => (quantity, quantity),
-            MatchAction::CancelAggressor => (0, open),
-            MatchAction::CancelResting => (order.open, 0),
+            MatchAction::CancelAggressor => (Quantity::ZERO, open),
+            MatchAction::CancelResting => (order.open, Quantity::ZERO),
             MatchAction::CancelBoth => (order.open, open),
         };
         order.open -= resting_loss;
@@ -217,7 +233,7 @@ impl OrderPool {
     /// Moves the first order of a level to the back with a new open quantity. Returns the new first
     /// order.
     #[cold]
-    fn move_back(&mut self, level: u32, slot: u32, open: u32) -> u32 {
+    fn move_back(&mut self, level: u32, slot: u32, open: Quantity) -> u32 {
         let entry = self.levels.level_mut(level);
         entry.quantity += u64::from(open);
         let last = entry.tail;

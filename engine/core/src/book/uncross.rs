@@ -8,7 +8,7 @@ use super::ladder::{Key, market_tick};
 use super::pool::{Book, LANES, Order, OrderPool, side_of};
 use crate::table::NONE;
 use core::cmp::Ordering;
-use lockstep_record::Side;
+use lockstep_record::{Quantity, Side};
 
 /// The participating books: the instrument's continuous book, then the books of auction-only
 /// orders.
@@ -233,7 +233,13 @@ impl OrderPool {
 
     /// Visits the orders in the displayed ladder of the continuous book that execute if `quantity` of a side does, in
     /// the order of [`Self::first_in_auction`], each with its total fill.
-    pub fn displayed_fills(&self, books: Books<'_>, side: Side, mut quantity: u64, mut visit: impl FnMut(u32, u32)) {
+    pub fn displayed_fills(
+        &self,
+        books: Books<'_>,
+        side: Side,
+        mut quantity: u64,
+        mut visit: impl FnMut(u32, Quantity),
+    ) {
         let mut walk = Walk::new(self, books, side);
         while quantity != 0 && walk.at[0] != NONE {
             let level = walk.at[0];
@@ -245,7 +251,7 @@ impl OrderPool {
                     break;
                 }
                 let fill = left.min(self.order(slot).open.into());
-                visit(slot, fill as u32);
+                visit(slot, Quantity(fill as u32));
                 left -= fill;
             }
             quantity = quantity.saturating_sub(at_price);
@@ -253,9 +259,9 @@ impl OrderPool {
     }
 
     /// Records a partial fill of a live order, which keeps its priority. Some quantity must remain.
-    pub fn fill(&mut self, slot: u32, quantity: u32) {
+    pub fn fill(&mut self, slot: u32, quantity: Quantity) {
         let order = &mut self.orders[slot as usize];
-        debug_assert!(quantity != 0 && quantity < order.open);
+        debug_assert!(!quantity.is_zero() && quantity < order.open);
         order.open -= quantity;
         order.executed += quantity;
         self.levels.level_mut(order.level).quantity -= u64::from(quantity);
@@ -263,9 +269,9 @@ impl OrderPool {
     }
 
     /// Increases the open quantity of a live order, which keeps its priority.
-    pub fn raise(&mut self, slot: u32, quantity: u32) {
+    pub fn raise(&mut self, slot: u32, quantity: Quantity) {
         let order = &mut self.orders[slot as usize];
-        debug_assert!(order.open != 0);
+        debug_assert!(!order.open.is_zero());
         order.open += quantity;
         self.levels.level_mut(order.level).quantity += u64::from(quantity);
         self.sizes.change(slot, order);

@@ -376,7 +376,7 @@ impl StateMachine {
         if self.sessions.find(owner_session(owner)).is_none() || !self.firms.is_defined(detail.firm()) {
             return Err(reader.invalid("an order's session or firm is not defined"));
         }
-        if order.open == 0 || self.pool.find(owner, number) != NONE {
+        if order.open.is_zero() || self.pool.find(owner, number) != NONE {
             return Err(reader.invalid("an order has no open quantity or a duplicate key"));
         }
         let book = self.instruments.book_mut(id, book_kind);

@@ -41,8 +41,8 @@ pub(super) fn walk_order(walk: &mut impl Walk, order: &mut Order, detail: &mut D
     } = detail;
     walk.u32(owner);
     walk.u32(number);
-    walk.u32(open);
-    walk.u32(executed);
+    walk.u32(&mut open.0);
+    walk.u32(&mut executed.0);
     walk.u64(reference);
     walk.bytes(client_order_id);
     walk.u16(firm);
@@ -82,8 +82,8 @@ pub(super) fn walk_extension(walk: &mut impl Walk, extension: &mut Extension) {
     walk.u32(max_floor);
     walk.u32(random);
     walk.u32(refreshed);
-    walk.u32(reserve);
-    walk.u32(exposed);
+    walk.u32(&mut reserve.0);
+    walk.u32(&mut exposed.0);
     walk.u64(display_reference);
     walk.u32(valuation);
 }

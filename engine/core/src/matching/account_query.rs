@@ -176,7 +176,7 @@ impl StateMachine {
             self.instruments.get(order.instrument()).symbol,
             echo_of(&options, &mut echo),
         );
-        let open = OpenOrder { instrument: self.instruments.id(order.instrument()), terms, executed: order.executed };
+        let open = OpenOrder { instrument: self.instruments.id(order.instrument()), terms, executed: order.executed.0 };
         let session = owner_session(order.owner);
         out.deliver(&mut self.sessions, session, Event::OpenOrder(&open));
     }

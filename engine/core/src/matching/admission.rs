@@ -19,7 +19,7 @@ use crate::state::registry::DISPLAYS_MAX;
 use crate::state::trading_state::TradingState;
 use core::hint::select_unpredictable;
 use lockstep_record::event::RejectReason;
-use lockstep_record::{Locate, PartTag, Price, Side, Timestamp};
+use lockstep_record::{Locate, PartTag, Price, Quantity, Side, Timestamp};
 
 /// Seconds in a day. ExpireTime must be lower.
 const SECONDS_PER_DAY: u32 = 86_400;
@@ -29,7 +29,7 @@ const SECONDS_PER_DAY: u32 = 86_400;
 pub(crate) struct OrderRequest {
     pub price: i64,
     /// Total quantity of the replace chain.
-    pub quantity: u32,
+    pub quantity: Quantity,
     pub side: u8,
     pub time_in_force: u8,
     pub display: u8,
@@ -103,7 +103,7 @@ impl StateMachine {
             self.check_amount(id, request.price, buys && !request.replaces, options)?;
         }
         let lot = instrument.lot_size;
-        let in_range = (1..=self.features.fast_quantity_max).contains(&request.quantity)
+        let in_range = (1..=self.features.fast_quantity_max).contains(&request.quantity.0)
             || self.takes_quantity(id, request.quantity);
         if !in_range || (lot != 1 && !request.quantity.is_multiple_of(lot)) {
             return Err(RejectReason::InvalidQuantity);
@@ -223,7 +223,7 @@ impl StateMachine {
         }
         let min = options.min_quantity;
         let immediate = request.time_in_force == tif::IOC;
-        if min != 0 && (!immediate || min > request.quantity || !min.is_multiple_of(lot)) {
+        if min != 0 && (!immediate || min > request.quantity.0 || !min.is_multiple_of(lot)) {
             return Err(RejectReason::InvalidMinQuantity);
         }
         Ok(())
@@ -231,8 +231,8 @@ impl StateMachine {
 
     /// Returns whether an instrument's own limit allows a quantity that failed the fast-path check.
     #[cold]
-    fn takes_quantity(&self, id: Locate, quantity: u32) -> bool {
-        quantity != 0 && quantity <= self.quantity_max_at(id)
+    fn takes_quantity(&self, id: Locate, quantity: Quantity) -> bool {
+        !quantity.is_zero() && quantity <= Quantity(self.quantity_max_at(id))
     }
 
     /// Returns whether a price is on the instrument's grid and at most its `price_max`. Ignores tick bands.

@@ -10,13 +10,13 @@ use crate::state::ouch::flag;
 use crate::state::risk::notional;
 use crate::state::session::owner_session;
 use crate::table::NONE;
-use lockstep_record::{Locate, Price};
+use lockstep_record::{Locate, Price, Quantity};
 
 impl StateMachine {
     /// Returns whether a live order must not be reduced to the total quantity `total`.
     #[cold]
     #[inline(never)]
-    pub(crate) fn is_reduction_refused(&mut self, slot: u32, total: u32) -> bool {
+    pub(crate) fn is_reduction_refused(&mut self, slot: u32, total: Quantity) -> bool {
         let id = self.pool.order(slot).instrument();
         if self.is_below_notional_min(id, self.notional_price(slot), total) {
             return true;
@@ -35,7 +35,7 @@ impl StateMachine {
     /// Applies the order rule to a live order that gets another sell type and the open quantity `open`, as to a
     /// replacement. The caller must make that change if it returns true.
     #[cold]
-    pub(crate) fn admit_sell_type<S>(&mut self, slot: u32, side: u8, open: u32, out: &mut Outbox<'_, S>) -> bool {
+    pub(crate) fn admit_sell_type<S>(&mut self, slot: u32, side: u8, open: Quantity, out: &mut Outbox<'_, S>) -> bool {
         let order = *self.pool.order(slot);
         let whose = (self.details[slot as usize].firm(), order.instrument());
         let request = OrderRequest { side, quantity: order.executed + open, ..self.as_replacement(slot) };
@@ -51,7 +51,7 @@ impl StateMachine {
 
     /// Returns whether an order is below its instrument's minimum notional. One without a price, which is 0, is not.
     #[inline(always)]
-    pub(crate) fn is_below_notional_min(&self, id: Locate, price: u64, total: u32) -> bool {
+    pub(crate) fn is_below_notional_min(&self, id: Locate, price: u64, total: Quantity) -> bool {
         price != 0 && notional(price, total) < self.directory.get(id).limits.order_notional_min.into()
     }
 

@@ -19,7 +19,7 @@ use crate::state::session::{owner_ref, owner_session};
 use crate::state::trading_state::TradingState;
 use crate::table::NONE;
 use lockstep_record::event::{BookEvent, Control, Event, EventSink, Executed, Restated, Settlement};
-use lockstep_record::{Locate, MatchNumber, Price, Side};
+use lockstep_record::{Locate, MatchNumber, Price, Quantity, Side};
 
 static NO_BOOK: Book = Book::new(0);
 
@@ -117,13 +117,13 @@ impl StateMachine {
         price: Price,
         left: u64,
         out: &mut Outbox<'_, S>,
-    ) -> u32 {
+    ) -> Quantity {
         let books = self.auction_books(id, state);
         let slots = [Side::Buy, Side::Sell].map(|side| self.pool.first_in_auction(books, side));
         debug_assert!(!slots.contains(&NONE));
         let open = slots.map(|slot| self.pool.order(slot).open);
         let smaller = open[0].min(open[1]);
-        let quantity = u32::try_from(left).map_or(smaller, |left| left.min(smaller));
+        let quantity = u32::try_from(left).map_or(smaller, |left| Quantity(left).min(smaller));
         self.last.match_number += 1;
         let settlement = self.record_crossing(id, slots, quantity, price, out);
         if let Some(settlement) = settlement {
@@ -135,7 +135,7 @@ impl StateMachine {
             let order = *self.pool.order(slot);
             let executed = Executed {
                 user_ref: owner_ref(order.owner, order.number),
-                quantity,
+                quantity: quantity.0,
                 price,
                 liquidity: state.cross_type(),
                 match_number: MatchNumber(self.last.match_number),
@@ -169,7 +169,7 @@ impl StateMachine {
         &mut self,
         id: Locate,
         slots: [u32; 2],
-        quantity: u32,
+        quantity: Quantity,
         price: Price,
         out: &Outbox<'_, S>,
     ) -> Option<Settlement> {
@@ -194,7 +194,7 @@ impl StateMachine {
             Trade {
                 match_number: self.last.match_number,
                 instrument: id,
-                quantity,
+                quantity: quantity.0,
                 price: OptionalPrice::some(price.0),
                 side: Side::Buy,
                 counted: false,
@@ -219,7 +219,7 @@ impl StateMachine {
         let mut index = self.extensions.first_reserve(id);
         while index != NONE {
             let extension = *self.extensions.get(index);
-            if extension.reserve != 0 {
+            if !extension.reserve.is_zero() {
                 let reserve = self.extensions.expose(index);
                 self.pool.raise(extension.slot, reserve);
             }
@@ -238,15 +238,15 @@ impl StateMachine {
             let extension = *self.extensions.get(index);
             let (slot, order) = (extension.slot, *self.pool.order(extension.slot));
             let left = order.open - self.extensions.hold_back(index);
-            if left == 0 {
+            if left.is_zero() {
                 self.refresh_after_auction(id, index, out);
             } else if left != order.open {
                 self.pool.reduce(slot, left);
             }
             if self.day.open && !self.is_expired(slot) {
-                let drawn = (left == 0).then(|| self.display_reference(slot));
+                let drawn = left.is_zero().then(|| self.display_reference(slot));
                 let user_ref = owner_ref(order.owner, order.number);
-                let restated = Restated::display(user_ref, self.pool.order(slot).open, drawn);
+                let restated = Restated::display(user_ref, self.pool.order(slot).open.0, drawn);
                 let session = owner_session(order.owner);
                 out.deliver(&mut self.sessions, session, Event::Restated(&restated));
             }

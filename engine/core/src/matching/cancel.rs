@@ -10,7 +10,7 @@ use crate::state::session::{owner, owner_ref, owner_session};
 use crate::table::NONE;
 use lockstep_record::command::ArchivedCancelOrder;
 use lockstep_record::event::{BookEvent, CancelReason, Canceled, Event, EventSink};
-use lockstep_record::{Locate, SessionId};
+use lockstep_record::{Locate, Quantity, SessionId};
 
 impl StateMachine {
     #[inline(always)]
@@ -27,12 +27,12 @@ impl StateMachine {
             self.counters.silent += 1;
             return;
         }
-        match self.new_open(slot, body.quantity.to_native()) {
-            Some(0) => self.cancel_found(slot, Some(bucket), CancelReason::User, out),
+        match self.new_open(slot, Quantity(body.quantity.to_native())) {
+            Some(Quantity::ZERO) => self.cancel_found(slot, Some(bucket), CancelReason::User, out),
             Some(open) => {
                 let canceled = Canceled {
                     user_ref: owner_ref(owner, self.pool.order(slot).number),
-                    quantity: self.open_of(slot) - open,
+                    quantity: (self.open_of(slot) - open).0,
                     reason: CancelReason::User,
                 };
                 self.lower(slot, open, out);
@@ -45,7 +45,7 @@ impl StateMachine {
     /// Reduces a live order to `open`. The reserve is reduced first, and the order keeps its
     /// priority.
     #[inline(always)]
-    pub(crate) fn lower<S: EventSink>(&mut self, slot: u32, open: u32, out: &mut Outbox<'_, S>) {
+    pub(crate) fn lower<S: EventSink>(&mut self, slot: u32, open: Quantity, out: &mut Outbox<'_, S>) {
         self.publish_reduced(slot, open, out);
         self.risk.resize(self.tracked(slot), self.open_of(slot) - open);
         if self.extensions.first.is_kept {
@@ -72,10 +72,10 @@ impl StateMachine {
     /// reduction or not a multiple of the lot size. An expired order has none left, and neither has one that may not
     /// be so small.
     #[inline(always)]
-    pub(crate) fn new_open(&mut self, slot: u32, total: u32) -> Option<u32> {
+    pub(crate) fn new_open(&mut self, slot: u32, total: Quantity) -> Option<Quantity> {
         let order = self.pool.order(slot);
         if total <= order.executed || self.is_expired(slot) {
-            return Some(0);
+            return Some(Quantity::ZERO);
         }
         let open = total - order.executed;
         let lot = self.instruments.get(order.instrument()).lot_size;
@@ -84,7 +84,7 @@ impl StateMachine {
         }
         let too_far = (self.features.reduced_percent_min != 0 && self.is_reduced_too_far(slot, total))
             || (self.features.corrections_0_3 && self.is_reduction_refused(slot, total));
-        Some(if too_far { 0 } else { open })
+        Some(if too_far { Quantity::ZERO } else { open })
     }
 
     /// Cancels the open quantity of a live order and reports it.
@@ -111,7 +111,7 @@ impl StateMachine {
         let counted = self.count_out(slot);
         let order = self.take_out(slot, bucket);
         let user_ref = owner_ref(order.owner, order.number);
-        let canceled = Canceled { user_ref, quantity, reason };
+        let canceled = Canceled { user_ref, quantity: quantity.0, reason };
         out.deliver(&mut self.sessions, owner_session(order.owner), Event::Canceled(&canceled));
         self.risk.release(counted, quantity);
     }

@@ -153,7 +153,7 @@ impl StateMachine {
         let aggressor = self.aggressor_from_peg(priced, id);
         // An order that reaches the work limit here stays: it was resting, and continues with the backlog.
         let Outcome { left, traded, .. } = self.execute(&aggressor, None, &detail, out);
-        if left == 0 {
+        if left.is_zero() {
             self.remove_live(priced.slot);
             return;
         }
@@ -163,8 +163,8 @@ impl StateMachine {
         }
         self.risk.resize(self.tracked(priced.slot), order.open - left);
         let lost = order.open - left - traded;
-        if lost != 0 && self.extensions.first.is_kept {
-            self.extensions.first.lose(priced.slot, lost);
+        if !lost.is_zero() && self.extensions.first.is_kept {
+            self.extensions.first.lose(priced.slot, lost.0);
         }
         self.pool.fill_held(priced.slot, left, traded);
     }

@@ -92,8 +92,8 @@ impl StateMachine {
         let Some(collar) = collar else {
             return (outcome, Remainder::Normal);
         };
-        let minimum_missed = order.min_quantity != 0 && outcome.traded == 0;
-        let stopped = outcome.left != 0 && !minimum_missed && !outcome.limited && self.would_take(order);
+        let minimum_missed = !order.min_quantity.is_zero() && outcome.traded.is_zero();
+        let stopped = !outcome.left.is_zero() && !minimum_missed && !outcome.limited && self.would_take(order);
         let left = match (stopped, volatility) {
             (false, _) => Remainder::Normal,
             (true, false) => Remainder::Canceled(CancelReason::MarketCollar),

@@ -13,7 +13,7 @@ use crate::table::NONE;
 use lockstep_record::command::{ArchivedDayClose, ArchivedDayOpen, ArchivedDayRoll, ArchivedSetDayTimes};
 use lockstep_record::event::{Control, Event, EventSink, Refusal, Restated, SystemEventCode};
 use lockstep_record::{
-    Locate, OrderReference, PartTag, Price, Record, ResumeRefusal, SessionId, SessionName, Timestamp,
+    Locate, OrderReference, PartTag, Price, Quantity, Record, ResumeRefusal, SessionId, SessionName, Timestamp,
 };
 
 impl StateMachine {
@@ -230,7 +230,7 @@ impl StateMachine {
                 let (reference, drawn) = (OrderReference(detail.reference), self.display_reference(slot));
                 let user_ref = owner_ref(order.owner, order.number);
                 let shown = if order.is_hidden() || order.is_held() {
-                    0
+                    Quantity::ZERO
                 } else {
                     order.open - self.extensions.of(detail.extension).exposed
                 };
@@ -238,15 +238,15 @@ impl StateMachine {
                 let restated = Restated {
                     user_ref,
                     reason: restated::REFRESH,
-                    display_quantity: Some(shown),
+                    display_quantity: Some(shown.0),
                     display_price: Some(Price(price)),
                     secondary_reference: Some(reference),
-                    open_quantity: (self.day.timeline != 0 && open != shown).then_some(open),
+                    open_quantity: (self.day.timeline != 0 && open != shown).then_some(open.0),
                 };
                 out.deliver(&mut self.sessions, id, Event::Restated(&restated));
                 if drawn != reference {
                     // Its owner may have lost the last refresh.
-                    let refreshed = Restated::display(user_ref, shown, Some(drawn));
+                    let refreshed = Restated::display(user_ref, shown.0, Some(drawn));
                     out.deliver(&mut self.sessions, id, Event::Restated(&refreshed));
                 }
                 slot = next;

@@ -17,7 +17,7 @@ use crate::state::trading_state::TradingState;
 use lockstep_prefetch::prefetch;
 use lockstep_record::command::ArchivedEnterOrder;
 use lockstep_record::event::{Accepted, Event, EventSink, OrderState, OrderTerms, RejectReason};
-use lockstep_record::{FirmId, Locate, OrderReference, PartTag, Parts, Price, SessionId, Side};
+use lockstep_record::{FirmId, Locate, OrderReference, PartTag, Parts, Price, Quantity, SessionId, Side};
 
 impl StateMachine {
     /// An order by amount first gets its quantity, so that every check sees the order that would execute.
@@ -31,7 +31,7 @@ impl StateMachine {
     ) {
         let sized;
         let body = if options.has(PartTag::CASH_ORDER_QUANTITY) {
-            sized = ArchivedEnterOrder { quantity: self.quantity_for_amount(body, options).into(), ..*body };
+            sized = ArchivedEnterOrder { quantity: self.quantity_for_amount(body, options).0.into(), ..*body };
             &sized
         } else {
             body
@@ -214,8 +214,8 @@ impl StateMachine {
             number,
             admitted: *admitted,
             open: request.quantity,
-            executed: 0,
-            min_quantity: options.min_quantity,
+            executed: Quantity::ZERO,
+            min_quantity: Quantity(options.min_quantity),
             self_trade: self.self_trade_of(owner, options.self_trade_prevention),
         };
         if admitted.limit == Limit::Market && admitted.side == Side::Buy && self.risk.ledger.is_funded(instrument) {
@@ -248,7 +248,7 @@ impl StateMachine {
 fn request_of(body: &ArchivedEnterOrder) -> OrderRequest {
     OrderRequest {
         price: body.price.to_native(),
-        quantity: body.quantity.to_native(),
+        quantity: Quantity(body.quantity.to_native()),
         side: body.side,
         time_in_force: body.time_in_force,
         display: body.display,
@@ -290,7 +290,7 @@ impl Detail {
         &self,
         owner: u32,
         number: u32,
-        quantity: u32,
+        quantity: Quantity,
         price: i64,
         symbol: [u8; 8],
         options: Parts<'a>,
@@ -298,7 +298,7 @@ impl Detail {
         OrderTerms {
             user_ref: owner_ref(owner, number),
             side: self.side,
-            quantity,
+            quantity: quantity.0,
             symbol,
             price: Price(price),
             time_in_force: self.time_in_force,

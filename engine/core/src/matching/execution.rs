@@ -31,7 +31,7 @@ use lockstep_record::event::{
     BookEvent, CancelReason, Canceled, Control, DisplayedOrder, Event, EventSink, Executed, Restated,
     SelfMatchCanceled, Settlement,
 };
-use lockstep_record::{Locate, MatchNumber, OrderReference, Price, Side};
+use lockstep_record::{Locate, MatchNumber, OrderReference, Price, Quantity, Side};
 
 impl StateMachine {
     #[inline(always)]
@@ -66,11 +66,11 @@ pub(crate) struct Aggressor {
     pub number: u32,
     pub admitted: Admitted,
     /// Open quantity.
-    pub open: u32,
+    pub open: Quantity,
     /// Quantity that its replace chain has already executed.
-    pub executed: u32,
+    pub executed: Quantity,
     /// Unless at least this quantity can trade immediately, nothing trades.
-    pub min_quantity: u32,
+    pub min_quantity: Quantity,
     /// `N` cancels the newest order (this one), `O` the oldest (the resting one), `B` both, `D` reduces both. 0: the
     /// order may trade with its own party.
     pub self_trade: u8,
@@ -79,8 +79,8 @@ pub(crate) struct Aggressor {
 /// The result of matching an aggressor.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Outcome {
-    pub left: u32,
-    pub traded: u32,
+    pub left: Quantity,
+    pub traded: Quantity,
     /// True if the work limit stopped the order. The remainder must not rest, because it would
     /// cross the book.
     pub limited: bool,
@@ -90,7 +90,7 @@ impl Outcome {
     /// The outcome of an order that matched nothing.
     #[inline(always)]
     pub fn untraded(order: &Aggressor) -> Self {
-        Self { left: order.open, traded: 0, limited: false }
+        Self { left: order.open, traded: Quantity::ZERO, limited: false }
     }
 }
 
@@ -126,10 +126,10 @@ struct Executions<'a, 'b, S> {
     owner: u32,
     number: u32,
     self_trade: u8,
-    traded: u32,
+    traded: Quantity,
     executions_left: u32,
     /// The part of the aggressor's open quantity that its budget does not pay for at the current price.
-    withheld: u32,
+    withheld: Quantity,
     /// Ticks of the first and the last trade.
     first_tick: u32,
     last_tick: u32,
@@ -164,7 +164,7 @@ impl<S: EventSink> FillSink for Executions<'_, '_, S> {
     }
 
     #[inline(always)]
-    fn filled(&mut self, fill: &Fill) -> u32 {
+    fn filled(&mut self, fill: &Fill) -> Quantity {
         self.executions_left -= 1;
         if fill.action == MatchAction::Trade {
             self.trade(fill);
@@ -179,15 +179,15 @@ impl<S: EventSink> FillSink for Executions<'_, '_, S> {
             || self.resting(fill),
         );
         self.risk.resize(counted, fill.resting_loss);
-        if fill.resting_open != 0 {
-            return 0;
+        if !fill.resting_open.is_zero() {
+            return Quantity::ZERO;
         }
         let extension = self.details[fill.slot as usize].extension;
         // Self-trade prevention cancels the reserve together with the order.
         let reserve = self.extensions.of(extension).reserve;
         if extension != NONE {
             let refreshed = self.refresh_or_end(fill, extension);
-            if refreshed != 0 {
+            if !refreshed.is_zero() {
                 return refreshed;
             }
         }
@@ -195,14 +195,14 @@ impl<S: EventSink> FillSink for Executions<'_, '_, S> {
         self.extensions.deadlines.leave(fill.slot, self.details);
         let session = owner_session(fill.owner);
         self.sessions.unlink(self.details, session, self.instrument, fill.slot);
-        0
+        Quantity::ZERO
     }
 }
 
 impl<S: EventSink> Executions<'_, '_, S> {
     /// Matches a quantity up to a limit, and returns what is left of it.
     #[inline(always)]
-    fn take(&mut self, against: &mut Against<'_>, limit: Limit, mut open: u32) -> u32 {
+    fn take(&mut self, against: &mut Against<'_>, limit: Limit, mut open: Quantity) -> Quantity {
         let Against { pool, book, policy, peg_inputs } = against;
         let side = self.side;
         loop {
@@ -218,7 +218,7 @@ impl<S: EventSink> Executions<'_, '_, S> {
                 pool.take_allocated(book, side, until, open, policy, self)
             };
             match peg {
-                Some(priced) if open != 0 && self.executions_left != 0 => {
+                Some(priced) if !open.is_zero() && self.executions_left != 0 => {
                     if self.risk.is_tracking() && self.cancel_over_notional(pool, &priced) {
                         continue;
                     }
@@ -233,7 +233,13 @@ impl<S: EventSink> Executions<'_, '_, S> {
     /// calculated in advance: self-trade prevention removes offers, and icebergs add them.
     #[cold]
     #[inline(never)]
-    fn take_within(&mut self, budget: &mut Budget, mut against: Against<'_>, limit: Limit, mut open: u32) -> u32 {
+    fn take_within(
+        &mut self,
+        budget: &mut Budget,
+        mut against: Against<'_>,
+        limit: Limit,
+        mut open: Quantity,
+    ) -> Quantity {
         while self.executions_left != 0 {
             let peg = against.peg_inputs.as_ref().and_then(|inputs| self.pegs.first(self.instrument.0, inputs));
             let offers = against.book.best_of_all(Side::Sell).into_iter().chain(peg.map(|priced| priced.tick));
@@ -242,7 +248,7 @@ impl<S: EventSink> Executions<'_, '_, S> {
             };
             let price = self.grid.magnitude(tick);
             let slice = open.min(budget.quantity_at(price));
-            if slice == 0 {
+            if slice.is_zero() {
                 break;
             }
             let traded_before = self.traded;
@@ -265,12 +271,12 @@ impl<S: EventSink> Executions<'_, '_, S> {
         let (quantity, match_number) = (fill.resting_loss, MatchNumber(self.last.match_number));
         let event = match fill.action {
             MatchAction::Trade if fill.hidden => {
-                BookEvent::HiddenTrade { quantity, price: self.price(fill), match_number }
+                BookEvent::HiddenTrade { quantity: quantity.0, price: self.price(fill), match_number }
             }
-            MatchAction::Trade => BookEvent::Executed { reference, quantity, match_number },
-            _ if fill.hidden || quantity == 0 => return,
-            _ if fill.resting_open == 0 => BookEvent::Deleted(reference),
-            _ => BookEvent::Reduced { reference, quantity },
+            MatchAction::Trade => BookEvent::Executed { reference, quantity: quantity.0, match_number },
+            _ if fill.hidden || quantity.is_zero() => return,
+            _ if fill.resting_open.is_zero() => BookEvent::Deleted(reference),
+            _ => BookEvent::Reduced { reference, quantity: quantity.0 },
         };
         self.out.sink.book(self.instrument, &event);
     }
@@ -321,7 +327,7 @@ impl<S: EventSink> Executions<'_, '_, S> {
         self.risk.release(self.risk.tracked(|| counted), order.open);
         let canceled = Canceled {
             user_ref: owner_ref(order.owner, order.number),
-            quantity: order.open,
+            quantity: order.open.0,
             reason: CancelReason::NotionalLimit,
         };
         self.out.deliver(self.sessions, counted.session, Event::Canceled(&canceled));
@@ -353,7 +359,7 @@ impl<S: EventSink> Executions<'_, '_, S> {
                 Trade {
                     match_number: self.last.match_number,
                     instrument: self.instrument,
-                    quantity: fill.quantity,
+                    quantity: fill.quantity.0,
                     price: OptionalPrice::some(self.grid.price(fill.tick)),
                     side: self.side,
                     counted: false,
@@ -368,14 +374,14 @@ impl<S: EventSink> Executions<'_, '_, S> {
     fn trade(&mut self, fill: &Fill) {
         self.last.match_number += 1;
         let settlement = self.account(fill);
-        if self.traded == 0 {
+        if self.traded.is_zero() {
             self.first_tick = fill.tick;
         }
         self.last_tick = fill.tick;
         self.traded += fill.quantity;
         let mut executed = Executed {
             user_ref: owner_ref(fill.owner, fill.number),
-            quantity: fill.quantity,
+            quantity: fill.quantity.0,
             price: self.price(fill),
             liquidity: if fill.hidden { ADDED_HIDDEN } else { ADDED },
             match_number: MatchNumber(self.last.match_number),
@@ -420,10 +426,10 @@ impl<S: EventSink> Executions<'_, '_, S> {
 
     /// Refreshes a reserve order, restates it and returns its new display quantity. If nothing is
     /// left, frees the extension and returns 0.
-    fn refresh_or_end(&mut self, fill: &Fill, extension: u32) -> u32 {
+    fn refresh_or_end(&mut self, fill: &Fill, extension: u32) -> Quantity {
         let whole = matches!(fill.action, MatchAction::CancelResting | MatchAction::CancelBoth);
         let shown = if whole {
-            0
+            Quantity::ZERO
         } else {
             let draw = Draw {
                 seed: self.random_seed,
@@ -432,23 +438,23 @@ impl<S: EventSink> Executions<'_, '_, S> {
             };
             self.extensions.refresh(extension, &draw, &mut self.last.reference)
         };
-        if shown == 0 {
+        if shown.is_zero() {
             if self.pegs.holds(extension) {
                 self.pegs.remove(extension);
             }
             self.extensions.remove(extension, self.instrument);
             self.details[fill.slot as usize].extension = NONE;
-            return 0;
+            return Quantity::ZERO;
         }
         let refreshed = DisplayedOrder {
             reference: OrderReference(self.last.reference),
             side: self.side.opposite(),
             price: self.price(fill),
-            quantity: shown,
+            quantity: shown.0,
         };
         self.out.book(self.instrument, || BookEvent::Added(refreshed));
         let user_ref = owner_ref(fill.owner, fill.number);
-        let restated = Restated::display(user_ref, shown, Some(refreshed.reference));
+        let restated = Restated::display(user_ref, shown.0, Some(refreshed.reference));
         let session = owner_session(fill.owner);
         self.out.deliver(self.sessions, session, Event::Restated(&restated));
         shown
@@ -458,22 +464,22 @@ impl<S: EventSink> Executions<'_, '_, S> {
     fn prevent(&mut self, fill: &Fill) {
         let whole = matches!(fill.action, MatchAction::CancelResting | MatchAction::CancelBoth);
         let reserve = self.extensions.of(self.details[fill.slot as usize].extension).reserve;
-        let resting_loss = fill.resting_loss + if whole { reserve } else { 0 };
-        if resting_loss != 0 && self.extensions.first.is_kept {
-            self.extensions.first.lose(fill.slot, resting_loss);
+        let resting_loss = fill.resting_loss + if whole { reserve } else { Quantity::ZERO };
+        if !resting_loss.is_zero() && self.extensions.first.is_kept {
+            self.extensions.first.lose(fill.slot, resting_loss.0);
         }
         let resting = (fill.owner, fill.number, resting_loss, ADDED);
         let ends = matches!(fill.action, MatchAction::CancelAggressor | MatchAction::CancelBoth);
-        let withheld = if ends { core::mem::take(&mut self.withheld) } else { 0 };
+        let withheld = if ends { core::mem::take(&mut self.withheld) } else { Quantity::ZERO };
         let aggressor = (self.owner, self.number, fill.aggressor_loss + withheld, REMOVED);
         for (owner, number, decrement, liquidity) in [resting, aggressor] {
-            if decrement == 0 {
+            if decrement.is_zero() {
                 continue;
             }
             let canceled = SelfMatchCanceled {
                 user_ref: owner_ref(owner, number),
-                decrement,
-                quantity_prevented: fill.quantity,
+                decrement: decrement.0,
+                quantity_prevented: fill.quantity.0,
                 price: self.price(fill),
                 liquidity,
                 strategy: self.self_trade,
@@ -500,7 +506,7 @@ impl StateMachine {
         {
             return self.execute_capped(order, cap, budget, detail, out);
         }
-        if order.min_quantity != 0
+        if !order.min_quantity.is_zero()
             && let Some(outcome) = self.miss_minimum(order)
         {
             return outcome;
@@ -531,9 +537,9 @@ impl StateMachine {
             owner: order.owner,
             number: order.number,
             self_trade: order.self_trade,
-            traded: 0,
+            traded: Quantity::ZERO,
             executions_left: self.features.work_max,
-            withheld: 0,
+            withheld: Quantity::ZERO,
             first_tick: 0,
             last_tick: 0,
         };
@@ -546,7 +552,7 @@ impl StateMachine {
         let (traded, first, last) = (executions.traded, executions.first_tick, executions.last_tick);
         let executions_left = executions.executions_left;
         self.work.done += self.features.work_max - executions_left;
-        if traded != 0 {
+        if !traded.is_zero() {
             let trades = (self.last.match_number - first_match) as u32;
             let prices = [first, last].map(|tick| instrument.grid().price(tick));
             instrument.statistics.traded(prices[0], prices[1], u64::from(traded), trades);
@@ -555,7 +561,7 @@ impl StateMachine {
                 self.count_order_event(Guarded::TradesThrough, order, Limit::Tick(first.max(last)));
             }
         }
-        let limited = executions_left == 0 && left != 0 && self.would_take(order);
+        let limited = executions_left == 0 && !left.is_zero() && self.would_take(order);
         Outcome { left, traded, limited }
     }
 

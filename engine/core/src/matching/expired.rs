@@ -18,7 +18,7 @@ use crate::state::peg::{Peg, PricedPeg};
 use crate::state::trading_state::TradingState;
 use crate::table::NONE;
 use lockstep_record::event::EventSink;
-use lockstep_record::{Locate, Side, Timestamp};
+use lockstep_record::{Locate, Quantity, Side, Timestamp};
 
 impl StateMachine {
     /// Prepares for an aggressor. Returns false if more than `work_max` expired orders are in its way.
@@ -110,7 +110,7 @@ impl StateMachine {
             if whole.is_some_and(|level| self.is_clean(level) && fills(level)) {
                 break;
             }
-            while slot != NONE && (whole.is_some() || (wanted != 0 && visits != 0)) {
+            while slot != NONE && (whole.is_some() || (!wanted.is_zero() && visits != 0)) {
                 let resting = *self.pool.order(slot);
                 if !self.is_expired(slot) {
                     wanted = wanted.saturating_sub(self.absorbed(order, &resting, &next));
@@ -123,7 +123,7 @@ impl StateMachine {
             if let Some(level) = whole {
                 self.set_clean(level);
             }
-            if wanted == 0 || visits == 0 {
+            if wanted.is_zero() || visits == 0 {
                 break;
             }
         }
@@ -131,11 +131,11 @@ impl StateMachine {
     }
 
     /// The quantity that an aggressor is certain to lose before it can pass a live order.
-    fn absorbed(&self, order: &Aggressor, resting: &Order, at: &Next) -> u32 {
+    fn absorbed(&self, order: &Aggressor, resting: &Order, at: &Next) -> Quantity {
         let is_over_notional = matches!(at, Next::Pegged(priced) if self.exceeds_notional(priced));
         let is_prevented =
             order.self_trade == self_trade::CANCEL_OLDEST && self.sessions.same_party(order.owner, resting.owner);
-        if is_over_notional || is_prevented { 0 } else { resting.open }
+        if is_over_notional || is_prevented { Quantity::ZERO } else { resting.open }
     }
 
     /// Removes the expired orders that cross in the auction that ends `state`. No other order influences its result.

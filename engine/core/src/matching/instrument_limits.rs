@@ -21,7 +21,7 @@ use crate::state::risk::position::FREE_POSITION;
 use alloc::vec::Vec;
 use core::iter::successors;
 use lockstep_record::event::{EventSink, FeatureChange, Refusal, RejectReason};
-use lockstep_record::{InstrumentId, Locate, Price, Record, Side};
+use lockstep_record::{InstrumentId, Locate, Price, Quantity, Record, Side};
 
 impl StateMachine {
     /// Checks a new order, or a replacement of the live order at `replaced`, against its instrument's limits.
@@ -49,7 +49,7 @@ impl StateMachine {
                 Side::Buy => i128::from(position.open_buy) + position.net(),
                 Side::Sell => i128::from(position.open_sell) - position.net(),
             };
-            let freed = replaced.map_or(0, |slot| self.open_of(slot));
+            let freed = replaced.map_or(Quantity::ZERO, |slot| self.open_of(slot));
             if reached + i128::from(order.open) - i128::from(freed) > limits.position_max.into() {
                 return Err(RejectReason::InstrumentPositionLimit);
             }

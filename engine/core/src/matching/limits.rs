@@ -19,7 +19,7 @@ use crate::state::risk::{LimitUsage, Scope, notional};
 use core::hint::select_unpredictable;
 use lockstep_record::command::{ArchivedSetLimits, ArchivedSetThrottle};
 use lockstep_record::event::{EventSink, Refusal, RejectReason};
-use lockstep_record::{FirmId, Locate, Record, SessionId, Side};
+use lockstep_record::{FirmId, Locate, Quantity, Record, SessionId, Side};
 
 impl StateMachine {
     pub(crate) fn set_limits<S: EventSink>(
@@ -119,9 +119,9 @@ pub(crate) struct IncomingOrder {
     /// See [`StateMachine::valuation`].
     pub price: u64,
     /// Total quantity of the replace chain.
-    pub total: u32,
+    pub total: Quantity,
     /// Quantity that would be open.
-    pub open: u32,
+    pub open: Quantity,
     /// True if the order may rest in the book or wait for its trigger.
     pub may_rest: bool,
 }
@@ -137,7 +137,7 @@ pub(crate) struct OrderPrices {
 
 /// What a new order adds to the totals of a session or a firm.
 struct Increment {
-    total: u32,
+    total: Quantity,
     worth: i128,
     may_rest: bool,
     /// Additional live orders.
@@ -155,7 +155,7 @@ impl LimitUsage {
         let open_orders = i64::from(exposure.open_orders) + increment.orders;
         let open_notional = exposure.open_notional as i128 + increment.notional;
         let most = limits.open_orders_max;
-        let quantity = (limits.order_quantity_max != 0) & (increment.total > limits.order_quantity_max);
+        let quantity = (limits.order_quantity_max != 0) & (increment.total > Quantity(limits.order_quantity_max));
         let notional = exceeds(limits.order_notional_max, increment.worth);
         let orders = increment.may_rest & (most != 0) & (open_orders > i64::from(most));
         let open = exceeds(limits.open_notional_max, open_notional);
@@ -187,7 +187,7 @@ impl StateMachine {
         if !self.risk.is_tracking() {
             return Ok(());
         }
-        let executed = replaced.map_or(0, |slot| self.pool.order(slot).executed);
+        let executed = replaced.map_or(Quantity::ZERO, |slot| self.pool.order(slot).executed);
         let incoming = IncomingOrder {
             session,
             firm,

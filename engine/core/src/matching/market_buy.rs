@@ -12,7 +12,7 @@ use crate::state::order::Detail;
 use crate::state::risk::notional;
 use lockstep_record::command::ArchivedEnterOrder;
 use lockstep_record::event::{CancelReason, EventSink, RejectReason};
-use lockstep_record::{Amount, FirmId, Locate, PartTag, Price, Side};
+use lockstep_record::{Amount, FirmId, Locate, PartTag, Price, Quantity, Side};
 
 impl Options {
     fn amount(&self) -> Option<Amount> {
@@ -24,7 +24,7 @@ impl StateMachine {
     /// What an order's amount buys at the best displayed offer, up to its own quantity unless that is 0. Hidden orders do
     /// not count, because the quantity in Accepted would reveal them. 0 if [`Self::check_amount`] will reject the order.
     #[cold]
-    pub(crate) fn quantity_for_amount(&self, body: &ArchivedEnterOrder, options: &Options) -> u32 {
+    pub(crate) fn quantity_for_amount(&self, body: &ArchivedEnterOrder, options: &Options) -> Quantity {
         let id = self.instruments.find(body.symbol).filter(|&id| self.risk.ledger.is_funded(id));
         let affordable = id.zip(options.amount()).and_then(|(id, amount)| {
             let instrument = self.instruments.get(id);
@@ -32,7 +32,7 @@ impl StateMachine {
             Some(self.budget(id, amount).quantity_at(offer))
         });
         let bound = Some(body.quantity.to_native()).filter(|&quantity| quantity != 0);
-        affordable.unwrap_or(0).min(bound.unwrap_or(u32::MAX))
+        affordable.unwrap_or(Quantity::ZERO).min(Quantity(bound.unwrap_or(u32::MAX)))
     }
 
     /// Checks a request that has an amount.
@@ -96,8 +96,8 @@ impl StateMachine {
     /// breach of a collar, wherever the offer is.
     pub(crate) fn is_spent(&self, budget: &Budget, order: &Aggressor, outcome: &Outcome) -> bool {
         let grid = self.instruments.get(order.instrument).grid();
-        let is_too_high = |tick| budget.quantity_at(grid.magnitude(tick)) == 0;
-        outcome.left != 0 && !outcome.limited && self.next_tick(order).is_some_and(is_too_high)
+        let is_too_high = |tick| budget.quantity_at(grid.magnitude(tick)).is_zero();
+        !outcome.left.is_zero() && !outcome.limited && self.next_tick(order).is_some_and(is_too_high)
     }
 
     fn amount_of(&self, firm: FirmId, id: Locate, options: &Options) -> Amount {

@@ -9,7 +9,7 @@ use crate::state::machine::StateMachine;
 use crate::state::registry::{Feature, PRICE_MAX, QUANTITY_MAX};
 use crate::state::trading_state::TradingState;
 use lockstep_record::event::{BookEvent, EventSink};
-use lockstep_record::{InstrumentId, Locate, MatchNumber, OrderReference, Price, Side};
+use lockstep_record::{InstrumentId, Locate, MatchNumber, OrderReference, Price, Quantity, Side};
 
 impl StateMachine {
     /// Reports an event about a live order, if it is displayed. `event` receives its reference on the feed.
@@ -20,7 +20,7 @@ impl StateMachine {
         out: &mut Outbox<'_, S>,
         event: impl FnOnce(OrderReference) -> BookEvent,
     ) {
-        if out.sink.wants_book() && self.displayed_of(slot) != 0 {
+        if out.sink.wants_book() && !self.displayed_of(slot).is_zero() {
             let locate = self.pool.order(slot).instrument();
             out.sink.book(locate, &event(self.display_reference(slot)));
         }
@@ -34,10 +34,10 @@ impl StateMachine {
 
     /// Call it before an order's open quantity, including its reserve, is reduced to `open`.
     #[inline(always)]
-    pub(crate) fn publish_reduced<S: EventSink>(&self, slot: u32, open: u32, out: &mut Outbox<'_, S>) {
+    pub(crate) fn publish_reduced<S: EventSink>(&self, slot: u32, open: Quantity, out: &mut Outbox<'_, S>) {
         if out.sink.wants_book() && self.displayed_of(slot) > open {
             let quantity = self.displayed_of(slot) - open;
-            self.publish_order(slot, out, |reference| BookEvent::Reduced { reference, quantity });
+            self.publish_order(slot, out, |reference| BookEvent::Reduced { reference, quantity: quantity.0 });
         }
     }
 
@@ -61,7 +61,7 @@ impl StateMachine {
             self.pool.displayed_fills(books, side, quantity, |slot, fill| {
                 self.publish_order(slot, out, |reference| BookEvent::AuctionExecuted {
                     reference,
-                    quantity: fill.min(self.displayed_of(slot)),
+                    quantity: fill.min(self.displayed_of(slot)).0,
                     price,
                     match_number,
                 });

@@ -20,7 +20,7 @@ use crate::state::machine::StateMachine;
 use crate::state::peg::{PegWalk, PricedPeg};
 use crate::state::registry::SCAN_LIMIT;
 use crate::table::NONE;
-use lockstep_record::{Locate, Side};
+use lockstep_record::{Locate, Quantity, Side};
 
 /// What an aggressor would match next.
 pub(crate) enum Next {
@@ -94,7 +94,7 @@ struct Scan<'a> {
     machine: &'a StateMachine,
     order: &'a Aggressor,
     /// The aggressor's quantity that would remain.
-    open: u32,
+    open: Quantity,
     /// Quantity that would have traded.
     found: u64,
     /// Number of orders that may still be visited.
@@ -116,7 +116,7 @@ impl StateMachine {
         // Each execution trades a quantity of at least 1, unless it is prevented or cancels a
         // pegged order.
         let always_trades = order.self_trade == 0 && !self.pegs.any_of(order.instrument.0);
-        (always_trades && order.min_quantity <= work_max)
+        (always_trades && order.min_quantity <= Quantity(work_max))
             || self.scan_reaches_minimum(order, work_max, Scan::scan_rounds)
     }
 
@@ -167,13 +167,13 @@ impl StateMachine {
                     // may fit again by the time it is reached, so the scan must still allow for
                     // self-trade prevention.
                     let is_lost = scan.action(pegged.owner) == MatchAction::Trade && self.exceeds_notional(&priced);
-                    scan.match_order(pegged.owner, if is_lost { 0 } else { pegged.open });
+                    scan.match_order(pegged.owner, if is_lost { Quantity::ZERO } else { pegged.open });
                 }
             }
             if scan.found >= u64::from(order.min_quantity) {
                 return true;
             }
-            if scan.open == 0 || scan.left == 0 {
+            if scan.open.is_zero() || scan.left == 0 {
                 return false;
             }
         }
@@ -187,7 +187,7 @@ impl Scan<'_> {
         if own { self_trade_action(self.order.self_trade) } else { MatchAction::Trade }
     }
 
-    fn match_order(&mut self, owner: u32, shown: u32) {
+    fn match_order(&mut self, owner: u32, shown: Quantity) {
         self.left = self.left.saturating_sub(1);
         let quantity = shown.min(self.open);
         match self.action(owner) {
@@ -197,7 +197,7 @@ impl Scan<'_> {
             }
             MatchAction::Decrement => self.open -= quantity,
             MatchAction::CancelResting => {}
-            MatchAction::CancelAggressor | MatchAction::CancelBoth => self.open = 0,
+            MatchAction::CancelAggressor | MatchAction::CancelBoth => self.open = Quantity::ZERO,
         }
     }
 
@@ -209,9 +209,9 @@ impl Scan<'_> {
             for slot in self.machine.pool.level_orders(level) {
                 let order = self.machine.pool.order(slot);
                 let shown = self.displays(slot, order.open, round);
-                anything |= shown != 0;
+                anything |= !shown.is_zero();
                 self.match_order(order.owner, shown);
-                if self.open == 0 || self.left == 0 {
+                if self.open.is_zero() || self.left == 0 {
                     return;
                 }
             }
@@ -231,14 +231,14 @@ impl Scan<'_> {
             }
             self.left -= 1;
             if self.action(self.machine.pool.order(slot).owner) != MatchAction::Trade {
-                self.open = 0;
+                self.open = Quantity::ZERO;
                 return;
             }
             others += u64::from(self.machine.open_of(slot));
         }
         let traded = others.min(u64::from(self.open));
         self.found += traded;
-        self.open -= traded as u32;
+        self.open -= Quantity(traded as u32);
     }
 
     /// Counts a level without price-time priority, round by round. Each order may execute once per
@@ -257,15 +257,15 @@ impl Scan<'_> {
             }
             let traded = displayed.min(u64::from(self.open));
             self.found += traded;
-            self.open -= traded as u32;
-            if displayed == 0 || self.open == 0 {
+            self.open -= Quantity(traded as u32);
+            if displayed == 0 || self.open.is_zero() {
                 return;
             }
         }
     }
 
     /// An order's displayed quantity after its `round`-th refresh; `open` for round 0.
-    fn displays(&self, slot: u32, open: u32, round: u32) -> u32 {
+    fn displays(&self, slot: u32, open: Quantity, round: u32) -> Quantity {
         if round == 0 {
             return open;
         }
@@ -283,6 +283,6 @@ impl Scan<'_> {
         };
         let left = u64::from(extension.reserve).saturating_sub(before);
         // An order's reserve fits in a u32.
-        left.min(u64::from(size(round))) as u32
+        Quantity(left.min(u64::from(size(round))) as u32)
     }
 }

@@ -7,9 +7,9 @@ use crate::state::machine::StateMachine;
 use crate::state::ouch::side;
 use crate::state::session::{owner, owner_ref};
 use crate::table::NONE;
-use lockstep_record::SessionId;
 use lockstep_record::command::ArchivedModifyOrder;
 use lockstep_record::event::{CancelReason, Event, EventSink, Modified};
+use lockstep_record::{Quantity, SessionId};
 
 impl StateMachine {
     pub(crate) fn modify_order<S: EventSink>(
@@ -27,7 +27,7 @@ impl StateMachine {
         }
         let order = *self.pool.order(slot);
         let side = self.details[slot as usize].side;
-        let new_open = self.new_open(slot, body.quantity.to_native());
+        let new_open = self.new_open(slot, Quantity(body.quantity.to_native()));
         let changes_side = match (side, body.side) {
             (side::SELL, side::SELL_SHORT_EXEMPT | side::SELL_SHORT) | (side::SELL_SHORT_EXEMPT, side::SELL_SHORT) => {
                 true
@@ -40,7 +40,7 @@ impl StateMachine {
         };
         let is_checked = changes_side && self.features.corrections_0_3;
         let open = new_open.unwrap_or_else(|| self.open_of(slot));
-        if open == 0 || (is_checked && !self.admit_sell_type(slot, body.side, open, out)) {
+        if open.is_zero() || (is_checked && !self.admit_sell_type(slot, body.side, open, out)) {
             return self.cancel_live(slot, CancelReason::User, out);
         }
         match new_open {
@@ -57,7 +57,7 @@ impl StateMachine {
         detail.side = body.side;
         order_counts.enter(session, order.instrument(), detail);
         let modified =
-            Modified { user_ref: owner_ref(owner, order.number), side: body.side, quantity: self.open_of(slot) };
+            Modified { user_ref: owner_ref(owner, order.number), side: body.side, quantity: self.open_of(slot).0 };
         out.deliver(&mut self.sessions, session, Event::Modified(&modified));
     }
 }

@@ -22,7 +22,7 @@ use crate::state::session::owner_session;
 use crate::state::trading_state::TradingState;
 use crate::table::NONE;
 use lockstep_record::event::{CancelReason, EventSink};
-use lockstep_record::{Locate, Side};
+use lockstep_record::{Locate, Quantity, Side};
 
 /// Rounds in which an auction is checked at its exact price. Each cancel can move the price and
 /// require another round, so later rounds use twice the price, which limits their number to the
@@ -137,14 +137,14 @@ impl StateMachine {
             capped.admitted.limit = Limit::Tick(limit);
             // The cap does not bind this copy, so `execute` does not recurse further.
             outcome = self.execute(&capped, budget, detail, out);
-            let minimum_missed = order.min_quantity != 0 && outcome.traded == 0;
+            let minimum_missed = !order.min_quantity.is_zero() && outcome.traded.is_zero();
             let is_stopped = next(self).is_some_and(|price| price.abs() > cap);
-            if outcome.left == 0 || minimum_missed || !is_stopped {
+            if outcome.left.is_zero() || minimum_missed || !is_stopped {
                 return outcome;
             }
         }
         self.cancel_remainder(order, outcome.left, CancelReason::NotionalLimit, out);
-        Outcome { left: 0, ..outcome }
+        Outcome { left: Quantity::ZERO, ..outcome }
     }
 
     /// Returns whether a resting pegged order would exceed a notional limit at its current price.

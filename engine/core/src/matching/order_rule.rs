@@ -61,7 +61,7 @@ impl StateMachine {
             price_decimals: scale.price_decimals(),
             quantity_exponent: scale.quantity_exponent(),
             price: (!Price(request.price).means_market(scale)).then_some(request.price),
-            quantity: request.quantity,
+            quantity: request.quantity.0,
             is_buy: request.side == side::BUY,
             is_short: matches!(request.side, side::SELL_SHORT | side::SELL_SHORT_EXEMPT),
             is_ioc: request.time_in_force == tif::IOC,

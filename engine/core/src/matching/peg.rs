@@ -110,7 +110,7 @@ impl StateMachine {
             left = outcome.left;
             executed += outcome.traded;
         }
-        if left == 0 {
+        if left.is_zero() {
             return;
         }
         let new =

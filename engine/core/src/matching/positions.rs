@@ -7,7 +7,7 @@ use crate::state::risk::trade::Trade;
 use crate::state::session::{owner_ref, owner_session};
 use lockstep_record::command::{ArchivedBreakTrade, ArchivedSetPosition};
 use lockstep_record::event::{BookEvent, Broken, Event, EventSink, Refusal};
-use lockstep_record::{FirmId, Locate, MatchNumber, Record};
+use lockstep_record::{FirmId, Locate, MatchNumber, Quantity, Record};
 
 /// Slots of the position table that one batch purges: 128 KiB of memory.
 pub(crate) const PURGE_SLICE: usize = 2_048;
@@ -61,9 +61,9 @@ impl StateMachine {
                 && let Some(position) = self.risk.positions.claim_today(side.firm, trade.instrument)
             {
                 if is_today {
-                    position.broken(traded, trade.quantity);
+                    position.broken(traded, Quantity(trade.quantity));
                 } else {
-                    position.broken_earlier(traded, trade.quantity);
+                    position.broken_earlier(traded, Quantity(trade.quantity));
                 }
             }
             let broken = Broken {

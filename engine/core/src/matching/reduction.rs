@@ -8,35 +8,36 @@ use crate::state::features::QUANTITY_CEILING;
 use crate::state::initial_quantity::InitialQuantities;
 use crate::state::machine::StateMachine;
 use crate::state::registry::{Feature, REDUCED_PERCENT_MIN};
+use lockstep_record::Quantity;
 
 /// The initial quantity that the migration gives an order: open plus executed. `None` if that is
 /// out of range, which means that the state is corrupt.
-pub(crate) fn initial_quantity(open: u32, executed: u32) -> Option<u32> {
-    open.checked_add(executed).filter(|total| (1..=QUANTITY_CEILING).contains(total))
+pub(crate) fn initial_quantity(open: Quantity, executed: Quantity) -> Option<u32> {
+    open.0.checked_add(executed.0).filter(|total| (1..=QUANTITY_CEILING).contains(total))
 }
 
 impl StateMachine {
     /// Total quantity of a live order, open and executed, over its replace chain.
-    pub(crate) fn total_of(&self, slot: u32) -> u32 {
+    pub(crate) fn total_of(&self, slot: u32) -> Quantity {
         self.open_of(slot) + self.pool.order(slot).executed
     }
 
     /// An order's total quantity when it first rested, less what self-trade prevention has removed
     /// since.
     pub(crate) fn initial_quantity(&self, slot: u32) -> u32 {
-        self.extensions.first.get(slot, self.total_of(slot))
+        self.extensions.first.get(slot, self.total_of(slot).0)
     }
 
     /// Records the initial quantity of an order that has just rested.
     #[cold]
     pub(crate) fn record_initial_quantity(&mut self, slot: u32) {
         let total = self.total_of(slot);
-        self.extensions.first.enter(slot, total);
+        self.extensions.first.enter(slot, total.0);
     }
 
     /// Returns whether a reduction to `total` falls below `reduced_percent_min`.
     #[cold]
-    pub(crate) fn is_reduced_too_far(&self, slot: u32, total: u32) -> bool {
+    pub(crate) fn is_reduced_too_far(&self, slot: u32, total: Quantity) -> bool {
         let least = u64::from(self.initial_quantity(slot)) * u64::from(self.features.reduced_percent_min);
         u64::from(total) * 100 < least
     }
@@ -46,8 +47,8 @@ impl StateMachine {
     pub(crate) fn migrate_some(&mut self) {
         let mut first = core::mem::replace(&mut self.extensions.first, InitialQuantities::new());
         first.step(self.order_slots(), |slot| {
-            let is_live = self.pool.order(slot).open != 0;
-            if is_live { self.total_of(slot) } else { 0 }
+            let is_live = !self.pool.order(slot).open.is_zero();
+            if is_live { self.total_of(slot).0 } else { 0 }
         });
         self.extensions.first = first;
     }
@@ -84,10 +85,10 @@ mod tests {
     /// The check before an activation must be able to fail.
     #[test]
     fn migrates_only_valid_quantities() {
-        assert_eq!(initial_quantity(70, 30), Some(100));
-        assert_eq!(initial_quantity(QUANTITY_CEILING, 0), Some(QUANTITY_CEILING));
+        assert_eq!(initial_quantity(Quantity(70), Quantity(30)), Some(100));
+        assert_eq!(initial_quantity(Quantity(QUANTITY_CEILING), Quantity::ZERO), Some(QUANTITY_CEILING));
         for (open, executed) in [(0, 0), (QUANTITY_CEILING, 1), (u32::MAX, 1)] {
-            assert_eq!(initial_quantity(open, executed), None, "{open} {executed}");
+            assert_eq!(initial_quantity(Quantity(open), Quantity(executed)), None, "{open} {executed}");
         }
     }
 }

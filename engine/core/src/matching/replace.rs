@@ -24,7 +24,7 @@ use crate::state::trading_state::TradingState;
 use crate::table::NONE;
 use lockstep_record::command::ArchivedReplaceOrder;
 use lockstep_record::event::{BookEvent, CancelReason, Event, EventSink, RejectReason, Replaced};
-use lockstep_record::{Locate, OrderReference, PartTag, Parts, SessionId, Timestamp};
+use lockstep_record::{Locate, OrderReference, PartTag, Parts, Quantity, SessionId, Timestamp};
 
 impl StateMachine {
     pub(crate) fn replace_order<S: EventSink>(
@@ -106,7 +106,7 @@ impl StateMachine {
         let inherited_deadline = self.inherit_options(&mut options, slot, body.time_in_force, body.display);
         let request = OrderRequest {
             price: body.price.to_native(),
-            quantity: body.quantity.to_native(),
+            quantity: Quantity(body.quantity.to_native()),
             side: if options.has(PartTag::SIDE) { options.side } else { original.side },
             time_in_force: body.time_in_force,
             display: body.display,
@@ -170,7 +170,7 @@ impl StateMachine {
         let admitted = self.check_request(order.instrument(), request, options).ok()?;
         // A sell may become another kind of sell, never a buy.
         let open = request.quantity - order.executed;
-        let valid = admitted.side == order.side() && options.min_quantity <= open;
+        let valid = admitted.side == order.side() && options.min_quantity <= open.0;
         valid.then_some(admitted)
     }
 
@@ -227,7 +227,7 @@ impl StateMachine {
             admitted: *admitted,
             open,
             executed,
-            min_quantity: options.min_quantity,
+            min_quantity: Quantity(options.min_quantity),
             self_trade: self.self_trade_of(owner, options.self_trade_prevention),
         };
         self.execute_or_hold(&aggressor, request.price, &detail, options, out);
@@ -240,6 +240,6 @@ struct Replacing {
     /// Number of the original order.
     original: u32,
     /// Executed quantity of the replace chain.
-    executed: u32,
+    executed: Quantity,
     instrument: Locate,
 }

@@ -20,7 +20,7 @@ use crate::state::session::{owner_ref, owner_session};
 use crate::state::stop::{Trigger, Waiting};
 use crate::table::NONE;
 use lockstep_record::event::{Event, EventSink, PriorityUpdate, RejectReason};
-use lockstep_record::{Locate, OrderReference, PartTag, Price, Timestamp};
+use lockstep_record::{Locate, OrderReference, PartTag, Price, Quantity, Timestamp};
 
 impl Instrument {
     /// A trigger or trade price as the stop trees store it; 0 = none.
@@ -158,7 +158,7 @@ impl StateMachine {
             admitted: self.readmitted(instrument, order, detail, extension, price),
             open: order.open,
             executed: order.executed,
-            min_quantity: 0,
+            min_quantity: Quantity::ZERO,
             self_trade: self.self_trade_of(order.owner, detail.options.self_trade()),
         }
     }

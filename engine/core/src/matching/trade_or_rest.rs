@@ -13,8 +13,8 @@ use crate::state::order::Detail;
 use crate::state::risk::OrderRisk;
 use crate::state::session::{owner_ref, owner_session};
 use crate::state::trading_state::TradingState;
-use lockstep_record::FirmId;
 use lockstep_record::event::{BookEvent, CancelReason, Canceled, Event, EventSink};
+use lockstep_record::{FirmId, Quantity};
 
 impl StateMachine {
     /// Matches an order, then rests or cancels the remainder.
@@ -83,7 +83,7 @@ impl StateMachine {
     ) {
         let session = owner_session(order.owner);
         let Outcome { left, traded, limited } = outcome;
-        if left == 0 {
+        if left.is_zero() {
             return;
         }
         if limited {
@@ -94,7 +94,7 @@ impl StateMachine {
         };
         let shown = match order.admitted.max_floor {
             // In an auction a reserve order takes part with its whole quantity.
-            floor if floor != 0 && order.admitted.takes => left.min(floor),
+            floor if floor != 0 && order.admitted.takes => left.min(Quantity(floor)),
             _ => left,
         };
         let new = NewOrder {
@@ -145,7 +145,7 @@ impl StateMachine {
     }
 
     #[cold]
-    pub(crate) fn extend(&mut self, slot: u32, order: &Aggressor, reserve: u32) {
+    pub(crate) fn extend(&mut self, slot: u32, order: &Aggressor, reserve: Quantity) {
         let Admitted { deadline, max_floor, random_reserves, .. } = order.admitted;
         self.extensions.deadlines.add(slot, deadline, &self.details);
         if max_floor == 0 {
@@ -155,7 +155,7 @@ impl StateMachine {
             max_floor,
             random: random_reserves,
             reserve,
-            exposed: self.pool.order(slot).open.saturating_sub(max_floor),
+            exposed: self.pool.order(slot).open.saturating_sub(Quantity(max_floor)),
             ..Extension::NONE
         };
         let detail = &mut self.details[slot as usize];
@@ -168,12 +168,12 @@ impl StateMachine {
     pub(crate) fn cancel_remainder<S: EventSink>(
         &mut self,
         order: &Aggressor,
-        quantity: u32,
+        quantity: Quantity,
         reason: CancelReason,
         out: &mut Outbox<'_, S>,
     ) {
         let user_ref = owner_ref(order.owner, order.number);
-        let canceled = Canceled { user_ref, quantity, reason };
+        let canceled = Canceled { user_ref, quantity: quantity.0, reason };
         let session = owner_session(order.owner);
         out.deliver(&mut self.sessions, session, Event::Canceled(&canceled));
     }

@@ -9,7 +9,7 @@ use crate::state::order::Detail;
 use crate::table::{NONE, Progress, grow_in_steps, in_steps};
 use alloc::vec::Vec;
 use lockstep_random::{mix, scale};
-use lockstep_record::{Locate, OrderReference};
+use lockstep_record::{Locate, OrderReference, Quantity};
 
 /// Additional data of an order with a reserve, a trigger or a peg.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -21,10 +21,10 @@ pub(crate) struct Extension {
     /// Number of random refreshes so far.
     pub refreshed: u32,
     /// Open quantity that is not displayed.
-    pub reserve: u32,
+    pub reserve: Quantity,
     /// The part of the order's quantity in the book that is not displayed: its reserve, while that is exposed to an
     /// auction. `reserve` is 0 then.
-    pub exposed: u32,
+    pub exposed: Quantity,
     /// The order reference that the last refresh drew, under which the market sees the order; 0 = its own.
     pub display_reference: u64,
     /// The price at which a waiting stop or a pegged order counts against limits; 0 for other orders.
@@ -44,8 +44,8 @@ impl Extension {
         max_floor: 0,
         random: 0,
         refreshed: 0,
-        reserve: 0,
-        exposed: 0,
+        reserve: Quantity::ZERO,
+        exposed: Quantity::ZERO,
         display_reference: 0,
         valuation: 0,
         slot: NONE,
@@ -55,9 +55,9 @@ impl Extension {
 
     /// The displayed quantity after the `round`-th refresh from now, counted from 1, if the reserve
     /// is large enough.
-    pub fn next_size(&self, draw: &Draw, round: u32) -> u32 {
+    pub fn next_size(&self, draw: &Draw, round: u32) -> Quantity {
         if self.random == 0 {
-            return self.max_floor;
+            return Quantity(self.max_floor);
         }
         // At entry the random part is below `max_floor` and a multiple of the lot size. The lot size may have changed
         // since.
@@ -65,12 +65,12 @@ impl Extension {
         let number = u64::from(self.refreshed) + u64::from(round);
         let lots = draw.below(2 * random + 1, number) as u32;
         let least = self.max_floor - self.random / draw.lot_size * draw.lot_size;
-        least.saturating_add(lots.saturating_mul(draw.lot_size))
+        Quantity(least.saturating_add(lots.saturating_mul(draw.lot_size)))
     }
 
     /// Returns whether a field is set that only a resting reserve order may have.
     pub fn has_reserve_state(&self) -> bool {
-        self.reserve != 0 || self.exposed != 0 || self.display_reference != 0
+        !self.reserve.is_zero() || !self.exposed.is_zero() || self.display_reference != 0
     }
 
     /// Returns whether the random deviation is smaller than the display quantity.
@@ -236,22 +236,22 @@ impl Extensions {
     }
 
     /// Exposes an order's reserve to an auction. Returns the quantity that the caller must add to the book.
-    pub fn expose(&mut self, index: u32) -> u32 {
+    pub fn expose(&mut self, index: u32) -> Quantity {
         let extension = &mut self.table[index as usize];
         extension.exposed += extension.reserve;
         core::mem::take(&mut extension.reserve)
     }
 
     /// The inverse of [`Self::expose`]. Returns the quantity that the caller must remove from the book.
-    pub fn hold_back(&mut self, index: u32) -> u32 {
+    pub fn hold_back(&mut self, index: u32) -> Quantity {
         let extension = &mut self.table[index as usize];
-        debug_assert!(extension.reserve == 0 && extension.max_floor != 0);
+        debug_assert!(extension.reserve.is_zero() && extension.max_floor != 0);
         extension.reserve = core::mem::take(&mut extension.exposed);
         extension.reserve
     }
 
     /// Reduces an order that has `in_book` in the book to `open` in total. What is not displayed goes first.
-    pub fn lower(&mut self, index: u32, in_book: u32, open: u32) {
+    pub fn lower(&mut self, index: u32, in_book: Quantity, open: Quantity) {
         let extension = &mut self.table[index as usize];
         extension.reserve = open.saturating_sub(in_book);
         let lost = in_book.saturating_sub(open);
@@ -259,21 +259,21 @@ impl Extensions {
     }
 
     /// Records that an auction has left `open` of an order. What is displayed trades first.
-    pub fn filled_in_auction(&mut self, index: u32, open: u32) {
+    pub fn filled_in_auction(&mut self, index: u32, open: Quantity) {
         let extension = &mut self.table[index as usize];
         extension.exposed = extension.exposed.min(open);
     }
 
     /// Takes the next display quantity out of a reserve and returns it; 0 if the reserve is empty. The quantity gets the
     /// next order reference, so that the market cannot tell it from a new order.
-    pub fn refresh(&mut self, index: u32, draw: &Draw, last_reference: &mut u64) -> u32 {
+    pub fn refresh(&mut self, index: u32, draw: &Draw, last_reference: &mut u64) -> Quantity {
         let extension = &mut self.table[index as usize];
         let size = extension.next_size(draw, 1);
         let shown = size.min(extension.reserve);
         if extension.random != 0 {
             extension.refreshed = extension.refreshed.wrapping_add(1);
         }
-        if shown != 0 {
+        if !shown.is_zero() {
             extension.reserve -= shown;
             *last_reference += 1;
             extension.display_reference = *last_reference;

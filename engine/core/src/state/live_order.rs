@@ -9,25 +9,25 @@ use crate::state::risk::OrderRisk;
 use crate::state::session::owner_session;
 use crate::state::sweep::OrderFilter;
 use crate::table::NONE;
-use lockstep_record::Locate;
 use lockstep_record::OrderReference;
 use lockstep_record::Price;
 use lockstep_record::Side;
 use lockstep_record::Timestamp;
+use lockstep_record::{Locate, Quantity};
 
 impl StateMachine {
     /// Open quantity of a live order, including its reserve.
     #[inline(always)]
-    pub(crate) fn open_of(&self, slot: u32) -> u32 {
+    pub(crate) fn open_of(&self, slot: u32) -> Quantity {
         let extension = self.details[slot as usize].extension;
         self.pool.order(slot).open + self.extensions.of(extension).reserve
     }
 
     /// The quantity of a live order that the market sees; 0 for hidden, held and auction-only orders.
-    pub(crate) fn displayed_of(&self, slot: u32) -> u32 {
+    pub(crate) fn displayed_of(&self, slot: u32) -> Quantity {
         let order = self.pool.order(slot);
         if order.is_hidden() || order.is_held() || order.book_kind() != BookKind::Continuous {
-            return 0;
+            return Quantity::ZERO;
         }
         let extension = self.details[slot as usize].extension;
         order.open - self.extensions.of(extension).exposed

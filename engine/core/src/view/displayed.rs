@@ -43,7 +43,7 @@ impl StateMachine {
             reference: self.display_reference(slot),
             side: order.side(),
             price: Price(grid.price(self.pool.tick(order))),
-            quantity: self.displayed_of(slot),
+            quantity: self.displayed_of(slot).0,
         }
     }
 }

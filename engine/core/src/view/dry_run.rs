@@ -34,7 +34,7 @@ impl StateMachine {
     /// Dry-runs a feature on the order in a slot. `None` if the slot is free.
     pub fn dry_run_order(&self, feature: &Feature, slot: u32) -> Option<DryRunResult> {
         let order = self.pool.order(slot);
-        if order.open == 0 {
+        if order.open.is_zero() {
             return None;
         }
         Some(if feature.has_feature_only_orders() && self.is_feature_only(slot) {
@@ -48,6 +48,6 @@ impl StateMachine {
 
     /// The live order in a slot.
     pub fn order_at(&self, slot: u32) -> Option<OrderView> {
-        (self.pool.order(slot).open != 0).then(|| self.order_view(slot))
+        (!self.pool.order(slot).open.is_zero()).then(|| self.order_view(slot))
     }
 }

@@ -72,7 +72,7 @@ impl Sizes {
     pub fn enter(&mut self, slot: u32, order: &Order, key: Key) {
         if let Some((rankings, root)) = self.root(order) {
             // Keys and open quantities are below 2^31.
-            rankings.enter(root, slot, key.0 as i32, order.open as i32);
+            rankings.enter(root, slot, key.0 as i32, order.open.0 as i32);
         }
     }
 
@@ -88,7 +88,7 @@ impl Sizes {
     #[inline(always)]
     pub fn change(&mut self, slot: u32, order: &Order) {
         if let Some((rankings, _)) = self.root(order) {
-            rankings.set_value(slot, order.open as i32);
+            rankings.set_value(slot, order.open.0 as i32);
         }
     }
 

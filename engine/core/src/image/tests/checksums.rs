@@ -25,7 +25,7 @@ fn page_checksums_detect_bit_flips_and_ignore_layout() {
     let mut loaded = Captured::of(&machine).load().unwrap();
     assert_eq!(pages(&loaded), expected);
     let flips: [fn(&mut StateMachine); 6] = [
-        |m| resting(m).open ^= 1 << 9,
+        |m| resting(m).open.0 ^= 1 << 9,
         |m| resting(m).prev ^= 1,
         |m| detail(m).client_order_id[3] ^= 1,
         |m| session(m).next_outbound ^= 1 << 40,

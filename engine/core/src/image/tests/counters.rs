@@ -1,6 +1,7 @@
 //! Counters at their limits, which no test can reach by counting (docs/reference/limits.md).
 
 use super::*;
+use lockstep_record::Quantity;
 
 #[test]
 fn the_connection_epoch_wraps_around() {
@@ -48,9 +49,9 @@ fn daily_quantities_of_a_position_wrap_and_its_net_stays_exact() {
     let loaded = Captured::of(&machine).load().unwrap();
     assert_eq!(loaded.risk.positions.sorted()[0].bought, u64::MAX);
     for (side, net) in [(Side::Buy, 3), (Side::Sell, -3)] {
-        position.traded(side, 3);
+        position.traded(side, Quantity(3));
         assert_eq!((position.net(), position.bought.min(position.sold)), (net, 2));
-        position.broken(side, 3);
+        position.broken(side, Quantity(3));
         assert_eq!((position.net(), position.carried), (0, 0));
     }
 }

@@ -3,7 +3,7 @@
 use super::*;
 use crate::state::order::PackedOptions;
 use crate::{DirectoryEntry, Rates};
-use lockstep_record::{Currency, InstrumentName, Isin, Scale};
+use lockstep_record::{Currency, InstrumentName, Isin, Quantity, Scale};
 
 fn peg(machine: &mut StateMachine) -> &mut Peg {
     let slot = machine.pool.find(1 << 8, 7);
@@ -256,8 +256,8 @@ fn every_field_changes_the_hash() {
         |m| phase(m).parameters.static_collar_ticks += 1,
         |m| phase(m).parameters.dynamic_collar_ticks += 1,
         |m| m.random.0 += 1,
-        |m| resting(m).open += 1,
-        |m| resting(m).executed += 1,
+        |m| resting(m).open += Quantity(1),
+        |m| resting(m).executed += Quantity(1),
         |m| resting(m).number += 1,
         |m| resting(m).owner += 1,
         |m| detail(m).reference += 100,
@@ -283,14 +283,14 @@ fn every_field_changes_the_hash() {
         |m| extension(m).refreshed += 1,
         |m| extension(m).valuation += 1,
         |m| m.random_seed += 1,
-        |m| extension(m).reserve += 1,
-        |m| extension(m).exposed += 1,
+        |m| extension(m).reserve += Quantity(1),
+        |m| extension(m).exposed += Quantity(1),
         |m| extension(m).display_reference += 1,
         |m| m.stops.get_mut(waiting(m, 5).0).0.price += 1,
         |m| m.stops.get_mut(waiting(m, 5).0).1.fixed += 1,
         |m| m.stops.get_mut(waiting(m, 6).0).1.extreme += 1,
         |m| m.stops.get_mut(waiting(m, 6).0).1.offset += 1,
-        |m| m.pool.order_mut(waiting(m, 6).1).open += 1,
+        |m| m.pool.order_mut(waiting(m, 6).1).open += Quantity(1),
         |m| {
             let slot = waiting(m, 6).1;
             m.details[slot as usize].reference += 100;

@@ -13,7 +13,7 @@ use super::u256::U256;
 use crate::table::{Progress, grow_in_steps};
 use alloc::vec::Vec;
 use core::fmt;
-use lockstep_record::{FirmId, Locate, ReferenceData, Scale, SessionId};
+use lockstep_record::{FirmId, Locate, Quantity, ReferenceData, Scale, SessionId};
 
 /// Decimal places in which a quantity of any scale is a whole number.
 pub const QUANTITY_DECIMALS: u8 = Scale::QUANTITY_EXPONENT_MAX;
@@ -153,7 +153,7 @@ impl Conversion {
     }
 
     /// The highest price at which `quantity` of this instrument is worth at most `budget`.
-    pub fn price_within(&self, instrument: Locate, quantity: u32, budget: Notional) -> u64 {
+    pub fn price_within(&self, instrument: Locate, quantity: Quantity, budget: Notional) -> u64 {
         // Rounding down after each division equals rounding down once.
         let units = self.units(instrument);
         let (quoted, _) = budget.0.divided(self.rates.at(units.currency.into()));

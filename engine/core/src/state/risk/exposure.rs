@@ -10,7 +10,7 @@ use super::trade::Trade;
 use super::u256::U256;
 use super::{Exposure, Risk, notional};
 use lockstep_record::event::{Refusal, Settlement};
-use lockstep_record::{FirmId, Locate, MatchNumber, SessionId, Side};
+use lockstep_record::{FirmId, Locate, MatchNumber, Quantity, SessionId, Side};
 
 /// Whether the totals of live orders are kept. It cannot influence an outcome, because it is on whenever something reads
 /// them.
@@ -35,7 +35,7 @@ impl Risk {
 
     /// Adds a new live order with this open quantity.
     #[inline(always)]
-    pub fn reserve(&mut self, order: Option<OrderRisk>, quantity: u32) {
+    pub fn reserve(&mut self, order: Option<OrderRisk>, quantity: Quantity) {
         let Some(order) = &order else {
             return;
         };
@@ -51,9 +51,9 @@ impl Risk {
 
     /// Subtracts quantity that a live order has lost, by a trade or otherwise.
     #[inline(always)]
-    pub fn resize(&mut self, order: Option<OrderRisk>, lost: u32) {
+    pub fn resize(&mut self, order: Option<OrderRisk>, lost: Quantity) {
         if let Some(order) = &order
-            && lost != 0
+            && !lost.is_zero()
         {
             self.subtract(order, lost);
         }
@@ -61,7 +61,7 @@ impl Risk {
 
     /// Subtracts an order that is no longer live, with its last open quantity.
     #[inline(always)]
-    pub fn release(&mut self, order: Option<OrderRisk>, quantity: u32) {
+    pub fn release(&mut self, order: Option<OrderRisk>, quantity: Quantity) {
         let Some(order) = &order else {
             return;
         };
@@ -84,7 +84,7 @@ impl Risk {
             let sides = [(trade.resting.firm, trade.side.opposite()), (trade.aggressor.firm, trade.side)];
             for (firm, side) in sides {
                 if let Some(position) = self.positions.claim_today(firm, trade.instrument) {
-                    position.traded(side, trade.quantity);
+                    position.traded(side, Quantity(trade.quantity));
                 }
             }
         }
@@ -102,13 +102,13 @@ impl Risk {
             buyer,
             seller,
             price: trade.price.0.unsigned_abs().into(),
-            quantity: trade.quantity,
+            quantity: Quantity(trade.quantity),
             taker: (matching == Matching::Continuous).then_some(trade.side),
         })
     }
 
     /// Counts a live order's notional at another price, while an auction is checked. Its hold stays.
-    pub fn revalue(&mut self, from: &OrderRisk, to: &OrderRisk, quantity: u32) {
+    pub fn revalue(&mut self, from: &OrderRisk, to: &OrderRisk, quantity: Quantity) {
         self.subtract_notional(from, quantity);
         self.add_notional(to, quantity);
     }
@@ -142,7 +142,7 @@ impl Risk {
     }
 
     #[inline(always)]
-    fn subtract(&mut self, order: &OrderRisk, quantity: u32) {
+    fn subtract(&mut self, order: &OrderRisk, quantity: Quantity) {
         self.subtract_notional(order, quantity);
         if let Some(position) = self.positions.find_mut(order.firm, order.instrument) {
             position.closed(order.side, quantity);
@@ -151,7 +151,7 @@ impl Risk {
     }
 
     #[inline(always)]
-    fn add_notional(&mut self, order: &OrderRisk, quantity: u32) {
+    fn add_notional(&mut self, order: &OrderRisk, quantity: Quantity) {
         let notional = self.count(order, quantity, U256::plus);
         for exposure in self.exposures(order) {
             exposure.open_notional += notional;
@@ -159,7 +159,7 @@ impl Risk {
     }
 
     #[inline(always)]
-    fn subtract_notional(&mut self, order: &OrderRisk, quantity: u32) {
+    fn subtract_notional(&mut self, order: &OrderRisk, quantity: Quantity) {
         let notional = self.count(order, quantity, U256::minus);
         for exposure in self.exposures(order) {
             exposure.open_notional -= notional;
@@ -169,7 +169,7 @@ impl Risk {
     /// Returns the notional by which the exposures change. If the instrument is not plain, that is 0, and `change` is
     /// applied to the totals of its currency instead.
     #[inline(always)]
-    fn count(&mut self, order: &OrderRisk, quantity: u32, change: fn(U256, U256) -> U256) -> u128 {
+    fn count(&mut self, order: &OrderRisk, quantity: Quantity, change: fn(U256, U256) -> U256) -> u128 {
         let notional = notional(order.price, quantity);
         if self.converts && self.count_converted((order.session, order.firm, order.instrument), notional, change) {
             return 0;

@@ -25,7 +25,7 @@ use ledger::Ledger;
 use limits::Limits;
 use lockstep_prefetch::{prefetch, prefetch_line};
 use lockstep_record::event::{CancelReason, RejectReason};
-use lockstep_record::{FirmId, Locate, SessionId, Timestamp};
+use lockstep_record::{FirmId, Locate, Quantity, SessionId, Timestamp};
 pub(crate) use order_risk::OrderRisk;
 use position::Positions;
 use protection::Protections;
@@ -260,7 +260,7 @@ impl Risk {
         &mut self,
         first: u32,
         group_id: u16,
-        (instrument, quantity): (Locate, u32),
+        (instrument, quantity): (Locate, Quantity),
         now: Timestamp,
     ) {
         let unit = if self.converts {
@@ -274,7 +274,7 @@ impl Risk {
 
     /// The highest price at which an order's `open` quantity fits the notional limits of its session and its firm.
     /// `order.price` is the price at which the totals include it now; 0 if they do not.
-    pub fn price_cap(&self, order: &OrderRisk, open: u32, executed: u32) -> u64 {
+    pub fn price_cap(&self, order: &OrderRisk, open: Quantity, executed: Quantity) -> u64 {
         if self.converts {
             return self.converted_price_cap(order, open, executed);
         }
@@ -294,7 +294,7 @@ impl Risk {
     }
 
     #[cold]
-    fn converted_price_cap(&self, order: &OrderRisk, open: u32, executed: u32) -> u64 {
+    fn converted_price_cap(&self, order: &OrderRisk, open: Quantity, executed: Quantity) -> u64 {
         let (conversion, id) = (&self.conversion, order.instrument);
         let own = conversion.value(id, notional(order.price, open));
         let mut cap = u64::MAX;
@@ -315,6 +315,6 @@ impl Risk {
 
 /// Price times quantity.
 #[inline(always)]
-pub(crate) fn notional(price: u64, quantity: u32) -> u128 {
+pub(crate) fn notional(price: u64, quantity: Quantity) -> u128 {
     u128::from(price) * u128::from(quantity)
 }

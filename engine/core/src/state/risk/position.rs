@@ -10,7 +10,7 @@ use crate::table::{Progress, grow_in_steps, in_steps};
 use alloc::vec::Vec;
 use core::hint::select_unpredictable;
 use lockstep_prefetch::prefetch;
-use lockstep_record::{FirmId, Locate, Side};
+use lockstep_record::{FirmId, Locate, Quantity, Side};
 
 /// Position of a firm in an instrument, as quantities.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -61,7 +61,7 @@ impl Position {
 
     /// Adds open quantity.
     #[inline(always)]
-    pub fn opened(&mut self, side: Side, quantity: u32) {
+    pub fn opened(&mut self, side: Side, quantity: Quantity) {
         let [buy, sell] = by_side(side, quantity);
         self.open_buy += buy;
         self.open_sell += sell;
@@ -69,7 +69,7 @@ impl Position {
 
     /// Subtracts open quantity.
     #[inline(always)]
-    pub fn closed(&mut self, side: Side, quantity: u32) {
+    pub fn closed(&mut self, side: Side, quantity: Quantity) {
         let [buy, sell] = by_side(side, quantity);
         self.open_buy -= buy;
         self.open_sell -= sell;
@@ -77,13 +77,13 @@ impl Position {
 
     /// Adds traded quantity.
     #[inline(always)]
-    pub fn traded(&mut self, side: Side, quantity: u32) {
+    pub fn traded(&mut self, side: Side, quantity: Quantity) {
         let [buy, sell] = by_side(side, quantity);
         self.update_daily(self.bought.overflowing_add(buy), self.sold.overflowing_add(sell), DAILY_RANGE);
     }
 
     /// Subtracts the quantity of a broken trade of today.
-    pub fn broken(&mut self, side: Side, quantity: u32) {
+    pub fn broken(&mut self, side: Side, quantity: Quantity) {
         let [buy, sell] = by_side(side, quantity);
         self.update_daily(self.bought.overflowing_sub(buy), self.sold.overflowing_sub(sell), -DAILY_RANGE);
     }
@@ -107,7 +107,7 @@ impl Position {
     }
 
     /// Subtracts the quantity of a broken trade of the previous day.
-    pub fn broken_earlier(&mut self, side: Side, quantity: u32) {
+    pub fn broken_earlier(&mut self, side: Side, quantity: Quantity) {
         let [buy, sell] = by_side(side, quantity);
         self.carried += i128::from(sell) - i128::from(buy);
     }
@@ -115,7 +115,7 @@ impl Position {
 
 /// The quantity as (buy, sell), without an unpredictable branch on the side.
 #[inline(always)]
-fn by_side(side: Side, quantity: u32) -> [u64; 2] {
+fn by_side(side: Side, quantity: Quantity) -> [u64; 2] {
     let buy = select_unpredictable(side == Side::Buy, u64::from(quantity), 0);
     [buy, u64::from(quantity) - buy]
 }

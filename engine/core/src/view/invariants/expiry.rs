@@ -7,7 +7,7 @@ use lockstep_record::Timestamp;
 
 impl StateMachine {
     pub(super) fn check_expiry(&self) -> Result<(), &'static str> {
-        let is_timed = |slot| self.pool.order(slot).open != 0 && self.details[slot as usize].has_deadline();
+        let is_timed = |slot| !self.pool.order(slot).open.is_zero() && self.details[slot as usize].has_deadline();
         self.extensions.deadlines.check(&self.details, is_timed)?;
         let sweep = self.sessions.sweeps.iter().find(|sweep| sweep.is_expiry());
         let reference = sweep.map_or(0, |sweep| sweep.last_reference);

@@ -12,7 +12,7 @@ impl StateMachine {
         let slot = self.extensions.get(index).slot;
         let order = self.pool.order(slot);
         let detail = &self.details[slot as usize];
-        if order.open == 0 || detail.extension != index || !order.is_hidden() || !order.is_held() {
+        if order.open.is_zero() || detail.extension != index || !order.is_hidden() || !order.is_held() {
             return Err("a pegged order is not live, or displayed, or in the book");
         }
         let peg = self.pegs.get(index);

@@ -18,7 +18,7 @@ use crate::state::ouch::{cross, display, side};
 use crate::state::session::owner_session;
 use crate::state::trading_state::TradingState;
 use crate::table::NONE;
-use lockstep_record::{Locate, SessionId, Side, Timestamp};
+use lockstep_record::{Locate, Quantity, SessionId, Side, Timestamp};
 
 pub(crate) type Check = Result<(), InvariantError>;
 
@@ -208,17 +208,17 @@ impl StateMachine {
                 if own == for_auction {
                     return Err("an auction-only order is in the wrong book");
                 }
-                if !folded && extension.reserve != 0 {
+                if !folded && !extension.reserve.is_zero() {
                     return Err("a reserve is held back from an auction");
                 }
-                if (folded && extension.exposed != 0) || extension.exposed >= order.open {
+                if (folded && !extension.exposed.is_zero()) || extension.exposed >= order.open {
                     return Err("a reserve is exposed outside an auction, or nothing is displayed");
                 }
                 if !extension.has_valid_display() {
                     return Err("an order's display varies by more than its size");
                 }
                 let shows_max = extension.max_floor.saturating_add(extension.random);
-                if extension.max_floor != 0 && order.open - extension.exposed > shows_max {
+                if extension.max_floor != 0 && order.open - extension.exposed > Quantity(shows_max) {
                     return Err("an order displays more than its display size");
                 }
                 let open = u64::from(order.open) + u64::from(extension.reserve);
@@ -253,7 +253,7 @@ impl StateMachine {
         for &(_, slot) in listed {
             let (order, detail) = (self.pool.order(slot), &self.details[slot as usize]);
             let id = owner_session(order.owner);
-            let session = self.sessions.find(id).filter(|_| order.open != 0);
+            let session = self.sessions.find(id).filter(|_| !order.open.is_zero());
             let Some(session) = session else {
                 return Err(state("a session's list holds a dead or foreign order"));
             };
@@ -293,7 +293,7 @@ impl StateMachine {
         while slot != NONE {
             let detail = &self.details[slot as usize];
             let order = self.pool.order(slot);
-            if order.open == 0 || owner_session(order.owner) != id {
+            if order.open.is_zero() || owner_session(order.owner) != id {
                 return Err(state("a session's list holds a dead or foreign order"));
             }
             if detail.prev != last || detail.reference <= last_reference {

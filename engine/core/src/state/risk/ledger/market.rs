@@ -1,7 +1,7 @@
 //! Converts the prices and quantities of a funded instrument into amounts of its two assets.
 
 use core::hint::select_unpredictable;
-use lockstep_record::{Amount, Currency, Funding, InstrumentId, ReferenceData, Scale, Side};
+use lockstep_record::{Amount, Currency, Funding, InstrumentId, Quantity, ReferenceData, Scale, Side};
 
 /// Returns whether an instrument has two assets, of which each of its trades moves an exact amount. A fee that
 /// a buy holds must be exact too.
@@ -41,7 +41,7 @@ impl Market {
     /// The asset that an order pays with, and the most that it can pay. If that overflows, the result is above every
     /// balance.
     #[inline(always)]
-    pub fn cost(&self, side: Side, limit: u64, quantity: u32) -> (usize, u128) {
+    pub fn cost(&self, side: Side, limit: u64, quantity: Quantity) -> (usize, u128) {
         let (leg, factor) = select_unpredictable(side == Side::Buy, (&self.held, limit), (&self.base, 1));
         (leg.asset, leg.amount(factor.saturating_mul(quantity.into())))
     }

@@ -17,7 +17,9 @@ use crate::table::{Progress, grow_in_steps};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use lockstep_record::event::{Payment, Settlement};
-use lockstep_record::{Amount, Currency, FirmId, Funding, InstrumentId, Locate, MatchNumber, ReferenceData, Side};
+use lockstep_record::{
+    Amount, Currency, FirmId, Funding, InstrumentId, Locate, MatchNumber, Quantity, ReferenceData, Side,
+};
 pub(crate) use market::is_fundable;
 use market::{Leg, Market};
 use transfer::Transfers;
@@ -71,7 +73,7 @@ pub(super) struct Sale {
     pub buyer: FirmId,
     pub seller: FirmId,
     pub price: u64,
-    pub quantity: u32,
+    pub quantity: Quantity,
     /// The side that pays the taker fee; `None` in an auction.
     pub taker: Option<Side>,
 }
@@ -130,7 +132,7 @@ impl Ledger {
 
     /// Returns whether the firm has the funds for a new order. `replaced` is the order that it replaces, in the same
     /// instrument and on the same side, with its open quantity.
-    pub fn covers(&self, order: &OrderRisk, quantity: u32, replaced: Option<(OrderRisk, u32)>) -> bool {
+    pub fn covers(&self, order: &OrderRisk, quantity: Quantity, replaced: Option<(OrderRisk, Quantity)>) -> bool {
         self.market(order.instrument).is_none_or(|market| {
             let (asset, cost) = market.cost(order.side, order.price, quantity);
             let freed = replaced.map_or(0, |(old, open)| market.cost(old.side, old.price, open).1);
@@ -152,7 +154,7 @@ impl Ledger {
 
     /// Holds what this quantity of an order could cost, if its instrument is funded.
     #[inline(always)]
-    pub(super) fn hold(&mut self, order: &OrderRisk, quantity: u32) {
+    pub(super) fn hold(&mut self, order: &OrderRisk, quantity: Quantity) {
         if self.is_funded(order.instrument) {
             self.add_hold((order.firm, order.instrument, order.side), order.price, quantity);
         }
@@ -160,14 +162,14 @@ impl Ledger {
 
     /// The inverse of [`Self::hold`].
     #[inline(always)]
-    pub(super) fn release(&mut self, order: &OrderRisk, quantity: u32) {
+    pub(super) fn release(&mut self, order: &OrderRisk, quantity: Quantity) {
         if self.is_funded(order.instrument) {
             self.subtract_hold((order.firm, order.instrument, order.side), order.price, quantity);
         }
     }
 
     #[inline(never)]
-    fn add_hold(&mut self, whose: (FirmId, Locate, Side), price: u64, quantity: u32) {
+    fn add_hold(&mut self, whose: (FirmId, Locate, Side), price: u64, quantity: Quantity) {
         if let Some((held, cost)) = self.held_mut(whose, price, quantity) {
             // Only a forged image can saturate it. That fails the invariant check.
             *held = held.saturating_add(cost);
@@ -175,7 +177,7 @@ impl Ledger {
     }
 
     #[inline(never)]
-    fn subtract_hold(&mut self, whose: (FirmId, Locate, Side), price: u64, quantity: u32) {
+    fn subtract_hold(&mut self, whose: (FirmId, Locate, Side), price: u64, quantity: Quantity) {
         if let Some((held, cost)) = self.held_mut(whose, price, quantity) {
             *held = held.checked_sub(cost).expect("an order releases at most what it holds");
         }
@@ -186,7 +188,7 @@ impl Ledger {
         &mut self,
         (firm, instrument, side): (FirmId, Locate, Side),
         price: u64,
-        quantity: u32,
+        quantity: Quantity,
     ) -> Option<(&mut u128, u128)> {
         let (asset, cost) = self.market(instrument)?.cost(side, price, quantity);
         Some((&mut self.assets[asset].balances[firm.0 as usize].held, cost))
@@ -237,7 +239,7 @@ impl Ledger {
     }
 
     /// The asset and the amount that this quantity of an order holds. `None` if its instrument is not funded.
-    pub fn cost(&self, order: &OrderRisk, quantity: u32) -> Option<(Currency, u128)> {
+    pub fn cost(&self, order: &OrderRisk, quantity: Quantity) -> Option<(Currency, u128)> {
         let (asset, cost) = self.market(order.instrument)?.cost(order.side, order.price, quantity);
         Some((self.assets[asset].code, cost))
     }

@@ -1,9 +1,9 @@
 //! The ledger on its own. `tests/` has the scenarios with orders.
 
 use super::*;
-use crate::state::risk::u256::U256 as Wide;
+use crate::state::risk::u256::U256;
 use lockstep_record::event::{Refusal, Transferred};
-use lockstep_record::{Direction, Scale, SessionId, TransferTerms};
+use lockstep_record::{Direction, Quantity, Scale, SessionId, TransferTerms};
 
 const MARKET: Locate = Locate(2);
 const BUYER: FirmId = FirmId(1);
@@ -53,7 +53,15 @@ fn buy(price: u64) -> OrderRisk {
 }
 
 fn sale(price: u64, quantity: u32, taker: Option<Side>) -> Sale {
-    Sale { instrument: MARKET, match_number: MatchNumber(1), buyer: BUYER, seller: SELLER, price, quantity, taker }
+    Sale {
+        instrument: MARKET,
+        match_number: MatchNumber(1),
+        buyer: BUYER,
+        seller: SELLER,
+        price,
+        quantity: Quantity(quantity),
+        taker,
+    }
 }
 
 fn totals(ledger: &Ledger, firm: FirmId) -> Vec<Amount> {
@@ -96,12 +104,15 @@ fn postings_of_a_self_trade_add_up() {
 fn held_funds_serve_neither_an_order_nor_a_withdrawal() {
     let mut ledger = ledger(&pair(0, 0));
     ledger.decide(&deposit(BUYER, 1, "USD", "100")).unwrap();
-    ledger.hold(&buy(10), 6);
-    assert!(ledger.covers(&buy(10), 4, None) && !ledger.covers(&buy(41), 1, None));
-    assert!(ledger.covers(&buy(20), 5, Some((buy(10), 6))) && !ledger.covers(&buy(101), 1, Some((buy(10), 6))));
+    ledger.hold(&buy(10), Quantity(6));
+    assert!(ledger.covers(&buy(10), Quantity(4), None) && !ledger.covers(&buy(41), Quantity(1), None));
+    assert!(
+        ledger.covers(&buy(20), Quantity(5), Some((buy(10), Quantity(6))))
+            && !ledger.covers(&buy(101), Quantity(1), Some((buy(10), Quantity(6))))
+    );
     let all = withdrawal(BUYER, 2, "USD", "100");
     assert_eq!(ledger.decide(&all), Err(Refusal::InsufficientFunds));
-    ledger.release(&buy(10), 6);
+    ledger.release(&buy(10), Quantity(6));
     assert_eq!(ledger.decide(&all).unwrap().total, Amount::ZERO);
     assert_eq!(ledger.decide(&all), Err(Refusal::TransferRepeated));
 }
@@ -111,8 +122,8 @@ fn held_funds_serve_neither_an_order_nor_a_withdrawal() {
 #[should_panic(expected = "a hold is part of its balance")]
 fn a_hold_above_its_balance_funds_nothing() {
     let mut ledger = ledger(&pair(0, 0));
-    ledger.hold(&buy(10), 1);
-    ledger.covers(&buy(10), 1, None);
+    ledger.hold(&buy(10), Quantity(1));
+    ledger.covers(&buy(10), Quantity(1), None);
 }
 
 #[test]
@@ -123,8 +134,8 @@ fn the_largest_amounts_do_not_overflow() {
         let more = TransferTerms { amount, ..deposit(SELLER, 1, "USD", "1") };
         assert_eq!(ledger.decide(&more), Err(Refusal::SupplyExceeded));
     }
-    assert!(!ledger.covers(&buy(1_999_999_900), i32::MAX as u32, None));
-    assert!(ledger.covers(&buy(1_999_999_900), 50, None));
+    assert!(!ledger.covers(&buy(1_999_999_900), Quantity(i32::MAX as u32), None));
+    assert!(ledger.covers(&buy(1_999_999_900), Quantity(50), None));
     ledger.decide(&deposit(SELLER, 1, "BTC", "50000000000")).unwrap();
     let quote = ledger.settle(&sale(1_999_999_900, 50, Some(Side::Sell))).unwrap().quote;
     assert_eq!((quote.amount, quote.fee), (amount("99999995000000000000"), amount("249999987500000000")));
@@ -172,7 +183,7 @@ proptest::proptest! {
         rate in 0..=Funding::FEE_MAX,
     ) {
         let leg = ledger(&pair(price_decimals, quantity_exponent)).market(MARKET).unwrap().quote;
-        let (whole, rest) = Wide::new(leg.amount(units)).times(rate.into()).divided(Funding::FEE_UNIT.into());
-        assert_eq!(Wide::new(leg.fee(units, rate)), whole.plus(Wide::new((rest != 0).into())));
+        let (whole, rest) = U256::new(leg.amount(units)).times(rate.into()).divided(Funding::FEE_UNIT.into());
+        assert_eq!(U256::new(leg.fee(units, rate)), whole.plus(U256::new((rest != 0).into())));
     }
 }

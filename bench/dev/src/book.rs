@@ -136,7 +136,8 @@ pub(crate) struct Measured {
 }
 
 fn measure(records: &[WorkRecord], stream: &Stream, rounds: u16, ticks: &Ticks) -> Result<Measured> {
-    let (capacity, expected) = (stream.capacity, stream.checked.trades);
+    let capacity = stream.capacity;
+    let expected = stream.checked.trades;
     let mut measured = Measured::default();
     for _ in progress::track("rounds", 0..rounds) {
         measured.empty.push(Run::of(|| empty(records)));
@@ -152,7 +153,8 @@ fn measure(records: &[WorkRecord], stream: &Stream, rounds: u16, ticks: &Ticks) 
 
 /// Runs the default stream with prefetching.
 fn measure_prefetched(records: &[WorkRecord], stream: &Stream, rounds: u16) -> Result<Vec<Run>> {
-    let (capacity, expected) = (stream.capacity, stream.checked.trades);
+    let capacity = stream.capacity;
+    let expected = stream.checked.trades;
     let round = |_| {
         let (run, trades) = throughput::<One>(records, 0, capacity, 1, Pass::Prefetched);
         same("a pass with prefetching", trades, expected).map(|()| run)
@@ -230,7 +232,9 @@ fn latency(records: &[WorkRecord], capacity: BookCapacity, ticks: &Ticks) -> (Ti
 
 fn run_shape(shape: &Shape, rounds: u16) -> Result<ShapeReport> {
     let play = |pass| -> Result<Run> {
-        let (records, prefill, capacity) = (&shape.records, shape.prefill, shape.capacity);
+        let records = &shape.records;
+        let prefill = shape.prefill;
+        let capacity = shape.capacity;
         let (run, trades) = if shape.books == 1 {
             throughput::<One>(records, prefill, capacity, 1, pass)
         } else {
@@ -245,7 +249,8 @@ fn run_shape(shape: &Shape, rounds: u16) -> Result<ShapeReport> {
         same(shape.name, got, shape.trades)?;
         Ok(run)
     };
-    let (mut plain, mut prefetched) = (Vec::new(), Vec::new());
+    let mut plain = Vec::new();
+    let mut prefetched = Vec::new();
     for _ in 0..rounds {
         plain.push(play(Pass::Plain)?);
         prefetched.push(play(Pass::Prefetched)?);

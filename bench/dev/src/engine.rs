@@ -124,7 +124,8 @@ impl Ready {
         let mut ready =
             Self { machine: StateMachine::new(Capacity::default()), wire: Wire::default(), log: Log::default() };
         ready.apply(stream, 0, stream.prefill, 1)?;
-        (ready.wire.messages, ready.wire.bytes) = (0, 0);
+        ready.wire.messages = 0;
+        ready.wire.bytes = 0;
         Ok(ready)
     }
 
@@ -181,7 +182,8 @@ fn measure(stream: &Stream, arguments: &EngineArgs, ticks: &Ticks) -> Result<Mea
         let digest = ready.machine.digest();
         if round == 0 {
             measured.digest = digest;
-            (measured.messages, measured.bytes) = (ready.wire.messages, ready.wire.bytes);
+            measured.messages = ready.wire.messages;
+            measured.bytes = ready.wire.bytes;
         }
         same(digest, measured.digest)?;
         drop(ready);

@@ -100,14 +100,16 @@ fn measure(arguments: &MigrationArgs, dir: &Path) -> Result<MigrationReport> {
     let stream = harness::commands(count as u32, arguments.live_orders, arguments.seed)?;
     let feature = REGISTRY.iter().find(|feature| feature.migrates);
     let feature = feature.ok_or_else(|| anyhow!("no feature of this release has a migration"))?;
-    let (mut before, mut during) = (Latency::new(), Latency::new());
-    let (mut idle, mut loaded) = (Vec::new(), Vec::new());
+    let mut before = Latency::new();
+    let mut during = Latency::new();
+    let mut idle = Vec::new();
+    let mut loaded = Vec::new();
     for _ in progress::track("rounds", 0..arguments.rounds) {
         for rate in [0, arguments.rate] {
             let venue = dir.join("venue");
             std::fs::create_dir(&venue).map_err(file_error(&venue))?;
-            let latencies = (&mut before, &mut during);
-            let migration = in_own_thread(|| migrate(arguments, &stream, feature, rate, &venue, latencies))?;
+            let migration =
+                in_own_thread(|| migrate(arguments, &stream, feature, rate, &venue, &mut before, &mut during))?;
             std::fs::remove_dir_all(&venue).map_err(file_error(&venue))?;
             match rate {
                 0 => idle.push(migration),
@@ -147,7 +149,8 @@ fn migrate(
     feature: &Feature,
     rate: u32,
     directory: &Path,
-    (before, during): (&mut Latency, &mut Latency),
+    before: &mut Latency,
+    during: &mut Latency,
 ) -> Result<Migration> {
     let harness = Harness::pinned(directory, arguments.core, arguments.worker_core)?;
     let mut load = Load::new(harness, stream)?;

@@ -26,11 +26,13 @@ impl Ticks {
     pub fn calibrate() -> Self {
         let mut ticks = Self { per_ms: 1_000_000, clock: Clock::start() };
         if cfg!(target_arch = "x86_64") {
-            let (from, begun) = (ticks.begin(), Instant::now());
+            let from = ticks.begin();
+            let begun = Instant::now();
             while begun.elapsed() < CALIBRATION {
                 std::hint::spin_loop();
             }
-            let (to, ns) = (ticks.end(), begun.elapsed().as_nanos());
+            let to = ticks.end();
+            let ns = begun.elapsed().as_nanos();
             let per_ms = u128::from(to.saturating_sub(from)) * 1_000_000 / ns.max(1);
             ticks.per_ms = (per_ms as u64).max(1);
         }
@@ -158,7 +160,8 @@ mod tests {
     #[test]
     fn ticks_measure_time() {
         let ticks = Ticks::calibrate();
-        let (begun, from) = (Instant::now(), ticks.begin());
+        let begun = Instant::now();
+        let from = ticks.begin();
         std::thread::sleep(Duration::from_millis(20));
         let measured = ticks.ns(ticks.end() - from);
         let longest = begun.elapsed().as_nanos() as u64;

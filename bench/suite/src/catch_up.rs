@@ -244,7 +244,8 @@ impl Run<'_> {
     fn light(&self) -> Result<Light> {
         let process = self.cluster.nodes[LEADER].process.as_ref();
         let process = process.map_or(0, |process| process.id());
-        let (before_ns, begun) = (agents_ns(process), Instant::now());
+        let before_ns = agents_ns(process);
+        let begun = Instant::now();
         let p99_ns = load(&self.light_options()?)?;
         let used_ns = agents_ns(process).saturating_sub(before_ns);
         Ok(Light { p99_ns, leader_share: used_ns as f64 / begun.elapsed().as_nanos() as f64 })

@@ -310,7 +310,8 @@ impl Run {
     /// Trades until the node has caught up with the leader's current applied index.
     fn await_return(&mut self, node: usize, leader: usize) -> Result<()> {
         let applied = |cluster: &Cluster, at: usize| cluster.nodes[at].counter(CounterId::AppliedIndex);
-        let (goal, until) = (applied(&self.cluster, leader), Instant::now() + TIMEOUT);
+        let goal = applied(&self.cluster, leader);
+        let until = Instant::now() + TIMEOUT;
         while applied(&self.cluster, node) < goal {
             if Instant::now() >= until {
                 bail!("node {} did not catch up within {TIMEOUT:?}", node + 1);
@@ -321,7 +322,8 @@ impl Run {
     }
 
     fn report(&self, arguments: &FailoverArgs, policy: &str, gateway: bool) -> FailoverReport {
-        let (first, session_recovery) = (self.first.summary(), self.session_recovery.summary());
+        let first = self.first.summary();
+        let session_recovery = self.session_recovery.summary();
         let gap = self.gap.summary();
         FailoverReport {
             setting: Setting::new(

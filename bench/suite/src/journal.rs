@@ -113,7 +113,8 @@ pub fn run(arguments: &JournalArgs) -> Result<JournalReport> {
 fn measure(arguments: &JournalArgs, dir: &Path) -> Result<JournalReport> {
     arguments.core.map(pin).transpose()?;
     let raw = Raw::create(&dir.join("raw.zeros"), arguments.size)?;
-    let (writing, appending) = (describe_core(arguments.core), describe_core(arguments.worker_core));
+    let writing = describe_core(arguments.core);
+    let appending = describe_core(arguments.worker_core);
     let layout = format!("writing on {writing}, appending in the stream on {appending}");
     let mut report = JournalReport {
         setting: Setting::new("none", "durable", &layout),
@@ -126,7 +127,8 @@ fn measure(arguments: &JournalArgs, dir: &Path) -> Result<JournalReport> {
     };
     for size in progress::track("batch sizes", SIZES.into_iter()) {
         for &depth in &arguments.depths {
-            let (mut raws, mut journals) = (Vec::new(), Vec::new());
+            let mut raws = Vec::new();
+            let mut journals = Vec::new();
             for _ in 0..arguments.rounds {
                 raws.push(raw.stream(size, depth, arguments.size)?);
                 let mut journal = TestJournal::create(arguments, dir, depth)?;
@@ -136,7 +138,8 @@ fn measure(arguments: &JournalArgs, dir: &Path) -> Result<JournalReport> {
             }
             report.stream.push(stream_row(size, depth, &raws, &journals));
         }
-        let (mut raws, mut journals) = (Vec::new(), Vec::new());
+        let mut raws = Vec::new();
+        let mut journals = Vec::new();
         let count = arguments.singles.min((arguments.size / size as u64) as u32);
         for _ in 0..arguments.rounds {
             raw.singles(size, count, &mut raws)?;
@@ -148,7 +151,8 @@ fn measure(arguments: &JournalArgs, dir: &Path) -> Result<JournalReport> {
 }
 
 fn stream_row(batch_bytes: usize, depth: u32, raws: &[u64], journals: &[u64]) -> StreamRow {
-    let (raw, journal) = (median(raws.iter().copied()), median(journals.iter().copied()));
+    let raw = median(raws.iter().copied());
+    let journal = median(journals.iter().copied());
     StreamRow {
         batch_bytes,
         depth,
@@ -159,7 +163,8 @@ fn stream_row(batch_bytes: usize, depth: u32, raws: &[u64], journals: &[u64]) ->
 }
 
 fn single_row(batch_bytes: usize, raws: &[u64], journals: &[u64]) -> SingleRow {
-    let (raw, journal) = (percentile(raws.iter().copied(), 50), percentile(journals.iter().copied(), 50));
+    let raw = percentile(raws.iter().copied(), 50);
+    let journal = percentile(journals.iter().copied(), 50);
     SingleRow {
         batch_bytes,
         raw_p50_ns: raw,
@@ -176,12 +181,15 @@ fn rate(bytes: u64, begun: Instant) -> u64 {
 
 /// Number of bytes in huge pages, in the mappings that contain `memory`. 0 if the kernel does not report it.
 fn huge_bytes(memory: &[u8]) -> u64 {
-    let (from, to) = (memory.as_ptr().addr(), memory.as_ptr_range().end.addr());
+    let from = memory.as_ptr().addr();
+    let to = memory.as_ptr_range().end.addr();
     let smaps = std::fs::read_to_string("/proc/self/smaps").unwrap_or_default();
-    let (mut here, mut kib) = (false, 0);
+    let mut here = false;
+    let mut kib = 0;
     for line in smaps.lines() {
         let mut words = line.split_whitespace();
-        let (name, value) = (words.next().unwrap_or_default(), words.next());
+        let name = words.next().unwrap_or_default();
+        let value = words.next();
         if let Some((begin, end)) = name.split_once('-') {
             let bound = |text| usize::from_str_radix(text, 16).unwrap_or(0);
             here = bound(begin) < to && bound(end) > from;
@@ -341,9 +349,13 @@ impl TestJournal {
     fn stream(&mut self, size: usize, arguments: &JournalArgs) -> Result<u64> {
         self.writer.do_work()?;
         let count = arguments.size / size as u64;
-        let (buffer, body, writer) = (&self.buffer, &self.body, &mut self.writer);
-        let (appender, worker_core) = (&mut self.appender, arguments.worker_core);
-        let (appended, failed) = (AtomicBool::new(false), AtomicBool::new(false));
+        let buffer = &self.buffer;
+        let body = &self.body;
+        let writer = &mut self.writer;
+        let appender = &mut self.appender;
+        let worker_core = arguments.worker_core;
+        let appended = AtomicBool::new(false);
+        let failed = AtomicBool::new(false);
         let begun = Instant::now();
         std::thread::scope(|scope| {
             let appending = scope.spawn(|| {

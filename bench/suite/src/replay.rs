@@ -177,7 +177,10 @@ fn run_in(arguments: &ReplayArgs, directory: &Path) -> Result<ReplayReport> {
     let storage = DirectStorage::open(&directory.join("journal"))?;
     let meta = read_meta(&storage)?;
     let passes = Passes { storage, meta };
-    let (mut touch, mut verify, mut apply, mut replay) = (vec![], vec![], vec![], vec![]);
+    let mut touch = vec![];
+    let mut verify = vec![];
+    let mut apply = vec![];
+    let mut replay = vec![];
     let mut result = PassResult::default();
     for _ in progress::track("rounds", 0..arguments.rounds) {
         touch.push(passes.read(false)?.elapsed);
@@ -276,10 +279,13 @@ impl Passes {
             replayer.apply_for(&batch, &mut NullSink)?;
         }
         result.elapsed = watch.stop();
-        (result.records, result.batches) = (replayer.records, replayer.batches);
-        let (replayed, expected) = (replayer.machine.state_hash(), expected.state_hash());
+        result.records = replayer.records;
+        result.batches = replayer.batches;
+        let replayed = replayer.machine.state_hash();
+        let expected = expected.state_hash();
         if replayed != expected {
-            let (replayed, expected) = (hex::encode(replayed), hex::encode(expected));
+            let replayed = hex::encode(replayed);
+            let expected = hex::encode(expected);
             bail!("the replayed state hash is {replayed}, but the journal was written with {expected}");
         }
         Ok(result)

@@ -54,7 +54,8 @@ pub fn run(arguments: &RestoreArgs) -> Result<RestoreReport> {
 
 fn measure(arguments: &RestoreArgs, path: &Path) -> Result<RestoreReport> {
     let binary = std::env::current_exe()?;
-    let (data, copy) = (path.join("data"), path.join("copy"));
+    let data = path.join("data");
+    let copy = path.join("copy");
     let [of_data, of_copy] = [&data, &copy].map(|directory| directory.display().to_string());
     progress::status("writing the journal and its backup".to_owned());
     generate(&binary, &data, arguments.records, arguments.live_orders)?;

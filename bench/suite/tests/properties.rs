@@ -41,7 +41,8 @@ impl Recorder {
             *levels[*side as usize].entry(*price).or_default() += u64::from(*open);
         }
         let [bids, asks] = levels;
-        let (mut bids, mut asks) = (bids.iter().rev(), asks.iter());
+        let mut bids = bids.iter().rev();
+        let mut asks = asks.iter();
         for level in 0..self.depth {
             let (ask, ask_size) = asks.next().map_or((9_999_999_999, 0), |(price, size)| (*price as i64, *size));
             let (bid, bid_size) = bids.next().map_or((-9_999_999_999, 0), |(price, size)| (*price as i64, *size));

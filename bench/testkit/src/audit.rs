@@ -108,7 +108,8 @@ pub fn replay_in_child(binary: &Path, data: &Path) -> Result<(String, u64), Audi
 /// Checks that the node and the replay reached the same state.
 pub fn compare_hashes(venue: Option<(String, u64)>, replayed: &Replayed) -> Result<(), AuditError> {
     let (hash, sequence) = venue.ok_or(AuditError::NoHash)?;
-    let (replay, replay_sequence) = (replayed.hash(), replayed.sequence());
+    let replay = replayed.hash();
+    let replay_sequence = replayed.sequence();
     if (&hash, sequence) == (&replay, replay_sequence) {
         return Ok(());
     }

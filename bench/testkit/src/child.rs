@@ -1,5 +1,5 @@
-//! Runs child processes with a deadline. Tests use this instead of `output`, `status` and `wait` of the standard library, which
-//! wait for ever.
+//! Runs child processes with a deadline. Tests use this instead of `output`, `status` and `wait` of the standard
+//! library, which wait for ever.
 //!
 //! A child that misses the deadline, or whose guard is dropped, is killed together with its descendants.
 
@@ -111,7 +111,9 @@ impl Running {
     }
 
     fn error(&self, kind: io::ErrorKind, what: &str) -> io::Error {
-        let (command, stdout, stderr) = (&self.command, self.stdout(), self.stderr.text());
+        let command = &self.command;
+        let stdout = self.stdout();
+        let stderr = self.stderr.text();
         io::Error::new(kind, format!("{command} {what}\nstdout: {stdout}\nstderr: {stderr}"))
     }
 

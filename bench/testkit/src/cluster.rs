@@ -65,8 +65,8 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Creates the cluster key and a formatted directory for each node in the existing directory
-    /// `path`. `cluster` holds additional lines for `[cluster]`. In [`VenueOptions::feed`], `{node}` stands for the node's id.
+    /// Creates the cluster key and a formatted directory for each node in the existing directory `path`. `cluster`
+    /// holds additional lines for `[cluster]`. In [`VenueOptions::feed`], `{node}` stands for the node's id.
     pub fn create(
         binary: &Path,
         path: &Path,
@@ -130,7 +130,7 @@ impl Cluster {
         let plan = VenueOptions {
             listen: this.clients.to_string(),
             feed_listen: feed.to_string(),
-            feed: (self.plan.feed.as_ref()).map(|lines| lines.replace("{node}", &this.node.to_string())),
+            feed: self.plan.feed.as_ref().map(|lines| lines.replace("{node}", &this.node.to_string())),
             more: format!(
                 "{}\n\n[cluster]\nnode = {}\nkey_file = \"../cluster.key\"\nnodes = [\n  {},\n]\n{}",
                 self.plan.more,

@@ -311,8 +311,8 @@ impl Flow {
         Ok(self.totals().verified - before.verified)
     }
 
-    /// Connects all sessions to the leader, and returns its address once every session has caught up. They do not follow a later
-    /// failover, so that the caller can observe it.
+    /// Connects all sessions to the leader, and returns its address once every session has caught up. They do not
+    /// follow a later failover, so that the caller can observe it.
     pub fn find_leader(
         &mut self,
         addresses: &[std::net::SocketAddr],
@@ -327,7 +327,8 @@ impl Flow {
             } else if (self.stop)() {
                 break Err(FlowError::Interrupted);
             } else if Instant::now() >= until {
-                let (what, state) = ("the cluster has no leader", self.state());
+                let what = "the cluster has no leader";
+                let state = self.state();
                 break Err(FlowError::Timeout { what, timeout, state });
             }
             if self.poll()? == 0 {

@@ -22,8 +22,8 @@ pub struct GatewayDir {
 }
 
 impl GatewayDir {
-    /// Creates the directory `path` for a gateway to the client addresses `nodes`. `more` has further lines for `[gateway]`,
-    /// then other tables. No node accepts its key yet.
+    /// Creates the directory `path` for a gateway to the client addresses `nodes`. `more` has further lines for
+    /// `[gateway]`, then other tables. No node accepts its key yet.
     pub fn create(path: &Path, nodes: &[impl Display], more: &str) -> Result<Self, VenueError> {
         let this = Self { path: path.to_owned(), address: free_addresses(1)?[0] };
         let mut key = [0; 32];
@@ -99,8 +99,8 @@ impl GatewayDir {
         Ok(process)
     }
 
-    /// Kills the process that is the gateway now, if any. After an upgrade that is not the process of [`Self::start`], whose guard
-    /// would otherwise wait for ever for the end of the output that they share.
+    /// Kills the process that is the gateway now, if any. After an upgrade that is not the process of [`Self::start`],
+    /// whose guard would otherwise wait for ever for the end of the output that they share.
     pub fn kill_serving_process(&self) {
         if is_in_use(&self.counters())
             && let Ok(sample) = CountersView::open(&self.counters()).and_then(|view| view.sample())

@@ -63,7 +63,8 @@ impl Random {
             return quantiles.first().copied().unwrap_or(0);
         };
         let at = self.below(quantiles.len() as u64 - 1) as usize;
-        let (low, high) = (quantiles.get(at).unwrap_or(first), quantiles.get(at + 1).unwrap_or(first));
+        let low = quantiles.get(at).unwrap_or(first);
+        let high = quantiles.get(at + 1).unwrap_or(first);
         low + self.below(high - low + 1)
     }
 }

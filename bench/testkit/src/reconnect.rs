@@ -144,7 +144,8 @@ impl ReconnectingClients {
 
     /// Sets the time between a response and the next order, and spreads the sessions' next orders evenly over it.
     pub fn set_pace(&mut self, pace: Duration) {
-        let (now_ns, all) = (self.now_ns(), self.sessions.all.len() as u64);
+        let now_ns = self.now_ns();
+        let all = self.sessions.all.len() as u64;
         let pace_ns = pace.as_nanos() as u64;
         self.sessions.pace_ns = pace_ns;
         for (number, one) in (0..).zip(&mut self.sessions.all) {
@@ -171,7 +172,8 @@ impl ReconnectingClients {
 
     /// Starts a measurement and returns the current time.
     pub fn begin(&mut self) -> u64 {
-        (self.sessions.lost_ns, self.sessions.gap_ns) = (None, None);
+        self.sessions.lost_ns = None;
+        self.sessions.gap_ns = None;
         for one in &mut self.sessions.all {
             one.slowest_ns = (0, 0);
         }
@@ -249,7 +251,8 @@ impl ReconnectingClients {
 
     /// Trades until each session has the response to an order that it sends from now on.
     pub fn await_responses(&mut self, timeout: Duration) -> Result<(), ReconnectError> {
-        let (from_ns, until) = (self.now_ns(), Instant::now() + timeout);
+        let from_ns = self.now_ns();
+        let until = Instant::now() + timeout;
         loop {
             let all = &self.sessions.all;
             let missing = all.iter().filter(|one| one.responded_sent_ns < from_ns);
@@ -327,7 +330,10 @@ impl Session {
 impl Listener for Sessions {
     fn logged_in(&mut self, session: usize, _: StreamNumber) {
         let one = &mut self.all[session];
-        (one.is_logged_in, one.sent_ns, one.due_ns, one.tried) = (true, None, 0, 0);
+        one.is_logged_in = true;
+        one.sent_ns = None;
+        one.due_ns = 0;
+        one.tried = 0;
         one.avoids_ns.fill(0);
     }
 
@@ -351,7 +357,8 @@ impl Listener for Sessions {
                 }
             }
             self.acknowledged_ns = now_ns;
-            (one.sent_ns, one.due_ns) = (None, now_ns + self.pace_ns);
+            one.sent_ns = None;
+            one.due_ns = now_ns + self.pace_ns;
         }
     }
 
@@ -360,7 +367,10 @@ impl Listener for Sessions {
         self.disconnects += u64::from(one.is_logged_in);
         if matches!(why, SessionEnd::EndOfSession | SessionEnd::Truncated { .. }) {
             // This node is the leader, but has a different trading session.
-            (one.is_logged_in, one.sent_ns, one.first_ack_ns, one.due_ns) = (false, None, None, 0);
+            one.is_logged_in = false;
+            one.sent_ns = None;
+            one.first_ack_ns = None;
+            one.due_ns = 0;
             return;
         }
         if one.is_logged_in {
@@ -369,7 +379,9 @@ impl Listener for Sessions {
         one.tried += 1;
         let has_tried_all = one.tried.is_multiple_of(one.avoids_ns.len());
         let pause_ns = if has_tried_all { self.retry_ns } else { 0 };
-        (one.is_logged_in, one.sent_ns, one.first_ack_ns) = (false, None, None);
+        one.is_logged_in = false;
+        one.sent_ns = None;
+        one.first_ack_ns = None;
         one.due_ns = self.now_ns + pause_ns;
         one.next_node(self.now_ns);
     }

@@ -103,8 +103,8 @@ pub fn switch(operator: &mut AdminClient, to: u64) -> Result<SwitchView, Standby
     }
 }
 
-/// Force-promotes the node, and enables the venue as soon as the node accepts commands. Returns `None` if it has not yet detected the
-/// loss of the leader.
+/// Force-promotes the node, and enables the venue as soon as the node accepts commands. Returns `None` if it has not
+/// yet detected the loss of the leader.
 pub fn promote(operator: &mut AdminClient) -> Result<Option<PromotionView>, StandbyError> {
     let command = Command::PromoteNode(PromoteNode {
         fenced_by: "their processes were killed".to_owned(),

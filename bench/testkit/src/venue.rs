@@ -377,7 +377,8 @@ impl VenueProcess {
         let until = Instant::now() + limit;
         loop {
             if let Some((address, driver)) = self.lines().iter().find_map(|l| listening(l)) {
-                (self.address, self.driver) = (address, driver);
+                self.address = address;
+                self.driver = driver;
                 return Ok(());
             }
             if let Some(status) = self.child.try_wait()? {
@@ -437,7 +438,8 @@ impl VenueProcess {
     pub fn freeze(&self) -> Result<(), VenueError> {
         signals::freeze(self.child.id())?;
         // The other threads run on until the main thread is scheduled and takes the signal.
-        let (stat, until) = (format!("/proc/{}/stat", self.child.id()), Instant::now() + STOP_MAX);
+        let stat = format!("/proc/{}/stat", self.child.id());
+        let until = Instant::now() + STOP_MAX;
         while matches!(scheduler_state(&stat), Some('R' | 'S' | 'D')) {
             if Instant::now() >= until {
                 return Err(self.timed_out("freeze", STOP_MAX));

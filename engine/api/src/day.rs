@@ -49,7 +49,8 @@ impl VenueDay {
 /// The trading day of a date, even if the calendar has none. `None` if the date is invalid or a
 /// timestamp overflows `u64`.
 pub fn venue_day(config: &DayConfig, date: u32) -> Option<VenueDay> {
-    let (zone, on) = (config.time_zone.zone(), date_of(date)?);
+    let zone = config.time_zone.zone();
+    let on = date_of(date)?;
     let is_evening = config.begins_on_the_evening_before();
     let first = if is_evening { on.yesterday().ok()? } else { on };
     let close_at = config.half_days.get(&on).copied().or(config.close_time());
@@ -158,8 +159,10 @@ fn instant(date: Date, at: TimeOfDay, zone: &TimeZone) -> Option<u64> {
 /// among them, also the times on the other side of the change.
 fn origins(date: Date, times_ms: Range<u32>, zone: &TimeZone) -> Option<(u64, Option<ClockChange>)> {
     let origin = |ms: u32| instant(date, TimeOfDay::from_ms(ms)?, zone)?.checked_sub(u64::from(ms) * 1_000_000);
-    let (mut low, mut high) = (times_ms.start, times_ms.end - 1);
-    let (before, after) = (origin(low)?, origin(high)?);
+    let mut low = times_ms.start;
+    let mut high = times_ms.end - 1;
+    let before = origin(low)?;
+    let after = origin(high)?;
     if before == after {
         return Some((before, None));
     }
@@ -277,8 +280,8 @@ mod tests {
         change.map_or(usual, |change| change.from) + u64::from(ms) * 1_000_000
     }
 
-    /// Regression: all times of a date had the offset of its noon, so in New York `closed = "00:45"` was an hour off twice
-    /// a year. The other zones change at midnight, in the evening, and by half an hour.
+    /// Regression: all times of a date had the offset of its noon, so in New York `closed = "00:45"` was an hour off
+    /// twice a year. The other zones change at midnight, in the evening, and by half an hour.
     #[test]
     fn every_scheduled_time_is_on_the_wall_clock() {
         for name in ["America/New_York", "America/Santiago", "America/Nuuk", "Australia/Lord_Howe"] {

@@ -1,4 +1,5 @@
-//! What a node shares with its operators and tools: the configuration, the admin protocol, and the records that they propose.
+//! What a node shares with its operators and tools: the configuration, the admin protocol, and the records that they
+//! propose.
 //!
 //! Tools use this crate to communicate with a node. It contains no agents and no runtime state.
 #![cfg_attr(test, allow(clippy::disallowed_methods))]

@@ -1,4 +1,5 @@
-//! Generates the reference in docs/reference/admin-protocol.md from the JSON schemas, and fails if the document is stale.
+//! Generates the reference in docs/reference/admin-protocol.md from the JSON schemas, and fails if the document is
+//! stale.
 #![allow(clippy::disallowed_methods)]
 
 use lockstep_api::admin::protocol::{Command, Declaration, Problem};
@@ -116,7 +117,8 @@ impl Page {
             let optional = fields.keys().map(String::as_str).filter(|name| !required.contains(name));
             for name in required.iter().copied().chain(optional) {
                 let mark = if required.contains(&name) { "" } else { "?" };
-                let (kind, text) = (self.type_of(&fields[name]), description(&fields[name]));
+                let kind = self.type_of(&fields[name]);
+                let text = description(&fields[name]);
                 self.text += &format!("| `{name}`{mark} | {kind} | {} |\n", text.replace('|', "\\|"));
             }
         } else if alternatives(schema).any(|variant| variant.get("description").is_some()) {

@@ -1,11 +1,13 @@
-//! Holds the admin protocol and the configuration files to what each release has published (docs/reference/compatibility.md).
+//! Holds the admin protocol and the configuration files to what each release has published
+//! (docs/reference/compatibility.md).
 //!
-//! `golden/RELEASE` has what that release added, if anything: sample files, sample commands, and `facts.txt`. That file has one line
-//! for each field, value and key, and for what the release made of each sample. Every later build must produce all of these lines.
-//! The only line that a release may withdraw is that an input is required; it repeats the line after a `-`.
+//! `golden/RELEASE` has what that release added, if anything: sample files, sample commands, and `facts.txt`. That file
+//! has one line for each field, value and key, and for what the release made of each sample. Every later build must
+//! produce all of these lines. The only line that a release may withdraw is that an input is required; it repeats the
+//! line after a `-`.
 //!
-//! Put new samples into the directory of the `-dev` version, and run this test with `LOCKSTEP_BLESS=1`, which writes only its `facts.txt`.
-//! The lines have the names of types, so a renamed type needs `#[schemars(rename)]`.
+//! Put new samples into the directory of the `-dev` version, and run this test with `LOCKSTEP_BLESS=1`, which writes
+//! only its `facts.txt`. The lines have the names of types, so a renamed type needs `#[schemars(rename)]`.
 #![allow(clippy::disallowed_methods)]
 
 use lockstep_api::admin::frame::write_frame;
@@ -68,8 +70,10 @@ impl Facts {
         let mut generator = SchemaGenerator::default();
         generator.subschema_for::<Problem>();
         for command in Command::ALL {
-            let (name, attributes) = (command.variant, command.attributes);
-            let (role, is_forwarded) = (attributes.role, attributes.is_forwarded);
+            let name = command.variant;
+            let attributes = command.attributes;
+            let role = attributes.role;
+            let is_forwarded = attributes.is_forwarded;
             self.add(format!("command {name}: role {role:?}, forwarded {is_forwarded}"));
             let reply = (command.reply_schema)(&mut generator);
             self.add_schema(&format!("command {name} reply"), reply.as_value());
@@ -109,7 +113,8 @@ impl Facts {
 
     /// The value of each setting that the file has, and the records with which it seeds a venue.
     fn add_configuration(&mut self, file: &Path) {
-        let (name, text) = (file.file_name().unwrap().display(), fs::read_to_string(file).unwrap());
+        let name = file.file_name().unwrap().display();
+        let text = fs::read_to_string(file).unwrap();
         let mut written: Value = toml::from_str(&text).unwrap();
         let read = if GatewayConfig::is_in(&text) {
             json!(GatewayConfig::parse(&text).unwrap_or_else(|why| panic!("{name}: {why}")))
@@ -224,14 +229,16 @@ fn commands() -> Vec<(String, Command)> {
 
 #[test]
 fn every_release_is_still_understood() {
-    let (facts, mut released) = (Facts::of_this_build(), Facts::default());
+    let facts = Facts::of_this_build();
+    let mut released = Facts::default();
     for release in releases().iter().filter(|release| !release.ends_with(THIS_RELEASE)) {
         released.apply(&additions(&release.join("facts.txt")));
         let conflicts = facts.conflicts(&released);
         assert!(conflicts.is_empty(), "{}: {conflicts:#?}", release.display());
     }
     let directory = Path::new(GOLDEN).join(THIS_RELEASE);
-    let (file, changes) = (directory.join("facts.txt"), facts.changes_since(&released));
+    let file = directory.join("facts.txt");
+    let changes = facts.changes_since(&released);
     if additions(&file) == changes {
         return;
     }

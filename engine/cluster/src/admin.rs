@@ -99,7 +99,8 @@ pub struct ClusterStatus {
     pub damage: Vec<(NodeId, DamageReport)>,
     /// The nodes whose feed may be wrong.
     pub feed_suspects: Vec<NodeId>,
-    /// This node has yet to reach each voter for the first time. The health flag of that name is also set after a restart.
+    /// This node has yet to reach each voter for the first time. The health flag of that name is also set after a
+    /// restart.
     pub is_bootstrapping: bool,
     /// The journal was restored for a drill.
     pub is_drill: bool,
@@ -129,7 +130,8 @@ impl ClusterStatus {
     /// Whether the cluster would keep its quorum without `node`. `None` unless this node is the
     /// leader.
     pub fn survives_loss_of(&self, node: NodeId) -> Option<bool> {
-        let (now_ns, silence_ns) = (self.now_ns, self.silence_ns);
+        let now_ns = self.now_ns;
+        let silence_ns = self.silence_ns;
         self.consensus.survives_loss_of(node, now_ns, silence_ns)
     }
 }
@@ -176,7 +178,8 @@ impl ReplicaClient {
     }
 
     async fn next_response(&mut self, until_ns: u64) -> Option<AdminResponse> {
-        let (steps, requests) = (&self.steps, &mut self.requests);
+        let steps = &self.steps;
+        let requests = &mut self.requests;
         steps.wait_until(until_ns, PAUSE, || requests.poll()).await
     }
 }

@@ -1,5 +1,6 @@
-//! The connections of a node that cannot recover: it fetches the damaged parts of its files from its peers, and serves its own files to
-//! them. To its peers it is a member that sends no Raft message, like a new node during its state sync.
+//! The connections of a node that cannot recover: it fetches the damaged parts of its files from its peers, and serves
+//! its own files to them. To its peers it is a member that sends no Raft message, like a new node during its state
+//! sync.
 
 use crate::address::{self, resolver::Names, resolver::Resolver};
 use crate::handshake::Identity;
@@ -58,11 +59,13 @@ impl<S: Storage, D: Driver> FileExchange<S, D> {
     pub fn new(
         config: &Config,
         parts: &RepairParts<S>,
-        (platform, keys): (SharedPlatform, ClusterKeys),
+        platform: SharedPlatform,
+        keys: ClusterKeys,
         counters: &Counters,
         driver: impl FnOnce(&Limits) -> Result<D, Fatal>,
     ) -> Result<Option<Self>, Fatal> {
-        let (journal, meta) = (&parts.journal, &parts.meta);
+        let journal = &parts.journal;
+        let meta = &parts.meta;
         let stored = HardStateLoad::read(journal, meta).map(|load| load.state);
         let stored = stored.unwrap_or_default();
         let membership = members::of_stored(&stored.membership);
@@ -80,7 +83,8 @@ impl<S: Storage, D: Driver> FileExchange<S, D> {
             segment_data_length: meta.segment_data_length,
             ring_length: 0,
             membership: members::to_stored(stored.membership.index, &membership),
-            // Without its log, this node cannot rank its timeline. So it neither fences a peer nor acknowledges being fenced.
+            // Without its log, this node cannot rank its timeline. So it neither fences a peer nor acknowledges being
+            // fenced.
             timeline_id: None,
             records_log2: 0,
             start: NodeStart::default(),
@@ -97,9 +101,11 @@ impl<S: Storage, D: Driver> FileExchange<S, D> {
         let addresses = known.chain(configured.map(|peer| (peer.node, peer.address.clone())));
         let addresses = addresses.map(|(node, address)| (NodeId(node), address));
         let (names, resolver) = Names::new(Arc::clone(&platform));
-        let (keys, counters) = (LocalKeys::new(keys, Arc::default(), None), LinkCounters::new(counters));
+        let keys = LocalKeys::new(keys, Arc::default(), None);
+        let counters = LinkCounters::new(counters);
         let journals = stored.members;
-        let (archive, length) = (parts.archive.clone(), meta.segment_data_length);
+        let archive = parts.archive.clone();
+        let length = meta.segment_data_length;
         let node = NodeId(config.cluster.node);
         let has_log = |peer: &NodeId| membership.is_voter(node) && stored.members.get(peer.0).is_some();
         let standbys = membership.learners.iter().filter(has_log).collect();
@@ -165,21 +171,21 @@ impl<S: Storage, D: Driver> FileExchange<S, D> {
         }
         work += self.peers.poll_fetch(&self.repairs, connections);
         let end = (self.commit_index, LogPosition(u64::MAX));
-        work += self.peers.serve_chunks(connections, |at| {
-            read_file(&mut self.files, at, end, (&mut self.warnings, now.monotonic_ns))
-        });
+        work += self
+            .peers
+            .serve_chunks(connections, |at| read_file(&mut self.files, at, end, &mut self.warnings, now.monotonic_ns));
         self.driver.flush();
         work
     }
 
-    /// Whether this node may accept the end of its log, because the peers `asked` have no more. `may_wait`: absent standbys still have time
-    /// to connect.
+    /// Whether this node may accept the end of its log, because the peers `asked` have no more. `may_wait`: absent
+    /// standbys still have time to connect.
     pub fn has_asked_enough(&self, asked: &[u64], has_later_batch: bool, may_wait: bool) -> bool {
         self.holders.is_enough(asked, has_later_batch, may_wait)
     }
 
-    /// Whether the cluster continued without this node. It then learns the end of the log through Raft, or learns that it was removed
-    /// or fenced.
+    /// Whether the cluster continued without this node. It then learns the end of the log through Raft, or learns that
+    /// it was removed or fenced.
     pub fn has_cluster_moved_on(&self) -> bool {
         self.has_leader || self.check_removed().is_err()
     }
@@ -218,7 +224,8 @@ impl<S: Storage, D: Driver> FileExchange<S, D> {
 struct Holders {
     node: NodeId,
     membership: Membership,
-    /// The learners that have ever connected, if this node is a voter. An election finds a longer log only among the voters.
+    /// The learners that have ever connected, if this node is a voter. An election finds a longer log only among the
+    /// voters.
     standbys: Vec<NodeId>,
 }
 
@@ -244,7 +251,8 @@ mod tests {
 
     #[test]
     fn intact_batches_are_kept_while_the_absent_voters_may_have_committed_them() {
-        // Node 1 asks. The columns: voters, standbys, the peers without a copy, whether intact batches follow, the result.
+        // Node 1 asks. The columns: voters, standbys, the peers without a copy, whether intact batches follow, the
+        // result.
         for (voters, standbys, asked, has_later_batch, is_enough) in [
             (&[1, 2, 3][..], &[4][..], &[][..], false, true),
             (&[1, 2, 3], &[4], &[2, 4], true, false),

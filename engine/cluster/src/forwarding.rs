@@ -1,7 +1,7 @@
 //! Carries forwarded admin requests and their responses between the control threads of two nodes, as opaque bytes.
 //!
-//! [`AdminChannel`] runs on the control thread: it splits and reassembles messages. [`Relay`] runs on the consensus thread, and only
-//! copies fragments. Nothing is retransmitted: a message is lost with its connection.
+//! [`AdminChannel`] runs on the control thread: it splits and reassembles messages. [`Relay`] runs on the consensus
+//! thread, and only copies fragments. Nothing is retransmitted: a message is lost with its connection.
 //!
 //! **Invariant:** a message has at most one fragment in flight, so it never queues much data in front of a heartbeat.
 
@@ -232,7 +232,8 @@ impl Relay {
     ) -> usize {
         let space = QUEUE_MAX - self.waiting.len();
         self.waiting.extend(self.from_control.try_iter().take(space));
-        let (mut at, before) = (0, self.waiting.len());
+        let mut at = 0;
+        let before = self.waiting.len();
         while let Some(fragment) = self.waiting.get_mut(at) {
             fragment.header.committed = committed;
             match send(fragment.peer, fragment.header, &fragment.bytes) {
@@ -274,7 +275,8 @@ mod tests {
 
     #[test]
     fn long_message_has_one_fragment_in_flight() {
-        let ((mut sender, mut near), (mut receiver, mut far)) = (create(), create());
+        let (mut sender, mut near) = create();
+        let (mut receiver, mut far) = create();
         let message = request(3 * FRAGMENT_BYTES + 1);
         sender.send(message.clone());
         assert_eq!(near.send(9, |_, _, _| FragmentSent::BufferFull), 0);
@@ -291,7 +293,8 @@ mod tests {
 
     #[test]
     fn only_an_incomplete_request_is_reported_as_undelivered() {
-        let (undelivered, lost) = (ChannelEvent::Undelivered(7), ChannelEvent::Disconnected(PEER));
+        let undelivered = ChannelEvent::Undelivered(7);
+        let lost = ChannelEvent::Disconnected(PEER);
         for (length, sent, events) in [
             (1, FragmentSent::Yes, vec![lost.clone()]),
             (1, FragmentSent::NotConnected, vec![undelivered.clone(), lost.clone()]),
@@ -309,7 +312,8 @@ mod tests {
     fn invalid_and_unfinished_messages_stay_within_the_limits() {
         let (mut receiver, relay) = create();
         let mut receive = |number, offset, length, count| {
-            let (kind, is_acknowledgement) = (AdminKind::Request, false);
+            let kind = AdminKind::Request;
+            let is_acknowledgement = false;
             let header = AdminFragment { kind, is_acknowledgement, number, offset, length, term: 1, committed: 1 };
             relay.handle_fragment(PEER, header, vec![0; count]);
             assert_eq!(receiver.poll().unwrap_or_default(), []);

@@ -1,4 +1,5 @@
-//! The golden bytes of the cluster protocol, version 0. Every later release must read them, and write them to a peer of that version.
+//! The golden bytes of the cluster protocol, version 0. Every later release must read them, and write them to a peer of
+//! that version.
 //!
 //! `golden/version-0.txt` has one sample per line. `LOCKSTEP_BLESS=1` appends new samples, and never changes a line.
 
@@ -23,7 +24,8 @@ const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/golden/version-0.txt");
 type Samples = Vec<(String, Vec<u8>)>;
 
 fn raft_messages() -> Vec<Message> {
-    let (commit, commit_term) = (LogIndex(2), Term(3));
+    let commit = LogIndex(2);
+    let commit_term = Term(3);
     let request =
         |is_transfer| VoteRequest { last_index: LogIndex(4), last_term: Term(5), commit, commit_term, is_transfer };
     let reply = |granted| VoteReply { granted, commit, commit_term };
@@ -47,7 +49,9 @@ fn raft_messages() -> Vec<Message> {
         acks_from_memory: bit == 9,
         is_volatile: bit == 10,
     };
-    let (low, high, incarnation) = (LogIndex(6), LogIndex(7), u64::MAX);
+    let low = LogIndex(6);
+    let high = LogIndex(7);
+    let incarnation = u64::MAX;
     let bodies = [
         Body::PreVote(request(false)),
         Body::PreVoteReply(reply(false)),
@@ -81,7 +85,8 @@ fn frames() -> Samples {
         add(name, Content::Message(message), frame::encode(1, &message, 0).into());
     }
     for control in control::tests::messages() {
-        let (name, payload) = (format!("control-{}", control.encode()[2]), control.payload());
+        let name = format!("control-{}", control.encode()[2]);
+        let payload = control.payload();
         let head = frame::encode_control(1, &control, payload.len());
         add(name, Content::Control(control), [&head[..], payload].concat());
     }
@@ -129,7 +134,8 @@ fn handshake() -> Samples {
     let mut connecting = initiator.read_response(&response).unwrap().unwrap();
     let confirmation = connecting.confirm(Ok(()));
     listening.read_confirmation(&confirmation).unwrap();
-    let (mut channel, mut encrypted) = (Session::into_channel(connecting), Vec::new());
+    let mut channel = Session::into_channel(connecting);
+    let mut encrypted = Vec::new();
     channel.begin_frame(&Content::Keepalive, 0, |_| ());
     channel.flush(|bytes| encrypted.extend_from_slice(bytes));
     // Bytes 8 and 9 are the versions of this binary.
@@ -173,7 +179,8 @@ fn every_kind_has_a_sample() {
     let samples = frames();
     for kind in 0..=u8::MAX {
         let mut bytes = [0; MESSAGE_LENGTH];
-        (bytes[2], bytes[8]) = (kind, 1);
+        bytes[2] = kind;
+        bytes[8] = 1;
         let is_known = if kind < control::FIRST_KIND {
             Message::decode(&bytes) != Err(lockstep_raft::message::DecodeError::Kind { found: kind })
         } else {

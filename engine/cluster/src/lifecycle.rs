@@ -1,12 +1,12 @@
 //! The life cycle of a replica. `docs/reference/cluster-protocol.md`, "Life cycle of a replica", has the diagram.
 //!
-//! **Invariant:** the commit index advances only in [`State::Running`]. Each transition asserts that it is legal; no peer, file or
-//! operator can cause an illegal one.
+//! **Invariant:** the commit index advances only in [`State::Running`]. Each transition asserts that it is legal; no
+//! peer, file or operator can cause an illegal one.
 
 use crate::membership::promotion::Promotion;
 
-/// How long a restarted cluster waits for absent peers. One of them may have been force-promoted, and its cluster contacts each
-/// fenced node at shorter intervals than this.
+/// How long a restarted cluster waits for absent peers. One of them may have been force-promoted, and its cluster
+/// contacts each fenced node at shorter intervals than this.
 const PEER_WAIT_NS: u64 = 3_000_000_000;
 /// How long a fenced node informs the other nodes of its site before it exits. Some may just be starting.
 const FENCED_NS: u64 = 500_000_000;
@@ -21,8 +21,8 @@ enum State {
     AwaitingPeers { until_ns: u64 },
     /// Leader, follower or learner, as Raft decides.
     Running,
-    /// An operator has force-promoted this node, and its hard state does not have the new timeline yet. A crash would undo the
-    /// promotion, so no client and no peer may see it.
+    /// An operator has force-promoted this node, and its hard state does not have the new timeline yet. A crash would
+    /// undo the promotion, so no client and no peer may see it.
     Promoting(Promotion),
     /// A newer timeline supersedes this node's. It only passes that on to its peers, and exits at `until_ns`.
     Fenced {
@@ -44,7 +44,8 @@ impl Stopwatch {
 
 /// The state of a replica, and the grace periods before an exit.
 ///
-/// Removal and shutdown are not states: they can begin in every state, and change nothing but the time of the exit (decision 0063).
+/// Removal and shutdown are not states: they can begin in every state, and change nothing but the time of the exit
+/// (decision 0063).
 #[derive(Debug)]
 pub struct Lifecycle {
     state: State,
@@ -64,7 +65,8 @@ impl Lifecycle {
         self.state = State::Running;
     }
 
-    /// `AwaitingPeers` or `Running` → `Promoting`. The node is the only member from now on, so it has no peers to wait for.
+    /// `AwaitingPeers` or `Running` → `Promoting`. The node is the only member from now on, so it has no peers to wait
+    /// for.
     ///
     /// A second promotion is refused because a sole voter is a quorum, and a fenced node serves no admin requests.
     pub fn begin_promotion(&mut self, promotion: Promotion) {
@@ -169,7 +171,8 @@ mod tests {
             |lifecycle| lifecycle.fence(0),
         ];
         let fenced = |promotion| State::Fenced { until_ns: FENCED_NS, promotion };
-        let (waiting, running) = (&Lifecycle::new(0).state, &State::Running);
+        let waiting = &Lifecycle::new(0).state;
+        let running = &State::Running;
         let promoting = &State::Promoting(promotion());
         let (fenced, interrupted) = (&fenced(None), &fenced(Some(promotion())));
         #[rustfmt::skip]

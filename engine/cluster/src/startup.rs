@@ -125,12 +125,13 @@ pub fn prepare<S: Storage>(
         None
     };
     let superseded_by = marker::read(&log.storage)?;
-    // Batches that a node has although it never connected to a peer, and that name no cluster, were written by a single node.
+    // Batches that a node has although it never connected to a peer, and that name no cluster, were written by a single
+    // node.
     let was_single =
         !stored.membership.is_cluster() && logged.is_empty() && stored.members.highest() == 0 && ends.tail.index != 0;
     let evidence = if was_single { stored.for_sole_copy(&ends.tail) } else { stored };
     let loss_term = if evidence.loss_term == LOSS_TERM_NEXT { 0 } else { evidence.loss_term };
-    let state = log_state((changed_at, membership), &recovered, restriction(&evidence), ends, log)?;
+    let state = log_state(changed_at, membership, &recovered, restriction(&evidence), ends, log)?;
     recovered.follower.set_timeline(timeline_id);
     let fenced = FencedNodes::read(&log.storage).map_err(|e| storage_fatal(&e))?;
     let retired = retired_keys::read(&log.storage).map_err(|e| storage_fatal(&e))?;
@@ -138,7 +139,9 @@ pub fn prepare<S: Storage>(
     let (writer, to_writer) =
         HardStateWriter::new(recovered.hard_state, log.storage.clone(), fenced, &retired, Arc::clone(&status));
     let (reader, to_catch_up) = CatchUpReader::new(
-        (log.storage.clone(), log.archive.clone(), log.streams.clone()),
+        log.storage.clone(),
+        log.archive.clone(),
+        log.streams.clone(),
         log.meta,
         Arc::clone(&log.buffer),
         Arc::clone(&status.repairs),
@@ -235,8 +238,8 @@ pub fn prepare<S: Storage>(
     Ok(Prepared { parts, workers, requests })
 }
 
-/// The evidence stays in the hard state until consensus replaces it, in one write: by nothing once the node has caught up, or by a
-/// loss term.
+/// The evidence stays in the hard state until consensus replaces it, in one write: by nothing once the node has caught
+/// up, or by a loss term.
 fn restriction(stored: &directory::HardState) -> Option<Restriction> {
     if stored.evidence().has_lost_writes {
         return Some(Restriction::DataLoss);
@@ -286,7 +289,8 @@ fn last_membership<S: Storage>(ends: LogEnds, log: &LogFiles<S>) -> Result<Optio
     let Some(oldest) = oldest_index(&log.storage, &log.meta)? else {
         return Ok(None);
     };
-    let (mut reader, mut last) = (committed_from(oldest, ends, log)?, None);
+    let mut reader = committed_from(oldest, ends, log)?;
+    let mut last = None;
     while let Some(batch) = reader.next_batch()? {
         if batch.header.kind == BatchKind::Membership as u8 {
             last = Some((batch.header.index, batch.body().to_vec()));
@@ -296,7 +300,8 @@ fn last_membership<S: Storage>(ends: LogEnds, log: &LogFiles<S>) -> Result<Optio
     Ok(last.filter(|_| reader.tail().index == ends.committed.index))
 }
 
-/// The timeline of the last committed batch. A journal that began with a state sync may not contain the promotion that started it.
+/// The timeline of the last committed batch. A journal that began with a state sync may not contain the promotion that
+/// started it.
 fn last_timeline<S: Storage>(ends: LogEnds, log: &LogFiles<S>) -> Result<u64, ReadError> {
     let last = committed_from(ends.committed.index, ends, log)?.peek()?;
     let [first, _] = halves(log.meta.timeline_id.0);
@@ -336,14 +341,15 @@ fn membership_of(kind: u8, records: &[u8]) -> Result<Option<Membership>, Fatal> 
 
 /// Converts the result of recovery for the Raft core.
 fn log_state<S: Storage>(
-    (changed_at, membership): (u64, Membership),
+    changed_at: u64,
+    membership: Membership,
     recovered: &ReplicaLog<S>,
     restriction: Option<Restriction>,
     ends: LogEnds,
     log: &LogFiles<S>,
 ) -> Result<LogState, Fatal> {
     let terms = recovered.terms.iter();
-    let (tail, committed_membership) = tail((changed_at, membership), ends, log)?;
+    let (tail, committed_membership) = tail(changed_at, membership, ends, log)?;
     Ok(LogState {
         terms: terms.map(|(index, term)| (LogIndex(*index), Term(*term))).collect(),
         committed: LogEnd { index: LogIndex(ends.committed.index), position: ends.committed.position.0 },
@@ -355,7 +361,8 @@ fn log_state<S: Storage>(
     })
 }
 
-/// Recovery has just verified the uncommitted batches, so their segment was deleted or damaged since. The next start repairs it.
+/// Recovery has just verified the uncommitted batches, so their segment was deleted or damaged since. The next start
+/// repairs it.
 fn changed_since_recovery(error: &ReadError) -> Fatal {
     Fatal::new(ExitCode::Io, format!("the journal has changed during the start; start the node again: {error}"))
 }
@@ -384,17 +391,19 @@ fn truncate_after<S: Storage>(
 /// The batches that are not known to be committed. `changed_at`: the batch with the current
 /// membership. Memberships in earlier batches are obsolete.
 ///
-/// Also returns [`LogState::committed_membership`]. Recovery's commit index can be behind it: the hard state has a membership
-/// before its commit is published, and recovery stops before a poison record.
+/// Also returns [`LogState::committed_membership`]. Recovery's commit index can be behind it: the hard state has a
+/// membership before its commit is published, and recovery stops before a poison record.
 fn tail<S: Storage>(
-    (changed_at, present): (u64, Membership),
+    changed_at: u64,
+    present: Membership,
     ends: LogEnds,
     log: &LogFiles<S>,
 ) -> Result<(Vec<TailBatch>, LogIndex), Fatal> {
     let read = ReadOptions { from: ends.committed, until: Some(ends.tail.position), verify: false };
     let mut reader = JournalReader::new(log.storage.clone(), &log.meta, read);
     let mut tail = Vec::new();
-    let (mut last_membership, mut committed) = (0, 0);
+    let mut last_membership = 0;
+    let mut committed = 0;
     while let Some(batch) = reader.next_batch().map_err(|e| changed_since_recovery(&e))? {
         let header = &batch.header;
         let membership = membership_of(header.kind, batch.body())?;

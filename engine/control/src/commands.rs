@@ -21,7 +21,8 @@ impl Commands {
         self.0.lock().unwrap_or_else(|e| e.into_inner())
     }
 
-    /// Queues a command for execution under this identity at the worker's next step. For a list, the outcome is the first page.
+    /// Queues a command for execution under this identity at the worker's next step. For a list, the outcome is the
+    /// first page.
     pub fn give(&self, command: Command, identity: &str) -> Receiver<Outcome> {
         self.request(Request::new(command), identity)
     }
@@ -38,7 +39,8 @@ impl Commands {
     }
 
     fn queue(&self, request: &Request, parsed: Result<Request, (u64, Problem)>, identity: &str) -> Receiver<Outcome> {
-        let ((outcome, reply), declaration) = (channel(), request.command.declaration());
+        let (outcome, reply) = channel();
+        let declaration = request.command.declaration();
         let call = Call { content: request.content(), request: parsed, identity: identity.to_owned() };
         self.queues().new.push_back((call, declaration, outcome));
         reply

@@ -177,7 +177,8 @@ struct Entry {
 
 impl Entry {
     fn begin_term(&mut self, is_cancel_only: bool) {
-        (self.is_cancel_only, self.had_time) = (is_cancel_only, false);
+        self.is_cancel_only = is_cancel_only;
+        self.had_time = false;
     }
 
     /// Returns whether a record must be submitted. A cluster leader has until the next check to
@@ -354,7 +355,8 @@ impl SpaceMonitor {
     }
 
     fn publish(&self, space: Option<Space>) {
-        let (gauges, free) = (&self.gauges, space.map(|space| space.disk.free));
+        let gauges = &self.gauges;
+        let free = space.map(|space| space.disk.free);
         gauges.free.set_optional(free);
         gauges.size.set_optional(space.map(|space| space.disk.size));
         let seconds = |free| (u128::from(free) * 86_400).checked_div(self.growth.into());

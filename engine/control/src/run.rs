@@ -65,7 +65,8 @@ pub struct OperatorParts {
 impl OperatorWorker {
     pub fn new(parts: OperatorParts) -> Self {
         let interests = parts.server.as_ref().map(AdminServer::interests);
-        let (context, steps) = (parts.context, parts.steps.clone());
+        let context = parts.context;
+        let steps = parts.steps.clone();
         // Before consensus sends its first report.
         context.report_restart();
         let operator =
@@ -257,8 +258,8 @@ impl Operator {
         context.submitter.push(record.as_slice());
     }
 
-    /// Starts a standalone node: seeds a new venue, logs its release, and submits what fell due while the node was down.
-    /// Returns false if the node stops first.
+    /// Starts a standalone node: seeds a new venue, logs its release, and submits what fell due while the node was
+    /// down. Returns false if the node stops first.
     async fn open(&self, context: &mut CommandContext, skips: Skips, begun: LogIndex) -> bool {
         // Only a leader accepts records.
         loop {
@@ -294,8 +295,8 @@ impl Operator {
         self.await_start_records(context).await
     }
 
-    /// A standalone node has nothing else to do until its own disk and engine have taken its first records. Returns false if it
-    /// stops first.
+    /// A standalone node has nothing else to do until its own disk and engine have taken its first records. Returns
+    /// false if it stops first.
     async fn await_start_records(&self, context: &mut CommandContext) -> bool {
         while !self.stop.is_requested() {
             if context.submitter.await_start_records(START_WARNING_PERIOD).await {

@@ -124,9 +124,11 @@ impl Schedule {
         self.has_unconfirmed_roll
     }
 
-    /// Adopts the day of the state. If a roll has not taken effect, it is due again; the state machine refuses a duplicate.
+    /// Adopts the day of the state. If a roll has not taken effect, it is due again; the state machine refuses a
+    /// duplicate.
     pub fn note_state(&mut self, is_open: bool, date: u32) {
-        (self.open_date, self.last_date) = (is_open.then_some(date), date);
+        self.open_date = is_open.then_some(date);
+        self.last_date = date;
         self.has_unconfirmed_roll = false;
     }
 

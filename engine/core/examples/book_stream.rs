@@ -52,6 +52,7 @@ fn main() {
     let mut tape = Tape::default();
     let refused = stream.chunks_exact(24).filter(|record| !play(&mut book, record, &mut tape)).count();
     println!("{} trades, quantity {}, {refused} refused", tape.trades, tape.quantity);
-    let (bid, ask) = (book.best(Side::Buy), book.best(Side::Sell));
+    let bid = book.best(Side::Buy);
+    let ask = book.best(Side::Sell);
     println!("{} orders rest, bid {bid:?}, ask {ask:?}", book.len());
 }

@@ -28,8 +28,8 @@ impl StateMachine {
 
     /// Like [`Self::apply`], with the next batch's bytes as a prefetch hint.
     ///
-    /// `next_batch` is prefetched while the last records are applied, which makes a replay faster. It may hold any bytes and
-    /// never changes the result.
+    /// `next_batch` is prefetched while the last records are applied, which makes a replay faster. It may hold any
+    /// bytes and never changes the result.
     pub fn apply_with_prefetch(
         &mut self,
         batch: &BatchInfo,
@@ -64,7 +64,8 @@ impl StateMachine {
             after_outage: batch.kind == BatchKind::TermStartAfterOutage && self.calendar.halts_after_outage(),
             changes_members: batch.kind == BatchKind::Membership,
         };
-        let (mut rest, mut record_count) = (records, batch.record_count);
+        let mut rest = records;
+        let mut record_count = batch.record_count;
         if batch.kind.begins_term() {
             self.end_term();
             // Only the leader that staged them would commit them.
@@ -76,7 +77,8 @@ impl StateMachine {
             if record_count > 0
                 && let Some(after) = self.apply_start_timeline(rest, &mut out)?
             {
-                (rest, record_count) = (after, record_count - 1);
+                rest = after;
+                record_count = record_count - 1;
             }
         }
         self.position.term = batch.term;
@@ -162,7 +164,8 @@ impl StateMachine {
             return Err(ApplyError::TermOutOfOrder { index, last: last.term, found: batch.term });
         }
         if batch.timestamp <= last.timestamp {
-            let (last, found) = (last.timestamp, batch.timestamp);
+            let last = last.timestamp;
+            let found = batch.timestamp;
             return Err(ApplyError::TimestampOutOfOrder { index, last, found });
         }
         Ok(())
@@ -186,8 +189,8 @@ impl StateMachine {
     /// When the next batch is needed even if no record arrives. An idle leader then sequences an
     /// empty batch.
     ///
-    /// While a sweep, an expiry, a migration, a purge of positions or a backlog of triggered orders is in progress, the deadline is
-    /// the current time, because each batch advances that work by one slice.
+    /// While a sweep, an expiry, a migration, a purge of positions or a backlog of triggered orders is in progress, the
+    /// deadline is the current time, because each batch advances that work by one slice.
     pub fn next_deadline(&self) -> Option<Timestamp> {
         let sweeps =
             (self.day.open && self.sessions.sweeps.any()) || self.is_migrating() || self.is_purging_positions();

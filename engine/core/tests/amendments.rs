@@ -1,8 +1,8 @@
-//! Every request that sets or changes an order's terms, against every check of order entry. The expected outcomes are the
-//! table "Checks of a changed order" in `docs/reference/matching.md`.
+//! Every request that sets or changes an order's terms, against every check of order entry. The expected outcomes are
+//! the table "Checks of a changed order" in `docs/reference/matching.md`.
 //!
-//! Regression: Modify turned a sell into a short sale that the order rule forbids, and orders that were reduced far below
-//! the minimum notional filled the book.
+//! Regression: Modify turned a sell into a short sale that the order rule forbids, and orders that were reduced far
+//! below the minimum notional filled the book.
 
 use crate::common::script::{Line, parse};
 use crate::common::*;
@@ -124,7 +124,8 @@ fn only_a_new_sell_type_advances_the_rule_state() {
     let counts =
         ["2 enter #1 S 100 AAAA @10000", "2 cancel #1 90", "2 modify #1 S 80", "2 modify #1 T 70"].map(|text| {
             driver.send(&[line(text)]);
-            let (stored, state) = (driver.machine.rule_in_force(), driver.machine.rule_state(InstrumentId(1)));
+            let stored = driver.machine.rule_in_force();
+            let state = driver.machine.rule_state(InstrumentId(1));
             stored.unwrap().rule.schema().values(state.unwrap()).next().unwrap().1.to_string()
         });
     assert_eq!(counts, ["1", "1", "1", "2"]);

@@ -110,7 +110,8 @@ fn level_0_streams_are_unchanged() {
         }
         driver.send(&commands)
     };
-    let (old, new) = (play(0), play(1));
+    let old = play(0);
+    let new = play(1);
     assert_eq!(old.len(), new.len());
     let mut attributed = 0;
     for (old, new) in old.into_iter().zip(new) {

@@ -38,7 +38,8 @@ fn outcome(driver: &mut Driver) -> (i64, u64, u64, char) {
     let outcome = view.outcome.unwrap();
     let output = driver.send(&[set_state(1, b'O')]);
     assert_eq!(lines(&output)[0], "-: 1 is O");
-    let (price, quantity) = (outcome.price.0, outcome.quantity);
+    let price = outcome.price.0;
+    let quantity = outcome.quantity;
     let side = outcome.imbalance_side as char;
     let indicated = format!("-: 1 would trade {quantity} @{price}, {} {side} over", outcome.imbalance);
     assert_eq!(lines(&output)[1], indicated);

@@ -1,4 +1,5 @@
-//! The limits of the public order book. `bench/dev/src/workload/generate.rs` compares it with a reference book on long streams.
+//! The limits of the public order book. `bench/dev/src/workload/generate.rs` compares it with a reference book on long
+//! streams.
 
 use lockstep_core::book::{BookCapacity, BookError, LiveOrder, OrderBook, OrderKey, Side, Trade};
 

@@ -42,7 +42,8 @@ fn an_activation_has_no_effect_until_another_user_confirms_it() {
     // The same user from another shell, with a note.
     let same = Some(Refusal::FeatureSameOperator);
     assert_eq!(refusal(&mut driver, "ann (pid 6): yes", confirm(1)), same);
-    let (other, none) = ("anna (pid 7)", Some(Refusal::FeatureNotPending));
+    let other = "anna (pid 7)";
+    let none = Some(Refusal::FeatureNotPending);
     let first = Some(Refusal::FeaturePending);
     assert_eq!(refusal(&mut driver, other, limit(200)), first);
     assert_eq!(refusal(&mut driver, other, confirm(2)), none);
@@ -58,7 +59,9 @@ fn an_activation_has_no_effect_until_another_user_confirms_it() {
 #[test]
 fn unconfirmed_change_expires_and_can_be_withdrawn() {
     let mut driver = venue();
-    let (one, two, none) = ("ann", "ben", Some(Refusal::FeatureNotPending));
+    let one = "ann";
+    let two = "ben";
+    let none = Some(Refusal::FeatureNotPending);
     let limit = || activate("quantity_max", 100);
     refusal(&mut driver, one, operators(2));
     refusal(&mut driver, one, limit());
@@ -83,7 +86,8 @@ fn unconfirmed_change_expires_and_can_be_withdrawn() {
 #[test]
 fn one_operator_cannot_make_a_feature_final() {
     let mut driver = venue();
-    let (one, two) = ("ann (pid 5)", "ben (pid 6)");
+    let one = "ann (pid 5)";
+    let two = "ben (pid 6)";
     let is_final = |driver: &Driver| {
         let feature = Feature::of_name("quantity_max").unwrap();
         let active = driver.machine.feature_state(feature).active;
@@ -111,7 +115,9 @@ fn one_operator_cannot_make_a_feature_final() {
 #[test]
 fn revert_removes_active_and_pending_values() {
     let mut driver = venue();
-    let (one, two, none) = ("ann", "ben", Some(Refusal::FeatureNotPending));
+    let one = "ann";
+    let two = "ben";
+    let none = Some(Refusal::FeatureNotPending);
     refusal(&mut driver, one, activate("quantity_max", 100));
     refusal(&mut driver, one, operators(2));
     for waiting in [activate("quantity_max", 200), finalise("quantity_max")] {

@@ -70,7 +70,8 @@ impl EventSink for Reports {
 }
 
 fn reports(driver: &mut Driver, command: &Command) -> Vec<String> {
-    let (mut records, mut sink) = (Records::default(), Reports::default());
+    let mut records = Records::default();
+    let mut sink = Reports::default();
     command.write(&mut records);
     let batch = driver.batch(BatchKind::Commands, 1);
     records.with(|bytes| driver.machine.apply(&batch, bytes, &mut sink)).unwrap();
@@ -169,7 +170,8 @@ fn a_locate_is_reused_on_a_later_day_but_an_id_never() {
         let again = define_instrument(used, WINS, 100, 1);
         assert_eq!(refusal(&mut driver, again), Some(Refusal::InstrumentIdUsed));
     }
-    let (new, fresh) = (InstrumentId(70_002), InstrumentId(70_001));
+    let new = InstrumentId(70_002);
+    let fresh = InstrumentId(70_001);
     assert_eq!(driver.machine.next_instrument_id(), Some(new));
     assert_eq!(reports(&mut driver, &define_instrument(new.0, WINS, 100, 1)), ["70002 in 3"]);
     let machine = &driver.machine;
@@ -237,7 +239,8 @@ fn a_venue_lists_more_contracts_than_it_has_locates() {
     let mut sizes = Vec::new();
     for day in 0..14 {
         let first = driver.machine.next_instrument_id().unwrap().0;
-        let (ids, expires_at) = (first..first + DAILY, driver.timestamp + 100);
+        let ids = first..first + DAILY;
+        let expires_at = driver.timestamp + 100;
         let list = |id: u32| {
             let symbol = format!("C{id:07}").into_bytes().try_into().unwrap();
             define_contract(id, if id == first { WINS } else { &symbol }, expires_at)

@@ -151,7 +151,8 @@ fn an_evening_session_has_its_evening_before_its_morning() {
     assert_eq!(changes(&mut driver)[..3], wanted[..3]);
 }
 
-/// Regression: a day that began in the evening had no origin for the hours between midnight and a daylight saving change.
+/// Regression: a day that began in the evening had no origin for the hours between midnight and a daylight saving
+/// change.
 #[test]
 fn times_before_a_clock_change_have_their_own_origin() {
     use TradingState::{Closed, Trading};

@@ -34,8 +34,8 @@ fn operations_or(default: usize) -> usize {
     set.map_or(default, |text| text.parse().unwrap_or_else(|_| panic!("{name} is not a number")))
 }
 
-/// Applies the steps in batches, cycling through these sizes. Rolls, expiring contracts and cancels keep the books thin,
-/// so every fourth stream has few of them.
+/// Applies the steps in batches, cycling through these sizes. Rolls, expiring contracts and cancels keep the books
+/// thin, so every fourth stream has few of them.
 fn run(steps: &[Step], sizes: &[usize], mix: Mix, fault: Fault) -> Result<Coverage, String> {
     let mut steps = steps.to_vec();
     if steps[6].pick.is_multiple_of(4) {
@@ -81,7 +81,8 @@ fn venue_for(steps: &[Step], mix: Mix, new: impl Fn((u32, u32), u16) -> Pair) ->
 
 fn play(mut pair: Pair, steps: &[Step], sizes: &[usize], mix: Mix) -> Result<Coverage, String> {
     let mut sizes = sizes.iter().cycle();
-    let (mut at, mut compared) = (0, 0);
+    let mut at = 0;
+    let mut compared = 0;
     while at < steps.len() {
         let size = (*sizes.next().unwrap()).min(steps.len() - at);
         let batch = &steps[at..at + size];
@@ -218,7 +219,8 @@ fn matches_oracle_with_live_prices() {
         let steps = proptest::collection::vec(step(), STREAM_LENGTH);
         let outcome = runner(cases, b"lockstep differential stream 122").run(&steps, |steps| {
             let pair = run_live_prices(&steps, mix).map_err(TestCaseError::fail)?;
-            let ([applied, refused, restored], more) = (counts.get(), pair.oracle.live_prices);
+            let [applied, refused, restored] = counts.get();
+            let more = pair.oracle.live_prices;
             counts.set([applied + more.applied, refused + more.refused, restored + more.restored]);
             Ok(())
         });
@@ -250,7 +252,8 @@ fn run_live_prices(steps: &[Step], mix: Mix) -> Result<Pair, String> {
 #[test]
 fn matches_oracle_with_instrument_limits() {
     let reasons = [RejectReason::PriceAboveMax, RejectReason::NotionalBelowMin, RejectReason::InstrumentPositionLimit];
-    let (mut rejects, mut total) = ([0; 3], Coverage::default());
+    let mut rejects = [0; 3];
+    let mut total = Coverage::default();
     let mut runner = runner(1, b"lockstep differential stream 121");
     let streams = proptest::collection::vec(step(), STREAM_LENGTH);
     for mix in [Mix::All, Mix::Stops, Mix::Auctions, Mix::Pegs] {
@@ -700,7 +703,8 @@ proptest! {
             alone.send(&command).map_err(TestCaseError::fail)?;
             commands.push(command);
         }
-        let (mut far, mut near) = (pair(1 << 17), pair((1 << 17) - 1));
+        let mut far = pair(1 << 17);
+        let mut near = pair((1 << 17) - 1);
         far.driver.next_batch = next_batch;
         let mut rest = &commands[..];
         let mut events = 0;

@@ -43,7 +43,8 @@ fn kind_user_and_firm_never_change() {
         (define_drop_copy(5, b'X', &[1]), Refusal::Value),
     ];
     for (change, refusal) in changes {
-        let (mut driver, first) = (venue(), define_drop_copy(5, b'F', &[1]));
+        let mut driver = venue();
+        let first = define_drop_copy(5, b'F', &[1]);
         let together = [first.clone(), change.clone()];
         assert_eq!(check(&driver, &together), Err((1, refusal)));
         driver.send(&[first]);

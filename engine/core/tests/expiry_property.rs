@@ -43,7 +43,8 @@ fn command_of(draw: Draw, number: u32, now: u64, has_pegs: bool) -> Command {
         6 => return command(session, 1, cancel(earlier, 1)),
         7 => return command(session, 1, modify(earlier, side, 1)),
         8..=11 => {
-            (body.time_in_force, body.quantity) = (b'3', quantity * 2);
+            body.time_in_force = b'3';
+            body.quantity = quantity * 2;
             body.price = [10_800, 10_000][usize::from(kind % 2)];
             parts.push((PartTag::MIN_QUANTITY, (quantity * u32::from(variation % 3)).to_le_bytes().into()));
         }
@@ -123,7 +124,8 @@ fn for_each_stream(test: impl Fn(Vec<Draw>, u8)) {
 fn no_order_executes_after_its_expiry() {
     let exposed = Cell::new(0);
     for_each_stream(|draws, allocation| {
-        let (mut driver, mut lifetimes) = (venue_with(199, allocation), Lifetimes::default());
+        let mut driver = venue_with(199, allocation);
+        let mut lifetimes = Lifetimes::default();
         for (number, draw) in (1..).zip(draws) {
             let output = driver.send(&[command_of(draw, number, driver.timestamp, true)]);
             lifetimes.check(driver.timestamp, &output);
@@ -151,7 +153,8 @@ fn the_size_of_the_slices_changes_only_when_expired_orders_are_reported() {
         outputs.iter().filter(|output| !is_expiry(output)).map(Output::to_string).collect()
     };
     for_each_stream(|draws, allocation| {
-        let (mut slow, mut fast) = (venue_with(199, allocation), venue_with(1_000_000, allocation));
+        let mut slow = venue_with(199, allocation);
+        let mut fast = venue_with(1_000_000, allocation);
         for (number, draw) in (1..).zip(draws) {
             let command = [command_of(draw, number, slow.timestamp, false)];
             assert_eq!(effects(slow.send(&command)), effects(fast.send(&command)), "{command:?}");

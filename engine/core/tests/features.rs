@@ -58,7 +58,8 @@ fn feature_set_in_batch_header_is_informational() {
 
 #[test]
 fn revert_restores_the_original_state() {
-    let (mut changed, mut same) = (venue(), venue());
+    let mut changed = venue();
+    let mut same = venue();
     let firm = || define_firm(1, b"ACME");
     // A partition is final at once.
     let revertible = || REGISTRY.iter().filter(|feature| feature.name != "partition");
@@ -199,7 +200,8 @@ fn an_image_names_the_features_that_it_needs() {
     let venue = &SavedImage::of(&driver.machine).0[1].1;
     let name = venue.windows(9).position(|w| w == b"looks_max").unwrap();
     // The number is before the name; release, record and flags are between name and value.
-    let (number, value) = (name - 4, name + 24 + 12 + 8 + 1);
+    let number = name - 4;
+    let value = name + 24 + 12 + 8 + 1;
     let error = load(&|bytes| bytes[number] = 77).unwrap_err();
     assert!(matches!(error, LoadError::Feature { number: 77, .. }), "{error}");
     for part in ["looks_max", "release 0.1.0", "since record 13"] {
@@ -393,7 +395,8 @@ fn final_feature_cannot_change() {
 fn dependencies_order_activations_and_reverts() {
     let mut driver = venue();
     let mut refused = |command| refusal(&mut driver, command);
-    let (first, second) = ("post_only_reprice", "reprice_ticks_max");
+    let first = "post_only_reprice";
+    let second = "reprice_ticks_max";
     let needs = Some(Refusal::FeatureNeeds);
     assert_eq!(refused(activate(second, 5)), needs);
     assert_eq!(refused(only_for(2, activate(second, 5))), needs);
@@ -415,7 +418,8 @@ fn dependencies_order_activations_and_reverts() {
 #[test]
 fn dependent_features_begin_and_end_at_the_same_opening() {
     let mut driver = venue();
-    let (first, second) = ("post_only_reprice", "reprice_ticks_max");
+    let first = "post_only_reprice";
+    let second = "reprice_ticks_max";
     let soon = driver.timestamp + 1_000;
     let needs = Some(Refusal::FeatureNeeds);
     driver.send(&[at(activate(first, 1), soon)]);

@@ -313,7 +313,9 @@ proptest! {
             transfer(&mut driver, withdrawal(1, 3, "USD", Amount(1_000 * Amount::ONE.0 - budget)));
             command(1, 1, enter(1, b'B', (budget / cost(units[0])) as u32, 0x7FFF_FFFF))
         };
-        let (mut spent, mut bought, mut reason) = (0, 0, None);
+        let mut spent = 0;
+        let mut bought = 0;
+        let mut reason = None;
         for output in driver.send(&[order]) {
             match output {
                 Output::Control(Control::TradeSettled(it)) => {

@@ -241,7 +241,8 @@ fn a_stale_request_takes_effect_only_if_it_reduces_risk() {
         let order = driver.machine.session(SessionId(1)).unwrap().open_orders;
         (rejects(&output), order)
     };
-    let (firm, rejected) = ([b' '; 4], vec![RejectReason::Stale]);
+    let firm = [b' '; 4];
+    let rejected = vec![RejectReason::Stale];
     assert_eq!(send(enter(2, b'B', 10, 100).into()), (rejected.clone(), 1));
     assert_eq!(send(cancel(1, 8).into()), (vec![], 1));
     assert_eq!(send(modify(1, b'B', 5).into()), (vec![], 1));

@@ -24,7 +24,8 @@ struct Venue {
 
 impl Venue {
     fn new(guard: Guard) -> Self {
-        let (mut driver, mut commands) = (Driver::default(), small_venue());
+        let mut driver = Driver::default();
+        let mut commands = small_venue();
         let third = [define_firm(3, b"CITY"), define_session(3, 3, &USERS[2])];
         let logins = commands.len() - USERS.len();
         commands.splice(logins..logins, third);

@@ -99,7 +99,8 @@ fn an_auction_of_market_orders_trades_at_most_at_the_highest_price() {
     assert!(output.contains("1: executed #1 5 @10000 "), "{output}");
 }
 
-/// `price_max=500000` was refused for BTC-USD, whose prices reach 19,999,999, because the feature has the range of a US share.
+/// `price_max=500000` was refused for BTC-USD, whose prices reach 19,999,999, because the feature has the range of a US
+/// share.
 #[test]
 fn an_override_has_the_range_of_its_instrument() {
     let mut driver = venue();
@@ -116,7 +117,8 @@ fn an_override_has_the_range_of_its_instrument() {
 
 #[test]
 fn a_revert_leaves_a_state_that_the_first_release_can_load() {
-    let (mut driver, mut never) = (limited_venue(), venue());
+    let mut driver = limited_venue();
+    let mut never = venue();
     let limits = capped(10_000).option(PartTag::POSITION_MAX, 5u64.to_le_bytes());
     assert_eq!(refusal(&mut driver, limits), None);
     assert_eq!(refusal(&mut driver, only_for(2, activate("quantity_max", 5_000_000))), None);

@@ -15,7 +15,8 @@ fn busy_venue() -> Driver {
     let mut driver = Driver::default();
     for mut command in small_venue() {
         if let Request::SetBounds(body) = &mut command.request {
-            (body.open_orders_max, body.price_levels_max) = (20_000, 100);
+            body.open_orders_max = 20_000;
+            body.price_levels_max = 100;
         }
         driver.send(&[command]);
     }
@@ -82,7 +83,8 @@ fn restart_at_any_batch_of_a_migration_converges() {
     driver.send(&[activate(FEATURE, 40)]);
     let mut started = vec![driver.copy()];
     wait_for_activation(&mut driver);
-    let (timestamp, index) = (driver.timestamp, driver.index);
+    let timestamp = driver.timestamp;
+    let index = driver.index;
     // The copy applied no batches while the memory was being allocated.
     while started[0].index < index {
         started[0].send(&[]);
@@ -122,7 +124,8 @@ fn restart_at_any_batch_of_a_migration_converges() {
 
 #[test]
 fn revert_during_migration_restores_the_original_state() {
-    let (mut changed, mut same) = (busy_venue(), busy_venue());
+    let mut changed = busy_venue();
+    let mut same = busy_venue();
     let firm = || define_firm(1, b"ACME");
     let both = |changed: &mut Driver, same: &mut Driver, command: Command| {
         changed.send(&[command]);
@@ -155,7 +158,8 @@ fn revert_during_migration_restores_the_original_state() {
 #[test]
 fn a_client_cannot_reduce_an_order_too_far() {
     let mut driver = busy_venue();
-    let (last, reduced) = (ORDERS, ORDERS - 1);
+    let last = ORDERS;
+    let reduced = ORDERS - 1;
     driver.send(&[command(1, 1, cancel(reduced, 60)), activate(FEATURE, 50)]);
     wait_for_activation(&mut driver);
     let output = driver.send(&[
@@ -192,7 +196,8 @@ fn a_million_orders_are_migrated_in_short_batches() {
         let mut driver = Driver::default();
         for mut command in small_venue() {
             if let Request::SetBounds(body) = &mut command.request {
-                (body.open_orders_max, body.price_levels_max) = (MILLION, 100);
+                body.open_orders_max = MILLION;
+                body.price_levels_max = 100;
             }
             driver.send(&[command]);
         }

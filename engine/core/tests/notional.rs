@@ -195,7 +195,8 @@ const SIGNED_MAX: (u64, u64) = (15_000, 45_000);
 /// (`S`) or per-firm (`F`) limits. Compares with the oracle and sums the executions. Returns the
 /// number of cancels for a notional limit. The venue enforces `factor` times the limits that are checked.
 fn play(steps: &[Step], mix: Mix, scope: u8, factor: u64, fault: Fault, signed: bool) -> Result<usize, String> {
-    let (bounds, allocation) = ((BOUNDS[1].0, 60), steps[0].pick % 14);
+    let bounds = (BOUNDS[1].0, 60);
+    let allocation = steps[0].pick % 14;
     let (mut pair, (order_max, open_max)) = if signed {
         (Pair::signed(Driver::default(), fault, bounds, allocation, -2_000), SIGNED_MAX)
     } else {
@@ -205,7 +206,8 @@ fn play(steps: &[Step], mix: Mix, scope: u8, factor: u64, fault: Fault, signed: 
     for id in 1..=3 {
         pair.send(&limits(scope, id, enforced))?;
     }
-    let (mut by_order, mut cancels) = (BTreeMap::new(), 0);
+    let mut by_order = BTreeMap::new();
+    let mut cancels = 0;
     for step in steps {
         pair.events = Some(Vec::new());
         pair.pass_time(step)?;
@@ -300,7 +302,8 @@ fn check_executed_notional(signed: bool) {
     let mut runner = TestRunner::deterministic();
     let streams = proptest::collection::vec(step(), 400);
     for mix in [Mix::All, Mix::Stops, Mix::Auctions, Mix::Allocations, Mix::Pegs] {
-        let (mut cancels, mut violations) = (0, 0);
+        let mut cancels = 0;
+        let mut violations = 0;
         for stream in 0..40 {
             let steps = streams.new_tree(&mut runner).unwrap().current();
             let scope = b"SF"[stream % 2];

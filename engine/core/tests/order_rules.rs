@@ -94,7 +94,8 @@ impl Venue {
     /// The rule in force and an instrument's state, as in `2: count=5`.
     fn state_of(&self, instrument: u32) -> String {
         let machine = &self.driver.machine;
-        let (stored, state) = (machine.rule_in_force().unwrap(), machine.rule_state(InstrumentId(instrument)).unwrap());
+        let stored = machine.rule_in_force().unwrap();
+        let state = machine.rule_state(InstrumentId(instrument)).unwrap();
         let values = stored.rule.schema().values(state).map(|(name, value)| format!(" {name}={value}"));
         format!("{}:{}", stored.number, String::from_iter(values))
     }
@@ -303,7 +304,8 @@ fn a_guard_counts_only_orders_that_the_previous_rule_would_accept() {
         venue.apply(guarded(activate("order_rule", number)));
         venue.count(2);
         let mut send = |number, quantity| {
-            let (new, replacement) = (enter(number, b'B', quantity, 10_000), replace(1, number, quantity, 10_000));
+            let new = enter(number, b'B', quantity, 10_000);
+            let replacement = replace(1, number, quantity, 10_000);
             let order = if is_replace { command(1, 1, replacement) } else { command(1, 1, new) };
             lines(&venue.driver.send(&[order]))
         };
@@ -322,8 +324,8 @@ fn the_guard_of_a_limit_ignores_orders_that_the_rule_would_reject() {
     assert_eq!(venue.state(), "1: count=0");
 }
 
-/// Scenario: a hostile operator needs no second one to define rules, and floods the table so that an approved change or a
-/// revert would find no rule.
+/// Scenario: a hostile operator needs no second one to define rules, and floods the table so that an approved change or
+/// a revert would find no rule.
 #[test]
 fn definitions_evict_no_rule_that_is_in_use() {
     let mut venue = Venue::with(COUNTER);
@@ -381,7 +383,8 @@ fn a_different_state_changes_the_digest_the_hash_and_the_page_checksum() {
     };
     // The events are the same: the states differ from the swap on, or from the first order on.
     for (from, to, orders) in [("= 0", "= 1", 0), ("+ 1", "+ 2", 1)] {
-        let (one, other) = (sums(COUNTER, orders), sums(&COUNTER.replace(from, to), orders));
+        let one = sums(COUNTER, orders);
+        let other = sums(&COUNTER.replace(from, to), orders);
         assert!(one.0 != other.0 && one.1 != other.1 && one.2 != other.2, "{to}");
     }
 }

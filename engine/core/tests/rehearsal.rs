@@ -19,7 +19,8 @@ fn a_supposed_value_is_validated_like_an_activation() {
         ("quantity_max", 0, 10, Ok(())),
         ("quantity_max", 0, 10, Err(Refusal::FeatureUnchanged)),
     ] {
-        let (feature, instrument) = (Feature::of_name(name).unwrap(), InstrumentId(instrument));
+        let feature = Feature::of_name(name).unwrap();
+        let instrument = InstrumentId(instrument);
         let before = driver.machine.value_for(feature.number, instrument);
         assert_eq!(driver.machine.rehearse(feature, instrument, value), result, "{name}={value}");
         assert_eq!(driver.machine.value_for(feature.number, instrument), result.map_or(before, |()| value));
@@ -29,7 +30,8 @@ fn a_supposed_value_is_validated_like_an_activation() {
 
 #[test]
 fn a_recorded_login_needs_the_recorded_stream_numbers() {
-    let (mut recorded, mut rehearsed) = (venue(), venue());
+    let mut recorded = venue();
+    let mut rehearsed = venue();
     recorded.send(&[command(1, 1, enter(1, b'B', 10, 100))]);
     let next = recorded.machine.session(SessionId(1)).unwrap().next_outbound.0;
     let epoch_after_login = |driver: &mut Driver| {

@@ -4,8 +4,8 @@
 //! `released/*.log` has the records of short days, and the digest of all events after each batch:
 //!
 //! - random days of the differential test. Each oracle fault changes one rule, and at least one day detects it;
-//! - in `*-written.log` all scenarios of `scenarios/*.txt`, days with the kinds of records that random days lack, and days
-//!   through a gateway.
+//! - in `*-written.log` all scenarios of `scenarios/*.txt`, days with the kinds of records that random days lack, and
+//!   days through a gateway.
 //!
 //! **These files never change.** After the oracle gains a feature, or a fault that no day detects,
 //! this command adds a file with the missing days:
@@ -220,7 +220,8 @@ fn shortened(log: &[(BatchInfo, Records)], fault: Fault) -> Log {
         let mut first = 1;
         let mut placed = kept;
         for ((batch, records), index) in placed.iter_mut().zip(1..) {
-            (batch.index.0, batch.first_sequence.0) = (index, first);
+            batch.index.0 = index;
+            batch.first_sequence.0 = first;
             first += u64::from(records.count);
         }
         placed
@@ -375,8 +376,8 @@ fn access() -> Log {
     driver.log.take().unwrap()
 }
 
-/// Days of a venue that never closes: scales and rates, a negative price, a GTC order whose number is reached again, and a
-/// contract from its listing to the reuse of its locate.
+/// Days of a venue that never closes: scales and rates, a negative price, a GTC order whose number is reached again,
+/// and a contract from its listing to the reuse of its locate.
 fn continuous() -> Log {
     const CONTRACT: u32 = 70_000;
     const EXPIRY: u64 = 1_000;
@@ -453,7 +454,8 @@ fn partition() -> Log {
     driver.log.take().unwrap()
 }
 
-/// A day with `reprice_ticks_max`: one post-only order is repriced by a tick, and one that needs two ticks is cancelled.
+/// A day with `reprice_ticks_max`: one post-only order is repriced by a tick, and one that needs two ticks is
+/// cancelled.
 fn reprice_limit() -> Log {
     let post_only = |number, price| command(1, 1, enter(number, b'B', 1, price)).option(PartTag::POST_ONLY, "P");
     let mut driver = venue_of(Driver::logging());

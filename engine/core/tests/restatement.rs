@@ -1,5 +1,5 @@
-//! Account Query with OpenOrders (rows X10 and X11) and Instrument (row X12). The differential test compares the fields of
-//! the restated orders; these tests cover the slices and the limits.
+//! Account Query with OpenOrders (rows X10 and X11) and Instrument (row X12). The differential test compares the fields
+//! of the restated orders; these tests cover the slices and the limits.
 
 use crate::common::*;
 use lockstep_record::command::AccountQuery;
@@ -15,7 +15,8 @@ fn busy_venue(sessions: u32) -> Driver {
     let mut driver = Driver::default();
     let mut commands = small_venue();
     if let Request::SetBounds(bounds) = &mut commands[0].request {
-        (bounds.open_orders_max, bounds.sessions_max) = (40_000, 32);
+        bounds.open_orders_max = 40_000;
+        bounds.sessions_max = 32;
     }
     for session in 4..=sessions {
         let user = format!("USER{session:02}").into_bytes().try_into().unwrap();

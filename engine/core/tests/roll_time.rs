@@ -83,7 +83,8 @@ fn venue(case: Case, instruments: u32, sessions: u32) -> Driver {
     let mut driver = Driver::default();
     driver.send(&commands);
     let bid = |at: u32| {
-        let (is_day, level) = (at.is_multiple_of(11), at / instruments % (LEVELS / instruments.min(10)));
+        let is_day = at.is_multiple_of(11);
+        let level = at / instruments % (LEVELS / instruments.min(10));
         let level = if is_day && case == Case::DayOrdersAhead { level + LEVELS } else { level };
         let mut body = enter(at + 1, b'B', 10, 10_000 + i64::from(level) * 100);
         body.symbol = crate::symbol(1 + at % instruments);
@@ -102,13 +103,15 @@ fn venue(case: Case, instruments: u32, sessions: u32) -> Driver {
 /// The time of the roll's batch and of each later one until the expired orders are gone.
 fn run(case: Case) -> (Vec<Duration>, Counts) {
     let (instruments, sessions) = if case == Case::Spread { (1_000, 100) } else { (1, 1) };
-    let (mut driver, mut counts) = (venue(case, instruments, sessions), Counts::default());
+    let mut driver = venue(case, instruments, sessions);
+    let mut counts = Counts::default();
     driver.timestamp = DEADLINE;
     let mut times = vec![timed(&mut driver, [roll_day(20_250_102)].into_iter(), &mut counts)];
     let request = |number: u32| {
         let mut body = enter(number, b'S', 10, 900_000);
         if case != Case::OneDeadline && number.is_multiple_of(REQUESTS / 2) {
-            (body.price, body.time_in_force) = (10_000, b'3');
+            body.price = 10_000;
+            body.time_in_force = b'3';
         }
         body.symbol = crate::symbol(1 + number % instruments);
         command(sessions + 1, 1, body)
@@ -134,7 +137,8 @@ fn longest_batch_of_a_roll() {
         }
         let roll = times[0];
         times.sort_unstable();
-        let (median, longest) = (times[times.len() / 2], times[times.len() - 1]);
+        let median = times[times.len() / 2];
+        let longest = times[times.len() - 1];
         let over = times.iter().filter(|time| **time > Duration::from_millis(1)).count();
         println!(
             "{case:?}: roll {roll:?}; {} batches: median {median:?}, longest {longest:?}, {over} above 1 ms; \

@@ -151,7 +151,8 @@ fn trade_and_change(driver: &mut Driver) {
         let mut sell = enter(number, b'S', 25, 10_000);
         sell.symbol = symbol(1 + round * 100);
         let seller = 1 + round * 3;
-        let (old, new) = (2 + round * 100, INSTRUMENTS + 1 + round % 10);
+        let old = 2 + round * 100;
+        let new = INSTRUMENTS + 1 + round % 10;
         let output = send_in_batches(
             driver,
             &[

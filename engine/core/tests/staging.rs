@@ -51,7 +51,8 @@ fn additions() -> [Command; 3] {
 #[test]
 fn nothing_takes_effect_before_the_commit_also_across_a_snapshot() {
     let mut driver = venue();
-    let (before, revision) = (definition(&driver), driver.machine.definition_revision());
+    let before = definition(&driver);
+    let revision = driver.machine.definition_revision();
     for command in staged(&additions()) {
         assert_eq!(refusal(&mut driver, command), None);
         driver.reload().unwrap();
@@ -135,7 +136,8 @@ fn a_commit_counts_its_own_listings_against_the_capacity() {
 /// A definition of one of few ids and names, so that records often depend on or contradict each other.
 fn random_definition(random: &mut Random) -> Command {
     let mut below = |end: u64| random.below(end) as u32;
-    let (id, name) = ([1, 2, 3, 4, 9][below(5) as usize], below(3) as usize);
+    let id = [1, 2, 3, 4, 9][below(5) as usize];
+    let name = below(3) as usize;
     match below(9) {
         0 => define_firm(id, [b"ACME", b"NEW ", b"TWO "][name]),
         1 => define_session(id, 1 + below(3), [b"ALICE ", b"DAVE  ", b"erin  "][name]),
@@ -172,14 +174,16 @@ fn random_definition(random: &mut Random) -> Command {
 
 #[test]
 fn a_commit_equals_its_records_in_sequence_or_changes_nothing() {
-    let (mut applied, mut refused_late) = (0, 0);
+    let mut applied = 0;
+    let mut refused_late = 0;
     for seed in 0..1_500 {
         let mut random = Random(seed);
         let mut driver = venue();
         driver.send(&[command(1, 1, enter(1, b'B', 5, 10_000)), command(3, 1, enter(1, b'B', 5, 10_000))]);
         let count = 2 + random.below(3) as usize;
         let commands: Vec<_> = (0..count).map(|_| random_definition(&mut random)).collect();
-        let (before, revision) = (definition(&driver), driver.machine.definition_revision());
+        let before = definition(&driver);
+        let revision = driver.machine.definition_revision();
         driver.send(&staged(&commands));
         let mut sequential = driver.copy();
         sequential.send(&commands);

@@ -169,7 +169,8 @@ fn a_command_with_an_unknown_target_is_refused_as_a_whole() {
     // The same commands are refused from a client session.
     let mut driver = three_orders();
     let mut forged = set_entry_state(b'V', 0, b'K');
-    (forged.session, forged.epoch) = (1, 1);
+    forged.session = 1;
+    forged.epoch = 1;
     assert_eq!(driver.send(&[forged]), []);
     assert_eq!(driver.machine.open_order_count(), 3);
 }

@@ -112,8 +112,8 @@ fn later_sessions_of_two_timelines_share_no_name() {
     }
 }
 
-/// An auction that fell due during the outage trades in the term's first batch. Its messages and match numbers must not be those
-/// of the old session, where the lost part of the log has used them.
+/// An auction that fell due during the outage trades in the term's first batch. Its messages and match numbers must not
+/// be those of the old session, where the lost part of the log has used them.
 #[test]
 fn events_due_at_recovery_use_the_new_timeline() {
     let mut driver = open_venue();

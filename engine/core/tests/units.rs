@@ -185,8 +185,8 @@ fn a_name_is_unique_among_names_and_symbols() {
     assert_eq!(driver.machine.find_instrument_by_name(&name), Some(InstrumentId(1)));
 }
 
-/// Regression: the smallest order with a pro-rata share was clamped to 2^31 - 1. An order of exactly that size counted as
-/// having a share although it was 0, which used up the work limit, and it got an execution of no quantity.
+/// Regression: the smallest order with a pro-rata share was clamped to 2^31 - 1. An order of exactly that size counted
+/// as having a share although it was 0, which used up the work limit, and it got an execution of no quantity.
 #[test]
 fn the_largest_orders_get_no_empty_pro_rata_share() {
     let mut driver = venue();

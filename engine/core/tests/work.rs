@@ -41,7 +41,8 @@ impl Venue {
         let mut commands = small_venue();
         for command in &mut commands {
             if let Request::SetBounds(bounds) = &mut command.request {
-                (bounds.open_orders_max, bounds.price_levels_max) = (500_000, 200_000);
+                bounds.open_orders_max = 500_000;
+                bounds.price_levels_max = 200_000;
             }
             if matches!(&command.request, Request::DefineInstrument(body) if body.instrument == 1) {
                 *command = command.clone().option(PartTag::ALLOCATION, [allocation]);
@@ -480,7 +481,8 @@ fn a_roll_its_slices_and_the_orders_between_them_cost_no_more_with_ten_times_as_
 #[test]
 fn orders_with_one_deadline_are_removed_in_slices() {
     let _exclusive = run_exclusively();
-    let (mut venue, deadline) = (Venue::new(b'F'), 1_000_000u64);
+    let mut venue = Venue::new(b'F');
+    let deadline = 1_000_000u64;
     venue.rest(50_000, |venue, _| {
         let order = with_time_in_force(venue.order(1, b'B', 1, 10_000), b'6');
         order.option(PartTag::EXPIRE_DATE_TIME, deadline.to_le_bytes())

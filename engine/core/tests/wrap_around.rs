@@ -69,7 +69,8 @@ fn the_number_of_a_live_order_is_rejected_once_and_skipped_by_account_query() {
     assert_eq!(resent, [], "a rejected request must not execute when it is resent");
 
     // A mass cancel creates no order, so the number of a live one does not hold it up.
-    let (firm, symbol) = (*b"    ", *b"BBBB    ");
+    let firm = *b"    ";
+    let symbol = *b"BBBB    ";
     let body = MassCancel { user_ref_num: 3, firm, symbol };
     assert_eq!(lines(&driver.send(&[command(1, 1, body)])), ["1: mass cancel #3  BBBB"]);
     assert!(lines(&driver.send(&[replace_by(4)]))[0].starts_with("1: replaced #9 by #4"));

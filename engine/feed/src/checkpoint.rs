@@ -123,7 +123,8 @@ impl Checkpoint {
         if !day.is_rolled {
             *self = Self::default();
         }
-        (self.day, self.is_open) = (Some(*day), true);
+        self.day = Some(*day);
+        self.is_open = true;
     }
 
     /// One number for the session name and all marks. It is equal on nodes that have applied the same batches.

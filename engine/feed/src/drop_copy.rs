@@ -138,7 +138,8 @@ impl DropCopies {
             active.has_live_prices = machine.features().live_prices;
             if active.has_new_day {
                 // The day's beginning may have deleted instruments.
-                (active.directory, active.has_new_day) = (Directory::read(machine), false);
+                active.directory = Directory::read(machine);
+                active.has_new_day = false;
             }
         }
         if self.has_balances_due {
@@ -296,12 +297,15 @@ impl Active {
         }
         match event {
             Event::Executed(it) => {
-                (report.quantity, report.execution_price) = (it.quantity, it.price);
-                (report.match_number, report.liquidity) = (it.match_number, it.liquidity);
+                report.quantity = it.quantity;
+                report.execution_price = it.price;
+                report.match_number = it.match_number;
+                report.liquidity = it.liquidity;
             }
             Event::Canceled(it) => (report.quantity, report.reason) = (it.quantity, it.reason as u8),
             Event::SelfMatchCanceled(it) => {
-                (report.quantity, report.reason) = (it.decrement, CancelReason::SelfMatch as u8);
+                report.quantity = it.decrement;
+                report.reason = CancelReason::SelfMatch as u8;
             }
             _ => {}
         }

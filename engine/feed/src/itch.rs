@@ -119,7 +119,8 @@ impl Encoder {
     }
 
     pub fn system(&self, code: SystemCode, write: &mut impl FnMut(&[u8])) {
-        let (header, code) = (self.header(BookEvent::VENUE), code as u8);
+        let header = self.header(BookEvent::VENUE);
+        let code = code as u8;
         emit!(write, SystemEvent { header, code });
     }
 
@@ -173,8 +174,10 @@ impl Encoder {
 
     #[inline(always)]
     fn add(&mut self, locate: Locate, order: &DisplayedOrder, write: &mut impl FnMut(&[u8])) {
-        let (header, order_reference) = (self.header(locate), order.reference);
-        let (shares, price) = (order.quantity, narrow(order.price));
+        let header = self.header(locate);
+        let order_reference = order.reference;
+        let shares = order.quantity;
+        let price = narrow(order.price);
         let replaced = self.replacing.take_if(|it| it.replacement == order_reference);
         if let Some(replaced) = replaced {
             return emit!(
@@ -304,12 +307,15 @@ impl Encoder {
     }
 
     fn write_action(&self, locate: Locate, state: u8, write: &mut impl FnMut(&[u8])) {
-        let (header, stock, (state, reason)) = (self.header(locate), self.symbol(locate), action(state, self.status));
+        let header = self.header(locate);
+        let stock = self.symbol(locate);
+        let (state, reason) = action(state, self.status);
         emit!(write, TradingAction { header, stock, state, reserved: b' ', reason });
     }
 }
 
-/// ITCH's state and reason for the venue's letter. Call phases are "quotation only", and cancel-only trading is "paused".
+/// ITCH's state and reason for the venue's letter. Call phases are "quotation only", and cancel-only trading is
+/// "paused".
 fn action(state: u8, status: MarketStatus) -> (u8, [u8; 4]) {
     const NO_REASON: [u8; 4] = *b"    ";
     match (state, status) {

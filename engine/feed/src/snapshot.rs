@@ -39,8 +39,8 @@ impl<O: Output> Feed<O> {
         self.end_snapshot(write);
     }
 
-    /// Passes the reference data of each instrument to `write`, by id, then End of Snapshot. `machine` must be the state
-    /// after the last batch.
+    /// Passes the reference data of each instrument to `write`, by id, then End of Snapshot. `machine` must be the
+    /// state after the last batch.
     pub fn reference_data(&self, machine: &StateMachine, mut write: impl FnMut(&[u8])) {
         let encoder = snapshot_encoder(machine);
         let mut message = [0; InstrumentReference::LENGTH];
@@ -70,7 +70,8 @@ fn snapshot_encoder(machine: &StateMachine) -> Encoder {
 
 fn reference(machine: &StateMachine, view: &InstrumentView, header: Header) -> InstrumentReference {
     let data = machine.reference_data(view.instrument).unwrap_or_default();
-    let (limits, day) = (machine.order_limits(view), machine.day());
+    let limits = machine.order_limits(view);
+    let day = machine.day();
     let mut tick_bands = TickBands::default();
     for (entry, band) in tick_bands.0.iter_mut().zip(machine.tick_bands(view.instrument)) {
         *entry = (band.from_price, band.tick_size);

@@ -139,7 +139,8 @@ fn shared_of_report(it: &Report) -> Shared {
         event::RESTATED | event::OPEN => (event::RESTATED, 0),
         letter => (letter, it.quantity),
     };
-    let (price, number) = (it.execution_price.0, it.match_number.0);
+    let price = it.execution_price.0;
+    let number = it.match_number.0;
     (it.session, it.user_ref_num, it.user_ref_idx, letter, quantity, price, number)
 }
 
@@ -201,7 +202,8 @@ fn random_log(runner: &mut TestRunner, mix: Mix, batch_max: usize, at: usize) ->
 
 /// Counts the venue's reports by event, and under `?` the reports without a session.
 fn check_log(log: &[(BatchInfo, Records)], counts: &mut BTreeMap<char, usize>) {
-    let (mut nodes, mut desks) = (Nodes::new(), BTreeMap::<u32, Desk>::new());
+    let mut nodes = Nodes::new();
+    let mut desks = BTreeMap::<u32, Desk>::new();
     let mut reference = StateMachine::new(Capacity::default());
     for entry @ (batch, records) in log {
         let revision = reference.definition_revision();
@@ -215,7 +217,8 @@ fn check_log(log: &[(BatchInfo, Records)], counts: &mut BTreeMap<char, usize>) {
             *counts.entry(char::from(report.event)).or_default() += 1;
         }
         for stream in 5..=VENUE {
-            let (reports, firms) = (sent.reports(stream), covered(&reference, stream));
+            let reports = sent.reports(stream);
+            let firms = covered(&reference, stream);
             if reference.definition_revision() == revision {
                 let entitled = all.iter().filter(|it| firms.contains(&it.firm));
                 let wanted: Vec<_> = entitled.map(|it| as_shown(&reference, it, &firms)).collect();
@@ -246,7 +249,8 @@ fn as_shown(machine: &StateMachine, report: &Report, firms: &[[u8; 4]]) -> Repor
 fn streams_equal_the_private_streams_of_the_entitled_firms_from_any_checkpoint() {
     let operations = std::env::var("LOCKSTEP_OPERATIONS");
     let logs = operations.map_or(sized(5, 12), |text| text.parse::<usize>().unwrap() / 2_000);
-    let (mut runner, mut counts) = (TestRunner::deterministic(), BTreeMap::new());
+    let mut runner = TestRunner::deterministic();
+    let mut counts = BTreeMap::new();
     for mix in [Mix::All, Mix::Stops, Mix::Auctions, Mix::Allocations, Mix::Pegs] {
         for at in 0..logs {
             let batch_max = [1, 1, 3, 5, 20][at % 5];
@@ -394,11 +398,15 @@ impl Sent {
                 format!("fee {} {}{}", fee.amount, text(&fee.asset), pair.unwrap_or_default())
             }),
             drop_copy::Message::Transfer(it) => {
-                let (firm, asset, whole) = (text(&it.firm()), text(&it.asset()), it.amount() / 10i128.pow(18));
+                let firm = text(&it.firm());
+                let asset = text(&it.asset());
+                let whole = it.amount() / 10i128.pow(18);
                 Some(format!("#{} [{firm}] {whole:+} {asset} = {}", it.id(), it.total()))
             }
             drop_copy::Message::Outcome(it) => {
-                let (firm, asset, whole) = (text(&it.firm()), text(&it.asset()), it.amount() / 10i128.pow(18));
+                let firm = text(&it.firm());
+                let asset = text(&it.asset());
+                let whole = it.amount() / 10i128.pow(18);
                 let key = format!("{}/{} {}{}", it.series(), it.id(), char::from(it.kind()), it.firm_id());
                 Some(format!("{key} [{firm}] {whole:+} {asset} = {}, reason {}", it.total(), it.reason()))
             }
@@ -465,7 +473,8 @@ fn balances_are_listed_when_a_session_or_an_entitlement_begins() {
     assert_eq!(script.send(&[define_drop_copy(5, b'F', &[1, 2])]).money(5), ["[BEST] 300 XAU"]);
 }
 
-/// Drop copy had no refusal, no transfer at night, no assets of a trade, and no balances after the first day of a 24/7 venue.
+/// Drop copy had no refusal, no transfer at night, no assets of a trade, and no balances after the first day of a 24/7
+/// venue.
 #[test]
 fn corrections_make_the_stream_enough_to_keep_books() {
     let mut script = funded_script();
@@ -514,7 +523,8 @@ fn every_stream_has_a_settlement_price_under_live_prices() {
     assert_eq!(script.send(&[open_day(20_250_103)]).outline(6), "1s");
 }
 
-/// Nodes of different releases must send the same bytes under the same numbers, so a change of this value needs a feature.
+/// Nodes of different releases must send the same bytes under the same numbers, so a change of this value needs a
+/// feature.
 #[test]
 fn the_bytes_of_fees_transfers_balances_and_settlements_are_frozen() {
     let mut script = funded_script();

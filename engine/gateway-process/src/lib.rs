@@ -1,7 +1,7 @@
 //! Runs a gateway as a process: gives the [`Relay`] a node's driver, idle strategy, metrics file and health reports.
 //!
-//! The relay runs on the calling thread, and its owner gets control between two duty cycles. It never starts `quick_close`,
-//! which would shut down sockets that a successor has taken over.
+//! The relay runs on the calling thread, and its owner gets control between two duty cycles. It never starts
+//! `quick_close`, which would shut down sockets that a successor has taken over.
 #![forbid(unsafe_code)]
 #![expect(clippy::disallowed_methods, reason = "only the real process runs this; the simulator steps the relay itself")]
 
@@ -78,7 +78,8 @@ pub struct Host {
 
 /// The relay's settings from a configuration. Reads the key.
 pub fn settings(config: &GatewayConfig) -> Result<Settings, Fatal> {
-    let (gateway, network) = (&config.gateway, &config.network);
+    let gateway = &config.gateway;
+    let network = &config.network;
     let key = GatewayKey::read(&gateway.key_file)
         .map_err(|why| Fatal::new(ExitCode::Configuration, format!("gateway.key_file: {why}")))?;
     Ok(Settings {
@@ -95,8 +96,9 @@ pub fn settings(config: &GatewayConfig) -> Result<Settings, Fatal> {
 }
 
 impl Host {
-    /// Does all of the start that can fail, except for listening, and changes nothing that a running gateway uses. Threads
-    /// that the caller starts before [`Self::begin`] stay off the relay's core, and keep the capabilities of kernel bypass.
+    /// Does all of the start that can fail, except for listening, and changes nothing that a running gateway uses.
+    /// Threads that the caller starts before [`Self::begin`] stay off the relay's core, and keep the capabilities of
+    /// kernel bypass.
     pub fn prepare(config: &GatewayConfig, allocations: Option<AllocationCount>, start: Start) -> Result<Self, Fatal> {
         keep_workers_off(config.thread.core.as_slice());
         let platform = ThisMachine::shared();
@@ -114,7 +116,8 @@ impl Host {
         let counters = metrics.counters();
         network.count(counters);
         let health = HealthReporter::start(counters, &platform).map_err(|e| thread_fatal("health", &e))?;
-        let (page_bytes, is_retired) = (signals::page_bytes(), Arc::default());
+        let page_bytes = signals::page_bytes();
+        let is_retired = Arc::default();
         Housekeeping::new(counters, allocations, page_bytes, Box::new(()))
             .and_then(|worker| start_worker(worker, &platform, &is_retired))
             .map_err(|e| thread_fatal("housekeeping", &e))?;
@@ -122,7 +125,7 @@ impl Host {
         signals::wake(vec![waker.clone()]);
         let names = NodeNames::start(&platform, &waker).map_err(|e| thread_fatal("resolver", &e))?;
         let driver =
-            (network.driver(&limits)).map_err(|e| Fatal::new(ExitCode::Setup, format!("network driver: {e}")))?;
+            network.driver(&limits).map_err(|e| Fatal::new(ExitCode::Setup, format!("network driver: {e}")))?;
         if let Err(error) = mlock::prefault_binary() {
             tracing::warn!(%error, "cannot prefault the binary; its code is paged in on first use");
         }
@@ -152,14 +155,15 @@ impl Host {
 
     /// Listens on `network.listen`, and returns the bound address.
     pub fn listen(&mut self) -> Result<SocketAddr, Fatal> {
-        let (address, backlog) = (self.config.network.listen, self.settings.backlog());
+        let address = self.config.network.listen;
+        let backlog = self.settings.backlog();
         let (_, bound) = self.driver.listen(address, backlog).map_err(bind_fatal)?;
         self.network.release();
         Ok(bound)
     }
 
-    /// Makes this process the gateway for readers of the metrics and for systemd. Pins the calling thread, and drops its
-    /// capabilities.
+    /// Makes this process the gateway for readers of the metrics and for systemd. Pins the calling thread, and drops
+    /// its capabilities.
     pub fn begin(&mut self) {
         self.metrics.update(&self.relay);
         self.metrics.publish();
@@ -171,12 +175,13 @@ impl Host {
         self.health.set_state(NodeState::Running);
     }
 
-    /// Relays until a signal requests a stop, or until `must_return`, which is called in each duty cycle. It may be called
-    /// again afterwards.
+    /// Relays until a signal requests a stop, or until `must_return`, which is called in each duty cycle. It may be
+    /// called again afterwards.
     pub fn run(&mut self, mut must_return: impl FnMut() -> bool) {
         while !signals::stop_requested() && !must_return() {
             let work = self.run_cycle();
-            let (relay, driver) = (&self.relay, &mut self.driver);
+            let relay = &self.relay;
+            let driver = &mut self.driver;
             self.idler.after(work, |wait| {
                 wait.limit(relay.wait_max());
                 driver.prepare_wait(wait);
@@ -249,7 +254,8 @@ fn open_network(config: &GatewayConfig, limits: &Limits, start: Start) -> Result
 fn budget_descriptors(settings: &Settings) -> Result<u32, Fatal> {
     let needed = FILES + u64::from(settings.limits().connections_max);
     let limit = descriptors::raise(needed).map_err(setup_fatal("cannot raise the open files limit"))?;
-    let (wanted, allowed) = (settings.clients_max, clients_within(settings, needed, limit));
+    let wanted = settings.clients_max;
+    let allowed = clients_within(settings, needed, limit);
     let shortage = format!(
         "open files: the host allows {limit}, which is enough for {allowed} clients, not {wanted}: ulimit -n {needed} \
          (systemd: LimitNOFILE={needed})"

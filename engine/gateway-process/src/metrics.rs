@@ -1,7 +1,8 @@
 //! The metrics file of a gateway.
 //!
-//! Each process writes a file of its own, because releases differ in their layouts. It gets the common name only when the process
-//! begins to serve, so readers see a locked file at every moment of a handover, and never that of a failed successor.
+//! Each process writes a file of its own, because releases differ in their layouts. It gets the common name only when
+//! the process begins to serve, so readers see a locked file at every moment of a handover, and never that of a failed
+//! successor.
 
 use lockstep_api::config::{GatewayConfig, GatewayName};
 use lockstep_gateway::{Gauges, Relay, Stats};
@@ -69,8 +70,8 @@ pub(super) struct Metrics {
 }
 
 impl Metrics {
-    /// Creates the file under a temporary name, and directs the event log's warnings to it. As for a node, the file is not a
-    /// condition of service.
+    /// Creates the file under a temporary name, and directs the event log's warnings to it. As for a node, the file is
+    /// not a condition of service.
     pub fn stage(config: &GatewayConfig) -> Result<Self, Fatal> {
         let mut aliases = Vec::from_iter(GatewayConfig::names_of(&config.file).iter().map(GatewayName::metrics_file));
         let path = aliases.pop().expect("a file has a resolved path");
@@ -113,7 +114,9 @@ impl Metrics {
     }
 
     pub fn update(&self, relay: &Relay) {
-        let (stats, gauges, leader) = (relay.stats(), relay.gauges(), relay.leader());
+        let stats = relay.stats();
+        let gauges = relay.gauges();
+        let leader = relay.leader();
         for (counter, (_, _, read)) in self.rows.iter().zip(ROWS) {
             counter.set(read(stats, &gauges));
         }

@@ -11,9 +11,9 @@ use lockstep_order_entry::eviction::first_to_evict;
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 
-/// Most links that are begun in one duty cycle, so that the first are served while the rest connect. A link has about ten
-/// completions until its first response. If those of one cycle's links exceed `Limits::events_per_poll_max`, they queue up, and
-/// no client trades until nearly all are connected.
+/// Most links that are begun in one duty cycle, so that the first are served while the rest connect. A link has about
+/// ten completions until its first response. If those of one cycle's links exceed `Limits::events_per_poll_max`, they
+/// queue up, and no client trades until nearly all are connected.
 const CONNECTS_MAX: usize = 16;
 /// Every client's timers are checked once in this period, or in an eighth of `stale_after` if that is shorter.
 const TIMER_PERIOD_NS: u64 = 50_000_000;
@@ -125,8 +125,9 @@ impl Clients {
         }
     }
 
-    /// Evicts a connection that is not logged in; if there is none, the oldest client whose departure is overdue; else the `newest`
-    /// connection. In this order a flood of connections evicts its own, and not the departures that the venue must still learn.
+    /// Evicts a connection that is not logged in; if there is none, the oldest client whose departure is overdue; else
+    /// the `newest` connection. In this order a flood of connections evicts its own, and not the departures that the
+    /// venue must still learn.
     #[cold]
     fn evict_one(&mut self, newest: ConnectionId, cx: &mut Context, net: &mut Connections) {
         let shared = &*cx;

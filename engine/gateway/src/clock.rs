@@ -1,18 +1,18 @@
 //! The relay's time, and the age of input that waited in the kernel.
 //!
-//! A socket does not report when its bytes arrived. So after a time in which the relay did not read, a connection's input is
-//! dated to the start of that time until its backlog is drained. The age of a request may be overestimated, but must never be
-//! underestimated by more than a quarter of `stale_after`.
+//! A socket does not report when its bytes arrived. So after a time in which the relay did not read, a connection's
+//! input is dated to the start of that time until its backlog is drained. The age of a request may be overestimated,
+//! but must never be underestimated by more than a quarter of `stale_after`.
 
 use serde::{Deserialize, Serialize};
 
 /// A backlog is drained when its connection has had no full read for this much [`Clock::read_ns`].
 const DRAINED_AFTER_NS: u64 = 10_000_000;
-/// After this many reads that emptied the socket, full reads are new bursts. One is no proof: it may have begun before a stall, or
-/// the sender may be waiting for its TCP window.
+/// After this many reads that emptied the socket, full reads are new bursts. One is no proof: it may have begun before
+/// a stall, or the sender may be waiting for its TCP window.
 const SHORT_READS_MAX: u32 = 8;
-/// The most that a duty cycle with work adds to [`Clock::read_ns`]. One poll serves a limited number of connections, so a few
-/// long cycles do not show that a connection has nothing to read.
+/// The most that a duty cycle with work adds to [`Clock::read_ns`]. One poll serves a limited number of connections, so
+/// a few long cycles do not show that a connection has nothing to read.
 const BUSY_CYCLE_NS_MAX: u64 = 100_000;
 
 /// Monotonic time in ns. It continues across a handover, so times in the state need no conversion.
@@ -72,7 +72,8 @@ impl Backlog {
 
     /// Records that the backlog, if there is one, is not drained yet.
     pub fn extend(&mut self, clock: &Clock) {
-        (self.until_ns, self.short_reads) = (clock.read_ns + DRAINED_AFTER_NS, 0);
+        self.until_ns = clock.read_ns + DRAINED_AFTER_NS;
+        self.short_reads = 0;
     }
 
     /// Records a read during the backlog. One that `is_full` has probably left bytes in the socket.

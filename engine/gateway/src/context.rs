@@ -1,4 +1,5 @@
-//! What all clients and watch connections of a relay share: settings, time, random numbers, statistics and the event log.
+//! What all clients and watch connections of a relay share: settings, time, random numbers, statistics and the event
+//! log.
 
 use crate::clock::Clock;
 use crate::settings::Settings;
@@ -123,7 +124,8 @@ impl Context {
         &mut self,
         topic: Topic,
         what: &'static str,
-        (user, address): ([u8; 6], SocketAddr),
+        user: [u8; 6],
+        address: SocketAddr,
         why: Option<&'static str>,
     ) {
         if let Some(suppressed) = self.client_lines[topic as usize].take(self.clock.now_ns) {

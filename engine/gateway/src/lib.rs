@@ -58,8 +58,8 @@ struct Takeover {
 
 /// The state of all clients, links and watch connections.
 ///
-/// The caller creates the driver with [`Settings::limits`], listens on it with [`Settings::backlog`], and passes the same driver
-/// to every call.
+/// The caller creates the driver with [`Settings::limits`], listens on it with [`Settings::backlog`], and passes the
+/// same driver to every call.
 #[derive(Debug)]
 pub struct Relay {
     cx: Context,
@@ -242,9 +242,9 @@ impl Relay {
         }
     }
 
-    /// Continues from `state`, with a driver that has adopted the predecessor's sockets. It touches no connection; the first
-    /// [`Relay::do_work`] does. `elapsed` is the time from the last `do_work` before the export to `now_ns`. The settings may
-    /// differ from the predecessor's, and the seed must.
+    /// Continues from `state`, with a driver that has adopted the predecessor's sockets. It touches no connection; the
+    /// first [`Relay::do_work`] does. `elapsed` is the time from the last `do_work` before the export to `now_ns`. The
+    /// settings may differ from the predecessor's, and the seed must.
     ///
     /// # Errors
     /// The state has another version, is invalid, or has more clients than the settings allow.
@@ -264,8 +264,10 @@ impl Relay {
         let clock = Clock::new(state.now_ns, nanoseconds(elapsed), now_ns);
         let mut relay = Self::with_clock(settings, seed, clock);
         let Self { cx, clients, nodes, .. } = &mut relay;
-        (cx.instance, cx.stats) = (state.instance, state.stats);
-        (nodes.followed_ns, nodes.promotions_min) = (state.followed_ns, state.promotions_min);
+        cx.instance = state.instance;
+        cx.stats = state.stats;
+        nodes.followed_ns = state.followed_ns;
+        nodes.promotions_min = state.promotions_min;
         let mut abandoned = state.abandoned.clone();
         for node in &state.nodes {
             nodes.import(node, cx, &mut abandoned);

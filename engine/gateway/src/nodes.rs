@@ -13,7 +13,8 @@ use lockstep_wire::link::{self, LinkError, NodePacket, Request, Status, kind};
 use lockstep_wire::soup::{CLIENT_HEARTBEAT, Frame};
 use std::net::SocketAddr;
 
-/// The time between attempts during an outage, if the node does not listen. It adds to the pause when a single node restarts.
+/// The time between attempts during an outage, if the node does not listen. It adds to the pause when a single node
+/// restarts.
 pub(crate) const RETRY_REFUSED_NS: u64 = 2_000_000;
 /// The same if the node has accepted the connection, which costs it more.
 const RETRY_CLOSED_NS: u64 = 20_000_000;
@@ -91,8 +92,8 @@ pub(crate) struct Nodes {
     followed: Option<Followed>,
     /// When a leader was last followed, or the relay started.
     pub followed_ns: u64,
-    /// The forced promotions of the last leader. A node with fewer may be a site that was given up and still serves, so it is
-    /// ignored for the grace period.
+    /// The forced promotions of the last leader. A node with fewer may be a site that was given up and still serves, so
+    /// it is ignored for the grace period.
     pub promotions_min: u16,
     /// True if a status has changed, or a watch connection has ended, since the last [`Nodes::choose_leader`].
     pub has_changed: bool,
@@ -134,7 +135,8 @@ impl Nodes {
         self.followed.is_none() && cx.clock.age_ns(self.followed_ns) < cx.grace_ns
     }
 
-    /// Returns whether the node is watched under another name. A second connection could displace the first at the node.
+    /// Returns whether the node is watched under another name. A second connection could displace the first at the
+    /// node.
     fn is_alias(&self, node: &Node) -> bool {
         let is_same = |other: &Node| other.id == node.id && other.up().is_some();
         node.up().is_none() && self.nodes.iter().any(is_same)
@@ -167,7 +169,8 @@ impl Nodes {
         if self.followed.is_some() {
             self.followed_ns = now_ns;
         } else if self.promotions_min != 0 && !self.is_urgent(cx) {
-            (self.promotions_min, self.has_changed) = (0, true);
+            self.promotions_min = 0;
+            self.has_changed = true;
         }
         for index in 0..self.nodes.len() {
             let Some(watch) = &mut self.nodes[index].watch else {
@@ -193,7 +196,8 @@ impl Nodes {
         if node.attempt.is_some_and(is_early) || self.is_alias(node) {
             return;
         }
-        let (node, now_ns) = (&mut self.nodes[index], cx.clock.now_ns);
+        let node = &mut self.nodes[index];
+        let now_ns = cx.clock.now_ns;
         let Some(&address) = node.addresses.first() else {
             return;
         };
@@ -229,7 +233,8 @@ impl Nodes {
         self.has_changed = true;
         self.must_relink |= self.followed.is_some_and(|it| it.status.node == status.node);
         if let Some(suppressed) = cx.may_log() {
-            let (address, node) = (&node.name, status.node);
+            let address = &node.name;
+            let node = status.node;
             tracing::warn!(node, %address, reason = why, suppressed, "lost the watch connection to a node");
         }
     }
@@ -295,7 +300,8 @@ impl Nodes {
             && frame.packet_type != kind::REFUSED
         {
             cx.send_request(watch.id, nonce, frame, &Request::Watch, net)?;
-            (watch.stage, watch.sent_ns) = (Stage::Requested, cx.clock.now_ns);
+            watch.stage = Stage::Requested;
+            watch.sent_ns = cx.clock.now_ns;
             return Ok(NodePacket::Ignored);
         }
         let packet = NodePacket::parse(frame)?;
@@ -305,7 +311,7 @@ impl Nodes {
                 (watch.stage, node.id) = (Stage::Up(status), Some(status.node));
             }
             NodePacket::Address { index: position, count, node: id, address } => {
-                self.handle_address(index, (position, count), id, address)
+                self.handle_address(index, position, count, id, address)
             }
             NodePacket::Opened { .. } | NodePacket::Resumed { .. } => {
                 return Err(LinkError::Unexpected(frame.packet_type));
@@ -315,7 +321,7 @@ impl Nodes {
         Ok(packet)
     }
 
-    fn handle_address(&mut self, index: usize, (position, count): (u8, u8), id: u64, text: &str) {
+    fn handle_address(&mut self, index: usize, position: u8, count: u8, id: u64, text: &str) {
         let is_usable = |name: &HostPort| {
             let address = name.socket_addr();
             name.port() != 0 && !address.is_some_and(|it| it.ip().is_unspecified())
@@ -407,7 +413,8 @@ impl Nodes {
         self.nodes.iter().map(export).collect()
     }
 
-    /// A node that is no longer configured counts as learned. If there are too many, its connection is added to `abandoned`.
+    /// A node that is no longer configured counts as learned. If there are too many, its connection is added to
+    /// `abandoned`.
     pub fn import(&mut self, state: &NodeState, cx: &Context, abandoned: &mut Vec<u64>) {
         let Some(node) = self.entry(&state.name, false) else {
             self.must_relink |= state.watch.is_some();

@@ -3,8 +3,8 @@
 //! ```text
 //! entry:  u64 BE receive time | the whole `U` packet, whose type becomes STALE_REQUEST once it is marked
 //! ```
-//! The buffer is linear, and moves its rest to the front after a confirmation. So a client that is not backed up uses the same
-//! few cache lines again and again, where a ring would run through all of its memory.
+//! The buffer is linear, and moves its rest to the front after a confirmation. So a client that is not backed up uses
+//! the same few cache lines again and again, where a ring would run through all of its memory.
 
 use crate::settings::REQUEST_BUFFER_BYTES_MIN;
 use lockstep_record::CONFIRM_INTERVAL;
@@ -43,7 +43,10 @@ impl Requests {
 
     pub fn clear(&mut self) {
         self.bytes.clear();
-        (self.start, self.cursor, self.confirmed, self.count) = (0, 0, 0, 0);
+        self.start = 0;
+        self.cursor = 0;
+        self.confirmed = 0;
+        self.count = 0;
     }
 
     pub fn confirmed(&self) -> u64 {
@@ -86,7 +89,8 @@ impl Requests {
         true
     }
 
-    /// The first packet that was not sent. It is marked if it was received before `fresh_ns`; the flag is true if this call did so.
+    /// The first packet that was not sent. It is marked if it was received before `fresh_ns`; the flag is true if this
+    /// call did so.
     #[inline]
     pub fn next_unsent(&mut self, fresh_ns: u64) -> Option<(&[u8], bool)> {
         let received_ns = u64::from_be_bytes(*self.bytes[self.cursor..].first_chunk()?);
@@ -124,7 +128,8 @@ impl Requests {
         true
     }
 
-    /// Continues on a new link after the first `applied` requests. Returns false if the rest is not what this buffer holds.
+    /// Continues on a new link after the first `applied` requests. Returns false if the rest is not what this buffer
+    /// holds.
     pub fn rewind(&mut self, applied: u64) -> bool {
         let is_held = applied >= self.confirmed && self.confirm(applied);
         self.cursor = self.start;
@@ -133,7 +138,9 @@ impl Requests {
 
     /// Fills an empty buffer with exported entries, even beyond its limit. Returns false if they are malformed.
     pub fn restore(&mut self, confirmed: u64, entries: &[u8], sent_bytes: usize) -> bool {
-        let (mut at, mut count, mut has_cursor) = (0, 0, sent_bytes == 0);
+        let mut at = 0;
+        let mut count = 0;
+        let mut has_cursor = sent_bytes == 0;
         while at < entries.len() {
             let packet = entries.get(at + TIME_LENGTH..).map(link::split);
             match packet {
@@ -149,7 +156,9 @@ impl Requests {
             return false;
         }
         self.bytes.extend_from_slice(entries);
-        (self.cursor, self.confirmed, self.count) = (sent_bytes, confirmed, count);
+        self.cursor = sent_bytes;
+        self.confirmed = confirmed;
+        self.count = count;
         true
     }
 

@@ -1,7 +1,8 @@
 //! The relay's part of a handover: plain data, serialized as JSON and followed by the clients' requests.
 //!
-//! The names of all fields and variants are a frozen format (`golden/state-1.json`). A later release may add a field with a
-//! default, which an older one ignores. For any other change it raises the version, and keeps reading the older ones.
+//! The names of all fields and variants are a frozen format (`golden/state-1.json`). A later release may add a field
+//! with a default, which an older one ignores. For any other change it raises the version, and keeps reading the older
+//! ones.
 //!
 //! Times are in ns of the relay's own clock. Connections are the driver's ids, which a handover preserves.
 
@@ -15,7 +16,8 @@ use std::net::SocketAddr;
 /// The version of [`State`] that this release writes and reads.
 pub const STATE_VERSION: u32 = 1;
 
-/// All that a successor needs besides the sockets. It holds the passwords of pending logins, so it must not be stored or logged.
+/// All that a successor needs besides the sockets. It holds the passwords of pending logins, so it must not be stored
+/// or logged.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct State {
     /// See [`STATE_VERSION`].

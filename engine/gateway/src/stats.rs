@@ -53,7 +53,7 @@ pub struct Stats {
 pub struct Gauges {
     /// Client connections.
     pub clients: u64,
-    /// Those of them that are logged in.
+    /// The clients that are logged in.
     pub logged_in: u64,
     /// Logged-in clients that have no link now.
     pub unlinked: u64,
@@ -61,7 +61,7 @@ pub struct Gauges {
     pub held_bytes: u64,
     /// Nodes that are configured or learned.
     pub nodes: u64,
-    /// Those of them with a working watch connection.
+    /// The nodes with a working watch connection.
     pub nodes_connected: u64,
 }
 

@@ -6,7 +6,8 @@ use lockstep_pipeline::digests::BatchDigest;
 use lockstep_runtime::counters::{ChecksumKind, CounterId, CountersView};
 use std::path::Path;
 
-/// Call it before the file is replaced. `None` unless the previous run was that of `node`, and has recently served clients.
+/// Call it before the file is replaced. `None` unless the previous run was that of `node`, and has recently served
+/// clients.
 pub fn last_answered(metrics: &Path, node: u64) -> Option<BatchDigest> {
     let view = CountersView::open(metrics).ok()?;
     let value = |id| view.find(id).map(|offset| view.value(offset));

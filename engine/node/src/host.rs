@@ -14,7 +14,8 @@ use lockstep_runtime::pulse::Pulse;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Runs the agents of a thread until the node stops. A thread that parks needs the `waker` that its agents' producers call.
+/// Runs the agents of a thread until the node stops. A thread that parks needs the `waker` that its agents' producers
+/// call.
 pub fn run_thread(
     config: &ThreadConfig,
     agents: Vec<(AgentName, MakeAgent)>,
@@ -88,7 +89,8 @@ pub const STOP_PAUSE: Duration = Duration::from_micros(50);
 /// Drains the agents for a clean shutdown ([`Stage::stop_work`]).
 fn drain(stages: &mut [Stage], stop: &Arc<Stop>, platform: &SharedPlatform) -> Result<(), Fatal> {
     while !stop.has_failed() && !stages.iter().all(|stage| stage.is_finished(stop)) {
-        let (at, mut work) = (now(platform), 0);
+        let at = now(platform);
+        let mut work = 0;
         for stage in stages.iter_mut() {
             work += stage.stop_work(at, stop)?;
         }
@@ -109,8 +111,8 @@ pub struct Idler {
     parker: Option<Parker>,
 }
 
-/// The idle strategy `park`. It announces a wait after one empty duty cycle, and sleeps after the next. That cycle finds
-/// whatever arrived too early to cause a wake-up.
+/// The idle strategy `park`. It announces a wait after one empty duty cycle, and sleeps after the next. That cycle
+/// finds whatever arrived too early to cause a wake-up.
 #[derive(Debug)]
 struct Parker {
     wait: WaitSet,
@@ -121,8 +123,8 @@ struct Parker {
 }
 
 impl Parker {
-    /// The first park after work ends after this time, and each further one after twice the last. Requests, replication and
-    /// disk completions wake the thread. The timeout is for timers, and for producers that wait for space.
+    /// The first park after work ends after this time, and each further one after twice the last. Requests, replication
+    /// and disk completions wake the thread. The timeout is for timers, and for producers that wait for space.
     const TIMEOUT_MIN: Duration = Duration::from_millis(1);
     const TIMEOUT_MAX: Duration = Duration::from_millis(5);
     /// No order waits for the feed's agents, and they limit a wait themselves for their short timers.
@@ -273,7 +275,8 @@ mod tests {
 
     #[test]
     fn the_pulse_continues_within_a_long_batch() {
-        let (pulse, stop) = (Arc::<Pulse>::default(), Arc::<Stop>::default());
+        let pulse = Arc::<Pulse>::default();
+        let stop = Arc::<Stop>::default();
         stop.expect(1);
         // The stages that stop before the engine.
         (0..3).for_each(|stage| stop.set_finished(stage));

@@ -122,7 +122,8 @@ pub fn format_journal(config: &Config) -> Result<PathBuf, Fatal> {
     }
     options.segment_data_length = config.journal.segment_bytes;
     if let Some(ids) = config.cluster.join {
-        (options.cluster_id, options.timeline_id) = (ids.cluster_id, ids.timeline_id);
+        options.cluster_id = ids.cluster_id;
+        options.timeline_id = ids.timeline_id;
     }
     directory::format(&storage, &options).map_err(|e| journal::directory_fatal(&e))?;
     Ok(path)
@@ -265,7 +266,8 @@ impl Node {
         let mut worker_threads = Vec::new();
         let host_workers = [Box::new(housekeeping) as _, Box::<WriteBackWorker>::default() as _];
         for worker in pipeline.workers.into_iter().chain(host_workers) {
-            let (name, is_awaited) = (worker.name(), worker.is_awaited_at_stop());
+            let name = worker.name();
+            let is_awaited = worker.is_awaited_at_stop();
             let started = start_worker(worker, &platform, &agents_done);
             worker_threads.push((started.map_err(|e| thread_fatal(name, &e))?, is_awaited));
         }
@@ -371,7 +373,8 @@ impl Node {
 /// The file is not a condition of service: its name is predictable, so any local user could take it.
 #[expect(clippy::disallowed_methods, reason = "only the real process runs this")]
 fn create_counters(config: &Config) -> Result<Counters, Fatal> {
-    let (path, data) = (counters_file(config), &config.data.directory);
+    let path = counters_file(config);
+    let data = &config.data.directory;
     path.parent().into_iter().for_each(remove_orphans);
     let mut attempts = 0..METRICS_LOCK_ATTEMPTS;
     let counters = loop {
@@ -425,7 +428,7 @@ fn recover_and_repair(
         let default = Some(lockstep_api::config::default_archive_directory(config)).filter(|path| path.exists());
         let archive = config.archive.directory.clone().or(default);
         let archive = archive.as_deref().map(DirectStorage::at);
-        let mut node = RepairingNode::new(config, parts, (data, archive), failure, counters)?;
+        let mut node = RepairingNode::new(config, parts, data, archive, failure, counters)?;
         health.set_state(NodeState::Repairing);
         repaired_files += loop {
             if parts.platform.must_stop() {
@@ -440,7 +443,8 @@ fn recover_and_repair(
     }
 }
 
-/// Unparks each thread, which would otherwise sleep until it has work, and joins it. One that runs after `until` is a fatal error.
+/// Unparks each thread, which would otherwise sleep until it has work, and joins it. One that runs after `until` is a
+/// fatal error.
 #[expect(clippy::disallowed_methods, reason = "only the real process runs this")]
 fn join(threads: Vec<JoinHandle<()>>, stop: &Stop, until: Instant) {
     threads.iter().for_each(|thread| thread.thread().unpark());
@@ -533,7 +537,8 @@ fn start_threads(
             continue;
         }
         let waker = thread.agents.first().and_then(|agent| wakers.of(*agent));
-        let (thread, stop) = (thread.clone(), Arc::clone(stop));
+        let thread = thread.clone();
+        let stop = Arc::clone(stop);
         let platform = Arc::clone(platform);
         let name = format!("agents-{i}");
         let pulse = Arc::<Pulse>::default();
@@ -574,7 +579,8 @@ mod tests {
     /// Regression: without a service manager, a node with a stuck thread never ended, not even after a fatal error.
     #[test]
     fn a_stop_abandons_a_stuck_thread() {
-        let (stop, (_release, released)) = (Stop::default(), std::sync::mpsc::channel::<()>());
+        let stop = Stop::default();
+        let (_release, released) = std::sync::mpsc::channel::<()>();
         let stuck =
             std::thread::Builder::new().name("stuck".to_owned()).spawn(move || while released.recv().is_ok() {});
         join(vec![stuck.unwrap()], &stop, Instant::now());

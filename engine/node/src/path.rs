@@ -102,7 +102,8 @@ impl<S: Storage> OrderPath<S> {
         let (results, results_out, queries) =
             queries::create().map_err(|e| Fatal::new(ExitCode::Setup, format!("operator result ring: {e}")))?;
         let status = status_of(&machine, wakers, platform, counters);
-        let (buffer, committed) = (Arc::clone(&log.buffer), log.end());
+        let buffer = Arc::clone(&log.buffer);
+        let committed = log.end();
         let leadership = Arc::new(match log.member {
             Some(_) => Leadership::clustered(),
             None => Leadership::default(),

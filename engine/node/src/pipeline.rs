@@ -135,7 +135,7 @@ impl<S: Storage> Pipeline<S> {
             sleeper,
         };
         let order_entry = OrderEntryEnds { ingress: path.ends.ingress, egress: path.ends.egress };
-        node.add_order_entry(parts, order_entry, venue.sessions, (streams, reader), &data)?;
+        node.add_order_entry(parts, order_entry, venue.sessions, streams, reader, &data)?;
         let commands = node.add_control(control, venue.control);
 
         node.agents.sort_by_key(|(name, _)| *name);

@@ -1,8 +1,8 @@
 //! Repairs the files of a node whose recovery has failed, so that it can try again.
 //!
-//! A single node has only its archive, and gives up if that does not help. A cluster node waits for a peer with an intact copy, and
-//! meanwhile serves its own intact parts: all nodes may be in this state at once. An end of the log that may be the true one is accepted once
-//! enough copies have been asked for more (decisions 0108 and 0126).
+//! A single node has only its archive, and gives up if that does not help. A cluster node waits for a peer with an
+//! intact copy, and meanwhile serves its own intact parts: all nodes may be in this state at once. An end of the log
+//! that may be the true one is accepted once enough copies have been asked for more (decisions 0108 and 0126).
 
 use crate::pipeline::Parts;
 use lockstep_api::config::{Config, JOURNAL_DIRECTORY};
@@ -58,7 +58,8 @@ impl<S: Storage, D: Driver> RepairingNode<S, D> {
     pub fn new<N: Network<Driver = D>>(
         config: &Config,
         parts: &Parts<N>,
-        (data, archive): (&S, Option<S>),
+        data: &S,
+        archive: Option<S>,
         failure: RecoveryFailure,
         counters: &Counters,
     ) -> Result<Self, Fatal> {
@@ -83,8 +84,7 @@ impl<S: Storage, D: Driver> RepairingNode<S, D> {
         };
         let peers = match &parts.cluster_key {
             Some(keys) => {
-                let host = (Arc::clone(&parts.platform), keys.clone());
-                FileExchange::new(config, &files, host, counters, driver)?
+                FileExchange::new(config, &files, Arc::clone(&parts.platform), keys.clone(), counters, driver)?
             }
             None => None,
         };
@@ -130,7 +130,8 @@ impl<S: Storage, D: Driver> RepairingNode<S, D> {
         })
     }
 
-    /// Runs one step. When the repair is over, returns the number of repaired files; then drop this value, and recover again.
+    /// Runs one step. When the repair is over, returns the number of repaired files; then drop this value, and recover
+    /// again.
     pub fn do_work(&mut self, now: Now) -> Result<Option<u64>, Fatal> {
         let now_ns = now.monotonic_ns;
         let progress = self.step(now_ns).map_err(|e| open_fatal(&OpenError::HardState(e)))?;
@@ -151,7 +152,8 @@ impl<S: Storage, D: Driver> RepairingNode<S, D> {
         if let Some(peers) = &mut self.peers {
             self.is_idle &= peers.do_work(now) == 0;
             if peers.take_has_new_peer() {
-                (self.retry_ns, self.pause_ns) = (0, RETRY_NS[0]);
+                self.retry_ns = 0;
+                self.pause_ns = RETRY_NS[0];
             }
         }
         Ok(None)

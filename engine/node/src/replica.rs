@@ -41,7 +41,8 @@ pub fn build<S: Storage, N: Network + 'static>(
         streams: log.streams.clone(),
         meta: log.meta,
     };
-    let (status, host) = (Arc::clone(&consensus.status), (Arc::clone(&platform), key));
+    let status = Arc::clone(&consensus.status);
+    let host = (Arc::clone(&platform), key);
     let Prepared { parts, workers, requests } =
         startup::prepare(config, status, recovered, ends, &files, shared, host)?;
     let limits = parts.driver_limits();

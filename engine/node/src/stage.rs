@@ -48,7 +48,8 @@ const ENGINE_SLICE_NS: u64 = 1_000_000;
 /// never yields, so its thread stops sending heartbeats.
 #[inline]
 pub fn run_cycle(stages: &mut [Stage], mut clock: impl FnMut() -> Now) -> Result<usize, Fatal> {
-    let (mut now, mut work) = (clock(), 0);
+    let mut now = clock();
+    let mut work = 0;
     for at in 0..stages.len() {
         if stages[at].name != AgentName::Engine {
             work += stages[at].agent.do_work(now)?;

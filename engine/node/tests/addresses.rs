@@ -42,7 +42,8 @@ fn kill_and_readdress(node: &mut Node, ip: IpAddr, host: Option<&str>) {
     node.running = None;
     node.host.address = ip;
     node.config.network.listen.set_ip(ip);
-    let (id, nodes) = (node.config.cluster.node, &mut node.config.cluster.nodes);
+    let id = node.config.cluster.node;
+    let nodes = &mut node.config.cluster.nodes;
     let own = nodes.iter_mut().find(|entry| entry.node == id).unwrap();
     if let Some(host) = host {
         own.address = format!("{host}:9000").parse().unwrap();
@@ -67,8 +68,8 @@ fn restart_all(cluster: &mut Cluster) {
     running.iter_mut().for_each(|node| node.start());
 }
 
-/// Regression: the first address that a node knew won. Node 1 stayed disconnected after a move until all others had restarted, and
-/// clients were sent to the old address of any other node.
+/// Regression: the first address that a node knew won. Node 1 stayed disconnected after a move until all others had
+/// restarted, and clients were sent to the old address of any other node.
 #[test]
 fn every_node_moves_by_an_edit_of_its_own_file() {
     let mut cluster = Cluster::new();
@@ -229,7 +230,8 @@ fn removed_node_says_that_it_is_isolated_until_it_is_given_a_member() {
     assert!(cluster.view(0).is_isolated());
     let member = cluster.nodes[3].config.cluster.this_node().unwrap().clone();
     let removed = &mut cluster.nodes[0];
-    (removed.running, removed.may_exit) = (None, true);
+    removed.running = None;
+    removed.may_exit = true;
     removed.config.cluster.nodes.push(member);
     removed.start();
     cluster.run("its exit", |cluster| cluster.nodes[0].exit.is_some());
@@ -237,14 +239,15 @@ fn removed_node_says_that_it_is_isolated_until_it_is_given_a_member() {
     assert_eq!(exit.code, ExitCode::Removed);
 }
 
-/// Regression: a node restarted while its peer was stalled. The peer then read the last bytes of the old process after the handshake
-/// of the new one had begun, and logged that two nodes had the same id.
+/// Regression: a node restarted while its peer was stalled. The peer then read the last bytes of the old process after
+/// the handshake of the new one had begun, and logged that two nodes had the same id.
 #[test]
 fn late_bytes_of_a_dead_process_are_no_duplicate() {
     let mut cluster = Cluster::new();
     cluster.await_leader();
     await_mesh(&mut cluster);
-    let (peer, old) = (ip(0, 1), ip(0, 3));
+    let peer = ip(0, 1);
+    let old = ip(0, 3);
     let slow = Link { delay: Duration::from_millis(500), ..Link::default() };
     cluster.network.set_link(old, peer, slow);
     cluster.run_for(Duration::from_millis(700));

@@ -43,7 +43,8 @@ fn submit(cluster: &Cluster, at: usize, command: &str) -> Receiver<Outcome> {
 
 /// Returns whether the node accepted the command.
 fn execute(cluster: &mut Cluster, at: usize, command: &str) -> bool {
-    let (response, mut outcome) = (submit(cluster, at, command), None);
+    let response = submit(cluster, at, command);
+    let mut outcome = None;
     cluster.run("a response", |_| {
         outcome = response.try_recv().ok();
         outcome.is_some()
@@ -90,7 +91,8 @@ fn records_each_command_once_despite_polling() {
 
 #[test]
 fn change_that_survives_failover_has_audit_record() {
-    let (mut lost, mut survived) = (0, 0);
+    let mut lost = 0;
+    let mut survived = 0;
     for steps in 0..100 {
         let mut cluster = Cluster::new();
         let leader = cluster.await_leader();
@@ -158,8 +160,8 @@ fn next_leader_records_accepted_loss_once() {
     assert!(found.len() == 1 && found[0].ends_with(ANN), "{found:?}");
 }
 
-/// Regression: the leader's disk stalled, and its log buffer filled up. `cluster transfer` was refused, because its audit record could
-/// not be written.
+/// Regression: the leader's disk stalled, and its log buffer filled up. `cluster transfer` was refused, because its
+/// audit record could not be written.
 #[test]
 fn successor_records_transfer_from_leader_with_full_log_buffer() {
     // The health check would transfer leadership after four election timeouts.

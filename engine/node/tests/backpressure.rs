@@ -1,4 +1,5 @@
-//! Backpressure: replicas receive more than their log buffers hold, and a session sends more work than the engine can take.
+//! Backpressure: replicas receive more than their log buffers hold, and a session sends more work than the engine can
+//! take.
 
 use super::harness::Cluster;
 use super::stepped::Client;
@@ -52,8 +53,8 @@ fn node_with_smaller_log_buffer_resumes_after_it_fills() {
     assert_eq!(cluster.leader(), Some(leader));
 }
 
-/// Regression: a session sent 99 orders in one write, each with 10,000 executions against iceberg orders. All of them were
-/// sequenced before the first was applied, and the next order of another session waited for 615 ms.
+/// Regression: a session sent 99 orders in one write, each with 10,000 executions against iceberg orders. All of them
+/// were sequenced before the first was applied, and the next order of another session waited for 615 ms.
 #[test]
 fn the_first_burst_of_a_session_does_not_stall_another_one() {
     const BURST: u32 = 4;

@@ -68,8 +68,8 @@ fn carol_trades(cluster: &mut Cluster, at: usize, trades: u32) {
     });
 }
 
-/// Regression: `sessions_max` could only be raised by stopping all voters. The standby ran on with its old tables. After
-/// a site switch it executed the orders of the new session, and sent it only heartbeats.
+/// Regression: `sessions_max` could only be raised by stopping all voters. The standby ran on with its old tables.
+/// After a site switch it executed the orders of the new session, and sent it only heartbeats.
 #[test]
 fn a_session_above_the_old_capacity_is_served_by_every_node_without_a_restart() {
     const ID: u32 = 70_000;
@@ -164,11 +164,13 @@ fn a_node_that_joins_too_small_stops_and_the_status_says_why() {
     let mut clients = cluster.log_in(Default::default());
     raise(&mut cluster, orders(20_000)).unwrap();
     let add = Command::AddNode(AddNode { node: Some(4), standby: true });
-    let (trades, state) = (&mut 0, ChangeState::AwaitingNode);
+    let trades = &mut 0;
+    let state = ChangeState::AwaitingNode;
     trade_until(&mut cluster, &mut clients, trades, &add, state);
     cluster.add(4, &[1, 2, 3, 4]);
     let new = &mut cluster.nodes[STANDBY];
-    (new.running, new.may_exit) = (None, true);
+    new.running = None;
+    new.may_exit = true;
     new.machine.set_state_bytes_max(SMALL);
     new.start();
     cluster.run("the exit", |cluster| cluster.nodes[STANDBY].exit.is_some());

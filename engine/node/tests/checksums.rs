@@ -1,7 +1,7 @@
 //! Replicas compare the bytes that they have for clients.
 //!
-//! Regression: only events were compared. A release with a changed OUCH encoder passed every check, and after a failover
-//! it replayed other bytes under the same numbers.
+//! Regression: only events were compared. A release with a changed OUCH encoder passed every check, and after a
+//! failover it replayed other bytes under the same numbers.
 
 use super::harness::{Cluster, Node};
 use lockstep_api::config::STREAM_DIRECTORY;
@@ -23,7 +23,8 @@ fn packets(node: &Node, session: u32) -> Vec<Vec<u8>> {
     let mut bytes = vec![0; 1 << 16];
     let mut reader = StreamReader::of_files(&day(node), session).unwrap();
     let length = reader.read(1, &mut bytes).unwrap().length;
-    let (mut rest, mut packets) = (&bytes[..length], Vec::new());
+    let mut rest = &bytes[..length];
+    let mut packets = Vec::new();
     while let [high, low, ..] = *rest {
         let (packet, later) = rest.split_at(2 + usize::from(u16::from_be_bytes([high, low])));
         packets.push(packet.to_vec());
@@ -32,13 +33,14 @@ fn packets(node: &Node, session: u32) -> Vec<Vec<u8>> {
     packets
 }
 
-/// Stops a node, and leaves the intact files that its stream agent would have written if its encoder differed in one bit
-/// of Order Accepted. Its log and its events stay the same.
+/// Stops a node, and leaves the intact files that its stream agent would have written if its encoder differed in one
+/// bit of Order Accepted. Its log and its events stay the same.
 fn stop_with_other_encoder(cluster: &mut Cluster, at: usize) {
     cluster.stop(at);
     let node = &cluster.nodes[at];
     let streams = SESSIONS.map(|session| (session, packets(node, session)));
-    let (mut writer, mut changed) = (StreamWriter::new(StreamOptions::default()), 0);
+    let mut writer = StreamWriter::new(StreamOptions::default());
+    let mut changed = 0;
     writer.begin_day(day(node), Begin::Fresh).unwrap();
     for (session, packets) in streams {
         let slot = writer.add_session(session).unwrap();
@@ -104,7 +106,8 @@ fn two_nodes_with_different_encoders_serve_no_client_until_a_third_decides() {
     cluster.trade(&mut clients, 1);
     await_match(&mut cluster);
     let wrong = (cluster.leader().unwrap() + 1) % 3;
-    let (right, third) = ((wrong + 1) % 3, (wrong + 2) % 3);
+    let right = (wrong + 1) % 3;
+    let third = (wrong + 2) % 3;
     stop_with_other_encoder(&mut cluster, wrong);
     (0..3).for_each(|at| cluster.nodes[at].running = None);
     cluster.nodes[wrong].start();

@@ -46,7 +46,8 @@ fn skewed_leader_continues_from_cluster_time() {
     for skew_ns in [2 * HOUR, -2 * HOUR, 3 * S] {
         let mut cluster = Cluster::new();
         let leader = cluster.await_leader();
-        let (skewed, other) = ((leader + 1) % 3, (leader + 2) % 3);
+        let skewed = (leader + 1) % 3;
+        let other = (leader + 2) % 3;
         restart_with_step(&mut cluster, skewed, skew_ns);
         cluster.run_for(LONG);
         assert_eq!(problems(&mut cluster, skewed), ["clock skew"]);

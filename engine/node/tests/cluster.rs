@@ -158,7 +158,8 @@ fn status_shows_fault_tolerance_and_leadership_can_be_transferred() {
     assert!(others.clone().count() == 2 && others.clone().all(is_healthy), "{view:?}");
 
     // With one node down, a second failure would lose quorum.
-    let (down, other) = ((leader + 1) % 3, (leader + 2) % 3);
+    let down = (leader + 1) % 3;
+    let other = (leader + 2) % 3;
     cluster.nodes[down].running = None;
     (0..300).for_each(|_| cluster.step());
     let view = cluster.view(leader);

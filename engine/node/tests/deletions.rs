@@ -1,4 +1,5 @@
-//! Files and directories that disappear under a node. The disk is real, because one in memory keeps a deleted directory usable.
+//! Files and directories that disappear under a node. The disk is real, because one in memory keeps a deleted directory
+//! usable.
 
 use super::harness::Cluster;
 use super::stepped::{Client, Environment, STEP, TEN_O_CLOCK_NS, config_text, format};
@@ -39,8 +40,10 @@ impl Service {
         let host = MemoryHost { network: MemoryNetwork::new(1), address: Ipv4Addr::new(10, 0, 0, 1).into() };
         let mut config = Config::parse(&config_text(host.address, "")).unwrap();
         // Then the log buffer matters, and no scrub gets there first.
-        (config.acknowledge.policy, config.journal.scrub_bytes_per_second) = (AcknowledgementPolicy::Local, 0);
-        (config.day.close_at, config.seal.enabled) = (Some(CloseAt::Never), true);
+        config.acknowledge.policy = AcknowledgementPolicy::Local;
+        config.journal.scrub_bytes_per_second = 0;
+        config.day.close_at = Some(CloseAt::Never);
+        config.seal.enabled = true;
         // Simulated time does not wait for the real disk, and a client may wait for a rebuild that needs the log on it.
         config.network.peer_timeout_ms = 3_600_000;
         config.data.log_buffer = Some(memory.path().join("log-buffer"));
@@ -52,13 +55,15 @@ impl Service {
     }
 
     fn start(&mut self) {
-        let (Self { config, machine, host, memory, .. }, disk) = (&*self, &DirectStorage::at(self.data.path()));
+        let Self { config, machine, host, memory, .. } = &*self;
+        let disk = &DirectStorage::at(self.data.path());
         self.node = Some(Environment { config, disk, machine, host, memory, archive: None }.start(None, |it| it));
     }
 
     fn step(&mut self, time: Duration) {
         self.machine.advance(time);
-        let (now, node) = (self.machine.now(), self.node.as_mut().unwrap());
+        let now = self.machine.now();
+        let node = self.node.as_mut().unwrap();
         self.host.network.advance(Duration::from_nanos(now.monotonic_ns));
         let exit = match node.cycle(now) {
             Err(fatal) => Some(fatal),
@@ -82,11 +87,13 @@ impl Service {
         }
     }
 
-    /// Logs in with number 1, so that the clients read every earlier message from the stream files, and trades once more.
+    /// Logs in with number 1, so that the clients read every earlier message from the stream files, and trades once
+    /// more.
     fn trade(&mut self) {
         self.run("a start", |it| it.node.as_ref().unwrap().status.listening().is_some());
         self.trades += 1;
-        let (address, trades) = (self.config.network.listen, self.trades);
+        let address = self.config.network.listen;
+        let trades = self.trades;
         let mut clients = ["ALICE", "BOB"].map(|user| Client::connect(&self.host.network, address, user, Vec::new()));
         clients[0].order(trades, b'B');
         clients[1].order(trades, b'S');
@@ -133,7 +140,8 @@ impl Service {
     }
 }
 
-/// Regression: a node ended with code 11, after which systemd does not restart it, or it ran on and could never start again.
+/// Regression: a node ended with code 11, after which systemd does not restart it, or it ran on and could never start
+/// again.
 #[test]
 fn a_deleted_file_is_repaired_in_place_or_by_a_restart() {
     let [open, prepared] = [0, 1].map(|number| format!("journal/{}", segment_name(number)));
@@ -187,7 +195,8 @@ fn a_segment_that_is_deleted_before_the_first_write_causes_a_restart() {
     assert_eq!(service.finish(), 1);
 }
 
-/// Regression: the open segment was deleted after the recovery of a replica, which then ended with code 18, without a repair.
+/// Regression: the open segment was deleted after the recovery of a replica, which then ended with code 18, without a
+/// repair.
 #[test]
 fn a_segment_that_is_deleted_during_a_start_causes_a_restart() {
     let mut cluster = Cluster::new();

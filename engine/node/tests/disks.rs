@@ -68,8 +68,9 @@ fn assert_resumes(cluster: &mut Cluster, clients: [Client; 2], trades: u32) {
     }
 }
 
-/// Regression: one node was down for maintenance, and the other two lost power. A bit had flipped in the follower's last batch. Recovery
-/// truncated it as a torn write, the follower voted, and the last trade was lost although the leader's disk had it.
+/// Regression: one node was down for maintenance, and the other two lost power. A bit had flipped in the follower's
+/// last batch. Recovery truncated it as a torn write, the follower voted, and the last trade was lost although the
+/// leader's disk had it.
 #[test]
 fn a_node_that_truncated_its_tail_votes_only_when_all_voters_are_present() {
     let (mut cluster, mut clients, [leader, damaged, behind]) = trading(Cluster::new());
@@ -83,8 +84,8 @@ fn a_node_that_truncated_its_tail_votes_only_when_all_voters_are_present() {
     assert_resumes(&mut cluster, clients, 3);
 }
 
-/// Regression: a follower's volume was rolled back to a snapshot taken while it ran. Its peers had stored only its last start, which was
-/// the same. It voted, and 101 of 206 acknowledged trades were lost.
+/// Regression: a follower's volume was rolled back to a snapshot taken while it ran. Its peers had stored only its last
+/// start, which was the same. It voted, and 101 of 206 acknowledged trades were lost.
 #[test]
 fn a_node_that_is_behind_its_acknowledgements_does_not_vote() {
     let (mut cluster, mut clients, [leader, rolled_back, witness]) = trading(Cluster::new());
@@ -140,8 +141,8 @@ fn accepting_loss_recovers_without_lost_voter() {
     cluster.await_leader();
 }
 
-/// Regression: `cluster recover` lifted all restrictions at once. The two short logs elected one of themselves, and the intact node
-/// had to exit with its acknowledged orders.
+/// Regression: `cluster recover` lifted all restrictions at once. The two short logs elected one of themselves, and the
+/// intact node had to exit with its acknowledged orders.
 #[test]
 fn a_quorum_with_data_loss_continues_from_the_longest_log() {
     let all = (0..3).flat_map(|at| [(at, false), (at, true)]).collect();
@@ -163,7 +164,8 @@ fn a_quorum_with_data_loss_continues_from_the_longest_log() {
         cluster.nodes[longest].hanging_worker = is_interrupted.then_some("hard-state");
         short.iter().for_each(|at| cluster.nodes[*at].start());
         if is_interrupted {
-            // It cannot store its vote, so the others have every chance to win, also after an operator's command and a restart.
+            // It cannot store its vote, so the others have every chance to win, also after an operator's command and a
+            // restart.
             cluster.run_for(LONG);
             assert!(short.into_iter().all(|at| has_problem(&mut cluster, at, MemberView::DATA_LOSS)));
             let accepted = cluster.command(longest, ACCEPT_ANY_LOSS);
@@ -201,7 +203,8 @@ fn a_kill_with_unsynced_acknowledgements_restricts_no_vote() {
     cluster.trade(&mut clients, 2);
     cluster.run_for(LONG);
     cluster.nodes[leader].running = None;
-    (cluster.nodes[slow].running, cluster.nodes[slow].hanging) = (None, None);
+    cluster.nodes[slow].running = None;
+    cluster.nodes[slow].hanging = None;
     cluster.nodes[slow].start();
     assert_resumes(&mut cluster, clients, 3);
 }
@@ -224,7 +227,8 @@ pub const RECORDS: usize = BATCH_HEADER_LENGTH;
 /// Cuts the power, and flips a bit at `offset` of the batch that `later` batches follow.
 pub fn lose_power_and_damage(node: &mut Node, later: usize, offset: usize) {
     node.lose_power();
-    let (batch, mut bytes) = (newest_batches(node)[later], first_segment(node));
+    let batch = newest_batches(node)[later];
+    let mut bytes = first_segment(node);
     bytes[(BLOCK_LENGTH + batch.position.0) as usize + offset] ^= 1;
     node.disk.open_directory(JOURNAL_DIRECTORY).unwrap().put(&segment_name(0), &bytes);
 }
@@ -232,8 +236,9 @@ pub fn lose_power_and_damage(node: &mut Node, later: usize, offset: usize) {
 /// Longer than a starting node waits for peers that it can do without.
 const LATE: Duration = Duration::from_secs(5);
 
-/// Regression: all nodes lost power, and a quorum had a flipped bit. Each took it for a torn write, and truncated its log there. No leader
-/// was elected, and `cluster recover` left 29 of 60 acknowledged orders, although every batch had an intact copy.
+/// Regression: all nodes lost power, and a quorum had a flipped bit. Each took it for a torn write, and truncated its
+/// log there. No leader was elected, and `cluster recover` left 29 of 60 acknowledged orders, although every batch had
+/// an intact copy.
 #[test]
 fn nodes_that_are_damaged_after_a_power_loss_need_one_copy_of_each_batch() {
     for damage in [
@@ -320,8 +325,8 @@ fn a_committed_batch_that_is_damaged_on_every_disk_stops_trading() {
     }
 }
 
-/// Regression: after a site switch, the sole voter's log was damaged in a power loss. It truncated acknowledged batches that its standbys
-/// had. Then it either replaced them, or waited for a forced promotion.
+/// Regression: after a site switch, the sole voter's log was damaged in a power loss. It truncated acknowledged batches
+/// that its standbys had. Then it either replaced them, or waited for a forced promotion.
 #[test]
 fn a_sole_voter_waits_for_a_standby_and_repairs_its_log() {
     for later in [0, 1] {

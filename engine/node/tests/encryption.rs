@@ -1,4 +1,5 @@
-//! Peer traffic is confidential and tamper-proof, and the cluster key and the encryption setting change while the cluster trades.
+//! Peer traffic is confidential and tamper-proof, and the cluster key and the encryption setting change while the
+//! cluster trades.
 
 use super::harness::{Cluster, KEY};
 use super::raw_peer::{RawPeer, frame, hello, refused};
@@ -80,12 +81,14 @@ fn a_manipulated_message_closes_only_its_connection_and_is_counted() {
     let mut cluster = Cluster::new();
     let mut clients = cluster.log_in(Default::default());
     let leader = cluster.await_leader();
-    let (victim, bystander) = ((leader + 1) % 3, (leader + 2) % 3);
+    let victim = (leader + 1) % 3;
+    let bystander = (leader + 2) % 3;
     let path = [leader, victim].map(|at| cluster.nodes[at].address().ip());
     let term = cluster.view(leader).term;
     for (trades, (what, attack)) in (1..).zip(attacks) {
         let before = [leader, victim, bystander].map(|at| refused(&cluster, at));
-        let (mut held, mut writes) = (Vec::new(), 0);
+        let mut held = Vec::new();
+        let mut writes = 0;
         cluster.network.intercept(move |from, to, bytes| {
             if [from.ip(), to.ip()] == path {
                 writes += 1;
@@ -140,7 +143,8 @@ fn run_undisturbed(cluster: &mut Cluster, leader: usize, steps: u32) {
     }
 }
 
-/// The leader is the initiator of none, one and both of its connections. Jitter lets the close of one connection overtake the bytes of another.
+/// The leader is the initiator of none, one and both of its connections. Jitter lets the close of one connection
+/// overtake the bytes of another.
 #[test]
 fn keys_rotate_without_an_election_or_a_lost_connection() {
     let mut cluster = Cluster::new();
@@ -158,7 +162,8 @@ fn keys_rotate_without_an_election_or_a_lost_connection() {
         let mut clients = cluster.log_in(Default::default());
         cluster.run_for(Duration::from_millis(100));
         let before = cluster.view(leader);
-        let (old, new) = (keys[leader], keys[leader + 1]);
+        let old = keys[leader];
+        let new = keys[leader + 1];
         for (current, new) in [(old, Some(new)), (new, None)] {
             for at in 0..3 {
                 cluster.nodes[at].set_keys(current, new);
@@ -193,7 +198,8 @@ fn a_node_with_only_a_removed_key_is_disconnected_until_it_gets_the_new_one() {
     let mut cluster = Cluster::new();
     let mut clients = cluster.log_in(Default::default());
     let leader = cluster.await_leader();
-    let (forgotten, other) = ((leader + 1) % 3, (leader + 2) % 3);
+    let forgotten = (leader + 1) % 3;
+    let other = (leader + 2) % 3;
     for at in [leader, other] {
         cluster.nodes[at].set_keys(NEW_KEY, None);
     }

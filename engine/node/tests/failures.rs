@@ -28,7 +28,8 @@ fn node_with_empty_disk_cannot_reuse_its_id() {
     let mut clients = cluster.log_in(Default::default());
     cluster.trade(&mut clients, 1);
     let leader = cluster.leader().unwrap();
-    let (lost, other) = ((leader + 1) % 3, (leader + 2) % 3);
+    let lost = (leader + 1) % 3;
+    let other = (leader + 2) % 3;
     cluster.nodes[lost].lose_power();
     cluster.nodes[lost].disk = formatted(1, 77);
     cluster.nodes[lost].may_exit = true;

@@ -28,7 +28,8 @@ struct Venue {
 
 impl Venue {
     fn new(more: &str) -> Self {
-        let (network, memory) = (MemoryNetwork::new(1), tempfile::tempdir().unwrap());
+        let network = MemoryNetwork::new(1);
+        let memory = tempfile::tempdir().unwrap();
         let host = MemoryHost { network: network.clone(), address: Ipv4Addr::new(10, 0, 0, 1).into() };
         let config = Config::parse(&config_text(host.address, more)).unwrap();
         let machine = Arc::new(SimulatedMachine::new(1, TEN_O_CLOCK_NS, memory.path()));
@@ -98,7 +99,8 @@ fn assert_contains(text: &str, parts: &[&str]) {
 #[test]
 fn reply_names_operator_of_previous_change() {
     let mut venue = Venue::new("");
-    let (ann, ben) = ("ann (pid 5)", "ben (pid 6)");
+    let ann = "ann (pid 5)";
+    let ben = "ben (pid 6)";
     let limit = |value: u32| format!(r#"{{"activate_feature":{{"name":"quantity_max","value":"{value}"}}}}"#);
     assert_contains(&venue.output(ann, &limit(500)), &["is 500; it was 999999"]);
     let text = venue.output(ben, &limit(400));
@@ -184,7 +186,8 @@ fn check_without_snapshot_agent_reports_orders_not_checked() {
 #[test]
 fn reply_shows_fallback_value() {
     let mut venue = Venue::new("");
-    let (ann, ben) = ("ann (pid 5)", "ben (pid 6)");
+    let ann = "ann (pid 5)";
+    let ben = "ben (pid 6)";
     let set =
         |value: &str, more: &str| format!(r#"{{"activate_feature":{{"name":"price_max","value":"{value}"{more}}}}}"#);
     let guard = r#","guards":[{"counts":"rejects","threshold":3,"window_ns":1000}]"#;
@@ -233,8 +236,8 @@ fn implausible_value_or_guard_is_refused_or_warned_about() {
     assert_eq!(check(&mut venue, "100"), "null");
 }
 
-/// Regression: `price_max=500000` was refused for BTC-USD, and `quantity_max=50000` limited orders in SHIB-USDT to half a
-/// dollar without a warning.
+/// Regression: `price_max=500000` was refused for BTC-USD, and `quantity_max=50000` limited orders in SHIB-USDT to half
+/// a dollar without a warning.
 #[test]
 fn limits_are_checked_in_the_units_of_their_instrument() {
     let mut venue = Venue::new("");
@@ -264,7 +267,8 @@ fn limits_are_checked_in_the_units_of_their_instrument() {
 #[test]
 fn a_revert_that_needs_two_operators_shows_the_value_that_it_restores() {
     let mut venue = Venue::new("");
-    let (ann, ben) = ("ann (pid 5)", "ben (pid 6)");
+    let ann = "ann (pid 5)";
+    let ben = "ben (pid 6)";
     for value in [500, 1_000] {
         let set = format!(r#""name":"quantity_max","value":"{value}","symbol":"AAAA""#);
         venue.output(ann, &format!(r#"{{"activate_feature":{{{set}}}}}"#));

@@ -1,4 +1,5 @@
-//! The publisher in complete nodes: one stream from every node, which never delays trading and never looks alive when stale.
+//! The publisher in complete nodes: one stream from every node, which never delays trading and never looks alive when
+//! stale.
 
 use super::failures::stop_with_snapshot;
 use super::fencing::host;
@@ -56,7 +57,8 @@ fn view(cluster: &mut Cluster, at: usize) -> FeedView {
 #[track_caller]
 pub fn await_published(cluster: &mut Cluster, at: usize) {
     cluster.run("the publisher", |cluster| {
-        let (node, status) = (&cluster.nodes[at], cluster.nodes[at].status().unwrap());
+        let node = &cluster.nodes[at];
+        let status = cluster.nodes[at].status().unwrap();
         node.counter(CounterId::FeedLive) == 1 && status.feed.index() == status.applied_index().0
     });
 }
@@ -103,7 +105,8 @@ impl Receiver {
     /// Runs the cluster for `time`, and returns all that has arrived since the last call.
     fn after(&self, cluster: &mut Cluster, time: Duration) -> Received {
         cluster.run_for(time);
-        let (mut received, mut buffer) = (Received::default(), [0; PACKET_LENGTH_MAX]);
+        let mut received = Received::default();
+        let mut buffer = [0; PACKET_LENGTH_MAX];
         while let Some((length, _)) = self.0.receive(&mut buffer).unwrap() {
             let packet = Packet::parse(&buffer[..length]).unwrap();
             received.session = Some(packet.session());
@@ -250,7 +253,8 @@ fn numbers_continue_over_a_roll_and_a_trimmed_log() {
         flood(&mut cluster, &mut alice, ORDERS + 1..=ORDERS + 1);
         cluster.nodes[0].hanging = None;
         await_published(&mut cluster, 0);
-        let (view, received) = (view(&mut cluster, 0), receiver.after(&mut cluster, 20 * MS));
+        let view = view(&mut cluster, 0);
+        let received = receiver.after(&mut cluster, 20 * MS);
         assert_eq!(cluster.nodes[0].counter(CounterId::FeedFailures), u64::from(hanging.is_some()));
         assert_eq!((received.session, &received.ends[..]), (Some(*b"  20261217"), &[][..]));
         assert_eq!(received.heartbeats.last(), Some(&(view.messages + 1)));
@@ -293,7 +297,8 @@ fn a_node_without_a_leader_sends_no_heartbeats() {
     (0..3).for_each(|at| await_published(&mut cluster, at));
     // First a follower is cut off, and then the leader loses its quorum.
     for at in [(leader + 1) % 3, leader] {
-        let (receiver, id) = (Receiver::of(&cluster, at), cluster.nodes[at].id);
+        let receiver = Receiver::of(&cluster, at);
+        let id = cluster.nodes[at].id;
         assert!(!receiver.after(&mut cluster, 1_100 * MS).heartbeats.is_empty());
         let others = Vec::from_iter((1..=3).filter(|other| *other != id).map(host));
         cluster.network.partition(&[host(id)], &others);
@@ -360,8 +365,16 @@ fn restart_with_wrong_checkpoint(cluster: &mut Cluster, at: usize) {
     let newest = open_newest(&journal, ClusterId([1; 16]), Capacity::default(), &mut |_| ());
     let mut loaded = newest.unwrap().unwrap();
     loaded.checkpoint.day.as_mut().unwrap().midnight -= 1;
-    let (info, marks) = (loaded.header.info, (&loaded.streams, &loaded.checkpoint));
-    save(&journal, &loaded.machine, marks, &info.tail, (ClusterId([1; 16]), info.timeline_id)).unwrap();
+    let info = loaded.header.info;
+    save(
+        &journal,
+        &loaded.machine,
+        &loaded.streams,
+        &loaded.checkpoint,
+        &info.tail,
+        (ClusterId([1; 16]), info.timeline_id),
+    )
+    .unwrap();
     cluster.nodes[at].start();
 }
 

@@ -227,8 +227,8 @@ fn fenced_node_fences_peers_that_start_later() {
     restart_and_assert_fenced(cluster, &[0, 1, 2]);
 }
 
-/// Regression: an old node stated no timeline while it repaired its files. The new site took it for a foreign service and paused for
-/// ten seconds, which is longer than the old site waits before it serves.
+/// Regression: an old node stated no timeline while it repaired its files. The new site took it for a foreign service
+/// and paused for ten seconds, which is longer than the old site waits before it serves.
 #[test]
 fn a_node_that_stated_no_timeline_is_fenced_in_time() {
     let mut venue = promoted_and_replaced();
@@ -255,8 +255,8 @@ fn assert_no_refusals(cluster: &mut Cluster) {
     assert_eq!(refusals(cluster), before);
 }
 
-/// Regression: a machine of the lost site rejoined as node 5. Node 4 kept connecting to its address to reach node 1, five times a
-/// second, and both nodes logged the refusal until they were restarted.
+/// Regression: a machine of the lost site rejoined as node 5. Node 4 kept connecting to its address to reach node 1,
+/// five times a second, and both nodes logged the refusal until they were restarted.
 #[test]
 fn a_rejoined_machine_is_not_contacted_under_its_old_id() {
     let mut venue = Venue::with_standby();
@@ -287,12 +287,14 @@ fn a_replacement_at_the_same_address_is_not_contacted_under_the_old_id() {
     assert_no_refusals(&mut cluster);
 }
 
-/// Regression: a fenced node kept accepting batches until it exited, although nothing would have carried out a truncation.
+/// Regression: a fenced node kept accepting batches until it exited, although nothing would have carried out a
+/// truncation.
 #[test]
 fn a_fenced_node_accepts_no_batches() {
     let mut venue = Venue::with_standby();
     let leader = venue.cluster.await_leader();
-    let (fenced, other) = ((leader + 1) % STANDBY, (leader + 2) % STANDBY);
+    let fenced = (leader + 1) % STANDBY;
+    let other = (leader + 2) % STANDBY;
     let hosts = |nodes: &[usize]| nodes.iter().map(|at| host(*at as u8 + 1)).collect::<Vec<_>>();
     let network = venue.cluster.network.clone();
     network.partition(&hosts(&[STANDBY]), &hosts(&[0, 1, 2]));

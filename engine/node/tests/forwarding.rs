@@ -142,7 +142,8 @@ fn command_waits_through_an_election_but_not_for_a_lost_quorum() {
     assert_eq!(state(&mut cluster, last), "halted", "nothing was done");
 }
 
-/// The leader commits a setting and dies before it responds. Another operator changes the setting. The retries must not change it back.
+/// The leader commits a setting and dies before it responds. Another operator changes the setting. The retries must not
+/// change it back.
 #[test]
 fn retry_takes_effect_once_across_failover_and_restart() {
     let (mut cluster, leader, follower) = started();
@@ -275,7 +276,8 @@ fn two_operator_rule_compares_names_across_nodes() {
         let sent = send(&cluster, at, request(command, key), identity);
         response(&mut cluster, &sent).unwrap()
     };
-    let (anna_here, anna_there) = ("anna (uid 1001, pid 5, node 1)", "anna (uid 1002, pid 6, node 2)");
+    let anna_here = "anna (uid 1001, pid 5, node 1)";
+    let anna_there = "anna (uid 1002, pid 6, node 2)";
     run(follower, anna_here, r#"{"set_feature_operators":{"operators":2}}"#, 1);
     let activate = r#"{"activate_feature":{"name":"quantity_max","value":"500"}}"#;
     assert!(run(follower, anna_here, activate, 2).pending);

@@ -39,7 +39,8 @@ fn assert_refused(cluster: &mut Cluster, command: Command, lacking: &[usize]) {
     assert_eq!((refusal.code, cluster.leader()), (ProblemCode::Refused, Some(leader)));
 }
 
-/// Regression: nothing reported a standby without a gateway's key. After `switch-site`, that gateway disconnected all its clients.
+/// Regression: nothing reported a standby without a gateway's key. After `switch-site`, that gateway disconnected all
+/// its clients.
 #[test]
 fn a_standby_that_lacks_a_gateway_key_is_reported_and_prevents_a_switch() {
     let cluster = &mut Venue::with_standby().cluster;
@@ -85,7 +86,8 @@ fn leadership_is_not_transferred_to_a_node_that_lacks_a_gateway_key() {
     for choice in [0, 1] {
         let cluster = &mut Cluster::new();
         let leader = cluster.await_leader();
-        let (lacking, complete) = (others(leader)[choice], others(leader)[1 - choice]);
+        let lacking = others(leader)[choice];
+        let complete = others(leader)[1 - choice];
         // Even a node on probation is the better successor.
         cluster.nodes[complete].status().unwrap().set_restart_id(1);
         cluster.run_for(Duration::from_millis(200));

@@ -47,7 +47,8 @@ impl Venue {
 
     /// Returns the number of leader changes.
     fn run(&mut self, seconds: u64) -> u32 {
-        let (until_ns, mut changes) = (self.now_ns() + seconds * 1_000_000_000, 0);
+        let until_ns = self.now_ns() + seconds * 1_000_000_000;
+        let mut changes = 0;
         while self.now_ns() < until_ns {
             self.cluster.step();
             let now_ns = self.now_ns();
@@ -73,12 +74,13 @@ impl Venue {
     }
 }
 
-/// Regression: one link between the only gateway and the leader broke. All nodes stayed healthy, the leader stayed, and the gateway
-/// disconnected its clients after its grace period.
+/// Regression: one link between the only gateway and the leader broke. All nodes stayed healthy, the leader stayed, and
+/// the gateway disconnected its clients after its grace period.
 #[test]
 fn leader_without_a_gateway_hands_over_to_a_follower_with_one_and_does_not_flap() {
     let mut venue = Venue::new();
-    let (first, second) = (venue.leader, (venue.leader + 2) % 3);
+    let first = venue.leader;
+    let second = (venue.leader + 2) % 3;
     venue.reach_only(second);
     assert_eq!((venue.run(5), venue.leader), (1, second));
 
@@ -91,7 +93,8 @@ fn leader_without_a_gateway_hands_over_to_a_follower_with_one_and_does_not_flap(
 #[test]
 fn leader_stays_when_the_gateway_stops_restarts_or_is_revoked() {
     let mut venue = Venue::new();
-    let (leader, follower) = (venue.leader, (venue.leader + 1) % 3);
+    let leader = venue.leader;
+    let follower = (venue.leader + 1) % 3;
     venue.gateway = None;
     assert_eq!((venue.run(4), venue.gateways()), (0, [0; 3]));
 

@@ -78,7 +78,8 @@ fn note_poison(disk: &MemoryStorage, machine: &SimulatedMachine, panic: Box<dyn 
 
 impl Node {
     pub fn counter(&self, id: CounterId) -> u64 {
-        let (path, mut cached) = (self.memory.path().join("counters"), self.counters.borrow_mut());
+        let path = self.memory.path().join("counters");
+        let mut cached = self.counters.borrow_mut();
         cached.take_if(|view| view.run_id() != path.metadata().unwrap().ino());
         let view = cached.get_or_insert_with(|| CountersView::open(&path).unwrap());
         view.find(id).map_or_else(|| read_counter(&path, id).unwrap(), |offset| view.value(offset))
@@ -87,7 +88,8 @@ impl Node {
     /// `members` is the node's `cluster.nodes`. `machine` is the last byte of its address.
     fn new(id: u8, machine: u8, members: &[u8], network: &MemoryNetwork, change: &impl Fn(&mut Config)) -> Self {
         let host = |n: u8| host(if n == id { machine } else { n });
-        let (disk, memory) = (formatted(1, id), tempfile::tempdir().unwrap());
+        let disk = formatted(1, id);
+        let memory = tempfile::tempdir().unwrap();
         let member = |n: &u8| {
             let host = host(*n);
             format!("{{ node = {n}, address = \"{host}:9000\", clients = \"{host}:7000\" }}")
@@ -123,7 +125,8 @@ impl Node {
 
     /// Simulates a power loss: the log buffer is lost, and the disk keeps every completed write.
     pub fn lose_power(&mut self) {
-        (self.running, self.repairing) = (None, None);
+        self.running = None;
+        self.repairing = None;
         let memory = tempfile::tempdir().unwrap();
         let before = std::mem::replace(&mut self.memory, memory);
         let file = std::fs::read_to_string(before.path().join("venue.toml")).unwrap();
@@ -181,7 +184,8 @@ impl Node {
         let Some(running) = &mut self.running else {
             return;
         };
-        let (stop, hanging) = (&running.stop, self.hanging);
+        let stop = &running.stop;
+        let hanging = self.hanging;
         let working = running.agents.iter_mut();
         let mut working = working.filter(|agent| Some(agent.name()) != hanging);
         let worked = AssertUnwindSafe(|| working.find_map(|agent| agent.do_work(now, stop).err()));
@@ -206,7 +210,8 @@ impl Node {
     /// Changes the contents of `cluster.key_file`, and of the file with the new key.
     pub fn set_keys(&self, current: &[u8], new: Option<&[u8]>) {
         let key = |bytes| SealKey::new(bytes).unwrap();
-        let (current, new) = (key(current), new.map(key));
+        let current = key(current);
+        let new = new.map(key);
         self.keys.set(Keyring { current, new });
     }
 
@@ -284,9 +289,12 @@ impl Cluster {
         self.nodes.iter().for_each(|node| node.machine.advance(time));
     }
 
-    /// Takes longer steps after the first 200 ms, because most of a long wait is idle. They are still shorter than a heartbeat.
+    /// Takes longer steps after the first 200 ms, because most of a long wait is idle. They are still shorter than a
+    /// heartbeat.
     pub fn run_for(&mut self, time: Duration) {
-        let (until, stable, long_step) = (self.now + time, self.now + 200 * STEP, sized(5, 1) * STEP);
+        let until = self.now + time;
+        let stable = self.now + 200 * STEP;
+        let long_step = sized(5, 1) * STEP;
         while self.now < until {
             self.step_by(if self.now >= stable && self.now + long_step <= until { long_step } else { STEP });
         }

@@ -35,15 +35,16 @@ fn refusal(cluster: &mut Cluster, at: usize, command: Command) -> String {
     }
 }
 
-/// Regression: a follower answered heartbeats, but its log did not advance. The status called it healthy and promised that the
-/// cluster would survive the loss of the other follower, after which nothing was acknowledged.
+/// Regression: a follower answered heartbeats, but its log did not advance. The status called it healthy and promised
+/// that the cluster would survive the loss of the other follower, after which nothing was acknowledged.
 #[test]
 fn stalled_follower_is_no_redundancy() {
     let mut cluster = Cluster::new();
     let mut clients = cluster.log_in(Default::default());
     cluster.trade(&mut clients, 1);
     let leader = cluster.leader().unwrap();
-    let (stalled, other) = ((leader + 1) % 3, (leader + 2) % 3);
+    let stalled = (leader + 1) % 3;
+    let other = (leader + 2) % 3;
     let survives = |cluster: &mut Cluster| {
         let members = cluster.view(leader).members;
         [leader, stalled, other].map(|at| members[at].quorum_survives.unwrap())
@@ -119,8 +120,8 @@ fn leader_whose_stream_writes_hang_hands_over() {
     assert_eq!(member.problems, [MemberView::DISK_STALLED]);
 }
 
-/// Regression: a new standby counted as caught up once it had replicated the log, while its engine still allocated the state. The
-/// site switch that `cluster rejoin` requested next was refused.
+/// Regression: a new standby counted as caught up once it had replicated the log, while its engine still allocated the
+/// state. The site switch that `cluster rejoin` requested next was refused.
 #[test]
 fn new_node_has_caught_up_only_when_it_has_applied_the_log() {
     for standby in [true, false] {
@@ -164,8 +165,8 @@ fn status_names_the_node_and_its_role() {
     }
 }
 
-/// Regression: a restored node that waited for its promotion logged that its backup was stalled and ahead of its journal. The
-/// journal had every batch; the node only did not know yet that the last one was committed.
+/// Regression: a restored node that waited for its promotion logged that its backup was stalled and ahead of its
+/// journal. The journal had every batch; the node only did not know yet that the last one was committed.
 #[test]
 fn backup_does_not_fail_while_the_node_waits_for_a_quorum() {
     let mut cluster = Cluster::with(|config| config.archive.continuous = true);
@@ -191,7 +192,8 @@ fn backup_does_not_fail_while_the_node_waits_for_a_quorum() {
     cluster.run("the backup", |cluster| cluster.nodes[0].counter(CounterId::BackupSequence) >= copied);
 }
 
-/// Regression: a node whose control thread was stuck counted as healthy, although it could neither roll a day nor execute a command.
+/// Regression: a node whose control thread was stuck counted as healthy, although it could neither roll a day nor
+/// execute a command.
 #[test]
 fn leader_with_a_stuck_control_thread_hands_over() {
     let mut cluster = Cluster::new();

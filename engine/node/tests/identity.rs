@@ -24,7 +24,8 @@ fn restored_node_neither_votes_nor_counts_until_caught_up() {
     cluster.trade(&mut clients, 1);
     cluster.await_convergence();
     let leader = cluster.leader().unwrap();
-    let (restored, behind) = ((leader + 1) % 3, (leader + 2) % 3);
+    let restored = (leader + 1) % 3;
+    let behind = (leader + 2) % 3;
     let backup = cluster.nodes[restored].disk.backup();
     cluster.nodes[behind].running = None;
     cluster.trade(&mut clients, 2);
@@ -104,7 +105,8 @@ fn node_only_in_configuration_has_no_vote() {
     cluster.trade(&mut clients, 1);
     cluster.await_convergence();
     let leader = cluster.leader().unwrap();
-    let (first, second) = ((leader + 1) % 3, (leader + 2) % 3);
+    let first = (leader + 1) % 3;
+    let second = (leader + 2) % 3;
     cluster.stop(first);
     cluster.trade(&mut clients, 2);
     cluster.stop(second);
@@ -138,7 +140,8 @@ fn policy_change_does_not_clear_possible_data_loss() {
     cluster.await_convergence();
     cluster.run_for(LONG);
     let leader = cluster.leader().unwrap();
-    let (lossy, behind) = ((leader + 1) % 3, (leader + 2) % 3);
+    let lossy = (leader + 1) % 3;
+    let behind = (leader + 2) % 3;
     cluster.nodes[behind].running = None;
     cluster.nodes[lossy].hanging = Some(AgentName::Journal);
     cluster.trade(&mut clients, 2);
@@ -167,7 +170,8 @@ fn peers_detect_in_place_rollback() {
     cluster.trade(&mut clients, 1);
     cluster.await_convergence();
     let leader = cluster.leader().unwrap();
-    let (restored, behind) = ((leader + 1) % 3, (leader + 2) % 3);
+    let restored = (leader + 1) % 3;
+    let behind = (leader + 2) % 3;
     cluster.stop(restored);
     let backup = cluster.nodes[restored].disk.copy();
     cluster.nodes[restored].start();
@@ -218,7 +222,8 @@ fn node_counts_only_after_peers_persist_its_start() {
     cluster.trade(&mut clients, 1);
     cluster.await_convergence();
     let leader = cluster.leader().unwrap();
-    let (started, hanging) = ((leader + 1) % 3, (leader + 2) % 3);
+    let started = (leader + 1) % 3;
+    let hanging = (leader + 2) % 3;
     cluster.stop(started);
     for at in [leader, hanging] {
         cluster.nodes[at].hanging_worker = Some("hard-state");

@@ -53,7 +53,9 @@ fn crash_a_follower_in_a_replacement(has_poison: bool) {
     let mut trades = 1;
     cluster.trade(&mut clients, trades);
     let leader = cluster.leader().unwrap();
-    let (follower, old, new) = ((leader + 1) % 3, (leader + 2) % 3, 3);
+    let follower = (leader + 1) % 3;
+    let old = (leader + 2) % 3;
+    let new = 3;
     cluster.nodes[old].running = None;
     let replace = Command::ReplaceNode(ReplaceNode { node: cluster.nodes[old].id.into(), by: Some(4) });
     cluster.run_for(LONG);
@@ -67,7 +69,8 @@ fn crash_a_follower_in_a_replacement(has_poison: bool) {
     assert!((0..100).any(is_done));
     let node = &mut cluster.nodes[follower];
     assert_eq!(node.status().unwrap().applied_sequence(), applied);
-    (node.running, node.hanging_worker) = (None, None);
+    node.running = None;
+    node.hanging_worker = None;
     if has_poison {
         let poison = Poison {
             sequence: applied.0 + 1,
@@ -102,7 +105,8 @@ fn a_follower_that_crashes_in_a_replacement_is_not_elected_by_the_old_voters() {
     crash_a_follower_in_a_replacement(false);
 }
 
-/// Regression: the same with correct headers. Recovery stopped before a poison record, and ignored what later headers proved.
+/// Regression: the same with correct headers. Recovery stopped before a poison record, and ignored what later headers
+/// proved.
 #[test]
 fn a_poison_record_does_not_hide_a_committed_membership() {
     crash_a_follower_in_a_replacement(true);
@@ -139,9 +143,9 @@ fn lose_power_in_a_site_switch(nodes: std::ops::Range<usize>) {
     venue.trade();
 }
 
-/// Regression: the only voter committed the last batch of `switch-site`, stored the new membership, and lost power before any other node
-/// knew. It restarted as a standby, but with a commit index before that batch. The new voters still needed its vote, and it refused
-/// them because its log was longer.
+/// Regression: the only voter committed the last batch of `switch-site`, stored the new membership, and lost power
+/// before any other node knew. It restarted as a standby, but with a commit index before that batch. The new voters
+/// still needed its vote, and it refused them because its log was longer.
 #[test]
 fn a_membership_in_the_hard_state_counts_as_committed_after_a_power_loss() {
     let mut venue = Venue::with_standby();
@@ -170,8 +174,8 @@ fn a_membership_in_the_hard_state_counts_as_committed_after_a_power_loss() {
     assert_ne!(cluster.await_leader(), STANDBY);
 }
 
-/// Regression: `cluster remove` reported `done` before the leader had stored the change. After a crash the leader needed the vote of the
-/// removed node, which the operator had erased.
+/// Regression: `cluster remove` reported `done` before the leader had stored the change. After a crash the leader
+/// needed the vote of the removed node, which the operator had erased.
 #[test]
 fn a_command_is_done_only_when_the_leader_has_stored_the_change() {
     let mut cluster = Cluster::of(&[1, 2], |_| ());
@@ -187,7 +191,8 @@ fn a_command_is_done_only_when_the_leader_has_stored_the_change() {
     assert!((0..20).any(|_| is_done(&mut cluster)));
 }
 
-/// The operator erases the removed node as soon as the command is done. The hard state or the journal is slow until shortly before.
+/// The operator erases the removed node as soon as the command is done. The hard state or the journal is slow until
+/// shortly before.
 #[test]
 fn the_last_voter_restarts_without_the_removed_node_as_soon_as_the_command_is_done() {
     for policy in ["durable", "replicated"] {
@@ -202,14 +207,16 @@ fn the_last_voter_restarts_without_the_removed_node_as_soon_as_the_command_is_do
             let node = cluster.nodes[other].id.into();
             let remove = Command::RemoveNode(RemoveNode { node });
             let is_done = (0..200).any(|poll| {
-                let (node, is_slow) = (&mut cluster.nodes[leader], poll % 8 != 7);
+                let node = &mut cluster.nodes[leader];
+                let is_slow = poll % 8 != 7;
                 node.hanging = (is_slow && has_slow_journal).then_some(AgentName::Journal);
                 node.hanging_worker = (is_slow && !has_slow_journal).then_some(HARD_STATE_WRITER);
                 step(&mut cluster, leader, &remove).unwrap().state == ChangeState::Done
             });
             assert!(is_done, "{policy}, {ending}");
             cluster.nodes[other].running = None;
-            (cluster.nodes[leader].hanging, cluster.nodes[leader].hanging_worker) = (None, None);
+            cluster.nodes[leader].hanging = None;
+            cluster.nodes[leader].hanging_worker = None;
             match ending {
                 "stop" => drop(cluster.stop(leader)),
                 "kill" => cluster.nodes[leader].running = None,
@@ -221,8 +228,8 @@ fn the_last_voter_restarts_without_the_removed_node_as_soon_as_the_command_is_do
     }
 }
 
-/// Regression: a standby stored a membership in its hard state, and lost power before its journal had that batch. Its promotion then got
-/// a lower index than the stored membership, so it was never stored, and the node never served.
+/// Regression: a standby stored a membership in its hard state, and lost power before its journal had that batch. Its
+/// promotion then got a lower index than the stored membership, so it was never stored, and the node never served.
 #[test]
 fn the_stored_membership_is_never_ahead_of_the_log_on_disk() {
     let mut venue = Venue::with_standby();

@@ -34,13 +34,15 @@ fn quantile(histogram: &Distribution, quantile: f64) -> Duration {
     Duration::from_nanos(histogram.quantile_ns(quantile).unwrap())
 }
 
-/// Asserts that there are `requests` samples, that most show the delay in this stage, and that none shows it in another.
+/// Asserts that there are `requests` samples, that most show the delay in this stage, and that none shows it in
+/// another.
 #[track_caller]
 fn assert_delayed(node: &Node, delayed: &str, requests: u64) {
     assert_eq!(counts(node), [requests; 5], "{delayed}");
     let all = histograms(node);
     for (stage, histogram) in STAGES.iter().zip(&all) {
-        let (median, max) = (quantile(histogram, 0.5), quantile(histogram, 1.0));
+        let median = quantile(histogram, 0.5);
+        let max = quantile(histogram, 1.0);
         if [delayed, "total"].contains(stage) {
             assert!(median >= DELAY - PROMPT, "{delayed}: {stage} {median:?}");
         } else {

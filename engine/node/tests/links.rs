@@ -24,7 +24,8 @@ fn invalid_handshakes_are_refused_with_reason_and_counted() {
     let mut cluster = Cluster::new();
     let mut clients = cluster.log_in(Default::default());
     cluster.trade(&mut clients, 1);
-    let (leader, term) = (cluster.leader().unwrap(), cluster.view(0).term);
+    let leader = cluster.leader().unwrap();
+    let term = cluster.view(0).term;
     let changed = |at, value| with_byte(hello(2, 1), at, value);
     let valid = || opening(KEY, &hello(2, 1)).0;
     // A client that does not speak the protocol gets no response.
@@ -100,7 +101,8 @@ fn faulty_or_forged_peer_loses_only_its_connection() {
     cluster.nodes[2].running = None;
     let mut clients = cluster.log_in(Default::default());
     cluster.trade(&mut clients, 1);
-    let (leader, term) = (cluster.leader().unwrap(), cluster.view(0).term);
+    let leader = cluster.leader().unwrap();
+    let term = cluster.view(0).term;
     let mut recorded = RawPeer::open(&mut cluster, 0, &hello(3, 1));
     recorded.read_response(&mut cluster).unwrap();
     let confirmation = recorded.encrypt(&[0]);
@@ -122,7 +124,8 @@ fn faulty_or_forged_peer_loses_only_its_connection() {
 
     // A valid heartbeat with this term would depose the leader. None of these malformed ones may.
     let mut message = [0; 64];
-    (message[2], message[8]) = (8, 1);
+    message[2] = 8;
+    message[8] = 1;
     let wrong = |at: usize, value: u8| {
         let mut message = message;
         message[at] = value;
@@ -168,7 +171,8 @@ fn observed_term_is_not_a_vote() {
     cluster.trade(&mut clients, 1);
     cluster.await_convergence();
     let leader = cluster.leader().unwrap();
-    let (whole, behind) = ((leader + 1) % 3, (leader + 2) % 3);
+    let whole = (leader + 1) % 3;
+    let behind = (leader + 2) % 3;
     cluster.nodes[behind].running = None;
     cluster.trade(&mut clients, 2);
     cluster.nodes[leader].running = None;
@@ -178,7 +182,9 @@ fn observed_term_is_not_a_vote() {
     let ours = hello(node_id(leader), node_id(whole));
     let mut peer = RawPeer::connect(&mut cluster, whole, &ours);
     let mut message = [0; 64];
-    (message[2], message[8], message[24]) = (9, OBSERVED, 1);
+    message[2] = 9;
+    message[8] = OBSERVED;
+    message[24] = 1;
     let message = peer.message(&frame(1, &message));
     peer.send(&mut cluster, &message);
     cluster.run("the term is seen", |cluster| cluster.view(whole).term >= u64::from(OBSERVED));
@@ -215,8 +221,8 @@ fn connection_flood_does_not_block_peers() {
     cluster.await_convergence();
 }
 
-/// Regression: 200 bytes without the key named a dead node and a reason. `cluster status` showed the reason as that node's, with the
-/// advice to delete a data directory, and `promote` was refused because the node was "alive".
+/// Regression: 200 bytes without the key named a dead node and a reason. `cluster status` showed the reason as that
+/// node's, with the advice to delete a data directory, and `promote` was refused because the node was "alive".
 #[test]
 fn unauthenticated_bytes_change_no_status() {
     let mut cluster = Cluster::new();
@@ -266,8 +272,8 @@ fn an_unauthenticated_hello_does_not_mark_a_fenced_node_as_notified() {
     assert_eq!(fenced_nodes(cluster, STANDBY), [1, 2, 3].map(|node| (node, false)));
 }
 
-/// Regression: a process without the key listened at a dead node's address. Its 12 bytes were shown as that node's refusal, with the
-/// advice to delete a data directory or to stop this node.
+/// Regression: a process without the key listened at a dead node's address. Its 12 bytes were shown as that node's
+/// refusal, with the advice to delete a data directory or to stop this node.
 #[test]
 fn an_unauthenticated_refusal_is_shown_as_such_and_without_destructive_advice() {
     let mut venue = Venue::with_standby();
@@ -289,8 +295,8 @@ fn an_unauthenticated_refusal_is_shown_as_such_and_without_destructive_advice() 
     }
 }
 
-/// Regression: refused connections did not count towards the limit, and kept their slots while their sender kept them open. A flood of
-/// them left no slot for a peer that had restarted.
+/// Regression: refused connections did not count towards the limit, and kept their slots while their sender kept them
+/// open. A flood of them left no slot for a peer that had restarted.
 #[test]
 fn refused_connections_that_stay_open_do_not_delay_a_peer() {
     let mut cluster = Cluster::new();
@@ -356,7 +362,9 @@ fn extensions_of_a_later_release_are_ignored() {
     cluster.run_for(Duration::from_millis(100));
     let before = refused(&cluster, 0);
     let mut peer = RawPeer::connect(&mut cluster, 0, &with_byte(hello(3, 1), 255, 1));
-    let (mut unknown, mut ping, mut damage) = ([7; 100], [7; 100], [7; 100]);
+    let mut unknown = [7; 100];
+    let mut ping = [7; 100];
+    let mut damage = [7; 100];
     unknown[..3].copy_from_slice(&[0, 0, 255]);
     ping[..8].copy_from_slice(&[0, 0, 150, 0, 0, 0, 0, 0]);
     damage[..8].copy_from_slice(&[0, 0, 170, 0, 0, 0, 0, 0]);

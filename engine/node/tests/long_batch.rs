@@ -47,8 +47,9 @@ fn uncross_slowly(cluster: &mut Cluster, slow: usize, clients: &mut [Client; 2])
     Duration::from_nanos(longest_ns)
 }
 
-/// Regression: a large auction kept the thread of engine and consensus busy for half a second. Heartbeats stopped, the followers elected
-/// another leader, and all clients were disconnected. A leader whose only follower was busy stepped down in the same way.
+/// Regression: a large auction kept the thread of engine and consensus busy for half a second. Heartbeats stopped, the
+/// followers elected another leader, and all clients were disconnected. A leader whose only follower was busy stepped
+/// down in the same way.
 #[test]
 fn a_long_batch_on_the_thread_of_consensus_causes_no_election() {
     for is_leader_slow in [true, false] {

@@ -1,5 +1,5 @@
-//! The rule for possible data loss (decision 0126): after a power loss and a disk fault, a venue either has every acknowledged order, or
-//! it is suspended on a new timeline.
+//! The rule for possible data loss (decision 0126): after a power loss and a disk fault, a venue either has every
+//! acknowledged order, or it is suspended on a new timeline.
 
 use super::disks::{HEADER, LONG, RECORDS, first_segment, lose_power_and_damage, newest_batches, trading};
 use super::harness::{Cluster, Node};
@@ -34,7 +34,8 @@ fn has_in(node: &Node, suffix: &str, bytes: &[u8]) -> bool {
     names.any(|name| journal.get(&name).unwrap().windows(bytes.len()).any(|window| window == bytes))
 }
 
-/// Cuts the power of a node whose stream files were not synced, so that only its journal shows what it has acknowledged.
+/// Cuts the power of a node whose stream files were not synced, so that only its journal shows what it has
+/// acknowledged.
 fn lose_power_and_streams(node: &mut Node) {
     node.lose_power();
     node.disk.remove_directory(STREAM_DIRECTORY).unwrap();
@@ -77,7 +78,8 @@ fn sole_copy(has_backup: bool) -> (Cluster, Vec<u8>) {
     (cluster, last)
 }
 
-/// Regression: on a promoted standby, one flipped bit let a cancelled order trade, and an emptied segment lost all orders.
+/// Regression: on a promoted standby, one flipped bit let a cancelled order trade, and an emptied segment lost all
+/// orders.
 #[test]
 fn a_sole_copy_that_may_have_lost_its_end_is_suspended() {
     let flipped_bit: fn(&mut Node) = |node| lose_power_and_damage(node, 0, RECORDS);
@@ -108,8 +110,8 @@ fn the_stream_files_of_a_sole_voter_expose_a_dropped_write() {
     assert_eq!(outcome(&mut cluster, &last), (Trading::Suspended, false));
 }
 
-/// Regression: a log that ended in zeros was trusted, and eight orders were lost that the backup had. The backup is asynchronous, so it
-/// cannot show that nothing else was dropped.
+/// Regression: a log that ended in zeros was trusted, and eight orders were lost that the backup had. The backup is
+/// asynchronous, so it cannot show that nothing else was dropped.
 #[test]
 fn the_backup_is_asked_after_every_power_loss() {
     let flipped_bit: fn(&mut Node) = |node| lose_power_and_damage(node, 0, HEADER);
@@ -126,7 +128,8 @@ fn the_backup_is_asked_after_every_power_loss() {
     }
 }
 
-/// After a site switch, node 4 is the sole voter. Standby 1 has missed its last batch, which is returned. All hosts have lost power.
+/// After a site switch, node 4 is the sole voter. Standby 1 has missed its last batch, which is returned. All hosts
+/// have lost power.
 fn sole_voter_with_a_lagging_standby() -> (Cluster, Vec<u8>) {
     let mut venue = Venue::with_standby();
     let leader = venue.cluster.leader().unwrap();
@@ -143,7 +146,8 @@ fn sole_voter_with_a_lagging_standby() -> (Cluster, Vec<u8>) {
     (cluster, last)
 }
 
-/// Regression: the voter believed the first standby, truncated its damaged batch, and the other two overwrote their copies.
+/// Regression: the voter believed the first standby, truncated its damaged batch, and the other two overwrote their
+/// copies.
 #[test]
 fn a_sole_voter_asks_all_its_standbys() {
     let (mut cluster, last) = sole_voter_with_a_lagging_standby();
@@ -177,9 +181,9 @@ fn a_sole_voter_waits_for_its_standbys_only_for_a_while() {
     }
 }
 
-/// Two nodes acknowledge `orders` orders while the third is down. Then the power fails, and the follower's disk has dropped their writes.
-/// `has_stored_commit` tells for the leader and the follower whether they had the time to store the other's commit position. Returns the
-/// last batch, and the leader, the follower and the third node.
+/// Two nodes acknowledge `orders` orders while the third is down. Then the power fails, and the follower's disk has
+/// dropped their writes. `has_stored_commit` tells for the leader and the follower whether they had the time to store
+/// the other's commit position. Returns the last batch, and the leader, the follower and the third node.
 fn lose_a_followers_writes(orders: u32, has_stored_commit: [bool; 2]) -> (Cluster, Vec<u8>, [usize; 3]) {
     let (mut cluster, [mut buyer, _], nodes @ [leader, follower, behind]): (_, [Client; 2], _) =
         trading(Cluster::new());
@@ -199,14 +203,15 @@ fn lose_a_followers_writes(orders: u32, has_stored_commit: [bool; 2]) -> (Cluste
     let last = last_batch(&cluster.nodes[leader]);
     for node in &mut cluster.nodes {
         lose_power_and_streams(node);
-        (node.hanging_worker, node.may_exit) = (None, true);
+        node.hanging_worker = None;
+        node.may_exit = true;
     }
     drop_writes(&cluster.nodes[follower], newest_batches(&cluster.nodes[leader]).len() - before);
     (cluster, last, nodes)
 }
 
-/// Regression: the two short logs elected a leader, and the third node overwrote the only copy of an order. Later a restart during the
-/// wait ended it, because the new log buffer seemed to prove the end of the log.
+/// Regression: the two short logs elected a leader, and the third node overwrote the only copy of an order. Later a
+/// restart during the wait ended it, because the new log buffer seemed to prove the end of the log.
 #[test]
 fn after_a_power_loss_the_voters_wait_for_each_other() {
     let (mut cluster, last, [intact, short, behind]) = lose_a_followers_writes(1, [false, false]);
@@ -233,10 +238,12 @@ fn a_voter_that_knows_of_a_missing_batch_waits_for_its_copy() {
     assert_eq!(outcome(&mut cluster, &last), (Trading::Continues, true));
 }
 
-/// Regression: the cluster kept trading after it had seen the proof, and the late node overwrote the order or "diverged".
+/// Regression: the cluster kept trading after it had seen the proof, and the late node overwrote the order or
+/// "diverged".
 #[test]
 fn a_late_node_suspends_trading_only_with_proof_and_keeps_its_batches() {
-    // With five orders, the later batches show that the earlier ones are committed, so the node applies them at its start.
+    // With five orders, the later batches show that the earlier ones are committed, so the node applies them at its
+    // start.
     for (orders, has_stored_commit, trading, exit) in [
         (1, true, Trading::Suspended, None),
         (5, false, Trading::Suspended, Some(ExitCode::Removed)),
@@ -253,7 +260,8 @@ fn a_late_node_suspends_trading_only_with_proof_and_keeps_its_batches() {
     }
 }
 
-/// Regression: no leader was elected although one node was complete. It cannot prove that, because the other two are a quorum.
+/// Regression: no leader was elected although one node was complete. It cannot prove that, because the other two are a
+/// quorum.
 #[test]
 fn two_short_logs_are_repaired_from_the_third() {
     let dropped_write: fn(&Node) = |node| drop_writes(node, 1);
@@ -284,7 +292,8 @@ fn a_last_batch_that_is_damaged_on_a_quorum_needs_an_intact_copy() {
         let last = last_batch(&cluster.nodes[leader]);
         for node in &mut cluster.nodes {
             lose_power_and_streams(node);
-            (node.hanging, node.hanging_worker) = (None, None);
+            node.hanging = None;
+            node.hanging_worker = None;
         }
         [leader, follower].into_iter().for_each(|at| lose_power_and_damage(&mut cluster.nodes[at], 0, HEADER));
         cluster.nodes.iter_mut().for_each(Node::start);
@@ -302,7 +311,8 @@ fn a_power_loss_that_damaged_nothing_needs_no_operator_although_a_voter_is_gone(
     assert_eq!(outcome(&mut cluster, &last), (Trading::Continues, true));
 }
 
-/// A sole voter, or a single node, whose disk has dropped a write that its backup has. The power is off. Returns that batch too.
+/// A sole voter, or a single node, whose disk has dropped a write that its backup has. The power is off. Returns that
+/// batch too.
 fn sole_copy_behind_its_backup(is_single: bool) -> (Cluster, Vec<u8>) {
     let mut cluster = backed_up(is_single);
     let last = last_batch(&cluster.nodes[0]);
@@ -356,7 +366,8 @@ fn trading_after(cluster: &mut Cluster, time: Duration) -> Trading {
     if running.status.suspension.is_suspended() { Trading::Suspended } else { Trading::Continues }
 }
 
-/// Regression: the backup's disk was mounted a moment after the start, and the node had already continued without its orders.
+/// Regression: the backup's disk was mounted a moment after the start, and the node had already continued without its
+/// orders.
 #[test]
 fn a_start_waits_for_a_backup_that_is_not_mounted() {
     for is_single in [false, true] {

@@ -84,8 +84,8 @@ fn await_fencing(cluster: &mut Cluster, nodes: Range<usize>) {
     }
 }
 
-/// Regression: the standby was down during a rotation, and was promoted after the loss of site A. When site A returned, the two shared
-/// no key, and both acknowledged orders.
+/// Regression: the standby was down during a rotation, and was promoted after the loss of site A. When site A returned,
+/// the two shared no key, and both acknowledged orders.
 #[test]
 fn standby_that_was_down_during_a_rotation_fences_the_old_site() {
     let mut venue = venue();
@@ -117,7 +117,8 @@ fn site_that_has_rotated_since_its_promotion_fences_the_old_site() {
     await_fencing(cluster, 0..STANDBY);
 }
 
-/// Whether the node at `at` responds to an opening with the old key. `timeline`: the highest byte of the sender's timeline.
+/// Whether the node at `at` responds to an opening with the old key. `timeline`: the highest byte of the sender's
+/// timeline.
 fn responds_to_old_key(cluster: &mut Cluster, at: usize, timeline: u8) -> bool {
     let mut hello = hello(2, at as u64 + 1);
     hello[175] = timeline;
@@ -146,7 +147,8 @@ fn old_key_only_fences_and_only_until_every_member_has_the_new_one() {
     assert!(!responds_to_old_key(cluster, 0, u8::MAX), "the key is still on disk");
 }
 
-/// Replaces the key of the voters while they are stopped, so that they keep no old one. Lets the standby see that, and kills them.
+/// Replaces the key of the voters while they are stopped, so that they keep no old one. Lets the standby see that, and
+/// kills them.
 fn lost_after_key_replacement() -> Venue {
     let mut venue = venue();
     for node in &mut venue.cluster.nodes[..STANDBY] {

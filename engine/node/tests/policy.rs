@@ -72,7 +72,8 @@ fn power_loss_after_policy_change_is_possible_data_loss() {
     change_to(&mut cluster, "replicated");
     cluster.run_for(LONG);
     let leader = cluster.leader().unwrap();
-    let (lossy, behind) = ((leader + 1) % 3, (leader + 2) % 3);
+    let lossy = (leader + 1) % 3;
+    let behind = (leader + 2) % 3;
     cluster.nodes[behind].running = None;
     cluster.nodes[lossy].hanging = Some(AgentName::Journal);
     cluster.trade(&mut clients, 2);

@@ -32,7 +32,8 @@ pub fn hello(from: u64, to: u64) -> Vec<u8> {
     for voter in 1..=3 {
         bytes[56 + 8 * voter] = voter as u8;
     }
-    (bytes[168], bytes[186]) = (1, 1);
+    bytes[168] = 1;
+    bytes[186] = 1;
     bytes
 }
 
@@ -139,7 +140,8 @@ impl RawPeer {
             self.is_closed || self.received.len() >= RESPONSE
         });
         let message = self.received.get(PREAMBLE..RESPONSE)?;
-        let (mut noise, mut hello) = (self.initiator.take().unwrap(), [0; HELLO]);
+        let mut noise = self.initiator.take().unwrap();
+        let mut hello = [0; HELLO];
         noise.read_message(message, &mut hello).unwrap();
         self.transport = Some(noise.into_transport_mode().unwrap());
         Some(hello[189])

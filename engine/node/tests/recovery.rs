@@ -92,13 +92,14 @@ fn start_copy(cluster: &mut Cluster, disk: MemoryStorage, address: u8, peers: &[
     let copy = cluster.nodes.last_mut().unwrap();
     copy.lose_power();
     copy.disk = disk;
-    (copy.config.cluster.node, copy.config.cluster.nodes[0].node) = (1, 1);
+    copy.config.cluster.node = 1;
+    copy.config.cluster.nodes[0].node = 1;
     copy.start();
     cluster.nodes.len() - 1
 }
 
-/// Regression: a script restored a backup of node 1 and promoted it at once. It would have dialed the higher node ids only two seconds
-/// later, so it fenced the healthy cluster.
+/// Regression: a script restored a backup of node 1 and promoted it at once. It would have dialed the higher node ids
+/// only two seconds later, so it fenced the healthy cluster.
 #[test]
 fn a_restored_backup_is_not_promoted_while_production_is_alive() {
     for (is_original_up, expected) in [
@@ -118,8 +119,8 @@ fn a_restored_backup_is_not_promoted_while_production_is_alive() {
     }
 }
 
-/// Regression: a refused copy kept dialling, and took the place of the original when that was restarted. With only some of the
-/// connections, each of the two would have counted in a quorum of its own.
+/// Regression: a refused copy kept dialling, and took the place of the original when that was restarted. With only some
+/// of the connections, each of the two would have counted in a quorum of its own.
 #[test]
 fn a_refused_copy_does_not_take_over_when_the_original_restarts() {
     let (mut venue, backup) = production();
@@ -133,8 +134,8 @@ fn a_refused_copy_does_not_take_over_when_the_original_restarts() {
     cluster.run("the original's connections", |cluster| cluster.nodes[0].counter(CounterId::PeersConnected) == 2);
 }
 
-/// Regression: the only node of production that a restored backup could reach had joined after the backup. It was not probed, although
-/// `cluster.nodes` listed it.
+/// Regression: the only node of production that a restored backup could reach had joined after the backup. It was not
+/// probed, although `cluster.nodes` listed it.
 #[test]
 fn a_promotion_probes_configured_nodes_that_joined_after_the_backup() {
     let mut venue = Venue::with_standby();
@@ -156,7 +157,8 @@ fn a_promotion_probes_configured_nodes_that_joined_after_the_backup() {
     leads(cluster, copy);
 }
 
-/// Regression: a standby had lost only its link to the leader. It was promoted, although the follower that it reached knew the leader.
+/// Regression: a standby had lost only its link to the leader. It was promoted, although the follower that it reached
+/// knew the leader.
 #[test]
 fn a_node_is_not_promoted_while_a_peer_reports_a_leader() {
     let mut venue = Venue::with_standby();
@@ -171,7 +173,8 @@ fn a_node_is_not_promoted_while_a_peer_reports_a_leader() {
     venue.trade();
 }
 
-/// Regression: a drill was promoted behind a firewall. When the firewall was opened, all nodes of production were fenced.
+/// Regression: a drill was promoted behind a firewall. When the firewall was opened, all nodes of production were
+/// fenced.
 #[test]
 fn a_drill_neither_fences_nor_joins_production() {
     // On another address, and on that of node 1, which production dials.
@@ -197,8 +200,8 @@ fn a_drill_neither_fences_nor_joins_production() {
     }
 }
 
-/// Regression: a drill skipped the check of the members' addresses, so it succeeded with a backup whose restore failed. A restore also
-/// failed if a member had never started, or if the restored node had the address of a lost one.
+/// Regression: a drill skipped the check of the members' addresses, so it succeeded with a backup whose restore failed.
+/// A restore also failed if a member had never started, or if the restored node had the address of a lost one.
 #[test]
 fn a_drill_and_a_restore_have_the_same_outcome() {
     let mut cluster = Venue::with_standby().cluster;
@@ -280,7 +283,8 @@ fn the_survivor_of_two_voters_is_promoted_without_accepting_a_loss() {
     assert!(view.loss_known, "{view:?}");
 }
 
-/// Regression: the link to the standby failed just before `switch-site`. The change began, and three healthy voters stopped.
+/// Regression: the link to the standby failed just before `switch-site`. The change began, and three healthy voters
+/// stopped.
 #[test]
 fn a_switch_to_a_standby_that_has_just_failed_is_refused() {
     let mut venue = Venue::with_standby();
@@ -293,7 +297,8 @@ fn a_switch_to_a_standby_that_has_just_failed_is_refused() {
     venue.trade();
 }
 
-/// Regression: a switch that had begun was reported as refused. The operator repeated it, and that moved the cluster back.
+/// Regression: a switch that had begun was reported as refused. The operator repeated it, and that moved the cluster
+/// back.
 #[test]
 fn a_switch_that_has_begun_is_never_refused_and_can_be_repeated() {
     let mut venue = Venue::with_standby();
@@ -315,7 +320,8 @@ fn a_switch_that_has_begun_is_never_refused_and_can_be_repeated() {
     }
 }
 
-/// Regression: under `replicated`, a switch to a site with one node left acknowledged orders in the memory of one machine.
+/// Regression: under `replicated`, a switch to a site with one node left acknowledged orders in the memory of one
+/// machine.
 #[test]
 fn a_switch_to_one_voter_makes_the_policy_durable() {
     let mut cluster = Cluster::with(|config| config.acknowledge.policy = AcknowledgementPolicy::Replicated);

@@ -30,7 +30,8 @@ fn repaired(node: &Node) -> u64 {
     node.counter(CounterId::RepairedFiles)
 }
 
-/// A cluster whose log has left its first segment while one node was down. Returns the leader, the follower and that node.
+/// A cluster whose log has left its first segment while one node was down. Returns the leader, the follower and that
+/// node.
 fn with_absent_node() -> (Cluster, [usize; 3]) {
     const ORDERS: u32 = 14_000;
     let mut cluster = without_scrub();
@@ -45,8 +46,8 @@ fn with_absent_node() -> (Cluster, [usize; 3]) {
     (cluster, nodes)
 }
 
-/// Regression: one bit had flipped in an old batch on the leader's disk. A returning follower stopped there, although the other
-/// follower had the batch. Nothing was logged, and the status showed a healthy cluster.
+/// Regression: one bit had flipped in an old batch on the leader's disk. A returning follower stopped there, although
+/// the other follower had the batch. Nothing was logged, and the status showed a healthy cluster.
 #[test]
 fn a_leader_repairs_a_batch_that_it_cannot_send() {
     let (mut cluster, [leader, follower, absent]) = with_absent_node();
@@ -74,11 +75,13 @@ fn a_leader_repairs_a_batch_that_it_cannot_send() {
     assert_eq!((view.damage.len(), view.members[leader].repaired_files), (0, 1));
 }
 
-/// Regression: one bit had flipped in the padding of an old batch. The leader sent it, and the follower refused it for ever.
+/// Regression: one bit had flipped in the padding of an old batch. The leader sent it, and the follower refused it for
+/// ever.
 #[test]
 fn damaged_padding_does_not_block_a_follower() {
     let (mut cluster, [leader, _, absent]) = with_absent_node();
-    let (files, name) = (journal(&cluster.nodes[leader]), segment_name(0));
+    let files = journal(&cluster.nodes[leader]);
+    let name = segment_name(0);
     let intact = files.get(&name).unwrap();
     let mut reader = JournalReader::new(files.clone(), &read_meta(&files).unwrap(), ReadOptions::ALL);
     let mut flipped = 0;
@@ -144,7 +147,8 @@ fn stopped_nodes_repair_unreadable_blocks() {
     assert!([leader, follower].map(|at| journal(&cluster.nodes[at]).get(&name)) == intact);
 }
 
-/// Regression: the leader had joined from a snapshot. A node that needed older batches never caught up, although a follower had them.
+/// Regression: the leader had joined from a snapshot. A node that needed older batches never caught up, although a
+/// follower had them.
 #[test]
 fn a_leader_fetches_old_batches_for_a_lagging_node() {
     let (mut cluster, [first, second, absent]) = with_absent_node();
@@ -191,7 +195,8 @@ fn a_damaged_stream_is_repaired_for_the_client_that_reads_it() {
     }
 }
 
-/// Regression: a majority acknowledged orders into deleted segments, and then discarded its log buffers in a clean stop.
+/// Regression: a majority acknowledged orders into deleted segments, and then discarded its log buffers in a clean
+/// stop.
 #[test]
 fn a_node_ends_when_an_open_segment_is_deleted() {
     let mut cluster = without_scrub();

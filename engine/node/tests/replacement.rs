@@ -75,7 +75,8 @@ fn replacement_restores_fault_tolerance() {
     let mut trades = 1;
     cluster.trade(&mut clients, trades);
     let leader = cluster.leader().unwrap();
-    let (lost, other) = ((leader + 1) % 3, (leader + 2) % 3);
+    let lost = (leader + 1) % 3;
+    let other = (leader + 2) % 3;
     cluster.nodes[lost].running = None;
 
     let node = cluster.nodes[lost].id.into();
@@ -132,7 +133,8 @@ fn interrupted_replacement_resumes() {
     let mut trades = 1;
     cluster.trade(&mut clients, trades);
     let leader = cluster.leader().unwrap();
-    let (lost, other) = ((leader + 1) % 3, (leader + 2) % 3);
+    let lost = (leader + 1) % 3;
+    let other = (leader + 2) % 3;
     cluster.nodes[lost].running = None;
     let request = Command::ReplaceNode(ReplaceNode { node: cluster.nodes[lost].id.into(), by: Some(7) });
     trade_until(&mut cluster, &mut clients, &mut trades, &request, ChangeState::AwaitingNode);
@@ -213,7 +215,8 @@ fn new_node_syncs_from_archive() {
     cluster.run("responses", |_| buyer.poll().len() > ORDERS as usize);
     cluster.await_convergence();
     let leader = cluster.leader().unwrap();
-    let (lost, other) = ((leader + 1) % 3, (leader + 2) % 3);
+    let lost = (leader + 1) % 3;
+    let other = (leader + 2) % 3;
     cluster.nodes[lost].running = None;
     for at in [other, leader] {
         stop_with_snapshot(&mut cluster, at);
@@ -401,8 +404,8 @@ fn replace_refuses_live_node_and_is_idempotent() {
     assert_eq!(cluster.view(leader).members.len(), 3, "no further node");
 }
 
-/// Regression: a client repeated `add_node` without an id until it was done. Its standby caught up between two requests, so the next
-/// one added another standby, which did not exist.
+/// Regression: a client repeated `add_node` without an id until it was done. Its standby caught up between two
+/// requests, so the next one added another standby, which did not exist.
 #[test]
 fn a_request_without_a_node_id_proposes_one_and_changes_nothing() {
     let mut cluster = Cluster::new();

@@ -162,7 +162,8 @@ fn a_slow_consumer_reads_across_a_roll_or_learns_what_was_trimmed() {
         let address = cluster.nodes[0].address();
         let mut slow = Client::connect(&cluster.network, address, "ALICE", Vec::new());
         cluster.run("its first message", |_| !slow.poll().is_empty());
-        // Its buffers fill up. Otherwise the node would close it during the roll, and reset it for not reading the rest in time.
+        // Its buffers fill up. Otherwise the node would close it during the roll, and reset it for not reading the rest
+        // in time.
         cluster.run_for(Duration::from_millis(250));
         roll(&mut cluster);
         let replayed = cluster.nodes[0].counter(CounterId::MessagesReplayed);
@@ -259,7 +260,8 @@ fn every_node_trims_by_default_and_a_new_one_serves_the_retained_days() {
     let lost = (cluster.await_leader() + 1) % 3;
     cluster.nodes[lost].running = None;
     cluster.run_for(Duration::from_secs(2));
-    let (node, by) = (cluster.nodes[lost].id.into(), Some(4));
+    let node = cluster.nodes[lost].id.into();
+    let by = Some(4);
     let request = Command::ReplaceNode(ReplaceNode { node, by });
     let until = |cluster: &mut Cluster, state: ChangeState| {
         let has_reached = (0..200).any(|_| {
@@ -285,7 +287,8 @@ fn archived_files_are_deleted_only_under_a_retention() {
     for keep_days in [0, 1] {
         let mut cluster = single_node(|config| {
             config.archive.keep_days = keep_days;
-            // Regression: the only archived segment expired between two passes of the scrub, and was reported as missing.
+            // Regression: the only archived segment expired between two passes of the scrub, and was reported as
+            // missing.
             config.journal.scrub_every_seconds = 6 * DAY.as_secs();
         });
         let mut alice = replay(&mut cluster, "ALICE", (BLANK, 1));

@@ -106,8 +106,8 @@ fn an_order_counter_is_upgraded_twice_and_reverted_on_one_connection() {
     assert_eq!(rules[2]["fields"][1], json!({"name": "is_busy", "type": "bool"}));
 }
 
-/// Regressions: a swap and its revert reset a rule's state without a word, a guard that could never be exceeded got no warning,
-/// and a refused revert did not name the feature that prevented it.
+/// Regressions: a swap and its revert reset a rule's state without a word, a guard that could never be exceeded got no
+/// warning, and a refused revert did not name the feature that prevented it.
 #[test]
 fn responses_name_lost_state_ineffective_guards_and_dependent_features() {
     let cluster = &mut Cluster::new();
@@ -158,7 +158,8 @@ fn a_node_with_the_features_of_0_1_0_blocks_rules_and_is_named() {
     assert!(why.contains(&format!("node {} runs release", old + 1)) && why.contains("lacks rules"), "{why}");
     assert!(refusal(cluster, leader, define(COUNTER)).contains("feature activate rules=on"));
 
-    // The cluster can be rolled back until `rules` is active. An old binary would stop at this record, although it is refused.
+    // The cluster can be rolled back until `rules` is active. An old binary would stop at this record, although it is
+    // refused.
     install(cluster, REGISTRY.len() as u32, Value::Null);
     let early = serde_json::from_str(r#"{"activate_feature":{"name":"order_rule","value":"1"}}"#).unwrap();
     assert!(refusal(cluster, leader, early).contains("needs rules"));

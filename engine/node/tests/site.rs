@@ -292,7 +292,7 @@ fn promotion_is_announced_only_when_durable() {
         accept_loss: AcceptedLoss::Unknown,
         ..PromoteNode::default()
     });
-    let _ = (standby.running.as_ref().unwrap().commands).give(request, "a test");
+    let _ = standby.running.as_ref().unwrap().commands.give(request, "a test");
     // An exit of the surviving voter would fail the test.
     venue.cluster.run_for(LONG);
     let standby = &mut venue.cluster.nodes[STANDBY];
@@ -517,7 +517,8 @@ fn switchover_requires_ready_standbys_and_status_shows_why() {
     let hosts = [4, 5].map(|id| IpAddr::from([10, 0, 0, id]));
     venue.cluster.network.partition(&hosts[..1], &hosts[1..]);
     let request = Command::AddNode(AddNode { node: Some(5), standby: true });
-    let (cluster, clients) = (&mut venue.cluster, &mut venue.clients);
+    let cluster = &mut venue.cluster;
+    let clients = &mut venue.clients;
     trade_until(cluster, clients, &mut venue.trades, &request, ChangeState::AwaitingNode);
     cluster.add(5, &[1, 2, 3, 4, 5]);
     trade_until(cluster, clients, &mut venue.trades, &request, ChangeState::Done);
@@ -537,7 +538,8 @@ fn lagging_standby_reports_loss_before_promotion() {
     let mut venue = Venue::with_standby();
     let leader = venue.cluster.leader().unwrap();
     let host = |at: usize| venue.cluster.nodes[at].address().ip();
-    let (leading, standby) = (host(leader), host(STANDBY));
+    let leading = host(leader);
+    let standby = host(STANDBY);
     venue.cluster.network.partition(&[leading], &[standby]);
     venue.trade();
     venue.cluster.run_for(LONG);
@@ -550,7 +552,8 @@ fn lagging_standby_reports_loss_before_promotion() {
     // refusal gave the command to type.
     let first = "First run `lockstep cluster status` on the nodes 1, 2, 3";
     assert!(refused.starts_with(first), "{refused}");
-    // Regression: `--accept-loss N` took the last report of a lost voter for the end of its log, and more than N records were lost.
+    // Regression: `--accept-loss N` took the last report of a lost voter for the end of its log, and more than N
+    // records were lost.
     let refused = promote(&mut venue.cluster, STANDBY, AcceptedLoss::Records(lag)).unwrap_err();
     assert!(refused.contains("--accept-loss unknown"), "{refused}");
     let view = venue.promote("it burned").unwrap();
@@ -574,7 +577,8 @@ fn a_node_is_not_promoted_while_it_has_no_address_for_a_member() {
     assert!(refused.contains("no address for node 4"), "{refused}");
 }
 
-/// Under `replicated`, a standby confirmed a withdrawal from memory. A power loss at both sites and a promotion undid it.
+/// Under `replicated`, a standby confirmed a withdrawal from memory. A power loss at both sites and a promotion undid
+/// it.
 #[test]
 fn what_a_standby_has_applied_survives_a_power_loss_at_both_sites() {
     let mut venue = Venue::with_standby_and(|config| config.acknowledge.policy = AcknowledgementPolicy::Replicated);

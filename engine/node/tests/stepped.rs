@@ -112,8 +112,9 @@ impl<S: Storage> Environment<'_, S> {
         let counters = Counters::create(&metrics).unwrap();
         counters.counter(lockstep_runtime::counters::CounterId::NodeId).set(self.config.cluster.node);
         let mut recovered = parts.try_recover(self.config, self.disk).map_err(|failure| {
-            let files = (self.disk, self.archive.clone());
-            Box::new(RepairingNode::new(self.config, &parts, files, failure, &counters).unwrap())
+            Box::new(
+                RepairingNode::new(self.config, &parts, self.disk, self.archive.clone(), failure, &counters).unwrap(),
+            )
         })?;
         recovered.log.expect_digest(answered);
         recovered.machine = change(recovered.machine);
@@ -145,7 +146,8 @@ struct Venue {
 
 impl Venue {
     fn new(number: u8, network: &MemoryNetwork) -> Self {
-        let (disk, memory) = (formatted(number, number), tempfile::tempdir().unwrap());
+        let disk = formatted(number, number);
+        let memory = tempfile::tempdir().unwrap();
         let machine = SimulatedMachine::new(u64::from(number), TEN_O_CLOCK_NS, memory.path());
         let host = MemoryHost { network: network.clone(), address: Ipv4Addr::new(10, 0, 0, number).into() };
         let mut venue = Self {
@@ -189,7 +191,7 @@ impl Venue {
         }
         for _ in 0..12 {
             self.schedule_seed =
-                (self.schedule_seed).wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+                self.schedule_seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
             let chosen = (self.schedule_seed >> 33) as usize;
             let node = self.node();
             let chosen = chosen % (node.agents.len() + node.workers.len());
@@ -401,7 +403,8 @@ fn trade(venues: &mut [Venue], clients: &mut [[Client; 2]], trades: u32) {
 fn log_in(venues: &mut [Venue], messages: Vec<[Vec<Vec<u8>>; 2]>) -> Vec<[Client; 2]> {
     run(venues, "listening", |venues| venues.iter_mut().all(|venue| venue.address().is_some()));
     let connect = |(venue, [alice, bob]): (&mut Venue, [Vec<Vec<u8>>; 2])| {
-        let (address, network) = (venue.address().unwrap(), &venue.host.network);
+        let address = venue.address().unwrap();
+        let network = &venue.host.network;
         [Client::connect(network, address, "ALICE", alice), Client::connect(network, address, "BOB", bob)]
     };
     let mut clients: Vec<_> = venues.iter_mut().zip(messages).map(connect).collect();

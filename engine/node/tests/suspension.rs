@@ -69,14 +69,15 @@ fn restore_all(cluster: &mut Cluster, outage: Duration) {
     cluster.nodes.iter_mut().for_each(|node| node.start());
 }
 
-/// Regression: a promoted standby had missed a cancel, and the first client to log in traded against that order. Disabling entry is
-/// not enough: here a cancel moves the midpoint to the limit of two pegged orders.
+/// Regression: a promoted standby had missed a cancel, and the first client to log in traded against that order.
+/// Disabling entry is not enough: here a cancel moves the midpoint to the limit of two pegged orders.
 #[test]
 fn a_promoted_node_accepts_only_cancels_until_the_venue_is_enabled() {
     for is_halt_reissued in [false, true] {
         let mut cluster = Cluster::new();
         let cluster = &mut cluster;
-        let (plain, mut pegged) = (AppendageBuffer::new(), AppendageBuffer::new());
+        let plain = AppendageBuffer::new();
+        let mut pegged = AppendageBuffer::new();
         pegged.push_bytes(OptionTag::PRICE_TYPE, b"M").unwrap();
         let [mut alice, mut bob] = cluster.log_in(Default::default());
         alice.order_where(1, b'B', &plain, |order| order.price = Price(9_000));
@@ -111,8 +112,8 @@ fn a_promoted_node_accepts_only_cancels_until_the_venue_is_enabled() {
     }
 }
 
-/// An auction falls due during the outage, in a venue with `after_outage = "trade"`. The leader that begins the timeline fails before
-/// it has halted the instrument: a sole voter restarts, and in a cluster another node takes over.
+/// An auction falls due during the outage, in a venue with `after_outage = "trade"`. The leader that begins the
+/// timeline fails before it has halted the instrument: a sole voter restarts, and in a cluster another node takes over.
 #[test]
 fn an_overdue_auction_does_not_trade_even_if_the_takeover_is_interrupted() {
     for (members, is_interrupted) in [(&[1][..], false), (&[1], true), (&[1, 2, 3], true)] {
@@ -151,8 +152,8 @@ fn an_overdue_auction_does_not_trade_even_if_the_takeover_is_interrupted() {
     }
 }
 
-/// A schedule ends a halt at its close, and would uncross the book when it opens the next day. That day begins during the outage, or
-/// while the venue is suspended.
+/// A schedule ends a halt at its close, and would uncross the book when it opens the next day. That day begins during
+/// the outage, or while the venue is suspended.
 #[test]
 fn a_suspension_outlasts_the_day() {
     const HOUR: Duration = Duration::from_secs(3_600);

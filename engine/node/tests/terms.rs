@@ -20,8 +20,9 @@ pub fn fail_over(cluster: &mut Cluster) -> usize {
     cluster.await_leader()
 }
 
-/// Regression: a transfer failed, and the leader began its term anew, which ends all connections in the log. Order entry was stalled
-/// meanwhile, and saw the same term before and after. Its clients got heartbeats, but never another response.
+/// Regression: a transfer failed, and the leader began its term anew, which ends all connections in the log. Order
+/// entry was stalled meanwhile, and saw the same term before and after. Its clients got heartbeats, but never another
+/// response.
 #[test]
 fn failed_transfer_disconnects_clients_even_if_order_entry_was_stalled() {
     let mut cluster = Cluster::new();
@@ -29,7 +30,8 @@ fn failed_transfer_disconnects_clients_even_if_order_entry_was_stalled() {
     cluster.trade(&mut clients, 1);
     let leader = cluster.leader().unwrap();
     let leading = |cluster: &Cluster| cluster.nodes[leader].status().unwrap().leading();
-    let (term, successor) = (leading(&cluster), (leader + 1) % 3);
+    let term = leading(&cluster);
+    let successor = (leader + 1) % 3;
     cluster.nodes[leader].hanging = Some(AgentName::OrderEntry);
     cluster.nodes[successor].hanging = Some(AgentName::Consensus);
     let transfer = Command::TransferLeadership(TransferLeadership { to: Some(successor as u64 + 1), force: false });
@@ -48,13 +50,15 @@ fn failed_transfer_disconnects_clients_even_if_order_entry_was_stalled() {
     cluster.trade(&mut clients, 2);
 }
 
-/// Regression: an unhealthy leader handed over to a node on probation, whose rollback would have caused a second failover.
+/// Regression: an unhealthy leader handed over to a node on probation, whose rollback would have caused a second
+/// failover.
 #[test]
 fn a_node_on_probation_is_the_last_choice_of_successor() {
     for step in [1, 2] {
         let mut cluster = Cluster::new();
         let first = cluster.await_leader();
-        let (on_probation, proven) = ((first + step) % 3, (first + 3 - step) % 3);
+        let on_probation = (first + step) % 3;
+        let proven = (first + 3 - step) % 3;
         cluster.nodes[on_probation].status().unwrap().set_restart_id(1);
         cluster.run_for(Duration::from_millis(300));
         for (unhealthy, successor) in [(first, proven), (proven, on_probation)] {
@@ -242,8 +246,8 @@ fn await_takeover(cluster: &mut Cluster, has_begun: impl Fn(&Status) -> bool) ->
     cluster.nodes.iter().position(takes_over).unwrap()
 }
 
-/// Regression: a leader was deposed during its takeover, with the opening of a day due. Its control thread then waited for records
-/// that the sequencer had dropped, and never served the admin socket again.
+/// Regression: a leader was deposed during its takeover, with the opening of a day due. Its control thread then waited
+/// for records that the sequencer had dropped, and never served the admin socket again.
 #[test]
 fn leader_deposed_during_its_takeover_serves_commands() {
     let mut cluster = Cluster::new();

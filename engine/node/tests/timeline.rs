@@ -86,7 +86,8 @@ fn a_client_does_not_resume_across_a_lossy_promotion() {
     cluster.await_convergence();
     cluster.run_for(LONG);
     cluster.nodes[STANDBY].running = None;
-    let (old, kept) = (name(&alice), alice.messages.len() as u64);
+    let old = name(&alice);
+    let kept = alice.messages.len() as u64;
     order(&mut cluster, &mut alice, 1_001, b'B');
     (0..STANDBY).for_each(|at| cluster.nodes[at].running = None);
     cluster.nodes[STANDBY].start();
@@ -121,8 +122,9 @@ fn a_client_does_not_resume_across_a_lossy_promotion() {
     assert!(log_in(&mut cluster, STANDBY, "ALICE", (BLANK, 3)).is_logged_in);
 }
 
-/// A promoted node cannot know whether the uncommitted end of its log was acknowledged or replaced (decision 0054). Here it was replaced,
-/// by an order with the same fields. The comparison in docs/reference/wire-protocol.md must find exactly that message.
+/// A promoted node cannot know whether the uncommitted end of its log was acknowledged or replaced (decision 0054).
+/// Here it was replaced, by an order with the same fields. The comparison in docs/reference/wire-protocol.md must find
+/// exactly that message.
 #[test]
 fn a_client_finds_a_replaced_tail_by_comparing_its_last_message() {
     let mut cluster = Cluster::new();
@@ -241,7 +243,8 @@ fn restore(cluster: &mut Cluster, at: usize) {
 fn a_power_loss_of_a_joining_node_keeps_the_session() {
     let mut cluster = Cluster::with(|config| config.acknowledge.policy = AcknowledgementPolicy::Replicated);
     let old = session(&mut cluster);
-    let (leader, add) = (cluster.await_leader(), add_standby(Some(4)));
+    let leader = cluster.await_leader();
+    let add = add_standby(Some(4));
     repeat_until(&mut cluster, leader, &add, ChangeState::AwaitingNode);
     cluster.add(4, &[1, 2, 3, 4]);
     cluster.nodes[STANDBY].running = None;
@@ -259,7 +262,8 @@ fn a_power_loss_of_a_joining_node_keeps_the_session() {
     assert_eq!(session_after_failover(&mut cluster), old);
 }
 
-/// Regression: a follower was restored from its backup and caught up. At the next failover, every client got End of Session.
+/// Regression: a follower was restored from its backup and caught up. At the next failover, every client got End of
+/// Session.
 #[test]
 fn a_restored_follower_keeps_the_session() {
     let mut cluster = Cluster::new();
@@ -321,7 +325,8 @@ fn a_restored_sole_voter_starts_a_timeline_after_it_has_waited_for_its_standbys(
     assert_ne!(session(&mut cluster), old);
 
     let mut cluster = Venue::with_standby().cluster;
-    let (old, leader) = (session(&mut cluster), cluster.await_leader());
+    let old = session(&mut cluster);
+    let leader = cluster.await_leader();
     assert!(matches!(cluster.command(leader, switch_to(4)), Outcome::Ok(_)));
     restore(&mut cluster, STANDBY);
     (0..STANDBY).for_each(|at| cluster.nodes[at].running = None);
@@ -333,8 +338,8 @@ fn a_restored_sole_voter_starts_a_timeline_after_it_has_waited_for_its_standbys(
     assert_ne!(session(&mut cluster), old);
 }
 
-/// Regression: a restored node crashed in its promotion, and came back as an ordinary voter. With one peer it could elect a leader that
-/// lacked acknowledged orders, in the old session.
+/// Regression: a restored node crashed in its promotion, and came back as an ordinary voter. With one peer it could
+/// elect a leader that lacked acknowledged orders, in the old session.
 #[test]
 fn an_interrupted_promotion_keeps_the_restriction() {
     let mut cluster = Cluster::new();
@@ -357,8 +362,8 @@ fn an_interrupted_promotion_keeps_the_restriction() {
     assert!(problems.iter().any(|name| name == MemberView::DATA_LOSS));
 }
 
-/// Regression: a standby that had missed an election received the loss term of a `recover`. It was promoted into a lower term, so its next
-/// restart ended the session once more.
+/// Regression: a standby that had missed an election received the loss term of a `recover`. It was promoted into a
+/// lower term, so its next restart ended the session once more.
 #[test]
 fn a_promotion_covers_a_loss_term_from_a_later_term() {
     let mut cluster = Venue::with_standby().cluster;
@@ -386,7 +391,8 @@ fn a_promotion_covers_a_loss_term_from_a_later_term() {
 #[test]
 fn a_site_switch_keeps_the_session() {
     let mut venue = Venue::with_standby();
-    let (old, leader) = (name(&venue.clients[0]), venue.cluster.leader().unwrap());
+    let old = name(&venue.clients[0]);
+    let leader = venue.cluster.leader().unwrap();
     let moved = venue.cluster.command(leader, Command::SwitchSite(SwitchSite { to: 4, force: false }));
     assert!(matches!(moved, Outcome::Ok(_)), "{moved:?}");
     venue.await_standby();
@@ -467,7 +473,8 @@ fn two_restores_of_one_backup_reuse_no_name_and_no_number() {
     trade(&mut cluster, 1);
     cluster.stop(0);
     let backup = cluster.nodes[0].disk.backup();
-    let (mut names, mut numbers) = (BTreeSet::new(), BTreeSet::new());
+    let mut names = BTreeSet::new();
+    let mut numbers = BTreeSet::new();
     for is_restored in [false, true, true] {
         if is_restored {
             cluster.nodes[0].lose_power();
@@ -579,9 +586,9 @@ fn a_login_to_an_earlier_day_waits_for_a_reader() {
     assert_eq!(both.each_mut().map(kinds), ["SAES", "SAES"]);
 }
 
-/// Regression: the only voter was restored from a backup and recovered. Its standby returned with a longer log, and exited with
-/// the request to report a bug, or waited for as long as the leader's log was the shorter one. It also reported the voter's rollback
-/// once more, which stopped the venue.
+/// Regression: the only voter was restored from a backup and recovered. Its standby returned with a longer log, and
+/// exited with the request to report a bug, or waited for as long as the leader's log was the shorter one. It also
+/// reported the voter's rollback once more, which stopped the venue.
 #[test]
 fn a_standby_ahead_of_a_recovered_voter_exits_and_names_the_loss() {
     standby_returns_after_recovery(0);

@@ -30,7 +30,8 @@ fn is_signalled(waker: &Waker) -> bool {
 
 /// Runs the agents that were woken, and those in `with_input`, until they are idle.
 fn run_woken(node: &mut Node, with_input: &[AgentName]) {
-    let (now, running) = (node.machine.now(), node.running.as_mut().unwrap());
+    let now = node.machine.now();
+    let running = node.running.as_mut().unwrap();
     for agent in &mut running.agents {
         let waker = running.status.wakers.of(agent.name()).unwrap();
         let is_woken = is_signalled(&waker);
@@ -44,7 +45,8 @@ fn run_woken(node: &mut Node, with_input: &[AgentName]) {
     }
 }
 
-/// Sends an order, and expects its acknowledgement. The network in memory wakes no thread, so the agents in `polling` always run.
+/// Sends an order, and expects its acknowledgement. The network in memory wakes no thread, so the agents in `polling`
+/// always run.
 fn expect_acknowledgement(mut cluster: Cluster, polling: &[AgentName]) {
     let [mut client, _other] = cluster.log_in(Default::default());
     cluster.run_for(Duration::from_millis(50));
@@ -123,7 +125,8 @@ fn cost_of_orders(policy: AcknowledgementPolicy, subscribe: impl FnOnce(&mut Clu
     }
 }
 
-/// Each commit went to every follower in a packet of its own and was acknowledged, and six feed threads woke for each order.
+/// Each commit went to every follower in a packet of its own and was acknowledged, and six feed threads woke for each
+/// order.
 #[test]
 fn an_order_costs_an_append_and_a_reply_per_follower_while_the_feed_has_no_receivers() {
     for policy in [AcknowledgementPolicy::Replicated, AcknowledgementPolicy::Durable] {

@@ -1,7 +1,8 @@
-//! What clients were told is the reference (decision 0127). The wrong release matches differently only once a rule is deployed.
+//! What clients were told is the reference (decision 0127). The wrong release matches differently only once a rule is
+//! deployed.
 //!
-//! Regression: two such nodes outvoted the leader, and traded on. After a rollback the correct release replayed their log differently,
-//! and traded on too: an acknowledged order was gone, and a filled one traded again.
+//! Regression: two such nodes outvoted the leader, and traded on. After a rollback the correct release replayed their
+//! log differently, and traded on too: an acknowledged order was gone, and a filled one traded again.
 
 use super::harness::Cluster;
 use super::rules::{ENABLE, apply, deploy, order};

@@ -48,7 +48,8 @@ impl<S, N: Network> Debug for OrderEntryAgent<S, N> {
 impl<S: StreamSource, N: Network> OrderEntryAgent<S, N> {
     /// Creates the driver. Call this on the thread that will run the agent.
     pub fn new(order_entry: OrderEntry<S>, mut setup: OrderEntrySetup<N>) -> Result<Self, Fatal> {
-        let driver = (setup.network)
+        let driver = setup
+            .network
             .driver(&setup.limits)
             .map_err(|e| Fatal::new(ExitCode::Setup, format!("network driver: {e}")))?;
         Ok(Self { order_entry, setup, driver, listening: false, sequencer_starts: 0, stop_began_ns: None })

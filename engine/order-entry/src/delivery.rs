@@ -131,7 +131,7 @@ impl<S: StreamSource> OrderEntry<S> {
             }
             Control::DayOpened { session_name, .. } => self.open_streams(&session_name, out),
             Control::DayRolled { date, session_name, .. } => {
-                (self.streams).begin_day(StreamDay::first(&session_name).rolled(date))
+                self.streams.begin_day(StreamDay::first(&session_name).rolled(date))
             }
             Control::DayClosed { .. } => self.close_streams(out),
             // The connection belongs to another instance of order entry.
@@ -143,7 +143,9 @@ impl<S: StreamSource> OrderEntry<S> {
         let Some(ended) = self.connection(id) else {
             return;
         };
-        let (session, peer, is_link) = (ended.session, ended.peer, ended.link.is_some());
+        let session = ended.session;
+        let peer = ended.peer;
+        let is_link = ended.link.is_some();
         let (why, refusal) = match end {
             ConnectionEnd::Superseded => (DisconnectCause::Superseded, None),
             ConnectionEnd::Resumed => (DisconnectCause::LinkLost, None),
@@ -163,7 +165,8 @@ impl<S: StreamSource> OrderEntry<S> {
             return;
         }
         if let Some(refusal) = refusal.filter(|_| is_link) {
-            let (reason, text) = (Refusal::Session(refusal as u8), refusal.text());
+            let reason = Refusal::Session(refusal as u8);
+            let text = refusal.text();
             link::send(id, &NodePacket::Refused { reason, text }, out);
         }
         self.end_connection(id, end == ConnectionEnd::Superseded, out);
@@ -202,7 +205,8 @@ impl<S: StreamSource> OrderEntry<S> {
         }
         self.counters.logged_in.set(0);
         for entry in &mut self.sessions {
-            (entry.slot, entry.next_number) = (None, 1);
+            entry.slot = None;
+            entry.next_number = 1;
         }
     }
 
@@ -217,7 +221,8 @@ impl<S: StreamSource> OrderEntry<S> {
                 continue;
             }
             connection.ending = true;
-            let (id, lagging) = (connection.id, connection.lagging);
+            let id = connection.id;
+            let lagging = connection.lagging;
             self.pause(id, out);
             if !lagging {
                 self.end_connection(id, true, out);
@@ -267,7 +272,8 @@ impl<S: StreamSource> OrderEntry<S> {
         let Some(connection) = self.connections[slot].as_mut().filter(is_ready) else {
             return Ok(Replay::Done);
         };
-        let (id, session) = (connection.id, connection.session);
+        let id = connection.id;
+        let session = connection.session;
         let Some(entry) = self.sessions.get(session.0 as usize) else {
             return Ok(Replay::Done);
         };

@@ -72,7 +72,8 @@ impl<S: StreamSource> OrderEntry<S> {
         let Some(PendingLogin { body: login, .. }) = connection.login else {
             return;
         };
-        let (session, day) = (connection.verified, login.requested_session);
+        let session = connection.verified;
+        let day = login.requested_session;
         let cursor = StreamCursor {
             session_name: day.map(|letter| letter.max(b' ')),
             session: session.0,
@@ -125,8 +126,8 @@ impl<S: StreamSource> OrderEntry<S> {
         self.end_earlier_day(id, Sequel { next_session: None, has_data_loss: true }, out);
     }
 
-    /// Sends End of Session, and before it what follows. A blank name means the current session, so a client could not find
-    /// those in between otherwise.
+    /// Sends End of Session, and before it what follows. A blank name means the current session, so a client could not
+    /// find those in between otherwise.
     fn end_earlier_day(&mut self, id: ConnectionId, sequel: Sequel, out: &mut impl Out) {
         if sequel != Sequel::default() && self.connection(id).is_some() {
             let mut packet = [0; soup::DEBUG_PACKET_LENGTH_MAX];
@@ -163,7 +164,7 @@ impl<S: StreamSource> OrderEntry<S> {
                 }
                 Response::Packets { reader, length, next, buffer } => match next.end {
                     Some(_) => self.send_earlier(reader, length, next, buffer, out),
-                    None => self.send_past_messages(ConnectionId(reader), (length, next), buffer, out),
+                    None => self.send_past_messages(ConnectionId(reader), length, next, buffer, out),
                 },
             }
         }
@@ -200,7 +201,8 @@ impl<S: StreamSource> OrderEntry<S> {
         let mut response = [0; soup::LOGIN_ACCEPTED_FRAME_LENGTH];
         let first = StreamNumber(cursor.number);
         let accepted = connection.soup.login_accepted(&cursor.session_name, first, now_ns, &mut response);
-        let (peer, session) = (connection.peer, connection.verified);
+        let peer = connection.peer;
+        let session = connection.verified;
         let login = connection.login.take();
         if accepted.is_none() {
             return;
@@ -263,7 +265,8 @@ impl<S: StreamSource> OrderEntry<S> {
         if self.connection(id).is_none() {
             return false;
         }
-        let (now_ns, timeout_ns) = (self.now_ns, self.timing.idle_timeout_ns);
+        let now_ns = self.now_ns;
+        let timeout_ns = self.timing.idle_timeout_ns;
         let reader = &mut self.earlier.readers[at];
         let Some(cursor) = reader.cursor else {
             return true;

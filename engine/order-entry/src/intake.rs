@@ -28,9 +28,11 @@ impl<S: StreamSource> OrderEntry<S> {
             return bytes.len();
         };
         connection.window.release(answered);
-        let (origin, stalled_since_ns) = (connection.origin, connection.stalled_since_ns);
+        let origin = connection.origin;
+        let stalled_since_ns = connection.stalled_since_ns;
         let received_ns = stalled_since_ns.unwrap_or(self.polled_ns);
-        let (first_frame, before) = (self.ingress.frames(), self.counters.messages_in.get());
+        let first_frame = self.ingress.frames();
+        let before = self.counters.messages_in.get();
         let consumed = match origin {
             Origin::Client => self.take_packets(id, bytes, out),
             Origin::Unknown | Origin::Gateway => self.take_other_packets(id, bytes, out),
@@ -127,7 +129,8 @@ impl<S: StreamSource> OrderEntry<S> {
             self.slow_down(id, out);
             return Some(false);
         }
-        let (weight, frame) = (window::weight(&message), self.ingress.frames());
+        let weight = window::weight(&message);
+        let frame = self.ingress.frames();
         if !connection.window.admits(weight) {
             connection.stalled_since_ns.get_or_insert(self.polled_ns);
             self.await_window(id, out);
@@ -195,7 +198,8 @@ impl<S: StreamSource> OrderEntry<S> {
         let Some(connection) = self.connection(id) else {
             return;
         };
-        let (session, epoch) = (connection.session, connection.epoch);
+        let session = connection.session;
+        let epoch = connection.epoch;
         if session == SessionId::NONE {
             // The connection reads an earlier day, so it is not the session's connection.
             self.drop_connection(id, reason::PEER_CLOSED, true, out);

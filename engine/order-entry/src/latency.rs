@@ -1,8 +1,8 @@
 //! Records the latency of each client request in the histograms (decision 0093).
 //!
 //! Order entry knows when it received the requests in the ingress ring, and when it sent their responses. `BatchTimes`
-//! supplies the times in between. The two are joined by frame number after the responses have left, so no response waits
-//! for its own measurement.
+//! supplies the times in between. The two are joined by frame number after the responses have left, so no response
+//! waits for its own measurement.
 
 use lockstep_pipeline::batch_times::{TIMED_BATCHES_MAX, TimedBatch};
 use lockstep_runtime::counters::{Counters, HistogramCells, STAGES};
@@ -22,8 +22,9 @@ struct Receipt {
     untimed: u64,
 }
 
-/// If a stall fills the receipts or the side ring, further requests are not timed. They count with the durations of the last
-/// timed request before them, which waited in the same stall. Omitting them would hide the stall from the percentiles.
+/// If a stall fills the receipts or the side ring, further requests are not timed. They count with the durations of the
+/// last timed request before them, which waited in the same stall. Omitting them would hide the stall from the
+/// percentiles.
 #[derive(Debug)]
 pub(super) struct LatencyRecorder {
     receipts: VecDeque<Receipt>,
@@ -55,7 +56,8 @@ impl LatencyRecorder {
         }
     }
 
-    /// Drops the requests of a term that has ended. Their connections are closed, so they get no response from this node.
+    /// Drops the requests of a term that has ended. Their connections are closed, so they get no response from this
+    /// node.
     pub fn abandon(&mut self) {
         self.receipts.clear();
     }

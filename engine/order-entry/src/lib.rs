@@ -141,7 +141,8 @@ struct Connection {
     verified: SessionId,
     /// See [`Credential::other_user_until`](passwords::Credential::other_user_until). Set with `verified`.
     other_user_until: u32,
-    /// When messages from before the last roll may be requested for it (monotonic ns); `u64::MAX` while a request is pending.
+    /// When messages from before the last roll may be requested for it (monotonic ns); `u64::MAX` while a request is
+    /// pending.
     past_due_ns: u64,
 }
 
@@ -162,7 +163,8 @@ struct PendingLogin {
     password: Zeroizing<Password>,
     /// True if there were too many failures before this login.
     is_limited: bool,
-    /// [`Credential::sequence`](passwords::Credential::sequence) of the credential against which the password was verified.
+    /// [`Credential::sequence`](passwords::Credential::sequence) of the credential against which the password was
+    /// verified.
     credential_sequence: u64,
 }
 
@@ -410,8 +412,8 @@ impl<S: StreamSource> OrderEntry<S> {
         Ok(work)
     }
 
-    /// Called between the driver's flush and its poll. Records the latency of the requests whose responses have left, and
-    /// resumes the connections that waited for them.
+    /// Called between the driver's flush and its poll. Records the latency of the requests whose responses have left,
+    /// and resumes the connections that waited for them.
     #[inline]
     pub fn handle_flushed(&mut self, times: &BatchTimes, out: &mut impl Out) {
         let mut sent_ns = None;
@@ -578,8 +580,10 @@ impl<S: StreamSource> OrderEntry<S> {
             return;
         };
         connection.soup.end();
-        let (session, epoch) = (connection.session, connection.epoch);
-        let (peer, why) = (connection.peer, connection.disconnect_reason(why));
+        let session = connection.session;
+        let epoch = connection.epoch;
+        let peer = connection.peer;
+        let why = connection.disconnect_reason(why);
         connection.session = SessionId::NONE;
         connection.login = None;
         if connection.is_watch() {

@@ -1,8 +1,8 @@
 //! The node's side of a gateway's connections: the handshake, and the links that carry its clients
 //! (`docs/reference/gateway-protocol.md`).
 //!
-//! After its handshake a link is a client's connection like any other, with shorter timeouts. The difference is its end:
-//! unless the gateway reports that the client is gone, the log records a lost link, which the gateway may resume.
+//! After its handshake a link is a client's connection like any other, with shorter timeouts. The difference is its
+//! end: unless the gateway reports that the client is gone, the log records a lost link, which the gateway may resume.
 
 use super::{AcceptedLogin, Connection, OrderEntry, Out, StreamSource, Waiting, reason};
 use crate::redirect::LoginTarget;
@@ -283,7 +283,8 @@ impl<S: StreamSource> OrderEntry<S> {
 
     /// Continues a client's connection on the link of a committed Resume record.
     pub(super) fn accept_resume(&mut self, accepted: &AcceptedLogin, applied: u64, out: &mut impl Out) {
-        let (id, session) = (accepted.id, accepted.session);
+        let id = accepted.id;
+        let session = accepted.session;
         if self.bind_session(accepted, reason::LINK_LOST).is_none() {
             return;
         }
@@ -305,7 +306,8 @@ impl<S: StreamSource> OrderEntry<S> {
         self.log_gateway(id, "gateway refused", Some("it serves another partition"));
         let mut text = [0; 128];
         let unused = {
-            let (mut rest, ours) = (&mut text[..], self.gateways.partition);
+            let mut rest = &mut text[..];
+            let ours = self.gateways.partition;
             let _ = write!(
                 rest,
                 "the node belongs to partition {ours}, and this gateway to partition {found}: correct gateway.nodes or gateway.partition"

@@ -24,7 +24,8 @@ impl<S: StreamSource> OrderEntry<S> {
         let Some(connection) = self.connection(id) else {
             return;
         };
-        let (peer, user) = (connection.peer, request.user());
+        let peer = connection.peer;
+        let user = request.user();
         let allowance = self.limits.allowance(user.padded(), peer.ip(), self.now_ns);
         let Some(connection) = self.connection(id) else {
             return;
@@ -106,10 +107,11 @@ impl<S: StreamSource> OrderEntry<S> {
 
     fn record_verdict(&mut self, verdict: &Verdict) {
         let now_ns = self.now_ns;
-        let (user, ip) = (verdict.user.padded(), verdict.address);
+        let user = verdict.user.padded();
+        let ip = verdict.address;
         match verdict.finding {
             Finding::Right(_) | Finding::Cached(_) => self.limits.record_success(user, ip, now_ns),
-            Finding::Wrong => (self.limits).record_failure(user, verdict.is_known, ip, now_ns),
+            Finding::Wrong => self.limits.record_failure(user, verdict.is_known, ip, now_ns),
             Finding::Limited => self.counters.logins_limited.add(1),
         }
         let is_hashed = matches!(verdict.finding, Finding::Right(_) | Finding::Wrong);
@@ -172,8 +174,10 @@ impl<S: StreamSource> OrderEntry<S> {
         let Some(connection) = self.bind_session(accepted, if_gone) else {
             return;
         };
-        let (peer, login) = (connection.peer, connection.login.take());
-        let (lagging, is_link) = (connection.lagging, connection.link.is_some());
+        let peer = connection.peer;
+        let login = connection.login.take();
+        let lagging = connection.lagging;
+        let is_link = connection.link.is_some();
         if !is_link {
             out.refund_accept();
         }
@@ -194,8 +198,8 @@ impl<S: StreamSource> OrderEntry<S> {
         self.begin_session(id, session, out);
     }
 
-    /// Gives a connection its session and its position in the stream. If it has ended meanwhile, the state machine still
-    /// considers it connected, so a Disconnect with the reason `if_gone` is written.
+    /// Gives a connection its session and its position in the stream. If it has ended meanwhile, the state machine
+    /// still considers it connected, so a Disconnect with the reason `if_gone` is written.
     pub(super) fn bind_session(&mut self, accepted: &AcceptedLogin, if_gone: u8) -> Option<&mut Connection> {
         let AcceptedLogin { id, session, epoch, first, next, .. } = *accepted;
         self.session_entry(session).next_number = next.0;

@@ -124,7 +124,8 @@ impl LoginLimits {
     /// Returns how a login may be checked now.
     pub fn allowance(&mut self, user: &[u8; 6], address: IpAddr, now_ns: u64) -> Allowance {
         let address = network_of(address);
-        let (failure_period, login_period) = (self.failure_period_ns, self.login_period_ns);
+        let failure_period = self.failure_period_ns;
+        let login_period = self.login_period_ns;
         let mut is_usual_address = false;
         if let Some(entry) = self.users.get_mut(user) {
             entry.failures.decay(now_ns, failure_period);

@@ -21,8 +21,8 @@ pub enum Prelude {
 }
 
 impl Prelude {
-    /// Skips what comes before the first packet, and sets `peer` to the address in a header. Returns the number of skipped
-    /// bytes, and whether packets follow.
+    /// Skips what comes before the first packet, and sets `peer` to the address in a header. Returns the number of
+    /// skipped bytes, and whether packets follow.
     ///
     /// # Errors
     /// The header is invalid. Close the connection without a response.

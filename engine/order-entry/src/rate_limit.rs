@@ -1,8 +1,8 @@
 //! Limits the rate at which requests are read from one connection.
 //!
-//! A throttle in the state machine rejects orders, but cannot limit the growth of the log, because
-//! each rejected request is a record too. This limit rejects and drops nothing: the connection is
-//! read more slowly, and TCP applies backpressure. Excessive executions (`window.rs`) consume the same budget, also if requests do not.
+//! A throttle in the state machine rejects orders, but cannot limit the growth of the log, because each rejected
+//! request is a record too. This limit rejects and drops nothing: the connection is read more slowly, and TCP applies
+//! backpressure. Excessive executions (`window.rs`) consume the same budget, also if requests do not.
 
 use super::{Connection, OrderEntry, Out, StreamSource};
 use lockstep_net::ConnectionId;
@@ -10,7 +10,8 @@ use std::collections::VecDeque;
 
 /// The permitted burst, as the time that it would take at the maximum rate.
 const BURST_NS: u64 = 100_000_000;
-/// Time that an excessive execution consumes. It is more than ten times its cost, so the engine is mostly free for others.
+/// Time that an excessive execution consumes. It is more than ten times its cost, so the engine is mostly free for
+/// others.
 const EXECUTION_NS: u64 = 10_000;
 
 #[derive(Debug)]

@@ -105,7 +105,8 @@ impl<S: StreamSource> OrderEntry<S> {
 
     /// Resumes or redirects the logins that waited for a leader. Returns their number.
     pub(super) fn decide_logins(&mut self, out: &mut impl Out) -> usize {
-        let (login_target, mut work) = (self.login_target(), 0);
+        let login_target = self.login_target();
+        let mut work = 0;
         while let Some((id, until_ns)) = self.awaiting_leader.front().copied() {
             match login_target {
                 LoginTarget::This => self.unverified.push_back(id),

@@ -36,8 +36,8 @@ impl PastReads {
 }
 
 impl<S: StreamSource> OrderEntry<S> {
-    /// Has the worker check a verified login that requests a message from before the last roll. Returns false if the login
-    /// needs no check.
+    /// Has the worker check a verified login that requests a message from before the last roll. Returns false if the
+    /// login needs no check.
     pub(super) fn check_retention(&mut self, id: ConnectionId) -> bool {
         let Some(cursor) = self.requested_past(id) else {
             return false;
@@ -123,7 +123,8 @@ impl<S: StreamSource> OrderEntry<S> {
     pub(super) fn send_past_messages(
         &mut self,
         id: ConnectionId,
-        (length, next): (Result<usize, Unavailable>, StreamCursor),
+        length: Result<usize, Unavailable>,
+        next: StreamCursor,
         buffer: Box<[u8]>,
         out: &mut impl Out,
     ) {

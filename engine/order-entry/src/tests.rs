@@ -107,7 +107,8 @@ impl StreamSource for FakeStreams {
             return Ok((0, 0));
         }
         let packets = self.packets.lock().unwrap();
-        let (mut bytes, mut count) = (0, 0);
+        let mut bytes = 0;
+        let mut count = 0;
         for packet in packets.iter().skip(from as usize - 1) {
             if bytes + packet.len() > out.len() {
                 break;
@@ -200,7 +201,8 @@ impl Harness {
         let records = records.pop().unwrap();
         let mut out = FakeOut::default();
         order_entry.set_term_tag(1, &mut out);
-        let (now_ns, next_number) = (1, 1);
+        let now_ns = 1;
+        let next_number = 1;
         Self {
             order_entry,
             out,
@@ -390,7 +392,8 @@ fn full_ring_applies_backpressure_without_loss() {
     let mut harness = Harness::new();
     harness.log_in(0, 1, 1);
     let packets: Vec<u8> = QUERY.repeat(5000);
-    let (mut offered, mut taken) = (0, 0);
+    let mut offered = 0;
+    let mut taken = 0;
     loop {
         offered += harness.feed(0, &packets[offered..]);
         if offered == packets.len() {
@@ -417,7 +420,9 @@ fn flooding_client_is_rate_limited_without_loss() {
     let mut harness = Harness::rate_limited(1000, on_threads);
     harness.log_in(0, 1, 1);
     let packets: Vec<u8> = QUERY.repeat(1000);
-    let (began_ns, mut offered, mut taken) = (harness.now_ns, 0, 0);
+    let began_ns = harness.now_ns;
+    let mut offered = 0;
+    let mut taken = 0;
     while offered < packets.len() {
         if harness.out.paused.get(&id(0).0) != Some(&true) {
             offered += harness.feed(0, &packets[offered..]);

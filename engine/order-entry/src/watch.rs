@@ -1,7 +1,7 @@
 //! The watch connections of gateways: they carry the node's status, and the confirmations for all links of a gateway.
 //!
-//! **Invariant:** a link ends with its watch connection. So a gateway that is frozen or revoked loses even the links that
-//! the node is not reading, such as one whose login waits for a hash, and a confirmation is never silently lost.
+//! **Invariant:** a link ends with its watch connection. So a gateway that is frozen or revoked loses even the links
+//! that the node is not reading, such as one whose login waits for a hash, and a confirmation is never silently lost.
 
 use super::link::{Link, Role, send};
 use super::{Closing, Connection, OrderEntry, Out, StreamSource, reason};

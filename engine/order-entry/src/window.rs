@@ -1,8 +1,9 @@
 //! Limits the matching work that one connection can put ahead of other sessions' requests (decision 0113).
 //!
-//! A sequenced request is applied before all later ones, and its cost is known only then. So the limit is on what unanswered
-//! orders *could* cost: an order has at most one execution for each unit of its quantity. Like TCP's congestion window, the limit
-//! starts small, doubles while the orders turn out to be cheap, and shrinks when they do not. Nothing is rejected.
+//! A sequenced request is applied before all later ones, and its cost is known only then. So the limit is on what
+//! unanswered orders *could* cost: an order has at most one execution for each unit of its quantity. Like TCP's
+//! congestion window, the limit starts small, doubles while the orders turn out to be cheap, and shrinks when they do
+//! not. Nothing is rejected.
 
 use super::{OrderEntry, Out, StreamSource};
 use lockstep_net::ConnectionId;
@@ -27,7 +28,8 @@ pub(super) fn weight(request: &Inbound<'_>) -> u64 {
     quantity.min(WEIGHT_MAX).into()
 }
 
-/// The unanswered requests of one connection. They are released in two groups, so `in_flight` may include answered ones.
+/// The unanswered requests of one connection. They are released in two groups, so `in_flight` may include answered
+/// ones.
 #[derive(Debug)]
 pub(super) struct Window {
     limit: u64,
@@ -96,7 +98,8 @@ impl<S: StreamSource> OrderEntry<S> {
 
     #[inline(never)]
     pub(super) fn reopen_windows(&mut self, times: &BatchTimes, out: &mut impl Out) {
-        // The last batches are not reported if the side ring was full. The sequencer takes a slot before it frees their frames.
+        // The last batches are not reported if the side ring was full. The sequencer takes a slot before it frees their
+        // frames.
         if self.ingress.depth_bytes() == 0 && times.is_empty() {
             self.answered = self.ingress.frames();
         }
@@ -116,7 +119,8 @@ impl<S: StreamSource> OrderEntry<S> {
 mod tests {
     use super::*;
 
-    /// Fills the window with the largest orders, and answers each with this many executions. Returns the number of orders.
+    /// Fills the window with the largest orders, and answers each with this many executions. Returns the number of
+    /// orders.
     fn round_trip(window: &mut Window, executions: u64) -> u64 {
         let first = window.end;
         window.release(first);

@@ -1,7 +1,7 @@
 //! The advertised addresses of the cluster's nodes (decision 0074).
 //!
-//! **Invariant:** only a node itself raises the version of its entry, and the highest version wins. So all tables converge,
-//! whatever the order of the gossip.
+//! **Invariant:** only a node itself raises the version of its entry, and the highest version wins. So all tables
+//! converge, whatever the order of the gossip.
 
 use lockstep_runtime::host_port::{HOST_PORT_LENGTH_MAX, HostPort};
 use std::fmt;
@@ -35,7 +35,8 @@ impl NodeAddress {
 
 impl fmt::Display for NodeAddress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (node, version) = (self.node, self.version);
+        let node = self.node;
+        let version = self.version;
         write!(f, "{node} {version} {} {}", self.peer, self.clients)
     }
 }
@@ -58,7 +59,8 @@ impl FromStr for NodeAddress {
     }
 }
 
-/// The address table. Consensus writes it; order entry, control and the hard-state writer read it. It is not on the order path.
+/// The address table. Consensus writes it; order entry, control and the hard-state writer read it. It is not on the
+/// order path.
 #[derive(Debug, Default)]
 pub struct Addresses(Mutex<Vec<NodeAddress>>);
 
@@ -80,8 +82,8 @@ impl Addresses {
         self.get(node).map(|known| known.clients.to_string())
     }
 
-    /// Adds an unknown node, or replaces an entry with a lower version. Returns whether the table has changed. A full table
-    /// evicts the lowest id that is not `is_needed`, if the new id is needed or higher.
+    /// Adds an unknown node, or replaces an entry with a lower version. Returns whether the table has changed. A full
+    /// table evicts the lowest id that is not `is_needed`, if the new id is needed or higher.
     pub fn merge(&self, received: NodeAddress, is_needed: impl Fn(u64) -> bool) -> bool {
         let mut all = self.lock();
         if let Some(known) = all.iter_mut().find(|known| known.node == received.node) {

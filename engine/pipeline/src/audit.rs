@@ -1,8 +1,8 @@
 //! Holds the audit entry of a cluster command until a leader can write it to the log.
 //!
-//! `cluster recover` is given while no node leads, and any node may win the election that follows. So the node that accepts the
-//! command sends its audit entry to its peers, and the first leader that starts to serve writes it (decision 0061). So does a leader
-//! that transfers leadership while its log buffer is full.
+//! `cluster recover` is given while no node leads, and any node may win the election that follows. So the node that
+//! accepts the command sends its audit entry to its peers, and the first leader that starts to serve writes it
+//! (decision 0061). So does a leader that transfers leadership while its log buffer is full.
 
 use lockstep_record::Term;
 use std::sync::{Mutex, MutexGuard};

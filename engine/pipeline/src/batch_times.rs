@@ -1,9 +1,10 @@
 //! The times at which batches of client records pass the sequencer, consensus and the engine (decision 0093).
 //!
-//! Records have no room for a time, so the times travel in this side ring. The sequencer opens a slot, consensus and the
-//! engine stamp it in turn, and order entry takes it. Only the sequencer of this process opens slots, so replayed and
-//! replicated batches have none and cost no clock read. A slot is never overwritten before it is taken: while the ring is
-//! full, batches are not timed. Order entry also learns here which requests are answered; the times influence nothing.
+//! Records have no room for a time, so the times travel in this side ring. The sequencer opens a slot, consensus and
+//! the engine stamp it in turn, and order entry takes it. Only the sequencer of this process opens slots, so replayed
+//! and replicated batches have none and cost no clock read. A slot is never overwritten before it is taken: while the
+//! ring is full, batches are not timed. Order entry also learns here which requests are answered; the times influence
+//! nothing.
 
 use crossbeam_utils::CachePadded;
 use lockstep_record::LogIndex;
@@ -15,8 +16,8 @@ use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 
 /// Most timed batches between the sequencer and the send.
 pub const TIMED_BATCHES_MAX: usize = 4096;
-/// A time derived from the wall clock is used only this soon after the start of the duty cycle. That limits its error if
-/// the wall clock was stepped, or the thread was interrupted while it measured the offset.
+/// A time derived from the wall clock is used only this soon after the start of the duty cycle. That limits its error
+/// if the wall clock was stepped, or the thread was interrupted while it measured the offset.
 const DERIVED_NS_MAX: u64 = 10_000;
 /// The offset is measured again after this many batches, so that such an error does not last.
 const OFFSET_BATCHES: u64 = 64;
@@ -57,7 +58,8 @@ const fn committed_turn(number: u64) -> u64 {
 /// A word with one writer, such as the number of a stage's next slot.
 type Cursor = CachePadded<AtomicU64>;
 
-/// The side ring. Invariant: `taken_seen <= taken <= applied <= committed <= sequenced <= taken_seen + TIMED_BATCHES_MAX`.
+/// The side ring. Invariant: `taken_seen <= taken <= applied <= committed <= sequenced <= taken_seen +
+/// TIMED_BATCHES_MAX`.
 #[derive(Debug)]
 pub struct BatchTimes {
     /// Without a clock, the times have no meaning.
@@ -98,8 +100,8 @@ impl BatchTimes {
         &self.slots[number as usize % TIMED_BATCHES_MAX]
     }
 
-    /// Only the sequencer calls this, before it publishes the batch that holds these frames of the ingress ring. It has just
-    /// read `wall_ns` for the batch's timestamp, in the duty cycle that began at `now`.
+    /// Only the sequencer calls this, before it publishes the batch that holds these frames of the ingress ring. It has
+    /// just read `wall_ns` for the batch's timestamp, in the duty cycle that began at `now`.
     #[inline]
     pub fn handle_sequenced(&self, index: LogIndex, ingress_frames: Range<u64>, wall_ns: u64, now: Now) {
         let number = self.sequenced.load(Relaxed);
@@ -126,8 +128,8 @@ impl BatchTimes {
         self.sequenced.store(number + 1, Relaxed);
     }
 
-    /// Only the sequencer calls this, when it stops leading. Another leader may replace the open batches, so their slots
-    /// are emptied. They pass with the next batch, and delay no slot of a later term.
+    /// Only the sequencer calls this, when it stops leading. Another leader may replace the open batches, so their
+    /// slots are emptied. They pass with the next batch, and delay no slot of a later term.
     pub fn abandon(&self) {
         for number in self.taken.load(Acquire)..self.sequenced.load(Relaxed) {
             self.slot(number).index.store(0, Relaxed);
@@ -138,7 +140,8 @@ impl BatchTimes {
     /// Only consensus calls this, before it publishes the commit index.
     #[inline]
     pub fn handle_committed(&self, index: LogIndex, now: Now) {
-        let (mut number, mut read_ns) = (self.committed.load(Relaxed), None);
+        let mut number = self.committed.load(Relaxed);
+        let mut read_ns = None;
         while let Some(slot) = self.due(number, sequenced_turn(number), index) {
             let mut at_ns = slot.sequenced_ns.load(Relaxed);
             // A batch that is sequenced and committed within one duty cycle has not waited, which saves a clock read.
@@ -155,7 +158,8 @@ impl BatchTimes {
     /// Only the engine calls this, after each batch. It has emitted `egress_frames` frames so far.
     #[inline]
     pub fn handle_applied(&self, index: LogIndex, egress_frames: u64) {
-        let (mut number, mut read_ns) = (self.applied.load(Relaxed), None);
+        let mut number = self.applied.load(Relaxed);
+        let mut read_ns = None;
         while let Some(slot) = self.due(number, committed_turn(number), index) {
             let at_ns = *read_ns.get_or_insert_with(|| self.clock_ns());
             slot.applied_ns.store(at_ns, Relaxed);
@@ -177,7 +181,8 @@ impl BatchTimes {
         self.taken.load(Relaxed) == self.sequenced.load(Relaxed)
     }
 
-    /// Only order entry calls this. Takes the oldest batch, if all its messages are among the first `egress_frames` frames.
+    /// Only order entry calls this. Takes the oldest batch, if all its messages are among the first `egress_frames`
+    /// frames.
     #[inline]
     pub fn poll_delivered(&self, egress_frames: u64) -> Option<TimedBatch> {
         let number = self.taken.load(Relaxed);
@@ -237,7 +242,8 @@ mod tests {
     fn the_wall_time_replaces_a_clock_read_unless_it_was_stepped() {
         let (times, machine) = new();
         let sequenced_after_ns = |number: u64, offset_ns: u64| {
-            let (index, now) = (LogIndex(number + 1), machine.now());
+            let index = LogIndex(number + 1);
+            let now = machine.now();
             machine.advance(700 * NS);
             let wall_ns = offset_ns + now.monotonic_ns + 200 + number % 2;
             times.handle_sequenced(index, number..number + 1, wall_ns, now);

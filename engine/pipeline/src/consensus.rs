@@ -40,8 +40,8 @@ pub trait Consensus {
     fn poll_proposal(&mut self) -> Option<Vec<u8>> {
         None
     }
-    /// Returns the record with which a new leader must begin, if acknowledged batches may have been lost before the end of its log.
-    /// Call it once for each term.
+    /// Returns the record with which a new leader must begin, if acknowledged batches may have been lost before the end
+    /// of its log. Call it once for each term.
     fn poll_timeline(&mut self) -> Option<StartTimeline> {
         None
     }
@@ -128,7 +128,8 @@ impl Consensus for Solo {
 
     #[inline]
     fn handle_appended(&mut self, entry: LogEntry) {
-        let (term, end) = (entry.term, entry.end());
+        let term = entry.term;
+        let end = entry.end();
         assert_eq!(term, self.term, "a batch of another term");
         assert!(end.index.0 > self.committed.index.0 && end.position > self.committed.position);
         match self.policy {

@@ -242,7 +242,8 @@ impl<C: Consensus> Agent for ConsensusAgent<C> {
     }
 
     fn awaits(&self) -> String {
-        let (position, published) = (self.committed.position, self.buffer.published_position().0);
+        let position = self.committed.position;
+        let published = self.buffer.published_position().0;
         format!("the commit of {} bytes of the log", published - position)
     }
 }

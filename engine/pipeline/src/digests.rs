@@ -1,7 +1,8 @@
 //! Compares a state machine's digests with those of the leaders that answered the clients (decision 0127).
 //!
-//! A batch header has its leader's digest. From the first login of a term on, clients are told what that leader calculates, so a state
-//! that differs *contradicts* them. Only a new timeline ends a contradiction: a later leader that agrees may be wrong in the same way.
+//! A batch header has its leader's digest. From the first login of a term on, clients are told what that leader
+//! calculates, so a state that differs *contradicts* them. Only a new timeline ends a contradiction: a later leader
+//! that agrees may be wrong in the same way.
 
 use lockstep_core::StateMachine;
 use lockstep_journal::BatchView;
@@ -180,8 +181,8 @@ fn has_login(mut records: &[u8]) -> bool {
     false
 }
 
-/// The engine's [`DigestCheck`], for consensus. Only the engine of a cluster node writes it. A term is stored after the values that
-/// belong to it, so a reader never sees older ones.
+/// The engine's [`DigestCheck`], for consensus. Only the engine of a cluster node writes it. A term is stored after the
+/// values that belong to it, so a reader never sees older ones.
 #[derive(Debug, Default)]
 pub struct ServedStatus {
     applied_term: AtomicU64,
@@ -211,7 +212,8 @@ impl ServedStatus {
         self.answered_term.store(term, Ordering::Release);
     }
 
-    /// The term and index of the last batch that this process has applied as a leader with clients; zeros if there is none.
+    /// The term and index of the last batch that this process has applied as a leader with clients; zeros if there is
+    /// none.
     pub fn answered(&self) -> (u64, u64) {
         (self.answered_term.load(Ordering::Acquire), self.answered_index.load(Ordering::Relaxed))
     }

@@ -339,8 +339,10 @@ mod tests {
 
     #[test]
     fn controls_round_trip() {
-        let (gateway, connection) = (Gateway(1), 0xAB00_0000_0001);
-        let (session, epoch) = (SessionId(3), ConnectionEpoch(9));
+        let gateway = Gateway(1);
+        let connection = 0xAB00_0000_0001;
+        let session = SessionId(3);
+        let epoch = ConnectionEpoch(9);
         let session_name = *b"  20261121";
         let controls = [
             Control::LoginAccepted {

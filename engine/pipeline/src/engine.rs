@@ -142,7 +142,8 @@ impl EngineAgent {
         let Some(next) = self.log.peek_committed(LogPosition(0)) else {
             return Ok(true);
         };
-        let (index, end) = (next.header.index, next.end());
+        let index = next.header.index;
+        let end = next.end();
         if next.header.next_sequence() <= hold.sequence.0 {
             return Ok(false);
         }
@@ -199,7 +200,8 @@ impl EngineAgent {
 
     #[inline]
     fn record_batch(&mut self) {
-        let (status, index) = (&*self.status, self.machine.last_index().0);
+        let status = &*self.status;
+        let index = self.machine.last_index().0;
         status.digests.record(index, self.machine.digest());
         status.streams.batch_ends.record(index, self.sink.frames());
         let Some(digests) = &mut self.digests else {
@@ -257,7 +259,8 @@ impl Agent for EngineAgent {
     }
 
     fn do_work_yielding(&mut self, now: Now, yield_now: &mut dyn FnMut()) -> Result<usize, Fatal> {
-        let (mut applied, mut begins_term) = (0, false);
+        let mut applied = 0;
+        let mut begins_term = false;
         let mut batches_max = BATCHES_MAX;
         if self.hold.is_some() {
             batches_max = usize::from(!self.must_hold(yield_now)?);
@@ -322,7 +325,8 @@ impl Agent for EngineAgent {
     fn on_stop(&mut self, now: Now) -> Result<bool, Fatal> {
         self.publish_trading(now);
         // In a cluster, the last batches may still be uncommitted. Shutdown does not wait for them.
-        let (must_hold, committed) = (self.hold.is_some(), self.buffer.commit_position());
+        let must_hold = self.hold.is_some();
+        let committed = self.buffer.commit_position();
         let all = self.log.position() == committed;
         if all {
             self.log.release();
@@ -336,7 +340,8 @@ impl Agent for EngineAgent {
     }
 
     fn awaits(&self) -> String {
-        let (position, committed) = (self.log.position().0, self.buffer.commit_position().0);
+        let position = self.log.position().0;
+        let committed = self.buffer.commit_position().0;
         format!(
             "{} bytes of the log to be applied, and ring space for {} bytes of events",
             committed - position,
@@ -384,7 +389,8 @@ mod tests {
     /// began to repair an intact journal. The remedy is a newer binary.
     #[test]
     fn newer_format_is_not_reported_as_damage() {
-        let (sequence, kind) = (Sequence(7), Kind(96));
+        let sequence = Sequence(7);
+        let kind = Kind(96);
         let text = |text: &[u8]| ShortText::new(text);
         let newer = [
             ApplyError::HaltPolicy { sequence, kind, version: 2 },

@@ -57,8 +57,8 @@ impl FeedStatus {
         self.leader_checked_ns.store(now_ns, Ordering::Release);
     }
 
-    /// Cluster only: the last batch that the leader is known to have applied, and when consensus last checked that, on the
-    /// monotonic clock. `None` without a working leader.
+    /// Cluster only: the last batch that the leader is known to have applied, and when consensus last checked that, on
+    /// the monotonic clock. `None` without a working leader.
     pub fn leader_index(&self) -> Option<(u64, u64)> {
         let checked_ns = self.leader_checked_ns.load(Ordering::Acquire);
         let index = self.leader_index.load(Ordering::Relaxed).checked_sub(1)?;
@@ -80,7 +80,8 @@ impl FeedStatus {
         self.has_receivers.store(has_receivers, Ordering::Release);
     }
 
-    /// Whether this node's feed has receivers: it multicasts, or has a connection. Otherwise it advances in large steps.
+    /// Whether this node's feed has receivers: it multicasts, or has a connection. Otherwise it advances in large
+    /// steps.
     #[inline]
     pub fn has_receivers(&self) -> bool {
         self.has_receivers.load(Ordering::Acquire)

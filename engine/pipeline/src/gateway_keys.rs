@@ -1,7 +1,7 @@
 //! The keys with which gateways and nodes authenticate each other.
 //!
-//! A gateway has one key. A node accepts every `*.key` file in the directory `logins.gateway_keys`, and reads the directory
-//! again while it runs. So a gateway is added, revoked or given a new key without a restart of the nodes.
+//! A gateway has one key. A node accepts every `*.key` file in the directory `logins.gateway_keys`, and reads the
+//! directory again while it runs. So a gateway is added, revoked or given a new key without a restart of the nodes.
 
 use crate::keys::{ClusterKeys, Fingerprint, KeyProblem, WATCH_PERIOD, read_key_file, read_key_file_of_any_mode};
 use crate::published::Published;
@@ -28,7 +28,8 @@ impl GatewayKey {
         Self(SealKey::new(bytes).expect("32 bytes are enough"))
     }
 
-    /// Reads a file of 32 to 4,096 random bytes that other users cannot access. The error names the file and the remedy.
+    /// Reads a file of 32 to 4,096 random bytes that other users cannot access. The error names the file and the
+    /// remedy.
     pub fn read(path: &Path) -> Result<Self, String> {
         let key = read_key_file(path).map(Self);
         key.map_err(|problem| Self::explain(path, &problem))
@@ -111,16 +112,19 @@ pub struct GatewayKeyWatcher {
 }
 
 impl GatewayKeyWatcher {
-    /// Reads `directory` for the first time. A missing one has no keys. A file with one of the `cluster`'s keys is refused.
+    /// Reads `directory` for the first time. A missing one has no keys. A file with one of the `cluster`'s keys is
+    /// refused.
     pub fn new(keys: GatewayKeys, directory: PathBuf, cluster: Option<ClusterKeys>) -> Self {
         let mut watcher = Self { keys, directory, cluster, files: BTreeMap::new(), problems: Vec::new(), due_ns: 0 };
         watcher.reload();
         watcher
     }
 
-    /// Only removing or replacing a file revokes its key: after an I/O error, such as a lack of descriptors, the key stays.
+    /// Only removing or replacing a file revokes its key: after an I/O error, such as a lack of descriptors, the key
+    /// stays.
     fn reload(&mut self) {
-        let (mut files, mut problems) = (BTreeMap::new(), Vec::new());
+        let mut files = BTreeMap::new();
+        let mut problems = Vec::new();
         let paths = key_files(&self.directory).unwrap_or_else(|error| {
             problems.push(format!(
                 "cannot list {}: {error}. No key is added or revoked until this is fixed",
@@ -171,7 +175,8 @@ impl GatewayKeyWatcher {
             tracing::warn!("logins.gateway_keys: {problem}");
         }
         self.keys.set(files.values().cloned().collect());
-        (self.files, self.problems) = (files, problems);
+        self.files = files;
+        self.problems = problems;
     }
 }
 
@@ -231,7 +236,8 @@ mod tests {
         assert!(out[2..].starts_with(&hello_bytes[2..]));
         let (transcript, length) = Transcript::challenge(&key, &frame, version, [5; 16], &mut out);
         assert_eq!(out[..length], challenge);
-        let (token, client) = (6, "192.0.2.7:9".parse().unwrap());
+        let token = 6;
+        let client = "192.0.2.7:9".parse().unwrap();
         let open = Request::Open { token, grace_ns: 7, client };
         let resume = Request::Resume { token, session: 7, next_number: 8, client };
         for (request, bytes) in [Request::Watch, open, resume].iter().zip(requests) {
@@ -252,7 +258,8 @@ mod tests {
     fn follows_the_directory_and_refuses_the_cluster_key() {
         let parent = tempfile::tempdir().unwrap();
         let directory = parent.path().join("keys");
-        let (keys, cluster) = (GatewayKeys::default(), SealKey::new(&[9; 32]).unwrap());
+        let keys = GatewayKeys::default();
+        let cluster = SealKey::new(&[9; 32]).unwrap();
         let cluster = Some(ClusterKeys::new(cluster));
         let mut watcher = GatewayKeyWatcher::new(keys.clone(), directory.clone(), cluster);
         let mut expect = |bytes: &[u8], problem: &str| {
@@ -271,8 +278,8 @@ mod tests {
         write("b.key", &[2; 32]);
         write("b.key.old", &[3; 32]);
         expect(&[1, 2], "");
-        // Regression: a key that every user could read was first accepted without a message. Then it was ignored, so a rolling
-        // restart disconnected its gateway's clients.
+        // Regression: a key that every user could read was first accepted without a message. Then it was ignored, so a
+        // rolling restart disconnected its gateway's clients.
         write_key(&directory.join("c.key"), &[4; 32], 0o644);
         expect(&[1, 2, 4], "c.key has mode 0644");
         std::fs::remove_file(directory.join("c.key")).unwrap();

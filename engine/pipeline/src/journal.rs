@@ -166,7 +166,8 @@ fn journal_fatal(error: &JournalError) -> Fatal {
     Fatal::new(storage_code(source), format!("journal: {error}"))
 }
 
-/// Writes to a deleted file succeed, but are not durable. So the node ends as after a failed write, and keeps its log buffer.
+/// Writes to a deleted file succeed, but are not durable. So the node ends as after a failed write, and keeps its log
+/// buffer.
 #[cold]
 pub fn deleted_segment_fatal(number: u64) -> Fatal {
     let message = format!(

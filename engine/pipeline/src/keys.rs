@@ -1,7 +1,7 @@
 //! The cluster keys: the secrets with which nodes authenticate each other.
 //!
-//! A node accepts the key in `cluster.key_file` and, during a rotation, the one in a file of the same name with the suffix `.new`.
-//! [`KeyWatcher`] reads both again while the node runs.
+//! A node accepts the key in `cluster.key_file` and, during a rotation, the one in a file of the same name with the
+//! suffix `.new`. [`KeyWatcher`] reads both again while the node runs.
 
 use lockstep_journal::seal::SealKey;
 use lockstep_runtime::agent::Now;

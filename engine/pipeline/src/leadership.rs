@@ -26,8 +26,8 @@ pub struct Lead {
     /// The record of that batch, if acknowledged batches may have been lost. It thus precedes every
     /// batch after the fork, in every log.
     pub timeline: Option<StartTimeline>,
-    /// Venue time stands still until the control worker has halted the instruments of a suspended venue. Timers fire before a batch's
-    /// records, so an auction that is due would otherwise trade before its halt.
+    /// Venue time stands still until the control worker has halted the instruments of a suspended venue. Timers fire
+    /// before a batch's records, so an auction that is due would otherwise trade before its halt.
     pub freezes_time: bool,
 }
 

@@ -91,7 +91,8 @@ mod tests {
 
     #[test]
     fn verified_login_is_replicated_once() {
-        let (one, two) = (SharedLogins::default(), SharedLogins::default());
+        let one = SharedLogins::default();
+        let two = SharedLogins::default();
         let entry = |session, mac| LoginMac { session, mac: [mac; 32], network: 5, used_s: 6 };
         one.record(entry(2, 9));
         one.record(entry(2, 9));

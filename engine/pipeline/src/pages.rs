@@ -44,7 +44,8 @@ impl StatePages {
         request.done.clear();
         // The engine must not allocate.
         request.done.reserve(wanted);
-        (request.place, request.wanted) = (place, wanted);
+        request.place = place;
+        request.wanted = wanted;
         self.is_requested.store(true, Ordering::Release);
     }
 

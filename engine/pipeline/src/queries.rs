@@ -191,7 +191,8 @@ impl RecordResultReceiver {
     pub fn next_result(&mut self) -> Option<RecordResult> {
         let frame = self.ring.peek()?;
         let (control, count) = frame.payload.split_last_chunk().expect("a frame ends with the count");
-        let (control, orders_canceled) = (read_control(control), u64::from_le_bytes(*count));
+        let control = read_control(control);
+        let orders_canceled = u64::from_le_bytes(*count);
         self.ring.advance();
         self.ring.publish();
         match control {

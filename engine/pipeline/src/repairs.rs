@@ -1,4 +1,5 @@
-//! Connects the repair worker with the parts of the node that find damage, that fetch chunks from peers, and that report.
+//! Connects the repair worker with the parts of the node that find damage, that fetch chunks from peers, and that
+//! report.
 //!
 //! While nothing is damaged, the agents only read atomics here.
 
@@ -151,7 +152,7 @@ impl Repairs {
 
     /// Publishes one line for each file that is damaged now, and how many files were repaired since the start.
     pub fn publish(&self, damage: Vec<String>, repaired_files: u64) {
-        (self.damaged_files).store(damage.len() as u64, Ordering::Relaxed);
+        self.damaged_files.store(damage.len() as u64, Ordering::Relaxed);
         self.repaired_files.store(repaired_files, Ordering::Relaxed);
         self.state().damage = damage;
     }
@@ -179,7 +180,8 @@ impl Repairs {
         self.deleted_segment.get().copied()
     }
 
-    /// Reports that the backup has another committed batch at `index` than the log. `term` is that of the last batch that both have.
+    /// Reports that the backup has another committed batch at `index` than the log. `term` is that of the last batch
+    /// that both have.
     pub fn report_lost_batch(&self, term: u64, index: u64) {
         let _ = self.lost_batch.set((term, index));
     }

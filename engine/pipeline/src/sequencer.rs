@@ -274,7 +274,8 @@ impl<L: BatchLog, C: WallClock> Sequencer<L, C> {
             );
             Fatal::new(ExitCode::Clock, what)
         })?;
-        let (times, wall_ns) = (&self.status.batch_times, timestamp.0 - self.clock.ahead_ns());
+        let times = &self.status.batch_times;
+        let wall_ns = timestamp.0 - self.clock.ahead_ns();
         times.handle_sequenced(self.tail.next_index, frames, wall_ns, now);
         self.status.set_clock_agrees_at_ns(self.clock.agrees_at_ns());
         self.counters.steps_back.set(self.clock.steps_back());

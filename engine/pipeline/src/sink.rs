@@ -33,7 +33,8 @@ pub struct EgressSink {
     /// Spilled frames, each `u32 tag · u32 length · payload`.
     spill: Vec<u8>,
     spill_read: usize,
-    /// Later frames, if `spill` is full; empty if `spill` is. Growing `spill` would copy it, and stall the thread meanwhile.
+    /// Later frames, if `spill` is full; empty if `spill` is. Growing `spill` would copy it, and stall the thread
+    /// meanwhile.
     overflow: VecDeque<Vec<u8>>,
     /// Number of frames in `spill` and `overflow`.
     spilled_frames: u64,
@@ -120,7 +121,8 @@ impl EgressSink {
             let word = |at: usize| {
                 u32::from_le_bytes([self.spill[at], self.spill[at + 1], self.spill[at + 2], self.spill[at + 3]])
             };
-            let (tag, length) = (word(at), word(at + 4) as usize);
+            let tag = word(at);
+            let length = word(at + 4) as usize;
             if !self.ring.push(tag, &self.spill[at + 8..at + 8 + length]) {
                 return false;
             }

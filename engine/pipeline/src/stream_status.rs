@@ -1,4 +1,5 @@
-//! What the stream agent shares with the engine and with consensus: the checksum of all bytes for clients after each batch.
+//! What the stream agent shares with the engine and with consensus: the checksum of all bytes for clients after each
+//! batch.
 //!
 //! The stream agent calculates it, so that the order path does not. The egress ring has no batch boundaries, so they
 //! travel in a side ring.
@@ -46,7 +47,8 @@ impl StreamStatus {
         self.checksums.at_or_after(self.index())
     }
 
-    /// Only the engine calls this, before it records the end of a term's first batch. A new leader waits for its checksum.
+    /// Only the engine calls this, before it records the end of a term's first batch. A new leader waits for its
+    /// checksum.
     pub fn set_term_start(&self, index: u64) {
         self.term_start.store(index, Ordering::Relaxed);
     }

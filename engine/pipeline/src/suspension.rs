@@ -1,8 +1,9 @@
 //! The suspension of trading after possible data loss: the venue is cancel-only until an operator enables it
 //! (docs/decisions/0109). This module has its state; `lockstep-control` halts and resumes the instruments.
 //!
-//! **Invariant:** it uses only records and state of release 0.1.0. Its *markers* are admin commands with reserved idempotency keys
-//! that never complete, so a later record may replace them. The state machine keeps them with their fingerprint, also in snapshots.
+//! **Invariant:** it uses only records and state of release 0.1.0. Its *markers* are admin commands with reserved
+//! idempotency keys that never complete, so a later record may replace them. The state machine keeps them with their
+//! fingerprint, also in snapshots.
 
 use crate::timeline::IDENTITY;
 use lockstep_api::config::definition::{add_key, record};
@@ -108,9 +109,9 @@ impl SuspensionStatus {
     }
 }
 
-/// The part of the log in which a suspension has begun, but its instruments are not halted yet. If the log ends there, the previous
-/// leader has failed in its takeover, and the next one must freeze venue time too. It cannot ask the state machine, which applies the
-/// end of the log only with the new term's first batch.
+/// The part of the log in which a suspension has begun, but its instruments are not halted yet. If the log ends there,
+/// the previous leader has failed in its takeover, and the next one must freeze venue time too. It cannot ask the state
+/// machine, which applies the end of the log only with the new term's first batch.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct PendingHalts {
     /// The batch that began the suspension; 0 if recovery has applied it.

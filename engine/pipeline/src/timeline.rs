@@ -13,8 +13,9 @@ use lockstep_runtime::platform::Platform;
 
 /// 2020-01-01 00:00 UTC.
 const EPOCH_NS: u64 = 1_577_836_800_000_000_000;
-/// A timeline starts its order references and match numbers at the time since [`EPOCH_NS`] in this unit: 15.6 million a second,
-/// for 145 years. No earlier timeline has assigned numbers that fast, on average since its start, so all of them are lower.
+/// A timeline starts its order references and match numbers at the time since [`EPOCH_NS`] in this unit: 15.6 million a
+/// second, for 145 years. No earlier timeline has assigned numbers that fast, on average since its start, so all of
+/// them are lower.
 const NS_PER_NUMBER: u64 = 64;
 
 /// The identity in the record.

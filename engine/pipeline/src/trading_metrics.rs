@@ -214,7 +214,8 @@ mod tests {
         let counters = Counters::create(&directory.path().join("metrics")).unwrap();
         let machine = StateMachine::new(Capacity::default());
         let status = Status::new(AppliedDigest::default(), LogIndex(0));
-        let (mut metrics, mut tally) = (TradingMetrics::new(&machine, &counters), Tally::EMPTY);
+        let mut metrics = TradingMetrics::new(&machine, &counters);
+        let mut tally = Tally::EMPTY;
         status.set_leading(Some(Term(2)));
         for (term, rejects) in [(1, 100), (2, 3), (3, 100)] {
             metrics.handle_batch(Term(term), &mut tally, &status);

@@ -4,7 +4,8 @@ use lockstep_api::config::{AgentName, Idle, ThreadConfig};
 use lockstep_net::Waker;
 use std::io;
 
-/// One waker for each thread with the idle strategy `park`, by the agents on it. Without such threads, waking costs a load.
+/// One waker for each thread with the idle strategy `park`, by the agents on it. Without such threads, waking costs a
+/// load.
 #[derive(Clone, Debug, Default)]
 pub struct Wakers([Option<Waker>; AgentName::ALL.len() + AgentName::OPTIONAL.len()]);
 

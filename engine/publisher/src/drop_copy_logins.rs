@@ -63,7 +63,8 @@ impl DropCopyLogins {
     /// the server's connection slots.
     pub fn new(
         mut parts: VerifierParts,
-        (config, hash): (LoginsConfig, KeyedHash),
+        config: LoginsConfig,
+        hash: KeyedHash,
         status: Arc<Status>,
         counters: &Counters,
     ) -> (Self, Vec<Box<dyn Worker>>) {
@@ -108,30 +109,32 @@ impl DropCopyLogins {
     }
 
     fn handle_verdict(&mut self, verdict: &passwords::Verdict, now_ns: u64) {
-        let (id, user) = (ConnectionId(verdict.connection), verdict.user);
+        let id = ConnectionId(verdict.connection);
+        let user = verdict.user;
         if self.take_pending(id).is_none() {
             return;
         }
         let outcome = match verdict.finding {
             Finding::Right(session) | Finding::Cached(session) => {
-                (self.limits).record_success(user.padded(), verdict.address, now_ns);
+                self.limits.record_success(user.padded(), verdict.address, now_ns);
                 let is_current = self.passwords.is_current(&user, verdict.credential_sequence);
                 is_current.then_some(session).ok_or("the credential has just changed")
             }
             Finding::Wrong => {
-                (self.limits).record_failure(user.padded(), verdict.is_known, verdict.address, now_ns);
+                self.limits.record_failure(user.padded(), verdict.is_known, verdict.address, now_ns);
                 Err(if verdict.is_known { "wrong password" } else { "unknown or suspended user" })
             }
             Finding::Limited => Err("too many failed logins"),
         };
         match outcome {
             Ok(session) => self.grant(verdict, session),
-            Err(why) => self.deny(id, (user, verdict.address), why, now_ns),
+            Err(why) => self.deny(id, user, verdict.address, why, now_ns),
         }
     }
 
     fn grant(&mut self, verdict: &passwords::Verdict, session: u32) {
-        let (connection, user) = (ConnectionId(verdict.connection), verdict.user);
+        let connection = ConnectionId(verdict.connection);
+        let user = verdict.user;
         let own: Vec<_> = (0..self.grants.len()).filter(|at| self.grants[*at].user == user).collect();
         if own.len() >= USER_CONNECTIONS_MAX {
             let oldest = self.grants.remove(own[0]);
@@ -143,7 +146,7 @@ impl DropCopyLogins {
     }
 
     /// `why` goes only to the event log.
-    fn deny(&mut self, id: ConnectionId, (user, peer): (User, IpAddr), why: &str, now_ns: u64) {
+    fn deny(&mut self, id: ConnectionId, user: User, peer: IpAddr, why: &str, now_ns: u64) {
         self.denied.add(1);
         if let Some(suppressed) = self.warnings.take(now_ns) {
             tracing::warn!(user = %name(&user), %peer, why, suppressed, "drop copy login rejected");
@@ -173,10 +176,11 @@ fn name(user: &User) -> impl Display {
 
 impl Authenticator for DropCopyLogins {
     fn handle_login(&mut self, id: ConnectionId, peer: SocketAddr, request: &LoginRequest<'_>, now_ns: u64) {
-        let (user, address) = (request.user(), peer.ip());
+        let user = request.user();
+        let address = peer.ip();
         let allowance = self.limits.allowance(user.padded(), address, now_ns);
         if allowance == Allowance::Nothing {
-            return self.deny(id, (user, address), "too many logins", now_ns);
+            return self.deny(id, user, address, "too many logins", now_ns);
         }
         self.pending.push((id, user, address));
         self.unverified.push_back(Request {
@@ -196,7 +200,7 @@ impl Authenticator for DropCopyLogins {
             && self.verifier.is_cache_miss(id)
         {
             let is_known = self.passwords.contains(&user);
-            (self.limits).record_failure(user.padded(), is_known, address, now_ns);
+            self.limits.record_failure(user.padded(), is_known, address, now_ns);
         }
         self.grants.retain(|grant| grant.connection != id);
     }

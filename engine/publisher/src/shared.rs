@@ -117,7 +117,7 @@ impl Shared {
     pub fn deliver_snapshot(&self, ticket: Ticket, snapshot: Snapshot) {
         let slot = &self.snapshots[ticket.kind as usize];
         slot.delivered.store(ticket.number, Ordering::Relaxed);
-        let _replaced = (slot.result.lock()).unwrap_or_else(PoisonError::into_inner).replace((ticket, snapshot));
+        let _replaced = slot.result.lock().unwrap_or_else(PoisonError::into_inner).replace((ticket, snapshot));
         self.wake_server();
     }
 

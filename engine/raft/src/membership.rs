@@ -127,8 +127,8 @@ pub struct Membership {
     /// The timeline id; 0 for the first timeline. Each forced promotion starts a new one. Nodes of
     /// different timelines refuse each other.
     pub timeline_id: u64,
-    /// The highest id of any present or former member. A new node needs a higher one: replaying the log under a used id, it would
-    /// take the former node's entries for its own.
+    /// The highest id of any present or former member. A new node needs a higher one: replaying the log under a used
+    /// id, it would take the former node's entries for its own.
     pub highest_node: NodeId,
 }
 
@@ -337,7 +337,8 @@ impl Membership {
             return Err(NoVoter);
         }
         if next.voters.len() == 1 {
-            // `replicated` would mean the memory of one machine. The same entry changes both, so no crash can separate them.
+            // `replicated` would mean the memory of one machine. The same entry changes both, so no crash can separate
+            // them.
             next.policy = AcknowledgePolicy::Durable;
         }
         next.leaving_voters = self.voters;
@@ -421,7 +422,8 @@ mod tests {
         assert_eq!(voter.completed().standbys.as_slice(), nodes(&[5]));
     }
 
-    /// Regression: after a switch to a site with one node, `replicated` meant the memory of that node. A power cut lost acknowledged orders.
+    /// Regression: after a switch to a site with one node, `replicated` meant the memory of that node. A power cut lost
+    /// acknowledged orders.
     #[test]
     fn no_change_leaves_replicated_with_a_quorum_of_one() {
         use MembershipChange::{AddStandby, RemoveVoter, SetPolicy, SwitchSite};

@@ -41,7 +41,8 @@ pub enum Body {
     /// Announces a leadership transfer to this node, so that the receiver stores its vote in
     /// advance. The receiver then replies with the same message.
     Successor(NodeId),
-    /// Replaces a granting [`Self::PreVoteReply`] or [`Self::VoteReply`]. It counts only if all voters grant their votes.
+    /// Replaces a granting [`Self::PreVoteReply`] or [`Self::VoteReply`]. It counts only if all voters grant their
+    /// votes.
     RestrictedVote(RestrictedVote),
 }
 
@@ -384,7 +385,8 @@ impl VoteRequest {
     }
 
     fn numbers(&self) -> [u64; 6] {
-        let (last, commit) = (self.last_index.0, self.commit.0);
+        let last = self.last_index.0;
+        let commit = self.commit.0;
         [last, self.last_term.0, commit, self.commit_term.0, 0, 0]
     }
 }

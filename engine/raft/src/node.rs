@@ -520,8 +520,9 @@ impl RaftNode {
         self.advance();
     }
 
-    /// Term and index of the last batch that is committed and on stable storage here. No leader truncates this batch, and no power
-    /// loss erases it under any policy, so only a faulty disk can make the log end before it. `None` while this node is restricted.
+    /// Term and index of the last batch that is committed and on stable storage here. No leader truncates this batch,
+    /// and no power loss erases it under any policy, so only a faulty disk can make the log end before it. `None` while
+    /// this node is restricted.
     pub fn acknowledged(&self) -> Option<(Term, LogIndex)> {
         let index = self.raft.raft_log.committed.min(self.log().stored());
         let term = self.log().term(index).filter(|_| self.recovery.is_none())?;

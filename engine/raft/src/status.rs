@@ -55,7 +55,8 @@ impl PeerStatus {
         self.health.is_healthy() && !self.is_stalled
     }
 
-    /// Whether the peer is responsive, unrestricted and makes progress, so that a quorum can rely on it if it is a voter.
+    /// Whether the peer is responsive, unrestricted and makes progress, so that a quorum can rely on it if it is a
+    /// voter.
     pub fn supports_quorum(&self, now_ns: u64, silence_ns: u64) -> bool {
         let is_recent = |at_ns| now_ns.saturating_sub(at_ns) <= silence_ns;
         !self.is_recovering && !self.is_stalled && self.health.counts() && self.last_contact_ns.is_some_and(is_recent)

@@ -37,7 +37,8 @@ impl Random {
 /// A message that decodes, but need not be consistent with any log.
 fn arbitrary_message(random: &mut Random, raft_node: &RaftNode) -> Option<Message> {
     let status = raft_node.status();
-    let (last, term) = (status.last.0, status.term.0);
+    let last = status.last.0;
+    let term = status.term.0;
     let any_index = [last, status.committed.0, status.stored.0][random.below(3) as usize];
     let index = |random: &mut Random| LogIndex(random.near(any_index));
     let state = NodeState {
@@ -132,13 +133,17 @@ fn run_seed(seed: u64) -> usize {
         committed_membership: LogIndex(0),
         tail: Vec::new(),
         stored_position: 0,
-        restriction: (random.is(5).then_some(Restriction::DataLoss))
+        restriction: random
+            .is(5)
+            .then_some(Restriction::DataLoss)
             .or(seed.is_multiple_of(7).then_some(Restriction::TruncatedTail)),
     };
     let config = Config { node: NodeId(1), heartbeat_ns: 10 * MS, election_timeout_ns: 30 * MS };
     let mut raft_node = RaftNode::new(config, HardState::default(), &log, seed + 1, 0);
     raft_node.set_acks_from_memory(raft_node.has_unsynced_acks());
-    let (mut now, mut begun, mut terms_led) = (0, None, 0);
+    let mut now = 0;
+    let mut begun = None;
+    let mut terms_led = 0;
     for _ in 0..2_000 {
         now += random.below(3 * MS);
         raft_node.tick(now);

@@ -1,5 +1,5 @@
-//! The evaluator's registers, for 64-bit and for 512-bit numbers. A boolean is the number 0 or 1, and a text is its bytes as
-//! an integer.
+//! The evaluator's registers, for 64-bit and for 512-bit numbers. A boolean is the number 0 or 1, and a text is its
+//! bytes as an integer.
 
 use crate::number::{Exact, Narrow};
 use crate::wide::Wide;
@@ -47,7 +47,8 @@ impl Bank for NarrowBank {
 
     #[inline(always)]
     fn set(&mut self, register: Register, number: Narrow) {
-        (self.units[usize::from(register)], self.places[usize::from(register)]) = (number.units, number.places);
+        self.units[usize::from(register)] = number.units;
+        self.places[usize::from(register)] = number.places;
     }
 
     #[inline(always)]

@@ -1,7 +1,7 @@
 //! Parses an expression, checks it and emits its operations, in one pass.
 //!
-//! Besides its type, the checker infers a [`Bound`], which rules out overflow, and the prices that it reads without having
-//! tested that they are present.
+//! Besides its type, the checker infers a [`Bound`], which rules out overflow, and the prices that it reads without
+//! having tested that they are present.
 
 use crate::bank::Register;
 use crate::error::{Fault, Span};
@@ -65,7 +65,7 @@ pub(crate) enum Scope {
 pub(crate) struct Checker<'a> {
     pub tokens: Lexer<'a>,
     pub schema: Schema,
-    /// That of the upgraded rule.
+    /// The schema of the upgraded rule.
     pub old_schema: Schema,
     pub lets: Vec<(&'a str, Term)>,
     pub scope: Scope,
@@ -127,7 +127,9 @@ impl<'a> Checker<'a> {
             }
             (_, "not") => {
                 let inner = self.stronger_than(Precedence::And)?.of_type(Type::Bool)?;
-                let (span, if_true, if_false) = (token.span.to(inner.span), inner.if_false, inner.if_true);
+                let span = token.span.to(inner.span);
+                let if_true = inner.if_false;
+                let if_false = inner.if_true;
                 self.unary(Operator::Not, Term { span, if_true, if_false, ..inner })
             }
             (_, "if") => self.conditional(token.span),

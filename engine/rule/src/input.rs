@@ -4,8 +4,8 @@ use crate::Type;
 use crate::bank::{Bank, NarrowBank};
 use crate::number::{Bound, Narrow, POWERS_OF_TEN};
 
-/// An order and the public prices of its instrument. Prices and the quantity are in the instrument's units; the rule sees
-/// their real values.
+/// An order and the public prices of its instrument. Prices and the quantity are in the instrument's units; the rule
+/// sees their real values.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Inputs {
     /// One unit of a price is 10^-`price_decimals`. At most 12.
@@ -94,8 +94,8 @@ pub(crate) const INPUTS: [(&str, Input); 19] = [
 ];
 
 impl Inputs {
-    /// Writes at least the registers in `read`, in the order of [`INPUTS`]. Rules read few inputs, so skipping the others
-    /// saves more than the tests cost.
+    /// Writes at least the registers in `read`, in the order of [`INPUTS`]. Rules read few inputs, so skipping the
+    /// others saves more than the tests cost.
     #[inline(always)]
     pub(crate) fn write(&self, bank: &mut NarrowBank, read: InputSet) {
         debug_assert!(u32::from(self.price_decimals) <= Bound::PRICE.places);
@@ -118,7 +118,8 @@ impl Inputs {
             bank.set(16, Narrow { units: i64::from_le_bytes([a, b, c, d, b' ', b' ', b' ', b' ']), places: 0 });
             bank.set(17, Narrow { units: self.time_ns.try_into().unwrap_or(i64::MAX), places: Bound::TIME.places });
         }
-        let (units, exponent) = (i64::from(self.quantity), self.quantity_exponent.unsigned_abs());
+        let units = i64::from(self.quantity);
+        let exponent = self.quantity_exponent.unsigned_abs();
         if self.quantity_exponent > 0 {
             bank.set(18, Narrow { units: units * POWERS_OF_TEN[usize::from(exponent)], places: 0 });
         } else {

@@ -114,7 +114,8 @@ fn skip_blanks(mut rest: &str) -> &str {
     }
 }
 
-/// Control characters, line separators and bidirectional overrides could show a reviewer other code than the checker reads.
+/// Control characters, line separators and bidirectional overrides could show a reviewer other code than the checker
+/// reads.
 fn is_in_comment(c: char) -> bool {
     !matches!(c, '\0'..='\x08' | '\n'..='\x1F' | '\x7F'..='\u{9F}' | '\u{2028}'..='\u{202E}' | '\u{2066}'..='\u{2069}')
 }

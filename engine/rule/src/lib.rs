@@ -63,8 +63,8 @@ pub struct Rule {
 impl Rule {
     /// Checks any bytes as a rule of [`LANGUAGE_VERSION`], and returns the first error.
     ///
-    /// If the source begins with `upgrades N`, `schema_of(N)` must return the schema of that rule, or `None` if there is
-    /// no such rule.
+    /// If the source begins with `upgrades N`, `schema_of(N)` must return the schema of that rule, or `None` if there
+    /// is no such rule.
     pub fn check(source: &[u8], schema_of: impl FnOnce(u32) -> Option<Schema>) -> Result<Self, Error> {
         statement::check(source, schema_of).map_err(|fault| Error::locate(fault, source))
     }
@@ -89,8 +89,8 @@ impl Rule {
         self.upgrades.map(|(number, _)| number)
     }
 
-    /// The schema that the migrations were checked against. A snapshot stores it with the source, so that the rule can be
-    /// checked again after the upgraded rule is gone.
+    /// The schema that the migrations were checked against. A snapshot stores it with the source, so that the rule can
+    /// be checked again after the upgraded rule is gone.
     pub fn upgraded_schema(&self) -> Option<&Schema> {
         self.upgrades.as_ref().map(|(_, schema)| schema)
     }
@@ -106,15 +106,16 @@ impl Rule {
         self.order.operations.iter().any(|operation| matches!(operation.operator, Operator::Reject(it) if it == code))
     }
 
-    /// Decides on an order. `state` is that of the order's instrument; it advances only if the order is accepted. So call
-    /// this after every other check, or pass a copy.
+    /// Decides on an order. `state` is that of the order's instrument; it advances only if the order is accepted. So
+    /// call this after every other check, or pass a copy.
     #[inline(always)]
     pub fn evaluate(&mut self, inputs: &Inputs, state: &mut State) -> Verdict {
         self.registers.load(inputs, self.inputs_read);
         self.order.run(&mut self.registers, state)
     }
 
-    /// Converts a state of the upgraded rule into one of this rule. Without `upgrades`, the result is the initial state.
+    /// Converts a state of the upgraded rule into one of this rule. Without `upgrades`, the result is the initial
+    /// state.
     pub fn migrate(&mut self, mut state: State) -> State {
         self.migration.run(&mut self.registers, &mut state);
         state.truncated(self.schema.len())

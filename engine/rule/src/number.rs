@@ -1,12 +1,13 @@
-//! Exact decimals: those that a rule can write or store, the 64-bit form of the common case, and the static bounds which
-//! prove that the 512-bit form never overflows.
+//! Exact decimals: those that a rule can write or store, the 64-bit form of the common case, and the static bounds
+//! which prove that the 512-bit form never overflows.
 
 use core::cmp::Ordering;
 use core::fmt;
 
 /// 10^0 to 10^18: those that fit an `i64`.
 pub(crate) const POWERS_OF_TEN: [i64; 19] = {
-    let (mut powers, mut index) = ([1; 19], 1);
+    let mut powers = [1; 19];
+    let mut index = 1;
     while index < powers.len() {
         powers[index] = powers[index - 1] * 10;
         index += 1;
@@ -36,7 +37,8 @@ impl Number {
 
     pub(crate) fn trimmed(mut units: i128, mut places: u8) -> Self {
         while places > 0 && units % 10 == 0 {
-            (units, places) = (units / 10, places - 1);
+            units = units / 10;
+            places = places - 1;
         }
         Self { units, places }
     }
@@ -60,7 +62,8 @@ impl From<bool> for Number {
 
 impl fmt::Display for Number {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (magnitude, one) = (self.units.unsigned_abs(), 10u128.pow(self.places.into()));
+        let magnitude = self.units.unsigned_abs();
+        let one = 10u128.pow(self.places.into());
         write!(f, "{}{}", if self.units < 0 { "-" } else { "" }, magnitude / one)?;
         if self.places > 0 {
             write!(f, ".{:01$}", magnitude % one, usize::from(self.places))?;
@@ -105,7 +108,8 @@ impl Bound {
         Self { bits: self.bits + other.bits, places: self.places + other.places }
     }
 
-    /// Whether the units are at most 2^510 in magnitude, and so fit a `Wide`. A decimal place needs less than 10/3 bits.
+    /// Whether the units are at most 2^510 in magnitude, and so fit a `Wide`. A decimal place needs less than 10/3
+    /// bits.
     pub fn fits(self) -> bool {
         self.bits + (self.places * 10).div_ceil(3) <= 510
     }
@@ -176,7 +180,8 @@ impl Exact for Narrow {
     /// Aligns in 128 bits: a large limit is often compared with a notional of many places.
     #[inline(always)]
     fn compare(&self, other: &Self) -> Option<Ordering> {
-        let (left, right) = (i128::from(self.units), i128::from(other.units));
+        let left = i128::from(self.units);
+        let right = i128::from(other.units);
         Some(if self.places == other.places {
             self.units.cmp(&other.units)
         } else if self.places < other.places {

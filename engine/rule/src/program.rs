@@ -1,7 +1,7 @@
 //! The evaluator: straight-line code on registers. Each input, field, literal and operation has its own register.
 //!
-//! A program runs on 64-bit numbers. If one overflows, it runs again from the start on 512-bit numbers. Both are exact, so
-//! the result does not depend on which produced it.
+//! A program runs on 64-bit numbers. If one overflows, it runs again from the start on 512-bit numbers. Both are exact,
+//! so the result does not depend on which produced it.
 
 use crate::bank::{Bank, NarrowBank, REGISTERS, Register};
 use crate::input::{INPUTS, InputSet};
@@ -128,7 +128,8 @@ impl Program {
                 return None;
             }
             for (index, result) in (0..FIELDS_MAX).zip(results) {
-                (state.units[index], state.places[index]) = (result.units.into(), result.places as u8);
+                state.units[index] = result.units.into();
+                state.places[index] = result.places as u8;
             }
         }
         Some(verdict)

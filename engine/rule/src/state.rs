@@ -60,7 +60,8 @@ impl State {
     /// The length of [`Self::to_bytes`].
     pub const BYTES: usize = FIELDS_MAX * NUMBER_BYTES;
 
-    /// The canonical form. For each field: the units (`i128`, little-endian) and the decimal places (`u8`) of its [`Number`].
+    /// The canonical form. For each field: the units (`i128`, little-endian) and the decimal places (`u8`) of its
+    /// [`Number`].
     pub fn to_bytes(&self) -> [u8; Self::BYTES] {
         let mut bytes = [0; Self::BYTES];
         for (index, [units @ .., places]) in bytes.as_chunks_mut::<NUMBER_BYTES>().0.iter_mut().enumerate() {
@@ -133,12 +134,14 @@ impl Schema {
         })
     }
 
-    /// The canonical form. For each field: its name, padded right with spaces, and its [`Type`]. An unused field is zeros.
+    /// The canonical form. For each field: its name, padded right with spaces, and its [`Type`]. An unused field is
+    /// zeros.
     pub fn to_bytes(&self) -> [u8; Self::BYTES] {
         let mut bytes = [0; Self::BYTES];
         let chunks = bytes.as_chunks_mut::<FIELD_BYTES>().0;
         for ([name @ .., kind], field) in chunks.iter_mut().zip(self.fields.iter().flatten()) {
-            (*name, *kind) = (field.0, field.1 as u8);
+            *name = field.0;
+            *kind = field.1 as u8;
         }
         bytes
     }

@@ -120,7 +120,8 @@ impl Statements<'_> {
 
     /// `FIELD = EXPRESSION`, after `next`, `migrate` or `revert`.
     fn assignment(&mut self) -> Result<(), Fault> {
-        let (scope, name) = (self.checker.scope, self.checker.tokens.word("a state field")?);
+        let scope = self.checker.scope;
+        let name = self.checker.tokens.word("a state field")?;
         let (index, kind) = if scope == Scope::Reversion {
             self.checker.old_schema.find(name.text).ok_or_else(|| name.fault(Problem::UnknownOldField))?
         } else {

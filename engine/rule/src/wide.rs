@@ -1,5 +1,5 @@
-//! Decimals of 512 bits, for an evaluation that overflows 64. The checker admits only expressions that fit (`Bound::fits`),
-//! so no operation here checks for overflow.
+//! Decimals of 512 bits, for an evaluation that overflows 64. The checker admits only expressions that fit
+//! (`Bound::fits`), so no operation here checks for overflow.
 
 use crate::number::{Exact, Number, POWERS_OF_TEN};
 use core::cmp::Ordering;
@@ -49,7 +49,8 @@ impl Wide {
         let mut remainder = 0;
         for limb in self.limbs.iter_mut().rev().skip_while(|limb| **limb == 0) {
             let dividend = (remainder << 64) | u128::from(*limb);
-            (*limb, remainder) = ((dividend / 10) as u64, dividend % 10);
+            *limb = (dividend / 10) as u64;
+            remainder = dividend % 10;
         }
         self.places -= 1;
     }
@@ -66,7 +67,8 @@ impl Wide {
     fn extended(mut self, places: u32) -> Self {
         while self.places < places {
             let step = (places - self.places).min(POWERS_OF_TEN.len() as u32 - 1);
-            let (factor, mut carry) = (POWERS_OF_TEN[step as usize].unsigned_abs(), 0);
+            let factor = POWERS_OF_TEN[step as usize].unsigned_abs();
+            let mut carry = 0;
             for limb in &mut self.limbs {
                 (*limb, carry) = limb.carrying_mul(factor, carry);
             }
@@ -78,7 +80,8 @@ impl Wide {
 
 impl Exact for Wide {
     fn sum(&self, other: &Self) -> Option<Self> {
-        let (mut sum, mut carry) = (self.extended(other.places), false);
+        let mut sum = self.extended(other.places);
+        let mut carry = false;
         for (limb, addend) in sum.limbs.iter_mut().zip(other.extended(self.places).limbs) {
             (*limb, carry) = limb.carrying_add(addend, carry);
         }

@@ -77,9 +77,11 @@ fn a_state_and_a_schema_have_one_byte_form() {
 /// Runs the fuzz target on its seeds, with random bytes replaced and random pieces moved between them.
 #[test]
 fn damaged_sources_are_refused_or_harmless() {
-    let (seeds, mut random) = (fuzz::rule_source::seeds(), Random(1));
+    let seeds = fuzz::rule_source::seeds();
+    let mut random = Random(1);
     for _ in 0..sized(10_000, 1_000_000) {
-        let (mut source, other) = (random.pick(&seeds).clone(), random.pick(&seeds));
+        let mut source = random.pick(&seeds).clone();
+        let other = random.pick(&seeds);
         let [at, from] = [source.len(), other.len()].map(|length| random.below(length as u64) as usize);
         match random.below(3) {
             0 => source[at] = random.next() as u8,

@@ -60,7 +60,8 @@ impl Expression {
 
     fn leaf(random: &mut Random, is_bool: bool) -> Self {
         let price = *random.pick(&PRICES);
-        let (value, is_present) = (Self::Name(price.into()), Self::Name(format!("has_{price}")));
+        let value = Self::Name(price.into());
+        let is_present = Self::Name(format!("has_{price}"));
         match (is_bool, random.below(8)) {
             (true, 0..5) => is_present,
             (true, _) => Self::Name(random.pick(&["flag", "is_buy", "is_market"]).to_string()),
@@ -186,7 +187,8 @@ fn append(source: &mut String, start: &str, is_bool: bool, random: &mut Random) 
 #[test]
 fn the_evaluator_equals_big_integers_and_does_not_allocate() {
     let seeds = sized(2_000, 200_000);
-    let (mut accepted, mut rejected) = (0, 0);
+    let mut accepted = 0;
+    let mut rejected = 0;
     for seed in 0..seeds {
         let random = &mut Random(seed);
         let mut source = String::from("state a: number = 0 state b: number = 0 state flag: bool = false");

@@ -75,7 +75,8 @@ fn inputs(order: &str, (price_decimals, quantity_exponent): (u8, i8)) -> Inputs 
 /// `decimal` × 10^`places`, which must be whole.
 fn units(decimal: &str, places: i8) -> i64 {
     let shift = places - decimal.split_once('.').map_or(0, |(_, fraction)| fraction.len() as i8);
-    let (digits, factor) = (decimal.replace('.', "").parse::<i64>().unwrap(), 10i64.pow(shift.unsigned_abs().into()));
+    let digits = decimal.replace('.', "").parse::<i64>().unwrap();
+    let factor = 10i64.pow(shift.unsigned_abs().into());
     assert!(shift >= 0 || digits % factor == 0, "{decimal} does not fit the scale");
     if shift >= 0 { digits * factor } else { digits / factor }
 }

@@ -1,7 +1,7 @@
 //! The current addresses of redundant servers, for the services in front of a venue. No agent uses it.
 //!
-//! A container platform removes the name of a stopped server, and may give it another address when it starts again. So a name
-//! that does not resolve is never an error: it is logged and retried, and keeps its last addresses.
+//! A container platform removes the name of a stopped server, and may give it another address when it starts again. So
+//! a name that does not resolve is never an error: it is logged and retried, and keeps its last addresses.
 
 use crate::host_port::HostPort;
 use crate::platform::ThisMachine;

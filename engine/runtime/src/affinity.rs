@@ -53,7 +53,8 @@ pub fn parse_cores(text: &str) -> Option<Vec<u32>> {
     let mut cores = Vec::new();
     for part in text.split(',').filter(|p| !p.is_empty()) {
         let (first, last) = part.split_once('-').unwrap_or((part, part));
-        let (first, last): (u32, u32) = (first.trim().parse().ok()?, last.trim().parse().ok()?);
+        let first: u32 = first.trim().parse().ok()?;
+        let last: u32 = last.trim().parse().ok()?;
         if last >= CORES_MAX {
             return None;
         }

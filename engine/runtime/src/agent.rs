@@ -22,15 +22,15 @@ pub trait Agent {
     /// Runs one duty cycle and never blocks. Returns the work count; 0 means idle.
     fn do_work(&mut self, now: Now) -> Result<usize, Fatal>;
 
-    /// Like [`Self::do_work`], for the engine, whose duty cycle can take seconds. It calls `yield_now` at short intervals, so that
-    /// the other agents of its thread can run meanwhile.
+    /// Like [`Self::do_work`], for the engine, whose duty cycle can take seconds. It calls `yield_now` at short
+    /// intervals, so that the other agents of its thread can run meanwhile.
     fn do_work_yielding(&mut self, now: Now, yield_now: &mut dyn FnMut()) -> Result<usize, Fatal> {
         let _ = yield_now;
         self.do_work(now)
     }
 
-    /// Adds the agent's descriptors and timers to `wait`, before a thread with the idle strategy `park` sleeps. Work from
-    /// another agent needs nothing here: the producer calls the thread's waker.
+    /// Adds the agent's descriptors and timers to `wait`, before a thread with the idle strategy `park` sleeps. Work
+    /// from another agent needs nothing here: the producer calls the thread's waker.
     fn prepare_wait(&mut self, wait: &mut WaitSet) {
         let _ = wait;
     }

@@ -1,7 +1,7 @@
 //! Drops the capabilities that kernel bypass needs only during start-up, or only on order entry's thread.
 //!
-//! A thread inherits them from the main thread, which must keep them until it has started order entry's thread. So every
-//! thread of a node calls [`restrict`] itself (decision 0049).
+//! A thread inherits them from the main thread, which must keep them until it has started order entry's thread. So
+//! every thread of a node calls [`restrict`] itself (decision 0049).
 
 pub use lockstep_xdp::Retain;
 

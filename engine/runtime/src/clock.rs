@@ -101,9 +101,9 @@ impl<C: WallClock> BatchClock<C> {
     pub fn stamp(&mut self, monotonic_ns: u64) -> Result<Timestamp, ClockStep> {
         let wall = self.clock.now_ns();
         let offset = i128::from(wall) - i128::from(monotonic_ns);
-        // The process may have stalled since the caller read the monotonic clock. That is not a clock step, and the next
-        // batch must not count the stall as time that has passed since this one.
-        if (self.last).is_none_or(|last| offset - last.offset_ns > STALL_NS_MIN)
+        // The process may have stalled since the caller read the monotonic clock. That is not a clock step, and the
+        // next batch must not count the stall as time that has passed since this one.
+        if self.last.is_none_or(|last| offset - last.offset_ns > STALL_NS_MIN)
             && let Some(now_ns) = self.clock.steady_ns()
             && now_ns > monotonic_ns
         {
@@ -155,7 +155,7 @@ impl<C: WallClock> BatchClock<C> {
     pub fn agrees_at_ns(&self) -> u64 {
         match self.ahead_ns {
             0 => 0,
-            ahead_ns => (self.previous.0).saturating_add(ahead_ns.saturating_mul(CATCH_UP - 1)),
+            ahead_ns => self.previous.0.saturating_add(ahead_ns.saturating_mul(CATCH_UP - 1)),
         }
     }
 
@@ -240,8 +240,8 @@ mod tests {
         assert!(clock.stamp(3600 * S).is_err());
     }
 
-    /// Regression: at a start the clock was an hour behind the last batch. For an hour each batch was only one nanosecond
-    /// later than the one before, so throttles never reset and auctions did not end.
+    /// Regression: at a start the clock was an hour behind the last batch. For an hour each batch was only one
+    /// nanosecond later than the one before, so throttles never reset and auctions did not end.
     #[test]
     fn time_advances_after_a_start_with_a_clock_behind_the_log() {
         let mut clock = at(6400, 10_000);
@@ -259,9 +259,9 @@ mod tests {
         assert_eq!(clock.now(8 * 3600 * S).0, last.0, "deadlines see the same time");
     }
 
-    /// Regression: the schedule used how far venue time had been ahead at the last batch, which was hours ago. So it opened
-    /// the next day before its midnight in venue time. The state machine refused this, and the venue had no trading
-    /// day.
+    /// Regression: the schedule used how far venue time had been ahead at the last batch, which was hours ago. So it
+    /// opened the next day before its midnight in venue time. The state machine refused this, and the venue had no
+    /// trading day.
     #[test]
     fn estimate_without_a_batch_is_never_ahead_of_venue_time() {
         let mut clock = at(6400, 10_000);
@@ -278,8 +278,8 @@ mod tests {
         assert_eq!(clock.agrees_at_ns(), 0);
     }
 
-    /// Regression: small changes backwards were accepted one by one, whatever their sum, so venue time could stand still for
-    /// ever.
+    /// Regression: small changes backwards were accepted one by one, whatever their sum, so venue time could stand
+    /// still for ever.
     #[test]
     fn small_steps_back_are_counted_and_their_sum_is_bounded() {
         let mut clock = at(1000, 0);

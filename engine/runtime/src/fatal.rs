@@ -87,8 +87,8 @@ impl ExitCode {
         Self::PoisonRecord,
     ];
 
-    /// Whether a node that ends with this code must stay down until an operator has acted, because a restart would fail in the same
-    /// way or hide the fault. These codes are `RestartPreventExitStatus` in the systemd units.
+    /// Whether a node that ends with this code must stay down until an operator has acted, because a restart would fail
+    /// in the same way or hide the fault. These codes are `RestartPreventExitStatus` in the systemd units.
     pub const fn needs_operator(self) -> bool {
         match self {
             Self::Usage
@@ -103,7 +103,8 @@ impl ExitCode {
             | Self::OtherJournal
             | Self::Removed
             | Self::PoisonRecord => true,
-            // A start cannot distinguish a forward step from downtime, and would write the wrong time into the log for good.
+            // A start cannot distinguish a forward step from downtime, and would write the wrong time into the log for
+            // good.
             Self::Clock => true,
             // The cause may pass: a lock or port is released, space is freed, an address appears.
             Self::JournalLocked | Self::DiskFull | Self::Io | Self::Setup | Self::Bind => false,
@@ -137,8 +138,8 @@ impl Fatal {
         Self::new(ExitCode::Success, message)
     }
 
-    /// Reclassifies an error of a node whose recovery has succeeded. A missing file has then disappeared since, and the next start
-    /// decides whether that needs an operator.
+    /// Reclassifies an error of a node whose recovery has succeeded. A missing file has then disappeared since, and the
+    /// next start decides whether that needs an operator.
     #[must_use]
     pub fn after_recovery(self) -> Self {
         if self.code != ExitCode::JournalMissing {

@@ -1,7 +1,7 @@
 //! The state of a node, and the health that a reader of its metrics file derives from it.
 //!
-//! The node's `health` thread writes two cells: the state, and the time of its last heartbeat. Every reader judges them with
-//! [`Health::derive`].
+//! The node's `health` thread writes two cells: the state, and the time of its last heartbeat. Every reader judges them
+//! with [`Health::derive`].
 
 use rustix::time::{ClockId, clock_gettime};
 use std::time::Duration;
@@ -11,7 +11,8 @@ pub const HEARTBEAT_PERIOD: Duration = Duration::from_secs(1);
 /// A node whose last heartbeat is older than this is frozen.
 pub const HEARTBEAT_AGE_MAX: Duration = Duration::from_secs(5);
 
-/// Begins the warning with which a node that cannot start yet reports what it waits for. Tools find it in the metrics file.
+/// Begins the warning with which a node that cannot start yet reports what it waits for. Tools find it in the metrics
+/// file.
 pub const WAITING: &str = "the start is delayed: ";
 
 /// What a node's process is doing. The discriminant is stored in the metrics file, and never gets a second meaning.
@@ -82,8 +83,8 @@ pub enum Health {
 }
 
 impl Health {
-    /// Judges the cells of a metrics file, which may hold any values. `is_locked`: a process holds the file's lock. `now_ns` is from
-    /// [`heartbeat_clock_ns`].
+    /// Judges the cells of a metrics file, which may hold any values. `is_locked`: a process holds the file's lock.
+    /// `now_ns` is from [`heartbeat_clock_ns`].
     pub fn derive(is_locked: bool, state: u64, heartbeat_ns: u64, now_ns: u64) -> Self {
         // The node may write a heartbeat after the reader has read the clock. One far in the future is not fresh.
         let heartbeat_age = Duration::from_nanos(now_ns.saturating_sub(heartbeat_ns));

@@ -3,8 +3,9 @@
 //! ```text
 //! 544 × u64 count of a bucket · u64 sum of all durations in ns
 //! ```
-//! Buckets are log-linear, as in HdrHistogram: one for each ns up to 32 ns, then 16 for each power of two. So a bucket is
-//! at most 6.25 % wide. It includes its upper bound, like Prometheus's `le`. The last one also takes everything above 137 s.
+//! Buckets are log-linear, as in HdrHistogram: one for each ns up to 32 ns, then 16 for each power of two. So a bucket
+//! is at most 6.25 % wide. It includes its upper bound, like Prometheus's `le`. The last one also takes everything
+//! above 137 s.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -40,8 +41,8 @@ fn upper_bound_ns(bucket: usize) -> u64 {
     ((bucket - (shift << SUB_BUCKET_BITS) + 1) as u64) << shift
 }
 
-/// The `le` bounds for Prometheus, ascending: two for each power of two, from 1,024 ns to 17 s. Each is the upper bound of
-/// a bucket, so its count is exact.
+/// The `le` bounds for Prometheus, ascending: two for each power of two, from 1,024 ns to 17 s. Each is the upper bound
+/// of a bucket, so its count is exact.
 pub fn export_bounds_ns() -> impl Iterator<Item = u64> {
     (20..=68).map(|step: u32| u64::from(2 + step % 2) << (step / 2 - 1))
 }
@@ -84,8 +85,8 @@ impl Distribution {
         self.sum_ns
     }
 
-    /// The upper bound of the bucket that holds the sample of rank `quantile` (0 to 1; 1 is the maximum). `None` without
-    /// samples.
+    /// The upper bound of the bucket that holds the sample of rank `quantile` (0 to 1; 1 is the maximum). `None`
+    /// without samples.
     pub fn quantile_ns(&self, quantile: f64) -> Option<u64> {
         let count = self.count();
         let rank = ((quantile * count as f64).ceil() as u64).min(count).max(1);
@@ -97,8 +98,8 @@ impl Distribution {
         bucket.map(upper_bound_ns)
     }
 
-    /// For each of [`export_bounds_ns`]: the bound, and the number of samples up to and including it. The count for `+Inf`
-    /// is [`Self::count`].
+    /// For each of [`export_bounds_ns`]: the bound, and the number of samples up to and including it. The count for
+    /// `+Inf` is [`Self::count`].
     pub fn cumulative(&self) -> impl Iterator<Item = (u64, u64)> {
         export_bounds_ns().map(|bound_ns| (bound_ns, total(&self.counts[..=bucket_of(bound_ns)])))
     }

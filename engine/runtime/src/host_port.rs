@@ -68,7 +68,8 @@ impl HostPort {
     }
 }
 
-/// A name whose last label is a number is a mistyped IPv4 address, which `getaddrinfo` might accept with another meaning.
+/// A name whose last label is a number is a mistyped IPv4 address, which `getaddrinfo` might accept with another
+/// meaning.
 fn is_host_name(name: &str) -> bool {
     let name = name.strip_suffix('.').unwrap_or(name);
     let is_valid = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_';

@@ -1,4 +1,5 @@
-//! What a node needs from the machine besides storage and network: clocks, random numbers, host names, interfaces, and the id of the boot.
+//! What a node needs from the machine besides storage and network: clocks, random numbers, host names, interfaces, and
+//! the id of the boot.
 //!
 //! Code of a node gets them only from here. So a test or the simulator can supply its own, and then every run can be
 //! repeated.
@@ -149,7 +150,8 @@ impl Platform for ThisMachine {
 
 #[expect(clippy::disallowed_methods, reason = "the real `Platform`")]
 fn hash_of(file: &Path) -> io::Result<[u8; 16]> {
-    let (mut hash, mut file) = (Sha256::new(), File::open(file)?);
+    let mut hash = Sha256::new();
+    let mut file = File::open(file)?;
     let mut bytes = vec![0; 1 << 20];
     loop {
         match file.read(&mut bytes)? {
@@ -186,8 +188,8 @@ pub struct SimulatedHost {
 }
 
 impl SimulatedMachine {
-    /// Creates a machine that has just booted. `memory_directory` must be a real directory which no other machine or boot
-    /// uses.
+    /// Creates a machine that has just booted. `memory_directory` must be a real directory which no other machine or
+    /// boot uses.
     pub fn new(seed: u64, wall_ns: u64, memory_directory: &Path) -> Self {
         let mut machine = Self {
             wall_ns: AtomicU64::new(wall_ns),
@@ -217,7 +219,8 @@ impl SimulatedMachine {
         self.features_max.store(features_max, Ordering::Relaxed);
     }
 
-    /// Installs a wrong release, or the correct one again: see [`Capacity::ignores_order_rule`]. The next start runs it.
+    /// Installs a wrong release, or the correct one again: see [`Capacity::ignores_order_rule`]. The next start runs
+    /// it.
     pub fn set_ignores_order_rule(&self, ignores: bool) {
         self.ignores_order_rule.store(ignores, Ordering::Relaxed);
     }
@@ -253,7 +256,8 @@ impl SimulatedMachine {
     }
 
     fn random_bytes(&self) -> [u8; 16] {
-        let (high, low) = (u128::from(self.random_u64()), u128::from(self.random_u64()));
+        let high = u128::from(self.random_u64());
+        let low = u128::from(self.random_u64());
         (high << 64 | low).to_le_bytes()
     }
 }

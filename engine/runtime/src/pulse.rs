@@ -5,8 +5,8 @@ use crossbeam_utils::CachePadded;
 use std::sync::atomic::{AtomicI32, AtomicU64, Ordering};
 use std::time::Duration;
 
-/// A control thread without a beat for this long is stuck. It beats at least once a second, also while a command waits, so the
-/// margin is for an overloaded host and for the computation of a large definition (decision 0110).
+/// A control thread without a beat for this long is stuck. It beats at least once a second, also while a command waits,
+/// so the margin is for an overloaded host and for the computation of a large definition (decision 0110).
 pub const CONTROL_STALL_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Written by its thread in each duty cycle, and read about once a second. It has its cache lines to itself.

@@ -1,11 +1,13 @@
 //! Ends the connections of a killed process at once.
 //!
-//! When a process is killed, the kernel frees its memory before it closes its connections, and connections of an io_uring are
-//! closed even later. On a virtual machine, the first took 0.1 ms for each megabyte, and the second 12 ms. So the other nodes of
-//! a cluster could notice the death of a large venue only after the election timeout. Therefore a second process shares memory and
-//! descriptors of the first one. It sleeps until the first one is dead. Then it ends all connections, and after that itself.
+//! When a process is killed, the kernel frees its memory before it closes its connections, and connections of an
+//! io_uring are closed even later. On a virtual machine, the first took 0.1 ms for each megabyte, and the second 12 ms.
+//! So the other nodes of a cluster could notice the death of a large venue only after the election timeout. Therefore a
+//! second process shares memory and descriptors of the first one. It sleeps until the first one is dead. Then it ends
+//! all connections, and after that itself.
 //!
-//! Clients go last. Each connection takes about 15 µs, and the election cannot begin before the peers' connections have ended.
+//! Clients go last. Each connection takes about 15 µs, and the election cannot begin before the peers' connections have
+//! ended.
 #![allow(unsafe_code)]
 
 use rustix::process::{Pid, WaitOptions, waitpid};
@@ -39,8 +41,8 @@ enum Descriptor {
     Other,
 }
 
-/// Starts the second process, and returns its id. Call it once. It costs nothing while this process lives. `client_ports` are
-/// the ports on which this process serves clients.
+/// Starts the second process, and returns its id. Call it once. It costs nothing while this process lives.
+/// `client_ports` are the ports on which this process serves clients.
 ///
 /// # Errors
 /// If the system refuses it. Everything works without it, but a death is noticed later.
@@ -65,9 +67,9 @@ pub fn start(client_ports: Vec<u16>) -> io::Result<u32> {
     let argument = (&raw const *watched).cast_mut().cast();
     let shares = libc::CLONE_VM | libc::CLONE_FILES;
     let pid = without_signals(|| {
-        // SAFETY: while this process lives, the new one uses only its stack and `watched`, which are never freed, and waits in one
-        // system call. That call takes no signals, so it does not fail. Otherwise it would write to `errno`, which it shares with
-        // this thread.
+        // SAFETY: while this process lives, the new one uses only its stack and `watched`, which are never freed, and
+        // waits in one system call. That call takes no signals, so it does not fail. Otherwise it would write to
+        // `errno`, which it shares with this thread.
         unsafe { libc::clone(end_connections, top, shares, argument) }
     });
     if pid < 0 {
@@ -78,8 +80,8 @@ pub fn start(client_ports: Vec<u16>) -> io::Result<u32> {
     Ok(pid.unsigned_abs())
 }
 
-/// Ends the second process, and waits for it. Call it before `execve`, after which that process would keep the old memory, the
-/// listeners and the journal's lock for ever.
+/// Ends the second process, and waits for it. Call it before `execve`, after which that process would keep the old
+/// memory, the listeners and the journal's lock for ever.
 ///
 /// # Errors
 /// If `process` is not the result of [`start`].
@@ -144,7 +146,8 @@ fn await_death(watched: &mut libc::pollfd, mut wait: impl FnMut(&mut libc::pollf
 /// Calls `end` for the internet sockets that are not on `client_ports`, and then for all internet sockets.
 fn end_in_order(client_ports: &[u16], inspect: impl Fn(RawFd) -> Descriptor, mut end: impl FnMut(RawFd)) {
     for (skipped_ports, gap_max) in [(client_ports, PEER_GAP_MAX), (&[], GAP_MAX)] {
-        let (mut descriptor, mut gap) = (0, 0);
+        let mut descriptor = 0;
+        let mut gap = 0;
         while gap < gap_max {
             let found = inspect(descriptor);
             if matches!(found, Descriptor::Internet { local_port } if !skipped_ports.contains(&local_port)) {
@@ -178,8 +181,8 @@ mod tests {
     use std::net::{TcpListener, TcpStream};
     use std::os::unix::net::UnixDatagram;
 
-    /// Regression: sockets were ended in the order of their descriptors. A peer that had connected after 1,000 clients detected
-    /// the leader's death 20 ms late, and the election waited for it.
+    /// Regression: sockets were ended in the order of their descriptors. A peer that had connected after 1,000 clients
+    /// detected the leader's death 20 ms late, and the election waited for it.
     #[test]
     fn peers_are_ended_before_clients() {
         const FAR: RawFd = 2_000;
@@ -207,8 +210,8 @@ mod tests {
         assert_eq!(inspect(RawFd::MAX), Descriptor::Unused);
     }
 
-    /// Regression: the wait for the death of a venue returned without an event. The second process took this for the death, and closed all
-    /// connections and files of a venue that was trading.
+    /// Regression: the wait for the death of a venue returned without an event. The second process took this for the
+    /// death, and closed all connections and files of a venue that was trading.
     #[test]
     fn only_an_event_means_that_the_process_is_dead() {
         let check = |returns: &[(libc::c_long, libc::c_short)], is_dead| {
@@ -216,7 +219,8 @@ mod tests {
             let mut calls = 0;
             let found = await_death(&mut watched, |watched| {
                 let (result, events) = returns[calls.min(returns.len() - 1)];
-                (calls, watched.revents) = (calls + 1, events);
+                calls = calls + 1;
+                watched.revents = events;
                 result
             });
             assert_eq!(found, is_dead, "{returns:?}");

@@ -62,8 +62,8 @@ pub fn take_reopen_request() -> bool {
     REOPEN_LOG.swap(false, Ordering::AcqRel)
 }
 
-/// Requests a clean shutdown of another process (SIGTERM). Use it only for a child that has not been waited for, because
-/// otherwise its id may belong to another process.
+/// Requests a clean shutdown of another process (SIGTERM). Use it only for a child that has not been waited for,
+/// because otherwise its id may belong to another process.
 pub fn terminate(process_id: u32) -> io::Result<()> {
     send(process_id, Signal::TERM)
 }
@@ -106,7 +106,8 @@ impl KillTimer {
     pub fn new() -> io::Result<Self> {
         // SAFETY: `sigevent` is a C struct, for which all zeros are valid.
         let mut event: libc::sigevent = unsafe { std::mem::zeroed() };
-        (event.sigev_notify, event.sigev_signo) = (libc::SIGEV_SIGNAL, libc::SIGKILL);
+        event.sigev_notify = libc::SIGEV_SIGNAL;
+        event.sigev_signo = libc::SIGKILL;
         let mut timer = std::ptr::null_mut();
         // SAFETY: both pointers are to locals that outlive the call.
         let result = unsafe { libc::timer_create(libc::CLOCK_MONOTONIC, &raw mut event, &raw mut timer) };
@@ -118,7 +119,8 @@ impl KillTimer {
         // SAFETY: `itimerspec` is a C struct, for which all zeros are valid.
         let mut time: libc::itimerspec = unsafe { std::mem::zeroed() };
         time.it_value.tv_sec = i32::try_from(delay.as_secs()).unwrap_or(i32::MAX).into();
-        // SAFETY: the timer exists until `self` is dropped, and `time` outlives the call. With these the call cannot fail.
+        // SAFETY: the timer exists until `self` is dropped, and `time` outlives the call. With these the call cannot
+        // fail.
         unsafe { libc::timer_settime(self.0, 0, &raw const time, std::ptr::null_mut()) };
     }
 }

@@ -38,7 +38,8 @@ impl Sleeper {
     }
 }
 
-/// Waits for `interests` and `waker`, then clears pending wake-ups. The caller checks for work afterwards, so none is lost.
+/// Waits for `interests` and `waker`, then clears pending wake-ups. The caller checks for work afterwards, so none is
+/// lost.
 fn sleep(waker: &Waker, interests: &mut Interests, timeout: Duration) {
     let count = interests.descriptors().len();
     interests.push(waker.as_raw_fd(), false);

@@ -124,8 +124,10 @@ mod tests {
 
     #[test]
     fn each_wait_ends_a_step_and_schedules_the_next() {
-        let (steps, done) = (Steps::default(), Arc::new(Mutex::new(Vec::new())));
-        let (inner, noted) = (steps.clone(), Arc::clone(&done));
+        let steps = Steps::default();
+        let done = Arc::new(Mutex::new(Vec::new()));
+        let inner = steps.clone();
+        let noted = Arc::clone(&done);
         let work = async move {
             for pause_ms in [5, 7] {
                 noted.lock().unwrap().push(inner.now_ns());

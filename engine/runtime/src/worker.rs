@@ -48,7 +48,8 @@ pub trait Worker: Send {
         let _ = now;
     }
 
-    /// Whether a stop waits for the current step. False only for a worker that writes nothing, and whose step may block for long.
+    /// Whether a stop waits for the current step. False only for a worker that writes nothing, and whose step may block
+    /// for long.
     fn is_awaited_at_stop(&self) -> bool {
         true
     }
@@ -91,7 +92,8 @@ pub fn start_worker(
     platform: &SharedPlatform,
     done: &Arc<AtomicBool>,
 ) -> std::io::Result<JoinHandle<()>> {
-    let (platform, done) = (Arc::clone(platform), Arc::clone(done));
+    let platform = Arc::clone(platform);
+    let done = Arc::clone(done);
     std::thread::Builder::new().name(worker.name().into()).spawn(move || {
         let now = || Now { monotonic_ns: platform.monotonic_ns() };
         capabilities::restrict(Retain::Nothing);

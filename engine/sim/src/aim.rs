@@ -100,7 +100,9 @@ impl Aim {
 
 impl fmt::Display for Aim {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (fault, command, step) = (self.fault.name(), self.command, self.step);
+        let fault = self.fault.name();
+        let command = self.command;
+        let step = self.step;
         write!(f, "{fault} at {command:?} {step:?}")
     }
 }

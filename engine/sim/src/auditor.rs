@@ -98,7 +98,9 @@ impl EventSink for Streams {
         let length = encode_sequenced(to, &event, &mut packet);
         let stream = self.now.entry(to.session.0).or_default();
         if to.number.0 != stream.len() as u64 + 1 {
-            let (session, number, expected) = (to.session.0, to.number.0, stream.len() + 1);
+            let session = to.session.0;
+            let number = to.number.0;
+            let expected = stream.len() + 1;
             let what = format!("session {session}: the log yields message {number}, expected {expected}");
             self.gap.get_or_insert(what);
         }
@@ -297,8 +299,9 @@ impl Auditor {
                 check_no_file_is_applied(&batch)?;
             }
             self.tail = LogTail::after(&batch.header, batch.position);
-            let (timeline, known) = (self.day().timeline, self.streams.new.len());
-            (self.streams.connection_model).begin_batch(&batch.header, &self.replayer.machine);
+            let timeline = self.day().timeline;
+            let known = self.streams.new.len();
+            self.streams.connection_model.begin_batch(&batch.header, &self.replayer.machine);
             self.feed.apply(&mut self.replayer, &batch, &mut self.streams).map_err(|fatal| {
                 let invariant = match fatal.code {
                     ExitCode::Diverged => Invariant::Replay,
@@ -310,7 +313,7 @@ impl Auditor {
             let committed = batch.header.commit_index;
             self.unproven.retain(|(index, _)| *index > committed);
             let is_fork = self.day().timeline != timeline;
-            (self.feed).check_batch(&self.replayer.machine, &batch.header, is_fork)?;
+            self.feed.check_batch(&self.replayer.machine, &batch.header, is_fork)?;
             if is_fork && !lockstep_pipeline::suspension::is_suspended(self.machine()) {
                 let what = format!("batch {} starts a timeline, and trading is not suspended", batch.header.index);
                 return Err(Violation::new(Invariant::Consistency, what));
@@ -386,7 +389,8 @@ impl Auditor {
     /// Compares each received message with the log.
     pub fn compare_received(&mut self) -> Result<(), Violation> {
         let mut violation = None;
-        let (streams, compared) = (&self.streams, &mut self.compared_messages);
+        let streams = &self.streams;
+        let compared = &mut self.compared_messages;
         self.received.retain(|message| {
             let Some(fingerprint) = streams.get(message) else {
                 return true;
@@ -400,7 +404,8 @@ impl Auditor {
         let Some(message) = violation else {
             return Ok(());
         };
-        let (session, number) = (message.session, message.number);
+        let session = message.session;
+        let number = message.number;
         let what = format!("session {session} received message {number} with content that differs from the log");
         Err(Violation::new(Invariant::Streams, what))
     }
@@ -430,7 +435,8 @@ impl Auditor {
         if recovery.index == self.tail.index && recovery.index != 0 {
             return self.compare_hash(&recovery.state_hash);
         }
-        let (index, node) = (recovery.index, recovery.digest);
+        let index = recovery.index;
+        let node = recovery.digest;
         match self.digest_after(index) {
             Some(replay) if replay != node => Err(differs(index, node, replay)),
             None if index != 0 => {
@@ -542,7 +548,9 @@ impl Auditor {
     pub fn compare_hash(&mut self, hash: &[u8; 32]) -> Result<(), Violation> {
         let replay = self.machine().state_hash();
         if replay != *hash {
-            let (node, replay, index) = (hex::encode(hash), hex::encode(replay), self.tail.index);
+            let node = hex::encode(hash);
+            let replay = hex::encode(replay);
+            let index = self.tail.index;
             let what = format!("after batch {index} the node's state is {node}, but a replay gives {replay}");
             return Err(Violation::new(Invariant::Replay, what));
         }
@@ -556,13 +564,15 @@ fn waits(batch: &BatchView<'_>, skips: &[Skip]) -> bool {
     if !cfg!(debug_assertions) {
         return false;
     }
-    let (mut rest, mut sequence) = (batch.body(), batch.header.first_sequence);
+    let mut rest = batch.body();
+    let mut sequence = batch.header.first_sequence;
     while let Ok((record, after)) = Record::parse(rest) {
         let is_skipped = || skips.iter().any(|skip| skip.sequence == sequence);
         if mark::is_injected(&record) && !is_skipped() {
             return true;
         }
-        (rest, sequence) = (after, sequence + 1);
+        rest = after;
+        sequence = sequence + 1;
     }
     false
 }
@@ -606,7 +616,8 @@ fn check_no_file_is_applied(batch: &BatchView<'_>) -> Result<(), Violation> {
         let operator = record.parts().find(PartTag::OPERATOR);
         let is_from_file = operator.is_some_and(|part| part.value == OPERATOR.as_bytes());
         if is_from_file && DEFINITIONS.contains(&kind) {
-            let (index, kind) = (batch.header.index, kind.name().unwrap_or_default());
+            let index = batch.header.index;
+            let kind = kind.name().unwrap_or_default();
             let what = format!("batch {index} has a {kind} record from a node's file");
             return Err(Violation::new(Invariant::Definition, what));
         }

@@ -149,12 +149,13 @@ pub fn run(arguments: &SimArguments, command_line: &[String], out: &mut dyn Writ
     }
     let mut missing = match arguments.seeds {
         1 => first.scenario.essential.to_vec(),
-        _ => (first.scenario.faults.iter().copied()).chain(first.scenario.gateway_faults()).collect(),
+        _ => first.scenario.faults.iter().copied().chain(first.scenario.gateway_faults()).collect(),
     };
     missing.retain(|fault| !first.without.contains(fault));
     let mut missing_aims = Aim::all(&missing);
     missing_aims.retain(|_| arguments.seeds >= ALL_AIMS_SEEDS_MIN);
-    let (mut total, mut runs) = (Summary::default(), 0_u64);
+    let mut total = Summary::default();
+    let mut runs = 0_u64;
     loop {
         let names = names(&missing, &missing_aims, &missing_gateway_events(&first, arguments.seeds, &total));
         match runs.checked_sub(arguments.seeds) {
@@ -175,10 +176,12 @@ pub fn run(arguments: &SimArguments, command_line: &[String], out: &mut dyn Writ
         write!(out, "{}", report(&total, begun))?;
         write_aims(&total, out)?;
         if first.scenario.has_gateways {
-            let (resumes, stale) = (total.resumes, total.stale_requests);
+            let resumes = total.resumes;
+            let stale = total.stale_requests;
             writeln!(out, "gateways: {resumes} resumes, {stale} stale requests")?;
             if first.scenario.days_min > 0 {
-                let (linked, unlinked) = (total.rolls_with_link, total.rolls_in_outage);
+                let linked = total.rolls_with_link;
+                let unlinked = total.rolls_in_outage;
                 writeln!(out, "connections that outlasted a roll: {linked} with a link, {unlinked} during an outage")?;
             }
         }
@@ -199,7 +202,8 @@ fn run_seed(
     drop(std::panic::take_hook());
     match simulated {
         Ok(summary) => {
-            let (seed, digest) = (Seed(seed), summary.digest);
+            let seed = Seed(seed);
+            let digest = summary.digest;
             let until = Seconds(summary.simulated_ns);
             writeln!(out, "seed {seed}: all invariants hold, {until}, digest {digest:016x}")?;
             if arguments.events {
@@ -239,7 +243,8 @@ fn explanation(run: &Run, trace: &Trace, violation: &Violation) -> String {
 
 /// If a panic ends the process, only this hook can print the explanation.
 fn explain_panics(run: &Run, trace: &Trace) {
-    let (run, trace) = (run.clone(), trace.clone());
+    let run = run.clone();
+    let trace = trace.clone();
     std::panic::set_hook(Box::new(move |panic| {
         trace.note(panic);
         if cfg!(panic = "abort") {

@@ -142,7 +142,8 @@ struct Receiver<'a> {
 impl Listener for Receiver<'_> {
     fn day(&mut self, _: usize, name: &[u8; 10]) {
         if !std::mem::take(self.may_move) && *self.day != NO_DAY && self.day != name {
-            let (requested, given) = (text(self.day), text(name));
+            let requested = text(self.day);
+            let given = text(name);
             self.wrong_day = Some(format!("requested day {requested} and was given {given}"));
         }
         *self.day = *name;
@@ -161,7 +162,8 @@ impl Listener for Receiver<'_> {
     }
 
     fn response(&mut self, _: usize, number: StreamNumber, payload: &[u8], _: u64) {
-        let (session, number) = (self.session, number.0);
+        let session = self.session;
+        let number = number.0;
         let message = StreamMessage::of(*self.day, session, number, payload);
         let fingerprint = message.fingerprint;
         let kind = char::from(payload.first().copied().unwrap_or(b'?'));
@@ -186,7 +188,8 @@ impl Listener for Receiver<'_> {
 impl SimClient {
     pub fn new(session: u32, network: &MemoryNetwork, random: Random) -> Self {
         let host = IpAddr::V4(Ipv4Addr::new(10, 1, 0, session as u8));
-        let (driver, login) = (network.driver(host, &LIMITS), Login::new(&venue::user(session), venue::PASSWORD, 1));
+        let driver = network.driver(host, &LIMITS);
+        let login = Login::new(&venue::user(session), venue::PASSWORD, 1);
         let (Ok(driver), Some(login)) = (driver, login.ok()) else {
             unreachable!("limits and names are constants");
         };
@@ -336,7 +339,8 @@ impl SimClient {
 
     /// Handles a venue that can no longer replay the rest of an earlier day.
     fn handle_lost_day(&mut self, venue: &Venue<'_>, trace: &Trace) -> Result<(), Violation> {
-        let (session, day) = (self.session, text(&self.day));
+        let session = self.session;
+        let day = text(&self.day);
         self.rejections += 1;
         if venue.addresses.len() > 1 && self.rejections < LOGIN_ATTEMPTS {
             return Ok(());
@@ -354,7 +358,8 @@ impl SimClient {
     /// Handles a recovery that replaced the end of its stream: relies on the restatements of the
     /// new session.
     pub fn abandon_session(&mut self, trace: &Trace) {
-        let (session, day) = (self.session, text(&self.day));
+        let session = self.session;
+        let day = text(&self.day);
         trace.note(format_args!("session {session} finds the end of {day} replaced"));
         self.reset_session();
         self.client.cut(0);
@@ -371,7 +376,8 @@ impl SimClient {
         }
         self.client.rewind(0, 1);
         self.client.follow_session(0, NO_DAY);
-        (self.day, self.is_day_over) = (NO_DAY, false);
+        self.day = NO_DAY;
+        self.is_day_over = false;
     }
 
     /// Picks a random node for the next connection attempt.
@@ -443,7 +449,8 @@ impl SimClient {
         let length = match self.some_order().filter(|_| choice < 25 || live > ORDERS_MANY) {
             None => self.enter(&mut message, trace),
             Some(order) if choice.is_multiple_of(3) => {
-                let (quantity, price) = (100 * (1 + self.random.below(9) as u32), self.price());
+                let quantity = 100 * (1 + self.random.below(9) as u32);
+                let price = self.price();
                 let user_ref = self.trader.next_user_ref();
                 trace.note(format_args!("session {} replaces {order} by {user_ref}", self.session));
                 encode_replace(order, user_ref, quantity, price, TimeInForce::Day, &mut message)
@@ -488,7 +495,8 @@ impl SimClient {
             time_in_force = TimeInForce::Gtc;
             orders.push_back(user_ref);
         }
-        let (mut display, mut options) = (b'Y', AppendageBuffer::new());
+        let mut display = b'Y';
+        let mut options = AppendageBuffer::new();
         match self.random.below(20) {
             0 => display = b'N',
             1..=3 if time_in_force != TimeInForce::Ioc => {

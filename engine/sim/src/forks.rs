@@ -51,7 +51,9 @@ impl Meanings {
     }
 
     fn check_one(&mut self, message: &StreamMessage) -> Result<(), Violation> {
-        let (name, session, number) = (message.name, message.session, message.number);
+        let name = message.name;
+        let session = message.session;
+        let number = message.number;
         for (key, meaning) in keys(message) {
             if *self.first.entry(key).or_insert(meaning) == meaning {
                 continue;

@@ -1,8 +1,8 @@
 //! Gateway processes, clients that rely on them, and the checks of what a gateway promises.
 //!
-//! The checks compare two independent accounts: what each client did on each connection (`checker.rs`), and what the committed
-//! log says about that connection (`model.rs`). Both identify it by the client's address, which the gateway passes on.
-//! Neither uses the gateway's own state.
+//! The checks compare two independent accounts: what each client did on each connection (`checker.rs`), and what the
+//! committed log says about that connection (`model.rs`). Both identify it by the client's address, which the gateway
+//! passes on. Neither uses the gateway's own state.
 
 mod checker;
 mod client;

@@ -128,7 +128,8 @@ impl Cluster {
         }
         self.leader = *self.random.pick(&electable);
         self.term += 1 + self.random.below(2);
-        let (leader, term) = (self.leader, self.term);
+        let leader = self.leader;
+        let term = self.term;
         self.trace.note(format_args!("replica {leader} leads in term {term}"));
         self.replicas[leader].lead()?;
         self.append()
@@ -156,7 +157,8 @@ impl Cluster {
         let leader = &self.replicas[self.leader];
         let same = common_prefix(&self.replicas[to].log, &leader.log);
         let missing = leader.log.iter().skip(same).take(count);
-        let (missing, commit_index) = (missing.cloned().collect(), leader.commit_index());
+        let missing = missing.cloned().collect();
+        let commit_index = leader.commit_index();
         let replica = &mut self.replicas[to];
         if !replica.poll_truncated() {
             return Ok(());
@@ -206,7 +208,8 @@ impl Cluster {
             FaultKind::Stop => replica.stop(&mut self.committed)?,
             _ => replica.kill(&mut self.committed)?,
         }
-        let (kept, owed) = (common_prefix(&before, &replica.log), replica.owed_index);
+        let kept = common_prefix(&before, &replica.log);
+        let owed = replica.owed_index;
         self.trace.note(format_args!(
             "replica {at} starts with {} batches, {} of them committed",
             replica.log.len(),
@@ -242,9 +245,11 @@ impl Cluster {
     fn compare_disks(&mut self) -> Result<(), Violation> {
         let first = &self.replicas[0];
         assert_ne!(first.tail(), LogTail::EMPTY, "each term has a batch");
-        let (log, headers) = (first.log_on_disk(), first.segment_headers());
+        let log = first.log_on_disk();
+        let headers = first.segment_headers();
         for (at, replica) in self.replicas.iter().enumerate().skip(1) {
-            let (other, other_headers) = (replica.log_on_disk(), replica.segment_headers());
+            let other = replica.log_on_disk();
+            let other_headers = replica.segment_headers();
             let difference = log.iter().zip(&other).position(|(a, b)| a != b);
             let difference = match difference {
                 Some(byte) => format!("the logs differ at position {byte}"),
@@ -255,7 +260,8 @@ impl Cluster {
             let what = format!("replicas 0 and {at}: {difference}");
             return Err(Violation::new(Invariant::TotalOrder, what));
         }
-        let (count, truncations) = (self.committed.batches.len(), self.truncations);
+        let count = self.committed.batches.len();
+        let truncations = self.truncations;
         self.trace.note(format_args!("all replicas have the same {count} batches; truncations: {truncations}"));
         Ok(())
     }

@@ -1,7 +1,9 @@
-//! Deterministic simulation: whole nodes, their clients and an operator on one thread, under faults derived from a seed.
+//! Deterministic simulation: whole nodes, their clients and an operator on one thread, under faults derived from a
+//! seed.
 //!
-//! It runs the production code. `lockstep_node` steps the node, and the simulator supplies time, disk, network and random
-//! numbers. `docs/design/simulator.md` explains how to read a failure and how to add a fault, a check or a scenario.
+//! It runs the production code. `lockstep_node` steps the node, and the simulator supplies time, disk, network and
+//! random numbers. `docs/design/simulator.md` explains how to read a failure and how to add a fault, a check or a
+//! scenario.
 //!
 //! | module | subject |
 //! |---|---|

@@ -133,7 +133,8 @@ impl LogObserver {
 
     fn read_at(&self, position: u64, bytes: &mut [u8]) -> Option<()> {
         let identity = self.buffer.identity();
-        let (ring, at) = (u64::from(identity.ring_offset), position % identity.ring_length);
+        let ring = u64::from(identity.ring_offset);
+        let at = position % identity.ring_length;
         let before_end = bytes.len().min((identity.ring_length - at) as usize);
         let (first, wrapped) = bytes.split_at_mut(before_end);
         self.file.read_exact_at(first, ring + at).ok()?;

@@ -81,7 +81,7 @@ pub struct Machine {
     pub binary: Installed,
     /// `None` while the node is down.
     pub node: Option<SteppedNode<FaultyStorage>>,
-    /// Those of the last node that was started.
+    /// The counters of the last node that was started.
     counters: Option<Counters>,
     /// Whether a start may meet damage. Otherwise that is an exit, which the run must explain.
     pub may_repair: bool,
@@ -97,7 +97,8 @@ pub struct Machine {
     pub fired: Vec<FaultKind>,
     /// The disk time before which no hard-state write begins.
     hard_state_stalled_until_ns: Option<u64>,
-    /// Order entry is suspended just after it has read this term and this count of sequencer starts, at most until this disk time.
+    /// Order entry is suspended just after it has read this term and this count of sequencer starts, at most until this
+    /// disk time.
     preempted: Option<((Term, u64), u64)>,
     /// Order entry is suspended, and leadership has not yet been moved back to this node.
     pub awaits_leadership: bool,
@@ -339,8 +340,14 @@ impl Machine {
         let recovered = match parts.try_recover(&self.config, &self.disk) {
             Ok(recovered) => recovered,
             Err(failure) if self.may_repair || self.has_lost_power => {
-                let files = (&self.disk, self.archive.clone());
-                self.repairing = Some(RepairingNode::new(&self.config, &parts, files, failure, &counters)?);
+                self.repairing = Some(RepairingNode::new(
+                    &self.config,
+                    &parts,
+                    &self.disk,
+                    self.archive.clone(),
+                    failure,
+                    &counters,
+                )?);
                 return Ok(None);
             }
             Err(failure) => return Err(failure.fatal),
@@ -370,7 +377,8 @@ impl Machine {
         self.idle_cycles = vec![0; node.agents.len()];
         (self.node, self.counters) = (Some(node), Some(counters));
         self.log = self.config.cluster.is_enabled().then_some(log);
-        (self.preempted, self.awaits_leadership) = (None, false);
+        self.preempted = None;
+        self.awaits_leadership = false;
         Ok(Some(recovery))
     }
 
@@ -414,11 +422,13 @@ impl Machine {
 
     /// Kills the process. What was only in its memory is lost.
     pub fn kill(&mut self) {
-        (self.node, self.log, self.repairing) = (None, None, None);
+        self.node = None;
+        self.log = None;
+        self.repairing = None;
     }
 
-    /// Delays hard-state writes, so that a crash loses them. A stall of the disk cannot do that: it completes a blocking write at
-    /// once, and only delays the caller.
+    /// Delays hard-state writes, so that a crash loses them. A stall of the disk cannot do that: it completes a
+    /// blocking write at once, and only delays the caller.
     pub fn stall_hard_state(&mut self, for_ns: u64) {
         self.hard_state_stalled_until_ns = Some(self.disk.inner().now_ns() + for_ns);
     }
@@ -426,7 +436,7 @@ impl Machine {
     /// Suspends all threads of the node.
     pub fn freeze(&mut self, for_ns: u64) {
         let until_ns = self.disk.inner().now_ns() + for_ns;
-        (self.busy_until_ns.iter_mut()).for_each(|busy| *busy = until_ns.max(*busy));
+        self.busy_until_ns.iter_mut().for_each(|busy| *busy = until_ns.max(*busy));
     }
 
     /// Suspends a leader's order entry in the middle of a duty cycle, until the node leads in
@@ -443,7 +453,8 @@ impl Machine {
     pub fn cut_power(&mut self) -> std::io::Result<()> {
         self.network.power_off(self.host);
         self.kill();
-        (self.disk, self.has_lost_power) = (self.disk.after_power_cut(), true);
+        self.disk = self.disk.after_power_cut();
+        self.has_lost_power = true;
         self.ended_hangs = self.hangs();
         self.memory = memory_directory()?;
         let wall_ns = self.platform.wall_ns();
@@ -467,8 +478,8 @@ impl Machine {
         self.count(|hit| silent_corruptions.contains(&hit.fault) && hit.path.starts_with(JOURNAL_DIRECTORY))
     }
 
-    /// Whether the disk has lied in a way that looks like lost writes. A misdirected write lengthens a stream file, which
-    /// then reaches beyond the log.
+    /// Whether the disk has lied in a way that looks like lost writes. A misdirected write lengthens a stream file,
+    /// which then reaches beyond the log.
     pub fn has_feigned_loss(&self) -> bool {
         let lengthened = self.count(|hit| hit.fault == Fault::Misdirect && hit.path.starts_with(STREAM_DIRECTORY));
         self.silent_corruptions() + lengthened != 0
@@ -535,7 +546,8 @@ impl Machine {
             return Ok(0);
         };
         let now = self.platform.now();
-        let (disk, agents) = (&self.disk, node.agents.len());
+        let disk = &self.disk;
+        let agents = node.agents.len();
         let disk_now_ns = disk.inner().now_ns();
         // Two random numbers decide which agents do not run, because threads are not equally fast.
         let mut without = [0, 1].map(|_| random.below(4 * agents as u64) as usize);
@@ -549,7 +561,8 @@ impl Machine {
             if without.contains(&at) {
                 continue;
             }
-            let (leading, starts) = (node.status.leading(), node.status.sequencer_starts());
+            let leading = node.status.leading();
+            let starts = node.status.sequencer_starts();
             let mut stale = None;
             if let Some((read @ (term, _), until_ns)) = self.preempted
                 && agent.name() == AgentName::OrderEntry
@@ -559,7 +572,8 @@ impl Machine {
                     self.idle_cycles[at] += 1;
                     continue;
                 }
-                (self.preempted, self.awaits_leadership) = (None, false);
+                self.preempted = None;
+                self.awaits_leadership = false;
             }
             // The simulator cannot interrupt a duty cycle, so it shows order entry the stale term.
             if let Some((term, starts)) = stale {
@@ -655,7 +669,8 @@ mod tests {
     #[test]
     fn only_the_injected_panic_counts_as_a_poison_record() {
         let config = venue::config(AcknowledgementPolicy::Durable, false, None);
-        let (network, random) = (MemoryNetwork::new(1), Random::new(1, "machine"));
+        let network = MemoryNetwork::new(1);
+        let random = Random::new(1, "machine");
         let machine = Machine::new(1, config, &network, FaultPlan::default(), random).unwrap();
         let record = skip_record(1, "any record");
         let abort_with = |message: &'static str| {

@@ -74,8 +74,8 @@ impl Operator {
         self.waiting.push(Pending { request, fault, outcome, attempts: 1 });
     }
 
-    /// Collects results. A command that appends records is retried, on one of `nodes`, if its outcome is unknown or its node has
-    /// died. Some responses are lost on their way to the operator, who then retries too.
+    /// Collects results. A command that appends records is retried, on one of `nodes`, if its outcome is unknown or its
+    /// node has died. Some responses are lost on their way to the operator, who then retries too.
     pub fn poll<'a>(&mut self, nodes: impl Iterator<Item = &'a Commands>, trace: &Trace) {
         if self.waiting.is_empty() {
             return;

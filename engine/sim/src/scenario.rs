@@ -31,7 +31,8 @@ pub struct Scenario {
     pub days_min: u32,
     /// The nodes publish the feed if the seed is a multiple of this; `None` = never.
     pub feed_every: Option<u64>,
-    /// Whether most clients trade through two gateways. Each seed then has a random subset of [`FaultKind::GATEWAY`] too.
+    /// Whether most clients trade through two gateways. Each seed then has a random subset of [`FaultKind::GATEWAY`]
+    /// too.
     pub has_gateways: bool,
 }
 

@@ -15,7 +15,8 @@ fn breaks(run: &Run, invariant: Invariant, command_line: &[String]) -> io::Resul
     let output = Command::new(&command_line[0]).args(&command_line[1..]).args(run.arguments()).output()?;
     let text = String::from_utf8_lossy(&output.stdout);
     // The command may have continued with other seeds, until the scenario's fault fired.
-    let (seed, invariant) = (Seed(run.seed), invariant.name());
+    let seed = Seed(run.seed);
+    let invariant = invariant.name();
     Ok(text.contains(&format!("seed {seed} violated an invariant: {invariant}\n")))
 }
 

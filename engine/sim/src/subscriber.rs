@@ -84,10 +84,12 @@ impl SimSubscriber {
                 Subscription::drop_copy(&nodes(venue::DROP_COPY_PORT), login.expect("constants"))
             }
         };
-        (subscription.start, subscription.limits) = (start, self.limits);
+        subscription.start = start;
+        subscription.limits = self.limits;
         let host = self.host.into();
         let driver = network.driver(host, &Subscriber::driver_limits());
-        let (driver, clock) = (driver.expect("constants"), NetworkClock(network.clone()));
+        let driver = driver.expect("constants");
+        let clock = NetworkClock(network.clone());
         let mut feed = Subscriber::new(subscription, driver, clock);
         if let Kind::Multicast(groups) = &self.kind {
             let bind = |endpoint, bytes| network.bind_datagram(host, endpoint, bytes);
@@ -115,11 +117,13 @@ impl SimSubscriber {
 
     /// Runs one duty cycle. Returns the work count.
     pub fn poll(&mut self, facts: &mut Facts, trace: &Trace) -> Result<usize, Violation> {
-        let (host, stream) = (self.host, self.stream());
+        let host = self.host;
+        let stream = self.stream();
         let Some(feed) = &mut self.feed else {
             return Ok(0);
         };
-        let (state, mut result) = (&mut self.state, Ok(()));
+        let state = &mut self.state;
+        let mut result = Ok(());
         let work = feed.poll(|event| {
             match event {
                 FeedEvent::Message { .. }
@@ -132,7 +136,7 @@ impl SimSubscriber {
                 _ => trace.note(format_args!("subscriber {host}: {event:?}")),
             }
             if result.is_ok() {
-                result = state.handle_event(&event, (host.into(), stream), facts);
+                result = state.handle_event(&event, host.into(), stream, facts);
             }
         });
         if state.is_broken {
@@ -144,7 +148,8 @@ impl SimSubscriber {
 
     /// Why it does not have the whole feed of the auditor's log; `None` if it does.
     pub fn lag(&self, auditor: &Auditor) -> Option<String> {
-        let (checkpoint, stream) = (auditor.feed.checkpoint(), self.stream());
+        let checkpoint = auditor.feed.checkpoint();
+        let stream = self.stream();
         let end = (checkpoint.day?.session_name, checkpoint.mark(stream).count + 1);
         if self.state.position != Some(end) || checkpoint.is_open && !self.is_in_sync() {
             let handler = self.feed.as_ref().map(Subscriber::handler);
@@ -158,7 +163,7 @@ impl SimSubscriber {
         }
         let has_book = stream == StreamId::ITCH && checkpoint.is_open;
         let difference = Reference::difference(&self.state.book, auditor.machine());
-        (difference.filter(|_| has_book)).map(|what| format!("{self:?}: {what}"))
+        difference.filter(|_| has_book).map(|what| format!("{self:?}: {what}"))
     }
 }
 
@@ -167,7 +172,8 @@ impl State {
     fn handle_event(
         &mut self,
         event: &FeedEvent<'_>,
-        (host, stream): (IpAddr, StreamId),
+        host: IpAddr,
+        stream: StreamId,
         facts: &mut Facts,
     ) -> Result<(), String> {
         let (session, next) = self.position.unwrap_or_default();
@@ -176,7 +182,8 @@ impl State {
                 if new == session && next_number < next {
                     return Err(format!("is reset from message {next} to {next_number}"));
                 }
-                (self.position, self.is_broken) = (Some((new, next_number)), false);
+                self.position = Some((new, next_number));
+                self.is_broken = false;
             }
             FeedEvent::Message { number, payload } if number == next => {
                 facts.add_observed(Fact::message(session, stream, number, payload), host);

@@ -1,4 +1,5 @@
-//! What a disk holds of the log, found by scanning its bytes. The checks of data loss rely on this instead of on recovery.
+//! What a disk holds of the log, found by scanning its bytes. The checks of data loss rely on this instead of on
+//! recovery.
 
 use crate::machine::SEGMENT_BYTES;
 use lockstep_api::config::JOURNAL_DIRECTORY;
@@ -84,7 +85,8 @@ impl Survey {
         self.intact_until.unwrap_or(self.batches.last().map_or(0, |last| last.index))
     }
 
-    /// Whether the log may have continued after `end`: it has a short segment, or damage and bytes beyond that position.
+    /// Whether the log may have continued after `end`: it has a short segment, or damage and bytes beyond that
+    /// position.
     pub fn is_doubtful_after(&self, end: LogPosition) -> bool {
         self.has_short_segment || self.intact_until.is_some() && self.end > end
     }

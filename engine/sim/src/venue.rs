@@ -13,8 +13,8 @@ pub const BEGIN_NS: u64 = 1_797_501_600_000_000_000;
 /// Half a minute before the day ends and the next one begins.
 pub const LATE_NS: u64 = BEGIN_NS + (14 * 3_600 - 30) * 1_000_000_000;
 
-/// The memory of each node. The operator's second raise of the capacities usually needs more. If the leader accepted it,
-/// the nodes would exit, which is a violation.
+/// The memory of each node. The operator's second raise of the capacities usually needs more. If the leader accepted
+/// it, the nodes would exit, which is a violation.
 pub const STATE_BYTES_MAX: u64 = 5 << 18;
 
 pub const CLIENTS: u32 = 4;
@@ -71,7 +71,8 @@ pub fn never_close(config: &mut Config, hour: u32, is_cluster: bool) {
     config.streams.keep_days = if is_cluster { 1_000 } else { 2 };
 }
 
-/// The cluster keys of a node that has taken this many steps of key rotations. An odd step adds a key, and an even one removes one.
+/// The cluster keys of a node that has taken this many steps of key rotations. An odd step adds a key, and an even one
+/// removes one.
 pub fn cluster_keys(steps: u32) -> Keyring {
     let key = |number: u32| match SealKey::new(format!("the simulator's key {number}").as_bytes()) {
         Ok(key) => key,
@@ -158,7 +159,8 @@ pub fn config(policy: AcknowledgementPolicy, has_feed: bool, quote_fee_max: Opti
          [[firm]]\nid = 1\ncode = \"ACME\"\n[[firm]]\nid = 2\ncode = \"BETA\"\n"
     );
     for session in 1..=CLIENTS {
-        let (user, firm) = (user(session), ["ACME", "BETA"][session as usize % 2]);
+        let user = user(session);
+        let firm = ["ACME", "BETA"][session as usize % 2];
         text += &format!(
             "[[session]]\nid = {session}\nuser = \"{user}\"\nfirm = \"{firm}\"\ncancel_on_disconnect = {}\n\
              password_argon2id = \"{PASSWORD_HASH}\"\n",

@@ -144,7 +144,8 @@ impl World {
             config.day.after_outage = AfterOutage::Halt;
         }
         if chosen.contains(&FaultKind::BitRot) {
-            (config.journal.scrub_every_seconds, config.journal.scrub_bytes_per_second) = (8, 16 << 20);
+            config.journal.scrub_every_seconds = 8;
+            config.journal.scrub_bytes_per_second = 16 << 20;
         }
         let has_outages = chosen.contains(&FaultKind::Outage);
         if has_outages {
@@ -163,7 +164,8 @@ impl World {
             plan.seed ^= u64::from(number - 1) << 32;
             let mut config = venue::on_host(number, if scenario.nodes > 1 { voters } else { 0 }, policy, &config);
             if number > voters {
-                (config.cluster.node, config.archive.continuous) = (0, false);
+                config.cluster.node = 0;
+                config.archive.continuous = false;
             }
             let random = match number {
                 1 => Random::new(seed, "machine"),
@@ -183,7 +185,7 @@ impl World {
         });
         let mut world = Self {
             feed: scenario.has_feed(seed).then(|| feed::FeedWorld::new(&network, &machines, &chosen)),
-            gateways: (scenario.has_gateways).then(|| gateways::Gateways::new(seed, &network, &machines, &chosen)),
+            gateways: scenario.has_gateways.then(|| gateways::Gateways::new(seed, &network, &machines, &chosen)),
             now_ns: 0,
             start_ns: vec![0; machines.len()],
             is_stopping: vec![false; machines.len()],
@@ -352,7 +354,7 @@ impl World {
         let moments = clients.chain(starts).chain(faults).chain(network);
         let roll = self.rolls.as_ref().map(|it| it.next_ns(self.begin_ns));
         let moments = moments.chain([self.request_ns, self.audit_ns]).chain(roll);
-        let subscriber = (self.feed.as_ref()).and_then(|it| it.deadline_ns(self.now_ns));
+        let subscriber = self.feed.as_ref().and_then(|it| it.deadline_ns(self.now_ns));
         let moments = moments.chain(subscriber);
         // An overdue event is waiting for something else.
         let next_ns = moments.filter(|at| *at > self.now_ns).min();
@@ -576,7 +578,8 @@ impl World {
                 || self.causes.has_lost_data
                 || (self.has_lost_power && self.is_local()),
         };
-        let (mut work, mut failures) = (0, Vec::new());
+        let mut work = 0;
+        let mut failures = Vec::new();
         for (at, client) in self.clients.iter_mut().enumerate() {
             let auditor = if client.history == self.sites.history { &mut self.auditor } else { self.sites.before() };
             let mut receive = |message| {

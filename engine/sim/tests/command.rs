@@ -54,7 +54,8 @@ fn a_batch_continues_until_every_fault_has_fired() {
     assert!(out.ends_with("faults fired: kill 1\n"), "{out}");
 }
 
-/// Regression: a short batch failed if by chance no gateway had resumed or marked a request, instead of running more seeds.
+/// Regression: a short batch failed if by chance no gateway had resumed or marked a request, instead of running more
+/// seeds.
 #[test]
 fn a_batch_continues_until_a_gateway_has_resumed() {
     let arguments = Arguments::parse_from("sim --scenario gateways-alone --duration 1ms --seeds 2".split(' '));

@@ -98,7 +98,8 @@ fn nodes_move_and_lose_names_and_interfaces() {
     run(1, "addresses", sized(12_000, 40_000));
 }
 
-/// The operator sends commands to any node, and retries them on any node. The auditor checks that none is executed twice.
+/// The operator sends commands to any node, and retries them on any node. The auditor checks that none is executed
+/// twice.
 #[test]
 fn retried_commands_take_effect_once() {
     let has_retried = (1..=6).any(|seed| run(seed, "cluster", 20_000).deduplicated > 0);
@@ -162,8 +163,8 @@ fn order_rules_are_swapped_during_crashes_and_state_syncs() {
     assert!(has_all, "{missing:?} never fired");
 }
 
-/// The fault counts only after a settled market buy. The nodes of these seeds also publish drop copy, and a buyer pays its fee
-/// in the base currency if the seed is a multiple of 3.
+/// The fault counts only after a settled market buy. The nodes of these seeds also publish drop copy, and a buyer pays
+/// its fee in the base currency if the seed is a multiple of 3.
 #[test]
 fn transfers_that_are_repeated_after_a_failover_pay_once() {
     for seeds in [[4, 8, 16, 20, 28, 32], [12, 24, 36, 48, 60, 72]] {

@@ -78,7 +78,8 @@ impl ArchiverParts<DirectStorage> {
 pub struct ArchiverWorker<S: Storage = DirectStorage> {
     sealer: Option<Sealer<S>>,
     archiver: Archiver<S, S>,
-    /// The configured archive, until the worker has read its manifest. That grows with uptime, so a start does not wait for it.
+    /// The configured archive, until the worker has read its manifest. That grows with uptime, so a start does not wait
+    /// for it.
     unopened: Option<S>,
     journal: S,
     /// [`ArchiverParts::default_parent`], until the default archive is in use.

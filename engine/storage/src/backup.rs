@@ -4,8 +4,8 @@
 //! The archive's disk may be remote, slow or temporarily unavailable. This worker therefore has its
 //! own thread, and an error only delays it.
 //!
-//! A backup that was absent at the start may prove later that the log has lost committed batches (decision 0126). It is then never
-//! written again, because it may be their only copy.
+//! A backup that was absent at the start may prove later that the log has lost committed batches (decision 0126). It is
+//! then never written again, because it may be their only copy.
 
 use crate::recovery::OpenLog;
 use lockstep_journal::archive::{Archive, ArchiveError, ContinuousBackup, Fork, find_fork, set_archive_location};
@@ -46,7 +46,8 @@ pub enum LossHandler {
     SingleNode { term: u64, loss_term: u64, stop: Arc<Stop> },
 }
 
-/// Makes the term of a starting single node begin a timeline if its backup proves a loss. This saves the worker's restart.
+/// Makes the term of a starting single node begin a timeline if its backup proves a loss. This saves the worker's
+/// restart.
 pub fn check_backup<S: Storage>(log: &mut OpenLog<S>, archive: &S) -> Result<(), Fatal> {
     // The worker reports a backup that cannot be read, and tries again.
     let fork = find_fork(&log.storage, &log.meta, archive, log.committed.index).ok().flatten();
@@ -58,8 +59,8 @@ pub fn check_backup<S: Storage>(log: &mut OpenLog<S>, archive: &S) -> Result<(),
     Ok(())
 }
 
-/// Whether the backup's batch belongs to the log's timeline, unless the log has begun one since [`Fork::common_term`]. A copy of the data
-/// directory has the same journal id, but its first own batch starts a timeline.
+/// Whether the backup's batch belongs to the log's timeline, unless the log has begun one since [`Fork::common_term`].
+/// A copy of the data directory has the same journal id, but its first own batch starts a timeline.
 fn is_loss(fork: &Fork) -> bool {
     let starts_timeline = Record::parse(&fork.body).is_ok_and(|(first, _)| first.header().kind == Kind::START_TIMELINE);
     !starts_timeline && !fork.is_other_timeline
@@ -91,7 +92,8 @@ pub struct BackupWorker<S: Storage> {
     copy: Option<ContinuousBackup<S, S>>,
     /// Whether the last step has shown that the backup is a prefix of the log.
     is_prefix: bool,
-    /// The commit index at the last search for a fork. A backup that is ahead is searched again only when the log has grown.
+    /// The commit index at the last search for a fork. A backup that is ahead is searched again only when the log has
+    /// grown.
     searched_index: Option<u64>,
     loss_handler: LossHandler,
     /// The kind of the error that was logged last, until a step succeeds.
@@ -149,7 +151,8 @@ impl<S: Storage> BackupWorker<S> {
             }
         };
         let copied = copy.step(commit_index)?;
-        (self.is_prefix, self.was_ahead) = (true, 0);
+        self.is_prefix = true;
+        self.was_ahead = 0;
         self.copied.set(copied.tail.next_sequence.saturating_sub(1));
         if self.failure.take().is_some() {
             tracing::info!("archive: continuous backup resumed");
@@ -172,7 +175,8 @@ impl<S: Storage> BackupWorker<S> {
     }
 
     fn fail(&mut self, error: &ArchiveError) {
-        (self.copy, self.searched_index) = (None, None);
+        self.copy = None;
+        self.searched_index = None;
         if self.failure.replace(discriminant(error)) != Some(discriminant(error)) {
             tracing::error!("archive: continuous backup is stalled and its lag is growing: {error}; retrying");
         }
@@ -188,8 +192,8 @@ impl<S: Storage> Worker for BackupWorker<S> {
         match self.step() {
             Ok(true) => Wake::After(PAUSE),
             Ok(false) => Wake::After(PERIOD),
-            // The journal has these batches, but the node does not know yet that they are committed. Without a quorum, as after
-            // a restore, that lasts until an operator acts.
+            // The journal has these batches, but the node does not know yet that they are committed. Without a quorum,
+            // as after a restore, that lasts until an operator acts.
             Err(ArchiveError::Ahead { end, .. }) if end <= self.buffer.published_position() => Wake::After(PERIOD),
             // After a start, the node takes a moment to catch up with its leader.
             Err(ArchiveError::Ahead { .. }) if self.was_ahead < AHEAD_MAX => {

@@ -63,8 +63,8 @@ struct BatchEnds {
 }
 
 impl BatchEnds {
-    /// Publishes the checksum for each batch that ends after `frames` frames. Call it after a frame was found and before it
-    /// is stored: only then is the end of the previous batch visible.
+    /// Publishes the checksum for each batch that ends after `frames` frames. Call it after a frame was found and
+    /// before it is stored: only then is the end of the previous batch visible.
     #[inline(always)]
     fn publish(&mut self, frames: u64, store: &impl LiveStore, status: &Status) {
         if frames < self.next_end {
@@ -139,7 +139,8 @@ impl<T: LiveStore> StreamAgent<T> {
         }
     }
 
-    /// Takes frames, and returns their number. If the disk is full, a frame stays in the ring and is taken when there is space.
+    /// Takes frames, and returns their number. If the disk is full, a frame stays in the ring and is taken when there
+    /// is space.
     fn take_frames(&mut self, now: Now) -> Result<usize, Fatal> {
         if self.full.is_some_and(|(_, retry)| now.monotonic_ns < retry) {
             return Ok(0);
@@ -165,7 +166,8 @@ impl<T: LiveStore> StreamAgent<T> {
     }
 
     fn take_frame(&mut self) -> Result<bool, Fatal> {
-        let (frames, frame) = (self.egress.frames(), self.egress.peek());
+        let frames = self.egress.frames();
+        let frame = self.egress.peek();
         self.batches.publish(frames, &self.store, &self.status);
         let Some(frame) = frame else {
             return Ok(false);
@@ -365,7 +367,8 @@ mod tests {
     fn agent(store: Store) -> (Producer, StreamAgent<Store>) {
         let (engine, mut egress) = ring::create(1 << 20, 1).unwrap();
         let status = Arc::new(Status::new(Default::default(), LogIndex(0)));
-        let (egress, counters) = (egress.pop().unwrap(), Counters::private().unwrap());
+        let egress = egress.pop().unwrap();
+        let counters = Counters::private().unwrap();
         let agent = StreamAgent::new(egress, store, Arc::default(), status, &counters);
         (engine, agent)
     }
@@ -409,7 +412,8 @@ mod tests {
     #[test]
     fn survives_briefly_full_disk_without_loss() {
         let store = Store::default();
-        let (is_full, numbers) = (Arc::clone(&store.is_full), Arc::clone(&store.numbers));
+        let is_full = Arc::clone(&store.is_full);
+        let numbers = Arc::clone(&store.numbers);
         let (mut engine, mut agent) = agent(store);
         let at = |agent: &mut StreamAgent<Store>, ms: u64| {
             let monotonic_ns = ms * 1_000_000;

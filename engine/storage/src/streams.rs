@@ -31,8 +31,8 @@ use lockstep_runtime::fatal::{ExitCode, Fatal};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Marker in the streams directory: a recovery has met damage in a file of the open day, or the node has diverged, so the next one rebuilds
-/// all of them from the log.
+/// Marker in the streams directory: a recovery has met damage in a file of the open day, or the node has diverged, so
+/// the next one rebuilds all of them from the log.
 const DAMAGED: &str = "damaged";
 
 /// So many sessions at a time buffer 128 KiB instead of 16 KiB before a write.

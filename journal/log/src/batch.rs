@@ -1,8 +1,8 @@
 //! The batch header: 192 bytes before the records of one batch.
 //!
-//! It identifies the batch, links it to the previous one, and protects both against damage (docs/reference/journal-format.md,
-//! "Batch"). A length is used only after the checksum that covers it was verified. The journal stores the kind of a
-//! batch and never interprets it.
+//! It identifies the batch, links it to the previous one, and protects both against damage
+//! (docs/reference/journal-format.md, "Batch"). A length is used only after the checksum that covers it was verified.
+//! The journal stores the kind of a batch and never interprets it.
 
 pub use crate::position::BATCH_HEADER_LENGTH;
 
@@ -233,7 +233,8 @@ impl BatchHeader {
         }
         let mut copy = *raw;
         copy.header_checksum = Checksum::ZERO;
-        let (header, computed) = (Self::from_raw(raw), Checksum::of(copy.as_bytes()));
+        let header = Self::from_raw(raw);
+        let computed = Checksum::of(copy.as_bytes());
         if !header.header_checksum.has_crc_of(&computed) {
             return Err(BatchError::HeaderChecksum);
         }
@@ -323,7 +324,8 @@ impl BatchHeader {
     /// Whether this batch has a valid position after `tail`: directly after it or at the start of the next segment, and
     /// all in one segment.
     pub fn is_positioned_after(&self, tail: &LogTail, segment_data_length: u64) -> bool {
-        let (position, end) = (self.position, tail.position);
+        let position = self.position;
+        let end = tail.position;
         let has_gap =
             end.offset_in_segment(segment_data_length) != 0 && position == end.next_segment(segment_data_length);
         let left = segment_data_length - position.offset_in_segment(segment_data_length);
@@ -343,7 +345,8 @@ impl BatchHeader {
             return Err(OrderError::Chain);
         }
         if self.first_sequence != tail.next_sequence {
-            let (expected, found) = (tail.next_sequence, self.first_sequence);
+            let expected = tail.next_sequence;
+            let found = self.first_sequence;
             return Err(OrderError::Sequence { expected, found });
         }
         if self.term < tail.term {

@@ -8,8 +8,8 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 /// Identifies CRC-32C in the `checksum_algorithm` field of every header.
 pub const CHECKSUM_ALGORITHM: u8 = 1;
 
-/// A checksum field of 16 bytes: CRC-32C, little-endian, in the first four bytes, then zeros. In headers, a later algorithm may use
-/// the other bytes, but never the first four.
+/// A checksum field of 16 bytes: CRC-32C, little-endian, in the first four bytes, then zeros. In headers, a later
+/// algorithm may use the other bytes, but never the first four.
 #[derive(Clone, Copy, PartialEq, Eq, Default, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
 #[repr(transparent)]
 pub struct Checksum(pub [u8; 16]);

@@ -9,8 +9,8 @@ use zerocopy::little_endian::U64;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 /// Device, inode and time of creation. They stay the same when the file is written, renamed or moved within its file
-/// system. A copy from `cp -a`, `rsync` or a backup has another inode or time. A snapshot of the file system or volume has only
-/// another device, and Linux may assign other device numbers in each boot.
+/// system. A copy from `cp -a`, `rsync` or a backup has another inode or time. A snapshot of the file system or volume
+/// has only another device, and Linux may assign other device numbers in each boot.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct FileId {
     /// The device number (`st_dev`).

@@ -1,4 +1,5 @@
-//! Opens a journal in one call: locks the directory, recovers the log, repairs its end, and prepares a fresh log buffer.
+//! Opens a journal in one call: locks the directory, recovers the log, repairs its end, and prepares a fresh log
+//! buffer.
 
 mod leftover;
 
@@ -84,8 +85,8 @@ pub enum OpenError {
     /// Recovery rejected the log.
     #[error(transparent)]
     Recovery(#[from] RecoveryError),
-    /// The log is unchanged, because a peer or the backup may continue it. Ask them, store [`HardState::has_asked_copies`], and start
-    /// again.
+    /// The log is unchanged, because a peer or the backup may continue it. Ask them, store
+    /// [`HardState::has_asked_copies`], and start again.
     #[error(transparent)]
     AmbiguousTail(Box<AmbiguousTail>),
     /// The hard state could not be read or stored.
@@ -166,7 +167,8 @@ impl<S: Storage> Journal<S> {
             Some(host) => host.clone(),
             None => Host::current().map_err(OpenError::Ids)?,
         };
-        let (boot_id, log_buffer_id) = (host.boot_id, host.log_buffer_id);
+        let boot_id = host.boot_id;
+        let log_buffer_id = host.log_buffer_id;
         let (recovery, applied, used) = recover_and_apply(&directory, options, &host, verified)?;
         let mut hard_state = HardStateFile::open_or_create(storage, &meta)?;
         let default_path = || LogBuffer::path_in(&host.log_buffer_directory, log_buffer_id);
@@ -185,7 +187,8 @@ impl<S: Storage> Journal<S> {
             segment_data_length: meta.segment_data_length,
             boot_id,
         };
-        let (committed, tail) = (&recovery.committed, &recovery.tail);
+        let committed = &recovery.committed;
+        let tail = &recovery.tail;
         let begin = committed.position.block_floor();
         let bytes = read_log(storage, &meta, begin, tail.position)?;
         let buffer = LogBuffer::create_with_end(&buffer_options, committed, tail, &bytes)?;
@@ -288,7 +291,8 @@ fn recover_and_apply<S: Storage>(
     host: &Host,
     verified: Option<&VerifiedPosition>,
 ) -> Result<(Recovery, Applied, Option<PathBuf>), OpenError> {
-    let (storage, meta) = (directory.storage(), directory.meta());
+    let storage = directory.storage();
+    let meta = directory.meta();
     // If reading fails, recovery reads it again and reports the reason.
     let load = HardStateLoad::read(storage, meta).ok();
     let owner = owner(directory, storage.file_id(HARD_STATE_NAME).unwrap_or_default());

@@ -46,9 +46,11 @@ pub fn drop_pages(file: &File) {
     let _ = rustix::fs::fadvise(file, 0, None, Advice::DontNeed);
 }
 
-/// Starts to write the dirty pages of a range to the disk. It does not wait, so it leaves their errors to the next sync.
+/// Starts to write the dirty pages of a range to the disk. It does not wait, so it leaves their errors to the next
+/// sync.
 pub fn start_write_back(file: &File, range: Range<u64>) {
-    let (offset, length) = (range.start as libc::off64_t, (range.end - range.start) as libc::off64_t);
+    let offset = range.start as libc::off64_t;
+    let length = (range.end - range.start) as libc::off64_t;
     // SAFETY: the descriptor is open for as long as `file` is borrowed; no memory is touched.
     unsafe { libc::sync_file_range(file.as_raw_fd(), offset, length, libc::SYNC_FILE_RANGE_WRITE) };
 }
@@ -72,7 +74,8 @@ pub fn collapse(file: &File, offset: u64, length: u64) -> io::Result<()> {
     let reserved = MmapRaw::from(MmapOptions::new().len(length + huge).no_reserve_swap().map_anon()?);
     let start = reserved.as_mut_ptr();
     let at = start.wrapping_add(start.align_offset(huge)).cast();
-    let (protection, flags) = (ProtFlags::READ | ProtFlags::WRITE, MapFlags::SHARED | MapFlags::FIXED);
+    let protection = ProtFlags::READ | ProtFlags::WRITE;
+    let flags = MapFlags::SHARED | MapFlags::FIXED;
     // SAFETY: the range lies in the reservation above, which nothing else uses, and is unmapped with it.
     let mapped = unsafe { rustix::mm::mmap(at, length, protection, flags, file, offset) }?;
     // SAFETY: the range mapped above; the advice moves its bytes to other pages and changes none.
@@ -85,7 +88,8 @@ pub fn collapse(file: &File, offset: u64, length: u64) -> io::Result<()> {
 /// Writes memory to a file with one system call. The memory may change meanwhile, as a ring does. The caller keeps
 /// `length` bytes at `memory` mapped; an unmapped range gives EFAULT, not undefined behaviour.
 pub fn write_memory(file: &File, memory: *const u8, length: u64, offset: u64) -> io::Result<usize> {
-    let (length, offset) = (length as usize, offset as libc::off_t);
+    let length = length as usize;
+    let offset = offset as libc::off_t;
     // SAFETY: the kernel only reads the range, and checks that it is mapped; the descriptor is open.
     let written = unsafe { libc::pwrite(file.as_raw_fd(), memory.cast(), length, offset) };
     usize::try_from(written).map_err(|_| io::Error::last_os_error())

@@ -1,4 +1,5 @@
-//! Log positions, and the size limits that all files of the journal share (docs/reference/journal-format.md, "Log position").
+//! Log positions, and the size limits that all files of the journal share (docs/reference/journal-format.md, "Log
+//! position").
 //!
 //! This module only calculates; it uses no file and no memory.
 

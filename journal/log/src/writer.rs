@@ -342,7 +342,8 @@ impl<S: Storage> JournalWriter<S> {
 
     /// Returns the end of the next write, a multiple of the block. `None` if no write is to be made now.
     fn next_end(&self, published: LogPosition) -> Option<LogPosition> {
-        let (begin, whole) = (self.submitted.block_floor(), published.block_floor());
+        let begin = self.submitted.block_floor();
+        let whole = published.block_floor();
         let limit = begin.next_segment(self.data_length).min(begin.plus(WRITE_LENGTH_MAX));
         if published <= self.submitted || self.in_flight.len() == self.depth {
             return None;

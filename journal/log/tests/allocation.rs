@@ -30,7 +30,8 @@ fn append_read_and_write_allocate_nothing() {
     let journal = Journal::open(&storage, &options).unwrap();
     let mut reader = journal.buffer.reader().unwrap();
     let mut appender = journal.buffer.appender(journal.directory.meta().timeline_id).unwrap();
-    let (mut writer, mut preparer) = (journal.writer(), journal.preparer());
+    let mut writer = journal.writer();
+    let mut preparer = journal.preparer();
     while preparer.do_work() > 0 {}
     let mut cycle = |records: usize, drain: bool| {
         while appender.begin(64 * records).is_err() {

@@ -75,7 +75,8 @@ fn journaling_child() {
     let mut journal = Journal::open(&storage, &options).unwrap();
     let term = journal.begin_term().unwrap();
     let mut appender = journal.buffer.appender(journal.directory.meta().timeline_id).unwrap();
-    let (mut writer, mut preparer) = (journal.writer(), journal.preparer());
+    let mut writer = journal.writer();
+    let mut preparer = journal.preparer();
     let stop = AtomicBool::new(false);
     std::thread::scope(|scope| {
         scope.spawn(|| {
@@ -141,7 +142,8 @@ impl Fixture {
             .spawn()
             .unwrap();
         let lines = BufReader::new(child.stdout.take().unwrap()).lines();
-        let (mut seen, mut last) = (0, 0);
+        let mut seen = 0;
+        let mut last = 0;
         for line in lines.map_while(Result::ok) {
             let Some(index) = line.strip_prefix("ack ").and_then(|text| text.parse().ok()) else {
                 continue;
@@ -212,7 +214,8 @@ fn a_clean_stop_leaves_nothing_to_do() {
         let mut journal = fixture.recover_any();
         let term = journal.begin_term().unwrap();
         let mut appender = journal.buffer.appender(journal.directory.meta().timeline_id).unwrap();
-        let (mut writer, mut preparer) = (journal.writer(), journal.preparer());
+        let mut writer = journal.writer();
+        let mut preparer = journal.preparer();
         appender.begin(0).unwrap();
         let tail = *appender.tail();
         let last = appender.seal(&fields(&tail, term));

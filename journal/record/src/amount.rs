@@ -27,12 +27,15 @@ impl Amount {
 /// Writes no trailing zeros, and no point after a whole number.
 impl fmt::Display for Amount {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (whole, mut fraction, mut places) = (self.0 / Self::ONE.0, self.0 % Self::ONE.0, Self::DECIMALS as usize);
+        let whole = self.0 / Self::ONE.0;
+        let mut fraction = self.0 % Self::ONE.0;
+        let mut places = Self::DECIMALS as usize;
         if fraction == 0 {
             return write!(f, "{whole}");
         }
         while fraction.is_multiple_of(10) {
-            (fraction, places) = (fraction / 10, places - 1);
+            fraction = fraction / 10;
+            places = places - 1;
         }
         write!(f, "{whole}.{fraction:0places$}")
     }

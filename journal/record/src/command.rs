@@ -4,10 +4,10 @@
 //! rejects them, so every node produces the same response. Text keeps its space padding. Field
 //! offsets are checked at compile time, and `_reserved` fields are written as zeros.
 //!
-//! Client requests use the field names, letters and units of OUCH 5.0, documented in
-//! `lockstep_wire::ouch`; prices and quantities are in their instrument's units. In operator records, `session`, `firm` and
-//! `instrument` are the ids assigned by [`DefineSession`], [`DefineFirm`] and [`DefineInstrument`].
-//! `docs/reference/matching.md` specifies the effect of each command.
+//! Client requests use the field names, letters and units of OUCH 5.0, documented in `lockstep_wire::ouch`; prices and
+//! quantities are in their instrument's units. In operator records, `session`, `firm` and `instrument` are the ids
+//! assigned by [`DefineSession`], [`DefineFirm`] and [`DefineInstrument`]. `docs/reference/matching.md` specifies the
+//! effect of each command.
 
 // rkyv derives a resolver type without `Debug` for each body. No other code uses it.
 #![allow(missing_debug_implementations)]
@@ -155,8 +155,8 @@ bodies! {
         9 _reserved: [u8; 7],
     }
 
-    /// A gateway process continues a client's connection on a new link. It is not a login: it holds only if the token is
-    /// still the session's. The state machine assigns the link a new epoch and ends any older link.
+    /// A gateway process continues a client's connection on a new link. It is not a login: it holds only if the token
+    /// is still the session's. The state machine assigns the link a new epoch and ends any older link.
     Resume / ArchivedResume = RESUME(4, "resume") v 1 Halt, 48 bytes {
         /// The order entry agent's handle of the new link, echoed in the response.
         0 connection: u64,
@@ -330,9 +330,9 @@ bodies! {
         28 evening_ms: u32,
     }
 
-    /// The recovery record: acknowledged records may have been lost at this point of the log. It ends the SoupBinTCP session
-    /// and starts another one. It is valid only as the first record of a term's first batch, and is applied before anything that
-    /// is due at that batch's time.
+    /// The recovery record: acknowledged records may have been lost at this point of the log. It ends the SoupBinTCP
+    /// session and starts another one. It is valid only as the first record of a term's first batch, and is applied
+    /// before anything that is due at that batch's time.
     StartTimeline / ArchivedStartTimeline = START_TIMELINE(77, "start_timeline") v 1 Halt, 24 bytes {
         /// Order references and match numbers continue at these values or above; at most `FIRST_NUMBER_MAX`.
         0 first_reference: u64 => id,
@@ -655,8 +655,8 @@ bodies! {
         5 _reserved: [u8; 3],
     }
 
-    /// Stores an order rule, whose source is a part. It has no effect until the feature `order_rule` names it. Requires the
-    /// feature `rules`.
+    /// Stores an order rule, whose source is a part. It has no effect until the feature `order_rule` names it. Requires
+    /// the feature `rules`.
     DefineRule / ArchivedDefineRule = DEFINE_RULE(130, "define_rule") v 1 Reject, 8 bytes {
         /// Its number: one more than that of the last rule, or 1.
         0 rule: u32,
@@ -665,8 +665,8 @@ bodies! {
         6 _reserved: [u8; 2],
     }
 
-    /// Moves an asset into or out of an account, once for each id. [`TransferTerms`](crate::TransferTerms) is its typed form.
-    /// Requires the feature `funds`.
+    /// Moves an asset into or out of an account, once for each id. [`TransferTerms`](crate::TransferTerms) is its typed
+    /// form. Requires the feature `funds`.
     Transfer / ArchivedTransfer = TRANSFER(131, "transfer") v 1 Reject, 40 bytes {
         /// A little-endian u128, in 10^-18 of the asset.
         0 amount: [u8; 16] => amount,
@@ -681,7 +681,8 @@ bodies! {
         37 _reserved: [u8; 3],
     }
 
-    /// Limits the decimal places of an asset's deposits and withdrawals. Requires the features `funds` and `corrections_0_3`.
+    /// Limits the decimal places of an asset's deposits and withdrawals. Requires the features `funds` and
+    /// `corrections_0_3`.
     SetPrecision / ArchivedSetPrecision = SET_PRECISION(132, "set_precision") v 1 Reject, 16 bytes {
         /// Padded right with spaces. It need not exist yet.
         0 asset: [u8; 8],
@@ -712,8 +713,8 @@ bodies! {
         184 highest_node: u64,
     }
 
-    /// A node's release and capabilities. It is written when the log does not have them yet: by the leader when the node
-    /// connects, and by a standalone node when it starts.
+    /// A node's release and capabilities. It is written when the log does not have them yet: by the leader when the
+    /// node connects, and by a standalone node when it starts.
     ReportMember / ArchivedReportMember = REPORT_MEMBER(94, "report_member") v 1 Halt, 296 bytes {
         /// 0 for a standalone node.
         0 node: u64,
@@ -757,10 +758,11 @@ impl Disconnect {
     pub const VIOLATION: u8 = 3;
     /// The `reason` when the node shuts down. The session's grace period begins with the next term.
     pub const NODE_STOP: u8 = 5;
-    /// The `reason` when a gateway's link ends while its client may still be connected. The gateway's grace period begins.
+    /// The `reason` when a gateway's link ends while its client may still be connected. The gateway's grace period
+    /// begins.
     pub const LINK_LOST: u8 = 7;
-    /// The `reason` when a leader has dropped a direct client while its output was suppressed, and serves again in the same term. The
-    /// venue's grace period begins.
+    /// The `reason` when a leader has dropped a direct client while its output was suppressed, and serves again in the
+    /// same term. The venue's grace period begins.
     pub const SUPPRESSED: u8 = 8;
 }
 

@@ -15,8 +15,8 @@ pub struct Funding {
     pub maker_fee: u32,
     /// The rate of the aggressor.
     pub taker_fee: u32,
-    /// 0: each side pays its fee out of what it receives. Otherwise a buyer pays it in the quote currency, on top of the
-    /// price. A buy then holds a fee at this rate, which neither of the others may exceed.
+    /// 0: each side pays its fee out of what it receives. Otherwise a buyer pays it in the quote currency, on top of
+    /// the price. A buy then holds a fee at this rate, which neither of the others may exceed.
     pub quote_fee_max: u32,
 }
 
@@ -25,8 +25,8 @@ impl Funding {
     pub const FEE_UNIT: u32 = 1_000_000;
     /// The highest rate: 10 %.
     pub const FEE_MAX: u32 = 100_000;
-    /// The most decimal places of price times quantity with [`Self::quote_fee_max`]. No fee is then rounded, so the fees of
-    /// many fills cannot exceed their order's hold.
+    /// The most decimal places of price times quantity with [`Self::quote_fee_max`]. No fee is then rounded, so the
+    /// fees of many fills cannot exceed their order's hold.
     pub const QUOTE_FEE_DECIMALS_MAX: u32 = Amount::DECIMALS - Self::FEE_UNIT.ilog10();
 
     /// The value of the part `FUNDING`.
@@ -34,10 +34,12 @@ impl Funding {
         ((self.taker_fee as u64) << 32 | self.maker_fee as u64).to_le_bytes()
     }
 
-    /// The inverse of [`Self::to_bytes`]; `None` if a rate exceeds [`Self::FEE_MAX`] or a `quote_fee_max` that is not 0.
+    /// The inverse of [`Self::to_bytes`]; `None` if a rate exceeds [`Self::FEE_MAX`] or a `quote_fee_max` that is
+    /// not 0.
     pub fn from_bytes(bytes: [u8; 8], quote_fee_max: u32) -> Option<Self> {
         let both = u64::from_le_bytes(bytes);
-        let (maker_fee, taker_fee) = (both as u32, (both >> 32) as u32);
+        let maker_fee = both as u32;
+        let taker_fee = (both >> 32) as u32;
         let highest = if quote_fee_max == 0 { Self::FEE_MAX } else { quote_fee_max };
         let is_valid = maker_fee.max(taker_fee) <= highest && highest <= Self::FEE_MAX;
         is_valid.then_some(Self { maker_fee, taker_fee, quote_fee_max })

@@ -39,7 +39,8 @@ impl GatewayLogin {
     /// Decodes the part's value; `None` if it is too short or the token is 0.
     pub fn decode(value: &[u8]) -> Option<Self> {
         let value = u128::from_le_bytes(*value.first_chunk()?);
-        let (token, grace_ns) = (value as u64, (value >> 64) as u64);
+        let token = value as u64;
+        let grace_ns = (value >> 64) as u64;
         (token != 0).then_some(Self { token, grace_ns })
     }
 
@@ -52,8 +53,8 @@ impl GatewayLogin {
 /// Declares each refusal with its number and its message.
 macro_rules! resume_refusals {
     ($($name:ident = $number:literal: $text:literal,)*) => {
-        /// Why a [`Resume`](crate::command::Resume) was refused. Numbers are never reused, and 0 is none. `Display` gives
-        /// the text for the client, in ASCII.
+        /// Why a [`Resume`](crate::command::Resume) was refused. Numbers are never reused, and 0 is none. `Display`
+        /// gives the text for the client, in ASCII.
         #[derive(Clone, Copy, PartialEq, Eq, Debug)]
         #[repr(u8)]
         pub enum ResumeRefusal {
@@ -130,7 +131,9 @@ mod tests {
     fn the_login_part_has_the_documented_bytes() {
         let login = GatewayLogin { token: 1, grace_ns: 2 };
         let mut longer = [0; 24];
-        (longer[0], longer[8], longer[16]) = (1, 2, 3);
+        longer[0] = 1;
+        longer[8] = 2;
+        longer[16] = 3;
         assert_eq!(login.encode(), longer[..16]);
         assert_eq!(GatewayLogin::decode(&longer), Some(login));
         assert_eq!(GatewayLogin::decode(&longer[..15]), None);

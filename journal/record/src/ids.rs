@@ -1,4 +1,5 @@
-//! Identifiers and units. All are integers: prices and quantities in the units of their instrument's scale, times in ns.
+//! Identifiers and units. All are integers: prices and quantities in the units of their instrument's scale, times in
+//! ns.
 
 macro_rules! newtype {
     ($($(#[$doc:meta])* $name:ident($inner:ty);)*) => {$(

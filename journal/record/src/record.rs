@@ -147,11 +147,11 @@ impl PartTag {
     /// In Account Query only: `Y` requests the balances of the session's firm, or of the one in [`Self::FIRM`].
     /// Requires the feature `funds`.
     pub const BALANCES: Self = Self(212);
-    /// u128 [`Amount`](crate::Amount) of the quote currency: the most that a market buy in a funded instrument may spend.
-    /// Requires the feature `corrections_0_3`.
+    /// u128 [`Amount`](crate::Amount) of the quote currency: the most that a market buy in a funded instrument may
+    /// spend. Requires the feature `corrections_0_3`.
     pub const CASH_ORDER_QUANTITY: Self = Self(215);
-    /// In an Account Query: `Y` requests the session's terms, now and whenever they change, and `N` ends that. Ignored without
-    /// the feature `corrections_0_3`.
+    /// In an Account Query: `Y` requests the session's terms, now and whenever they change, and `N` ends that. Ignored
+    /// without the feature `corrections_0_3`.
     pub const SESSION_TERMS: Self = Self(216);
     // Internal tags
     /// UTF-8 text that identifies the operator who gave the command.
@@ -276,8 +276,8 @@ impl PartTag {
     /// u8 1 in a `DayOpen`, `DayRoll` or `DayClose` that was due while the venue was down. An auction that
     /// would trade is not uncrossed, and its instrument is halted.
     pub const AFTER_OUTAGE: Self = Self(264);
-    /// In `SetDayTimes` and `DayRoll`: times of day that have another origin, because the clocks change. The u32 begin and
-    /// exclusive end in ms, then the u64 origin in ns since the Unix epoch. Requires the feature `corrections_0_3`.
+    /// In `SetDayTimes` and `DayRoll`: times of day that have another origin, because the clocks change. The u32 begin
+    /// and exclusive end in ms, then the u64 origin in ns since the Unix epoch. Requires the feature `corrections_0_3`.
     pub const CLOCK_CHANGE: Self = Self(460);
 
     /// In a session's definition: its argon2id password hash as a PHC string. Absent = the session cannot log in.
@@ -298,16 +298,18 @@ impl PartTag {
     /// Early closes by ascending date, each a u32 date (YYYYMMDD) and a u32 time of day in ms.
     pub const HALF_DAYS: Self = Self(269);
 
-    /// UTF-8 text in a `DefineRule`. Its policy must be [`Policy::Reject`], so that a binary without rules does not halt.
+    /// UTF-8 text in a `DefineRule`. Its policy must be [`Policy::Reject`], so that a binary without rules does not
+    /// halt.
     pub const RULE_SOURCE: Self = Self(410);
 
     /// In an instrument's definition: see [`crate::Funding`]. Requires the feature `funds`. Its policy must be
     /// [`Policy::Reject`], so that a binary without the feature does not halt.
     pub const FUNDING: Self = Self(420);
-    /// u32 beside [`Self::FUNDING`]: see [`crate::Funding::quote_fee_max`]. Requires the feature `corrections_0_3`, and has
-    /// the same policy.
+    /// u32 beside [`Self::FUNDING`]: see [`crate::Funding::quote_fee_max`]. Requires the feature `corrections_0_3`, and
+    /// has the same policy.
     pub const QUOTE_FEE_MAX: Self = Self(421);
-    /// u8 in a `Transfer`: see [`crate::TransferTerms::series`]. Requires the feature `corrections_0_3`, and has the same policy.
+    /// u8 in a `Transfer`: see [`crate::TransferTerms::series`]. Requires the feature `corrections_0_3`, and has the
+    /// same policy.
     pub const TRANSFER_SERIES: Self = Self(422);
     /// u32 in a `Transfer`: see [`crate::TransferTerms::payee`]. It has the same feature and policy.
     pub const TRANSFER_PAYEE: Self = Self(423);
@@ -657,8 +659,8 @@ pub fn write_part(out: &mut [u8], tag: PartTag, policy: Policy, value: &[u8]) ->
 
 /// Writes one record into a buffer, from front to back, without allocating.
 ///
-/// Panics if the record does not fit into `out`. `RECORD_LENGTH_MAX` bytes are always enough, because the order entry agent
-/// limits the options that a client can send.
+/// Panics if the record does not fit into `out`. `RECORD_LENGTH_MAX` bytes are always enough, because the order entry
+/// agent limits the options that a client can send.
 #[derive(Debug)]
 pub struct RecordWriter<'a> {
     out: &'a mut [u8],

@@ -171,7 +171,7 @@ pub struct ReferenceData {
 }
 
 impl ReferenceData {
-    /// That of a definition without any of the parts.
+    /// The reference data of an instrument whose definition has no optional part.
     pub const DEFAULT: Self = Self {
         scale: Scale::DEFAULT,
         name: InstrumentName::NONE,
@@ -180,7 +180,8 @@ impl ReferenceData {
         isin: Isin::NONE,
     };
 
-    /// Reads the parts of a `DefineInstrument` record. `None` if one is not valid; the state machine refuses that record.
+    /// Reads the parts of a `DefineInstrument` record. `None` if one is not valid; the state machine refuses that
+    /// record.
     pub fn read(parts: Parts<'_>) -> Option<Self> {
         let mut data = Self::DEFAULT;
         for part in parts {
@@ -241,7 +242,8 @@ mod tests {
             quote_currency: Currency::new(b"USDT").unwrap(),
             isin: Isin::new(b"US0378331005").unwrap(),
         };
-        let (mut bytes, mut length) = ([0; 128], 0);
+        let mut bytes = [0; 128];
+        let mut length = 0;
         data.write(|tag, value| {
             length += write_part(&mut bytes[length..], tag, Policy::Halt, value);
         });

@@ -36,7 +36,8 @@ impl SessionName {
         let name = name.trim_ascii();
         if name.len() == 10 {
             let day = number(&name[..3], RADIX)?.checked_sub(FIRST_DAY)?;
-            let (year, month) = (FIRST_YEAR + day / YEAR_DAYS, day % YEAR_DAYS / 31 + 1);
+            let year = FIRST_YEAR + day / YEAR_DAYS;
+            let month = day % YEAR_DAYS / 31 + 1;
             return Some(Self {
                 date: year * 10_000 + month * 100 + day % 31 + 1,
                 ordinal: number(&name[3..5], RADIX)?,
@@ -56,7 +57,9 @@ impl SessionName {
     pub fn following(last: &[u8; 10], date: u32, timeline: u32) -> [u8; 10] {
         let last = Self::parse(last).filter(|last| last.date == date);
         let ordinal = last.map_or(0, |last| (last.ordinal + 1).min(ORDINAL_MAX));
-        let (year, month, day) = (date / 10_000, date / 100 % 100, date % 100);
+        let year = date / 10_000;
+        let month = date / 100 % 100;
+        let day = date % 100;
         let days = year.saturating_sub(FIRST_YEAR) * YEAR_DAYS + month.saturating_sub(1) * 31 + day.saturating_sub(1);
         let mut name = [0; 10];
         put_number(&mut name[..3], (FIRST_DAY + days).min(LAST_DAY));

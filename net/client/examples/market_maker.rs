@@ -27,7 +27,9 @@ pub fn run(login: Login, name: &str, venue: SocketAddr, feed: SocketAddr) -> Out
     let symbol = request::symbol(name).ok_or("a symbol has 1 to 8 characters")?;
     let mut orders = Traders::open(&[venue], login)?;
     let mut feed = Subscriber::open(Subscription::tcp(&[feed]))?;
-    let (mut book, mut position, mut fair) = (Book::default(), 0, None);
+    let mut book = Book::default();
+    let mut position = 0;
+    let mut fair = None;
     while !orders.are_down() {
         feed.wait(Duration::from_millis(10));
         if let Err(error) = feed.poll_book(&mut book) {
@@ -49,7 +51,8 @@ pub fn run(login: Login, name: &str, venue: SocketAddr, feed: SocketAddr) -> Out
             && feed.is_in_sync()
             && market.state == b'T'
         {
-            let (tick, size) = (i64::from(terms.tick_size), QUOTE_LOTS * terms.lot_size);
+            let tick = i64::from(terms.tick_size);
+            let size = QUOTE_LOTS * terms.lot_size;
             // A snapshot has no last trade.
             let best = market.best_bid().or(market.best_offer()).map(|it| it.price);
             let first = best.unwrap_or(Price(FIRST_PRICE_TICKS * tick));

@@ -42,8 +42,8 @@ pub trait Listener {
     fn response(&mut self, session: usize, number: StreamNumber, payload: &[u8], now_ns: u64);
     /// The session's connection has ended, and the client does not reconnect it.
     fn ended(&mut self, session: usize, why: SessionEnd);
-    /// The session's connection has ended, and the client reconnects it: see [`Client::follow_leader`]. Requests without a response
-    /// are in doubt.
+    /// The session's connection has ended, and the client reconnects it: see [`Client::follow_leader`]. Requests
+    /// without a response are in doubt.
     fn reconnecting(&mut self, _session: usize, _why: SessionEnd) {}
 }
 
@@ -99,9 +99,11 @@ struct Sessions<C> {
 }
 
 impl<C: TimeSource> Sessions<C> {
-    /// Schedules a new connection if another node, or the same one later, may accept the session. Returns whether it did.
+    /// Schedules a new connection if another node, or the same one later, may accept the session. Returns whether it
+    /// did.
     fn fail_over(&mut self, session: usize, why: SessionEnd) -> bool {
-        let (entry, now_ns) = (&mut self.entries[session], self.clock.now_ns());
+        let entry = &mut self.entries[session];
+        let now_ns = self.clock.now_ns();
         let redirect = entry.session.redirect();
         let may_help = match why {
             SessionEnd::LoginRejected(b'S') => redirect.is_some() && self.nodes.count() > 0,
@@ -190,10 +192,12 @@ impl<D: Driver, C: TimeSource> Client<D, C> {
         entries.len() - 1
     }
 
-    /// Makes sessions follow the leader of the cluster with these client addresses. An empty list, the default, turns that off.
+    /// Makes sessions follow the leader of the cluster with these client addresses. An empty list, the default, turns
+    /// that off.
     ///
-    /// A redirected session connects to the named leader, even if it is not listed; resolving its host name blocks. If more than one
-    /// node is known, a session whose connection fails tries the next. It gives up after 30 s without a login.
+    /// A redirected session connects to the named leader, even if it is not listed; resolving its host name blocks. If
+    /// more than one node is known, a session whose connection fails tries the next. It gives up after 30 s without a
+    /// login.
     pub fn follow_leader(&mut self, nodes: &[SocketAddr]) {
         self.sessions.nodes = Nodes::new(nodes);
     }

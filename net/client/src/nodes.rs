@@ -1,4 +1,5 @@
-//! Chooses the node of a cluster to which sessions connect, from redirects and failures (docs/reference/wire-protocol.md).
+//! Chooses the node of a cluster to which sessions connect, from redirects and failures
+//! (docs/reference/wire-protocol.md).
 
 use std::net::SocketAddr;
 
@@ -28,8 +29,8 @@ impl Nodes {
         self.all.len()
     }
 
-    /// The node at `address` is not the leader, or is unreachable. `redirect` is the text of its Debug packet, if it sent one.
-    /// Blocks while it resolves a host name.
+    /// The node at `address` is not the leader, or is unreachable. `redirect` is the text of its Debug packet, if it
+    /// sent one. Blocks while it resolves a host name.
     pub fn handle_failure(&mut self, address: SocketAddr, redirect: Option<&str>) {
         if let Some(leader) = redirect.and_then(|text| self.resolve(text)) {
             self.leader = self.all.iter().position(|known| *known == leader).unwrap_or_else(|| {

@@ -324,7 +324,8 @@ impl Orders {
             Outbound::Restated(restated) => self.restate(id(restated.user_ref_num()), message.appendage()),
             Outbound::OpenOrder(order) => {
                 self.tally.other += 1;
-                let (id, restated) = (id(order.user_ref_num()), order.quantity());
+                let id = id(order.user_ref_num());
+                let restated = order.quantity();
                 match self.open_order("a restatement", id)?.open {
                     open if open == restated => Ok(Change::None),
                     open => Err(OrderStateError::Misstated { id, restated, open }),

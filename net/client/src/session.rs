@@ -148,7 +148,8 @@ impl Session {
                 Some(SessionEvent::Message { number, payload })
             }
             Some(ServerInput::LoginAccepted { session: day, number }) => {
-                let (requested, given) = (self.requested_number(), number.0);
+                let requested = self.requested_number();
+                let given = number.0;
                 if given < requested && self.requested_name() != CURRENT_SESSION {
                     self.has_ended = true;
                     return Err(SessionEnd::Truncated { first_lost: given });
@@ -159,7 +160,8 @@ impl Session {
                 if day != self.login.session {
                     self.follow_session(day);
                 }
-                (self.next_number, self.has_ended) = (given.max(self.delivered_below), false);
+                self.next_number = given.max(self.delivered_below);
+                self.has_ended = false;
                 let number = StreamNumber(self.next_number);
                 Some(SessionEvent::LoggedIn { day, number })
             }
@@ -213,7 +215,8 @@ impl Session {
 
     /// Makes the next login request the stream from sequence number `number`.
     pub fn rewind(&mut self, number: u64) {
-        (self.next_number, self.delivered_below) = (number, 0);
+        self.next_number = number;
+        self.delivered_below = 0;
     }
 
     /// After [`SessionEnd::Trimmed`]: makes the next login request new messages only, unless it can
@@ -221,13 +224,16 @@ impl Session {
     pub fn skip_trimmed(&mut self, first_available: u64) {
         if self.requested_number() < first_available {
             self.follow_session(self.requested_name());
-            (self.login.number, self.next_number) = (0, 0);
+            self.login.number = 0;
+            self.next_number = 0;
         }
     }
 
     /// Makes the next login request this trading session; spaces = the current one.
     pub fn follow_session(&mut self, day: [u8; 10]) {
-        (self.login.session, self.has_ended, self.delivered_below) = (day, false, 0);
+        self.login.session = day;
+        self.has_ended = false;
+        self.delivered_below = 0;
     }
 
     /// Returns whether the current connection has received Login Accepted and has not ended.
@@ -236,7 +242,8 @@ impl Session {
         self.soup.state() == ClientState::LoggedIn
     }
 
-    /// The text of the last Debug packet on this connection. A node that is not the leader sends one before it rejects a login.
+    /// The text of the last Debug packet on this connection. A node that is not the leader sends one before it rejects
+    /// a login.
     pub fn redirect(&self) -> Option<&str> {
         self.redirect.as_deref()
     }
@@ -288,7 +295,8 @@ mod tests {
 
     /// Passes bytes to the session, `piece` bytes at a time. Returns the received messages with their numbers.
     fn receive(session: &mut Session, bytes: &[u8], piece: usize) -> Result<Vec<(u64, Vec<u8>)>, SessionEnd> {
-        let (mut kept, mut events) = (Vec::new(), Vec::new());
+        let mut kept = Vec::new();
+        let mut events = Vec::new();
         for piece in bytes.chunks(piece) {
             kept.extend_from_slice(piece);
             loop {
@@ -343,7 +351,8 @@ mod tests {
         assert_eq!(receive(&mut session, &bytes, 1000), Err(truncated));
         assert_eq!(requested(&session), (CURRENT_SESSION, 1));
 
-        let (by_leader, by_follower) = (b"\0\x02JS", b"\0\x02+x\0\x02JS");
+        let by_leader = b"\0\x02JS";
+        let by_follower = b"\0\x02+x\0\x02JS";
         for (refusal, number) in [(&by_leader[..], 1), (&by_follower[..], 3)] {
             let mut session = resumed();
             stream(&mut session, 3, &[]);

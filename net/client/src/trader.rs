@@ -8,8 +8,8 @@
 //! Down ──logged in: Q──▶ CatchingUp ──Q response───▶ Resending ──all in doubt are resent──▶ Ready
 //!  ▲────────────────────────────────── ended ───────────────────────────────────────────────┘
 //! ```
-//! The replay may contain responses to older queries. So if requests are in doubt, a second query, the *marker*, is sent
-//! on a channel that differs for each connection, and only its response ends `CatchingUp`.
+//! The replay may contain responses to older queries. So if requests are in doubt, a second query, the *marker*, is
+//! sent on a channel that differs for each connection, and only its response ends `CatchingUp`.
 //!
 //! If the stream resumes after a gap, because the venue has trimmed it, the query asks for the open
 //! orders, and `CatchingUp` lasts until they are restated.
@@ -177,8 +177,11 @@ impl Trader {
         self.history = StreamHistory::new(self.limits.messages_max);
         self.outbox = Outbox::new(self.limits.requests_max);
         self.phase = Phase::Down;
-        (self.view, self.next_user_ref, self.has_rolled) = (View::Complete, None, false);
-        (self.session_name, self.is_cancel_only) = (None, false);
+        self.view = View::Complete;
+        self.next_user_ref = None;
+        self.has_rolled = false;
+        self.session_name = None;
+        self.is_cancel_only = false;
         open
     }
 
@@ -278,7 +281,8 @@ impl Trader {
     pub fn handle_logged_in(&mut self, number: u64) {
         if self.history.skip_to(number) {
             self.outbox.handle_gap();
-            (self.view, self.has_rolled) = (View::Lost, true);
+            self.view = View::Lost;
+            self.has_rolled = true;
             // The end of a window may be in the gap. One that continues is announced again.
             self.is_cancel_only = false;
         }
@@ -373,7 +377,8 @@ impl Trader {
         match (self.view, mark) {
             (View::Lost, Some(b'L')) => self.query_due_ns = Some(self.query_sent_ns + QUERY_PAUSE_NS),
             (View::Lost, Some(b'B')) => {
-                (self.view, self.query_due_ns) = (View::Restating, None);
+                self.view = View::Restating;
+                self.query_due_ns = None;
                 self.orders.clear();
                 return Change::Cleared;
             }

@@ -273,8 +273,8 @@ fn an_idle_trader_adopts_a_next_number_that_is_far_ahead() {
     assert_eq!(trader.next_user_ref(), 3_000_000_000);
 }
 
-/// Regression: the replayed response to an older query ended the catch-up, so requests that the venue had processed were
-/// resent. They counted against the throttle, and a resent cancel could hit an order that was entered after it.
+/// Regression: the replayed response to an older query ended the catch-up, so requests that the venue had processed
+/// were resent. They counted against the throttle, and a resent cancel could hit an order that was entered after it.
 #[test]
 fn responses_to_older_queries_do_not_start_the_resend() {
     let mut trader = Trader::new(TraderLimits::default(), false);

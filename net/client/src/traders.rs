@@ -261,14 +261,16 @@ impl<D: Driver, C: TimeSource> Traders<D, C> {
             return Ok(());
         }
         // The symbol of an order that is known only from a restatement is blank, so it is left alone.
-        let mut live: Vec<_> = (state.orders().iter())
+        let mut live: Vec<_> = state
+            .orders()
+            .iter()
             .filter(|(id, order)| id.index == 0 && order.symbol == symbol && order.open > 0)
             .map(|(id, order)| (id.user_ref, order.side, order.price))
             .collect();
         live.sort_unstable();
         let mut missing = quotes.to_vec();
         live.retain(|&(_, side, price)| {
-            let wanted = (missing.iter()).position(|it| (it.side, it.price) == (side, price));
+            let wanted = missing.iter().position(|it| (it.side, it.price) == (side, price));
             wanted.map(|at| missing.remove(at)).is_none()
         });
         for &(user_ref, ..) in &live {
@@ -344,7 +346,8 @@ impl<D: Driver, C: TimeSource> Traders<D, C> {
         if self.traders[trader].phase() != Phase::CatchingUp {
             return;
         }
-        let (mut query, now_ns) = ([0; REQUEST_LENGTH_MAX], self.client.now_ns());
+        let mut query = [0; REQUEST_LENGTH_MAX];
+        let now_ns = self.client.now_ns();
         while let Some(length) = self.traders[trader].poll_query(now_ns, &mut query) {
             // The connection has buffer space. If it is already closed, the query is sent after the
             // next login.

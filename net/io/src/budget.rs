@@ -279,8 +279,8 @@ mod tests {
         }
     }
 
-    /// Regression: eight sessions sent in the same way. A session whose bytes happened to come in small pieces counted as
-    /// light, and the other seven waited for 10 ms.
+    /// Regression: eight sessions sent in the same way. A session whose bytes happened to come in small pieces counted
+    /// as light, and the other seven waited for 10 ms.
     #[test]
     fn equal_loads_get_equal_budgets() {
         let mut budgets = Budgets::new(3);

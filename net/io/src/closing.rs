@@ -48,7 +48,8 @@ impl ClosingList {
         if slot.closes_by.take().is_none() {
             return;
         }
-        let (previous, next) = (slot.closing_previous, slot.closing_next);
+        let previous = slot.closing_previous;
+        let next = slot.closing_next;
         match previous {
             NONE => self.head = next,
             previous => slots[previous as usize].closing_next = next,

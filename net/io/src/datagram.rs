@@ -30,7 +30,8 @@ impl DatagramSocket {
     /// kernel caps it at `net.core.wmem_max` and `net.core.rmem_max`.
     ///
     /// # Errors
-    /// The system's reason: the address is in use, the interface is not this host's or is down, or the group has no route.
+    /// The system's reason: the address is in use, the interface is not this host's or is down, or the group has no
+    /// route.
     pub fn bind(endpoint: Endpoint, buffer_bytes: u32) -> io::Result<Self> {
         if let Endpoint::MulticastSender { group, .. } = endpoint {
             // `connect` looks up the route and sends nothing.
@@ -52,7 +53,8 @@ impl DatagramSocket {
     /// Sends one datagram.
     ///
     /// # Errors
-    /// `WouldBlock` if the send buffer is full, or the system's reason. The datagram is not sent, and the socket stays usable.
+    /// `WouldBlock` if the send buffer is full, or the system's reason. The datagram is not sent, and the socket stays
+    /// usable.
     pub fn send_to(&self, datagram: &[u8], to: SocketAddr) -> io::Result<()> {
         match &self.socket {
             Socket::Kernel(socket) => socket.send_to(datagram, to).map(drop),

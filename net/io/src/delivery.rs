@@ -181,7 +181,8 @@ impl<H: Handler> Delivery<'_, H> {
     fn finish(&mut self, index: u32) {
         let id = self.connections.id(index);
         let slot = self.connections.slot(index);
-        let (announced, error) = (slot.announced, slot.connect_error);
+        let announced = slot.announced;
+        let error = slot.connect_error;
         let reason = slot.reason.unwrap_or(CloseReason::Local);
         self.connections.release(index);
         if announced {

@@ -1,7 +1,7 @@
 //! Moves a driver's listeners and connections to another driver, usually in another process (decision 0102).
 //!
-//! Neither side may close, reset, read or write a live socket here, or call a handler. Callbacks that were due move with their
-//! connections, so the handler's own state can be saved between any two polls.
+//! Neither side may close, reset, read or write a live socket here, or call a handler. Callbacks that were due move
+//! with their connections, so the handler's own state can be saved between any two polls.
 
 use crate::close_reason::CloseReason;
 use crate::connections::Connections;
@@ -25,15 +25,16 @@ pub trait Handover: Driver {
     /// [`NetError::Release`]. The driver then continues with all its connections.
     fn release(&mut self) -> Result<Sockets<Self::Socket, Self::Listener>, NetError>;
 
-    /// Continues released sockets **under their ids**, in a driver that has none. They are first used by the next poll or
-    /// flush. Only their blocking mode is set now, which all processes that hold them share.
+    /// Continues released sockets **under their ids**, in a driver that has none. They are first used by the next poll
+    /// or flush. Only their blocking mode is set now, which all processes that hold them share.
     ///
     /// # Errors
     /// [`NetError::Adopt`] if they exceed this driver's limits or are inconsistent. The driver must then be dropped.
     fn adopt(&mut self, sockets: Sockets<Self::Socket, Self::Listener>) -> Result<(), NetError>;
 }
 
-/// All that a driver has released. Dropping it closes the descriptors, which has no effect while another process holds them.
+/// All that a driver has released. Dropping it closes the descriptors, which has no effect while another process holds
+/// them.
 #[derive(Debug)]
 pub struct Sockets<S, L> {
     /// In the order of their ids.
@@ -66,7 +67,8 @@ pub(crate) fn release_all<S>(
         if let Some(ended) = socket.take_if(|_| !stage.has_socket()) {
             reset(ended);
         }
-        let (mut unread, mut unsent) = (Vec::new(), Vec::new());
+        let mut unread = Vec::new();
+        let mut unsent = Vec::new();
         if stage == Stage::Open {
             unread = inboxes.offer(index).to_vec();
         }

@@ -1,4 +1,5 @@
-//! Reads properties of the host: kernel release, limits, whether io_uring is allowed. Also resolves host names. No agent calls it.
+//! Reads properties of the host: kernel release, limits, whether io_uring is allowed. Also resolves host names. No
+//! agent calls it.
 
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::{fs, io};

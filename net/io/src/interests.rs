@@ -54,7 +54,8 @@ impl Interests {
             tv_sec: timeout.as_secs().min(u32::MAX.into()) as _,
             tv_nsec: timeout.subsec_nanos().into(),
         };
-        let (polled, count) = (self.polled.as_mut_ptr(), self.polled.len() as libc::nfds_t);
+        let polled = self.polled.as_mut_ptr();
+        let count = self.polled.len() as libc::nfds_t;
         // SAFETY: the pointer and the count are of one vector, which outlives the call, as does the timeout.
         let ready = unsafe { libc::ppoll(polled, count, &raw const timeout, std::ptr::null()) };
         if ready <= 0 {

@@ -24,7 +24,8 @@ pub trait Lender: Driver {
     /// The connection's socket. After replacing it, call [`Lender::take_back`].
     fn socket(&mut self, index: u32) -> &mut Option<TcpStream>;
 
-    /// Returns whether no kernel operation uses the connection any more. If some do, begins to cancel them: call it again.
+    /// Returns whether no kernel operation uses the connection any more. If some do, begins to cancel them: call it
+    /// again.
     fn try_release(&mut self, index: u32) -> bool;
 
     /// Returns the connection to the driver. `is_new`: it has a new socket.

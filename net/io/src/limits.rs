@@ -35,11 +35,11 @@ pub struct Limits {
     pub accept_interval: Duration,
     /// How long [`crate::Close::AfterFlush`] waits for the peer before it resets the connection.
     pub close_wait_max: Duration,
-    /// Whether the thread sleeps in a [`crate::WaitSet`]. An io_uring then cannot defer its task work, which is the faster
-    /// mode for a thread that spins.
+    /// Whether the thread sleeps in a [`crate::WaitSet`]. An io_uring then cannot defer its task work, which is the
+    /// faster mode for a thread that spins.
     pub shares_wait: bool,
-    /// Whether the first page of every buffer is faulted in at the start: 8 KiB for each slot. A connection that is not backed up
-    /// uses no other page, so thousands of them can begin at once without page faults.
+    /// Whether the first page of every buffer is faulted in at the start: 8 KiB for each slot. A connection that is not
+    /// backed up uses no other page, so thousands of them can begin at once without page faults.
     pub prefaults: bool,
 }
 

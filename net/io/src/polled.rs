@@ -55,8 +55,8 @@ impl<L> Listener<L> {
 /// Number of polls between two checks of deadlines and stalled listeners.
 const HOUSEKEEPING_POLLS: u32 = 256;
 
-/// After a park, only the first of this many polls asks for events. The thread usually parks again within them, and that wait ends
-/// at once if an event has arrived meanwhile.
+/// After a park, only the first of this many polls asks for events. The thread usually parks again within them, and
+/// that wait ends at once if an event has arrived meanwhile.
 const POLLS_PER_PARK: u32 = 5;
 
 /// The token of a listener. Connections have other tokens, because the upper half of theirs is at least 1.
@@ -144,7 +144,8 @@ impl<T: Transport> PolledDriver<T> {
         };
         let outcome = self.transport.outcome(socket);
         let result = outcome.map_err(|error| errno_of(&error));
-        let (connections, inboxes) = (&mut self.connections, &mut self.inboxes);
+        let connections = &mut self.connections;
+        let inboxes = &mut self.inboxes;
         Delivery { connections, inboxes, handler }.connected(index, result);
     }
 
@@ -166,7 +167,8 @@ impl<T: Transport> PolledDriver<T> {
                 continue;
             }
             work += 1;
-            let (connections, inboxes) = (&mut self.connections, &mut self.inboxes);
+            let connections = &mut self.connections;
+            let inboxes = &mut self.inboxes;
             let mut delivery = Delivery { connections, inboxes, handler };
             match self.transport.accept(&listener.socket) {
                 Ok((socket, peer)) => {
@@ -210,7 +212,8 @@ impl<T: Transport> PolledDriver<T> {
     }
 
     fn read<H: Handler>(&mut self, handler: &mut H, index: u32) {
-        let (connections, inboxes) = (&mut self.connections, &mut self.inboxes);
+        let connections = &mut self.connections;
+        let inboxes = &mut self.inboxes;
         let slot = connections.slot(index);
         if !slot.wants_bytes() || !self.readiness[index as usize].readable {
             return;
@@ -407,7 +410,8 @@ impl<T: Transport> Driver for PolledDriver<T> {
             self.record_event(handler, event);
         }
         let mut work = self.read_ready(handler) + self.accept(handler);
-        let (connections, inboxes) = (&mut self.connections, &mut self.inboxes);
+        let connections = &mut self.connections;
+        let inboxes = &mut self.inboxes;
         work += Delivery { connections, inboxes, handler }.run_due(&mut self.due);
         self.polls_to_housekeeping -= 1;
         if self.polls_to_housekeeping == 0 {

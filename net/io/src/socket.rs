@@ -184,7 +184,8 @@ mod tests {
         assert!((10_000..=20_000).contains(&value), "{value}");
     }
 
-    /// Regression: a start right after `kill -9` failed, because the listening socket outlived its process by some milliseconds.
+    /// Regression: a start right after `kill -9` failed, because the listening socket outlived its process by some
+    /// milliseconds.
     #[test]
     fn an_address_is_reserved_once_its_listener_has_closed() {
         let (held, address) = listen("127.0.0.1:0".parse().unwrap(), 4, Mode::Blocking).unwrap();

@@ -1,5 +1,5 @@
-//! Socket options that `rustix` does not offer: `TCP_RTO_MIN_US`, `TCP_REPAIR`, `TCP_INFO`, `SO_PEERGROUPS`, busy polling.
-//! Also one option of the resolver.
+//! Socket options that `rustix` does not offer: `TCP_RTO_MIN_US`, `TCP_REPAIR`, `TCP_INFO`, `SO_PEERGROUPS`, busy
+//! polling. Also one option of the resolver.
 #![allow(unsafe_code)]
 
 use std::ffi::c_int;
@@ -11,7 +11,8 @@ use std::os::fd::{AsFd, AsRawFd};
 /// # Errors
 /// The error of `setsockopt`.
 pub fn set(socket: impl AsFd, level: c_int, name: c_int, value: &[u32]) -> io::Result<()> {
-    let (fd, length) = (socket.as_fd().as_raw_fd(), size_of_val(value) as libc::socklen_t);
+    let fd = socket.as_fd().as_raw_fd();
+    let length = size_of_val(value) as libc::socklen_t;
     // SAFETY: pointer and length describe `value`, which the kernel only reads.
     check(unsafe { libc::setsockopt(fd, level, name, value.as_ptr().cast(), length) })
 }
@@ -31,14 +32,15 @@ pub fn get<const WORDS: usize>(socket: impl AsFd, level: c_int, name: c_int) -> 
 /// # Errors
 /// The error of `getsockopt`.
 pub fn read(socket: impl AsFd, level: c_int, name: c_int, value: &mut [u32]) -> io::Result<usize> {
-    let (fd, mut length) = (socket.as_fd().as_raw_fd(), size_of_val(value) as libc::socklen_t);
+    let fd = socket.as_fd().as_raw_fd();
+    let mut length = size_of_val(value) as libc::socklen_t;
     // SAFETY: pointer and length describe `value`, for which any bytes are valid.
     check(unsafe { libc::getsockopt(fd, level, name, value.as_mut_ptr().cast(), &raw mut length) })?;
     Ok(value.len().min(length as usize / size_of::<u32>()))
 }
 
-/// Makes glibc ignore the `hosts` line of `nsswitch.conf`. For any service but these two, a static binary would load the host's
-/// shared libraries, and crash if they belong to another release of glibc.
+/// Makes glibc ignore the `hosts` line of `nsswitch.conf`. For any service but these two, a static binary would load
+/// the host's shared libraries, and crash if they belong to another release of glibc.
 pub(crate) fn use_built_in_name_services() {
     #[cfg(target_env = "gnu")]
     {

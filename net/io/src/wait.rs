@@ -34,7 +34,8 @@ impl WaitSet {
         Self { waker, interests, timeout: Duration::ZERO, may_be_signalled: true }
     }
 
-    /// Begins a wait of at most `timeout`, and discards earlier wake-ups. The caller must then check for work once more.
+    /// Begins a wait of at most `timeout`, and discards earlier wake-ups. The caller must then check for work once
+    /// more.
     pub fn begin(&mut self, timeout: Duration) {
         self.interests.truncate(1);
         self.timeout = timeout;

@@ -58,7 +58,8 @@ impl Waker {
         fence(Ordering::SeqCst);
     }
 
-    /// Called by the waiter after its wait, so that further wake-ups cost no system call. Returns whether one was signalled.
+    /// Called by the waiter after its wait, so that further wake-ups cost no system call. Returns whether one was
+    /// signalled.
     pub(crate) fn withdraw(&self) -> bool {
         !self.shared.waiting.swap(false, Ordering::Relaxed)
     }

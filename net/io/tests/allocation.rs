@@ -82,7 +82,8 @@ fn peer(driver: &mut HostDriver, frames: &mut Frames, address: SocketAddr) -> Tc
 
 /// Sends pieces of odd lengths until neither the kernel nor the driver accepts more, then reads some bytes back.
 fn exchange(driver: &mut HostDriver, frames: &mut Frames, stream: &mut TcpStream, bytes: usize) {
-    let (mut sent, mut received) = (0, 0);
+    let mut sent = 0;
+    let mut received = 0;
     let mut buffer = [0u8; 4096];
     while received < bytes {
         let piece = (bytes - sent).min(1 + sent % 777);

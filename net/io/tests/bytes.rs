@@ -153,7 +153,8 @@ fn pause_stops_the_peer_and_resume_loses_nothing(kind: Kind) {
         0
     });
     let part = pattern(0, 251 * 200);
-    let (mut written, mut still) = (0, world.topology.now());
+    let mut written = 0;
+    let mut still = world.topology.now();
     world.until("the peer stalls", |world| {
         if let Ok(count) = peer.write(&part[written % part.len()..]) {
             (written, still) = (written + count, world.topology.now());
@@ -278,7 +279,8 @@ fn floods_yield_to_a_light_connection(kind: Kind) {
         }
     }
     let brought: Vec<_> = floods.iter().map(|(_, id)| world.recorder.bytes_of(*id).len()).collect();
-    let (least, most) = (brought.iter().min(), brought.iter().max());
+    let least = brought.iter().min();
+    let most = brought.iter().max();
     assert!(*least.unwrap() > 20 * short && *most.unwrap() <= 2 * least.unwrap(), "unfair shares: {brought:?}");
 }
 
@@ -308,7 +310,8 @@ fn smallest_limits_work(kind: Kind) {
         sent
     });
     world.recorder.on_sendable = Connections::resume;
-    let (mut sent, mut echoed) = (0, Vec::new());
+    let mut sent = 0;
+    let mut echoed = Vec::new();
     let bytes = pattern(0, 20_000);
     while echoed.len() < bytes.len() {
         sent += peer.write(&bytes[sent..]).unwrap_or(0);

@@ -1,5 +1,5 @@
-//! Tests how connections end: half-close, reset, graceful and abortive close, from every callback. At the end of each test no
-//! slot is in use.
+//! Tests how connections end: half-close, reset, graceful and abortive close, from every callback. At the end of each
+//! test no slot is in use.
 
 use std::io::ErrorKind;
 use std::time::Duration;
@@ -37,7 +37,8 @@ fn half_close_delivers_the_rest_and_still_sends(kind: Kind) {
     world.until("the end", |world| world.has_callback(Callback::PeerFinished(id)));
     assert!(world.recorder.bytes_of(id) == pattern(0, BYTES));
     assert!(world.driver.connections().is_open(id));
-    let (mut sent, mut response) = (0, Vec::new());
+    let mut sent = 0;
+    let mut response = Vec::new();
     while sent < BYTES {
         sent += world.driver.send(id, &pattern(sent, BYTES - sent));
         response.extend(world.read_some(&mut stream, 10_000).unwrap());

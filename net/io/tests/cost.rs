@@ -91,8 +91,8 @@ fn wait_ends_in_time(kind: Kind) {
     }
 }
 
-/// Work that is already there must end the wait: kept bytes after a resume, more bytes after a short budget, a close that
-/// must only be reported.
+/// Work that is already there must end the wait: kept bytes after a resume, more bytes after a short budget, a close
+/// that must only be reported.
 fn wait_does_not_sleep_on_work(kind: Kind) {
     let mut world = World::new(kind, Limits { receive_budget_bytes: 64, ..small_limits() });
     let (mut stream, id) = world.peer();

@@ -26,7 +26,8 @@ fn bind(endpoint: Endpoint) -> DatagramSocket {
 
 /// Waits in a `WaitSet` for the next datagram, and returns at most 8 of its bytes.
 fn next(socket: &DatagramSocket) -> (Vec<u8>, SocketAddr) {
-    let (mut wait, began) = (WaitSet::new(Waker::new().unwrap()), Instant::now());
+    let mut wait = WaitSet::new(Waker::new().unwrap());
+    let began = Instant::now();
     wait.begin(LONG);
     socket.prepare_wait(&mut wait);
     wait.wait();
@@ -39,7 +40,8 @@ fn next(socket: &DatagramSocket) -> (Vec<u8>, SocketAddr) {
 #[test]
 fn kernel_unicast_does_not_block_and_truncates() {
     let any_port = Endpoint::Unicast("127.0.0.1:0".parse().unwrap());
-    let (a, b) = (bind(any_port), bind(any_port));
+    let a = bind(any_port);
+    let b = bind(any_port);
     assert_eq!(b.receive(&mut [0; 8]).unwrap(), None);
     a.send_to(b"0123456789", b.local_addr()).unwrap();
     assert_eq!(next(&b), (b"01234567".to_vec(), a.local_addr()));
@@ -95,7 +97,7 @@ fn host(number: u8) -> IpAddr {
 }
 
 fn bind_at(network: &MemoryNetwork, number: u8, endpoint: Endpoint) -> DatagramSocket {
-    (network.bind_datagram(host(number), endpoint, BUFFER_BYTES)).unwrap()
+    network.bind_datagram(host(number), endpoint, BUFFER_BYTES).unwrap()
 }
 
 /// Multicasts the numbers below `count`, 100 µs apart.
@@ -135,7 +137,8 @@ fn memory_faults_follow_from_the_seed_and_are_counted() {
         assert_eq!(numbers(&clean), Vec::from_iter(0..1_000));
         assert_eq!(numbers(&other), []);
 
-        let (received, stats) = (numbers(&faulty), network.datagram_stats());
+        let received = numbers(&faulty);
+        let stats = network.datagram_stats();
         assert!(stats.lost > 0 && stats.duplicated > 0 && stats.reordered > 0, "{stats:?}");
         let distinct = std::collections::BTreeSet::from_iter(&received).len() as u64;
         assert_eq!(distinct, 1_000 - stats.lost);

@@ -1,5 +1,5 @@
-//! Tests file descriptor exhaustion: the driver neither spins nor stops, and accepts again once some are free. It is the
-//! only test in its process, because the limit is that of the process.
+//! Tests file descriptor exhaustion: the driver neither spins nor stops, and accepts again once some are free. It is
+//! the only test in its process, because the limit is that of the process.
 
 mod common;
 

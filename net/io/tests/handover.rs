@@ -1,4 +1,5 @@
-//! Tests that a driver's sockets continue in another driver, or in the same one, without a lost or repeated byte or callback.
+//! Tests that a driver's sockets continue in another driver, or in the same one, without a lost or repeated byte or
+//! callback.
 
 use std::io::{ErrorKind, Read, Write};
 

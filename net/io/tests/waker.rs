@@ -38,9 +38,12 @@ fn work_from_another_thread_ends_busy_polling() {
 fn work_is_noticed(mut driver: HostDriver) {
     const ROUNDS: u64 = 1_000;
     let waker = Waker::new().expect("an eventfd");
-    let (work, seen) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicU64::new(0)));
+    let work = Arc::new(AtomicU64::new(0));
+    let seen = Arc::new(AtomicU64::new(0));
     let other = {
-        let (waker, work, seen) = (waker.clone(), Arc::clone(&work), Arc::clone(&seen));
+        let waker = waker.clone();
+        let work = Arc::clone(&work);
+        let seen = Arc::clone(&seen);
         std::thread::spawn(move || {
             for round in 1..=ROUNDS {
                 work.store(round, Ordering::Release);
@@ -146,7 +149,8 @@ fn a_shared_wait_ends_as_promptly_as_a_wait_in_the_driver(kind: Kind) {
         }
     });
     let mut wait = WaitSet::new(Waker::new().expect("an eventfd"));
-    let (mut handler, mut delays) = (Recorder::new(), [Vec::new(), Vec::new()]);
+    let mut handler = Recorder::new();
+    let mut delays = [Vec::new(), Vec::new()];
     for round in 0..2 * ROUNDS {
         go.send(()).expect("the client");
         while driver.stats().bytes_received == round as u64 {

@@ -119,7 +119,8 @@ layout! {
 
 layout! {
     /// The outcome of a transfer, for one of its accounts. With the feature `corrections_0_3` it takes the place of
-    /// [`Transfer`], whose fields it begins with. A refusal has the type [`Outcome::REFUSED`], which an earlier reader skips.
+    /// [`Transfer`], whose fields it begins with. A refusal has the type [`Outcome::REFUSED`], which an earlier reader
+    /// skips.
     Outcome / OutcomeView = b'T', 73, {
         /// ns since the Unix epoch.
         1 timestamp: u64,
@@ -206,7 +207,8 @@ impl Report {
         out
     }
 
-    /// The same with the feature `corrections_0_3`, which appends the instrument's base and quote currency and the firm's id.
+    /// The same with the feature `corrections_0_3`, which appends the instrument's base and quote currency and the
+    /// firm's id.
     pub fn encode_with_assets(&self, fee: Fee, assets: [[u8; 8]; 2], firm: FirmId) -> [u8; Self::LENGTH_WITH_FEE + 20] {
         let mut out = [0; Self::LENGTH_WITH_FEE + 20];
         let (report, rest) = out.split_at_mut(Self::LENGTH_WITH_FEE);

@@ -48,7 +48,8 @@ pub struct ProxyHeader {
 }
 
 impl ProxyHeader {
-    /// Reads the header at the beginning of `bytes`. `None` if more bytes are needed, at most [`PROXY_HEADER_PREFIX_LENGTH`].
+    /// Reads the header at the beginning of `bytes`. `None` if more bytes are needed, at most
+    /// [`PROXY_HEADER_PREFIX_LENGTH`].
     ///
     /// An invalid header is rejected as soon as its first invalid byte has arrived.
     pub fn parse(bytes: &[u8]) -> Result<Option<Self>, ProxyError> {
@@ -59,7 +60,8 @@ impl ProxyHeader {
         let Some((fixed, rest)) = bytes.split_first_chunk::<FIXED_LENGTH>() else {
             return Ok(None);
         };
-        let (command, family) = (fixed[12], fixed[13]);
+        let command = fixed[12];
+        let family = fixed[13];
         let rest_length = u16::from_be_bytes([fixed[14], fixed[15]]);
         let length = FIXED_LENGTH + usize::from(rest_length);
         let addresses = match (command, family) {
@@ -109,7 +111,8 @@ mod tests {
         let address = |text: &str| Some(text.parse::<SocketAddr>().unwrap());
         let mut v6 = [0; 36];
         v6[..2].copy_from_slice(&[0x20, 0x01]);
-        (v6[15], v6[33]) = (9, 7);
+        v6[15] = 9;
+        v6[33] = 7;
         for further in [&[][..], &[4, 0, 1, 0]] {
             let v4 = header(0x21, 0x11, &[&V4, further].concat());
             let v6 = header(0x21, 0x21, &[&v6, further].concat());

@@ -124,7 +124,8 @@ mod tests {
 
     #[test]
     fn backoff_doubles_and_resets_after_a_stable_period() {
-        let (mut backoff, mut now) = (Backoff::default(), 5);
+        let mut backoff = Backoff::default();
+        let mut now = 5;
         let mut waits = Vec::new();
         for _ in 0..9 {
             assert!(backoff.may_take_over(now));
@@ -145,7 +146,8 @@ mod tests {
     /// retried every 16 seconds all day.
     #[test]
     fn failed_registration_does_not_reset_backoff() {
-        let (mut backoff, mut now) = (Backoff::default(), 0);
+        let mut backoff = Backoff::default();
+        let mut now = 0;
         for _ in 0..STRIKES_MAX {
             backoff.record_takeover(now);
             backoff.record_fallback(FallbackReason::RetransmissionTimeout, now);
@@ -162,7 +164,8 @@ mod tests {
     /// than a second.
     #[test]
     fn unreachable_peer_stays_with_the_kernel() {
-        let (mut backoff, mut now) = (Backoff::default(), 0);
+        let mut backoff = Backoff::default();
+        let mut now = 0;
         for _ in 0..UNREACHED_MAX {
             assert!(backoff.may_take_over(now));
             backoff.record_takeover(now);

@@ -49,7 +49,8 @@ pub enum XdpMode {
 /// # Safety
 /// `attributes` is what `command` expects, and every address in it is valid for it.
 unsafe fn bpf<T>(command: c_int, attributes: &mut T) -> io::Result<c_int> {
-    let (address, length) = (&raw mut *attributes, size_of::<T>());
+    let address = &raw mut *attributes;
+    let length = size_of::<T>();
     // SAFETY: the caller's promise; the length is that of `attributes`.
     let result = unsafe { libc::syscall(libc::SYS_bpf, command, address, length) };
     if result < 0 { Err(io::Error::last_os_error()) } else { Ok(result as c_int) }

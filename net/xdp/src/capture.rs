@@ -68,7 +68,9 @@ impl Capture {
             return;
         }
         let at = self.started_at + now;
-        let (seconds, rest, length) = (at / 1_000_000, at % 1_000_000, packet.len() as u32);
+        let seconds = at / 1_000_000;
+        let rest = at % 1_000_000;
+        let length = packet.len() as u32;
         for number in [seconds as u32, rest as u32, length, length] {
             self.records.extend_from_slice(&number.to_le_bytes());
         }

@@ -7,9 +7,9 @@
 //! handle_time()                  after `next_deadline`
 //! save()                         for the kernel, at any moment
 //! ```
-//! Time is in microseconds from any start. Every error is a reason to return the connection to the kernel. An
-//! error of `handle_segment` leaves the state as it was, so that the kernel sees the same segment. This code must never lose a byte, nor
-//! accept one twice.
+//! Time is in microseconds from any start. Every error is a reason to return the connection to the kernel. An error of
+//! `handle_segment` leaves the state as it was, so that the kernel sees the same segment. This code must never lose a
+//! byte, nor accept one twice.
 
 use crate::frame::{self, FallbackReason, Header, Route, Segment};
 use crate::repair::{Negotiated, Saved};
@@ -128,7 +128,7 @@ fn is_after(a: u32, b: u32) -> bool {
 fn payload_bytes_max(saved: &Saved) -> usize {
     let options = if saved.negotiated.has_timestamps { 12 } else { 0 };
     let on_the_wire = super::queue::SEND_BYTES_MAX - frame::HEADERS_BYTES_MAX;
-    (saved.negotiated.mss.saturating_sub(options)).min(saved.payload_bytes_max).clamp(1, on_the_wire as u32) as usize
+    saved.negotiated.mss.saturating_sub(options).min(saved.payload_bytes_max).clamp(1, on_the_wire as u32) as usize
 }
 
 impl Flow {
@@ -206,7 +206,8 @@ impl Flow {
 
     /// Handles a segment of the peer. `space` is the number of bytes that the venue can take now.
     ///
-    /// [`FallbackReason::Reset`] is returned only for a valid RST. After [`FallbackReason::Finish`], [`Flow::handle_fin`] may follow.
+    /// [`FallbackReason::Reset`] is returned only for a valid RST. After [`FallbackReason::Finish`],
+    /// [`Flow::handle_fin`] may follow.
     pub(crate) fn handle_segment(
         &mut self,
         segment: &Segment<'_>,
@@ -214,8 +215,8 @@ impl Flow {
         now: u64,
     ) -> Result<Arrival, FallbackReason> {
         if !self.is_acceptable(segment) {
-            // Send a challenge ACK, except for an RST outside the window. A peer that has really lost its state responds
-            // with a valid RST.
+            // Send a challenge ACK, except for an RST outside the window. A peer that has really lost its state
+            // responds with a valid RST.
             let is_challenged = segment.flags & frame::RST == 0 || self.is_near(segment.sequence);
             if is_challenged && now >= self.challenge_ack_at {
                 self.challenge_ack_at = now + CHALLENGE_ACK_INTERVAL_US;
@@ -283,8 +284,8 @@ impl Flow {
         timestamps.is_some_and(|(clock, _)| is_after(self.peer_clock, clock))
     }
 
-    /// Consumes a segment for which [`Flow::handle_segment`] returned [`FallbackReason::Finish`], and returns its new bytes. `None`
-    /// if the FIN is out of order, or its bytes exceed `space`; a real peer then retransmits it.
+    /// Consumes a segment for which [`Flow::handle_segment`] returned [`FallbackReason::Finish`], and returns its new
+    /// bytes. `None` if the FIN is out of order, or its bytes exceed `space`; a real peer then retransmits it.
     pub(crate) fn handle_fin<'a>(&mut self, segment: &Segment<'a>, space: usize, now: u64) -> Option<&'a [u8]> {
         let received = self.receive_next.wrapping_sub(segment.sequence);
         let new = segment.payload.get(received as usize..)?;
@@ -297,8 +298,8 @@ impl Flow {
         Some(new)
     }
 
-    /// Returns whether a segment of the peer can have this sequence number: it is in our window, or was sent again. Only
-    /// such segments can return a connection to the kernel.
+    /// Returns whether a segment of the peer can have this sequence number: it is in our window, or was sent again.
+    /// Only such segments can return a connection to the kernel.
     pub(crate) fn is_near(&self, sequence: u32) -> bool {
         let window = self.own_window.max(u16::MAX.into());
         let distance = sequence.wrapping_sub(self.receive_next).cast_signed();
@@ -438,8 +439,8 @@ impl Flow {
         Some(Outgoing { header: self.header(sequence, push, now), offset, length })
     }
 
-    /// Returns whether all `queued` bytes were sent. Then [`Flow::poll_segment`] has nothing more, because each segment also
-    /// carries the acknowledgement.
+    /// Returns whether all `queued` bytes were sent. Then [`Flow::poll_segment`] has nothing more, because each segment
+    /// also carries the acknowledgement.
     pub(crate) fn has_sent(&self, queued: usize) -> bool {
         self.cursor as usize == queued
     }

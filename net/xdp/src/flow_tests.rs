@@ -141,18 +141,24 @@ impl Network {
 /// Whatever happens, each side receives exactly the bytes of the other, in order.
 #[test]
 fn no_byte_is_lost_doubled_or_reordered() {
-    let (mut taken, mut returned) = (0, 0);
+    let mut taken = 0;
+    let mut returned = 0;
     for seed in 1..=20u64 {
         let mut random = Random(seed);
         // Near the end of the sequence numbers, so that they wrap around.
-        let (ours_at, theirs_at) = (0xffff_ff00, 0xffff_f000);
+        let ours_at = 0xffff_ff00;
+        let theirs_at = 0xffff_f000;
         let mut client = Plain::of(&saved(theirs_at, ours_at), 0);
         let mut ours = Ours::Kernel(Plain::of(&saved(ours_at, theirs_at), 0));
-        let (mut to_client, mut to_venue) = (Network::default(), Network::default());
+        let mut to_client = Network::default();
+        let mut to_venue = Network::default();
         // For each end: the bytes that wait, those that arrived, and those that were written.
-        let (mut out, mut client_out) = (Vec::new(), Vec::new());
-        let (mut input, mut client_input) = (Vec::new(), Vec::new());
-        let (mut written, mut client_written) = (Vec::new(), Vec::new());
+        let mut out = Vec::new();
+        let mut client_out = Vec::new();
+        let mut input = Vec::new();
+        let mut client_input = Vec::new();
+        let mut written = Vec::new();
+        let mut client_written = Vec::new();
         for step in 0..6_000u64 {
             let now = step * 100;
             if step < 4_000 {
@@ -364,8 +370,8 @@ fn segments_fit_the_path_and_not_only_both_ends() {
     assert_eq!(flow.save(0).negotiated.mss, 1_460, "the kernel finds the path's length again");
 }
 
-/// Regression: a session lost a segment and then had data in flight all the time. It waited for a quiet moment to return to
-/// the kernel, and retransmitted up to 64 KiB after each further loss.
+/// Regression: a session lost a segment and then had data in flight all the time. It waited for a quiet moment to
+/// return to the kernel, and retransmitted up to 64 KiB after each further loss.
 #[test]
 fn a_busy_connection_does_not_wait_for_a_quiet_moment() {
     let mut flow = acknowledged_flow();
@@ -389,12 +395,13 @@ fn a_busy_connection_does_not_wait_for_a_quiet_moment() {
     }
 }
 
-/// Regressions: a client sent a hundred orders as a hundred packets, again and again. They were few bytes, so it did not count
-/// as busy, but its packets filled the NIC's ring. Another one did the same with packets without any bytes.
+/// Regressions: a client sent a hundred orders as a hundred packets, again and again. They were few bytes, so it did
+/// not count as busy, but its packets filled the NIC's ring. Another one did the same with packets without any bytes.
 #[test]
 fn many_short_frames_exceed_the_rate_limit() {
     for frame_bytes in [54, 67] {
-        let (mut flow, mut count) = (bypassed(), 0);
+        let mut flow = bypassed();
+        let mut count = 0;
         while flow.due_fallback(0).is_none() {
             flow.count_frame(frame_bytes, 0);
             count += 1;
@@ -424,8 +431,8 @@ fn ping_pong_never_exceeds_the_rate_limit() {
     }
 }
 
-/// Regression: on a busy host, an acknowledgement came after 20 ms, when the segment had already been retransmitted. The
-/// connection returned to the kernel as if the network had lost the segment.
+/// Regression: on a busy host, an acknowledgement came after 20 ms, when the segment had already been retransmitted.
+/// The connection returned to the kernel as if the network had lost the segment.
 #[test]
 fn a_late_acknowledgement_is_no_loss_and_one_for_the_second_copy_is() {
     for (is_for_the_first, reason) in [(true, None), (false, Some(FallbackReason::Loss))] {
@@ -442,8 +449,8 @@ fn a_late_acknowledgement_is_no_loss_and_one_for_the_second_copy_is() {
     }
 }
 
-/// Regression: in other systems, a window of 0 stalled a connection for ever, and a window that was nearly full got single
-/// bytes.
+/// Regression: in other systems, a window of 0 stalled a connection for ever, and a window that was nearly full got
+/// single bytes.
 #[test]
 fn respects_peer_window_and_avoids_tiny_segments() {
     let mut flow = bypassed();
@@ -455,8 +462,8 @@ fn respects_peer_window_and_avoids_tiny_segments() {
     assert!((48_000..=50_000).contains(&sent), "{sent}");
 }
 
-/// Regression: the first response after an idle period was sent twice, and the acknowledgement of the first copy counted as a
-/// loss. Windows uses no timestamps, so its sessions returned to the kernel.
+/// Regression: the first response after an idle period was sent twice, and the acknowledgement of the first copy
+/// counted as a loss. Windows uses no timestamps, so its sessions returned to the kernel.
 #[test]
 fn without_timestamps_one_retransmission_proves_no_loss() {
     for (retransmissions, reason) in [(1, None), (2, Some(FallbackReason::Loss))] {
@@ -494,7 +501,8 @@ fn segments_that_rfc_5961_rejects_get_a_challenge_ack_and_change_nothing() {
         |it| it.flags = super::frame::SYN,
     ];
     for (case, forge) in cases.into_iter().enumerate() {
-        let (mut flow, mut forged) = (bypassed(), segment(&order));
+        let mut flow = bypassed();
+        let mut forged = segment(&order);
         forge(&mut forged);
         let arrival = flow.handle_segment(&forged, 2_000, 1);
         assert_eq!(arrival, Ok(Arrival::default()), "case {case}");
@@ -514,7 +522,8 @@ fn a_fin_is_consumed_only_in_order_and_with_its_new_bytes() {
     {
         let mut sent = Sent { header: header(sequence, 1_000, 0), payload: (0..50).collect() };
         sent.header.flags |= FIN;
-        let (mut flow, fin) = (bypassed(), segment(&sent));
+        let mut flow = bypassed();
+        let fin = segment(&sent);
         assert_eq!(flow.handle_segment(&fin, space, 1), Err(FallbackReason::Finish));
         let expected = new.map(|new| &sent.payload[50 - new..]);
         assert_eq!(flow.handle_fin(&fin, space, 1), expected, "{sequence}");
@@ -526,8 +535,8 @@ fn a_fin_is_consumed_only_in_order_and_with_its_new_bytes() {
     }
 }
 
-/// Regression: a client stopped reading while the fallback failed. Its segments advertised a zero window and were dropped, so
-/// its FIN never came in order, and cancel-on-disconnect waited for the heartbeat timeout.
+/// Regression: a client stopped reading while the fallback failed. Its segments advertised a zero window and were
+/// dropped, so its FIN never came in order, and cancel-on-disconnect waited for the heartbeat timeout.
 #[test]
 fn a_segment_with_a_zero_window_is_processed_before_the_fallback() {
     let mut flow = bypassed();
@@ -540,7 +549,8 @@ fn a_segment_with_a_zero_window_is_processed_before_the_fallback() {
     assert_eq!(flow.save(1).peer_window, 0);
     let ack = flow.poll_segment(500, 2_000).unwrap();
     assert_eq!((ack.length, ack.header.acknowledgement), (0, 5_050));
-    (order.header.sequence, order.header.window) = (5_050, 500);
+    order.header.sequence = 5_050;
+    order.header.window = 500;
     flow.handle_segment(&segment(&order), 50, 2_000).unwrap();
     assert_eq!(flow.poll_segment(500, 2_000).unwrap().length, 460);
 }
@@ -555,7 +565,8 @@ fn assert_only_acknowledged(sent: &Sent) {
     assert_eq!(flow.due_fallback(1), None);
 }
 
-/// Regression: a segment with an old timestamp caused a fallback. The restored socket had no timestamp yet, and accepted it.
+/// Regression: a segment with an old timestamp caused a fallback. The restored socket had no timestamp yet, and
+/// accepted it.
 #[test]
 fn a_segment_that_paws_rejects_changes_nothing() {
     let stale = |flags| Sent {
@@ -568,7 +579,8 @@ fn a_segment_that_paws_rejects_changes_nothing() {
     assert_eq!(reset, Err(FallbackReason::Reset), "PAWS does not apply to an RST");
 }
 
-/// Regression: a FIN below the next sequence number caused a fallback, with the reason that the client ends the connection.
+/// Regression: a FIN below the next sequence number caused a fallback, with the reason that the client ends the
+/// connection.
 #[test]
 fn an_old_fin_changes_nothing() {
     for (sequence, length) in [(4_999, 0), (4_800, 0), (4_949, 50)] {

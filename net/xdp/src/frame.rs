@@ -126,7 +126,8 @@ pub(crate) struct Tuple(pub(crate) [u8; 12]);
 impl Tuple {
     /// The tuple in frames from `peer` to `own`. `None` for IPv6.
     pub(crate) fn of(peer: SocketAddr, own: SocketAddr) -> Option<Self> {
-        let (peer, own) = (v4(peer)?, v4(own)?);
+        let peer = v4(peer)?;
+        let own = v4(own)?;
         let mut bytes = [0; 12];
         bytes[0..4].copy_from_slice(&peer.ip().octets());
         bytes[4..8].copy_from_slice(&own.ip().octets());
@@ -316,8 +317,8 @@ pub(crate) struct Header {
     pub(crate) timestamps: Option<(u32, u32)>,
 }
 
-/// Writes a frame with `payload` (in two parts) to the start of `out` and returns its length. `out` must be large enough for
-/// the payload and [`HEADERS_BYTES_MAX`].
+/// Writes a frame with `payload` (in two parts) to the start of `out` and returns its length. `out` must be large
+/// enough for the payload and [`HEADERS_BYTES_MAX`].
 pub(crate) fn write(out: &mut [u8], route: &Route, header: &Header, payload: [&[u8]; 2]) -> usize {
     let options = if header.timestamps.is_some() { TIMESTAMP_BYTES } else { 0 };
     let tcp_at = ETHERNET_BYTES + IP_BYTES;
@@ -373,7 +374,8 @@ pub(crate) fn finish_checksum(frame: &mut [u8]) {
     if ip.len() < IP_BYTES + TCP_BYTES || ip[9] != 6 || u16_at(ip, 6) & 0x3fff != 0 {
         return;
     }
-    let (header, length) = (usize::from(ip[0] & 0x0f) * 4, usize::from(u16_at(ip, 2)));
+    let header = usize::from(ip[0] & 0x0f) * 4;
+    let length = usize::from(u16_at(ip, 2));
     if header < IP_BYTES || length > ip.len() || header + TCP_BYTES > length {
         return;
     }
@@ -415,7 +417,7 @@ fn pseudo_sum(addresses: &[u8], length: usize) -> u64 {
 /// fewer instructions.
 fn sum(start: u64, bytes: &[u8]) -> u64 {
     let (words, rest) = bytes.as_chunks::<4>();
-    let mut total: u64 = (words.iter()).map(|word| u64::from(u32::from_ne_bytes(*word))).sum();
+    let mut total: u64 = words.iter().map(|word| u64::from(u32::from_ne_bytes(*word))).sum();
     let mut last = [0; 4];
     for (to, &byte) in last.iter_mut().zip(rest) {
         *to = byte;
@@ -532,8 +534,8 @@ pub(crate) mod tests {
         frame
     }
 
-    /// Regressions: while the fallback failed, a FIN or RST with an unknown option was ignored. A SYN with the usual options
-    /// got no challenge ACK, so a client needed seconds to reconnect from the same port.
+    /// Regressions: while the fallback failed, a FIN or RST with an unknown option was ignored. A SYN with the usual
+    /// options got no challenge ACK, so a client needed seconds to reconnect from the same port.
     #[test]
     fn other_tcp_options_are_ignored() {
         let of_syn = [2, 4, 5, 180, 4, 2, 1, 3, 3, 7, 1, 1];
@@ -588,7 +590,8 @@ pub(crate) mod tests {
     #[test]
     fn the_tuple_of_a_frame_is_that_of_its_connection() {
         let mut frame = written(&HEADER, [b"", b""]);
-        let (own, peer) = ("10.0.0.1:9000".parse().unwrap(), "10.0.0.2:40000".parse().unwrap());
+        let own = "10.0.0.1:9000".parse().unwrap();
+        let peer = "10.0.0.2:40000".parse().unwrap();
         // This is our own frame, so source and destination are exchanged.
         assert_eq!(Tuple::read(&frame), Tuple::of(own, peer));
         let other_way = Tuple::of(peer, own).map(Tuple::reversed);

@@ -1,5 +1,5 @@
-//! Checks the bytes of a frame and the state of a connection with any input. The fuzz targets in `tools/checks/fuzz` call
-//! this, and so does a test with random input. No other code uses it.
+//! Checks the bytes of a frame and the state of a connection with any input. The fuzz targets in `tools/checks/fuzz`
+//! call this, and so does a test with random input. No other code uses it.
 //!
 //! A check panics if a rule is broken: something panics, a frame means something else after it was written again, or a
 //! connection's state is not what the kernel needs to continue.
@@ -100,7 +100,8 @@ pub fn check_flow(data: &[u8]) {
     let mut script = Script(data);
     let options = script.byte();
     let has_timestamps = options & 1 != 0;
-    let (ours, theirs) = (0u32.wrapping_sub(script.byte().into()), u32::MAX - 2_000);
+    let ours = 0u32.wrapping_sub(script.byte().into());
+    let theirs = u32::MAX - 2_000;
     let saved = Saved {
         send_next: ours,
         receive_next: theirs,
@@ -154,7 +155,8 @@ fn plain(sequence: u32, acknowledgement: u32, timestamps: Option<(u32, u32)>, pa
 impl Checked {
     /// The kernel can continue with this state at any moment.
     fn check(&self) {
-        let (saved, in_flight) = (self.flow.save(self.now), self.flow.in_flight());
+        let saved = self.flow.save(self.now);
+        let in_flight = self.flow.in_flight();
         assert_eq!(saved.receive_next, self.receive_next);
         assert!(in_flight <= self.queued, "it sent bytes that it does not have");
         assert_eq!(saved.send_next, self.send_first.wrapping_add(in_flight as u32));
@@ -208,7 +210,7 @@ impl Checked {
             Ok(arrival) => {
                 let count = arrival.acknowledged;
                 self.queued =
-                    (self.queued.checked_sub(count as usize)).expect("only bytes that were sent are acknowledged");
+                    self.queued.checked_sub(count as usize).expect("only bytes that were sent are acknowledged");
                 self.send_first = self.send_first.wrapping_add(count);
                 if arrival.has_payload {
                     assert_eq!(segment.sequence, self.receive_next, "once and in order");
@@ -243,7 +245,8 @@ mod tests {
         const ROUNDS: u64 = 100_000;
         /// Where TCP's header has its length, and its options after that.
         const OPTIONS: u64 = 46;
-        let (mut random, valid) = (Random(1), frames());
+        let mut random = Random(1);
+        let valid = frames();
         for _ in 0..ROUNDS {
             let mut frame = random.pick(&valid).clone();
             for _ in 0..random.below(5) {

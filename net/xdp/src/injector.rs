@@ -1,8 +1,8 @@
 //! Passes a frame that came to user space to the kernel, as if the NIC had just received it.
 //!
 //! A raw socket sends the IP packet, with the peer as its source, to our own address. It returns over the loopback
-//! device, and the kernel's TCP accepts it. Checkpoint/restore tools end connections in the same way. So the kernel handles
-//! everything that user space does not support, without waiting for the peer to retransmit it.
+//! device, and the kernel's TCP accepts it. Checkpoint/restore tools end connections in the same way. So the kernel
+//! handles everything that user space does not support, without waiting for the peer to retransmit it.
 
 use std::io;
 use std::net::SocketAddrV4;

@@ -173,11 +173,14 @@ fn address_in(line: &str, nic: &str, neighbour: [u8; 4]) -> Option<[u8; 6]> {
     const INCOMPLETE: &str = "0x0";
     let mut words = line.split_whitespace();
     let ip: Ipv4Addr = words.next()?.parse().ok()?;
-    let (flags, text, device) = (words.nth(1)?, words.next()?, words.nth(1)?);
+    let flags = words.nth(1)?;
+    let text = words.next()?;
+    let device = words.nth(1)?;
     if ip.octets() != neighbour || flags == INCOMPLETE || device != nic {
         return None;
     }
-    let (mut address, mut parts) = ([0; 6], text.split(':'));
+    let mut address = [0; 6];
+    let mut parts = text.split(':');
     for byte in &mut address {
         *byte = u8::from_str_radix(parts.next()?, 16).ok()?;
     }

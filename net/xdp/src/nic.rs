@@ -66,7 +66,8 @@ pub struct Interface {
     pub is_up: bool,
 }
 
-/// Lists each interface of this host once, and once more for each of its addresses. It may block while the kernel changes one.
+/// Lists each interface of this host once, and once more for each of its addresses. It may block while the kernel
+/// changes one.
 ///
 /// # Errors
 /// The error of `getifaddrs`.

@@ -354,8 +354,8 @@ fn offloads(facts: &Facts) -> PreflightFinding {
     merged_packets(&facts.nic, &facts.settings, is_native)
 }
 
-/// Merged packets are too long for the frames in user space, and the kernel drops them. With native XDP, the program sees
-/// packets before generic receive offload merges them.
+/// Merged packets are too long for the frames in user space, and the kernel drops them. With native XDP, the program
+/// sees packets before generic receive offload merges them.
 fn merged_packets(nic: &Nic, settings: &NicSettings, is_native: bool) -> PreflightFinding {
     const NAME: &str = "merged packets";
     let nic = &nic.name;
@@ -381,15 +381,16 @@ pub(crate) fn require_whole_packets(nic: &Nic, settings: &NicSettings, refused: 
     if finding.status != PreflightStatus::Impossible {
         return Ok(());
     }
-    let (what, remedy) = (finding.what, finding.remedy);
+    let what = finding.what;
+    let remedy = finding.remedy;
     Err(BypassError::Impossible {
         nic: nic.name.clone(),
         failures: format!("the NIC's driver refuses native XDP ({refused}); {what} ({remedy})"),
     })
 }
 
-/// Conntrack does not see bypassed packets. After a fallback, their successors are outside the window that it expects, so
-/// a stateful firewall drops them and the session hangs.
+/// Conntrack does not see bypassed packets. After a fallback, their successors are outside the window that it expects,
+/// so a stateful firewall drops them and the session hangs.
 fn connection_tracking(conntrack: Conntrack, port: u16) -> PreflightFinding {
     const NAME: &str = "connection tracking";
     const SYSCTL: &str = "sysctl -w net.netfilter.nf_conntrack_tcp_be_liberal=1";
@@ -500,7 +501,8 @@ mod tests {
             ("merged packets", PreflightStatus::Impossible, "lro off", |f| {
                 f.settings.large_receive_offload = Some(true);
             }),
-            // Regression: a client wrote 30 orders at once, and their merged packet was dropped. The check reported only "slow".
+            // Regression: a client wrote 30 orders at once, and their merged packet was dropped. The check reported
+            // only "slow".
             ("merged packets", PreflightStatus::Impossible, "gro off", |f| {
                 f.support.as_mut().unwrap().is_native = false;
             }),

@@ -6,12 +6,12 @@
 //! else                                                  -> the AF_XDP socket of this receive queue;
 //!                                                          without one, the kernel
 //! ```
-//! Frames of a registered connection that user space will not accept (IP options, a first fragment) are also sent there.
-//! User space passes them to the kernel, in order, when the kernel serves the connection again.
+//! Frames of a registered connection that user space will not accept (IP options, a first fragment) are also sent
+//! there. User space passes them to the kernel, in order, when the kernel serves the connection again.
 //!
 //! The program is written as about 40 instructions, so no compiler is needed. The kernel's verifier checks them when
-//! they are loaded. It must not use packet pointers. Without `CAP_PERFMON`, Linux 6.12 rejects a variable added to one, and
-//! Linux 6.1 rejects even constant offsets. So it copies the headers to its stack with `bpf_xdp_load_bytes`.
+//! they are loaded. It must not use packet pointers. Without `CAP_PERFMON`, Linux 6.12 rejects a variable added to one,
+//! and Linux 6.1 rejects even constant offsets. So it copies the headers to its stack with `bpf_xdp_load_bytes`.
 
 /// One instruction in the kernel's format.
 #[derive(Copy, Clone, Eq, PartialEq, Debug)]
@@ -55,7 +55,8 @@ const TYPE: i16 = 12;
 const FRAGMENT: i16 = ETHERNET + 6;
 const PROTOCOL: i16 = ETHERNET + 9;
 const IP_END: i16 = ETHERNET + 20;
-/// Offsets on the stack. The copy of the IPv4 header ends with both addresses, and the ports follow it: that is the key.
+/// Offsets on the stack. The copy of the IPv4 header ends with both addresses, and the ports follow it: that is the
+/// key.
 const PORTS: i16 = -4;
 const FRAME: i16 = PORTS - IP_END;
 const KEY: i16 = -(KEY_BYTES as i16);
@@ -184,7 +185,9 @@ mod tests {
         let is_redirected = |frame: &[u8]| program.run(frame).unwrap() == XDP_DROP;
         for words in 0..=15 {
             let mut frame = vec![0; 34];
-            (frame[12], frame[14], frame[23]) = (0x08, 0x40 | words, 6);
+            frame[12] = 0x08;
+            frame[14] = 0x40 | words;
+            frame[23] = 6;
             frame[26..].copy_from_slice(&TUPLE[..8]);
             frame.resize(frame.len().max(14 + 4 * usize::from(words)), 0);
             frame.extend(&TUPLE[8..]);

@@ -38,8 +38,8 @@ pub(crate) const SEND_BYTES_MAX: usize = 1_514;
 /// Lengths of a queue's rings and the number of its frames.
 #[derive(Copy, Clone, Eq, PartialEq, Debug)]
 pub(crate) struct Sizes {
-    /// Entries in the receive ring, in the transmit ring and in the completion ring; a power of two. So this is also the
-    /// number of frames for sending.
+    /// Entries in the receive ring, in the transmit ring and in the completion ring; a power of two. So this is also
+    /// the number of frames for sending.
     pub(crate) ring: u32,
     /// Number of frames for receiving: for the receive ring, for as many that wait in user space, and for the NIC.
     pub(crate) receive_frames: u32,
@@ -51,8 +51,8 @@ const RING_MAX: u32 = 1_024;
 const FRAME_MEMORY_MAX: u32 = 128 * 1024 * 1024;
 
 impl Sizes {
-    /// The sizes for each of `queues` queues. `nic_ring` is the number of frames that the NIC needs for its own ring. If
-    /// it gets fewer, its driver requests more in each duty cycle, which costs a system call and an interrupt.
+    /// The sizes for each of `queues` queues. `nic_ring` is the number of frames that the NIC needs for its own ring.
+    /// If it gets fewer, its driver requests more in each duty cycle, which costs a system call and an interrupt.
     pub(crate) fn new(queues: u32, nic_ring: Option<u32>) -> Self {
         let frames_max = FRAME_MEMORY_MAX / FRAME_BYTES as u32 / queues.max(1);
         let ring = 1 << (frames_max / 8).clamp(RING_MIN, RING_MAX).ilog2();
@@ -204,7 +204,9 @@ impl Queue {
     /// Opens receive queue `queue` of `interface`. If `node` is given, the memory comes from this NUMA node.
     pub(crate) fn open(interface: u32, queue: u32, sizes: Sizes, node: Option<u32>) -> io::Result<Self> {
         let socket = xdp_socket()?;
-        let (ring, received, bytes) = (sizes.ring, sizes.receive_frames, sizes.bytes());
+        let ring = sizes.ring;
+        let received = sizes.receive_frames;
+        let bytes = sizes.bytes();
         let fill = received.next_power_of_two();
         let memory = MmapRaw::from(MmapMut::map_anon(bytes)?);
         prefer_node(&memory, node);
@@ -311,14 +313,16 @@ impl Queue {
     }
 
     pub(crate) fn bytes(&self, frame: &Received) -> &[u8] {
-        let (start, length) = (frame.address as usize, frame.length as usize);
+        let start = frame.address as usize;
+        let length = frame.length as usize;
         assert!(start + length <= self.memory.len());
         // SAFETY: inside the mapping, and the frame is ours until it is recycled, which needs it by value.
         unsafe { slice::from_raw_parts(self.memory.as_mut_ptr().add(start), length) }
     }
 
     pub(crate) fn bytes_mut(&mut self, frame: &Received) -> &mut [u8] {
-        let (start, length) = (frame.address as usize, frame.length as usize);
+        let start = frame.address as usize;
+        let length = frame.length as usize;
         assert!(start + length <= self.memory.len());
         // SAFETY: as in `bytes`; `&mut self` excludes any other view.
         unsafe { slice::from_raw_parts_mut(self.memory.as_mut_ptr().add(start), length) }
@@ -376,8 +380,9 @@ impl Queue {
         self.is_stuck = false;
         while pending > 0 && self.transmit.needs_wakeup() {
             let result = rustix::net::send(&self.socket, &[], SendFlags::DONTWAIT);
-            // EAGAIN means that there are more frames, or that the NIC is busy. Linux 6.1 advances the ring's consumer only
-            // after the last frame, so the ring does not show which. After enough calls, the next duty cycle tries again.
+            // EAGAIN means that there are more frames, or that the NIC is busy. Linux 6.1 advances the ring's consumer
+            // only after the last frame, so the ring does not show which. After enough calls, the next duty cycle tries
+            // again.
             self.is_stuck = matches!(result, Err(Errno::NETDOWN | Errno::NXIO));
             let before = std::mem::replace(&mut pending, self.transmit.pending());
             if result.is_ok() && !self.polling.works(pending < before) {

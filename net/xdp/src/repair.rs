@@ -129,8 +129,10 @@ pub(crate) fn info(stream: &TcpStream) -> io::Result<Info> {
     const MICROSECONDS: u8 = 64;
     // The kernel's `tcp_info` as words. Its offsets never change.
     let words: [u32; 64] = get(stream, libc::TCP_INFO)?;
-    let (first, second) = (words[0].to_ne_bytes(), words[1].to_ne_bytes());
-    let (options, scale) = (second[1], second[2]);
+    let first = words[0].to_ne_bytes();
+    let second = words[1].to_ne_bytes();
+    let options = second[1];
+    let scale = second[2];
     let has = |option| options & option != 0;
     Ok(Info {
         is_established: first[0] == ESTABLISHED,
@@ -308,8 +310,8 @@ fn resume(stream: &TcpStream, saved: &Saved, unacknowledged: [&[u8]; 2]) -> Resu
     Ok(())
 }
 
-/// Stands for the last byte that the peer has acknowledged. Its value does not matter, because the peer ignores bytes that
-/// it has.
+/// Stands for the last byte that the peer has acknowledged. Its value does not matter, because the peer ignores bytes
+/// that it has.
 ///
 /// The peer acknowledges it again after the window probe, which gives the kernel an RTT sample.
 /// Without one, it would retransmit a lost segment only after one to three seconds.

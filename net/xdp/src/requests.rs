@@ -12,8 +12,8 @@ use crate::capture::CAPTURE_BYTES;
 use crate::status::{BypassReport, BypassStats, PathStatus};
 use crate::watcher::ResetWatcher;
 
-/// The possible requests. A session is the number given to [`lockstep_net::Connections::allow_bypass`]; `None` means all,
-/// including those that log in later.
+/// The possible requests. A session is the number given to [`lockstep_net::Connections::allow_bypass`]; `None` means
+/// all, including those that log in later.
 #[derive(Copy, Clone, Eq, PartialEq, Debug)]
 pub enum BypassCommand {
     /// Only returns the current state.
@@ -113,11 +113,11 @@ impl BypassRequests {
         }
     }
 
-    /// Forks a process that resets the bypassed connections when this one dies, for a driver with up to `connections_max`
-    /// connections. Without it, their clients notice a kill only at their next request or heartbeat.
+    /// Forks a process that resets the bypassed connections when this one dies, for a driver with up to
+    /// `connections_max` connections. Without it, their clients notice a kill only at their next request or heartbeat.
     ///
-    /// Call it once, on the main thread, before the driver is created and while the process is still small: the fork makes all
-    /// memory copy-on-write, so each existing page causes a page fault when it is next written.
+    /// Call it once, on the main thread, before the driver is created and while the process is still small: the fork
+    /// makes all memory copy-on-write, so each existing page causes a page fault when it is next written.
     ///
     /// # Errors
     /// If the system refuses it, for example without `CAP_NET_RAW`.

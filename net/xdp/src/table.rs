@@ -12,7 +12,8 @@ pub(crate) type SlotByTuple = HashMap<Tuple, u32, Secret>;
 #[derive(Clone, Debug)]
 pub(crate) struct Secret(u64);
 
-/// Needs a few instructions, because every frame is looked up. The standard one takes as long as the rest of the search.
+/// Needs a few instructions, because every frame is looked up. The standard one takes as long as the rest of the
+/// search.
 #[derive(Debug)]
 pub(crate) struct TupleHasher(u64);
 
@@ -61,14 +62,15 @@ impl Hash for Tuple {
 mod tests {
     use super::*;
 
-    /// A table uses the lowest bits for the bucket and the highest seven to compare, so both must differ among clients of one
-    /// host.
+    /// A table uses the lowest bits for the bucket and the highest seven to compare, so both must differ among clients
+    /// of one host.
     #[test]
     fn clients_of_one_host_are_spread_over_the_table() {
         const BUCKETS: usize = 1 << 10;
         for _ in 0..20 {
             let secret = Secret::default();
-            let (mut buckets, mut marks) = (vec![0; BUCKETS], vec![0; 128]);
+            let mut buckets = vec![0; BUCKETS];
+            let mut marks = vec![0; 128];
             for port in 40_000..40_000 + BUCKETS as u16 {
                 let [high, low] = port.to_be_bytes();
                 let hash = secret.hash_one(Tuple([10, 0, 0, 2, 10, 0, 0, 1, high, low, 35, 40]));

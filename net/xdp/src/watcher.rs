@@ -1,14 +1,17 @@
-//! The reset watcher: a small process that resets the bypassed connections when the venue's process dies (decision 0050).
+//! The reset watcher: a small process that resets the bypassed connections when the venue's process dies (decision
+//! 0050).
 //!
-//! The kernel cannot do this, because it does not have their sequence numbers, and a client ignores an RST with an old one.
+//! The kernel cannot do this, because it does not have their sequence numbers, and a client ignores an RST with an old
+//! one.
 //!
 //! ```text
 //! venue, main thread   locks a robust mutex in shared memory, forks, and never unlocks it
 //! venue, order entry    stores addresses and sequence numbers in shared memory before it sends a segment
 //! watcher              blocks on the mutex; on EOWNERDEAD it sends the RSTs and exits
 //! ```
-//! The kernel releases a robust mutex before it frees the owner's memory and closes its files, so the size of the venue does not
-//! matter. The watcher has its own address space, because the OOM killer ends all processes that share the victim's.
+//! The kernel releases a robust mutex before it frees the owner's memory and closes its files, so the size of the venue
+//! does not matter. The watcher has its own address space, because the OOM killer ends all processes that share the
+//! victim's.
 //!
 //! It must never reset a connection of a running venue, nor hold a port, a lock or the XDP link that a restart needs.
 #![allow(unsafe_code)]
@@ -29,7 +32,8 @@ use crate::frame::{self, Header, Route, Tuple};
 /// The name in `ps` and `top`. It is not the binary's, so that `killall -9 lockstep` spares the watcher.
 const NAME: &CStr = c"reset-watcher";
 
-/// A client accepts an RST only with exactly the sequence number that it expects next (RFC 5961). These are the candidates.
+/// A client accepts an RST only with exactly the sequence number that it expects next (RFC 5961). These are the
+/// candidates.
 #[derive(Copy, Clone, Debug)]
 pub(crate) struct Sequences {
     /// SND.NXT: the client has received everything. This is the usual case.
@@ -54,7 +58,8 @@ struct Record {
 }
 const _: () = assert!(size_of::<Record>() == 64);
 
-/// The venue's end of the watcher: one record for each connection slot. The default has no watcher, and ignores all calls.
+/// The venue's end of the watcher: one record for each connection slot. The default has no watcher, and ignores all
+/// calls.
 #[derive(Copy, Clone, Debug, Default)]
 pub(crate) struct ResetWatcher {
     records: &'static [Record],
@@ -82,10 +87,12 @@ impl ResetWatcher {
         let socket = packet_socket().map_err(failed("open an AF_PACKET socket (needs CAP_NET_RAW)"))?;
         let count = connections_max as usize;
         let records = map_shared::<Record>(count).map_err(failed("map shared memory"))?;
-        // SAFETY: `count` records that are never unmapped. Zero bytes are a valid record, and all its fields are atomic.
+        // SAFETY: `count` records that are never unmapped. Zero bytes are a valid record, and all its fields are
+        // atomic.
         let records = unsafe { slice::from_raw_parts(records, count) };
         let alive = locked_mutex().map_err(failed("lock a robust mutex"))?;
-        // SAFETY: the child runs only `watch`, which neither allocates nor takes a lock that another thread may have held.
+        // SAFETY: the child runs only `watch`, which neither allocates nor takes a lock that another thread may have
+        // held.
         match unsafe { libc::fork() } {
             -1 => Err(failed("fork")(io::Error::last_os_error())),
             0 => watch(alive, records, socket.as_raw_fd()),
@@ -144,8 +151,8 @@ fn watch(alive: *mut libc::pthread_mutex_t, records: &[Record], socket: RawFd) -
     isolate(socket);
     // SAFETY: an initialised mutex that is never unmapped.
     if unsafe { libc::pthread_mutex_lock(alive) } == libc::EOWNERDEAD {
-        // Every client gets the likeliest number first. The other passes ascend, so one of them also matches if frames are still
-        // in flight, and the last one replaces a lost RST.
+        // Every client gets the likeliest number first. The other passes ascend, so one of them also matches if frames
+        // are still in flight, and the last one replaces a lost RST.
         let passes: [fn(&Record) -> &AtomicU32; 4] =
             [|record| &record.next, |record| &record.unacknowledged, |record| &record.flushed, |record| &record.next];
         for sequence in passes {
@@ -158,7 +165,8 @@ fn watch(alive: *mut libc::pthread_mutex_t, records: &[Record], socket: RawFd) -
     unsafe { libc::_exit(0) }
 }
 
-/// Gives up all that the child has inherited and does not need. It works without any of these steps, so errors are ignored.
+/// Gives up all that the child has inherited and does not need. It works without any of these steps, so errors are
+/// ignored.
 fn isolate(socket: RawFd) {
     // A supervisor signals the whole cgroup or process group, and the venue may die after that.
     let mut all = MaybeUninit::uninit();
@@ -201,22 +209,24 @@ fn send_reset(socket: RawFd, record: &Record, sequence: &AtomicU32) {
         sll_halen: 0,
         sll_addr: [0; 8],
     };
-    let (address, address_bytes) = ((&raw const to).cast(), size_of_val(&to) as libc::socklen_t);
+    let address = (&raw const to).cast();
+    let address_bytes = size_of_val(&to) as libc::socklen_t;
     let frame = out.as_ptr().cast();
     // SAFETY: both addresses and lengths describe memory that lives through the call and is only read.
     unsafe { libc::sendto(socket, frame, length, 0, address, address_bytes) };
 }
 
-/// A socket that sends whole frames and receives nothing. Like the bypassed frames, they do not pass netfilter, whose connection
-/// tracking has not seen their sequence numbers.
+/// A socket that sends whole frames and receives nothing. Like the bypassed frames, they do not pass netfilter, whose
+/// connection tracking has not seen their sequence numbers.
 pub(crate) fn packet_socket() -> io::Result<OwnedFd> {
     Ok(rustix::net::socket_with(AddressFamily::PACKET, SocketType::RAW, SocketFlags::CLOEXEC, None)?)
 }
 
-/// Zeroed memory for `count` values, which a child shares and which is never unmapped. It is populated, so that the order path has
-/// no page fault.
+/// Zeroed memory for `count` values, which a child shares and which is never unmapped. It is populated, so that the
+/// order path has no page fault.
 fn map_shared<T>(count: usize) -> io::Result<*mut T> {
-    let (bytes, access) = (count * size_of::<T>(), ProtFlags::READ | ProtFlags::WRITE);
+    let bytes = count * size_of::<T>();
+    let access = ProtFlags::READ | ProtFlags::WRITE;
     // SAFETY: a fresh mapping at an address of the kernel's choice touches nothing.
     let base = unsafe { mmap_anonymous(ptr::null_mut(), bytes, access, MapFlags::SHARED | MapFlags::POPULATE) }?;
     Ok(base.cast())
@@ -254,8 +264,8 @@ mod tests {
     use std::net::{TcpListener, TcpStream};
     use std::time::Duration;
 
-    /// Regression: a venue dies after it has recorded a segment and before the NIC has sent it. The client still expects the number
-    /// before that segment, and ignores an RST with the newest one.
+    /// Regression: a venue dies after it has recorded a segment and before the NIC has sent it. The client still
+    /// expects the number before that segment, and ignores an RST with the newest one.
     #[test]
     fn a_client_is_reset_whichever_candidate_it_expects_unless_its_record_was_removed() {
         let wire = match VirtualWire::new(1) {

@@ -78,7 +78,8 @@ impl VirtualWire {
         let client = Self::new_namespace()?;
         let venue = Self::new_namespace()?;
         let wire = Self { venue, client };
-        let (nic, client_nic) = (Self::NIC, Self::CLIENT_NIC);
+        let nic = Self::NIC;
+        let client_nic = Self::CLIENT_NIC;
         let queues = format!("numtxqueues {queues} numrxqueues {queues}");
         run(&format!("ip link add {nic} {queues} type veth peer name {client_nic} {queues}"))?;
         move_nic(client_nic, &wire.client)?;

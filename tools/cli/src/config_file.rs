@@ -57,8 +57,8 @@ impl ConfigFile {
         self.named().map_or_else(|| first_existing(&FIX_PATHS), Ok)
     }
 
-    /// For commands that serve nodes and gateways: the path of the file if it is a gateway's. Among the default paths, a
-    /// node's file comes before a gateway's in the same place.
+    /// For commands that serve nodes and gateways: the path of the file if it is a gateway's. Among the default paths,
+    /// a node's file comes before a gateway's in the same place.
     pub fn find_gateway(&self) -> Option<PathBuf> {
         let [nodes, gateways] = [DEFAULT_PATHS, GATEWAY_PATHS];
         let defaults = [nodes[0], gateways[0], nodes[1], gateways[1]];
@@ -83,7 +83,8 @@ impl ConfigFile {
 
     /// `data.directory` and the path of its metrics file, even if the rest of the file is invalid.
     pub fn counters_file(&self) -> Result<(PathBuf, PathBuf), Fatal> {
-        let (data, file) = (self.data_directory()?, self.path()?);
+        let data = self.data_directory()?;
+        let file = self.path()?;
         let text = std::fs::read(&file).unwrap_or_default();
         let text = without_definitions(&String::from_utf8_lossy(&text));
         let log_buffer = path_in(&text, &file, "data", "log_buffer");

@@ -1,4 +1,5 @@
-//! Tests that every command follows the command-line convention (decision 0068), and that docs/reference/cli.md is current.
+//! Tests that every command follows the command-line convention (decision 0068), and that docs/reference/cli.md is
+//! current.
 
 use crate::{Arguments, reference};
 use clap::{Arg, Command, CommandFactory};
@@ -28,7 +29,8 @@ const PARAPHRASES: [&str; 9] =
 fn commands() -> Vec<(String, Command)> {
     let mut root = Arguments::command();
     root.build();
-    let (mut pending, mut all) = (vec![(root.get_name().to_owned(), root)], Vec::new());
+    let mut pending = vec![(root.get_name().to_owned(), root)];
+    let mut all = Vec::new();
     while let Some((path, command)) = pending.pop() {
         let below = command.get_subcommands().filter(|c| c.get_name() != "help");
         pending.extend(below.map(|c| (format!("{path} {}", c.get_name()), c.clone())));

@@ -62,7 +62,8 @@ pub struct DemoArguments {
     /// Run a three-node cluster behind a gateway, kill its leader and fail over
     #[arg(long)]
     cluster: bool,
-    /// Replace every binary of a three-node cluster and its gateway, and change the matching rules, without a disconnect
+    /// Replace every binary of a three-node cluster and its gateway, and change the matching rules, without a
+    /// disconnect
     #[arg(long, conflicts_with_all = ["stay", "cluster"])]
     upgrade: bool,
     /// With --upgrade: start with this earlier binary, and upgrade to this one [default: upgrade to a copy of this one]
@@ -161,7 +162,8 @@ fn print_line(text: &str) {
     let _ = writeln!(out, "{text}").and_then(|()| out.flush());
 }
 
-/// The paths of a log buffer, in `/dev/shm` if that exists, and of the metrics file beside it. Both are removed on drop.
+/// The paths of a log buffer, in `/dev/shm` if that exists, and of the metrics file beside it. Both are removed on
+/// drop.
 #[derive(Debug)]
 struct TempLogBuffer(PathBuf, PathBuf);
 
@@ -318,7 +320,8 @@ impl<'a> Demo<'a> {
     /// Compares the final state of the clients, the node and an independent replay.
     fn verify(&self, flow: &Flow, ended: &Ended) -> Result<(), DemoError> {
         if !ended.status.success() {
-            let (status, log) = (ended.status, ended.log.clone());
+            let status = ended.status;
+            let log = ended.log.clone();
             return Err(VenueError::Ended { status, log }.into());
         }
         let started = Instant::now();

@@ -98,7 +98,7 @@ impl Plan {
         let pinned = || config.threads.iter().filter(|t| t.core.is_some());
         Self {
             cluster: ClusterPlan::of_venue(config),
-            feed: (config.feed.as_ref()).map(|_| check_addresses(config, Ports::MayBeInUse).map_err(|why| why.message)),
+            feed: config.feed.as_ref().map(|_| check_addresses(config, Ports::MayBeInUse).map_err(|why| why.message)),
             cores: config.pinned_cores(),
             spins: pinned().any(|t| t.idle == Idle::Spin),
             busy_poll_us: config.network.busy_poll_us,

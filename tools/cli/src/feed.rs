@@ -36,7 +36,8 @@ pub struct FeedArguments {
     /// IP address and port for WebSocket and REST; port 0 picks a free one
     #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:9180")]
     listen: SocketAddr,
-    /// Keep candles, statistics and recent trades in this file, and fetch what a restart has missed. Default: `$LOCKSTEP_FEED_STATE_FILE`
+    /// Keep candles, statistics and recent trades in this file, and fetch what a restart has missed. Default:
+    /// `$LOCKSTEP_FEED_STATE_FILE`
     #[arg(long, value_name = "FILE", global = true)]
     state_file: Option<PathBuf>,
     /// Maximum number of connections; WebSockets leave up to 32 of them for REST and health checks
@@ -64,8 +65,8 @@ enum FeedCommand {
     Status(StatusArguments),
     /// Start a new process for new connections, without disconnecting a subscriber
     ///
-    /// It gets the options of the running feed, which must include a state file. The old process keeps its subscribers, and ends
-    /// with the last. If the new one fails to start or to catch up, nothing changes.
+    /// It gets the options of the running feed, which must include a state file. The old process keeps its subscribers,
+    /// and ends with the last. If the new one fails to start or to catch up, nothing changes.
     Upgrade(UpgradeArguments),
 }
 

@@ -98,7 +98,8 @@ pub fn run(arguments: &InitArguments) -> Result<(), Fatal> {
     if !arguments.cluster.gateways.is_empty() {
         return add_gateways(arguments, &path);
     }
-    let (host, interface) = (Host::new("/"), arguments.interface.as_deref());
+    let host = Host::new("/");
+    let interface = arguments.interface.as_deref();
     // A preset or a partition asks for a new file.
     if arguments.tuned && arguments.preset.is_none() && arguments.partition.is_none() && path.exists() {
         let summary = tuned::tune_file(&host, &path, interface)?;
@@ -127,7 +128,8 @@ pub fn run(arguments: &InitArguments) -> Result<(), Fatal> {
     };
     let mut written = file.to_string();
     if let Some(gateway) = gateways::write_first(&path)? {
-        let (fix, gateway) = (gateway.with_file_name("fix.toml"), gateway.display());
+        let fix = gateway.with_file_name("fix.toml");
+        let gateway = gateway.display();
         let _ = write!(written, ", {gateway} with its key, and {}", fix.display());
         next += "and for clients that stay connected through a restart, on port 9002:\n";
         if arguments.system {
@@ -156,7 +158,8 @@ fn add_gateways(arguments: &InitArguments, path: &Path) -> Result<(), Fatal> {
         );
         return Err(Fatal::new(ExitCode::Usage, what));
     }
-    let (config, hosts) = (Config::load(path)?, &arguments.cluster.gateways);
+    let config = Config::load(path)?;
+    let hosts = &arguments.cluster.gateways;
     crate::output::print(&gateways::add(&config, hosts, Path::new("."))?)
 }
 
@@ -286,7 +289,8 @@ mod tests {
         }
     }
 
-    /// Regression: one session's orders filled the table of price levels, and the orders of all other firms were rejected.
+    /// Regression: one session's orders filled the table of price levels, and the orders of all other firms were
+    /// rejected.
     #[test]
     fn no_session_of_a_preset_can_fill_a_shared_table() {
         for preset in Preset::value_variants() {

@@ -78,17 +78,18 @@ enum Command {
     Format(serve::FormatArguments),
     /// Hold the clients' connections through failovers and restarts, and relay them to the leader
     ///
-    /// It reads ./gateway.toml, or /etc/lockstep-gateway/gateway.toml; `lockstep init` writes both that file and the key
-    /// (docs/how-to/gateway.md). It may start before the nodes. SIGTERM disconnects its clients and stops it cleanly.
+    /// It reads ./gateway.toml, or /etc/lockstep-gateway/gateway.toml; `lockstep init` writes both that file and the
+    /// key (docs/how-to/gateway.md). It may start before the nodes. SIGTERM disconnects its clients and stops it
+    /// cleanly.
     Gateway(gateway::GatewayArguments),
     /// Send one order or cancel as a participant, and print the venue's replies
     ///
     /// The password comes from $LOCKSTEP_PASSWORD, else from the terminal or standard input. The login ends any other
-    /// connection of the session. If the session has cancel-on-disconnect, ALL its orders are cancelled when the command
-    /// exits, the new one too.
+    /// connection of the session. If the session has cancel-on-disconnect, ALL its orders are cancelled when the
+    /// command exits, the new one too.
     ///
-    /// Exit codes: 0 accepted or cancelled; 1 rejected, no such order, or no day is open; 2 invalid value, nothing was sent;
-    /// 24 venue unreachable; 25 wrong user or password; 26 sent, result unknown.
+    /// Exit codes: 0 accepted or cancelled; 1 rejected, no such order, or no day is open; 2 invalid value, nothing was
+    /// sent; 24 venue unreachable; 25 wrong user or password; 26 sent, result unknown.
     Order(order::OrderArguments),
     /// Serve the market data as JSON over WebSocket and REST, in the shapes of the Coinbase Exchange feed
     ///
@@ -97,13 +98,15 @@ enum Command {
     Feed(feed::FeedArguments),
     /// Serve FIX 4.4 order entry, translated to OUCH
     ///
-    /// It connects to a gateway as each client. Its default configuration is ./fix.toml, then /etc/lockstep-fix/fix.toml
-    /// (docs/reference/fix-session.md). SIGTERM stops it cleanly, and keeps the clients' sequence numbers.
+    /// It connects to a gateway as each client. Its default configuration is ./fix.toml, then
+    /// /etc/lockstep-fix/fix.toml (docs/reference/fix-session.md). SIGTERM stops it cleanly, and keeps the clients'
+    /// sequence numbers.
     Fix(fix::FixArguments),
     /// Serve a node's Prometheus metrics, health checks and read-only web console
     ///
-    /// Run one beside each node, and one beside each gateway. It may start before the node, and keeps running when the node stops or restarts. It
-    /// reads no key, and needs only the admin role view (docs/how-to/monitoring.md). SIGTERM stops it cleanly.
+    /// Run one beside each node, and one beside each gateway. It may start before the node, and keeps running when the
+    /// node stops or restarts. It reads no key, and needs only the admin role view (docs/how-to/monitoring.md). SIGTERM
+    /// stops it cleanly.
     Monitor(monitor::MonitorArguments),
     /// Measure: load generator, host, journal, failover, market replay
     Bench(Box<lockstep_bench::cli::BenchArgs>),
@@ -125,19 +128,20 @@ enum Command {
     Rule(admin::RuleArguments),
     /// Check that this binary computes the same results as the running node, without changing anything
     ///
-    /// Run it with the new binary, as the node's user. It replays the node's log and follows it, and compares the digest, the
-    /// stream checksum and the feed checksum with the node's. SIGINT or SIGTERM ends it early, with its report.
+    /// Run it with the new binary, as the node's user. It replays the node's log and follows it, and compares the
+    /// digest, the stream checksum and the feed checksum with the node's. SIGINT or SIGTERM ends it early, with its
+    /// report.
     ///
-    /// Exit codes: 0 passed; 1 a checksum differs, or covers no order; 17 this release is too old for the log; 24 the node is not
-    /// running; 27 the log was trimmed.
+    /// Exit codes: 0 passed; 1 a checksum differs, or covers no order; 17 this release is too old for the log; 24 the
+    /// node is not running; 27 the log was trimmed.
     Shadow(shadow::ShadowArguments),
     /// Run `shadow`, and if it passes restart this host's node with the new binary
     ///
-    /// Run it with the new binary, as the node's user: on the standbys, the followers, and then the leader. If the new binary
-    /// fails to rejoin, the previous one runs again (docs/how-to/upgrade.md).
+    /// Run it with the new binary, as the node's user: on the standbys, the followers, and then the leader. If the new
+    /// binary fails to rejoin, the previous one runs again (docs/how-to/upgrade.md).
     ///
-    /// Exit codes: 0 the new binary runs, or the dry run has passed; 1 refused or rolled back; 26 outcome unknown; and those of
-    /// `shadow`.
+    /// Exit codes: 0 the new binary runs, or the dry run has passed; 1 refused or rolled back; 26 outcome unknown; and
+    /// those of `shadow`.
     Upgrade(admin::UpgradeArguments),
     /// Check this host's tuning, the node's backup and its cluster, and print a fix for each problem
     Doctor(doctor::DoctorArguments),

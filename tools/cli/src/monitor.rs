@@ -76,7 +76,8 @@ impl MonitorArguments {
             }
             _ => {
                 let config = self.config.load()?;
-                // No thread exists yet, so all inherit this. A failure only leaves the choice of cores to the scheduler.
+                // No thread exists yet, so all inherit this. A failure only leaves the choice of cores to the
+                // scheduler.
                 let _ = affinity::keep_off(&config.pinned_cores());
                 let sources = sources_of(&config);
                 (config.monitor, sources)

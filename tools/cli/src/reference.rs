@@ -1,4 +1,5 @@
-//! Generates the command reference, docs/reference/cli.md, the man pages and the shell completions from the clap command tree.
+//! Generates the command reference, docs/reference/cli.md, the man pages and the shell completions from the clap
+//! command tree.
 
 use crate::output::{print, write_code};
 use clap::builder::StyledStr;

@@ -30,7 +30,8 @@ const IDLE_POLL: Duration = Duration::from_secs(60);
 pub struct ServeArguments {
     #[command(flatten)]
     config: ConfigFile,
-    /// Validate the configuration as for a new venue, and the cluster key; print the configuration with all defaults, and exit
+    /// Validate the configuration as for a new venue, and the cluster key; print the configuration with all defaults,
+    /// and exit
     #[arg(long)]
     check_config: bool,
     /// Start although the clock is far from the time of the last batch; use it once, after verifying the clock
@@ -60,7 +61,8 @@ static JOURNAL: OnceLock<PathBuf> = OnceLock::new();
 /// Returns a line for the log.
 fn mark_poison(why: &str) -> Option<String> {
     let sequence = mark::current()?.0;
-    let (journal, machine) = (JOURNAL.get()?, ThisMachine::shared());
+    let journal = JOURNAL.get()?;
+    let machine = ThisMachine::shared();
     let poison = Poison {
         sequence,
         binary_hash: machine.binary_hash(),

@@ -1,10 +1,10 @@
 //! Opens, verifies and replays a small journal and a snapshot that an earlier build wrote, and compares the state
 //! hash.
 //!
-//! These files guarantee that later builds can read the format and produce the same results. `golden_files.rs` does the same
-//! for all other files of a node. **Once released, they never change.** If a test here fails, the change that broke it must
-//! become a feature (docs/design/testing.md, "A change to matching"). Only a new format version gets new files, in its own
-//! directory. This command writes them, and refuses to replace those of a release:
+//! These files guarantee that later builds can read the format and produce the same results. `golden_files.rs` does the
+//! same for all other files of a node. **Once released, they never change.** If a test here fails, the change that
+//! broke it must become a feature (docs/design/testing.md, "A change to matching"). Only a new format version gets new
+//! files, in its own directory. This command writes them, and refuses to replace those of a release:
 //!
 //! ```sh
 //! LOCKSTEP_BLESS=1 cargo test -p lockstep --test journal_tools -- --ignored golden::bless
@@ -126,8 +126,8 @@ fn another_format_is_refused_by_name() {
     }
 }
 
-/// Whether a build of version `build` may replace the files that one of version `wrote` has written: only while the release
-/// that they are for is in development.
+/// Whether a build of version `build` may replace the files that one of version `wrote` has written: only while the
+/// release that they are for is in development.
 fn may_replace(wrote: &str, build: &str) -> bool {
     wrote == build && build.ends_with("-dev")
 }
@@ -145,7 +145,8 @@ fn the_files_of_a_release_are_never_blessed_again() {
 fn bless() {
     let is_wanted = std::env::var_os("LOCKSTEP_BLESS").is_some();
     assert!(is_wanted, "set LOCKSTEP_BLESS=1 to write the golden files");
-    let (target, build) = (golden(FORMAT_VERSION), env!("CARGO_PKG_VERSION"));
+    let target = golden(FORMAT_VERSION);
+    let build = env!("CARGO_PKG_VERSION");
     if target.exists() {
         let wrote = fs::read_to_string(target.join("written-by")).unwrap();
         let wrote = wrote.trim();
@@ -155,7 +156,8 @@ fn bless() {
         );
         fs::remove_dir_all(&target).unwrap();
     }
-    let (fixture, journal) = (make(), target.join("journal"));
+    let fixture = make();
+    let journal = target.join("journal");
     fs::create_dir_all(&journal).unwrap();
     fs::write(target.join("written-by"), format!("{build}\n")).unwrap();
     for entry in fs::read_dir(fixture.journal()).unwrap() {
@@ -171,11 +173,12 @@ fn bless() {
     golden_metrics::bless(&target);
 }
 
-/// Two trading sessions and a roll, with a drop copy, and a clean stop. The snapshot is taken during a cancel-only window,
-/// while the links of a gateway are lost.
+/// Two trading sessions and a roll, with a drop copy, and a clean stop. The snapshot is taken during a cancel-only
+/// window, while the links of a gateway are lost.
 fn make() -> ClosedJournal {
     const SECOND_NS: u64 = 1_000_000_000;
-    let (sink, mut busy) = (&mut NullSink, Busy::new(1));
+    let sink = &mut NullSink;
+    let mut busy = Busy::new(1);
     let mut open_journal = begin_with(8 << 10, sink);
     busy.define_drop_copy();
     busy.batches(&mut open_journal, 20, sink);

@@ -120,7 +120,8 @@ fn replay_and_compare(file: &Path, instruments: &str, rows: &[&str]) {
 
 #[test]
 fn amazon_best_bid_and_ask() {
-    let (morning, whole_day) = (["--limit", "5000", "--rows-min", "3000"], ["--rows-min", "43500"]);
+    let morning = ["--limit", "5000", "--rows-min", "3000"];
+    let whole_day = ["--rows-min", "43500"];
     replay_through_the_wire("data/AMZN_message_kv6003.csv.xz", "AMZN", sized(&morning[..], &whole_day[..]));
 }
 

@@ -33,7 +33,8 @@ impl Input {
         }
     }
 
-    /// Returns the number of new bytes; 0 at the end of the stream. While the buffer is full it is pending, without a wake-up.
+    /// Returns the number of new bytes; 0 at the end of the stream. While the buffer is full it is pending, without a
+    /// wake-up.
     pub fn poll_read(&mut self, socket: &mut (impl AsyncRead + Unpin), cx: &mut Context) -> Poll<io::Result<usize>> {
         if self.length == CAPACITY {
             return Poll::Pending;

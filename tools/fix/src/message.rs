@@ -96,7 +96,8 @@ impl<'a> Frame<'a> {
     }
 }
 
-/// A message with a correct length and checksum. It has no `Debug` output of its fields, because a Logon has a password.
+/// A message with a correct length and checksum. It has no `Debug` output of its fields, because a Logon has a
+/// password.
 pub struct Message<'a> {
     frame: &'a [u8],
     /// Without CheckSum. The third is MsgType.

@@ -85,7 +85,8 @@ impl Metrics {
     }
 }
 
-/// Adds the samples of draining processes with a label. A sum would fall when one ends, which Prometheus takes for a reset.
+/// Adds the samples of draining processes with a label. A sum would fall when one ends, which Prometheus takes for a
+/// reset.
 pub fn merge(own: &str, draining: &[(u32, String)]) -> String {
     // OpenMetrics allows each family only once.
     let mut families = BTreeMap::new();

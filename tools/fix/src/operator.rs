@@ -25,7 +25,8 @@ impl Operator {
         self.0.connected.list()
     }
 
-    /// Logs `user` out, and waits up to `timeout` for the end of the session. Returns whether it was logged on in this process.
+    /// Logs `user` out, and waits up to `timeout` for the end of the session. Returns whether it was logged on in this
+    /// process.
     pub fn disconnect(&self, user: &str, timeout: Duration) -> io::Result<bool> {
         let Some(session) = self.connected().into_iter().rfind(|it| it.user == user) else {
             return Ok(false);

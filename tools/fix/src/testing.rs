@@ -1,4 +1,5 @@
-//! A minimal FIX client and a harness without I/O, for tests, benches and fuzz targets. They panic on anything unexpected.
+//! A minimal FIX client and a harness without I/O, for tests, benches and fuzz targets. They panic on anything
+//! unexpected.
 //!
 //! Messages are written with `|` for the delimiter, and without BeginString, BodyLength and CheckSum.
 
@@ -137,7 +138,8 @@ impl Harness {
 
     /// The OUCH requests, without their packet headers.
     pub fn take_ouch(&mut self) -> Vec<Vec<u8>> {
-        let (mut all, mut rest) = (Vec::new(), &self.requests[..]);
+        let mut all = Vec::new();
+        let mut rest = &self.requests[..];
         while let [high, low, packet @ ..] = rest {
             let (packet, next) = packet.split_at(u16::from_be_bytes([*high, *low]).into());
             all.push(packet[1..].to_vec());
@@ -240,7 +242,8 @@ impl<S: Read + Write> Client<S> {
                 continue;
             }
             let message = decode(&self.unread);
-            let (received, length) = (Received::new(&message), message.frame().len());
+            let received = Received::new(&message);
+            let length = message.frame().len();
             self.unread.drain(..length);
             match (received.get(35), received.get(112)) {
                 (Some("0"), None) => {}

@@ -190,8 +190,8 @@ impl Route<'_> {
         }
     }
 
-    /// A login with a password that the venue has accepted before. If it is rejected, the user is probably throttled. Giving up
-    /// would waste the logins so far, so a client that retries quickly would never get in.
+    /// A login with a password that the venue has accepted before. If it is rejected, the user is probably throttled.
+    /// Giving up would waste the logins so far, so a client that retries quickly would never get in.
     async fn open_again(&self, session: [u8; 10], number: u64) -> io::Result<Result<Connection, Rejection>> {
         match self.open(session, number).await? {
             Err(Rejection::NotAuthorized) => sleep(THROTTLE_DELAY).await,

@@ -77,7 +77,7 @@ impl Access {
             return Err(Refusal::Host);
         }
         if let Some(origin) = single(headers, "origin").ok_or(Refusal::Origin)? {
-            let origin = (origin.strip_prefix("http://")).or(origin.strip_prefix("https://"));
+            let origin = origin.strip_prefix("http://").or(origin.strip_prefix("https://"));
             if !origin.zip(host).is_some_and(|(a, b)| a.eq_ignore_ascii_case(b)) {
                 return Err(Refusal::Origin);
             }
@@ -94,8 +94,8 @@ impl Access {
         Ok(())
     }
 
-    /// The port is ignored, because `ssh -L` and NAT change it. Beyond loopback any IP address is accepted, for the same
-    /// reason: only a name can be rebound.
+    /// The port is ignored, because `ssh -L` and NAT change it. Beyond loopback any IP address is accepted, for the
+    /// same reason: only a name can be rebound.
     fn is_own(&self, authority: &str) -> bool {
         let is_port = |port: &str| port.parse::<u16>().is_ok();
         let host = authority.rsplit_once(':').filter(|(_, port)| is_port(port));
@@ -211,7 +211,8 @@ mod tests {
 
     #[test]
     fn only_own_names_and_addresses_are_accepted_on_any_port() {
-        let (local, public) = (access(true, None), access(false, None));
+        let local = access(true, None);
+        let public = access(false, None);
         let host = |access, host| check(access, "/", &[("host", host)]);
         for own in ["localhost", "LOCALHOST:8080", "127.0.0.2:1", "[::1]", "[::1]:9190", "node1.example.com:443"] {
             assert_eq!(host(&local, own), Ok(()), "{own}");

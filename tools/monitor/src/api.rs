@@ -60,7 +60,7 @@ pub struct Node {
     pub leader: Option<u64>,
     /// Every counter and gauge without a label, in base units, by its name without `lockstep_`. Empty unless it is up.
     pub values: BTreeMap<String, f64>,
-    /// Those with a label, by name and label value: `families.capacity_used.open_orders`.
+    /// The metrics with a label, by name and label value: `families.capacity_used.open_orders`.
     pub families: BTreeMap<String, BTreeMap<String, f64>>,
     /// The orders rejected in the last minute, by reason. A reason without any is left out.
     pub rejects: BTreeMap<String, u64>,
@@ -154,7 +154,8 @@ pub struct History {
     pub time_ms: Vec<u64>,
     /// By stage: `sequence`, `commit`, `apply`, `send` and `total`.
     pub latency: BTreeMap<String, Percentiles>,
-    /// Per second: `requests`, `orders`, `rejects`, `trades`, `messages_sent` and `records`. Null while the node is not up.
+    /// Per second: `requests`, `orders`, `rejects`, `trades`, `messages_sent` and `records`. Null while the node is not
+    /// up.
     pub rates: BTreeMap<&'static str, Vec<Option<u64>>>,
     /// Oldest first.
     pub markers: Vec<Marker>,
@@ -183,7 +184,8 @@ pub struct Marker {
 pub enum MarkerKind {
     /// Another node was elected after the leader failed.
     Failover,
-    /// Another node leads after a leadership transfer. A node that does not vote cannot tell, and marks every change so.
+    /// Another node leads after a leadership transfer. A node that does not vote cannot tell, and marks every change
+    /// so.
     Leader,
     /// This node has died or frozen.
     Down,

@@ -1,4 +1,5 @@
-//! A reading in the Prometheus text format. The file describes its metrics, so those of another release are exported too.
+//! A reading in the Prometheus text format. The file describes its metrics, so those of another release are exported
+//! too.
 
 use crate::reading::{Reading, in_base_unit};
 use lockstep_runtime::counters::{Metric, MetricType, Series};
@@ -13,7 +14,8 @@ use std::sync::Arc;
 pub(crate) use prometheus_text::CONTENT_TYPE;
 
 pub(crate) fn text(reading: Arc<Reading>) -> String {
-    let (mut registry, mut text) = (Registry::with_prefix("lockstep"), String::new());
+    let mut registry = Registry::with_prefix("lockstep");
+    let mut text = String::new();
     registry.register_collector(Box::new(reading));
     prometheus_text::encode(&mut text, &registry).expect("writing to a string cannot fail");
     text
@@ -79,7 +81,8 @@ fn encode_series(encoder: &mut MetricEncoder, metric: &Metric, series: &Series) 
         MetricType::Counter => encoder.encode_counter::<NoLabelSet, _, u64>(&value, None),
         MetricType::Gauge => encoder.encode_gauge(&value),
         MetricType::Histogram => {
-            let (distribution, mut below) = (series.distribution(), 0);
+            let distribution = series.distribution();
+            let mut below = 0;
             // The encoder takes the count of each bucket, and adds `+Inf`.
             let bucket = |(bound, count): (u64, u64)| {
                 (in_base_unit(metric, bound), count - std::mem::replace(&mut below, count))

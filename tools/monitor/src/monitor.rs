@@ -28,8 +28,8 @@ const IDLE: Duration = Duration::from_millis(100);
 pub struct Sources {
     pub metrics_file: PathBuf,
     pub admin_socket: Option<PathBuf>,
-    /// `feed.listen` of one or more nodes. If it is empty, the monitor follows the address that the node reports on the admin
-    /// socket, from the first console on.
+    /// `feed.listen` of one or more nodes. If it is empty, the monitor follows the address that the node reports on the
+    /// admin socket, from the first console on.
     pub feeds: Vec<HostPort>,
 }
 

@@ -61,7 +61,8 @@ impl Poller {
         }
     }
 
-    /// Runs a round if one is due. It blocks, but never while it holds `views`. `status_pause` is `None` unless the node is up.
+    /// Runs a round if one is due. It blocks, but never while it holds `views`. `status_pause` is `None` unless the
+    /// node is up.
     pub fn poll(&mut self, views: &Mutex<Views>, status_pause: Option<Duration>) {
         let last_request = lock(views).last_request;
         if last_request.is_none_or(|at| at.elapsed() > CONSOLE_TIMEOUT) {
@@ -82,7 +83,8 @@ impl Poller {
     }
 
     fn disconnect(&mut self) {
-        (self.client, self.rounds) = (None, 0);
+        self.client = None;
+        self.rounds = 0;
         self.next_outbound.clear();
     }
 
@@ -117,7 +119,8 @@ impl Poller {
             };
             let mut views = lock(views);
             views.balances.set(balances);
-            let (age, known) = (views.sessions.age(), views.features.data());
+            let age = views.sessions.age();
+            let known = views.features.data();
             let features = features.map(|it| it.map(|it| with_history(it, known, unix_ms())));
             views.features.set(features);
             views.sessions.set(sessions.map(|it| it.map(|it| self.rank(it, age))));
@@ -163,7 +166,8 @@ fn outcome<T>(result: Result<T, ClientError>) -> Result<Result<Option<T>, String
 
 /// The first pages of sessions, and whether there are more pages.
 fn read_sessions(client: &mut AdminClient) -> Result<(Vec<SessionView>, bool), ClientError> {
-    let (mut request, mut sessions) = (Request::new(Command::ShowSessions), Vec::new());
+    let mut request = Request::new(Command::ShowSessions);
+    let mut sessions = Vec::new();
     for _ in 0..SESSION_PAGES_MAX {
         let page = Vec::<SessionView>::try_from(client.exchange(&mut request)?);
         sessions.extend(page.map_err(|e| ClientError::InvalidResponse(e.to_string()))?);
@@ -191,7 +195,7 @@ fn with_history(current: Vec<FeatureView>, known: Option<&Features>, now_ms: u64
                 time_ms: feature.since.map_or(now_ms, |it| it.timestamp / 1_000_000),
                 sequence: feature.since.map(|it| it.sequence),
                 name: feature.name.clone(),
-                before: (feature.previous.clone()).or(old.map(|old| old.value.clone())),
+                before: feature.previous.clone().or(old.map(|old| old.value.clone())),
                 after: feature.value.clone(),
             });
         }
@@ -222,7 +226,8 @@ mod tests {
                 String::from_utf8_lossy(&bytes[..length.unwrap()]).contains("show_status")
             })
         });
-        let (node, views) = (TestNode::new(), Mutex::default());
+        let node = TestNode::new();
+        let views = Mutex::default();
         let mut poller = Poller::new(Some(path));
         for sessions in [1024, 1024, 16_000_000, 16_000_000] {
             let limit = node.counters.labelled(CounterId::CapacityLimit, "sessions");

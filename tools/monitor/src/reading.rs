@@ -76,7 +76,8 @@ impl MetricsFile {
 impl Reading {
     fn of(view: &CountersView) -> io::Result<Self> {
         // In this order, the values of a node that is ready are from after its recovery.
-        let (health, sample) = (view.health(), view.sample()?);
+        let health = view.health();
+        let sample = view.sample()?;
         let run = (view.run_id(), sample.process);
         Ok(Self { health, content: Some(Content { run, sample }), error: None })
     }

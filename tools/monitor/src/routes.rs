@@ -62,7 +62,8 @@ impl Caches {
     /// Adds a reading to the history.
     pub fn sample(&self) {
         let reading = self.metrics_file.read();
-        let (mut sampler, time_ms) = (lock(&self.sampler), unix_ms());
+        let mut sampler = lock(&self.sampler);
+        let time_ms = unix_ms();
         // A request may have found the run dead after this reading, which then still shows it up.
         if reading.run() != sampler.current().and_then(Reading::run)
             && let Some(ended) = self.metrics_file.take_ended()
@@ -199,7 +200,8 @@ mod tests {
             for is_seen_down in [true, false] {
                 let directory = tempfile::tempdir().unwrap();
                 let path = directory.path().join("metrics");
-                let (caches, node) = (caches(&path), start(&path, 1, 1));
+                let caches = caches(&path);
+                let node = start(&path, 1, 1);
                 sample(&caches, &node);
                 node.counter(Id::TransferTerm).set(2 * is_planned);
                 node.counter(Id::PlannedStop).set(is_planned);
@@ -221,7 +223,8 @@ mod tests {
         for is_active_at_start in [false, true] {
             let directory = tempfile::tempdir().unwrap();
             let path = directory.path().join("metrics");
-            let (caches, node) = (caches(&path), start(&path, 1, 1));
+            let caches = caches(&path);
+            let node = start(&path, 1, 1);
             let is_polled = |is_active: bool| {
                 node.labelled(Id::FeatureActive, "work_max").set(is_active.into());
                 sample(&caches, &node);

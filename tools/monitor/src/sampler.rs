@@ -220,7 +220,8 @@ fn node(now: &Reading, earlier: &Reading) -> Node {
     };
     for metric in now.metrics().iter().filter(|it| it.metric_type != MetricType::Histogram) {
         for series in &metric.series {
-            let (name, value) = (metric.name.clone(), in_base_unit(metric, series.value));
+            let name = metric.name.clone();
+            let value = in_base_unit(metric, series.value);
             if metric.label.is_empty() {
                 node.values.insert(name, value);
             } else {
@@ -251,12 +252,15 @@ mod tests {
 
     #[test]
     fn history_has_differences_gaps_and_markers_across_a_restart() {
-        let (mut sampler, start, mut second) = (Sampler::default(), Instant::now(), 0);
+        let mut sampler = Sampler::default();
+        let start = Instant::now();
+        let mut second = 0;
         let mut add = |reading| {
             second += 1;
             sampler.add(reading, start + Duration::from_secs(second), second * 1000);
         };
-        let (first, next) = (TestNode::new(), TestNode::new());
+        let first = TestNode::new();
+        let next = TestNode::new();
         let counters = &first.counters;
         counters.counter(Id::LeaderId).set(1);
         counters.counter(Id::Trades).add(100);
@@ -296,7 +300,8 @@ mod tests {
     #[test]
     fn stage_with_a_backlog_and_no_progress_is_a_finding() {
         let node = TestNode::new();
-        let (mut sampler, mut at) = (Sampler::default(), Instant::now());
+        let mut sampler = Sampler::default();
+        let mut at = Instant::now();
         let mut findings_after = |seconds, progress| {
             for _ in 0..seconds {
                 for id in [Id::DurablePosition, Id::AppliedIndex, Id::FeedIndex] {

@@ -103,7 +103,8 @@ mod tests {
             let all = candles.newest(period, &(0..=u64::MAX), usize::MAX);
             assert!(all.len() as u64 * period > DAY, "{period}");
             for (candle, start) in all.iter().zip((0..2 * DAY / period).rev().map(|n| n * period)) {
-                let (open, close) = ((start / MINUTE) as i64, ((start + period) / MINUTE - 1) as i64);
+                let open = (start / MINUTE) as i64;
+                let close = ((start + period) / MINUTE - 1) as i64;
                 assert_eq!(*candle, Candle { start, open, low: open, high: close, close, volume: period / MINUTE });
             }
         }

@@ -67,7 +67,8 @@ impl Checkpoint {
 
     /// Only the fields that [`Book`] reads have a meaning.
     fn push_book(&mut self, instrument: &InstrumentBook) {
-        let (header, stock) = (itch::Header { locate: instrument.locate, tracking: 0, time_ns: 0 }, instrument.symbol);
+        let header = itch::Header { locate: instrument.locate, tracking: 0, time_ns: 0 };
+        let stock = instrument.symbol;
         let directory = StockDirectory {
             header,
             stock,
@@ -91,7 +92,9 @@ impl Checkpoint {
         self.push(TradingAction::LENGTH, |out| action.encode(out));
         for (side, letter) in [(Side::Buy, b'B'), (Side::Sell, b'S')] {
             for order in instrument.orders(side) {
-                let (order_reference, shares, price) = (order.reference, order.quantity, order.price.0 as i32);
+                let order_reference = order.reference;
+                let shares = order.quantity;
+                let price = order.price.0 as i32;
                 let add = AddOrder { header, order_reference, side: letter, shares, stock, price };
                 self.push(AddOrder::LENGTH, |out| add.encode(out));
             }
@@ -100,7 +103,9 @@ impl Checkpoint {
 
     /// The book and the reference data.
     pub(crate) fn market(&self) -> Result<(Book, Vec<InstrumentReference>), CheckpointError> {
-        let (mut book, mut instruments, mut rest) = (Book::default(), Vec::new(), &self.messages[..]);
+        let mut book = Book::default();
+        let mut instruments = Vec::new();
+        let mut rest = &self.messages[..];
         while let Some((length, after)) = rest.split_first_chunk() {
             let message;
             (message, rest) =

@@ -52,7 +52,7 @@ pub(crate) struct Definition {
 /// What a product's description takes from the market.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Status {
-    /// That of ITCH's Stock Trading Action.
+    /// The trading state in ITCH's Stock Trading Action.
     pub state: u8,
     pub is_cancel_only: bool,
     pub is_retired: bool,
@@ -64,7 +64,8 @@ pub(crate) struct Status {
 
 impl Definition {
     /// The id always has the form BASE-QUOTE, with no other `-`, because Coinbase's clients take a market's currencies
-    /// from it. The instrument's id is appended to the base while `is_taken`, and if a contract would look like a spot pair.
+    /// from it. The instrument's id is appended to the base while `is_taken`, and if a contract would look like a spot
+    /// pair.
     pub fn new(reference: &InstrumentReference, is_taken: impl Fn(&str) -> bool) -> Self {
         let (mut base, quote) = pair(reference);
         let suffix = format!("_{}", reference.instrument);
@@ -84,7 +85,8 @@ impl Definition {
         band.map_or(self.reference.tick_size, |band| band.1)
     }
 
-    /// Whether the instrument in the book has this symbol and scale. ITCH announces a change before the reference data does.
+    /// Whether the instrument in the book has this symbol and scale. ITCH announces a change before the reference data
+    /// does.
     pub fn describes(&self, instrument: &InstrumentBook) -> bool {
         let units = Units {
             price_exponent: instrument.scale.price_exponent(),
@@ -109,7 +111,8 @@ impl Definition {
 
     /// The response of `/products/{id}`.
     pub fn json(&self, status: Status) -> Value {
-        let (reference, units) = (&self.reference, self.units());
+        let reference = &self.reference;
+        let units = self.units();
         let Status { state, is_cancel_only, is_retired, tick_size, settlement_price, collars } = status;
         let [base, quote] = self.currencies();
         let bands = reference.tick_bands.0.iter().take_while(|band| band.1 != 0);

@@ -18,7 +18,8 @@ use thiserror::Error;
 /// The shortest time between two flushes of level changes, and the period of the hub's other work.
 const TICK_NS: u64 = 10_000_000;
 const HEARTBEAT_NS: u64 = 1_000_000_000;
-/// The stream is not resumed from an older checkpoint. It could contain two rolls, and the reference data dates only the last.
+/// The stream is not resumed from an older checkpoint. It could contain two rolls, and the reference data dates only
+/// the last.
 const RESUME_AGE_NS_MAX: u64 = 23 * 3600 * 1_000_000_000;
 
 /// The hub has stopped following the stream, and needs a [`FeedEvent::Reset`].
@@ -138,7 +139,8 @@ impl Hub {
             FeedEvent::InSync => (stream.status, stream.was_in_sync) = (Status::InSync, true),
             FeedEvent::Stale => stream.status = Status::Stale,
             FeedEvent::SessionEnd { next_number } => {
-                (stream.status, stream.contact_ns) = (Status::Ended(next_number), now.monotonic_ns);
+                stream.status = Status::Ended(next_number);
+                stream.contact_ns = now.monotonic_ns;
                 self.clear_if_ended(now);
             }
             FeedEvent::SnapshotEnd | FeedEvent::Lost { .. } => {}
@@ -154,7 +156,8 @@ impl Hub {
     fn reset(&mut self, session: [u8; 10], next_number: u64, now: Now) {
         let cx = self.market.context(now);
         self.catalog.flush(cx);
-        let (itch_number, time) = (cx.itch_number, cx.time);
+        let itch_number = cx.itch_number;
+        let time = cx.time;
         let is_continuous = self.market.stream.reset(session, next_number);
         self.market.book = Book::default();
         let cx = self.market.context(now);
@@ -196,7 +199,8 @@ impl Hub {
 
     /// Sends the updates, snapshots and heartbeats that are due. Returns the longest time until the next call.
     pub fn poll(&mut self, now: Now) -> Duration {
-        let (cx, now_ns) = (self.market.context(now), now.monotonic_ns);
+        let cx = self.market.context(now);
+        let now_ns = now.monotonic_ns;
         if self.catalog.needs_flush() && now_ns >= self.next_flush_ns {
             self.next_flush_ns = now_ns + TICK_NS;
             self.catalog.flush(cx);
@@ -261,7 +265,8 @@ impl Hub {
             return Err(RequestError::TooMany);
         }
         subscriber.subscriptions.extend(pairs.iter().cloned());
-        let (cx, is_live) = (self.market.context(now), self.market.stream.is_live(now));
+        let cx = self.market.context(now);
+        let is_live = self.market.stream.is_live(now);
         subscriber.send_subscriptions(cx.memory, now);
         for (channel, product) in pairs {
             self.catalog.change(&product, |it| it.subscribe(channel, id, &subscriber.outbox, is_live, cx));

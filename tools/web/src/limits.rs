@@ -8,8 +8,8 @@ pub struct Limits {
     pub connections_max: u32,
     /// The unsent bytes at which a subscriber is closed. Its snapshots may take as much again, plus one snapshot.
     pub backlog_bytes_max: usize,
-    /// The unsent bytes of all subscribers, with shared messages counted once. Beyond it, those that have lagged longest
-    /// are closed. Unsent REST responses may take a quarter of this in addition.
+    /// The unsent bytes of all subscribers, with shared messages counted once. Beyond it, those that have lagged
+    /// longest are closed. Unsent REST responses may take a quarter of this in addition.
     pub memory_bytes_max: usize,
 }
 

@@ -1,4 +1,5 @@
-//! The JSON messages. Names and shapes are those of the Coinbase Exchange feed; docs/reference/json-feed.md lists the additions.
+//! The JSON messages. Names and shapes are those of the Coinbase Exchange feed; docs/reference/json-feed.md lists the
+//! additions.
 
 use crate::definition::{Time, Units};
 use crate::request::Channel;

@@ -180,9 +180,11 @@ impl Outbox {
         while taken_bytes < FRAGMENT_BYTES
             && let Some(entry) = queue.entries.front()
         {
-            let (start, length) = (queue.sent_bytes, entry.text.len());
+            let start = queue.sent_bytes;
+            let length = entry.text.len();
             let end = length.min(start + FRAGMENT_BYTES);
-            let (is_first, is_last) = (start == 0, end == length);
+            let is_first = start == 0;
+            let is_last = end == length;
             let bytes = if is_first && is_last {
                 queue.pop()
             } else {

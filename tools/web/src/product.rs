@@ -129,7 +129,8 @@ impl Product {
         let text = match (channel, self.trades.last()) {
             (Channel::Matches, Some(trade)) => {
                 let body = Body::LastMatch(Match::new(trade, self.definition.units()));
-                let (itch_number, time) = (trade.itch_number, Time(trade.time));
+                let itch_number = trade.itch_number;
+                let time = Time(trade.time);
                 self.serialise(channel, body, Context { itch_number, time, ..cx })
             }
             (Channel::Ticker, _) if is_live => {
@@ -186,13 +187,15 @@ impl Product {
 
     /// Sends the level changes, the ticker and the status, if they are due.
     pub fn flush(&mut self, cx: Context<'_>) {
-        let (mut changes, units) = (std::mem::take(&mut self.changes), self.definition.units());
+        let mut changes = std::mem::take(&mut self.changes);
+        let units = self.definition.units();
         changes.retain(|_, it| it.size != 0 || !it.is_new);
         if !changes.is_empty() {
             // Removals go first, so that a client that applies the changes one by one never sees a crossed book.
-            let (removed, others) =
-                (changes.iter().filter(|it| it.1.size == 0), changes.iter().filter(|it| it.1.size != 0));
-            let changes = (removed.chain(others))
+            let removed = changes.iter().filter(|it| it.1.size == 0);
+            let others = changes.iter().filter(|it| it.1.size != 0);
+            let changes = removed
+                .chain(others)
                 .map(|(&(is_bid, price), it)| (side(is_bid), units.price(price), units.size(it.size)));
             self.publish(Channel::Level2, cx, |_| Body::L2update { changes: changes.collect() });
         }
@@ -258,8 +261,9 @@ impl Product {
 
     /// The id is no longer in the reference data. Empties the subscribers' books, and ends their subscriptions.
     pub fn end(mut self, cx: Context<'_>) {
-        (self.topics[Channel::Level2 as usize].subscribers).append(&mut self.awaiting_snapshot);
-        let (bids, asks) = (Vec::new(), Vec::new());
+        self.topics[Channel::Level2 as usize].subscribers.append(&mut self.awaiting_snapshot);
+        let bids = Vec::new();
+        let asks = Vec::new();
         self.publish(Channel::Level2, cx, |_| Body::Snapshot { bids, asks });
         for channel in Channel::ALL {
             self.publish(channel, cx, |it| Body::Error {
@@ -278,7 +282,8 @@ impl Product {
     }
 
     pub fn ticker(&self, book: &Book, now: Now) -> Ticker {
-        let (units, last) = (self.definition.units(), self.trades.last());
+        let units = self.definition.units();
+        let last = self.trades.last();
         let [bid, ask] = [Side::Buy, Side::Sell].map(|side| self.levels(book, side).next());
         let (window_start, summary) = self.trades.window(now.unix_ns);
         Ticker {

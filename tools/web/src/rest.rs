@@ -210,7 +210,8 @@ async fn candles(
     // Coinbase ignores either bound without the other.
     let (starts, count) = match query.start.zip(query.end) {
         Some((start, end)) => {
-            let (start, end) = (parse_time(&start)?, parse_time(&end)?);
+            let start = parse_time(&start)?;
+            let end = parse_time(&end)?;
             if end.checked_sub(start).is_none_or(|length| length > PERIODS_MAX * period) {
                 return Err(bad_request(format!("`end` must be 0 to {PERIODS_MAX} periods after `start`")));
             }
@@ -222,7 +223,8 @@ async fn candles(
     let hub = api.hub.lock();
     let product = find(&hub, &id)?;
     check_live(&hub)?;
-    let (candles, units) = (product.trades.candles.newest(period, &starts, count), product.definition.units());
+    let candles = product.trades.candles.newest(period, &starts, count);
+    let units = product.definition.units();
     drop(hub);
     Ok(Json(api.memory.serialise(&rows(&candles, units))))
 }
@@ -268,7 +270,10 @@ async fn trades(
     let product = find(&hub, &id)?;
     check_live(&hub)?;
     let units = product.definition.units();
-    let mut page: Vec<_> = (product.trades.newest_first().copied())
+    let mut page: Vec<_> = product
+        .trades
+        .newest_first()
+        .copied()
         .filter(|trade| query.after.is_none_or(|after| trade.match_number < after))
         .filter(|trade| query.before.is_none_or(|before| trade.match_number > before))
         .collect();

@@ -33,8 +33,8 @@ pub struct Server {
 impl Server {
     /// Serves `hub` within its limits, after [`Self::accept`].
     ///
-    /// Clients that hold connections cannot keep a health check out: WebSockets do not get the whole limit, and at the limit
-    /// the source address with the most other connections loses its oldest.
+    /// Clients that hold connections cannot keep a health check out: WebSockets do not get the whole limit, and at the
+    /// limit the source address with the most other connections loses its oldest.
     pub fn new(hub: &SharedHub) -> io::Result<Self> {
         let connections_max = hub.connections_max();
         let router = rest::router(hub, connections_max - HTTP_RESERVED_MAX.min(connections_max / 8));

@@ -1,4 +1,5 @@
-//! Keeps the hub's latest checkpoint in a file. An older checkpoint is as correct as a new one, and only costs a longer replay.
+//! Keeps the hub's latest checkpoint in a file. An older checkpoint is as correct as a new one, and only costs a longer
+//! replay.
 
 use crate::checkpoint::Checkpoint;
 use crate::hub::SharedHub;
@@ -22,7 +23,8 @@ pub struct StateFile {
 }
 
 impl StateFile {
-    /// Restores a new hub if the file exists, and checks that it can be replaced. Returns where the subscription must begin.
+    /// Restores a new hub if the file exists, and checks that it can be replaced. Returns where the subscription must
+    /// begin.
     pub fn open(path: &Path, hub: &SharedHub) -> io::Result<(Self, Start)> {
         let start = match fs::read(path) {
             Ok(bytes) => Checkpoint::decode(&bytes)

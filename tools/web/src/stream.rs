@@ -1,7 +1,7 @@
 //! The hub's position in the ITCH stream: which message is next, what time it has, and whether the data is live.
 //!
-//! ITCH timestamps count from a midnight that only the reference data states, and that arrives on another connection. So
-//! the messages of a new day are held until it is known, and reference data waits until the stream has reached it.
+//! ITCH timestamps count from a midnight that only the reference data states, and that arrives on another connection.
+//! So the messages of a new day are held until it is known, and reference data waits until the stream has reached it.
 
 use crate::definition::Time;
 use crate::limits::Now;
@@ -14,7 +14,8 @@ use std::collections::VecDeque;
 const HELD_MAX: usize = 1 << 20;
 /// The data is stale once messages have been held for this long.
 const HELD_NS_MAX: u64 = 2_000_000_000;
-/// Between two sessions, it is stale once no node has responded for this long. A node that hangs delays the others' turn.
+/// Between two sessions, it is stale once no node has responded for this long. A node that hangs delays the others'
+/// turn.
 const CONTACT_NS_MAX: u64 = 20_000_000_000;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -190,7 +191,8 @@ impl Stream {
             self.time_ns = time_ns;
         }
         self.reference_time_ns = time_ns;
-        (self.reference_number, self.reference_midnight) = (next_number, midnight);
+        self.reference_number = next_number;
+        self.reference_midnight = midnight;
         self.pending = Some(instruments.to_vec());
     }
 

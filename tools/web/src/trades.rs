@@ -8,7 +8,8 @@ use std::collections::VecDeque;
 /// The trades that are kept for `/trades`.
 pub(crate) const TRADES_MAX: usize = 1000;
 
-/// A match number without its partition. JavaScript reads only 53 bits of a number, and a product has one partition anyway.
+/// A match number without its partition. JavaScript reads only 53 bits of a number, and a product has one partition
+/// anyway.
 pub(crate) fn trade_id(match_number: MatchNumber) -> u64 {
     match_number.0 % (1 << PARTITION_SHIFT)
 }

@@ -46,14 +46,16 @@ impl Upstream {
     /// Runs one duty cycle, then waits for input for a few milliseconds at most. Call it in a loop.
     pub fn poll(&mut self) {
         let mut hub = self.hub.lock();
-        let (now, probes) = (Now::read(), self.feed.handler().stats().probes);
+        let now = Now::read();
+        let probes = self.feed.handler().stats().probes;
         let mut failure = None;
         self.feed.poll(|event| failure = hub.handle_event(&event, now).err().or(failure));
         hub.partition = self.feed.handler().partition();
         if self.feed.handler().stats().probes != probes {
             hub.handle_contact(now);
         }
-        let (timeout, is_live) = (hub.poll(now), hub.is_live(now));
+        let timeout = hub.poll(now);
+        let is_live = hub.is_live(now);
         drop(hub);
         if let Some(error) = failure {
             tracing::error!("cannot apply the feed, so a new snapshot is fetched: {error}");
@@ -72,7 +74,8 @@ impl Upstream {
         if is_live {
             if !self.is_live {
                 let session = handler.session().unwrap_or_default();
-                let (session, number) = (session.trim_ascii().escape_ascii(), handler.next_number());
+                let session = session.trim_ascii().escape_ascii();
+                let number = handler.next_number();
                 tracing::info!("the market data is live: session {session}, next message {number}");
             }
             self.next_warning_ns = now_ns + WARNING_DELAY_NS;

@@ -35,7 +35,8 @@ fn id(key: OrderKey) -> u64 {
 impl TradeSink for Trades {
     #[inline(always)]
     fn traded(&mut self, trade: &Trade) {
-        let (taker, maker) = (id(trade.aggressor), id(trade.resting));
+        let taker = id(trade.aggressor);
+        let maker = id(trade.resting);
         self.0.trade(taker, maker, trade.quantity, i64::from(trade.tick));
     }
 }
@@ -91,7 +92,9 @@ impl Driven for One {
     #[inline(always)]
     fn play(&mut self, _: usize, record: &WorkRecord, trades: &mut Trades) -> bool {
         let key = key(record);
-        let (side, tick, quantity) = (record.side, record.price as u32, record.quantity);
+        let side = record.side;
+        let tick = record.price as u32;
+        let quantity = record.quantity;
         // Uses comparisons instead of a jump table, so that a branch misprediction is resolved
         // earlier.
         match record.operation {
@@ -123,7 +126,8 @@ impl Driven for Many {
     #[inline(always)]
     fn play(&mut self, at: usize, record: &WorkRecord, trades: &mut Trades) -> bool {
         let key = key(record);
-        let (tick, quantity) = (record.price as u32, record.quantity);
+        let tick = record.price as u32;
+        let quantity = record.quantity;
         match record.operation {
             Operation::Cancel => self.books.cancel(key).is_some(),
             Operation::Replace => self.books.replace(key, key, tick, quantity, trades).is_ok(),
@@ -173,7 +177,8 @@ pub fn check<B: Driven>(
     let mut trades = Trades::default();
     let mut live_max = 0;
     for (number, record) in records.iter().enumerate() {
-        let (id, price) = (record.id, record.price);
+        let id = record.id;
+        let price = record.price;
         let key = key(record);
         if key.number == 0 || key.owner < OWNER {
             return Err(StreamError::Id { number, id });

@@ -112,7 +112,8 @@ impl ShapeReport {
     pub fn new(shape: &Shape, plain: &[Run], prefetched: &[Run]) -> Self {
         let operations = (shape.records.len() - shape.prefill) as u64;
         let wall_ns = |runs: &[Run]| median(runs.iter().map(|run| run.wall_ns));
-        let (plain, prefetched) = (wall_ns(plain), wall_ns(prefetched));
+        let plain = wall_ns(plain);
+        let prefetched = wall_ns(prefetched);
         let each = |wall_ns| wall_ns as f64 / operations.max(1) as f64;
         Self {
             name: shape.name,

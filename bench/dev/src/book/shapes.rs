@@ -53,7 +53,9 @@ pub fn shapes(sizes: &Sizes, seed: u64) -> impl Iterator<Item = Shape> {
     let sizes = *sizes;
     let markets = markets(&sizes).into_iter();
     let flickers = FLICKERS.iter();
-    (makers.into_iter().map(move |make| make(&sizes, seed)))
+    makers
+        .into_iter()
+        .map(move |make| make(&sizes, seed))
         .chain(markets.map(move |market| market_shape(&sizes, seed, market)))
         .chain(flickers.map(move |&(name, ticks)| flicker(&sizes, name, ticks)))
 }
@@ -108,7 +110,8 @@ fn flicker(sizes: &Sizes, name: &'static str, ticks: i64) -> Shape {
     let mut records: Vec<WorkRecord> = (0..FLICKER_LEVELS)
         .map(|level| order(Operation::Add, Side::Buy, level as u64 + 1, PRICE - 16 * level))
         .collect();
-    let (mut trades, mut next_id) = (TradeHash::default(), records.len() as u64 + 1);
+    let mut trades = TradeHash::default();
+    let mut next_id = records.len() as u64 + 1;
     let best = PRICE + ticks;
     while records.len() < FLICKER_LEVELS as usize + sizes.operations {
         let id = next_id;
@@ -158,7 +161,8 @@ fn wide(sizes: &Sizes, seed: u64) -> Shape {
 /// end the remainder trades, oldest first.
 fn one_level(sizes: &Sizes, seed: u64) -> Shape {
     let mut random = Random::new(seed);
-    let (live_max, mut next_id) = (sizes.level_orders as usize, 1);
+    let live_max = sizes.level_orders as usize;
+    let mut next_id = 1;
     let mut live: Vec<u64> = Vec::with_capacity(live_max);
     let mut records = Vec::new();
     while records.len() < live_max + sizes.operations {
@@ -220,7 +224,8 @@ fn many_instruments(sizes: &Sizes, seed: u64) -> Shape {
     let mut markets: Vec<Generator> = (0..count).map(|at| Generator::new(seed_of(at), shape)).collect();
     // Each market numbers its ids from 1. They are renumbered in the order of the merged stream.
     let mut ids: Vec<Vec<u64>> = vec![Vec::new(); count];
-    let (mut next_id, mut records) = (1, Vec::new());
+    let mut next_id = 1;
+    let mut records = Vec::new();
     let prefill = INSTRUMENT_ORDERS * count;
     // Only whole rounds, so that a record's index determines its instrument.
     let rounds = (prefill + sizes.operations).div_ceil(count);

@@ -53,7 +53,8 @@ fn book_matches_reference_generator() {
             format!("trades {} qty {} hash {}\n", report.trade_count, report.trade_quantity, report.trade_hash);
         assert!(printed.contains(&trades), "seed {seed}: {trades} in {printed}");
         let FinalBook { orders, quantity, bid, ask } = report.final_book;
-        let (bid, ask) = (bid.expect("bids"), ask.expect("asks"));
+        let bid = bid.expect("bids");
+        let ask = ask.expect("asks");
         let last = format!("final live {orders} liveqty {quantity} bid {bid} ask {ask} ");
         assert!(printed.contains(&last), "seed {seed}: {last} in {printed}");
     }
@@ -83,7 +84,8 @@ fn rejects_invalid_streams() {
         change(&mut records[at]);
         check::<One>(&records, capacity, 1).expect_err("changed")
     };
-    let (number, id) = (7, 3);
+    let number = 7;
+    let id = 3;
     assert_eq!(error(7, &|r| r.id = 3), StreamError::Live { number, id });
     let id = 1 << 33;
     assert_eq!(error(7, &|r| r.id = 1 << 33), StreamError::Id { number, id });

@@ -178,7 +178,8 @@ struct StreamBuilder {
 
 /// Generates the stream.
 pub fn make(arguments: &EngineArgs) -> Result<Stream, ApplyError> {
-    let (sessions, instruments) = (arguments.sessions, arguments.instruments);
+    let sessions = arguments.sessions;
+    let instruments = arguments.instruments;
     let shape =
         StreamShape { live_orders: (arguments.live_orders / instruments).max(1) as usize, ..StreamShape::default() };
     let fill = shape.live_orders * instruments as usize;
@@ -334,7 +335,8 @@ impl StreamBuilder {
 
     /// Funds all instruments, and deposits more of each asset than a firm can spend.
     fn fund(&mut self, arguments: &EngineArgs) -> Result<(), ApplyError> {
-        let (system, funds) = (Source::default(), Feature::of_name("funds").expect("a feature"));
+        let system = Source::default();
+        let funds = Feature::of_name("funds").expect("a feature");
         self.put(system, &funds.activation(1), &funds.activation_parts())?;
         let fees = Funding { maker_fee: 1_000, taker_fee: 2_000, quote_fee_max: 0 }.to_bytes();
         for instrument in 1..=arguments.instruments {
@@ -363,7 +365,8 @@ impl StreamBuilder {
             reject restricted if quantity > 1000000 or quantity < 1
             next count = count + 1";
         let [rules, order_rule] = ["rules", "order_rule"].map(|name| Feature::of_name(name).expect("a feature"));
-        let (system, definition) = (Source::default(), DefineRule { rule: 1, language: 1, _reserved: [0; 2] });
+        let system = Source::default();
+        let definition = DefineRule { rule: 1, language: 1, _reserved: [0; 2] };
         self.put(system, &rules.activation(1), &rules.activation_parts())?;
         self.put(system, &definition, &[(PartTag::RULE_SOURCE, SOURCE)])?;
         self.put(system, &order_rule.activation(1), &order_rule.activation_parts())

@@ -1,4 +1,5 @@
-//! `lockstep-dev bench feed`: checks the market data feed against its design targets, with nodes that run as `lockstep` processes.
+//! `lockstep-dev bench feed`: checks the market data feed against its design targets, with nodes that run as `lockstep`
+//! processes.
 //!
 //! ```text
 //! venue         the nodes, and the load on them

@@ -74,7 +74,8 @@ fn saturate(args: &FeedArgs, venue: &Venue, requests: usize) -> Result<u64> {
 
 /// The publisher's messages, datagrams and ns of CPU time, once it has caught up.
 fn publisher_totals(venue: &Venue) -> Result<[u64; 3]> {
-    let (messages, node) = (venue.wait_published()?, &venue.nodes[0]);
+    let messages = venue.wait_published()?;
+    let node = &venue.nodes[0];
     let process = node.process.as_ref().context("the node is down")?;
     let cpu_ns = cpu_time_ns(process.id(), PUBLISHER_THREAD)?;
     Ok([messages, node.counter(CounterId::FeedDatagrams), cpu_ns])

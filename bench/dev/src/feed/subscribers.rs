@@ -1,4 +1,5 @@
-//! WebSocket subscribers on one thread. Each checks its sequence numbers, and notes when the measured product's messages arrive.
+//! WebSocket subscribers on one thread. Each checks its sequence numbers, and notes when the measured product's
+//! messages arrive.
 
 use super::venue::TIMEOUT;
 use anyhow::{Result, anyhow, bail};

@@ -1,7 +1,7 @@
 //! Runs an open loop beside a multicast subscriber, and pairs each request with its ITCH message.
 //!
-//! Each request of the load generator causes exactly one message, so with one session the n-th message of the instrument
-//! belongs to the n-th request. The types of all pairs are checked.
+//! Each request of the load generator causes exactly one message, so with one session the n-th message of the
+//! instrument belongs to the n-th request. The types of all pairs are checked.
 
 use super::FeedArgs;
 use super::venue::{TIMEOUT, Venue, check_complete};
@@ -77,7 +77,8 @@ fn receive(
     expected: &AtomicUsize,
     timeout: Duration,
 ) -> Vec<Arrival> {
-    let (mut arrivals, until) = (Vec::with_capacity(capacity), Instant::now() + timeout);
+    let mut arrivals = Vec::with_capacity(capacity);
+    let until = Instant::now() + timeout;
     while arrivals.len() < expected.load(Ordering::Relaxed) && Instant::now() < until {
         feed.wait(PARK_MAX);
         feed.poll(|event| {
@@ -92,7 +93,8 @@ fn receive(
 }
 
 fn pair(completions: &[Completion], arrivals: &[Arrival]) -> Result<Vec<Traced>> {
-    let (requests, messages) = (completions.len(), arrivals.len());
+    let requests = completions.len();
+    let messages = arrivals.len();
     ensure!(requests == messages, "{requests} requests caused {messages} ITCH messages");
     let mut traced = Vec::new();
     for (completion, arrival) in completions.iter().zip(arrivals) {
@@ -103,7 +105,8 @@ fn pair(completions: &[Completion], arrivals: &[Arrival]) -> Result<Vec<Traced>>
             Class::Replace => b'U',
             Class::Cross => b'E',
         };
-        let (number, found) = (arrival.number, char::from(arrival.kind));
+        let number = arrival.number;
+        let found = char::from(arrival.kind);
         ensure!(arrival.kind == kind, "ITCH message {number} has type {found}, but its request is a {}", class.name());
         traced.extend(completion.is_measured.then_some(Traced {
             due_ns: completion.request.due_ns,

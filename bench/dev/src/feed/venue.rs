@@ -107,7 +107,8 @@ impl Venue {
         Ok(false)
     }
 
-    /// Waits until the first node has published all that any node has applied. Returns the last ITCH number, 0 without a feed.
+    /// Waits until the first node has published all that any node has applied. Returns the last ITCH number, 0 without
+    /// a feed.
     pub fn wait_published(&self) -> Result<u64> {
         let first = &self.nodes[0];
         if self.group.is_some() {

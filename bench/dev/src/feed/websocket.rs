@@ -68,14 +68,16 @@ pub fn run(args: &FeedArgs, dir: &Path) -> Result<WebsocketReport> {
         .start()?;
     let address = process.wait_for_line("listening on ")?;
     wait_for("`lockstep feed`", || is_ready(&address).unwrap_or(false))?;
-    let (clock, stalled) = (Clock::start(), (args.subscribers / 100).max(1));
+    let clock = Clock::start();
+    let stalled = (args.subscribers / 100).max(1);
     let mut readers = Readers::new(subscribe(&address, args.subscribers - stalled, 1, clock)?)?;
     let stalled = subscribe(&address, stalled, PRODUCTS.len(), clock)?;
     let idle_kib = memory_kib(process.id(), "VmRSS:")?;
     progress::status("measuring".to_owned());
     let traced = measure(args, &venue, &mut readers, clock)?;
     let rss_kib = [idle_kib, memory_kib(process.id(), "VmHWM:")?, memory_kib(process.id(), "VmRSS:")?];
-    let (all, last) = (&readers.all, traced[traced.len() - 1].number);
+    let all = &readers.all;
+    let last = traced[traced.len() - 1].number;
     let [level2, matches] = latencies(all, &traced);
     Ok(WebsocketReport {
         setting: Setting::new(
@@ -96,7 +98,8 @@ pub fn run(args: &FeedArgs, dir: &Path) -> Result<WebsocketReport> {
 }
 
 fn is_ready(address: &str) -> io::Result<bool> {
-    let (mut stream, mut response) = (TcpStream::connect(address)?, String::new());
+    let mut stream = TcpStream::connect(address)?;
+    let mut response = String::new();
     stream.set_read_timeout(Some(TIMEOUT))?;
     stream.write_all(b"GET /ready HTTP/1.0\r\n\r\n")?;
     stream.read_to_string(&mut response)?;
@@ -121,7 +124,8 @@ fn measure(args: &FeedArgs, venue: &Venue, readers: &mut Readers, clock: Clock) 
         }
         join(busy).and(join(traced))
     })?;
-    let (last, until) = (traced[traced.len() - 1].number, Instant::now() + TIMEOUT / 4);
+    let last = traced[traced.len() - 1].number;
+    let until = Instant::now() + TIMEOUT / 4;
     while readers.all.iter().any(|it| it.end.is_none() && !it.has_reached(last)) && Instant::now() < until {
         readers.poll(clock)?;
     }
@@ -150,7 +154,8 @@ fn read_stalled(mut subscriber: Subscriber, clock: Clock) -> Result<Stalled> {
 
 /// The latencies of `level2` and of `matches`.
 fn latencies(readers: &[Subscriber], traced: &[Traced]) -> [Summary; 2] {
-    let (mut level2, mut matches) = (Latency::new(), Latency::new());
+    let mut level2 = Latency::new();
+    let mut matches = Latency::new();
     for reader in readers {
         for request in traced {
             let first = reader.updates.partition_point(|it| it.number < request.number);
@@ -194,7 +199,9 @@ impl Report for WebsocketReport {
 
 impl fmt::Display for WebsocketReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (readers, messages, rate) = (self.readers, self.messages, self.rate_per_s);
+        let readers = self.readers;
+        let messages = self.messages;
+        let rate = self.rate_per_s;
         writeln!(f, "{readers} readers got {messages} messages, at {rate} requests/s")?;
         let [idle, peak, last] = self.rss_kib.map(|kib| kib as f64 / 1024.0);
         writeln!(f, "RSS in MiB: {idle:.1} before the load, {peak:.1} at the peak, {last:.1} after it")?;

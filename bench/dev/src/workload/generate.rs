@@ -112,7 +112,10 @@ impl Draws {
     /// A random number 0, 1, 2 … with this mean.
     fn geometric(&mut self, mean: f64) -> i64 {
         let stop = 1.0 / (mean + 1.0);
-        let (mut left, go_on, mut share, mut steps) = (self.unit(), 1.0 - stop, stop, 0);
+        let mut left = self.unit();
+        let go_on = 1.0 - stop;
+        let mut share = stop;
+        let mut steps = 0;
         while left >= share && steps < STEPS_MAX {
             left -= share;
             share *= go_on;
@@ -320,7 +323,8 @@ impl Generator {
             0..50 => Operation::Replace,
             50..100 => Operation::Aggress,
             _ => {
-                let (target, live) = (self.shape.live_orders as f64, self.book.live.len() as f64);
+                let target = self.shape.live_orders as f64;
+                let live = self.book.live.len() as f64;
                 let adds = (0.53 + 4.0 * (target - live) / target).clamp(0.1, 0.9);
                 if self.draws.unit() < adds { Operation::Add } else { Operation::Cancel }
             }
@@ -358,7 +362,8 @@ impl Generator {
         if self.draws.unit() < 0.3 {
             return self.book.live[self.draws.below(live) as usize];
         }
-        let (mut nearest, mut nearest_away) = (0, i64::MAX);
+        let mut nearest = 0;
+        let mut nearest_away = i64::MAX;
         for _ in 0..4 {
             let id = self.book.live[self.draws.below(live) as usize];
             let order = self.book.order(id);
@@ -367,7 +372,8 @@ impl Generator {
                 Side::Sell => order.price - self.fair,
             };
             if away < nearest_away {
-                (nearest, nearest_away) = (id, away);
+                nearest = id;
+                nearest_away = away;
             }
         }
         nearest
@@ -403,9 +409,12 @@ impl Generator {
     }
 
     fn aggress(&mut self) -> WorkRecord {
-        let (bid, ask) = (self.book.best(Side::Buy), self.book.best(Side::Sell));
-        let (bid, ask) = (bid.unwrap_or(self.fair), ask.unwrap_or(self.fair));
-        let (bid_away, ask_away) = (self.fair - bid, ask - self.fair);
+        let bid = self.book.best(Side::Buy);
+        let ask = self.book.best(Side::Sell);
+        let bid = bid.unwrap_or(self.fair);
+        let ask = ask.unwrap_or(self.fair);
+        let bid_away = self.fair - bid;
+        let ask_away = ask - self.fair;
         let stale = if ask_away < bid_away { Side::Buy } else { Side::Sell };
         let mut side = if self.draws.below(100) < 70 { stale } else { self.draws.side() };
         if ask_away == bid_away {
@@ -456,7 +465,8 @@ mod tests {
         assert_eq!((generated.bid, generated.ask), (Some(bid), Some(ask)));
     }
 
-    /// Plays a stream through the engine's order book, and compares each result and the final depth with the reference book.
+    /// Plays a stream through the engine's order book, and compares each result and the final depth with the reference
+    /// book.
     fn check_order_book(operations: usize, seed: u64, published: TradeHash, live: u32) {
         let mut generator = Generator::new(seed, StreamShape::default());
         let mut book = OrderBook::new(BookCapacity { orders_max: 12_000, levels_max: 600 });
@@ -464,7 +474,9 @@ mod tests {
         for done in 0..operations {
             let record = generator.next_record();
             let key = OrderKey { owner: 1, number: record.id as u32 };
-            let (side, tick, quantity) = (record.side, record.price as u32, record.quantity);
+            let side = record.side;
+            let tick = record.price as u32;
+            let quantity = record.quantity;
             match record.operation {
                 Operation::Add => assert_eq!(book.add(key, side, tick, quantity, &mut trades), Ok(quantity)),
                 Operation::Aggress => {

@@ -138,7 +138,8 @@ fn retry_connect<T>(address: SocketAddr, mut connect: impl FnMut() -> io::Result
 
 fn open(driver: &mut HostDriver, address: SocketAddr) -> io::Result<(ConnectionId, Responses)> {
     let id = driver.connect(address).map_err(io::Error::other)?;
-    let (mut responses, began) = (Responses::default(), Instant::now());
+    let mut responses = Responses::default();
+    let began = Instant::now();
     while !responses.is_connected {
         driver.flush();
         driver.poll(&mut responses);
@@ -157,7 +158,8 @@ fn exchange(
     cycle: &mut dyn FnMut(),
 ) -> io::Result<()> {
     stream.write_all(message)?;
-    let (mut filled, began) = (0, Instant::now());
+    let mut filled = 0;
+    let began = Instant::now();
     while filled < response.len() {
         cycle();
         match stream.read(&mut response[filled..]) {

@@ -193,7 +193,8 @@ fn on_this_machine(args: &BypassArgs) -> Result<BypassReport> {
 
 fn measure(address: SocketAddr, interface: Option<&str>, args: &BypassArgs) -> Result<BypassReport> {
     let mut client = Client::connect(address, interface)?;
-    let (mut times, mut changes) = ([Latency::new(), Latency::new()], Latency::new());
+    let mut times = [Latency::new(), Latency::new()];
+    let mut changes = Latency::new();
     let mut uncounted = 0;
     progress::status(format!("measuring for {:?}", args.duration));
     let began = Instant::now();

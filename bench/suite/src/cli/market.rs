@@ -126,13 +126,13 @@ fn replay_itch(args: &ReplayMarketArgs, path: &Path, file: String) -> Result<Fil
         // A venue has its own instruments and limits.
         let survey = survey(&mut ItchFile::open(path)?, args.limit)?;
         let recording = ItchRecording::new(ItchFile::open(path)?, survey);
-        return replay(args, recording, &[], LocalLimits::default(), (file, None));
+        return replay(args, recording, &[], LocalLimits::default(), file, None);
     }
     let needs = needs(path, args.limit)?;
     let symbols: Vec<_> = needs.instruments.values().copied().collect();
     let limits = LocalLimits::for_live_orders(needs.live_max);
     let recording = ItchRecording::new(ItchFile::open(path)?, needs.survey);
-    replay(args, recording, &symbols, limits, (file, None))
+    replay(args, recording, &symbols, limits, file, None)
 }
 
 fn replay_lobster(args: &ReplayMarketArgs, path: &Path, file: String) -> Result<FileReport> {
@@ -141,7 +141,7 @@ fn replay_lobster(args: &ReplayMarketArgs, path: &Path, file: String) -> Result<
     let Symbol(symbol) = parse_symbol(&ticker).unwrap_or(Symbol([b' '; 8]));
     let recording = LobsterRecording::new(files, symbol);
     let limits = LocalLimits::default();
-    replay(args, recording, &[symbol], limits, (file, Some(ticker)))
+    replay(args, recording, &[symbol], limits, file, Some(ticker))
 }
 
 /// Replays a file through the venue, or through the state machine with these symbols and limits.
@@ -150,7 +150,8 @@ fn replay<R: Recording>(
     recording: R,
     symbols: &[[u8; 8]],
     limits: LocalLimits,
-    (file, symbol): (String, Option<String>),
+    file: String,
+    symbol: Option<String>,
 ) -> Result<FileReport> {
     let (driver, report) = if let (Some(address), Some(maker), Some(taker), Some(reveal)) =
         (args.address, args.maker, args.taker, args.reveal)

@@ -47,7 +47,8 @@ pub(super) fn order(args: &OrderArgs, out: &mut Output<'_>) -> Result<Verdict> {
 
 pub(super) fn echo(args: &EchoArgs, out: &mut Output<'_>) -> Result<Verdict> {
     let login = |number: usize| parse_login(&format!("E{number}:ECHO")).unwrap_or_else(|_| unreachable!("legal"));
-    let (sessions, idle) = (args.sessions.min(99_999), args.idle_sessions.min(99_999));
+    let sessions = args.sessions.min(99_999);
+    let idle = args.idle_sessions.min(99_999);
     let logins = (0..sessions).map(login).collect();
     let idle_logins = (sessions..sessions + idle).map(login).collect();
     let nowhere = SocketAddr::from(([127, 0, 0, 1], 0));

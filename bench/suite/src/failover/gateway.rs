@@ -1,4 +1,5 @@
-//! `--gateway` and `--event upgrade`: the clients stay connected to a gateway, and an event shows only as a slow response.
+//! `--gateway` and `--event upgrade`: the clients stay connected to a gateway, and an event shows only as a slow
+//! response.
 
 use super::{Run, TIMEOUT};
 use anyhow::{Result, ensure};
@@ -74,7 +75,8 @@ impl Run {
         self.clients.set_pace(UPGRADE_PACE * sessions);
         self.clients.await_responses(TIMEOUT)?;
         self.clients.begin();
-        let (config, timeout_ms) = (gateway.directory.config(), TIMEOUT.as_millis() as u32);
+        let config = gateway.directory.config();
+        let timeout_ms = TIMEOUT.as_millis() as u32;
         let (traded, upgraded) = std::thread::scope(|scope| {
             let command = scope.spawn(|| request_upgrade(&config, binary.to_owned(), timeout_ms));
             let mut traded = Ok(());

@@ -1,7 +1,7 @@
 //! `--event upgrade-node`: `lockstep upgrade` with its default probation, under load through a gateway.
 //!
-//! Only the upgraded node stores its data in `--dir`. The others use memory, as if each had a disk of its own. They keep their binary,
-//! so every round is the first step of a rolling upgrade, which has the change of leader.
+//! Only the upgraded node stores its data in `--dir`. The others use memory, as if each had a disk of its own. They
+//! keep their binary, so every round is the first step of a rolling upgrade, which has the change of leader.
 
 use super::gateway::Gateway;
 use super::{NODES, TIMEOUT};
@@ -27,11 +27,13 @@ const POLL: Duration = Duration::from_millis(50);
 /// The trading time before an upgrade, which is not measured.
 const CALM: Duration = Duration::from_secs(1);
 
-/// Returns the slowest response of each upgrade, and the number of disconnects. Fails if an upgrade is refused or rolled back.
+/// Returns the slowest response of each upgrade, and the number of disconnects. Fails if an upgrade is refused or
+/// rolled back.
 pub(super) fn measure(binary: &Path, disk: &Path, plan: &VenueOptions, rounds: u32) -> Result<(Latency, u64)> {
     let mut private = tempfile::Builder::new();
     private.permissions(Permissions::from_mode(0o700));
-    let (memory, binaries) = (private.tempdir_in("/dev/shm")?, private.tempdir()?);
+    let memory = private.tempdir_in("/dev/shm")?;
+    let binaries = private.tempdir()?;
     // Writing a binary later would delay the journal.
     let releases = Vec::from_iter((0..2).map(|number| binaries.path().join(format!("lockstep-{number}"))));
     for (number, release) in releases.iter().enumerate() {
@@ -52,9 +54,11 @@ pub(super) fn measure(binary: &Path, disk: &Path, plan: &VenueOptions, rounds: u
     gateway.directory.await_leader()?;
 
     let node = &cluster.nodes[0].directory;
-    let (mut flow, rate) = (Flow::new(node, 1)?, RATE_PER_SESSION * u64::from(plan.sessions));
+    let mut flow = Flow::new(node, 1)?;
+    let rate = RATE_PER_SESSION * u64::from(plan.sessions);
     flow.find_leader(&[gateway.directory.address], TIMEOUT)?;
-    let (mut slowest, disconnects) = (Latency::new(), flow.totals().disconnects);
+    let mut slowest = Latency::new();
+    let disconnects = flow.totals().disconnects;
     for round in progress::track("rounds", 0..rounds) {
         let until = Instant::now() + TIMEOUT;
         while gateway.directory.counter(CounterId::GatewayLeaderId) < 2 {

@@ -86,7 +86,8 @@ impl Counts for ItchCounts {
 
     fn compared_lines(&self, compared: &Compared) -> Vec<Line> {
         let stocks = format!("{} stocks", self.stocks);
-        let (events, open) = (compared.events(), compared.open_orders);
+        let events = compared.events();
+        let open = compared.open_orders;
         let mut lines = vec![
             line("messages", self.messages, &stocks),
             line("events reproduced", events, "quantity, price, both sides"),

@@ -129,7 +129,7 @@ impl ItchRecording {
                 self.reduce(Event::Delete, order, None, planner);
             }
             ItchKind::Replace { original, order, shares, price } => {
-                self.replace(original, (order, shares, price), planner)
+                self.replace(original, order, shares, price, planner)
             }
             ItchKind::Stock { .. } => self.counts.skip(Skip::Other('R')),
             ItchKind::Other(kind) => self.counts.skip(match kind {
@@ -169,7 +169,7 @@ impl ItchRecording {
         Some(before)
     }
 
-    fn replace(&mut self, original: u64, (order, shares, price): (u64, u32, u64), planner: &mut Planner) {
+    fn replace(&mut self, original: u64, order: u64, shares: u32, price: u64, planner: &mut Planner) {
         if order != original && planner.book().get(order).is_some() {
             return self.counts.skip(Skip::Duplicate);
         }

@@ -57,7 +57,8 @@ impl Writer {
     fn add(&mut self, locate: u16, order: u64, side: Side, shares: u32, price: u32) {
         let side = if side == Side::Buy { b'B' } else { b'S' };
         let symbol = [b'A' + locate as u8; 8];
-        let (order, shares) = (order.to_be_bytes(), shares.to_be_bytes());
+        let order = order.to_be_bytes();
+        let shares = shares.to_be_bytes();
         let fields: [&[u8]; 5] = [&order, &[side], &shares, &symbol, &price.to_be_bytes()];
         self.message(b'A', locate, &fields);
     }
@@ -76,7 +77,8 @@ impl Writer {
     }
 
     fn replace(&mut self, locate: u16, original: u64, order: u64, shares: u32, price: u32) {
-        let (original, order) = (original.to_be_bytes(), order.to_be_bytes());
+        let original = original.to_be_bytes();
+        let order = order.to_be_bytes();
         let fields: [&[u8]; 4] = [&original, &order, &shares.to_be_bytes(), &price.to_be_bytes()];
         self.message(b'U', locate, &fields);
     }
@@ -122,7 +124,8 @@ impl Recorder {
             let traded = quantity.min(book[at].3);
             quantity -= traded;
             book[at].3 -= traded;
-            let (reference, open) = (book[at].0, book[at].3);
+            let reference = book[at].0;
+            let open = book[at].3;
             if open == 0 {
                 book.remove(at);
             }

@@ -90,7 +90,8 @@ impl BaselineReport {
     fn new(venue: Vec<LoadReport>, baseline: Vec<LoadReport>) -> Self {
         let against = |pick: fn(&LoadReport) -> u64| against(&venue, &baseline, pick);
         let rate = |report: &LoadReport| report.completed_per_s;
-        let (venue_per_s, baseline_per_s) = (median(venue.iter().map(rate)), median(baseline.iter().map(rate)));
+        let venue_per_s = median(venue.iter().map(rate));
+        let baseline_per_s = median(baseline.iter().map(rate));
         Self {
             throughput: Throughput {
                 venue_per_s,
@@ -170,7 +171,8 @@ fn interleave(
     rounds: usize,
     switch_to: &mut dyn FnMut(Subject) -> io::Result<()>,
 ) -> Result<(Vec<LoadReport>, Vec<LoadReport>)> {
-    let (mut venue, mut baseline) = (Vec::new(), Vec::new());
+    let mut venue = Vec::new();
+    let mut baseline = Vec::new();
     for _ in progress::track("rounds", 0..rounds.clamp(1, ROUNDS_MAX)) {
         switch_to(Subject::Venue).map_err(signal_error)?;
         venue.push(run(options)?.report);
@@ -216,7 +218,8 @@ impl TailShare {
 
 /// Medians of a latency over two sets of runs.
 fn against(venue: &[LoadReport], baseline: &[LoadReport], pick: fn(&LoadReport) -> u64) -> LatencyRatio {
-    let (venue_ns, baseline_ns) = (median(venue.iter().map(pick)), median(baseline.iter().map(pick)));
+    let venue_ns = median(venue.iter().map(pick));
+    let baseline_ns = median(baseline.iter().map(pick));
     LatencyRatio { venue_ns, baseline_ns, ratio_per_mille: venue_ns.saturating_mul(1000) / baseline_ns.max(1) }
 }
 

@@ -63,7 +63,8 @@ pub struct LoadOptions {
 }
 
 impl LoadOptions {
-    /// The usual mix of requests in one instrument, from a generator that parks because it shares the cores with the servers.
+    /// The usual mix of requests in one instrument, from a generator that parks because it shares the cores with the
+    /// servers.
     ///
     /// # Panics
     /// If `addresses` is empty.

@@ -1,7 +1,7 @@
 //! Resumes a session after a failover: requests that the old leader has not committed are sent again.
 //!
-//! The venue first replays the responses that the session has missed. An account query marks their end, so the requests that are
-//! still in flight after its response were lost. They keep their due times, so the outage counts as latency.
+//! The venue first replays the responses that the session has missed. An account query marks their end, so the requests
+//! that are still in flight after its response were lost. They keep their due times, so the outage counts as latency.
 
 use super::recorder::{Ready, Recorder, Recovery};
 use lockstep_client::Client;
@@ -32,7 +32,8 @@ impl SentRequests {
         let now_ns = client.now_ns();
         let mut query = [0; REQUEST_LENGTH_MAX];
         let query_length = encode_account_query(&mut query);
-        let (ready, in_flight) = (&recorder.ready, &recorder.in_flight);
+        let ready = &recorder.ready;
+        let in_flight = &recorder.in_flight;
         recorder.recovering.retain(|&session, recovery| {
             let mut send = |message: &[u8]| client.send(session, message, now_ns).is_ok();
             let sent = &self.0[session];

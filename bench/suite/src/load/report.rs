@@ -105,9 +105,11 @@ impl LoadReport {
         let mut request_hash = ResultHash::default();
         let Observed { fingerprints, stats, pauses, server, threads, own_threads } = observed;
         fingerprints.into_iter().for_each(|fingerprint| request_hash.number(fingerprint));
-        let (curve, buckets) = (all.curve(), all.buckets());
+        let curve = all.curve();
+        let buckets = all.buckets();
         let slower = SLOW_NS.map(|ns| all.count_above(ns));
-        let (all, send_delay) = (all.summary(), recorder.send_delay().summary());
+        let all = all.summary();
+        let send_delay = recorder.send_delay().summary();
         let duration_ns = ns(options.duration);
         let spoiled = match options.pace {
             Pace::Rate { .. } => pauses.in_open_loop(),

@@ -170,7 +170,8 @@ impl Load {
         self.recorder.end_measuring();
         let mut message = [0; REQUEST_LENGTH_MAX];
         for session in 0..self.streams.len() {
-            // The stream counts this order as resting, and nothing responds to the cancel of an order that was never sent.
+            // The stream counts this order as resting, and nothing responds to the cancel of an order that was never
+            // sent.
             if self.held[session].is_some() {
                 let now_ns = self.clock.now_ns();
                 self.send(session, now_ns, now_ns)?;
@@ -413,14 +414,16 @@ mod tests {
     use lockstep_net::DriverKind;
     use lockstep_wire::soup::Login;
 
-    /// Regression: an overload run ended with an order that had not fitted into the send buffer. The venue ignored its cancel,
-    /// and the clean-up then waited five seconds after each further window of cancels.
+    /// Regression: an overload run ended with an order that had not fitted into the send buffer. The venue ignored its
+    /// cancel, and the clean-up then waited five seconds after each further window of cancels.
     #[test]
     fn the_clean_up_sends_a_held_order_before_its_cancel() {
-        let (address, driver) = ("127.0.0.1:0".parse().unwrap(), DriverKind::Epoll);
+        let address = "127.0.0.1:0".parse().unwrap();
+        let driver = DriverKind::Epoll;
         let echo = EchoOptions { address, driver, core: None, idle: Idle::Park, limits: Limits::default() };
         let echo = EchoServer::start(echo).unwrap();
-        let (logins, pace) = (vec![Login::new("LD1", "SECRET", 0).unwrap()], Pace::Rate { per_s: 1 });
+        let logins = vec![Login::new("LD1", "SECRET", 0).unwrap()];
+        let pace = Pace::Rate { per_s: 1 };
         let options = LoadOptions::parked(&[echo.address()], logins, *b"TEST    ", pace, Duration::from_secs(1));
         let mut load =
             Load::log_in(&options, AnyDriver::new(driver, &Limits::default()).unwrap(), Clock::start()).unwrap();

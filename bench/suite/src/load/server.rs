@@ -81,7 +81,8 @@ impl Depths {
     /// counters by a constant.
     fn sample(&mut self, before: &Stages, now: &Stages) {
         let increase = |of: fn(&Stages) -> u64| of(now).saturating_sub(of(before));
-        let (taken, sequenced) = (increase(|s| s.taken), increase(|s| s.sequenced));
+        let taken = increase(|s| s.taken);
+        let sequenced = increase(|s| s.sequenced);
         self.samples += 1;
         // The stages are not read atomically, so a later one may appear to be ahead.
         self.ingress.add(taken.saturating_sub(sequenced));
@@ -158,7 +159,8 @@ fn report(before: &[CounterValue], after: &[CounterValue], depths: Depths) -> Se
         .filter(|(name, increase)| *increase > 0 || !name.contains('{'))
         .collect();
     let grew = |id| value(after, id).saturating_sub(value(before, id));
-    let (records, batches) = (grew(CounterId::Records), grew(CounterId::Batches));
+    let records = grew(CounterId::Records);
+    let batches = grew(CounterId::Batches);
     ServerReport {
         increase,
         records_per_batch_per_mille: records.saturating_mul(1000) / batches.max(1),

@@ -111,7 +111,8 @@ pub fn sweep<E>(
     run: &mut dyn FnMut(&LoadOptions) -> Result<LoadReport, E>,
 ) -> Result<SweepReport, E> {
     let mut steps: Vec<Step> = Vec::new();
-    let (mut knee_per_s, mut p99_min_ns) = (0, u64::MAX);
+    let mut knee_per_s = 0;
+    let mut p99_min_ns = u64::MAX;
     for offered_per_s in progress::track("rates", range.rates().into_iter()) {
         let pace = Pace::Rate { per_s: offered_per_s };
         let report = run(&LoadOptions { pace, ..options.clone() })?;

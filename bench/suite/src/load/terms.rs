@@ -1,4 +1,5 @@
-//! Converts the load's real prices and quantities into an instrument's units, by the Trading Terms that the venue sends.
+//! Converts the load's real prices and quantities into an instrument's units, by the Trading Terms that the venue
+//! sends.
 
 use super::entry::user_name;
 use super::error::LoadError;
@@ -36,7 +37,8 @@ impl Values {
         let scale = Scale::from_bytes(terms.scale).with_context(|| format!("{name} has an invalid scale"))?;
         // Converts the value of an option, which must be a positive multiple of `step` from `min` to `max`.
         let convert = |option: &str, value: Decimal, exponent: i8, step: u32, min: i64, max: i64| {
-            let (step, real) = (i64::from(step.max(1)), |units: i64| Decimal::new(units.into(), exponent).trimmed());
+            let step = i64::from(step.max(1));
+            let real = |units: i64| Decimal::new(units.into(), exponent).trimmed();
             let min = min.max(step);
             let units = value.to_units::<i64>(exponent).ok().filter(|it| (min..=max).contains(it) && it % step == 0);
             units.map(i64::cast_unsigned).with_context(|| {
@@ -104,7 +106,8 @@ pub fn query(options: &LoadOptions, symbols: &[[u8; 8]]) -> Result<Vec<TradingTe
     client.follow_leader(&[&[options.address], &options.other_addresses[..]].concat());
     client.add(*login);
     client.connect(SESSION, options.address)?;
-    let (mut responses, mut sent_after) = (Responses::default(), 0);
+    let mut responses = Responses::default();
+    let mut sent_after = 0;
     let deadline = Instant::now() + TIMEOUT;
     while responses.queries < symbols.len() {
         if let Some(why) = responses.end {
@@ -154,7 +157,8 @@ mod tests {
         let scale = Scale::new(2, -5).unwrap().to_bytes();
         let terms = TradingTerms { scale, tick_size: 50, lot_size: 30, quantity_max: 300_000, ..plain_terms(symbol) };
         let market = |price: &str, tick_size: &str, quantity: &str| {
-            let (tick_size, quantity) = (tick_size.parse().ok(), quantity.parse().ok());
+            let tick_size = tick_size.parse().ok();
+            let quantity = quantity.parse().ok();
             let market = Values { price: price.parse().unwrap(), tick_size, quantity }.market(symbol, Some(&terms));
             market.map(|it| (it.price, it.tick, it.quantity)).map_err(|error| error.to_string())
         };

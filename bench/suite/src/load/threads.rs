@@ -128,12 +128,14 @@ impl ThreadSampler {
     /// The difference between both samples. Threads that exited in between are omitted; new ones
     /// count from 0.
     pub(crate) fn finish(&self) -> Option<VenueThreads> {
-        let (before, after) = (self.before.as_ref()?, self.after.as_ref()?);
+        let before = self.before.as_ref()?;
+        let after = self.after.as_ref()?;
         let was = |thread: u32| before.threads.iter().find(|sample| sample.thread == thread);
         let threads = after.threads.iter().map(|now| {
             let new = ThreadSample::new(now.thread);
             let was = was(now.thread).unwrap_or(&new);
-            let (then, schedule) = (was.schedule, now.schedule);
+            let then = was.schedule;
+            let schedule = now.schedule;
             ThreadCost {
                 thread: now.thread,
                 name: now.name.clone(),

@@ -195,7 +195,8 @@ mod tests {
         let mut row = BookRow::default();
         for (side, levels) in [(Side::Buy, bids), (Side::Sell, asks)] {
             for (price, quantity) in levels {
-                let (price, quantity) = (*price, *quantity);
+                let price = *price;
+                let quantity = *quantity;
                 assert!(row.side_mut(side).push_worst(side, Level { price, quantity }));
             }
         }

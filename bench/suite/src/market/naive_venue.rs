@@ -148,7 +148,9 @@ impl NaiveVenue {
             let traded = maker.open.min(open - short);
             maker.open -= traded;
             open -= traded;
-            let (maker_session, maker_ref, at_price) = (maker.session, maker.user_ref, maker.price);
+            let maker_session = maker.session;
+            let maker_ref = maker.user_ref;
+            let at_price = maker.price;
             if maker.open == 0 {
                 self.book.remove(at);
             }

@@ -296,7 +296,8 @@ mod tests {
         let Some(Step::Send(cancel)) = planner.steps.back() else {
             panic!("no request");
         };
-        let (new_total, removes) = (5, 5);
+        let new_total = 5;
+        let removes = 5;
         assert_eq!(cancel.action, Action::Cancel { new_total, removes });
         assert_eq!(planner.book().level(0, 0, Side::Sell, 100), [(11, 1)]);
     }

@@ -183,10 +183,12 @@ impl Replay {
 
     /// Compares an aggressor's executions with price-time priority, and counts the event.
     fn complete(&mut self, head: &mut InFlight) {
-        let (row, key) = (head.request.row, head.request.key);
+        let row = head.request.row;
+        let key = head.request.key;
         let mut traded = (Price(0), Vec::new());
         if let Action::Cross(order, want) = &head.request.action {
-            let (price, want) = (order.price, want.clone());
+            let price = order.price;
+            let want = want.clone();
             let (got, are_paired) = head.take_fills(price);
             self.compared.fills += want.len() as u64;
             if got != want || !are_paired {
@@ -213,14 +215,14 @@ impl Replay {
         match comparison {
             Comparison::Orders(orders) => self.compare_orders(orders),
             Comparison::Levels { row, symbol, depth, sides: [bids, asks] } => {
-                self.compare_side(*row, *symbol, *depth, (Side::Buy, bids));
-                self.compare_side(*row, *symbol, *depth, (Side::Sell, asks));
+                self.compare_side(*row, *symbol, *depth, Side::Buy, bids);
+                self.compare_side(*row, *symbol, *depth, Side::Sell, asks);
                 self.compared.row(bids, asks);
             }
         }
     }
 
-    fn compare_side(&mut self, row: u64, symbol: [u8; 8], depth: usize, (side, determined): (Side, &Determined)) {
+    fn compare_side(&mut self, row: u64, symbol: [u8; 8], depth: usize, side: Side, determined: &Determined) {
         let want = determined.levels.as_slice();
         let depth = if determined.is_complete { depth } else { want.len() };
         self.acknowledged.levels(symbol, side, depth, &mut self.levels);
@@ -231,7 +233,8 @@ impl Replay {
             self.compared.hash.number(level.quantity);
         }
         if self.levels != want {
-            let (want, got) = (Shown(want), Shown(&self.levels));
+            let want = Shown(want);
+            let got = Shown(&self.levels);
             let what = format!("{side:?} side: the file shows {want}, the venue has {got}");
             self.note(row, what);
         }

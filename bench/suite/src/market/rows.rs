@@ -116,7 +116,8 @@ impl LobsterRecording {
             Effect::Adds => {
                 self.counts.new_orders += 1;
                 let level = (message.side, message.price);
-                let (size, id) = (u64::from(message.size), Some(message.order_id));
+                let size = u64::from(message.size);
+                let id = Some(message.order_id);
                 self.enter(Role::Maker, level, size, id, planner);
             }
             Effect::Takes if message.kind == EventKind::Execution => self.execute(message, planner),
@@ -126,7 +127,8 @@ impl LobsterRecording {
 
     /// Handles a visible execution: an aggressor with this size at this price on the other side.
     fn execute(&mut self, message: &Message, planner: &mut Planner) {
-        let (side, price) = (message.side, message.price);
+        let side = message.side;
+        let price = message.price;
         let queue = planner.book().level(0, 0, side, price);
         let front = queue.first().map(|(order, _)| *order);
         let is_front = front == Some(message.order_id);

@@ -40,7 +40,8 @@ pub fn run<R: Recording, L: VenueLink>(
 ) -> Result<Report<R::Counts>, ReplayError<R::Error>> {
     let started = Instant::now();
     let mut replay = Replay::new(options);
-    let (mut rows, mut at_end) = (0, false);
+    let mut rows = 0;
+    let mut at_end = false;
     let mut last_activity = started;
     let ended = loop {
         while !at_end && replay.wants_rows() {
@@ -71,7 +72,8 @@ pub fn run<R: Recording, L: VenueLink>(
             link.wait(Duration::from_millis(1));
         }
     };
-    let (requests, responses) = (replay.requests(), replay.responses());
+    let requests = replay.requests();
+    let responses = replay.responses();
     let (compared, mismatches) = replay.into_result();
     Ok(Report {
         plan: recording.into_counts(),

@@ -36,8 +36,10 @@ pub fn write_hgrm(latency: &Latency, out: &mut dyn Write) -> io::Result<()> {
             writeln!(out, "{value:12.3} {quantile:14.12} {total:10}")?;
         }
     }
-    let (mean, deviation) = (histogram.mean() / 1e3, histogram.stdev() / 1e3);
-    let (max, count) = (histogram.max() as f64 / 1e3, latency.count());
+    let mean = histogram.mean() / 1e3;
+    let deviation = histogram.stdev() / 1e3;
+    let max = histogram.max() as f64 / 1e3;
+    let count = latency.count();
     writeln!(out, "#[Mean    = {mean:12.3}, StdDeviation   = {deviation:12.3}]")?;
     writeln!(out, "#[Max     = {max:12.3}, Total count    = {count:12}]")?;
     writeln!(out, "#[Buckets = {BUCKETS:12}, SubBuckets     = {SUB_BUCKETS:12}]")

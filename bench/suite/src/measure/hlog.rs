@@ -54,7 +54,9 @@ mod tests {
     }
 
     fn from_base64(text: &str) -> Vec<u8> {
-        let (mut bits, mut held, mut out) = (0_u32, 0, Vec::new());
+        let mut bits = 0_u32;
+        let mut held = 0;
+        let mut out = Vec::new();
         for letter in text.bytes().filter(|letter| *letter != b'=') {
             let six = match letter {
                 b'A'..=b'Z' => letter - b'A',
@@ -106,7 +108,8 @@ mod tests {
         assert_eq!(word(&inner, 8), 0, "no normalising offset");
         assert_eq!(word(&inner, 12), 3, "significant digits");
         let mut payload = &inner[40..40 + word(&inner, 4) as usize];
-        let (mut at, mut counts) = (0, Vec::new());
+        let mut at = 0;
+        let mut counts = Vec::new();
         while !payload.is_empty() {
             match number(&mut payload) {
                 zeros if zeros < 0 => at += zeros.unsigned_abs() as usize,

@@ -149,7 +149,8 @@ impl JournalBuilder {
         let mut journal = Journal::open(&storage, &start)?;
         store_term(&mut journal, 1)?;
         let appender = journal.buffer.appender(journal.directory.meta().timeline_id)?;
-        let (writer, preparer) = (journal.writer(), journal.preparer());
+        let writer = journal.writer();
+        let preparer = journal.preparer();
         let mut builder = Self {
             journal,
             appender,

@@ -116,7 +116,8 @@ impl Flow {
 
     fn define(&mut self) {
         let sessions = self.sessions();
-        let (records, system) = (&mut self.records, Source::default());
+        let records = &mut self.records;
+        let system = Source::default();
         records.clear();
         let bounds = SetBounds {
             open_orders_max: self.options.open_orders_max,

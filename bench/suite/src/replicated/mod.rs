@@ -1,4 +1,5 @@
-//! `bench replicated`: measures order to acknowledgement through three nodes, interleaved with a baseline without logic.
+//! `bench replicated`: measures order to acknowledgement through three nodes, interleaved with a baseline without
+//! logic.
 //!
 //! ```text
 //! venue       the nodes and the gateway, as processes with default settings

@@ -1,4 +1,5 @@
-//! The figures of `bench replicated`: ratios to the baseline, which of them the host's noise leaves valid, and the time per stage.
+//! The figures of `bench replicated`: ratios to the baseline, which of them the host's noise leaves valid, and the time
+//! per stage.
 
 use super::counts::{Count, RequestCounts};
 use super::{Feed, ONE_AT_A_TIME, Policy, Route, SATURATED, Scenario};
@@ -55,7 +56,8 @@ pub(super) struct Run {
 
 impl Run {
     pub fn of(outcome: &LoadOutcome) -> Self {
-        let (mut latency, report) = (Latency::new(), &outcome.report);
+        let mut latency = Latency::new();
+        let report = &outcome.report;
         Class::ALL.into_iter().for_each(|class| latency.add(outcome.recorder.latency(class)));
         Self {
             latency,
@@ -137,7 +139,8 @@ impl Figure {
         let [venue, baseline] =
             sides.map(|runs| Vec::from_iter(runs.iter().map(|it| (at.pick)(&it.latency.summary()))));
         let [venue_delay_ns, send_delay_ns] = sides.map(|runs| median(runs.iter().map(|it| (at.pick)(&it.send_delay))));
-        let (venue_ns, baseline_ns) = (median(venue.iter().copied()), median(baseline.iter().copied()));
+        let venue_ns = median(venue.iter().copied());
+        let baseline_ns = median(baseline.iter().copied());
         let [lower, upper] = [25, 75].map(|percent| percentile(baseline.iter().copied(), percent));
         let samples = || rounds.venue.iter().map(|run| run.latency.count());
         let spoiled =

@@ -53,10 +53,12 @@ impl Venue {
         };
         let mut timeouts = "";
         if arguments.small {
-            (plan.open_orders_max, plan.price_levels_max) = (20_000, 1_000);
+            plan.open_orders_max = 20_000;
+            plan.price_levels_max = 1_000;
             timeouts = "heartbeat = \"50ms\"\nelection_timeout = \"1s\"";
         } else {
-            (plan.segment_bytes, plan.log_buffer_bytes) = (SEGMENT_DATA_LENGTH_DEFAULT, RING_LENGTH_DEFAULT);
+            plan.segment_bytes = SEGMENT_DATA_LENGTH_DEFAULT;
+            plan.log_buffer_bytes = RING_LENGTH_DEFAULT;
             plan.default_log_buffer = true;
         }
         let cluster = Cluster::create(binary, dir, NODES, &plan, timeouts)?;
@@ -121,7 +123,8 @@ impl Venue {
         self.counters(CounterId::Term).max().unwrap_or(0)
     }
 
-    /// The cells of the latency histograms, in the order of [`STAGES`]. They are summed over the nodes, because the leader may change.
+    /// The cells of the latency histograms, in the order of [`STAGES`]. They are summed over the nodes, because the
+    /// leader may change.
     pub fn stage_cells(&self) -> Result<Vec<u64>> {
         let mut sums = vec![0_u64; STAGES.len() * CELLS];
         for node in &self.cluster.nodes {

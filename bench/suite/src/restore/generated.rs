@@ -9,7 +9,9 @@ use std::process::{Command, Stdio};
 
 /// Writes a journal into the new data directory `data`.
 pub fn generate(binary: &Path, data: &Path, records: u64, live_orders: u32) -> Result<()> {
-    let (data, records, orders) = (data.display().to_string(), records.to_string(), live_orders.to_string());
+    let data = data.display().to_string();
+    let records = records.to_string();
+    let orders = live_orders.to_string();
     let make = ["bench", "replay", "--rounds", "1", "--keep", "--dir", &data];
     call(binary, &[&make[..], &["--records", &records, "--live-orders", &orders]].concat())
 }

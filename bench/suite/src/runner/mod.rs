@@ -146,7 +146,9 @@ struct Envelope<'a> {
 
 impl<'a, R: Report> Document<'a, R> {
     pub fn new(bench: &'a str, report: &'a R) -> Self {
-        let (verdict, invalid_reasons, targets) = (report.verdict(), report.invalid_reasons(), report.targets());
+        let verdict = report.verdict();
+        let invalid_reasons = report.invalid_reasons();
+        let targets = report.targets();
         Self { envelope: Envelope { bench, verdict, invalid_reasons, targets }, report }
     }
 }

@@ -28,7 +28,8 @@ impl Display for Sample {
 }
 
 fn emit(report: &Sample, json: bool, out: Option<PathBuf>) -> (Result<Verdict>, String) {
-    let (args, mut stdout) = (OutputArgs { json, out }, Vec::new());
+    let args = OutputArgs { json, out };
+    let mut stdout = Vec::new();
     let mut output = Output { args: &args, stdout: &mut stdout };
     (output.report("sample", report), String::from_utf8(stdout).unwrap())
 }

@@ -66,7 +66,8 @@ impl Server {
     pub fn start(durable: &Arc<Mutex<Durable>>, kind: DriverKind) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
         let (sender, listening) = mpsc::channel();
-        let (durable, stop_too) = (Arc::clone(durable), Arc::clone(&stop));
+        let durable = Arc::clone(durable);
+        let stop_too = Arc::clone(&stop);
         let thread = std::thread::spawn(move || {
             let mut driver = AnyDriver::new(kind, &Limits::default()).expect("driver");
             let any = "127.0.0.1:0".parse().expect("address");
@@ -184,7 +185,8 @@ impl OrderEntry<'_> {
             consumed += taken.consumed;
             match taken.input {
                 Some(Input::Login(login)) => {
-                    let (user, number) = (*login.user().padded(), login.number().expect("number"));
+                    let user = *login.user().padded();
+                    let number = login.number().expect("number");
                     self.log_in(out, id, user, number);
                 }
                 Some(Input::Data(payload)) => {

@@ -153,7 +153,8 @@ impl ModelBook {
 
     /// Matches an aggressor of `side` up to the price `limit`. Returns the number of fills.
     pub fn trade(&mut self, side: Side, limit: u64, quantity: u32) -> u32 {
-        let (mut traded, mut fills) = (0, 0);
+        let mut traded = 0;
+        let mut fills = 0;
         while traded < quantity
             && let Some(slot) = self.front(side.opposite(), limit)
         {

@@ -297,7 +297,8 @@ impl Draw<'_> {
         let SymbolOptions { tick, half_spread_ticks, .. } = self.symbol.options;
         // A quote within half of the usual distance counts as stale.
         let near = tick * half_spread_ticks / 2;
-        let (reference, book) = (self.symbol.reference, &self.symbol.book);
+        let reference = self.symbol.reference;
+        let book = &self.symbol.book;
         if book.best(Side::Buy).is_some_and(|bid| bid + near > reference) {
             return Some(Side::Buy);
         }
@@ -364,7 +365,8 @@ impl Draw<'_> {
 
     /// Usually the side of the last aggressor, unless the price is far from the reference.
     fn aggressor_side(&mut self) -> Side {
-        let (reference, last) = (self.symbol.reference, self.symbol.last_aggressor);
+        let reference = self.symbol.reference;
+        let last = self.symbol.last_aggressor;
         let book = &self.symbol.book;
         if book.best(Side::Buy).is_some_and(|bid| bid >= reference) {
             return Side::Sell;

@@ -62,7 +62,8 @@ fn events_are_consistent_with_live_orders() {
             }
         }
         for symbol in 0..2 {
-            let (bid, ask) = (flow.best(symbol, Side::Buy), flow.best(symbol, Side::Sell));
+            let bid = flow.best(symbol, Side::Buy);
+            let ask = flow.best(symbol, Side::Sell);
             assert!(bid.zip(ask).is_none_or(|(bid, ask)| bid < ask), "{bid:?} {ask:?}");
         }
         assert!(flow.live_count() <= 800);
@@ -80,7 +81,8 @@ fn prices_walk_and_stay_in_their_range() {
             prices.extend(flow.best(0, side));
         }
     }
-    let (low, high) = (*prices.first().expect("prices"), *prices.last().expect("prices"));
+    let low = *prices.first().expect("prices");
+    let high = *prices.last().expect("prices");
     assert!(low >= 1_000_000 - 912 * 100 && high <= 1_000_000 + 912 * 100, "{low} {high}");
     assert!(prices.len() > 20, "{} prices", prices.len());
 }

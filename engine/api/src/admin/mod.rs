@@ -1,4 +1,5 @@
-//! The admin protocol: commands and replies, their framing, and a blocking client. See `docs/reference/admin-protocol.md`.
+//! The admin protocol: commands and replies, their framing, and a blocking client. See
+//! `docs/reference/admin-protocol.md`.
 
 pub mod client;
 pub mod frame;

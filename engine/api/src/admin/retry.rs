@@ -18,12 +18,13 @@ impl IdempotencyKey {
 }
 
 impl AdminClient {
-    /// Like [`Self::request`], but reconnects and repeats the request while its outcome is unknown, until the client's timeout has
-    /// passed. A command that appends records is repeated only if it has an idempotency key.
+    /// Like [`Self::request`], but reconnects and repeats the request while its outcome is unknown, until the client's
+    /// timeout has passed. A command that appends records is repeated only if it has an idempotency key.
     ///
     /// Once an attempt may have taken effect, no later error claims that nothing was done.
     pub fn request_with_retries(&mut self, request: &Request) -> Result<Reply, ClientError> {
-        let (command, deadline) = (&request.command, Instant::now() + self.timeout());
+        let command = &request.command;
+        let deadline = Instant::now() + self.timeout();
         let is_safe = command.is_safe_to_retry() && (request.idempotency_key.is_some() || !command.appends_records());
         let mut result = self.request(request.clone());
         while is_safe && is_unknown(&result) && Instant::now() + RETRY_PAUSE < deadline {

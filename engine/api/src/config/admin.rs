@@ -33,7 +33,8 @@ pub struct AdminConfig {
     pub operate_gids: Vec<u32>,
     /// Groups that may run all commands, by their names in `/etc/group`.
     pub operate_groups: Vec<String>,
-    /// Venue-wide operator names, for users whose login name differs between hosts or is not in `/etc/passwd`. A name grants no access.
+    /// Venue-wide operator names, for users whose login name differs between hosts or is not in `/etc/passwd`. A name
+    /// grants no access.
     pub operators: Vec<OperatorName>,
 }
 

@@ -3,9 +3,11 @@
 use super::{Config, Invalid, threads};
 
 impl Config {
-    /// A warning if clients are redirected to an IP address on which this node does not listen. That is no error, because of NAT.
+    /// A warning if clients are redirected to an IP address on which this node does not listen. That is no error,
+    /// because of NAT.
     pub fn redirect_warning(&self) -> Option<String> {
-        let (listen, clients) = (self.network.listen, &self.cluster.this_node()?.clients);
+        let listen = self.network.listen;
+        let clients = &self.cluster.this_node()?.clients;
         let [local, advertised] = [listen, clients.socket_addr()?].map(|it| it.ip().to_canonical());
         (!local.is_unspecified() && local != advertised).then(|| {
             format!(

@@ -18,28 +18,33 @@ use std::path::PathBuf;
 pub struct ClusterConfig {
     /// The id of this node, which must be listed in `nodes`; 0 for a standalone node.
     pub node: u64,
-    /// The number of this cluster in a venue of several, 0 to 127 ([partitions.md](../how-to/partitions.md)). It is stored in the log
-    /// at the first start, and can never change.
+    /// The number of this cluster in a venue of several, 0 to 127 ([partitions.md](../how-to/partitions.md)). It is
+    /// stored in the log at the first start, and can never change.
     pub partition: u8,
-    /// This node and its peers; at most 7 voters: `[{ node = 1, address = "node1:9501", clients = "10.1.0.1:9001" }]`. A new cluster
-    /// lists all its nodes. After that only this node's own entry must be kept up to date: it learns and stores where its peers are.
+    /// This node and its peers; at most 7 voters: `[{ node = 1, address = "node1:9501", clients = "10.1.0.1:9001" }]`.
+    /// A new cluster lists all its nodes. After that only this node's own entry must be kept up to date: it learns and
+    /// stores where its peers are.
     pub nodes: Vec<ClusterNode>,
     /// The entries of `nodes` that begin as standbys; at most 7. Used only at bootstrap.
     pub standbys: Vec<u64>,
-    /// Set by `lockstep join`: the identity of the cluster that this node joins. Such a node never bootstraps a cluster.
+    /// Set by `lockstep join`: the identity of the cluster that this node joins. Such a node never bootstraps a
+    /// cluster.
     #[schemars(with = "Option<String>")]
     pub join: Option<ClusterIds>,
-    /// Set by `lockstep join`: the node that this one succeeds. If that node is fenced, `cluster status` stops listing it.
+    /// Set by `lockstep join`: the node that this one succeeds. If that node is fenced, `cluster status` stops listing
+    /// it.
     pub previous_node: Option<u64>,
-    /// Listen address for peers, if it differs from this node's `address`, as behind NAT. By default that `address`; if it is a
-    /// host name, its port on all interfaces.
+    /// Listen address for peers, if it differs from this node's `address`, as behind NAT. By default that `address`; if
+    /// it is a host name, its port on all interfaces.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub listen: Option<SocketAddr>,
-    /// File with the shared key that authenticates peers: at least 32 random bytes. Required in a cluster. During a key rotation the
-    /// node also accepts the key in a file of the same name with the suffix `.new`. Both are read again without a restart.
+    /// File with the shared key that authenticates peers: at least 32 random bytes. Required in a cluster. During a key
+    /// rotation the node also accepts the key in a file of the same name with the suffix `.new`. Both are read again
+    /// without a restart.
     pub key_file: Option<PathBuf>,
-    /// Encrypt and authenticate all traffic between nodes. Set it to `false` only on a trusted network: the handshake still needs the
-    /// key, but later traffic can be read and altered. A connection is in cleartext only if both of its nodes allow that.
+    /// Encrypt and authenticate all traffic between nodes. Set it to `false` only on a trusted network: the handshake
+    /// still needs the key, but later traffic can be read and altered. A connection is in cleartext only if both of its
+    /// nodes allow that.
     pub encryption: bool,
     /// Interval between the leader's heartbeats.
     #[serde(rename = "heartbeat", with = "Milliseconds")]
@@ -48,8 +53,8 @@ pub struct ClusterConfig {
     /// three heartbeats.
     #[serde(rename = "election_timeout", with = "Milliseconds")]
     pub election_timeout_ms: u64,
-    /// After a power loss, how long a node waits for absent standbys, and then for absent voters, in case a disk has dropped writes that
-    /// only they have. Set it to the time by which your hosts' boots can differ.
+    /// After a power loss, how long a node waits for absent standbys, and then for absent voters, in case a disk has
+    /// dropped writes that only they have. Set it to the time by which your hosts' boots can differ.
     #[serde(rename = "peer_wait", with = "Milliseconds")]
     pub peer_wait_ms: u64,
 }
@@ -107,7 +112,8 @@ impl ClusterConfig {
         if let Some(node) = self.standbys.iter().find(|node| !is_listed(**node)) {
             return Err(SettingError::UnlistedStandby { node: *node });
         }
-        let (voters, standbys) = (self.voters().count(), self.standbys.len());
+        let voters = self.voters().count();
+        let standbys = self.standbys.len();
         if !(1..=VOTERS_MAX).contains(&voters) || standbys > VOTERS_MAX {
             return Err(SettingError::NodeCount { voters, standbys, max: VOTERS_MAX });
         }

@@ -116,7 +116,7 @@ impl TryFrom<String> for CloseAt {
     fn try_from(text: String) -> Result<Self, DayError> {
         match text.as_str() {
             "never" => Ok(Self::Never),
-            time => (time.parse().map(Self::Time)).map_err(|why| DayError::NotCloseTime { why }),
+            time => time.parse().map(Self::Time).map_err(|why| DayError::NotCloseTime { why }),
         }
     }
 }
@@ -155,8 +155,8 @@ pub struct DayConfig {
     /// Up to 400 dates on which no trading day opens automatically: `["2026-12-25"]`.
     #[schemars(with = "BTreeSet<String>")]
     pub holidays: BTreeSet<Date>,
-    /// Up to 100 dates with an early close: `{ "2026-12-24" = "13:00" }`. The closing auction and the close in every instrument's
-    /// schedule move by the same amount.
+    /// Up to 100 dates with an early close: `{ "2026-12-24" = "13:00" }`. The closing auction and the close in every
+    /// instrument's schedule move by the same amount.
     #[schemars(with = "BTreeMap<String, ClockTime>")]
     pub half_days: BTreeMap<Date, TimeOfDay>,
     /// What happens at startup to auctions that were due while the venue was down.
@@ -267,12 +267,16 @@ fn check_dates<'a>(
 
 /// Converts a YYYYMMDD date. `None` if it is invalid.
 pub fn date_of(number: u32) -> Option<Date> {
-    let (year, month, day) = (number / 10_000, number / 100 % 100, number % 100);
+    let year = number / 10_000;
+    let month = number / 100 % 100;
+    let day = number % 100;
     Date::new(year.try_into().ok()?, month as i8, day as i8).ok()
 }
 
 /// Converts a date to YYYYMMDD.
 pub fn number_of(date: Date) -> u32 {
-    let (year, month, day) = (date.year(), date.month(), date.day());
+    let year = date.year();
+    let month = date.month();
+    let day = date.day();
     u32::from(year.unsigned_abs()) * 10_000 + u32::from(month.unsigned_abs()) * 100 + u32::from(day.unsigned_abs())
 }

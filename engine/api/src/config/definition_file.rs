@@ -1,4 +1,5 @@
-//! A venue's definition as a file: what `lockstep admin apply` reads, and the part of a configuration that seeds a venue.
+//! A venue's definition as a file: what `lockstep admin apply` reads, and the part of a configuration that seeds a
+//! venue.
 
 use super::error::{DefinitionError, FileError};
 use super::{Config, DayConfig, FirmConfig, InstrumentConfig, Invalid, SessionConfig, explain};

@@ -7,9 +7,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 
-/// Live market data and drop copy ([market-data.md](../how-to/market-data.md)). Without this section the node publishes nothing.
-/// With it, the node keeps one more copy of the state in memory. The publisher restarts from a snapshot, so enable
-/// `[snapshot]` too.
+/// Live market data and drop copy ([market-data.md](../how-to/market-data.md)). Without this section the node publishes
+/// nothing. With it, the node keeps one more copy of the state in memory. The publisher restarts from a snapshot, so
+/// enable `[snapshot]` too.
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema, PartialEq)]
 #[serde(deny_unknown_fields)]
 pub struct FeedConfig {
@@ -38,7 +38,8 @@ pub struct FeedConfig {
     /// Time to live of multicast datagrams: 0 stays on this host, 1 on the local network.
     #[serde(default = "defaults::multicast_ttl")]
     pub multicast_ttl: u8,
-    /// Listen address for drop copy over SoupBinTCP ([drop-copy.md](../how-to/drop-copy.md)). By default this node serves none.
+    /// Listen address for drop copy over SoupBinTCP ([drop-copy.md](../how-to/drop-copy.md)). By default this node
+    /// serves none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub drop_copy_listen: Option<SocketAddr>,
     /// Maximum number of connections to `listen`, and as many to `drop_copy_listen`; at most 4,096.

@@ -1,5 +1,5 @@
-//! `gateway.toml`: the configuration of `lockstep gateway`. It shares its sections with a node's file, except `[gateway]` and
-//! `[thread]`.
+//! `gateway.toml`: the configuration of `lockstep gateway`. It shares its sections with a node's file, except
+//! `[gateway]` and `[thread]`.
 
 use super::error::{FileError, SettingError};
 use super::units::{Bytes, Milliseconds, Unit};
@@ -43,8 +43,8 @@ pub struct GatewayConfig {
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema, PartialEq, Eq)]
 #[serde(deny_unknown_fields)]
 pub struct RelayConfig {
-    /// The client addresses (`network.listen`) of the nodes, as `HOST:PORT`. The gateway learns further nodes from the first one
-    /// that it reaches, but forgets them when it restarts, so list all.
+    /// The client addresses (`network.listen`) of the nodes, as `HOST:PORT`. The gateway learns further nodes from the
+    /// first one that it reaches, but forgets them when it restarts, so list all.
     pub nodes: Vec<HostPort>,
     /// The nodes' `cluster.partition`. Nodes of another partition refuse this gateway.
     #[serde(default)]
@@ -52,15 +52,16 @@ pub struct RelayConfig {
     /// This gateway's key: 32 random bytes. Every node needs a copy in its directory `logins.gateway_keys`.
     #[serde(default = "defaults::key_file")]
     pub key_file: PathBuf,
-    /// A request that the gateway has held for longer is marked stale, and the venue rejects it unless it only reduces risk.
-    /// 500ms to 60s.
+    /// A request that the gateway has held for longer is marked stale, and the venue rejects it unless it only reduces
+    /// risk. 500ms to 60s.
     #[serde(default = "defaults::stale_after_ms", rename = "stale_after", with = "Milliseconds")]
     pub stale_after_ms: u32,
     /// How long a client stays connected while the gateway has no link to a leader, and how long the venue defers its
     /// cancel-on-disconnect. At least `stale_after`, at most 10m.
     #[serde(default = "defaults::grace_ms", rename = "grace", with = "Milliseconds")]
     pub grace_ms: u32,
-    /// Buffer per client for requests that the venue has not confirmed, 32KiB to 16MiB. While it is full, the client is not read.
+    /// Buffer per client for requests that the venue has not confirmed, 32KiB to 16MiB. While it is full, the client is
+    /// not read.
     #[serde(default = "defaults::request_buffer_bytes", with = "Bytes")]
     pub request_buffer_bytes: u32,
 }
@@ -164,8 +165,8 @@ impl GatewayConfig {
         self
     }
 
-    /// The names of the gateway that is configured in `file`: one that survives a change of each symbolic link in that path,
-    /// and last the resolved path, which is the only one in release 0.1.0.
+    /// The names of the gateway that is configured in `file`: one that survives a change of each symbolic link in that
+    /// path, and last the resolved path, which is the only one in release 0.1.0.
     #[expect(clippy::disallowed_methods, reason = "a gateway has no storage; only real processes look for it")]
     pub fn names_of(file: &Path) -> Vec<GatewayName> {
         let file = std::path::absolute(file).unwrap_or_else(|_| file.to_owned());
@@ -207,7 +208,8 @@ impl GatewayConfig {
 
 impl RelayConfig {
     fn check(&self) -> Result<(), SettingError> {
-        let (count, count_max) = (self.nodes.len(), lockstep_core::MEMBERS_MAX);
+        let count = self.nodes.len();
+        let count_max = lockstep_core::MEMBERS_MAX;
         if !(1..=count_max).contains(&count) {
             return Err(SettingError::GatewayNodeCount { count, count_max });
         }

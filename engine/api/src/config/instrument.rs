@@ -19,9 +19,9 @@ pub struct InstrumentConfig {
     pub symbol: String,
     #[serde(flatten)]
     pub fields: InstrumentFields,
-    /// The times of day at which the trading state changes (docs/reference/matching.md). A transition without a time does not
-    /// happen automatically. The table replaces the whole schedule; if it is absent, the schedule is kept, and a new
-    /// instrument has none.
+    /// The times of day at which the trading state changes (docs/reference/matching.md). A transition without a time
+    /// does not happen automatically. The table replaces the whole schedule; if it is absent, the schedule is kept, and
+    /// a new instrument has none.
     #[serde(default)]
     pub schedule: Option<ScheduleTimes>,
 }

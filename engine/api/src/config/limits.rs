@@ -29,7 +29,8 @@ pub struct LimitsConfig {
     /// Maximum notional of all open orders together.
     #[serde(with = "Price", skip_serializing_if = "is_zero")]
     pub open_notional_max: u64,
-    /// Maximum long position, the same in every instrument; only for a firm. For one instrument, set its `position_max`.
+    /// Maximum long position, the same in every instrument; only for a firm. For one instrument, set its
+    /// `position_max`.
     #[serde(skip_serializing_if = "Decimal::is_zero")]
     pub long_max: Decimal,
     /// Maximum short position in one instrument; only for a firm.

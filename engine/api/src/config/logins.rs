@@ -31,7 +31,8 @@ pub struct LoginsConfig {
     /// logins after the host has booted.
     pub hash_threads: u32,
     /// Directory with the keys of the gateways that may connect, one `NAME.key` each, at most 64
-    /// ([gateway.md](../how-to/gateway.md)). It is read again every second. If it does not exist, no gateway is accepted.
+    /// ([gateway.md](../how-to/gateway.md)). It is read again every second. If it does not exist, no gateway is
+    /// accepted.
     pub gateway_keys: std::path::PathBuf,
 }
 

@@ -159,7 +159,8 @@ impl Config {
         Ok(config)
     }
 
-    /// Gives a thread to each agent that the settings need and that has none. Call it again after changing them in code.
+    /// Gives a thread to each agent that the settings need and that has none. Call it again after changing them in
+    /// code.
     pub fn add_default_threads(&mut self) {
         let mut optional = Vec::new();
         if self.snapshot.every_records != 0 || self.snapshot.every_seconds != 0 {

@@ -11,7 +11,8 @@ use std::path::PathBuf;
 /// The default port of `lockstep monitor`.
 pub const MONITOR_PORT: u16 = 9190;
 
-/// Settings of `lockstep monitor` ([monitoring.md](../how-to/monitoring.md)), a separate process. The node does not use them.
+/// Settings of `lockstep monitor` ([monitoring.md](../how-to/monitoring.md)), a separate process. The node does not use
+/// them.
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema, PartialEq, Eq)]
 #[serde(deny_unknown_fields, default)]
 pub struct MonitorConfig {
@@ -20,10 +21,11 @@ pub struct MonitorConfig {
     /// A file with a secret of 16 to 256 printable characters. With it, every path but `/ready` and `/leader` requires
     /// that secret, as a bearer token or as the password of HTTP basic authentication.
     pub token_file: Option<PathBuf>,
-    /// The host names under which clients reach the monitor, without ports. Other names are refused, except `localhost`.
+    /// The host names under which clients reach the monitor, without ports. Other names are refused, except
+    /// `localhost`.
     pub host_names: Vec<String>,
-    /// The consoles that this one links to, each as `NODE=URL`. A node without an entry is expected at the host of its client
-    /// address, on the port that `lockstep init` assigns.
+    /// The consoles that this one links to, each as `NODE=URL`. A node without an entry is expected at the host of its
+    /// client address, on the port that `lockstep init` assigns.
     pub consoles: Vec<String>,
 }
 
@@ -44,8 +46,7 @@ impl MonitorConfig {
         self.console_urls()?;
         let allowed = "letters, digits or `.-_`, without a port";
         let is_allowed = |byte: &u8| byte.is_ascii_alphanumeric() || b".-_".contains(byte);
-        (self.host_names.iter())
-            .try_for_each(|name| validate::name("monitor.host_names", name, 253, allowed, is_allowed))
+        self.host_names.iter().try_for_each(|name| validate::name("monitor.host_names", name, 253, allowed, is_allowed))
     }
 
     /// The URLs of [`Self::consoles`], by node. A browser follows them, so only HTTP and HTTPS are accepted.

@@ -56,11 +56,12 @@ pub struct NetworkConfig {
     /// Kernel bypass for order entry ([bypass.md](../how-to/bypass.md)).
     #[serde(default)]
     pub bypass: BypassChoice,
-    /// The NIC of the clients, as named by `ip link`. Kernel bypass uses it, and a cluster node is unhealthy while it is down. By
-    /// default, the one that has the address of `listen`.
+    /// The NIC of the clients, as named by `ip link`. Kernel bypass uses it, and a cluster node is unhealthy while it
+    /// is down. By default, the one that has the address of `listen`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub interface: Option<String>,
-    /// Maximum number of bypassed sessions. Further sessions use the kernel, which `lockstep admin show bypass` reports.
+    /// Maximum number of bypassed sessions. Further sessions use the kernel, which `lockstep admin show bypass`
+    /// reports.
     #[serde(default = "defaults::bypass_sessions_max")]
     pub bypass_sessions_max: u32,
     /// Maximum number of connections, at most 9,984; reduced at startup if the host's limit of open files requires it.
@@ -94,7 +95,8 @@ pub struct NetworkConfig {
 
 impl NetworkConfig {
     pub(super) fn check(&self) -> Result<(), SettingError> {
-        let (ingress, egress) = (self.ingress_ring_bytes, self.egress_ring_bytes);
+        let ingress = self.ingress_ring_bytes;
+        let egress = self.egress_ring_bytes;
         validate::power_of_two("network.ingress_ring_bytes", ingress.into(), 64 << 10)?;
         validate::power_of_two("network.egress_ring_bytes", egress.into(), 64 << 10)?;
         validate::range("network.connections_max", self.connections_max, 1..=CONNECTIONS_MAX_MAX)?;

@@ -76,7 +76,8 @@ impl SessionConfig {
             let undefined = || DefinitionError::UndefinedFirm { key, code: code.clone() };
             firms.get(code).copied().ok_or_else(undefined)
         };
-        let (firm, user) = (id_of("firm", &self.firm)?, self.user.to_ascii_uppercase());
+        let firm = id_of("firm", &self.firm)?;
+        let user = self.user.to_ascii_uppercase();
         let mut definition = current.unwrap_or(SessionDefinition::new(id, firm, padded(&user)));
         definition.check_firm(firm)?;
         if let Some(codes) = &self.permitted_firms {

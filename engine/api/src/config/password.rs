@@ -71,7 +71,8 @@ pub fn parse_hash(text: &str) -> Result<lockstep_core::PasswordHash, PasswordErr
         return Err(PasswordError::Incomplete);
     }
     let params = Params::try_from(&hash).map_err(|e| PasswordError::Parameters { why: e.to_string() })?;
-    let (memory_kib, passes) = (params.m_cost(), params.t_cost());
+    let memory_kib = params.m_cost();
+    let passes = params.t_cost();
     if memory_kib > MEMORY_KIB_MAX || passes > PASSES_MAX {
         return Err(PasswordError::TooCostly {
             memory_kib,

@@ -12,8 +12,9 @@ use std::collections::BTreeMap;
 #[derive(Clone, Debug, Default, Deserialize, Serialize, JsonSchema, PartialEq, Eq)]
 #[serde(deny_unknown_fields, default)]
 pub struct PrecisionConfig {
-    /// The most decimal places of each asset's deposits and withdrawals, such as `{ BTC = 8, USD = 2 }`. An asset has 18 until
-    /// it is listed. It requires the features `funds` and `corrections_0_3`. `lockstep admin set-precision` changes one.
+    /// The most decimal places of each asset's deposits and withdrawals, such as `{ BTC = 8, USD = 2 }`. An asset has
+    /// 18 until it is listed. It requires the features `funds` and `corrections_0_3`. `lockstep admin set-precision`
+    /// changes one.
     pub decimals: BTreeMap<String, u8>,
 }
 

@@ -1,4 +1,5 @@
-//! Real prices and quantities in the file and in JSON. They are [`Decimal`]s, because their units depend on the instrument.
+//! Real prices and quantities in the file and in JSON. They are [`Decimal`]s, because their units depend on the
+//! instrument.
 
 use super::error::ValueError;
 use lockstep_record::{PartTag, Scale};
@@ -117,7 +118,8 @@ pub fn common_exponent(quantities: &[(&str, Decimal, u64)]) -> Result<i8, ValueE
             if units::<u64>(key, value, exponent)? <= most {
                 return Ok(());
             }
-            let (most, unit) = (Decimal::new(most.into(), exponent), Decimal::new(1, exponent));
+            let most = Decimal::new(most.into(), exponent);
+            let unit = Decimal::new(1, exponent);
             Err(ValueError::QuantityTooLarge {
                 key: key.to_owned(),
                 value: value.to_string(),

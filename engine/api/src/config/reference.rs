@@ -1,5 +1,5 @@
-//! Generates the key tables of docs/reference/configuration.md from the JSON schema of [`Config`], and checks that the page is up
-//! to date. With `LOCKSTEP_BLESS=1` the test rewrites the page.
+//! Generates the key tables of docs/reference/configuration.md from the JSON schema of [`Config`], and checks that the
+//! page is up to date. With `LOCKSTEP_BLESS=1` the test rewrites the page.
 
 use super::definition::{InstrumentDefinition, SessionDefinition};
 use super::gateway::NODE_ONLY_KEYS;

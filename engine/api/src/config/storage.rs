@@ -1,5 +1,5 @@
-//! The sections on stored data: data directory, acknowledgement, journal, snapshots, streams, disk space, seals, archive
-//! and the capacity of the state.
+//! The sections on stored data: data directory, acknowledgement, journal, snapshots, streams, disk space, seals,
+//! archive and the capacity of the state.
 
 use super::error::SettingError;
 use super::units::{Bytes, Seconds, Unit};
@@ -70,18 +70,19 @@ pub struct JournalConfig {
     pub log_buffer_bytes: u64,
     /// A batch is closed at this number of records, 1 to 65,536, even if more input is waiting.
     pub batch_records_max: u32,
-    /// A batch is also closed at this size. At least 8KiB; with its header, at most a quarter of the log buffer and of a
-    /// segment.
+    /// A batch is also closed at this size. At least 8KiB; with its header, at most a quarter of the log buffer and of
+    /// a segment.
     #[serde(with = "Bytes")]
     pub batch_bytes_max: u32,
     /// Number of concurrent journal writes, 1 to 4. More than 1 helps only if batches arrive faster than the disk can
     /// write them.
     pub writes_in_flight: u32,
-    /// Bytes per second that the scrub reads to verify segments, snapshots and stream files. Each small file counts as 512KiB.
-    /// 0 disables the scrub; damage is then repaired only when it is read.
+    /// Bytes per second that the scrub reads to verify segments, snapshots and stream files. Each small file counts as
+    /// 512KiB. 0 disables the scrub; damage is then repaired only when it is read.
     #[serde(with = "Bytes")]
     pub scrub_bytes_per_second: u64,
-    /// Time from the start of one scrub of all files to the start of the next, unless it takes longer. The first begins with the node.
+    /// Time from the start of one scrub of all files to the start of the next, unless it takes longer. The first begins
+    /// with the node.
     #[serde(rename = "scrub_every", with = "Seconds")]
     pub scrub_every_seconds: u64,
 }
@@ -182,8 +183,9 @@ pub struct SealConfig {
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema, PartialEq, Eq, Default)]
 #[serde(deny_unknown_fields, default)]
 pub struct ArchiveConfig {
-    /// Directory for compressed copies of the files that are removed from the journal. Without it, a venue that rolls its
-    /// day uses `archive` in the data directory. Any other retains the whole log, which grows until the disk is full.
+    /// Directory for compressed copies of the files that are removed from the journal. Without it, a venue that rolls
+    /// its day uses `archive` in the data directory. Any other retains the whole log, which grows until the disk is
+    /// full.
     pub directory: Option<PathBuf>,
     /// Continuous backup: also archive the live part of the journal, half a second after it is committed, so that a
     /// venue can be restored from the archive alone ([backup.md](../how-to/backup.md)).

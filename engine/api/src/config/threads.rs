@@ -27,10 +27,11 @@ pub enum AgentName {
     Stream,
     /// Optional. It may block on the disk, so it needs a dedicated thread.
     Snapshot,
-    /// Only with `[feed]`: turns the log into market data and multicasts it. It may block on the disk, so it never shares a
-    /// thread with the order path.
+    /// Only with `[feed]`: turns the log into market data and multicasts it. It may block on the disk, so it never
+    /// shares a thread with the order path.
     Publisher,
-    /// Only with `[feed]`: serves market data and drop copy to subscribers. It may share a thread only with `publisher`.
+    /// Only with `[feed]`: serves market data and drop copy to subscribers. It may share a thread only with
+    /// `publisher`.
     FeedServer,
 }
 
@@ -71,8 +72,9 @@ pub struct ThreadConfig {
     /// The core to which the thread is pinned. By default it is not pinned.
     #[serde(default)]
     pub core: Option<u32>,
-    /// What the thread does without work. `spin` has the lowest latency and needs a core of its own. `yield` and `backoff`
-    /// poll too, but let other threads run. `park` sleeps until a socket, the disk or another thread has work for it.
+    /// What the thread does without work. `spin` has the lowest latency and needs a core of its own. `yield` and
+    /// `backoff` poll too, but let other threads run. `park` sleeps until a socket, the disk or another thread has work
+    /// for it.
     pub idle: Idle,
     /// Nice value, -20 to 19, for cores that are not isolated; by default that of the process. Applied only if the host
     /// allows it: a negative value needs CAP_SYS_NICE or `ulimit -e`. The worker that creates segments uses the value
@@ -91,8 +93,8 @@ pub struct MemoryConfig {
     /// unlimited `ulimit -l` or CAP_IPC_LOCK.
     pub lock: bool,
     /// The memory that the tables of the state may take. No capacity is raised beyond it, and the node stops if the log
-    /// needs more. 0 means 40% of the host's memory or of the cgroup's limit: snapshots need a second copy of the state.
-    /// With `[feed]` it means 26%, because the publisher needs a third.
+    /// needs more. 0 means 40% of the host's memory or of the cgroup's limit: snapshots need a second copy of the
+    /// state. With `[feed]` it means 26%, because the publisher needs a third.
     #[serde(with = "Bytes")]
     pub state_bytes_max: u64,
 }

@@ -40,7 +40,7 @@ pub struct Settings {
     /// Times of the open day.
     pub(super) day_times: Option<SetDayTimes>,
     pub(super) rates: Rates,
-    /// Those of a new instrument.
+    /// The limits that features set for a new instrument.
     pub(super) feature_limits: FeatureLimits,
     /// The time of the last batch.
     pub(super) now: Timestamp,
@@ -185,8 +185,8 @@ impl VenueDefinition {
         self.firms.iter().map(code).collect()
     }
 
-    /// The definition as a file, without password hashes and retired or expired instruments. It has every key, so applying it
-    /// also undoes later changes. The same revision always gives the same text.
+    /// The definition as a file, without password hashes and retired or expired instruments. It has every key, so
+    /// applying it also undoes later changes. The same revision always gives the same text.
     pub fn export(&self) -> String {
         let settings = &self.settings;
         let mut text = format!(

@@ -37,7 +37,8 @@ impl Plan {
         for (config, (entry, id)) in configs.iter().zip(resolved) {
             let before = current.get(&id).copied();
             let limits_before = before.map_or(LimitsConfig::default(), |firm| firm.limits);
-            let (code, limits) = (padded(&config.code), config.limits.unwrap_or(limits_before));
+            let code = padded(&config.code);
+            let limits = config.limits.unwrap_or(limits_before);
             let mut records = Vec::new();
             if before.is_none() {
                 config.check_code().map_err(|e| entry.invalid(e))?;
@@ -120,7 +121,8 @@ impl Plan {
         &mut self,
         configs: &[InstrumentConfig],
         venue: &VenueDefinition,
-        (calendar, is_new_calendar): (&DayConfig, bool),
+        calendar: &DayConfig,
+        is_new_calendar: bool,
         prune: bool,
     ) -> Result<(), Invalid> {
         if let Some(index) = configs.iter().position(|it| it.symbol.is_empty()) {
@@ -209,14 +211,16 @@ impl Plan {
         };
         let (ended, listed): (Vec<_>, _) = configs.iter().enumerate().partition(|(_, it)| has_ended(it));
         self.notes.extend(ended.first().map(|(_, first)| {
-            let (count, first) = (ended.len(), escaped(&first.symbol));
+            let count = ended.len();
+            let first = escaped(&first.symbol);
             format!("contracts in the file that have ended are ignored: {count}, first {first}")
         }));
         listed
     }
 
     fn check_expiry(&self, definition: &InstrumentDefinition, now: Timestamp) -> Result<(), DefinitionError> {
-        let (expiry, time) = (Expiry(definition.expires_at), Expiry(Some(now)));
+        let expiry = Expiry(definition.expires_at);
+        let time = Expiry(Some(now));
         match definition.expires_at {
             Some(at) if at <= now => {
                 Err(DefinitionError::Expired { expiry: expiry.to_string(), time: time.to_string() })

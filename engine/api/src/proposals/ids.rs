@@ -63,10 +63,12 @@ impl Names {
         &self,
         entries: impl Iterator<Item = (usize, (Option<u32>, String))>,
     ) -> Result<Vec<(Entry, u32)>, Invalid> {
-        let (section, key) = (self.section, self.key);
+        let section = self.section;
+        let key = self.key;
         let ids: HashMap<&String, u32> = self.defined.iter().map(|(id, it)| (it, *id)).collect();
         let mut used: BTreeSet<u32> = self.defined.keys().copied().collect();
-        let (mut names, mut resolved) = (HashSet::new(), Vec::new());
+        let mut names = HashSet::new();
+        let mut resolved = Vec::new();
         for (index, (written, name)) in entries {
             let current = ids.get(&name).copied();
             let entry = Entry { section, index, name };
@@ -97,7 +99,8 @@ impl Names {
         resolved: Vec<(Entry, Option<u32>)>,
         mut free: impl Iterator<Item = u32>,
     ) -> Result<Vec<(Entry, u32)>, Invalid> {
-        let (mut count, count_max) = (self.defined.len(), self.id_max);
+        let mut count = self.defined.len();
+        let count_max = self.id_max;
         let allocate = |(entry, id): (Entry, Option<u32>)| {
             let Some(id) = id.or_else(|| free.next()) else {
                 return Err(entry.invalid(InstrumentIds::EXHAUSTED));
@@ -113,7 +116,8 @@ impl Names {
 
     /// Checks an id that the entry does not have in the venue. `current` is the one that it has.
     fn check_new_id(&self, id: u32, current: Option<u32>) -> Result<(), DefinitionError> {
-        let (section, id_max) = (self.section, self.id_max);
+        let section = self.section;
+        let id_max = self.id_max;
         if let Some(current) = current {
             return Err(DefinitionError::IdChanged { id, section, current });
         }

@@ -90,8 +90,7 @@ pub fn plan(file: &DefinitionFile, venue: &VenueDefinition, prune: bool) -> Resu
     plan.set_precisions(&file.precision, venue)?;
     let firms = plan.define_firms(&file.firms, venue)?;
     plan.define_sessions(&file.sessions, venue, &firms, prune)?;
-    let calendar = (&calendar, new_calendar.is_some());
-    plan.define_instruments(&file.instruments, venue, calendar, prune)?;
+    plan.define_instruments(&file.instruments, venue, &calendar, new_calendar.is_some(), prune)?;
     Ok(plan)
 }
 
@@ -156,7 +155,8 @@ impl Plan {
     /// Capacities never shrink, so the file's values are minimums.
     fn raise_capacity(&mut self, wanted: &SetCapacity) -> Result<(), Invalid> {
         let before = (self.bounds, self.risk_bounds);
-        let (bounds, risk) = (&mut self.bounds, &mut self.risk_bounds);
+        let bounds = &mut self.bounds;
+        let risk = &mut self.risk_bounds;
         let fields = [
             (wanted.open_orders_max, &mut bounds.open_orders_max),
             (wanted.instruments_max, &mut bounds.instruments_max),
@@ -176,7 +176,8 @@ impl Plan {
             let note = "the file has a lower capacity than the venue, which keeps its own: capacities never shrink";
             self.notes.push(note.to_owned());
         }
-        let (bounds, risk) = (self.bounds, self.risk_bounds);
+        let bounds = self.bounds;
+        let risk = self.risk_bounds;
         let mut rows = bounds.rows().into_iter().chain(risk.rows());
         if let Some((key, value, max)) = rows.find(|(_, value, max)| value > max) {
             return Err(DefinitionError::CapacityTooHigh { key, value, max }.into());

@@ -388,7 +388,8 @@ proptest! {
     fn an_export_changes_nothing_and_undoes_later_changes(first in any_file(), second in any_file()) {
         let mut venue = Venue::new();
         venue.apply(&first, false);
-        let (before, export) = (venue.definition(), venue.definition().export());
+        let before = venue.definition();
+        let export = venue.definition().export();
         prop_assert!(!export.contains("argon2"));
         let plan = venue.plan(&export, true).unwrap();
         prop_assert!(plan.staged().is_empty() && plan.notes.is_empty(), "{plan:?}");

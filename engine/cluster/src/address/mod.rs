@@ -1,4 +1,5 @@
-//! Where the nodes are (decision 0074): this node's announcement, gossip about the others, and the resolution of host names.
+//! Where the nodes are (decision 0074): this node's announcement, gossip about the others, and the resolution of host
+//! names.
 //!
 //! The table itself is `Status::addresses`, which other threads read.
 
@@ -14,8 +15,8 @@ use resolver::Names;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The shortest time between two corrections of this node's entry. Two processes with the same id would otherwise outbid each
-/// other at the speed of the network.
+/// The shortest time between two corrections of this node's entry. Two processes with the same id would otherwise
+/// outbid each other at the speed of the network.
 const CORRECTION_NS: u64 = 1_000_000_000;
 
 /// The only writer of the address table.
@@ -90,7 +91,8 @@ impl AddressBook {
         entry.map(|entry| &entry.address)
     }
 
-    /// Handles gossip from an authenticated peer. Returns the entry that has changed, if any. `is_needed`: see [`Addresses::merge`].
+    /// Handles gossip from an authenticated peer. Returns the entry that has changed, if any. `is_needed`: see
+    /// [`Addresses::merge`].
     pub fn handle_fragment(
         &mut self,
         from: NodeId,
@@ -111,14 +113,15 @@ impl AddressBook {
         }
         self.revision += 1;
         if before.is_some_and(|before| !before.is_at(&received)) {
-            let (peer, clients) = (&received.peer, &received.clients);
+            let peer = &received.peer;
+            let clients = &received.clients;
             tracing::info!(node = received.node, %peer, %clients, "cluster: a node has new addresses");
         }
         Some(received)
     }
 
-    /// Returns this node's entry with a higher version, if a peer has a wrong one that would prevail. That happens if this node has
-    /// lost its table, or if a copy of it has run elsewhere.
+    /// Returns this node's entry with a higher version, if a peer has a wrong one that would prevail. That happens if
+    /// this node has lost its table, or if a copy of it has run elsewhere.
     pub fn poll_correction(&mut self, now_ns: u64) -> Option<NodeAddress> {
         let is_due = now_ns >= self.correction_ns;
         let rival_version = self.rival_version.take_if(|_| is_due)?;

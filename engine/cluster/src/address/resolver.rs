@@ -92,7 +92,8 @@ impl Names {
         self.find(name).is_some_and(|known| known.has_failed)
     }
 
-    /// Handles a finished lookup, and requests the one that is most overdue. Returns whether the addresses of a name have changed.
+    /// Handles a finished lookup, and requests the one that is most overdue. Returns whether the addresses of a name
+    /// have changed.
     pub fn poll(&mut self, now_ns: u64) -> bool {
         let finished = self.worker.poll();
         let has_changed = finished.is_some_and(|lookup| self.handle(lookup, now_ns));

@@ -65,7 +65,7 @@ pub struct FencedNodes {
 
 impl FencedNodes {
     /// Adds all members except `this`, which is force-promoted after the record `since`.
-    pub fn add_membership(&mut self, membership: &Membership, this: NodeId, (timeline_id, since): (u64, u64)) {
+    pub fn add_membership(&mut self, membership: &Membership, this: NodeId, timeline_id: u64, since: u64) {
         for node in membership.nodes().into_iter().filter(|node| *node != this) {
             self.merge(FencedNode { node, timeline_id, since, state: FenceState::Pending });
         }

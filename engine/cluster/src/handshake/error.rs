@@ -77,7 +77,8 @@ pub enum HandshakeError {
     Duplicate,
     #[error("it refused this node: {}; see its log for details", reason(*.0))]
     ByPeer(u8),
-    /// A refusal in the preamble. Anyone at the peer's address can send it, so its text advises nothing that changes a node.
+    /// A refusal in the preamble. Anyone at the peer's address can send it, so its text advises nothing that changes a
+    /// node.
     #[error("an unauthenticated response claims that {}", unauthenticated_reason(*.0))]
     Unauthenticated(u8),
     /// An authenticated peer has refused this node as a non-member. The number is the index of that

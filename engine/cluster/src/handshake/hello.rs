@@ -65,7 +65,8 @@ pub struct Hello {
     /// An authenticated copy of the versions in the preamble.
     pub(super) versions: Versions,
     pub(super) partition: U16,
-    /// Sent as zeros and ignored. The length of a hello can never change, because it is sent before a version is chosen.
+    /// Sent as zeros and ignored. The length of a hello can never change, because it is sent before a version is
+    /// chosen.
     _unused: [u8; 62],
 }
 
@@ -159,7 +160,8 @@ impl Identity {
     pub fn check_response(&self, claimed: &TimelineRank, hello: &Hello) -> Result<(), HandshakeError> {
         let ours = self.segment_data_length;
         let found = hello.segment_data_length.get();
-        let (from, index) = (hello.sender(), hello.membership_index.get());
+        let from = hello.sender();
+        let index = hello.membership_index.get();
         let voters = hello.voters.map(U64::get);
         // Each partition has its own cluster id, so this more specific check comes first.
         if hello.partition != u16::from(self.partition) {
@@ -267,7 +269,8 @@ pub(super) mod tests {
         check(|h| h.cluster_id[3] = 1, HandshakeError::OtherCluster);
         let refused = HandshakeError::OtherPartition { ours: 0, found: 2 };
         check(|h| (h.partition, h.cluster_id[3]) = (2.into(), 1), refused);
-        let (ours, found) = (1 << 20, 4096);
+        let ours = 1 << 20;
+        let found = 4096;
         let refused = HandshakeError::SegmentLength { ours, found };
         check(|h| h.segment_data_length.set(4096), refused);
         check(|h| h.from.set(2), HandshakeError::SameNodeId(NodeId(2)));

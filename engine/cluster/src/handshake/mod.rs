@@ -5,8 +5,8 @@
 //!           ◀─response:     e, ee, hello──
 //!           ──confirmation: the first transport message──▶
 //! ```
-//! **Invariant:** an opening can be replayed, so the responder acts on nothing before the confirmation. The layout is normative in
-//! `docs/reference/cluster-protocol.md`.
+//! **Invariant:** an opening can be replayed, so the responder acts on nothing before the confirmation. The layout is
+//! normative in `docs/reference/cluster-protocol.md`.
 
 mod error;
 mod hello;
@@ -123,8 +123,8 @@ pub fn refusal(why: &HandshakeError) -> [u8; PREAMBLE_LENGTH] {
     transmute!(Preamble::new(Versions::SUPPORTED, why.number(), 0))
 }
 
-/// Says more exactly why an `opening` was refused, if it claims another partition. Partitions have different keys, so this
-/// cannot be authenticated.
+/// Says more exactly why an `opening` was refused, if it claims another partition. Partitions have different keys, so
+/// this cannot be authenticated.
 pub fn explain(why: HandshakeError, opening: &[u8], partition: u8) -> HandshakeError {
     match (why, Preamble::read(opening)) {
         (HandshakeError::ForeignOpening, Ok(Some(Preamble { offer: found, .. }))) if found != partition => {
@@ -165,8 +165,8 @@ impl Initiator {
         Ok((Self { ours, offers }, transmute!(opening)))
     }
 
-    /// Reads the [`RESPONSE_LENGTH`] bytes at the start of `bytes`. `None`: more are needed. After any other result the initiator is
-    /// used up. An error is not authenticated; see [`Session::refusal`] for one that is.
+    /// Reads the [`RESPONSE_LENGTH`] bytes at the start of `bytes`. `None`: more are needed. After any other result the
+    /// initiator is used up. An error is not authenticated; see [`Session::refusal`] for one that is.
     pub fn read_response(&mut self, bytes: &[u8]) -> Result<Option<Session>, HandshakeError> {
         if let Some(preamble) = Preamble::read(bytes)?.filter(|p| p.refusal != 0) {
             return Err(HandshakeError::Unauthenticated(preamble.refusal));
@@ -192,8 +192,8 @@ pub struct Responder {
 }
 
 impl Responder {
-    /// Reads the [`OPENING_LENGTH`] bytes at the start of `bytes`, and chooses the first offer whose key this node has. `None`: more
-    /// bytes are needed. An error is reported to the sender by [`refusal`].
+    /// Reads the [`OPENING_LENGTH`] bytes at the start of `bytes`, and chooses the first offer whose key this node has.
+    /// `None`: more bytes are needed. An error is reported to the sender by [`refusal`].
     pub fn read_opening(
         bytes: &[u8],
         cluster_id: ClusterId,
@@ -311,7 +311,8 @@ impl Session {
 
     fn decode_refusal(&self, number: u8) -> Option<HandshakeError> {
         // Both ranks are those sent on this connection, so both sides come to the same result.
-        let (ours, theirs) = (self.ours.timeline_rank(), self.theirs.timeline_rank());
+        let ours = self.ours.timeline_rank();
+        let theirs = self.theirs.timeline_rank();
         // Membership indices of two timelines are unrelated. A fenced node that repairs its files states no timeline.
         let timeline_id = self.ours.timeline_id();
         let is_comparable = timeline_id.is_none() || timeline_id == self.theirs.timeline_id();

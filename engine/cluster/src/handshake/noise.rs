@@ -13,7 +13,8 @@ use zeroize::Zeroizing;
 
 /// `psk0` lets the responder reject a peer without the key before any Diffie-Hellman operation.
 const PROTOCOL: &str = "Noise_NNpsk0_25519_AESGCM_SHA256";
-/// Noise needs exactly 32 bytes, which no other protocol may use. They are the HMAC of this label under the cluster key.
+/// Noise needs exactly 32 bytes, which no other protocol may use. They are the HMAC of this label under the cluster
+/// key.
 const PSK_LABEL: &[u8] = b"lockstep noise psk";
 
 /// What a handshake needs of a cluster key. The cluster key cannot be derived from it.

@@ -2,7 +2,8 @@
 //!
 //! If such a peer is promoted, or is fenced and returns, only that key can prove which site must stop.
 //!
-//! **Invariant:** a key that the key files no longer have decides between two timelines, and never establishes a connection.
+//! **Invariant:** a key that the key files no longer have decides between two timelines, and never establishes a
+//! connection.
 
 use super::HandshakeKey;
 use crate::keys::Fingerprint;
@@ -16,7 +17,8 @@ use zeroize::Zeroizing;
 /// The file in the journal directory. It exists only while a rotation is incomplete.
 pub const NAME: &str = "retired.keys";
 
-/// Each peer with the last key that it is known to have. The transport changes the list, and the hard state's writer stores it.
+/// Each peer with the last key that it is known to have. The transport changes the list, and the hard state's writer
+/// stores it.
 pub type RetiredKeys = Arc<Published<(NodeId, HandshakeKey)>>;
 
 /// Reads the file. A corrupt line is skipped, because it must not keep the node from starting.

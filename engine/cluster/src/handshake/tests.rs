@@ -6,11 +6,14 @@ use lockstep_journal::seal::SealKey;
 use lockstep_raft::NodeId;
 use lockstep_runtime::platform::ThisMachine;
 
-/// Node 2's hello for node 1, as release 0.1.0 sends it. No two fields have the same value, so a swap changes the bytes.
+/// Node 2's hello for node 1, as release 0.1.0 sends it. No two fields have the same value, so a swap changes the
+/// bytes.
 pub(crate) fn golden_hello() -> Hello {
     let mut two = identity(2);
     (two.ring_length, two.records_log2, two.timeline_id) = (1 << 24, 11, Some(12));
-    (two.membership.index, two.membership.is_replicated, two.start.id) = (13, true, 14);
+    two.membership.index = 13;
+    two.membership.is_replicated = true;
+    two.start.id = 14;
     let known_start = NodeStart { generation: 15, id: 16 };
     let mut hello = two.hello(NodeId(1), known_start, Acknowledged { term: 17, index: 18 });
     hello.as_mut_bytes()[180..186].copy_from_slice(&[0, 0, 1, 0, 0, 0]);
@@ -44,7 +47,8 @@ fn respond(opening: &[u8], keys: &[u8], node: &Identity) -> (Session, [u8; RESPO
 
 /// The channels of the initiator and the responder. `allows_cleartext` is the setting of each.
 pub(crate) fn channels(allows_cleartext: [bool; 2]) -> [Channel; 2] {
-    let (mut two, mut one) = (identity(2), identity(1));
+    let mut two = identity(2);
+    let mut one = identity(1);
     [two.allows_cleartext, one.allows_cleartext] = allows_cleartext;
     let (mut initiator, opening) = open(&two, &[1]);
     let (mut listening, response) = respond(&opening, &[1], &one);
@@ -128,12 +132,13 @@ fn only_an_authenticated_refusal_reports_a_removal() {
     assert_eq!(session.refusal(), Some(HandshakeError::Removed(77)));
 }
 
-/// Regression: a node of a lost site repaired its files, and so stated no timeline. Its membership had a higher index than that of the
-/// promoted site, so each node that connected to fence it exited as removed.
+/// Regression: a node of a lost site repaired its files, and so stated no timeline. Its membership had a higher index
+/// than that of the promoted site, so each node that connected to fence it exited as removed.
 #[test]
 fn a_node_without_a_timeline_removes_no_member() {
     let mut repairing = identity(1);
-    (repairing.timeline_id, repairing.membership.index) = (None, 77);
+    repairing.timeline_id = None;
+    repairing.membership.index = 77;
     let (mut initiator, opening) = open(&identity(5), &[1]);
     let responder = read(&opening, &[1]).unwrap().unwrap();
     let verdict = repairing.check(&responder.theirs);

@@ -1,4 +1,5 @@
-//! The health check of engine, control thread, disks, client interface and clock. An unhealthy leader transfers leadership to a healthy node.
+//! The health check of engine, control thread, disks, client interface and clock. An unhealthy leader transfers
+//! leadership to a healthy node.
 
 use lockstep_raft::Health;
 use lockstep_runtime::pulse::CONTROL_STALL_TIMEOUT;
@@ -15,11 +16,11 @@ const ENGINE_TRAILING_TIMEOUTS: [u64; 2] = [1, 30];
 const DISK_STALL_TIMEOUTS: u64 = 3;
 /// The lower limit of that time, because the journal of a healthy node may defer writes.
 const DISK_STALL_NS_MIN: u64 = 300_000_000;
-/// The stream agent reports only every 100 ms, and syncs all its files at the end of a day. So its limit is this multiple of the
-/// journal's.
+/// The stream agent reports only every 100 ms, and syncs all its files at the end of a day. So its limit is this
+/// multiple of the journal's.
 const STREAM_STALL_FACTOR: u64 = 8;
-/// How long a leader's client interface may be down. It is sampled once a second, and a follower has no tolerance. So if all nodes
-/// lose theirs at once, each follower is unhealthy before the leader is.
+/// How long a leader's client interface may be down. It is sampled once a second, and a follower has no tolerance. So
+/// if all nodes lose theirs at once, each follower is unhealthy before the leader is.
 const INTERFACE_DOWN_NS_MAX: u64 = 1_500_000_000;
 /// At most this much of the time between two checks counts as a stall of the disk or the engine. If
 /// more time passed, the node itself was paused, and the journal with it if they share a thread.
@@ -72,7 +73,8 @@ pub struct HealthCheck {
     since_ns: u64,
     /// Consecutive periods in which it did not.
     trailing_periods: u64,
-    /// The applied batch and the progress at the last check, and for how long work has waited without a change of either.
+    /// The applied batch and the progress at the last check, and for how long work has waited without a change of
+    /// either.
     engine: (u64, u64),
     engine_stalled_ns: u64,
     durable: u64,
@@ -130,8 +132,8 @@ impl HealthCheck {
         }
     }
 
-    /// Whether the engine has stalled or is slower than a peer's. Being behind the commit index is not enough: every node has to apply a
-    /// long batch, so another leader would not help.
+    /// Whether the engine has stalled or is slower than a peer's. Being behind the commit index is not enough: every
+    /// node has to apply a long batch, so another leader would not help.
     fn engine_lags(&mut self, sample: &Sample, passed_ns: u64) -> bool {
         let engine = (sample.applied, sample.engine_progress);
         if std::mem::replace(&mut self.engine, engine) == engine && sample.applied < sample.committed {
@@ -254,7 +256,8 @@ mod tests {
         let mut fails = |ms, published, durable| {
             // The check runs every millisecond.
             for between in last.now_ns / MS + 1..ms {
-                (last.now_ns, last.stream_progress) = (between * MS, between);
+                last.now_ns = between * MS;
+                last.stream_progress = between;
                 health_check.check(&last);
             }
             last = Sample { published, durable, ..at(ms) };

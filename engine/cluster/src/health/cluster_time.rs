@@ -1,7 +1,7 @@
 //! Cluster time: where a node gets it, and whether the node's host clock is skewed (decision 0057).
 //!
-//! A node starts without cluster time, and takes it from the first peer that has it. If none has, a quorum of agreeing host clocks
-//! establishes it.
+//! A node starts without cluster time, and takes it from the first peer that has it. If none has, a quorum of agreeing
+//! host clocks establishes it.
 //!
 //! **Invariant:** a node without cluster time does not lead, so no single host clock can move venue time.
 
@@ -106,7 +106,8 @@ impl ClusterTime {
         match self.peers.iter_mut().find(|peer| peer.node == node) {
             Some(peer) => {
                 peer.samples_ns.rotate_right(1);
-                (peer.samples_ns[0], peer.skew_ns) = (ahead_ns, skew_ns);
+                peer.samples_ns[0] = ahead_ns;
+                peer.skew_ns = skew_ns;
             }
             None => self.peers.push(PeerClock { node, samples_ns: [ahead_ns; SAMPLES], skew_ns }),
         }

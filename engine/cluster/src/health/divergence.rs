@@ -55,7 +55,8 @@ impl Comparison {
         if (index == self.sent_index && !is_searching) || history.get(index).is_none() {
             return;
         }
-        (self.sent_ns, self.sent_index) = (now_ns, index);
+        self.sent_ns = now_ns;
+        self.sent_index = index;
         peers.send_control(to, |node| reports.state_for(node, history, index).map(self.message));
     }
 
@@ -83,7 +84,8 @@ impl Comparison {
 
     #[cold]
     fn log_verdict(&self, reports: &PeerReports) {
-        let ((same, other), subject) = (reports.diverged().unwrap_or_default(), self.subject);
+        let (same, other) = reports.diverged().unwrap_or_default();
+        let subject = self.subject;
         match self.verdict {
             Verdict::Same => {
                 tracing::info!("cluster: the {subject} of all nodes is the same again")

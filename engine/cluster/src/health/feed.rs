@@ -1,4 +1,5 @@
-//! Compares the checksum of this node's feed with those of the other publishing nodes, in the same way as state digests.
+//! Compares the checksum of this node's feed with those of the other publishing nodes, in the same way as state
+//! digests.
 //!
 //! A mismatch never affects trading. A node stops publishing if most publishing nodes differ from it. Without such a
 //! majority all continue, because nothing shows which one is right.
@@ -72,7 +73,8 @@ impl FeedComparison {
         self.differing.retain(|known| *known != node);
         self.unread.retain(|known| *known != node);
         self.sent_receivers = None;
-        (self.verdict, self.sent_index) = (Verdict::Same, 0);
+        self.verdict = Verdict::Same;
+        self.sent_index = 0;
     }
 
     pub fn handle_checksum(&mut self, from: NodeId, checksum: StateDigest) {

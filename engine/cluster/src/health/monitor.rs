@@ -1,6 +1,7 @@
 //! Compares this node with its peers, and decides whether it is healthy and may respond to clients.
 //!
-//! Nodes exchange their newest state digest and stream checksum, their log position and their clocks as control messages.
+//! Nodes exchange their newest state digest and stream checksum, their log position and their clocks as control
+//! messages.
 
 use super::check::{HealthCheck, Sample};
 use super::cluster_time::ClusterTime;
@@ -267,8 +268,8 @@ impl HealthMonitor {
         let leaving = log.raft.membership().leaving_voters;
         let is_leaving = leaving.contains(self.node) && !voters.contains(&self.node);
         let quorum_of = if is_leaving { leaving.as_slice() } else { voters };
-        // No peer stores the incarnation of a node that has lost data, and all voters may have. Such a node needs only the clock
-        // reports of a quorum.
+        // No peer stores the incarnation of a node that has lost data, and all voters may have. Such a node needs only
+        // the clock reports of a quorum.
         if is_start_stored || log.raft.is_recovering() && quorum_of.len() > 1 {
             self.time.check(self.node, quorum_of, log.raft.is_leader(), log.last_tail().timestamp);
         }
@@ -301,8 +302,8 @@ impl HealthMonitor {
         Ok(())
     }
 
-    /// The last batch that the leader has applied. `None` unless it works: a new one must have taken over, and one that has
-    /// lost its quorum steps down within two election timeouts.
+    /// The last batch that the leader has applied. `None` unless it works: a new one must have taken over, and one that
+    /// has lost its quorum steps down within two election timeouts.
     fn leader_index(&self, log: &ReplicatedLog, applied: u64) -> Option<u64> {
         let leader = log.raft.leader().filter(|_| !log.raft.is_leader_silent())?;
         if leader == self.node {
@@ -317,7 +318,9 @@ impl HealthMonitor {
         let before = std::mem::replace(&mut self.stalled, log.raft.stalled_peers().collect());
         let status = log.raft.status();
         for peer in &status.peers {
-            let (node, last, stored) = (peer.node, peer.buffered.0, peer.stored.0);
+            let node = peer.node;
+            let last = peer.buffered.0;
+            let stored = peer.stored.0;
             match (before.contains(&node), peer.is_stalled) {
                 (false, true) => tracing::error!(
                     %node,
@@ -336,13 +339,14 @@ impl HealthMonitor {
 
     fn check_divergence(&mut self, log: &ReplicatedLog, voters: &[NodeId], applied: u64) -> Result<(), Fatal> {
         let status = &self.status;
-        let (state, streams) = (&mut self.peer_reports, &mut self.stream_reports);
+        let state = &mut self.peer_reports;
+        let streams = &mut self.stream_reports;
         let stored = status.streams.index();
         state.compare(&status.digests, applied);
         streams.compare(&status.streams.checksums, stored);
         let verdicts = [state.verdict(voters), streams.verdict(voters)];
         if let Some(leader) = log.raft.leader() {
-            self.reference.check_leader((leader, log.raft.term().0), [state, streams], &status.served);
+            self.reference.check_leader(leader, log.raft.term().0, [state, streams], &status.served);
         }
         self.reference.check(voters.contains(&self.node).then_some(voters), [state, streams], &status.served);
         let is_suspect = self.reference.is_suspect() || verdicts.iter().any(|verdict| verdict.is_suspect());
@@ -394,7 +398,8 @@ impl HealthMonitor {
                 peers.send_control(to, |_| Some(ControlMessage::Unreached(unreached)));
             }
             if let Some((term, index)) = log.raft.acknowledged() {
-                let (term, index) = (term.0, index.0);
+                let term = term.0;
+                let index = index.0;
                 let acknowledged = ControlMessage::Acknowledged(Acknowledged { term, index });
                 peers.send_control(to, |_| Some(acknowledged));
             }
@@ -410,7 +415,8 @@ impl HealthMonitor {
         self.feed.send(now_ns, &self.status.feed, peers, to);
         let term = log.raft.term().0;
         if term != self.term && log.raft.leader().is_some() {
-            (self.term, self.term_ns) = (term, now_ns);
+            self.term = term;
+            self.term_ns = now_ns;
         }
         let is_new_term = now_ns.saturating_sub(self.term_ns) < NEW_TERM_NS;
         let times = (now_ns, if is_new_term { CHECK_NS } else { DIGEST_NS });

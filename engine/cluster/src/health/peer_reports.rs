@@ -121,7 +121,8 @@ impl PeerReports {
         newest.map(|(node, position)| (node, position.leader))
     }
 
-    /// Those of `nodes` that report a restart in progress. Their supervisor may still kill them, to run the previous binary.
+    /// The subset of `nodes` that report a restart in progress. Their supervisor may kill them, to run the previous
+    /// binary.
     pub fn restarting(&self, nodes: NodeSet) -> NodeSet {
         let has_turn = |peer: &PeerReport| peer.position.is_some_and(|it| it.restart_id != 0);
         let mut restarting = nodes;
@@ -357,11 +358,12 @@ mod tests {
 
     const NEVER: u64 = u64::MAX;
 
-    /// Regression: a digest that arrived while an earlier one was pending was dropped. If no batch followed, a new leader waited
-    /// for the election timeout, and a restarted node never became ready.
+    /// Regression: a digest that arrived while an earlier one was pending was dropped. If no batch followed, a new
+    /// leader waited for the election timeout, and a restarted node never became ready.
     #[test]
     fn the_last_digest_of_a_peer_is_compared() {
-        let (mut own, mut peer) = (Machine::new(1, 9, NEVER), Machine::new(2, 9, NEVER));
+        let mut own = Machine::new(1, 9, NEVER);
+        let mut peer = Machine::new(2, 9, NEVER);
         for index in [8, 9] {
             let state = peer.peers.state_for(VOTERS[0], &peer.digests, index);
             own.peers.handle_state(VOTERS[1], state.unwrap());

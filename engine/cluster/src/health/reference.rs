@@ -1,6 +1,7 @@
 //! Compares the state that a quorum has with what clients were told (decision 0127).
 //!
-//! It only collects evidence; `replica/loss.rs` acts on it. A node with such evidence answers no client until a new timeline has begun.
+//! It only collects evidence; `replica/loss.rs` acts on it. A node with such evidence answers no client until a new
+//! timeline has begun.
 
 use super::peer_reports::PeerReports;
 use lockstep_pipeline::digests::{Contradiction, ServedStatus};
@@ -12,12 +13,13 @@ pub(super) type Reports<'a> = [&'a PeerReports; 2];
 
 #[derive(Debug, Default)]
 pub struct Reference {
-    /// For each of [`Reports`]: where this node differs from the reports of a serving leader. The log has no stream checksums, and no
-    /// digest of its last batches.
+    /// For each of [`Reports`]: where this node differs from the reports of a serving leader. The log has no stream
+    /// checksums, and no digest of its last batches.
     reported: [Option<Contradiction>; 2],
     /// The last batch that a quorum has ever confirmed.
     confirmed_index: u64,
-    /// This node was outvoted after it had answered clients: its term, and the error with which it exits once a timeline has begun.
+    /// This node was outvoted after it had answered clients: its term, and the error with which it exits once a
+    /// timeline has begun.
     outvoted: Option<(u64, Fatal)>,
     is_contradicted: bool,
     lost_term: Option<u64>,
@@ -25,7 +27,7 @@ pub struct Reference {
 
 impl Reference {
     /// Compares this node with the leader of `term`, which is a peer.
-    pub(super) fn check_leader(&mut self, (leader, term): (NodeId, u64), reports: Reports<'_>, served: &ServedStatus) {
+    pub(super) fn check_leader(&mut self, leader: NodeId, term: u64, reports: Reports<'_>, served: &ServedStatus) {
         for (known, reports) in self.reported.iter_mut().zip(reports) {
             if let Some(index) = reports.difference_from(leader)
                 && served.served_term() == term
@@ -51,9 +53,11 @@ impl Reference {
         self.confirmed_index = self.confirmed_index.max(index);
     }
 
-    /// Returns the error with which this node must exit now. `outvoted`: its error, and the last batch that was the same on the quorum.
+    /// Returns the error with which this node must exit now. `outvoted`: its error, and the last batch that was the
+    /// same on the quorum.
     ///
-    /// A node that has answered a later batch stays until the new timeline is in the log: peers of release 0.2.0 do not start it alone.
+    /// A node that has answered a later batch stays until the new timeline is in the log: peers of release 0.2.0 do not
+    /// start it alone.
     pub(super) fn poll_exit(&mut self, outvoted: Option<(Fatal, u64)>, served: &ServedStatus) -> Option<Fatal> {
         if let Some((fatal, same_index)) = outvoted.filter(|_| self.outvoted.is_none()) {
             let (term, index) = served.answered();

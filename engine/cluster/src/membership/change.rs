@@ -4,7 +4,8 @@
 //! takes one step, until the change is done. So the command can be repeated, even after a leader
 //! change.
 //!
-//! **Invariant:** a request changes the membership only for a node that it names, so a repeated request never adds a second node.
+//! **Invariant:** a request changes the membership only for a node that it names, so a repeated request never adds a
+//! second node.
 
 use crate::health::peer_reports::PeerReports;
 use crate::replication::log::ReplicatedLog;
@@ -107,7 +108,8 @@ pub fn check_lost(
     log: &ReplicatedLog,
     old: NodeId,
     is_connected: bool,
-    (now_ns, silence_ns): (u64, u64),
+    now_ns: u64,
+    silence_ns: u64,
 ) -> Result<(), ChangeRefused> {
     let status = log.raft.status();
     // A change that is in flight was checked earlier.
@@ -137,7 +139,8 @@ pub fn advance(
     request: JoinRequest,
     highest: NodeId,
     peer_reports: &PeerReports,
-    (now_ns, silence_ns): (u64, u64),
+    now_ns: u64,
+    silence_ns: u64,
 ) -> Result<(NodeId, ChangeProgress), ChangeRefused> {
     let members = *log.raft.membership();
     // A standby is never chosen for a vote by default, but an operator may name it.
@@ -154,7 +157,7 @@ pub fn advance(
         return Ok((new, ChangeProgress::Proposed));
     }
     if request.is_standby {
-        return add_standby(log, new, highest, peer_reports, (now_ns, silence_ns));
+        return add_standby(log, new, highest, peer_reports, now_ns, silence_ns);
     }
     if members.voters.contains(new) && left == request.old {
         return Ok((new, ChangeProgress::Done));
@@ -181,7 +184,7 @@ pub fn advance(
     if let Ok(next) = log.raft.propose_change(change) {
         let unreached = peer_reports.unreached(new);
         let Some(unreached) = unreached.filter(|_| has_applied_history(log, new, peer_reports)) else {
-            return Ok((new, sync_progress(log, new, peer_reports, (now_ns, silence_ns))));
+            return Ok((new, sync_progress(log, new, peer_reports, now_ns, silence_ns)));
         };
         if let Some(missing) = next.voters.iter().find(|voter| unreached.contains(&voter.0)) {
             let status = log.raft.status();
@@ -197,7 +200,7 @@ pub fn advance(
     }
     match log.change_members(change) {
         Ok(()) | Err(ChangeRefused::InProgress) => Ok((new, ChangeProgress::Changing)),
-        Err(ChangeRefused::NotCaughtUp(_)) => Ok((new, sync_progress(log, new, peer_reports, (now_ns, silence_ns)))),
+        Err(ChangeRefused::NotCaughtUp(_)) => Ok((new, sync_progress(log, new, peer_reports, now_ns, silence_ns))),
         Err(refused) => Err(refused),
     }
 }
@@ -208,14 +211,15 @@ fn add_standby(
     new: NodeId,
     highest: NodeId,
     peer_reports: &PeerReports,
-    since: (u64, u64),
+    now_ns: u64,
+    silence_ns: u64,
 ) -> Result<(NodeId, ChangeProgress), ChangeRefused> {
     let members = *log.raft.membership();
     if members.standbys.contains(new) {
         let progress = if log.raft.is_caught_up(new) && has_applied_history(log, new, peer_reports) {
             ChangeProgress::Done
         } else {
-            sync_progress(log, new, peer_reports, since)
+            sync_progress(log, new, peer_reports, now_ns, silence_ns)
         };
         return Ok((new, progress));
     }
@@ -229,9 +233,9 @@ fn add_standby(
     begin(log, new, MembershipChange::AddStandby(new))
 }
 
-/// Whether a new node has applied the log up to the newest membership, and so everything from before it was added. Having
-/// replicated it is not enough: the first batches allocate the whole state, which can take many seconds, and the node's health
-/// check reports that lag only after an election timeout.
+/// Whether a new node has applied the log up to the newest membership, and so everything from before it was added.
+/// Having replicated it is not enough: the first batches allocate the whole state, which can take many seconds, and the
+/// node's health check reports that lag only after an election timeout.
 fn has_applied_history(log: &ReplicatedLog, node: NodeId, peer_reports: &PeerReports) -> bool {
     peer_reports.has_applied(node, log.raft.membership_index().0)
 }
@@ -252,7 +256,8 @@ fn sync_progress(
     log: &ReplicatedLog,
     new: NodeId,
     peer_reports: &PeerReports,
-    (now_ns, silence_ns): (u64, u64),
+    now_ns: u64,
+    silence_ns: u64,
 ) -> ChangeProgress {
     if let Some(copied) = peer_reports.copied(new) {
         return ChangeProgress::Copying(copied);

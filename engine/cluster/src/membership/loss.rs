@@ -93,7 +93,8 @@ pub enum LossExceeded {
 
 impl LossExceeded {
     pub fn check(accepted: AcceptedLoss, preview: &PromotionPreview) -> Result<(), LossExceeded> {
-        let (lag_records, lag_ms) = (preview.lag_records, preview.lag_ns / 1_000_000);
+        let lag_records = preview.lag_records;
+        let lag_ms = preview.lag_ns / 1_000_000;
         match accepted {
             AcceptedLoss::Records(_) if !preview.is_loss_known => Err(LossExceeded::Unknown { lag_records, lag_ms }),
             AcceptedLoss::Records(accepted) if lag_records > accepted => {
@@ -104,8 +105,9 @@ impl LossExceeded {
     }
 }
 
-/// Whether every acknowledged record is on this node or a connected one. That is so only if each quorum contains one of them with an
-/// intact log. What a lost voter has last reported is no limit: it may have served clients for any time after that.
+/// Whether every acknowledged record is on this node or a connected one. That is so only if each quorum contains one of
+/// them with an intact log. What a lost voter has last reported is no limit: it may have served clients for any time
+/// after that.
 pub fn is_known(raft: &RaftNode, connected: &[(NodeId, LogReport)]) -> bool {
     let is_intact = |node: NodeId| {
         if node == raft.node() {
@@ -134,7 +136,8 @@ pub fn check_recovery(health: &HealthMonitor, log: &ReplicatedLog) -> Result<(),
     let reports = health.peer_reports.iter();
     let reports: Vec<_> = reports.filter_map(|other| Some((other.node, other.position?))).collect();
     let voting = reports.iter().filter(|(node, _)| voters.contains(*node));
-    let (reached, count) = (1 + voting.clone().count(), voters.len());
+    let reached = 1 + voting.clone().count();
+    let count = voters.len();
     if reached <= count / 2 {
         let voters = count;
         return Err(LossRefused::NoQuorum { reached, voters });

@@ -226,7 +226,8 @@ impl ClusterState {
 
     /// Refuses unless each peer is unreachable, or has confirmed that it has no leader.
     fn check_contacts(&self, contacts: &[(NodeId, Contact)]) -> Result<(), PromotionRefused> {
-        let (mut pending, mut other_key) = (None, None);
+        let mut pending = None;
+        let mut other_key = None;
         for (node, contact) in contacts.iter().copied() {
             let position = self.connected.iter().find(|(other, _)| *other == node);
             let leader = position.map(|(_, position)| NodeId(position.leader));

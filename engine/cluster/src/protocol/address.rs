@@ -52,7 +52,8 @@ mod tests {
             received.flatten().collect()
         };
         for labels in 0..=126 {
-            let (name, max) = ("a.".repeat(labels) + "b.:65535", u64::MAX);
+            let name = "a.".repeat(labels) + "b.:65535";
+            let max = u64::MAX;
             let address: NodeAddress = format!("{max} {max} {name} {name}").parse().unwrap();
             let mut all = fragments(&address);
             assert_eq!(receive(&all[..all.len() - 1]), []);

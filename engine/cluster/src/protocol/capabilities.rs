@@ -1,5 +1,6 @@
-//! The capabilities that each node reports when it connects: release, hash of the binary, features, state layout and memory. The
-//! leader logs them. It activates no feature that a node does not support, and raises no capacity that a node cannot hold.
+//! The capabilities that each node reports when it connects: release, hash of the binary, features, state layout and
+//! memory. The leader logs them. It activates no feature that a node does not support, and raises no capacity that a
+//! node cannot hold.
 
 use lockstep_core::image::IMAGE_VERSION;
 use lockstep_core::supported_features;

@@ -1,8 +1,8 @@
 //! The stream of frames between two authenticated nodes. This module does no I/O.
 //!
-//! On an encrypted channel the stream is cut into Noise transport messages, regardless of frame boundaries. Each is preceded by its
-//! length in two bytes, and its nonce is its number in the stream. So a message that is altered, replayed, reordered or omitted fails
-//! authentication.
+//! On an encrypted channel the stream is cut into Noise transport messages, regardless of frame boundaries. Each is
+//! preceded by its length in two bytes, and its nonce is its number in the stream. So a message that is altered,
+//! replayed, reordered or omitted fails authentication.
 
 use super::frame::{self, Content, FRAME_LENGTH_MAX, Frame, FrameError, HEADER_LENGTH};
 use snow::TransportState;
@@ -12,11 +12,12 @@ use thiserror::Error;
 /// The length of an AES-GCM tag.
 pub const TAG_LENGTH: usize = 16;
 const PREFIX_LENGTH: usize = size_of::<u16>();
-/// The most plaintext in one message, as in TLS: the buffers stay in the L1 cache, and the receiver decrypts while the rest arrives.
+/// The most plaintext in one message, as in TLS: the buffers stay in the L1 cache, and the receiver decrypts while the
+/// rest arrives.
 const PLAINTEXT_MAX: usize = 16 << 10;
 const MESSAGE_LENGTH_MAX: usize = PLAINTEXT_MAX + TAG_LENGTH;
-/// Each direction changes its key after this many messages (Noise section 11.3). That is at most 1 GiB, far below the limit of 2^24.5
-/// such messages for AES-GCM (RFC 8446 section 5.5).
+/// Each direction changes its key after this many messages (Noise section 11.3). That is at most 1 GiB, far below the
+/// limit of 2^24.5 such messages for AES-GCM (RFC 8446 section 5.5).
 const REKEY_MESSAGES: u64 = 1 << 16;
 
 /// Why a channel cannot continue. The connection is then closed.
@@ -98,7 +99,8 @@ impl Channel {
         space.saturating_sub(overhead + encryption.staged.len())
     }
 
-    /// Begins the next frame. Exactly `payload_length` bytes must follow by [`Self::write`]. `out` takes the bytes for the connection.
+    /// Begins the next frame. Exactly `payload_length` bytes must follow by [`Self::write`]. `out` takes the bytes for
+    /// the connection.
     pub fn begin_frame(&mut self, content: &Content, payload_length: usize, out: impl FnMut(&[u8])) {
         self.frames_out += 1;
         let number = self.frames_out;
@@ -136,7 +138,8 @@ impl Channel {
         }
     }
 
-    /// Calls `handle` for each complete frame, and returns how many of the `bytes` are consumed. The caller offers the rest again.
+    /// Calls `handle` for each complete frame, and returns how many of the `bytes` are consumed. The caller offers the
+    /// rest again.
     ///
     /// If `handle` breaks, the rest is not empty, and the next call begins with the same frame.
     pub fn receive(
@@ -229,7 +232,8 @@ fn handle_frames(
         if handle(frame).is_break() {
             return Ok((taken, ControlFlow::Break(())));
         }
-        (*count, taken) = (*count + 1, taken + length);
+        *count = *count + 1;
+        taken = taken + length;
     }
     Ok((taken, ControlFlow::Continue(())))
 }
@@ -268,7 +272,9 @@ mod tests {
         let payloads: [&[u8]; 5] = [b"one", &longest, b"", &longest[..PLAINTEXT_MAX], b"two"];
         for is_cleartext in [false, true] {
             let [mut sender, mut receiver] = channels([is_cleartext; 2]);
-            let (mut kept, mut received, mut calls) = (Vec::new(), Vec::new(), 0);
+            let mut kept = Vec::new();
+            let mut received = Vec::new();
+            let mut calls = 0;
             for piece in send(&mut sender, &payloads).chunks(9_999) {
                 kept.extend_from_slice(piece);
                 // Each frame is refused once.

@@ -1,7 +1,8 @@
 //! Control messages: what nodes exchange beside Raft messages, also in 64 bytes.
 //!
-//! The layout is normative in `docs/reference/cluster-protocol.md`. A later release may use the unused numbers of a message, append
-//! bytes to it, and add kinds from [`FIRST_IGNORABLE_KIND`] on; this release ignores all three. Anything else needs a new version.
+//! The layout is normative in `docs/reference/cluster-protocol.md`. A later release may use the unused numbers of a
+//! message, append bytes to it, and add kinds from [`FIRST_IGNORABLE_KIND`] on; this release ignores all three.
+//! Anything else needs a new version.
 
 use super::address::AddressFragment;
 use super::capabilities::CapabilitiesBody;
@@ -380,7 +381,8 @@ impl ControlMessage {
         }
     }
 
-    /// `payload`: the rest of the frame. `None`: an ignorable kind of a later release. Never panics, whatever the input.
+    /// `payload`: the rest of the frame. `None`: an ignorable kind of a later release. Never panics, whatever the
+    /// input.
     pub fn decode(bytes: &[u8; MESSAGE_LENGTH], payload: &[u8]) -> Result<Option<Self>, ControlError> {
         let Layout { version, kind, flags, extra, body } = transmute!(*bytes);
         if version != VERSION {

@@ -58,7 +58,8 @@ pub enum Content {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Frame<'a> {
     pub content: Content,
-    /// What follows the message: the batches of an append, the bytes of a chunk, or fields that a later release has appended.
+    /// What follows the message: the batches of an append, the bytes of a chunk, or fields that a later release has
+    /// appended.
     pub batches: &'a [u8],
     /// Length of the whole frame.
     pub length: usize,
@@ -170,7 +171,8 @@ mod tests {
         let rest = &bytes[first.length..];
         let second = decode(rest, 8, 100).unwrap().unwrap();
         assert_eq!((second.content, second.length), (Content::Keepalive, rest.len()));
-        let (expected, found) = (9, 8);
+        let expected = 9;
+        let found = 8;
         assert_eq!(decode(rest, 9, 100), Err(FrameError::Number { expected, found }));
     }
 

@@ -1,4 +1,5 @@
-//! What nodes send each other and store about each other, as bytes. No I/O. `docs/reference/cluster-protocol.md` is normative.
+//! What nodes send each other and store about each other, as bytes. No I/O. `docs/reference/cluster-protocol.md` is
+//! normative.
 
 pub mod address;
 pub mod capabilities;

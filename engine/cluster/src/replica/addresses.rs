@@ -40,7 +40,8 @@ impl<D: Driver> Replica<D> {
     }
 
     pub(super) fn handle_address(&mut self, from: NodeId, fragment: &AddressFragment) {
-        let (current, fenced) = (&self.membership.current, &self.fencing.nodes);
+        let current = &self.membership.current;
+        let fenced = &self.fencing.nodes;
         let is_needed = |node| members::is_member(current, node) || fenced.iter().any(|known| known.node == node);
         if let Some(changed) = self.addresses.handle_fragment(from, fragment, is_needed) {
             self.send_address(&changed, None);
@@ -48,8 +49,8 @@ impl<D: Driver> Replica<D> {
         }
     }
 
-    /// The peer addresses of a node: the one in the table, then another one in this node's configuration. That one finds the node
-    /// if both have moved at the same time.
+    /// The peer addresses of a node: the one in the table, then another one in this node's configuration. That one
+    /// finds the node if both have moved at the same time.
     fn peer_addresses(&self, known: &NodeAddress) -> Vec<HostPort> {
         let configured = self.addresses.configured(NodeId(known.node));
         let other = configured.filter(|configured| **configured != known.peer);
@@ -75,8 +76,9 @@ impl<D: Driver> Replica<D> {
         }
     }
 
-    /// Sets whom the transport dials, and where: the members, the fenced nodes, and whomever it has dialled before, so that a
-    /// removed node finds out. Call it when the membership, the fenced nodes, the table, a name or a connection has changed.
+    /// Sets whom the transport dials, and where: the members, the fenced nodes, and whomever it has dialled before, so
+    /// that a removed node finds out. Call it when the membership, the fenced nodes, the table, a name or a connection
+    /// has changed.
     #[cold]
     pub(super) fn update_routes(&mut self) {
         let current = self.membership.current;
@@ -120,7 +122,8 @@ impl<D: Driver> Replica<D> {
         }
     }
 
-    /// The socket addresses of a node, except those that a member has taken over. A restored node may have the address of any lost one.
+    /// The socket addresses of a node, except those that a member has taken over. A restored node may have the address
+    /// of any lost one.
     fn route(&self, of: &NodeAddress, table: &[NodeAddress], is_fenced: bool) -> Vec<SocketAddr> {
         let names = &self.addresses.names;
         let is_member = |node| members::is_member(&self.membership.current, NodeId(node));
@@ -167,7 +170,8 @@ impl<D: Driver> Replica<D> {
     /// Whether a member without an address may just never have started. A voter has. A table without every voter's own
     /// announcement was lost, and proves nothing.
     fn may_never_have_run(&self, node: NodeId) -> bool {
-        let (membership, table) = (self.log.raft.membership(), self.addresses.table());
+        let membership = self.log.raft.membership();
+        let table = self.addresses.table();
         let is_announced = |voter: NodeId| table.get(voter.0).is_some_and(|known| known.version != 0);
         !membership.voters.contains(node) && membership.voters.iter().all(is_announced)
     }

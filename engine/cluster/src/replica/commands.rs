@@ -63,9 +63,8 @@ impl<D: Driver> Replica<D> {
             "cluster: an operator force-promotes this node, in a new timeline"
         );
         self.fencing.nodes.remove_invalid(cluster.timeline_id);
-        let begins = (timeline_id, preview.sequence);
         if !self.peers.is_drill {
-            self.fencing.nodes.add_membership(&cluster, self.node, begins);
+            self.fencing.nodes.add_membership(&cluster, self.node, timeline_id, preview.sequence);
         }
         self.health.time.handle_promotion();
         self.peers.isolate(&mut self.driver);
@@ -78,8 +77,8 @@ impl<D: Driver> Replica<D> {
         Ok(preview)
     }
 
-    /// Probes every other member. A standby or learner counts too: it may have become a voter after this node's log ends. So does a
-    /// known node whose id the log has not used yet: it may have joined since.
+    /// Probes every other member. A standby or learner counts too: it may have become a voter after this node's log
+    /// ends. So does a known node whose id the log has not used yet: it may have joined since.
     fn probe_members(&mut self, since_ns: u64) -> Vec<(NodeId, Contact)> {
         self.dial_later_nodes();
         let mut nodes = self.log.raft.membership().nodes();
@@ -199,13 +198,17 @@ impl<D: Driver> Replica<D> {
             }
             AdminRequest::Join(_) if self.peers.is_drill => AdminResponse::Join(Err(ChangeRefused::Drill)),
             AdminRequest::Join(join) => {
-                let (now_ns, silence_ns) = (now.monotonic_ns, self.admin.silence_ns);
+                let now_ns = now.monotonic_ns;
+                let silence_ns = self.admin.silence_ns;
                 let highest = self.highest_node_id();
                 let log = &mut self.log;
                 let peer_reports = &self.health.peer_reports;
-                let since = (now_ns, silence_ns);
-                let is_lost = join.old.map_or(Ok(()), |old| change::check_lost(log, old, self.peers.is_up(old), since));
-                AdminResponse::Join(is_lost.and_then(|()| change::advance(log, join, highest, peer_reports, since)))
+                let is_lost = join
+                    .old
+                    .map_or(Ok(()), |old| change::check_lost(log, old, self.peers.is_up(old), now_ns, silence_ns));
+                AdminResponse::Join(
+                    is_lost.and_then(|()| change::advance(log, join, highest, peer_reports, now_ns, silence_ns)),
+                )
             }
         }
     }

@@ -1,7 +1,7 @@
 //! What a node's applied state proves about the disks (decision 0133).
 //!
-//! **Invariant:** a standby applies only batches that are on its own disk, under every policy. So nothing that it reports, by
-//! a query or by drop copy, is lost if it is promoted after a power loss at both sites.
+//! **Invariant:** a standby applies only batches that are on its own disk, under every policy. So nothing that it
+//! reports, by a query or by drop copy, is lost if it is promoted after a power loss at both sites.
 
 use super::Replica;
 use lockstep_api::admin::protocol::Durability;

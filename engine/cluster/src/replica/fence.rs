@@ -1,4 +1,5 @@
-//! Both sides of fencing: a replica of the new timeline keeps the list of fenced nodes, and a fenced replica informs its site and exits.
+//! Both sides of fencing: a replica of the new timeline keeps the list of fenced nodes, and a fenced replica informs
+//! its site and exits.
 
 use super::Replica;
 use crate::fencing::fenced_nodes::FencedNode;
@@ -11,7 +12,8 @@ use lockstep_runtime::agent::Now;
 use lockstep_runtime::fatal::Fatal;
 
 impl<D: Driver> Replica<D> {
-    /// The duty cycle of a fenced node. It informs the other nodes of its site, which the new timeline may not reach, and then exits.
+    /// The duty cycle of a fenced node. It informs the other nodes of its site, which the new timeline may not reach,
+    /// and then exits.
     #[cold]
     pub(super) fn do_fenced_work(&mut self, by: TimelineRank, now: Now) -> Result<usize, Fatal> {
         let is_first = !self.lifecycle.is_fenced();

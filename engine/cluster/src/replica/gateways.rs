@@ -1,14 +1,15 @@
 //! Moves the leadership from a node that no gateway reaches to one that a gateway does reach.
 //!
-//! This is no [`lockstep_raft::Health`] condition: a venue may have no gateway, and release 0.1.0 refuses unknown health bits.
+//! This is no [`lockstep_raft::Health`] condition: a venue may have no gateway, and release 0.1.0 refuses unknown
+//! health bits.
 
 use super::Replica;
 use crate::keys::Fingerprint;
 use lockstep_net::Driver;
 use lockstep_raft::PeerStatus;
 
-/// How long only followers may have a gateway. One that starts or is upgraded reaches all nodes within a fraction of this, and
-/// the default `gateway.grace` is much longer.
+/// How long only followers may have a gateway. One that starts or is upgraded reaches all nodes within a fraction of
+/// this, and the default `gateway.grace` is much longer.
 const MISSING_NS_MAX: u64 = 2_000_000_000;
 /// How long a node reports no gateway after it has handed over. Otherwise the leadership would follow a flapping link.
 const HOLD_DOWN_NS: u64 = 10_000_000_000;
@@ -22,7 +23,8 @@ pub(super) struct GatewayLoss {
 
 impl<D: Driver> Replica<D> {
     pub(super) fn check_gateways(&mut self, now_ns: u64) {
-        let (loss, raft) = (&mut self.gateway_loss, &mut self.log.raft);
+        let loss = &mut self.gateway_loss;
+        let raft = &mut self.log.raft;
         let own = Fingerprint::decode(self.host.status.gateway());
         self.peers.report_gateway(own.filter(|_| now_ns >= loss.hold_down_until_ns), self.driver.connections());
         // An unhealthy successor would hand the leadership back.

@@ -22,8 +22,9 @@ impl<D: Driver> Replica<D> {
         }
     }
 
-    /// Reports this node's gateway keys, and steers leadership away from voters that lack one of them or are restarting.
-    /// A missing key is worse: it disconnects a gateway's clients, while a rollback costs them one more pause.
+    /// Reports this node's gateway keys, and steers leadership away from voters that lack one of them or are
+    /// restarting. A missing key is worse: it disconnects a gateway's clients, while a rollback costs them one more
+    /// pause.
     pub(super) fn exchange_gateway_keys(&mut self) {
         let keys = &self.host.status.gateway_keys;
         self.peers.report_gateway_keys(keys, self.driver.connections());

@@ -1,8 +1,8 @@
 //! Decides whether a cluster may have lost acknowledged batches, and so must start a new timeline (decision 0126).
 //!
-//! There are three grounds. At an election, the voters' [`Evidence`] may show that a quorum had more than the winner. At any time, a
-//! commit position of some node may prove that the log lacks a committed batch, or a quorum's state may contradict what clients were
-//! told (decision 0127). The result is always a higher loss term.
+//! There are three grounds. At an election, the voters' [`Evidence`] may show that a quorum had more than the winner.
+//! At any time, a commit position of some node may prove that the log lacks a committed batch, or a quorum's state may
+//! contradict what clients were told (decision 0127). The result is always a higher loss term.
 
 use super::Replica;
 use crate::membership::loss::ElectionWait;
@@ -33,7 +33,8 @@ impl LossState {
 }
 
 impl<D: Driver> Replica<D> {
-    /// Call it after Raft may have won an election or received a commit position, before anything is stored, sent or sequenced.
+    /// Call it after Raft may have won an election or received a commit position, before anything is stored, sent or
+    /// sequenced.
     #[inline]
     pub(super) fn check_loss(&mut self) {
         if let Some(ballot) = self.log.raft.take_unanimous_ballot() {
@@ -154,11 +155,13 @@ impl<D: Driver> Replica<D> {
         self.peers.send_control(self.driver.connections(), |_| Some(ControlMessage::LossEvidence(evidence)));
     }
 
-    /// Withdraws this node's evidence once it has caught up, and keeps it from leading while a standby has more. Adds the backup's.
+    /// Withdraws this node's evidence once it has caught up, and keeps it from leading while a standby has more. Adds
+    /// the backup's.
     pub(super) fn update_loss_evidence(&mut self, now_ns: u64) {
-        // The last common term stands for the batch's own, because only a timeline that began after the fork covers the loss.
+        // The last common term stands for the batch's own, because only a timeline that began after the fork covers the
+        // loss.
         if let Some((term, index)) = self.host.status.repairs.lost_batch() {
-            self.log.raft.handle_known_commit((Term(term), LogIndex(index)));
+            self.log.raft.handle_known_commit(Term(term), LogIndex(index));
         }
         if self.loss.truncated_end != 0 && self.log.raft.restriction().is_none() {
             self.loss.truncated_end = 0;
@@ -178,7 +181,9 @@ impl<D: Driver> Replica<D> {
         let voting = self.health.peer_reports.iter().filter(|report| voters.contains(report.node));
         let longest = voting.filter_map(|report| Some(report.position?.order())).max().unwrap_or_default();
         let missing = raft.missing_commit().filter(|(term, index)| longest < (term.0, index.0));
-        (self.loss.longer_standby.map(ElectionWait::LongerStandby))
+        self.loss
+            .longer_standby
+            .map(ElectionWait::LongerStandby)
             .or(missing.map(|(_, index)| ElectionWait::MissingBatch(index.0)))
             .or(raft.awaits_voters().then_some(ElectionWait::PowerLoss))
     }

@@ -54,7 +54,8 @@ impl<D: Driver> Replica<D> {
     fn update_metrics(&mut self, now: Now) {
         self.metrics.due_ns = now.monotonic_ns + PERIOD_NS;
         self.update_role();
-        let (raft, counters) = (&self.log.raft, &self.metrics.counters);
+        let raft = &self.log.raft;
+        let counters = &self.metrics.counters;
         let members = raft.membership();
         counters.voters.set(members.voters.len() as u64);
         counters.quorum.set(members.voters.len() as u64 / 2 + 1);
@@ -77,8 +78,10 @@ impl<D: Driver> Replica<D> {
     }
 
     fn update_role(&mut self) {
-        let (raft, metrics) = (&self.log.raft, &mut self.metrics);
-        let (counters, is_fenced) = (&metrics.counters, self.peers.superseded_by.is_some());
+        let raft = &self.log.raft;
+        let metrics = &mut self.metrics;
+        let counters = &metrics.counters;
+        let is_fenced = self.peers.superseded_by.is_some();
         let role = match raft.role() {
             _ if is_fenced => "fenced",
             Role::Leader => "leader",
@@ -94,7 +97,8 @@ impl<D: Driver> Replica<D> {
         for (gauge, is_set) in counters.faults.iter().zip(faults(raft.health())) {
             gauge.set(is_set.into());
         }
-        let (term, leader) = (raft.term(), raft.leader().filter(|_| !is_fenced));
+        let term = raft.term();
+        let leader = raft.leader().filter(|_| !is_fenced);
         // Before the leader, so that a reader who sees the new leader also sees how it was elected.
         counters.transfer_term.set(raft.transfer_term().0);
         counters.term.set(term.0);

@@ -1,4 +1,5 @@
-//! The duty cycle of a replica: it sends new batches, checks health, persists the hard state, and then handles the peers' messages.
+//! The duty cycle of a replica: it sends new batches, checks health, persists the hard state, and then handles the
+//! peers' messages.
 
 mod addresses;
 mod commands;
@@ -71,7 +72,9 @@ impl<D: Driver> Replica<D> {
     pub fn new(parts: ReplicaParts, mut driver: D, now: Now) -> Result<Self, Fatal> {
         let setup =
             |what: &str, e: &dyn std::fmt::Display| Fatal::new(ExitCode::Setup, format!("cluster: {what}: {e}"));
-        let (config, host, stored) = (parts.config, parts.host, parts.persistence.stored);
+        let config = parts.config;
+        let host = parts.host;
+        let stored = parts.persistence.stored;
         transport::listen(&mut driver, parts.listen)?;
         if let Some(waker) = host.status.wakers.of(AgentName::Consensus) {
             parts.persistence.writer.set_waker(&waker);
@@ -91,7 +94,7 @@ impl<D: Driver> Replica<D> {
         // What a former member has reported may belong to a timeline that a promotion has ended.
         for node in raft.membership().nodes() {
             let acknowledged = stored.journals.acknowledged(node.0);
-            raft.handle_known_commit((Term(acknowledged.term), LogIndex(acknowledged.index)));
+            raft.handle_known_commit(Term(acknowledged.term), LogIndex(acknowledged.index));
         }
         if let Some(wait_ns) = parts.voter_wait_ns {
             raft.await_voters(now.monotonic_ns.saturating_add(wait_ns));
@@ -174,7 +177,8 @@ impl<D: Driver> Replica<D> {
 
     /// Queues the fragments of forwarded admin requests and responses. Returns their number.
     fn send_admin_fragments(&mut self) -> usize {
-        let (peers, connections) = (&mut self.peers, self.driver.connections());
+        let peers = &mut self.peers;
+        let connections = self.driver.connections();
         let send = |node, header, bytes: &[u8]| peers.send_admin(node, header, bytes, connections);
         let work = self.admin.relay.send(self.committed.index.0, send);
         if work > 0 {
@@ -235,7 +239,8 @@ impl<D: Driver> Replica<D> {
     /// that refuses it and has a later membership. A joining node is refused for the same reason,
     /// but was never a member and keeps running.
     fn check_removed(&mut self, now: Now) -> Result<(), Fatal> {
-        let (current, stored) = (&self.membership.current, &self.persistence.stored.membership);
+        let current = &self.membership.current;
+        let stored = &self.persistence.stored.membership;
         let is_removed_by_peer = self.peers.removed_index() > current.index;
         // The fast path, taken in nearly every duty cycle.
         if current.index <= stored.index && !is_removed_by_peer {
@@ -280,7 +285,8 @@ impl<D: Driver> Replica<D> {
 
     /// Publishes the leader to the other threads of the node.
     fn publish_leader(&mut self) {
-        let (raft, status) = (&self.log.raft, &self.host.status);
+        let raft = &self.log.raft;
+        let status = &self.host.status;
         if raft.leader().map_or(0, |leader| leader.0) != status.leader() {
             self.metrics.invalidate();
         }
@@ -309,8 +315,8 @@ impl<D: Driver> Consensus for Replica<D> {
         if !self.log.truncate_undone_promotion() {
             return Ok(1);
         }
-        // Clients wait for new batches to reach the peers, and for the acknowledgements. So batches are sent first, and the network is
-        // read last: nothing stands between an acknowledgement and the commit.
+        // Clients wait for new batches to reach the peers, and for the acknowledgements. So batches are sent first, and
+        // the network is read last: nothing stands between an acknowledgement and the commit.
         if std::mem::take(&mut self.has_appended) {
             self.send(now);
         }
@@ -423,7 +429,8 @@ impl<D: Driver> Consensus for Replica<D> {
     /// A promotion needs nothing on disk for this: it counts only after a later batch of the same log is committed.
     fn poll_timeline(&mut self) -> Option<StartTimeline> {
         let is_forked = self.lifecycle.promotion().is_some() || self.log.last_tail().term < self.peers.loss_term;
-        let (last, committed) = (self.log.last_tail().index, self.committed.index.0);
+        let last = self.log.last_tail().index;
+        let committed = self.committed.index.0;
         if is_forked && last > committed {
             tracing::warn!(
                 committed,

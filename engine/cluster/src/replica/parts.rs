@@ -80,7 +80,8 @@ impl ReplicaParts {
 pub(crate) struct Persistence {
     pub writer: Requester<PersistentState, WriteResult>,
     pub stored: PersistentState,
-    /// The inputs at the last comparison that found nothing to write. While they are unchanged, the comparison is skipped.
+    /// The inputs at the last comparison that found nothing to write. While they are unchanged, the comparison is
+    /// skipped.
     pub clean_inputs: Option<PersistInputs>,
 }
 

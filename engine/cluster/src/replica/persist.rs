@@ -1,4 +1,5 @@
-//! Keeps the hard state on disk up to date: term, vote, restriction, membership, and the peers' journals and incarnations.
+//! Keeps the hard state on disk up to date: term, vote, restriction, membership, and the peers' journals and
+//! incarnations.
 //!
 //! **Invariant:** one write is in flight at a time, and no peer sees a term, vote or timeline before it is on disk.
 
@@ -26,7 +27,8 @@ impl<D: Driver> Replica<D> {
         if changed_at > self.membership.current.index {
             self.adopt_membership(changed_at);
         }
-        let (raft, stored) = (&mut self.log.raft, &self.persistence.stored);
+        let raft = &mut self.log.raft;
+        let stored = &self.persistence.stored;
         raft.set_acks_from_memory(stored.has_unsynced_acks);
         let membership_index = self.membership.current.index;
         let inputs = PersistInputs {
@@ -64,7 +66,8 @@ impl<D: Driver> Replica<D> {
         }
         let has_new_fences = stored.fenced != self.persistence.stored.fenced;
         let has_new_members = stored.membership != self.persistence.stored.membership;
-        (self.persistence.stored, self.persistence.clean_inputs) = (stored, None);
+        self.persistence.stored = stored;
+        self.persistence.clean_inputs = None;
         let timeline = stored.membership.timeline_id;
         if self.lifecycle.promotion().is_some_and(|promotion| promotion.timeline_id == timeline) {
             self.lifecycle.finish_promotion(timeline);
@@ -93,14 +96,16 @@ impl<D: Driver> Replica<D> {
 
     /// What the disk should have now. `next`: term and vote, if they have changed.
     fn state_to_store(&self, next: Option<HardState>, inputs: &PersistInputs) -> PersistentState {
-        let (current, stored) = (&self.membership.current, &self.persistence.stored);
+        let current = &self.membership.current;
+        let stored = &self.persistence.stored;
         let journals = *self.peers.journals();
         let is_stable = if current.index == 0 {
-            // Until a bootstrapping node has reached all voters, its configuration may still turn out to be wrong. A joining node
-            // learns the membership from the log.
+            // Until a bootstrapping node has reached all voters, its configuration may still turn out to be wrong. A
+            // joining node learns the membership from the log.
             self.membership.may_bootstrap && self.peers.peer_membership_index() == 0 && self.knows_all_voters(&journals)
         } else {
-            // A membership ahead of the log would survive a power loss without its batch, and hide later ones at lower indices.
+            // A membership ahead of the log would survive a power loss without its batch, and hide later ones at lower
+            // indices.
             inputs.is_membership_synced
         };
         // A node does not store its own removal, so that it can detect at its next start that it
@@ -128,10 +133,11 @@ impl<D: Driver> Replica<D> {
         }
     }
 
-    /// Whether this node has yet to store who the voters are, or the journal of one of them. Only they can detect that it once had
-    /// another journal. No peer relies on a node without a vote.
+    /// Whether this node has yet to store who the voters are, or the journal of one of them. Only they can detect that
+    /// it once had another journal. No peer relies on a node without a vote.
     pub(super) fn is_bootstrapping(&self) -> bool {
-        let (membership, stored) = (self.log.raft.membership(), &self.persistence.stored);
+        let membership = self.log.raft.membership();
+        let stored = &self.persistence.stored;
         if membership.voters.as_slice() == [self.node] {
             return false;
         }

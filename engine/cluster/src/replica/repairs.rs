@@ -1,5 +1,5 @@
-//! The replica's part in self-repair: it carries the worker's requests, has old batches restored for a lagging peer, and tells the peers
-//! how many files are damaged.
+//! The replica's part in self-repair: it carries the worker's requests, has old batches restored for a lagging peer,
+//! and tells the peers how many files are damaged.
 
 use super::Replica;
 use crate::protocol::control::{ControlMessage, DamageReport};
@@ -37,10 +37,11 @@ impl<D: Driver> Replica<D> {
     #[cold]
     fn check_repairs(&mut self, now_ns: u64) {
         self.repairs.check_ns = now_ns + CHECK_NS;
-        let (repairs, report) = (&self.host.status.repairs, self.damage_report());
+        let repairs = &self.host.status.repairs;
+        let report = self.damage_report();
         if std::mem::replace(&mut self.repairs.sent, report) != report {
             let control = Some(ControlMessage::Damage(report));
-            (self.peers).send_control(self.driver.connections(), |_| control);
+            self.peers.send_control(self.driver.connections(), |_| control);
         }
         let log_version = repairs.log_version();
         if log_version != self.repairs.log_version && self.log.invalidate_archived_terms() {
@@ -83,7 +84,8 @@ impl<D: Driver> Replica<D> {
         self.repairs.reports.retain(|(known, _)| *known != node);
         if self.peers.is_up(node) {
             // The peer knows nothing yet, and may have what no other has.
-            (self.repairs.sent, self.repairs.retry_ns) = (DamageReport::default(), 0);
+            self.repairs.sent = DamageReport::default();
+            self.repairs.retry_ns = 0;
             self.host.status.repairs.report_new_peer();
         }
     }

@@ -1,6 +1,7 @@
 //! Moves the votes to the site of a named node (`cluster switch-site`).
 //!
-//! **Invariant:** a request only moves the cluster towards its target, so repeating it after an unknown outcome is safe on any node.
+//! **Invariant:** a request only moves the cluster towards its target, so repeating it after an unknown outcome is safe
+//! on any node.
 
 use super::Replica;
 use crate::membership::change::{SwitchProgress, SwitchRequest, is_healthy};
@@ -10,7 +11,8 @@ use lockstep_raft::{ChangeRefused, MembershipChange, NodeId};
 
 impl<D: Driver> Replica<D> {
     pub(super) fn switch_site(&mut self, request: SwitchRequest) -> Result<SwitchProgress, ChangeRefused> {
-        let (raft, to) = (&self.log.raft, request.to);
+        let raft = &self.log.raft;
+        let to = request.to;
         let membership = *raft.membership();
         let latest = raft.pending_membership().unwrap_or(membership);
         if latest.voters.contains(to) {

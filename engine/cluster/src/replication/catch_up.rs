@@ -1,4 +1,5 @@
-//! The worker that reads old batches from the segments for lagging peers, and files for state sync and repairs. So neither holds up the log buffer.
+//! The worker that reads old batches from the segments for lagging peers, and files for state sync and repairs. So
+//! neither holds up the log buffer.
 
 use crate::mailbox::{self, Requester, Responder};
 use lockstep_journal::archive::{Archive, LayeredStorage};
@@ -82,8 +83,8 @@ impl ReplacedBatches {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ReadRequest {
     Batches(BatchRange),
-    /// The terms of the batches from `needed` to `known`, also of those in the archive. The archive may hold years, and no
-    /// other peer is served while it is read.
+    /// The terms of the batches from `needed` to `known`, also of those in the archive. The archive may hold years, and
+    /// no other peer is served while it is read.
     Terms {
         needed: u64,
         known: TermAt,
@@ -126,7 +127,8 @@ pub fn read_file<S: Storage>(
     files: &mut FileServer<S>,
     at: ChunkPosition,
     (commit_index, end): (u64, LogPosition),
-    (warnings, now_ns): (&mut Warnings, u64),
+    warnings: &mut Warnings,
+    now_ns: u64,
 ) -> Chunk {
     files.read(at, commit_index, end).unwrap_or_else(|error| {
         let warning = format_args!("cluster: cannot read a file for a peer's repair: {error}");
@@ -159,7 +161,9 @@ pub struct CatchUpReader<S: Storage> {
 
 impl<S: Storage> CatchUpReader<S> {
     pub fn new(
-        (storage, archive, streams): (S, Option<S>, Option<S>),
+        storage: S,
+        archive: Option<S>,
+        streams: Option<S>,
         meta: JournalMeta,
         buffer: Arc<LogBuffer>,
         repairs: Arc<Repairs>,
@@ -271,7 +275,7 @@ impl<S: Storage> CatchUpReader<S> {
             ReadRequest::Chunk(peer, at) if FileName::of(*at).is_some() => {
                 self.served_ns = Some(now_ns);
                 let end = (self.buffer.commit_index(), self.buffer.durable_position());
-                let chunk = read_file(&mut self.files, *at, end, (&mut self.warnings, now_ns));
+                let chunk = read_file(&mut self.files, *at, end, &mut self.warnings, now_ns);
                 ReadResponse::Chunk(ReadChunk::new(*peer, *at, chunk))
             }
             ReadRequest::Chunk(peer, at) => {

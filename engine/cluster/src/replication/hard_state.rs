@@ -22,7 +22,8 @@ pub struct PersistentState {
     pub awaits_voters: bool,
     /// Whether peers may rely on batches that are only in this node's log buffer.
     pub has_unsynced_acks: bool,
-    /// See [`directory::HardState::loss_term`]. A node that accepts a loss stores it in the same write as the end of its `restriction`.
+    /// See [`directory::HardState::loss_term`]. A node that accepts a loss stores it in the same write as the end of
+    /// its `restriction`.
     pub loss_term: u64,
     /// The journal id, incarnation and acknowledged position of each peer.
     pub journals: PeerJournals,
@@ -71,7 +72,8 @@ impl<S: Storage> HardStateWriter<S> {
     }
 
     fn store(&mut self, state: PersistentState) -> WriteResult {
-        // The fenced nodes and their addresses are written before the new timeline, so that a crash in between loses none of them.
+        // The fenced nodes and their addresses are written before the new timeline, so that a crash in between loses
+        // none of them.
         if state.address_revision != self.address_revision {
             match address::file::write(&self.journal, &self.status.addresses.all()) {
                 Ok(()) => self.address_revision = state.address_revision,

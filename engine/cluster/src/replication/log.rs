@@ -93,8 +93,8 @@ pub struct ReplicatedLog {
     changes: Changes,
 }
 
-/// The batches that a truncation removes were never committed, unless a disk has lost writes. Nothing may prove that, so they are saved
-/// first. Both variants hold the end of the log that remains.
+/// The batches that a truncation removes were never committed, unless a disk has lost writes. Nothing may prove that,
+/// so they are saved first. Both variants hold the end of the log that remains.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Keeping {
     Wanted(LogTail),
@@ -241,7 +241,8 @@ impl ReplicatedLog {
         self.changes.is_submitted || self.changes.wanted.is_some() || raft.is_leader() && !is_published
     }
 
-    /// The commit index that the sequencer writes into headers. It lags that of consensus while the hard state is written.
+    /// The commit index that the sequencer writes into headers. It lags that of consensus while the hard state is
+    /// written.
     #[inline]
     fn published_commit(&self) -> LogIndex {
         LogIndex(self.buffer.commit_index())
@@ -369,7 +370,8 @@ impl ReplicatedLog {
         }
         let contradicts = self.contradicts_commit(message);
         let outcome = self.follow(from, message, batches, now_ns);
-        // Raft has matched index and term before the chain is checked, so a broken chain shows that disks have lost a whole term.
+        // Raft has matched index and term before the chain is checked, so a broken chain shows that disks have lost a
+        // whole term.
         let conflicts = matches!(
             outcome,
             Err(MessageRefused::RaftNode(Refused::ConflictsWithCommitted { .. })
@@ -515,7 +517,8 @@ impl ReplicatedLog {
         }
     }
 
-    /// Has the terms read again when a peer needs them, because the journal has gained batches. Returns false while they are being read.
+    /// Has the terms read again when a peer needs them, because the journal has gained batches. Returns false while
+    /// they are being read.
     pub fn invalidate_archived_terms(&mut self) -> bool {
         let is_idle = !matches!(self.archived_terms, ArchivedTerms::Requested(_));
         if is_idle {
@@ -617,7 +620,8 @@ impl ReplicatedLog {
         while self.tails.len() > 1 && self.tails[1].index <= committed.index.0 {
             self.tails.pop_front();
         }
-        let (index, first) = (committed.index.0, &self.tails[0]);
+        let index = committed.index.0;
+        let first = &self.tails[0];
         assert!(committed.index <= self.raft.last_index(), "the commit index is beyond the end of the log");
         assert!(first.index <= index, "the end of an uncommitted batch was dropped");
         assert!(first.index < index || first.position.0 == committed.position, "batch {index} has two positions");

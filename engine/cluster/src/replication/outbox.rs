@@ -42,7 +42,8 @@ struct SendBudget {
 impl SendBudget {
     fn refresh(&mut self, now_ns: u64) {
         if now_ns.saturating_sub(self.begun_ns) >= BUDGET_PERIOD_NS {
-            (self.begun_ns, self.bytes) = (now_ns, 0);
+            self.begun_ns = now_ns;
+            self.bytes = 0;
         }
     }
 
@@ -82,11 +83,14 @@ enum Sent {
 impl Outbox {
     /// Starts again for a new connection.
     pub fn begin(&mut self, now_ns: u64) {
-        (self.sent_ns, self.now_ns) = (now_ns, now_ns);
+        self.sent_ns = now_ns;
+        self.now_ns = now_ns;
         self.waiting.clear();
-        (self.from_disk, self.retry_ns) = (ReadBatches::default(), 0);
+        self.from_disk = ReadBatches::default();
+        self.retry_ns = 0;
         self.wanted.clear();
-        (self.requested, self.chunk) = (None, None);
+        self.requested = None;
+        self.chunk = None;
     }
 
     pub fn send(&mut self, message: &Message, wire: &mut Wire<'_>) {
@@ -108,7 +112,8 @@ impl Outbox {
         }
     }
 
-    /// Sends a control message at once. Returns false if it is dropped, because the send buffer is full; a later one supersedes it.
+    /// Sends a control message at once. Returns false if it is dropped, because the send buffer is full; a later one
+    /// supersedes it.
     pub fn send_control(&mut self, control: &ControlMessage, wire: &mut Wire<'_>) -> bool {
         let payload = control.payload();
         let fits = wire.capacity() >= HEAD_LENGTH + payload.len();
@@ -148,7 +153,8 @@ impl Outbox {
         }
     }
 
-    /// Returns the next requested chunk, unless an earlier one is still being read or sent, or `read` does not accept it.
+    /// Returns the next requested chunk, unless an earlier one is still being read or sent, or `read` does not accept
+    /// it.
     pub fn begin_chunk(&mut self, read: impl FnOnce(ChunkPosition) -> bool) -> Option<ChunkPosition> {
         let is_free = self.requested.is_none() && self.chunk.is_none();
         self.wanted.front().filter(|next| is_free && read(**next))?;
@@ -225,7 +231,8 @@ impl Outbox {
         let capacity = wire.capacity();
         let capacity = capacity.saturating_sub(SHORT_MESSAGES_BYTES + HEAD_LENGTH);
         let batch = |index| log.window.get(index).or_else(|| self.from_disk.get(index));
-        let (mut last, mut length) = (append.previous.0, 0);
+        let mut last = append.previous.0;
+        let mut length = 0;
         while last < append.last.0 {
             let Some(next) = batch(last + 1) else { break };
             let capacity = match length {

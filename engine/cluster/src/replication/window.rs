@@ -107,7 +107,8 @@ mod tests {
         stat.rsplit_once(") ").unwrap().1.split(' ').nth(7).unwrap().parse().unwrap()
     }
 
-    /// Regression: during the first 16 MiB of log after a start, orders waited while the kernel zeroed the window's pages.
+    /// Regression: during the first 16 MiB of log after a start, orders waited while the kernel zeroed the window's
+    /// pages.
     #[test]
     fn is_prefaulted() {
         const PAGES: u64 = 1024;

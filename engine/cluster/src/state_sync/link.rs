@@ -1,4 +1,5 @@
-//! A blocking connection to a running peer. To that peer, this node is a replica that only requests files and reports its progress.
+//! A blocking connection to a running peer. To that peer, this node is a replica that only requests files and reports
+//! its progress.
 
 use crate::address::resolver::RESULTS_MAX;
 use crate::handshake::{HandshakeError, HandshakeKey, Identity, Initiator, RESPONSE_LENGTH};
@@ -126,7 +127,8 @@ fn authenticate(stream: &mut TcpStream, local: &LocalNode, to: NodeId) -> Result
     let keys = HandshakeKey::all(&local.keys.keyring());
     let (mut initiator, opening) = Initiator::open(ours, &keys, &local.platform)?;
     stream.write_all(&opening).map_err(text)?;
-    let (mut response, mut length) = ([0; RESPONSE_LENGTH], 0);
+    let mut response = [0; RESPONSE_LENGTH];
+    let mut length = 0;
     let until = Instant::now() + TIMEOUT;
     let mut session = loop {
         length += read_some(stream, &mut response[length..], &local.platform)?;

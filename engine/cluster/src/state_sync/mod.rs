@@ -1,8 +1,8 @@
 //! State sync: before its first start, a new node copies the newest snapshot and segments of a peer (see
 //! [`lockstep_journal::state_sync`]), so that it need not replay the whole log.
 //!
-//! It retries until it succeeds, because no node may have the beginning of the log any more. The node starts with an empty journal only if
-//! a peer has nothing worth copying, or if it may be bootstrapping a new cluster.
+//! It retries until it succeeds, because no node may have the beginning of the log any more. The node starts with an
+//! empty journal only if a peer has nothing worth copying, or if it may be bootstrapping a new cluster.
 #![expect(
     clippy::disallowed_methods,
     reason = "state sync runs before the node starts, on its own sockets and threads"
@@ -30,8 +30,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant};
 
-/// After this many refusals, a node that may bootstrap a cluster and was never offered a file starts empty. Its status then shows why
-/// its peers refuse it.
+/// After this many refusals, a node that may bootstrap a cluster and was never offered a file starts empty. Its status
+/// then shows why its peers refuse it.
 const BOOTSTRAP_ATTEMPTS: u32 = 5;
 /// The pause between two attempts. It doubles up to [`PAUSE_MAX`] while they make no progress.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -44,7 +44,8 @@ const REMINDER_PERIOD: Duration = Duration::from_secs(60);
 /// The peers in the configuration.
 type PeerAddresses = [(NodeId, HostPort)];
 
-/// Runs a state sync, if the journal is empty and a peer offers files. It calls `on_attempt` before each attempt to reach one.
+/// Runs a state sync, if the journal is empty and a peer offers files. It calls `on_attempt` before each attempt to
+/// reach one.
 pub fn run(
     config: &Config,
     data: &DirectStorage,
@@ -92,7 +93,8 @@ pub fn run(
         copied: SharedProgress::default(),
     };
     let mut must_copy = config.cluster.join.is_some();
-    let (mut failures, mut most_done) = (0, 0);
+    let mut failures = 0;
+    let mut most_done = 0;
     let mut reported = None::<(String, Instant)>;
     loop {
         // State sync applies only to a journal that never had a batch, or whose state sync was
@@ -216,9 +218,12 @@ fn sync_once(
     peers: &PeerAddresses,
     report: fn(&str),
 ) -> Result<Outcome, Refusal> {
-    let (mut leader, mut chosen, mut refusal) = (None, None, None);
+    let mut leader = None;
+    let mut chosen = None;
+    let mut refusal = None;
     // For each peer that has nothing worth copying, whether it leads.
-    let (mut empty, mut is_member) = (Vec::new(), true);
+    let mut empty = Vec::new();
+    let mut is_member = true;
     for (node, address) in peers {
         let Some(opened) = Link::open(local, *node, address) else {
             continue; // The peer is down, or the cluster is bootstrapping.
@@ -244,7 +249,8 @@ fn sync_once(
         }
     }
     let Some(source) = chosen.or(leader) else {
-        // A partial copy is given up only if the leader, or every peer, has the log from its beginning. Another peer may be new itself.
+        // A partial copy is given up only if the leader, or every peer, has the log from its beginning. Another peer
+        // may be new itself.
         let is_certain = !receiver.is_resumed() || empty.len() == peers.len();
         return without_source(&empty, is_member, is_certain, refusal);
     };
@@ -260,8 +266,8 @@ fn sync_once(
     Ok(Outcome::Complete)
 }
 
-/// The result of an attempt in which no peer has offered files. `empty`: for each peer that has none worth copying, whether it leads.
-/// `is_certain`: followers among them suffice.
+/// The result of an attempt in which no peer has offered files. `empty`: for each peer that has none worth copying,
+/// whether it leads. `is_certain`: followers among them suffice.
 fn without_source(
     empty: &[bool],
     is_member: bool,
@@ -311,14 +317,17 @@ fn copy(
     };
     take(receiver, &header, list)?;
     let begun = Instant::now();
-    let (mut bytes_taken, mut reported) = (0, begun);
-    let (mut next, mut in_flight) = (receiver.wanted(), 0);
+    let mut bytes_taken = 0;
+    let mut reported = begun;
+    let mut next = receiver.wanted();
+    let mut in_flight = 0;
     while receiver.wanted().is_some() {
         while in_flight < CHUNKS_IN_FLIGHT_MAX
             && let Some(at) = next
         {
             link.request(at)?;
-            (next, in_flight) = (receiver.wanted_after(at), in_flight + 1);
+            next = receiver.wanted_after(at);
+            in_flight = in_flight + 1;
         }
         let (header, bytes) = link.next_chunk()?;
         in_flight -= 1;
@@ -332,7 +341,8 @@ fn copy(
         *local.copied.lock().unwrap_or_else(PoisonError::into_inner) = copied;
         if reported.elapsed() > REPORT_PERIOD {
             reported = Instant::now();
-            let (done, all) = (copied.done >> 20, copied.all >> 20);
+            let done = copied.done >> 20;
+            let all = copied.all >> 20;
             report(&format!("cluster: state sync: {done} of {all} MiB copied"));
         }
     }
@@ -349,7 +359,8 @@ fn copy(
 mod tests {
     use super::*;
 
-    /// Regression: a follower that had missed `cluster add` kept the new node waiting, although the leader had admitted it.
+    /// Regression: a follower that had missed `cluster add` kept the new node waiting, although the leader had admitted
+    /// it.
     #[test]
     fn the_leader_overrules_a_peer_with_a_stale_membership() {
         let outcome = |leads| without_source(&[leads], false, true, None);

@@ -25,7 +25,8 @@ impl Peers {
         let Some((slot, at)) = slot.and_then(|slot| Some((slot, self.connections[slot].peer?))) else {
             return to.close(id, Close::Now);
         };
-        let (ours, keys) = (self.hello(self.node(at)), self.keys.offered_to(self.node(at)));
+        let ours = self.hello(self.node(at));
+        let keys = self.keys.offered_to(self.node(at));
         self.connections[slot].stage = match Initiator::open(ours, &keys, &self.platform) {
             Ok((initiator, opening)) => {
                 to.send(id, &opening);
@@ -189,7 +190,8 @@ impl Peers {
         to: &mut Connections,
         log: &mut MaybeLog<'_>,
     ) -> Stage {
-        let (theirs, node) = (session.theirs, session.theirs.sender());
+        let theirs = session.theirs;
+        let node = session.theirs.sender();
         let admitted = session.read_confirmation(message).and_then(|()| {
             if !self.identity.has_timeline_of(&theirs) {
                 return Err(HandshakeError::OtherTimeline);
@@ -225,10 +227,11 @@ impl Peers {
         Ok(())
     }
 
-    /// Whether both nodes have dialled at the same time, and this accepted connection is the one to drop. Without a rule, each node
-    /// would keep a different one.
+    /// Whether both nodes have dialled at the same time, and this accepted connection is the one to drop. Without a
+    /// rule, each node would keep a different one.
     fn has_crossed(&self, slot: usize, at: usize) -> bool {
-        let (peer, since_ns) = (&self.peers[at], self.connections[slot].since_ns);
+        let peer = &self.peers[at];
+        let since_ns = self.connections[slot].since_ns;
         let mut in_use = self.connections.iter().filter(|c| peer.is_up && Some(c.id) == peer.connection);
         peer.node < self.identity.node && in_use.any(|c| c.is_outgoing && c.since_ns + HANDSHAKE_NS_MAX > since_ns)
     }
@@ -255,14 +258,16 @@ impl Peers {
             let claim = claim.unwrap_or_default();
             return self.log_unauthenticated(address, format_args!("{claim}{why}"));
         };
-        // This node chose the address. The response from there is the only evidence of a wrong key, which cannot be authenticated.
+        // This node chose the address. The response from there is the only evidence of a wrong key, which cannot be
+        // authenticated.
         if why.is_other_key() && why.is_unauthenticated() {
             self.handle_other_key(at, self.connections[slot].since_ns);
         }
         self.record_error(at, why);
         self.log_refusal(address, why);
         let peer = &mut self.peers[at];
-        // A fenced node that repairs its files states no timeline, so one side takes the other for a non-member. It may start at any moment.
+        // A fenced node that repairs its files states no timeline, so one side takes the other for a non-member. It may
+        // start at any moment.
         let is_old_node = why == HandshakeError::OlderTimeline
             || why.is_other_key()
             || why.number() == HandshakeError::NotAMember(peer.node).number();
@@ -278,9 +283,9 @@ impl Peers {
         peer.is_some_and(|peer| peer.is_up && !(is_same_journal && peer.start == hello.start()))
     }
 
-    /// Refuses a contested connection once the connected process has answered a ping that was sent after it arrived: only then do two
-    /// processes have the same id. Any other bytes may have waited in a buffer. If that process has exited instead, the node has
-    /// restarted, and succeeds with its next attempt.
+    /// Refuses a contested connection once the connected process has answered a ping that was sent after it arrived:
+    /// only then do two processes have the same id. Any other bytes may have waited in a buffer. If that process has
+    /// exited instead, the node has restarted, and succeeds with its next attempt.
     pub(super) fn resolve_contest(&mut self, slot: usize, node: NodeId, driver: &mut impl Driver) {
         let Connection { id, since_ns, .. } = self.connections[slot];
         let is_up = self.is_up(node);
@@ -318,8 +323,11 @@ impl Peers {
         self.connections[slot].peer = Some(at);
         let is_initiator = self.connections[slot].is_outgoing;
         let Connection { id, address, .. } = self.connections[slot];
-        let (node, theirs, key) = (self.node(at), session.theirs, session.key);
-        let (mut channel, membership_index) = (session.into_channel(), theirs.membership_index.get());
+        let node = self.node(at);
+        let theirs = session.theirs;
+        let key = session.key;
+        let mut channel = session.into_channel();
+        let membership_index = theirs.membership_index.get();
         self.peers[at].version = Some(theirs.version());
         self.peer_membership_index = self.peer_membership_index.max(membership_index);
         self.peer_set_version += 1;
@@ -339,19 +347,25 @@ impl Peers {
             self.check_rollback(&theirs, log);
         }
         self.retire_connection(at, id, is_initiator, to);
-        let (is_encrypted, protocol) = (channel.is_encrypted(), channel.version());
+        let is_encrypted = channel.is_encrypted();
+        let protocol = channel.version();
         let peer = &mut self.peers[at];
-        (peer.connection, peer.is_up, peer.received_ns) = (Some(id), true, self.now_ns);
+        peer.connection = Some(id);
+        peer.is_up = true;
+        peer.received_ns = self.now_ns;
         (peer.channel, peer.keys) = (Some(channel), Some(LinkKeys::new(key, is_initiator)));
         peer.gateway_keys = Default::default();
-        (peer.is_paused, peer.has_other_key, peer.last_error) = (false, false, None);
+        peer.is_paused = false;
+        peer.has_other_key = false;
+        peer.last_error = None;
         (peer.membership_index, peer.start) = (membership_index, theirs.start());
         peer.ring_length = theirs.ring_length();
         peer.truncated_end = 0;
         peer.outbox.begin(self.now_ns);
         self.counters.up.set(self.up_count() as u64);
         tracing::info!(%node, %address, %key, encrypted = is_encrypted, release = %theirs.version(), protocol, "cluster: connected");
-        // This comes first on every connection. A peer that has missed a loss would otherwise take any message for proof of a new one.
+        // This comes first on every connection. A peer that has missed a loss would otherwise take any message for
+        // proof of a new one.
         let loss_term = (self.loss_term != 0).then_some(ControlMessage::LossTerm(self.loss_term));
         self.send_control(to, |other| loss_term.filter(|_| other == node));
         // Messages on the old connection may be lost.
@@ -364,14 +378,16 @@ impl Peers {
 
     /// Stops using the peer's connection, or this node's attempt to make one, because `new` replaces it.
     ///
-    /// The responder closes it, because it is the second to switch. If the initiator did, the close could overtake the confirmation,
-    /// and a follower that loses the connection to its leader starts an election.
+    /// The responder closes it, because it is the second to switch. If the initiator did, the close could overtake the
+    /// confirmation, and a follower that loses the connection to its leader starts an election.
     fn retire_connection(&mut self, at: usize, new: ConnectionId, is_initiator: bool, to: &mut Connections) {
-        let (peer, now_ns) = (&self.peers[at], self.now_ns);
+        let peer = &self.peers[at];
+        let now_ns = self.now_ns;
         let old = peer.connection.filter(|old| *old != new);
         if let Some(old) = old.and_then(|id| self.find(id)) {
             // If the responder fails to close it, the handshake timeout does.
-            (old.stage, old.since_ns) = (Stage::Closing, now_ns);
+            old.stage = Stage::Closing;
+            old.since_ns = now_ns;
             if !is_initiator {
                 to.close(old.id, Close::Now);
             }
@@ -381,7 +397,8 @@ impl Peers {
     /// Compares this node's disk with what the peer has seen of it.
     fn check_rollback(&self, theirs: &Hello, log: &mut ReplicatedLog) {
         let [term, index] = theirs.acknowledged.map(|number| number.get());
-        // A peer that was absent when a new timeline began reports the loss that caused it. Acting on it would start another one.
+        // A peer that was absent when a new timeline began reports the loss that caused it. Acting on it would start
+        // another one.
         if (1..self.loss_term).contains(&term) && self.loss_term <= log.last_tail().term {
             return;
         }
@@ -394,7 +411,7 @@ impl Peers {
             );
             log.raft.handle_disk_rollback();
         }
-        log.raft.handle_known_commit((Term(term), LogIndex(index)));
+        log.raft.handle_known_commit(Term(term), LogIndex(index));
         if log.raft.is_behind((Term(term), LogIndex(index))) {
             tracing::error!(
                 "cluster: node {} saw this node acknowledge batch {index} of term {term}, but the log here (last batch {}) does not \

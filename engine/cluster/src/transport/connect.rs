@@ -99,8 +99,9 @@ impl Peers {
         });
     }
 
-    /// Closes an unauthenticated connection other than `newest` if there are too many. Refused ones count too: they hold a slot of
-    /// the driver for as long as their sender keeps them open. The order of eviction keeps a flood from displacing a peer's handshake.
+    /// Closes an unauthenticated connection other than `newest` if there are too many. Refused ones count too: they
+    /// hold a slot of the driver for as long as their sender keeps them open. The order of eviction keeps a flood from
+    /// displacing a peer's handshake.
     fn evict_unauthenticated(&mut self, newest: ConnectionId, to: &mut Connections) {
         let unauthenticated = || self.connections.iter().filter(|c| c.peer.is_none());
         if unauthenticated().count() <= UNAUTHENTICATED_MAX {
@@ -119,7 +120,8 @@ impl Peers {
         };
         let older = unauthenticated().filter(|c| c.id != newest);
         if let Some(evicted) = older.min_by_key(priority) {
-            let (id, address) = (evicted.id, evicted.address);
+            let id = evicted.id;
+            let address = evicted.address;
             let is_closing = matches!(evicted.stage, Stage::Closing);
             self.connections.retain(|c| c.id != id);
             to.close(id, Close::Now);

@@ -54,7 +54,8 @@ impl Peers {
             .as_ref()
             .is_some_and(|fetch| fetch.response.is_some() || !self.is_up(fetch.node) || self.now_ns >= fetch.until_ns);
         if let Some(Fetch { node, response, .. }) = self.fetch.take_if(|_| is_over) {
-            let (node, chunk) = (node.0, response.unwrap_or_default());
+            let node = node.0;
+            let chunk = response.unwrap_or_default();
             repairs.respond(FetchResponse::Chunk { node, chunk });
         }
     }
@@ -72,8 +73,8 @@ impl Peers {
         }
     }
 
-    /// Replaces [`Self::send_waiting`] in a node that has no log yet: responds to one request of each peer with `read`. Returns the
-    /// number of chunks sent.
+    /// Replaces [`Self::send_waiting`] in a node that has no log yet: responds to one request of each peer with `read`.
+    /// Returns the number of chunks sent.
     pub fn serve_chunks(
         &mut self,
         connections: &mut Connections,

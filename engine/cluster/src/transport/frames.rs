@@ -134,7 +134,8 @@ impl Peers {
         to: &mut Connections,
         log: &mut MaybeLog<'_>,
     ) -> ControlFlow<()> {
-        let (peer, now_ns) = (&mut self.peers[at], self.now_ns);
+        let peer = &mut self.peers[at];
+        let now_ns = self.now_ns;
         let node = peer.node;
         let outcome = match frame.content {
             Content::Keepalive => None,
@@ -170,22 +171,23 @@ impl Peers {
                 self.events.push(PeerEvent::Admin(node, header, bytes));
                 None
             }
-            // A lower value replaces a higher one: the peer has checked its log against that in the handshake, and since then an
-            // operator may have accepted the loss.
+            // A lower value replaces a higher one: the peer has checked its log against that in the handshake, and
+            // since then an operator may have accepted the loss.
             Content::Control(ControlMessage::Acknowledged(acknowledged)) => {
                 peer.acknowledged = Some(acknowledged);
                 // It takes effect at once: the next control message lets a sole voter elect
                 // itself.
-                let (term, index) = (Term(acknowledged.term), LogIndex(acknowledged.index));
+                let term = Term(acknowledged.term);
+                let index = LogIndex(acknowledged.index);
                 if let Some(log) = log {
-                    log.raft.handle_known_commit((term, index));
+                    log.raft.handle_known_commit(term, index);
                 }
                 None
             }
             Content::Control(ControlMessage::LossEvidence(evidence)) => {
                 peer.truncated_end = evidence.truncated_end;
                 if let Some(log) = log {
-                    log.raft.handle_known_commit((Term(evidence.commit_term), LogIndex(evidence.commit_index)));
+                    log.raft.handle_known_commit(Term(evidence.commit_term), LogIndex(evidence.commit_index));
                 }
                 None
             }

@@ -1,5 +1,5 @@
-//! Each node reports the gateway keys that it accepts, so that a node which lacks one is noticed before it leads. It also
-//! reports whether a gateway is connected to it.
+//! Each node reports the gateway keys that it accepts, so that a node which lacks one is noticed before it leads. It
+//! also reports whether a gateway is connected to it.
 
 use super::Peers;
 use crate::keys::Fingerprint;
@@ -83,7 +83,7 @@ impl Peers {
         &self.gateway_keys.1
     }
 
-    /// Those of `nodes` that have reported their gateway keys without one of this node's.
+    /// The subset of `nodes` that have reported their gateway keys without one of this node's.
     pub fn lacking_gateway_keys(&self, mut nodes: NodeSet) -> NodeSet {
         let ours = self.gateway_keys();
         let has_all = |theirs: &Vec<Fingerprint>| theirs == ours || ours.iter().all(|key| theirs.contains(key));
@@ -108,7 +108,7 @@ mod tests {
         let mut link = LinkGatewayKeys::default();
         for length in 0..=all.len() {
             let before = link.theirs.clone();
-            (fragments(&all[1..]).take(2)).for_each(|it| link.handle_fragment(&it));
+            fragments(&all[1..]).take(2).for_each(|it| link.handle_fragment(&it));
             assert_eq!(link.theirs, before);
             fragments(&all[..length]).for_each(|it| link.handle_fragment(&it));
             assert_eq!(link.theirs.as_deref(), Some(&all[..length]));

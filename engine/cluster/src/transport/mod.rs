@@ -1,4 +1,5 @@
-//! One connection to each peer. The node with the higher id connects; the other one does after a delay, because it may have moved.
+//! One connection to each peer. The node with the higher id connects; the other one does after a delay, because it may
+//! have moved.
 //!
 //! | module | purpose |
 //! |---|---|
@@ -12,8 +13,8 @@
 //! | `probe` | checks that a peer is alive |
 //! | `status` | counters, errors and the view for `cluster status` |
 //!
-//! **Invariant:** an accepted connection belongs to no peer until its handshake is confirmed. Before that it changes nothing but a
-//! counter and a log of its own.
+//! **Invariant:** an accepted connection belongs to no peer until its handshake is confirmed. Before that it changes
+//! nothing but a counter and a log of its own.
 
 use crate::fencing::timeline::TimelineRank;
 use crate::handshake::{HandshakeError, HandshakeKey, Hello, Identity, Initiator, Responder, Session};
@@ -56,8 +57,8 @@ const MS: u64 = 1_000_000;
 const RETRY_NS: u64 = 20 * MS;
 /// The retry interval after a refused handshake, which an operator must correct.
 const REFUSED_RETRY_NS: u64 = 200 * MS;
-/// The interval between attempts to connect to a peer with a higher id. Normally that peer connects, but it may not have this node's
-/// address: this node has moved, or was removed.
+/// The interval between attempts to connect to a peer with a higher id. Normally that peer connects, but it may not
+/// have this node's address: this node has moved, or was removed.
 const REVERSE_RETRY_NS: u64 = 500 * MS;
 /// The interval between attempts to notify a fenced node. Its address may be permanently dead.
 const FENCE_RETRY_NS: u64 = 500 * MS;
@@ -74,7 +75,8 @@ const HANDSHAKE_NS_MAX: u64 = 1_000 * MS;
 const KEEPALIVE_NS: u64 = 100 * MS;
 /// A connection that is silent for longer is closed and reopened.
 const SILENCE_NS_MAX: u64 = 1_000 * MS;
-/// The shortest time between two hard-state writes that only update how far the peers have acknowledged. No order waits for them.
+/// The shortest time between two hard-state writes that only update how far the peers have acknowledged. No order waits
+/// for them.
 const CHECKPOINT_NS: u64 = 1_000 * MS;
 /// The maximum number of unauthenticated connections.
 const UNAUTHENTICATED_MAX: usize = 16;
@@ -135,10 +137,11 @@ struct Peer {
     gateway_keys: LinkGatewayKeys,
     /// The keys that it has last reported, on any connection.
     last_keys: Fingerprints,
-    /// The last key that it is known to have had in common with this node. Before its first report, that is this node's key.
+    /// The last key that it is known to have had in common with this node. Before its first report, that is this node's
+    /// key.
     shared_key: Option<HandshakeKey>,
-    /// It has refused this node's keys when this node dialled it. That outlasts its death, because it may be impossible to fence when it
-    /// returns. It ends when the peer authenticates itself, or this node's keys change.
+    /// It has refused this node's keys when this node dialled it. That outlasts its death, because it may be impossible
+    /// to fence when it returns. It ends when the peer authenticates itself, or this node's keys change.
     has_other_key: bool,
     /// The peer is a former member that must be notified that it is fenced.
     is_fenced: bool,
@@ -222,8 +225,8 @@ pub struct Peers {
     /// This node is force-promoted, and that is not on its disk yet. Until then no peer may see the
     /// new timeline: it would exit as fenced, although a crash could undo the promotion.
     is_isolated: bool,
-    /// A peer has found another live process with this node's id. If this one took over whenever a connection of the other one ends,
-    /// each could end up with some of the peers, and the id would count in two quorums.
+    /// A peer has found another live process with this node's id. If this one took over whenever a connection of the
+    /// other one ends, each could end up with some of the peers, and the id would count in two quorums.
     is_duplicate: bool,
     events: Vec<PeerEvent>,
     fetch: Option<fetch::Fetch>,
@@ -397,7 +400,8 @@ impl Peers {
     /// Closes all connections for a forced promotion, and discards their pending input. No peer
     /// connects before [`Self::set_timeline`].
     pub fn isolate(&mut self, driver: &mut impl Driver) {
-        (self.is_isolated, self.is_duplicate) = (true, false);
+        self.is_isolated = true;
+        self.is_duplicate = false;
         for connection in &mut self.connections {
             connection.stage = Stage::Closing;
             driver.close(connection.id, Close::Now);

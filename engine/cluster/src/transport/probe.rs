@@ -1,7 +1,7 @@
 //! Finds out whether a peer is alive now, before an operator's command relies on its presence or its absence.
 //!
-//! Only evidence from after the start of the command counts: the response to a ping, or the result of a new connection attempt. The
-//! caller polls until no result is pending.
+//! Only evidence from after the start of the command counts: the response to a ping, or the result of a new connection
+//! attempt. The caller polls until no result is pending.
 
 use super::{Peers, RETRY_NS, Stage};
 use crate::handshake::HandshakeError;
@@ -43,7 +43,8 @@ impl Peers {
     }
 
     fn ping(&mut self, at: usize, since_ns: u64, driver: &mut impl Driver) -> Contact {
-        let (node, now_ns) = (self.node(at), self.now_ns);
+        let node = self.node(at);
+        let now_ns = self.now_ns;
         let probe = &mut self.peers[at].probe;
         if probe.responded_ns >= Some(since_ns) {
             return Contact::Responded;

@@ -1,7 +1,7 @@
 //! Moves connections to another cluster key while they carry traffic.
 //!
-//! Each node reports its keys on every connection. If both sides prefer another key than the one in use, the side that has connected
-//! opens a second connection, which replaces the first. So Raft never sees a peer fail.
+//! Each node reports its keys on every connection. If both sides prefer another key than the one in use, the side that
+//! has connected opens a second connection, which replaces the first. So Raft never sees a peer fail.
 
 use super::{MS, Peers};
 use crate::handshake::retired_keys::RetiredKeys;
@@ -22,7 +22,7 @@ pub struct LocalKeys {
     source: ClusterKeys,
     /// A drill uses derived keys, which production does not accept.
     drill: Option<Drill>,
-    /// Those in the key files: the preferred one first, and the one in `cluster.key_file` last.
+    /// The keys in the key files: the preferred one first, and the one in `cluster.key_file` last.
     accepted: Vec<HandshakeKey>,
     fingerprints: Fingerprints,
     /// A key enters this list when a rotation begins, so that it is on disk before the key files lose it.
@@ -69,7 +69,8 @@ impl LocalKeys {
             None => self.source.keyring(),
         };
         (self.accepted, self.fingerprints) = (HandshakeKey::all(&keyring), keyring.fingerprints());
-        (self.version, self.changed_ns) = (version, now_ns);
+        self.version = version;
+        self.changed_ns = now_ns;
     }
 
     /// Whether `key` may establish a connection.
@@ -115,8 +116,8 @@ impl Peers {
         self.keys.retired.version()
     }
 
-    /// The keys under which an opening is read. The key of a fenced node is not among them: its machine may be in other hands, and
-    /// this node dials it anyway.
+    /// The keys under which an opening is read. The key of a fenced node is not among them: its machine may be in other
+    /// hands, and this node dials it anyway.
     pub(super) fn keys_for_openings(&self) -> Vec<HandshakeKey> {
         let retired = self.keys.retired.get();
         let of_members = retired.iter().filter(|(node, _)| members::is_member(&self.identity.membership, *node));
@@ -126,7 +127,8 @@ impl Peers {
     /// Keeps the shared key of each member and each unresolved fenced node, unless it is this node's preferred key.
     #[cold]
     pub(super) fn update_retired_keys(&mut self) {
-        let (keys, mut retired) = (&self.keys, Vec::new());
+        let keys = &self.keys;
+        let mut retired = Vec::new();
         for peer in &mut self.peers {
             let reported = keys.accepted.iter().find(|key| peer.last_keys.contains(&Some(key.fingerprint)));
             let known = reported.cloned().or(peer.shared_key.take()).or_else(|| keys.retired_for(peer.node));

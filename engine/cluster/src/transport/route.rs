@@ -23,7 +23,8 @@ impl Route {
         Some(address)
     }
 
-    /// Records the end of a connection or attempt that began at `since_ns`. An address that has worked is dialled first again.
+    /// Records the end of a connection or attempt that began at `since_ns`. An address that has worked is dialled first
+    /// again.
     pub fn handle_ended(&mut self, address: SocketAddr, since_ns: u64, has_worked: bool) {
         if let Some(at) = self.0.iter().position(|known| known.address == address) {
             self.0[at].tried_ns = Some(since_ns);
@@ -74,8 +75,8 @@ impl Peers {
         }
     }
 
-    /// Sets the peers that must be notified that they are fenced, and those of them that may still return. Call it also after a
-    /// membership change.
+    /// Sets the peers that must be notified that they are fenced, and those of them that may still return. Call it also
+    /// after a membership change.
     pub fn set_fenced(&mut self, nodes: &[NodeId], unresolved: &[NodeId]) {
         for peer in &mut self.peers {
             (peer.is_fenced, peer.is_unresolved) = (nodes.contains(&peer.node), unresolved.contains(&peer.node));

@@ -121,7 +121,8 @@ pub(super) async fn log_changes(queries: &EngineQueries, plan: &Plan, sequence: 
         tracing::warn!(sequence, "{warning}");
     }
     for change in plan.changes().take(LOGGED_MAX) {
-        let (kind, fields) = (views::lower(change.kind), change.fields.join(", "));
+        let kind = views::lower(change.kind);
+        let fields = change.fields.join(", ");
         let instrument = change.id.filter(|_| change.section == "instrument");
         let range = instrument.and_then(|id| plan.ranges.get(&id));
         tracing::info!(
@@ -135,7 +136,8 @@ pub(super) async fn log_changes(queries: &EngineQueries, plan: &Plan, sequence: 
     }
 }
 
-/// Copies the definition from the engine, in many small queries. Fails if it changes meanwhile, as it can on a follower.
+/// Copies the definition from the engine, in many small queries. Fails if it changes meanwhile, as it can on a
+/// follower.
 pub(super) async fn read_definition(queries: &EngineQueries) -> Result<VenueDefinition, Problem> {
     let settings = read_settings(queries).await?;
     let bounds = settings.bounds;
@@ -168,7 +170,8 @@ async fn read_all<R: Send + Copy + 'static>(
     last: u32,
     read: fn(&StateMachine, u32) -> Option<R>,
 ) -> Result<Vec<R>, Problem> {
-    let (mut all, mut cursor) = (Vec::new(), Some(0));
+    let mut all = Vec::new();
+    let mut cursor = Some(0);
     while let Some(after) = cursor {
         let Page { entries, next } = views::by_id(queries, (after, last), read).await?;
         all.extend(entries);

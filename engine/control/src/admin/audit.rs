@@ -1,9 +1,9 @@
 //! Writes an audit record with the operator's identity before a cluster command is passed to
 //! consensus.
 //!
-//! **Invariant:** the audit record precedes every batch that its command causes. So whichever leader commits a change has committed
-//! the record too (decision 0061). A promotion needs none: its own membership record has the operator. A leadership transfer
-//! commits no change, and never depends on its record.
+//! **Invariant:** the audit record precedes every batch that its command causes. So whichever leader commits a change
+//! has committed the record too (decision 0061). A promotion needs none: its own membership record has the operator. A
+//! leadership transfer commits no change, and never depends on its record.
 
 use super::context::CommandContext;
 use super::submit::RESULT_TIMEOUT;

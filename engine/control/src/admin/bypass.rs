@@ -82,7 +82,7 @@ impl CommandContext {
             takeovers: response.stats.taken,
             fallbacks: response.stats.returned,
             fallbacks_failed: response.stats.fallbacks_failed,
-            last_fallback_error: (response.stats.last_failure).map(|(_, error)| error.to_string()),
+            last_fallback_error: response.stats.last_failure.map(|(_, error)| error.to_string()),
             packets_received: response.stats.frames_received,
             packets_sent: response.stats.frames_sent,
             packets_passed: response.stats.frames_returned,

@@ -31,7 +31,8 @@ impl CommandContext {
 
     pub(super) async fn set_capacity(&mut self, set: &SetCapacity, identity: &str) -> Result<CommandResult, Problem> {
         let before = read_settings(&self.queries).await?;
-        let (bounds, risk) = (before.bounds, before.risk_bounds);
+        let bounds = before.bounds;
+        let risk = before.risk_bounds;
         let bounds = Bounds {
             open_orders_max: set.open_orders_max.unwrap_or(bounds.open_orders_max),
             instruments_max: set.instruments_max.unwrap_or(bounds.instruments_max),

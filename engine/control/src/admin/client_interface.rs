@@ -1,6 +1,7 @@
 //! Checks that this host still has the interface on which clients reach it (decision 0074).
 //!
-//! **Invariant:** only an address that this host once had can be lost. Any other may belong to a NAT gateway or a load balancer.
+//! **Invariant:** only an address that this host once had can be lost. Any other may belong to a NAT gateway or a load
+//! balancer.
 
 use lockstep_api::config::NetworkConfig;
 use lockstep_runtime::platform::Interface;
@@ -14,8 +15,8 @@ pub struct ClientInterface {
 }
 
 impl ClientInterface {
-    /// Returns why no client can reach this host, if that is so. `advertised`: the addresses of this node's `clients` entry, which
-    /// are watched if `network.listen` is a wildcard.
+    /// Returns why no client can reach this host, if that is so. `advertised`: the addresses of this node's `clients`
+    /// entry, which are watched if `network.listen` is a wildcard.
     pub fn check(
         &mut self,
         network: &NetworkConfig,
@@ -48,7 +49,8 @@ mod tests {
     use super::*;
     use lockstep_api::config::Config;
 
-    /// Checks a host that first has `eth1` with 10.0.0.1, then loses its carrier, then the address. Returns which checks fail.
+    /// Checks a host that first has `eth1` with 10.0.0.1, then loses its carrier, then the address. Returns which
+    /// checks fail.
     fn failures(network: &str, advertised: &str) -> [bool; 4] {
         let text = format!("[data]\ndirectory = \"d\"\n[network]\n{network}\n");
         let config = Config::parse(&text).unwrap();
@@ -68,7 +70,8 @@ mod tests {
 
     #[test]
     fn detects_a_lost_carrier_or_address_as_far_as_it_can_be_known() {
-        let (both, nat) = ([false, true, true, false], "192.0.2.1");
+        let both = [false, true, true, false];
+        let nat = "192.0.2.1";
         assert_eq!(failures("listen = \"10.0.0.1:1\"", nat), both);
         assert_eq!(failures("listen = \"[::]:1\"", "10.0.0.1"), both);
         assert_eq!(failures("listen = \"10.9.0.1:1\"", "10.0.0.1"), [false; 4]);

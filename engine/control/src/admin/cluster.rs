@@ -28,8 +28,8 @@ const TRANSFER_PAUSE: Duration = Duration::from_millis(1);
 const TRANSFER_TIMEOUTS: u64 = 10;
 /// Limit for probing connected nodes.
 const PROBE_TIMEOUT_NS: u64 = 5_000_000_000;
-/// Limit for probing lost nodes. A dead connection, a pending attempt, and a new attempt at each of up to eight addresses can take a
-/// second each.
+/// Limit for probing lost nodes. A dead connection, a pending attempt, and a new attempt at each of up to eight
+/// addresses can take a second each.
 const DIAL_TIMEOUT_NS: u64 = 12_000_000_000;
 
 impl CommandContext {
@@ -213,7 +213,8 @@ impl CommandContext {
         };
         let cluster = self.cluster.as_mut().ok_or_else(timed_out)?;
         let requested_ns = cluster.steps().now_ns();
-        let (mut changing_ns, mut moved) = (None, false);
+        let mut changing_ns = None;
+        let mut moved = false;
         loop {
             let Some(AdminResponse::SwitchSite(progress)) = cluster.ask(AdminRequest::SwitchSite(request)).await else {
                 return Err(switch_unconfirmed(to));
@@ -232,7 +233,8 @@ impl CommandContext {
                 }
                 Ok(SwitchProgress::Begun) => {
                     tracing::info!(to, identity, "cluster: site switch started");
-                    (changing_ns, moved) = (Some(now_ns), true);
+                    changing_ns = Some(now_ns);
+                    moved = true;
                 }
                 Ok(SwitchProgress::Changing) => changing_ns = changing_ns.or(Some(now_ns)),
                 // The entry may still be committed, even if this node has dropped it, so a refusal
@@ -389,7 +391,7 @@ fn promotion_view(preview: &PromotionPreview) -> PromotionView {
     }
 }
 
-fn own_digest((index, digest): (u64, u64)) -> DigestView {
+fn own_digest(index: u64, digest: u64) -> DigestView {
     DigestView { index, digest: format!("{digest:016x}"), same_index: index, diverged_index: None }
 }
 
@@ -397,7 +399,7 @@ fn peer_digest(peer: &PeerReport) -> Option<DigestView> {
     peer.state.map(|state| DigestView {
         same_index: peer.same_index,
         diverged_index: (peer.other_index != 0).then_some(peer.other_index),
-        ..own_digest((state.index, state.digest))
+        ..own_digest(state.index, state.digest)
     })
 }
 
@@ -463,8 +465,8 @@ fn member_view(
         }
         view.problems.extend(problems(health));
         add_position(&mut view, &status.position);
-        view.digest = Some(own_digest((applied.index.0, applied.digest)));
-        view.stream_checksum = status.stream_checksum.map(own_digest);
+        view.digest = Some(own_digest(applied.index.0, applied.digest));
+        view.stream_checksum = status.stream_checksum.map(|(index, checksum)| own_digest(index, checksum));
         return view;
     }
     let link = status.links.iter().find(|link| link.node == node);

@@ -79,7 +79,8 @@ pub fn not_permitted(context: &mut CommandContext, peer: &Peer, problem: &Proble
         return;
     }
     if let Some(suppressed) = context.refusals.take(context.platform.wall_ns()) {
-        let (user, suppressed) = (operator_name(&context.config.admin, peer.uid), u64::from(suppressed));
+        let user = operator_name(&context.config.admin, peer.uid);
+        let suppressed = u64::from(suppressed);
         tracing::warn!(user, suppressed, "admin command denied: user lacks permission");
     }
 }

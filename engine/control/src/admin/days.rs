@@ -19,7 +19,8 @@ impl CommandContext {
     /// Opens the day that is due now, or the day of a given date. If a day is open in a venue that never closes, it
     /// rolls to that date.
     pub(super) async fn open_day(&mut self, open: &OpenDay, identity: &str) -> Result<CommandResult, Problem> {
-        let (date, now_ns) = (open.date, self.venue_now_ns());
+        let date = open.date;
+        let now_ns = self.venue_now_ns();
         let day = match date {
             None => day::day_at(self.schedule.calendar(), now_ns),
             Some(date) => day::day_opened_at(self.schedule.calendar(), date, now_ns),
@@ -84,8 +85,8 @@ impl CommandContext {
         }
     }
 
-    /// Compares the schedule with the state once a roll has its result. A clock step can put the new day's midnight after
-    /// the record's timestamp. The record is then refused, and must be due again.
+    /// Compares the schedule with the state once a roll has its result. A clock step can put the new day's midnight
+    /// after the record's timestamp. The record is then refused, and must be due again.
     pub async fn confirm_roll(&mut self) {
         if self.schedule.has_unconfirmed_roll()
             && self.submitter.has_all_results()
@@ -172,7 +173,9 @@ impl CommandContext {
             Some(at_ns) => format!("at {}", day::clock_text(wanted, at_ns)),
             None => "when an operator closes it".to_owned(),
         };
-        let (date, before, ends) = (day.date, self.schedule.end_ns(), after.end_ns());
+        let date = day.date;
+        let before = self.schedule.end_ns();
+        let ends = after.end_ns();
         let note = if let Some(rolls_ns) = after.rolls_at_ns() {
             let when = if rolls_ns <= self.venue_now_ns() { "at once".to_owned() } else { at(Some(rolls_ns)) };
             format!("the open day {date} does not close: it rolls {when}, and its day orders expire then")

@@ -21,8 +21,8 @@ use lockstep_runtime::{counters, event_log};
 use lockstep_storage::snapshot::SnapshotRequest;
 
 impl CommandContext {
-    /// Executes one command under the operator's identity. For a list, returns the page after id `after`, and the cursor of the next
-    /// page.
+    /// Executes one command under the operator's identity. For a list, returns the page after id `after`, and the
+    /// cursor of the next page.
     pub(super) async fn execute_page(
         &mut self,
         command: &Command,
@@ -328,7 +328,8 @@ impl CommandContext {
             log_lines_lost: event_log::lost(),
             day: self.day_view(&summary.day),
             feed: self.config.feed.as_ref().and_then(|config| {
-                let (status, now_ns) = (&self.status, self.platform.monotonic_ns());
+                let status = &self.status;
+                let now_ns = self.platform.monotonic_ns();
                 status.feed.view(config, status.commit_index().0, now_ns)
             }),
             backup: Some(self.backup_view()),
@@ -338,7 +339,8 @@ impl CommandContext {
     pub(super) fn backup_view(&self) -> BackupView {
         // An optional metric without a series reads as `u64::MAX`.
         let value = |id| Some(self.counters.counter(id).get()).filter(|value| *value != u64::MAX);
-        let (sequence, applied) = (value(CounterId::BackupSequence), value(CounterId::AppliedSequence));
+        let sequence = value(CounterId::BackupSequence);
+        let applied = value(CounterId::AppliedSequence);
         let lag_records = sequence.zip(applied).map_or(0, |(sequence, applied)| applied.saturating_sub(sequence));
         BackupView { sequence, lag_records }
     }

@@ -2,8 +2,8 @@
 //!
 //! A forwarded request never blocks the control worker, which may have to take over as leader meanwhile.
 //!
-//! **Invariant:** a request is sent again only if it is certain that it was not executed. After an unknown outcome, the client
-//! decides. The leader never forwards a forwarded request.
+//! **Invariant:** a request is sent again only if it is certain that it was not executed. After an unknown outcome, the
+//! client decides. The leader never forwards a forwarded request.
 
 use super::context::CommandContext;
 use super::forwarder::{Call, Pending, Stage, Ticket};
@@ -23,7 +23,8 @@ const LEADER_WAIT_NS: u64 = 3_000 * MS;
 const RESEND_NS: u64 = 20 * MS;
 /// How long a request waits for the response of a connected leader.
 const RESPONSE_WAIT_NS: u64 = 300_000 * MS;
-/// How long a response is held until this node has applied the command. A lagging node must not hide that a kill switch has worked.
+/// How long a response is held until this node has applied the command. A lagging node must not hide that a kill switch
+/// has worked.
 const APPLY_WAIT_NS: u64 = 2_000 * MS;
 /// A query is refused if this many requests wait, so that users with the role *view* cannot crowd out a kill switch.
 const QUERY_PENDING_MAX: usize = TRANSFERS_MAX / 2;
@@ -47,7 +48,8 @@ impl CommandContext {
         ticket
     }
 
-    /// Executes the requests that peers have forwarded, and advances this node's. Returns whether a ticket got its response.
+    /// Executes the requests that peers have forwarded, and advances this node's. Returns whether a ticket got its
+    /// response.
     pub async fn forward(&mut self) -> bool {
         let Some(cluster) = &mut self.cluster else {
             return false;
@@ -118,12 +120,14 @@ impl CommandContext {
     /// Returns the response once it may be given to the operator.
     async fn poll_pending(&mut self, pending: &mut Pending) -> Option<Vec<u8>> {
         let now_ns = self.queries.steps().now_ns();
-        let (call, waited_ns) = (&pending.call, now_ns - pending.received_ns);
+        let call = &pending.call;
+        let waited_ns = now_ns - pending.received_ns;
         match &mut pending.stage {
             Stage::Unsent { .. } if waited_ns > LEADER_WAIT_NS => Some(match &call.request {
                 Ok(request) => error(request.id, self.no_leader()),
                 Err((_, problem)) => {
-                    let (first, second) = (self.no_leader(), self.unparsed(problem));
+                    let first = self.no_leader();
+                    let second = self.unparsed(problem);
                     let what = format!("{}. Without a leader: {}", first.message, second.message);
                     call.error(first.code, what)
                 }

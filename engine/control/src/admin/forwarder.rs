@@ -49,7 +49,8 @@ pub(super) enum Stage {
         leader: NodeId,
         number: u64,
     },
-    /// The response is held until this node has applied batch `index`, so that the operator's next query sees the change.
+    /// The response is held until this node has applied batch `index`, so that the operator's next query sees the
+    /// change.
     Applying {
         response: Vec<u8>,
         index: u64,

@@ -30,7 +30,8 @@ pub(super) fn problem(status: &ClusterStatus, node: NodeId) -> Option<String> {
     missing(status, node, &status.consensus.membership.nodes())
 }
 
-/// Why leadership must not pass from this node to `successors`. Only this node's keys count: no other gateway has clients.
+/// Why leadership must not pass from this node to `successors`. Only this node's keys count: no other gateway has
+/// clients.
 fn obstacle(status: &ClusterStatus, successors: impl Iterator<Item = NodeId>) -> Option<String> {
     let leader = status.consensus.node;
     if status.consensus.leader != Some(leader) {

@@ -1,4 +1,5 @@
-//! The periodic health check of a cluster node in any role: its disks, its client interface, and whether clients are served.
+//! The periodic health check of a cluster node in any role: its disks, its client interface, and whether clients are
+//! served.
 
 use super::context::CommandContext;
 use lockstep_cluster::BuildVersion;

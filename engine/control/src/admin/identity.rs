@@ -1,6 +1,7 @@
 //! The identity that the log stores with a command: `anna (uid 1001, pid 4410, node 2): fat finger`.
 //!
-//! The name is venue-wide: the two-operator rule compares only the name. The rest describes the node that received the command.
+//! The name is venue-wide: the two-operator rule compares only the name. The rest describes the node that received the
+//! command.
 
 use lockstep_api::admin::protocol::NOTE_LENGTH_MAX;
 use lockstep_api::config::{AdminConfig, Config, is_operator_name};
@@ -21,7 +22,8 @@ fn name_in(access: &AdminConfig, passwd: &str, uid: u32) -> String {
     let login = || {
         passwd.lines().find_map(|line| {
             let mut fields = line.split(':');
-            let (name, id) = (fields.next()?, fields.nth(1)?);
+            let name = fields.next()?;
+            let id = fields.nth(1)?;
             (id.parse() == Ok(uid) && is_operator_name(name)).then_some(name)
         })
     };
@@ -33,15 +35,10 @@ fn name_in(access: &AdminConfig, passwd: &str, uid: u32) -> String {
 pub fn identity(config: &Config, uid: u32, pid: i32, note: Option<&str>) -> Result<String, String> {
     let name = operator_name(&config.admin, uid);
     let node = config.cluster.is_enabled().then_some(config.cluster.node);
-    format_identity(&name, (uid, pid), node, note)
+    format_identity(&name, uid, pid, node, note)
 }
 
-fn format_identity(
-    name: &str,
-    (uid, pid): (u32, i32),
-    node: Option<u64>,
-    note: Option<&str>,
-) -> Result<String, String> {
+fn format_identity(name: &str, uid: u32, pid: i32, node: Option<u64>, note: Option<&str>) -> Result<String, String> {
     if note.is_some_and(|note| note.len() > NOTE_LENGTH_MAX || note.chars().any(char::is_control)) {
         return Err(format!("note: at most {NOTE_LENGTH_MAX} bytes, no control characters"));
     }
@@ -50,7 +47,8 @@ fn format_identity(
     Ok(format!("{name} (uid {uid}, pid {pid}{node}){note}"))
 }
 
-/// Marks the identity of a user who is listed for the role *transfer*. It precedes the details, which no name or note can.
+/// Marks the identity of a user who is listed for the role *transfer*. It precedes the details, which no name or note
+/// can.
 pub(super) fn with_transfer_role(identity: &str) -> String {
     identity.replacen(" (", TRANSFER_ROLE, 1)
 }
@@ -81,14 +79,14 @@ mod tests {
 
     #[test]
     fn identity_is_one_line_of_bounded_length() {
-        let anna = |node, note| format_identity("anna", (4, 3), node, note);
+        let anna = |node, note| format_identity("anna", 4, 3, node, note);
         assert_eq!(anna(None, None).unwrap(), "anna (uid 4, pid 3)");
         assert_eq!(anna(Some(2), Some("fat finger")).unwrap(), "anna (uid 4, pid 3, node 2): fat finger");
         assert!(anna(None, Some("two\nlines")).is_err());
         let note = "x".repeat(NOTE_LENGTH_MAX + 1);
         assert!(anna(None, Some(&note)).is_err());
         let name = "n".repeat(OPERATOR_NAME_MAX);
-        let longest = format_identity(&name, (u32::MAX, i32::MIN), Some(u64::MAX), Some(&note[1..])).unwrap();
+        let longest = format_identity(&name, u32::MAX, i32::MIN, Some(u64::MAX), Some(&note[1..])).unwrap();
         let longest = with_transfer_role(&longest);
         assert!(has_transfer_role(&longest) && !has_transfer_role(&anna(None, Some(TRANSFER_ROLE)).unwrap()));
         assert_eq!(validated(longest.as_bytes()), Some(&*longest));

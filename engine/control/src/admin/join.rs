@@ -40,11 +40,13 @@ impl CommandContext {
                 settings.push(format!("{key}={}", format(value)));
             }
         };
-        let (ours, default) = (&self.config.journal, JournalConfig::default());
+        let ours = &self.config.journal;
+        let default = JournalConfig::default();
         add("journal.segment_bytes", status.segment_bytes, default.segment_bytes, Bytes::format);
         add("journal.log_buffer_bytes", ours.log_buffer_bytes, default.log_buffer_bytes, Bytes::format);
         add("journal.batch_bytes_max", ours.batch_bytes_max.into(), default.batch_bytes_max.into(), Bytes::format);
-        let (ours, default) = (&self.config.cluster, ClusterConfig::default());
+        let ours = &self.config.cluster;
+        let default = ClusterConfig::default();
         add("cluster.partition", ours.partition.into(), 0, |partition| partition.to_string());
         add("cluster.heartbeat", ours.heartbeat_ms, default.heartbeat_ms, Milliseconds::format);
         add("cluster.election_timeout", ours.election_timeout_ms, default.election_timeout_ms, Milliseconds::format);

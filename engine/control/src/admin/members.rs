@@ -55,7 +55,8 @@ impl CommandContext {
         }
     }
 
-    /// Refuses the activation of a feature that this binary lacks. The operator may be on another node, so the error names this one.
+    /// Refuses the activation of a feature that this binary lacks. The operator may be on another node, so the error
+    /// names this one.
     pub(super) fn check_own_support(&self, command: &Command) -> Result<(), Problem> {
         match command {
             Command::ActivateFeature(FeatureValue { name, .. }) | Command::CheckFeature(FeatureValue { name, .. })
@@ -143,7 +144,9 @@ fn member_view(member: &Member) -> NodeCapabilities {
 
 /// Why a node blocks the activation of a feature, and the remedy.
 pub(super) fn explained(member: &Member, feature: &Feature) -> String {
-    let (node, name, needed) = (member.report.node, feature.name, feature.release);
+    let node = member.report.node;
+    let name = feature.name;
+    let needed = feature.release;
     let why = match member.report.release {
         [0, 0, 0] => format!(
             "node {node} has never reported whether it supports {name}: start it with release {needed} or later"

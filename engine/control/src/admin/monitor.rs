@@ -39,7 +39,8 @@ impl ClusterMonitor {
         }
     }
 
-    /// The release that the log has for a node. It needs no query, so that the cluster's status is available while the engine is not.
+    /// The release that the log has for a node. It needs no query, so that the cluster's status is available while the
+    /// engine is not.
     pub(super) fn logged_release(&self, node: u64) -> Option<BuildVersion> {
         let found = self.releases.iter().find(|(id, _)| *id == node);
         found.map(|(_, release)| *release)

@@ -17,7 +17,8 @@ pub fn own_uid() -> u32 {
 
 /// The process, user and groups at the other end, as the kernel recorded them when the connection was made.
 pub fn peer_of(stream: &UnixStream) -> io::Result<Peer> {
-    // Not `rustix::net::sockopt::socket_peercred`: its pid cannot be 0, which is that of a peer in another PID namespace.
+    // Not `rustix::net::sockopt::socket_peercred`: its pid cannot be 0, which is that of a peer in another PID
+    // namespace.
     let mut credentials = [0; 3];
     if sockopt::read(stream, libc::SOL_SOCKET, libc::SO_PEERCRED, &mut credentials)? != credentials.len() {
         return Err(io::ErrorKind::InvalidData.into());

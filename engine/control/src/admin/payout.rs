@@ -37,7 +37,8 @@ impl CommandContext {
         self.stored_transfer(FirmId(firm?), id.0, None).await.map(Some)
     }
 
-    /// Fails unless the transfer was applied, with the `wanted` terms, and is stored as safely as this venue can store it.
+    /// Fails unless the transfer was applied, with the `wanted` terms, and is stored as safely as this venue can store
+    /// it.
     async fn stored_transfer(
         &mut self,
         firm: FirmId,
@@ -89,7 +90,8 @@ impl CommandContext {
         Ok(())
     }
 
-    /// Logs and returns a warning if the venue has funds, and acknowledges before anything is on disk or on another node.
+    /// Logs and returns a warning if the venue has funds, and acknowledges before anything is on disk or on another
+    /// node.
     pub(crate) async fn warn_if_funds_are_volatile(&mut self) -> Option<String> {
         if self.cluster.is_some() || self.config.acknowledge.policy != AcknowledgementPolicy::Local {
             return None;

@@ -10,8 +10,8 @@ use lockstep_core::StateMachine;
 use lockstep_journal::Checksum;
 
 impl CommandContext {
-    /// Executes and logs an authorised request. Returns the payload of the response frame, or `None` if nothing was done because this
-    /// node has just lost leadership.
+    /// Executes and logs an authorised request. Returns the payload of the response frame, or `None` if nothing was
+    /// done because this node has just lost leadership.
     pub(super) async fn execute_request(&mut self, request: &Request, identity: &str) -> Option<Vec<u8>> {
         let command = &request.command;
         let (outcome, next) = match request.idempotency_key {
@@ -56,7 +56,8 @@ impl CommandContext {
             *found = machine.execution(key).map(|earlier| (earlier, rule_at(earlier.sequence)));
         };
         let (earlier, rule) = self.queries.ask(None, read).await.flatten()?;
-        let (sequence, kind) = (earlier.sequence.0, earlier.kind.name().unwrap_or("unknown"));
+        let sequence = earlier.sequence.0;
+        let kind = earlier.kind.name().unwrap_or("unknown");
         if earlier.fingerprint != fingerprint {
             let what = format!(
                 "idempotency key {key} belongs to a different command, which was executed as record {sequence} ({kind}); nothing \

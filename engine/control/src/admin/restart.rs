@@ -1,7 +1,8 @@
-//! The admin commands of a restart: the request, the node's readiness, and the turn that the leader grants (decision 0105).
+//! The admin commands of a restart: the request, the node's readiness, and the turn that the leader grants (decision
+//! 0105).
 //!
-//! The turn is only in the leader's memory, because a restart must not change the log. It protects availability, never safety.
-//! A new leader learns it from the reports of its holder.
+//! The turn is only in the leader's memory, because a restart must not change the log. It protects availability, never
+//! safety. A new leader learns it from the reports of its holder.
 
 use super::context::CommandContext;
 use super::gateway_keys;
@@ -33,7 +34,8 @@ struct Quorum {
 
 impl Quorum {
     fn of(status: &ClusterStatus, own_restart_id: u64) -> Self {
-        let (consensus, membership) = (&status.consensus, &status.consensus.membership);
+        let consensus = &status.consensus;
+        let membership = &status.consensus.membership;
         let is_present = |node: NodeId| {
             let is_up = status.links.iter().any(|it| it.node == node && it.is_up);
             let peer = consensus.peers.iter().find(|peer| peer.node == node);
@@ -42,7 +44,9 @@ impl Quorum {
         };
         let members = membership.nodes();
         let absent = members.iter().filter(|node| !is_present(**node));
-        let restarts = (status.peer_reports.iter())
+        let restarts = status
+            .peer_reports
+            .iter()
             .filter_map(|peer| Some((peer.node, peer.position?.restart_id)))
             .chain([(consensus.node, own_restart_id)]);
         let restarting = restarts.filter(|(node, id)| *id != 0 && membership.is_member(*node));

@@ -48,6 +48,7 @@ pub(super) struct Turns {
     pub(super) since_ns: u64,
     /// The node, and when its turn expires.
     pub(super) granted: Option<(u64, u64)>,
-    /// The nodes that have taken or returned a turn. This leader knows better than their reports, which may be out of date.
+    /// The nodes that have taken or returned a turn. This leader knows better than their reports, which may be out of
+    /// date.
     pub(super) known: BTreeSet<u64>,
 }

@@ -83,7 +83,9 @@ pub fn rules_in(machine: &StateMachine) -> Vec<RuleView> {
         upgrades: rule.upgrades(),
         since: SinceView { sequence: since.sequence.0, timestamp: since.timestamp.0 },
         source: rule.source().to_owned(),
-        fields: (rule.schema().fields())
+        fields: rule
+            .schema()
+            .fields()
             .map(|(name, kind)| RuleField { name: name.to_owned(), value_type: kind.to_string() })
             .collect(),
     };
@@ -101,7 +103,8 @@ struct InstrumentState {
 
 impl InstrumentState {
     fn of(machine: &StateMachine, id: InstrumentId) -> Option<Self> {
-        let (stored, state) = (machine.rule_in_force()?, *machine.rule_state(id)?);
+        let stored = machine.rule_in_force()?;
+        let state = *machine.rule_state(id)?;
         Some(Self { symbol: machine.instrument(id)?.symbol, rule: stored.number, schema: *stored.rule.schema(), state })
     }
 

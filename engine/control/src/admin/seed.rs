@@ -1,4 +1,5 @@
-//! The only uses of the definition in a node's own file: it seeds a new venue, and is compared with the venue at startup.
+//! The only uses of the definition in a node's own file: it seeds a new venue, and is compared with the venue at
+//! startup.
 //!
 //! **Invariant:** once the log has a definition, no start, election or promotion writes another.
 
@@ -85,10 +86,11 @@ impl CommandContext {
         self.follow_state().await
     }
 
-    /// Activates the features that this node's file requires, and returns the venue afterwards. `None` if the term ends or the
-    /// engine times out. The next leader continues from the state.
+    /// Activates the features that this node's file requires, and returns the venue afterwards. `None` if the term ends
+    /// or the engine times out. The next leader continues from the state.
     async fn seed_features(&mut self, venue: VenueDefinition) -> Option<VenueDefinition> {
-        let (required, active) = (self.config.seed_features(), venue.settings.features);
+        let required = self.config.seed_features();
+        let active = venue.settings.features;
         if required.iter().all(|it| it.is_met(&active)) {
             return Some(venue);
         }

@@ -326,7 +326,8 @@ impl Connection {
         true
     }
 
-    /// Parses and authorises a request. One that this release cannot parse may be valid in a later one, and needs the highest role.
+    /// Parses and authorises a request. One that this release cannot parse may be valid in a later one, and needs the
+    /// highest role.
     fn admit(&self, config: &Config, content: Vec<u8>) -> Result<Call, (u64, Problem)> {
         let request = Request::parse(&content);
         let (id, role, note) = match &request {
@@ -419,7 +420,8 @@ mod tests {
         assert_eq!(server.connections.len(), 1);
     }
 
-    /// Regression: the list of a host's admin sockets had one at `/admin.sock`, because it was bound as `data/admin.sock`.
+    /// Regression: the list of a host's admin sockets had one at `/admin.sock`, because it was bound as
+    /// `data/admin.sock`.
     #[test]
     fn binds_an_absolute_path() {
         let here = std::env::current_dir().unwrap();

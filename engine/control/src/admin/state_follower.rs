@@ -47,8 +47,8 @@ impl CommandContext {
     }
 }
 
-/// One page of the credentials that changed after record `copied`, from session `first` on, and the first id of the next
-/// page.
+/// One page of the credentials that changed after record `copied`, from session `first` on, and the first id of the
+/// next page.
 async fn changed_credentials(queries: &EngineQueries, copied: Sequence, first: u32) -> Option<(Vec<Credential>, u32)> {
     let page = (Vec::with_capacity(PAGE_ENTRIES), first);
     let query = queries.ask(page, move |machine, (changed, next)| {

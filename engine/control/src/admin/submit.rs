@@ -1,7 +1,7 @@
 //! Sends the operator's records to the log, and waits for the result of each.
 //!
-//! **Invariant:** every wait has a deadline, and a record that the node proposes itself enters only the term whose state it was
-//! derived from.
+//! **Invariant:** every wait has a deadline, and a record that the node proposes itself enters only the term whose
+//! state it was derived from.
 
 use lockstep_api::config::AgentName;
 use lockstep_api::config::definition::{add_key, signed};
@@ -81,7 +81,8 @@ impl Submitter {
 
     /// Adds an idempotency key to the records of the next submission, which must be all records of the command.
     pub(super) fn begin_command(&mut self, key: u64, fingerprint: u32) {
-        (self.key, self.is_duplicate) = (Some((key, fingerprint)), false);
+        self.key = Some((key, fingerprint));
+        self.is_duplicate = false;
     }
 
     /// Returns whether an earlier attempt has turned out to have executed the command.
@@ -98,7 +99,8 @@ impl Submitter {
         }
     }
 
-    /// Sends records that the node proposes itself, without waiting. If the ring is full, [`Self::flush`] sends them later.
+    /// Sends records that the node proposes itself, without waiting. If the ring is full, [`Self::flush`] sends them
+    /// later.
     pub fn push(&mut self, records: &[Vec<u8>]) {
         self.unsent.extend(records.iter().cloned());
         self.flush();
@@ -119,8 +121,8 @@ impl Submitter {
         self.unsent.is_empty()
     }
 
-    /// Waits until the records of an earlier attempt at this takeover are applied. Otherwise the next attempt would read the state
-    /// without them, and send them again. Returns false after `timeout`.
+    /// Waits until the records of an earlier attempt at this takeover are applied. Otherwise the next attempt would
+    /// read the state without them, and send them again. Returns false after `timeout`.
     pub async fn await_start_records(&mut self, timeout: Duration) -> bool {
         let steps = self.steps.clone();
         let applied = || {
@@ -133,7 +135,8 @@ impl Submitter {
     /// Sends a record, and waits until it is sequenced in this term. Returns false if the term ends
     /// or the timeout expires first.
     pub async fn sequence(&mut self, record: &[u8], timeout: Duration) -> bool {
-        let (tag, steps) = (self.status.term_tag(), self.steps.clone());
+        let tag = self.status.term_tag();
+        let steps = self.steps.clone();
         let until_ns = steps.now_ns() + timeout.as_nanos() as u64;
         let mut is_sent = false;
         let taken = || {
@@ -184,7 +187,8 @@ impl Submitter {
 
     /// Sends records with this identity and waits for their results, in order. `None`: the result did not come in time.
     pub async fn submit(&mut self, records: &[Vec<u8>], identity: &str) -> Vec<(Vec<u8>, Option<RecordResult>)> {
-        let (status, tag) = (Arc::clone(&self.status), self.status.term_tag());
+        let status = Arc::clone(&self.status);
+        let tag = self.status.term_tag();
         let gives_up = |waited_ns| {
             let is_deposed = status.term_tag() != tag;
             let timeout = if is_deposed { DEPOSED_TIMEOUT } else { RESULT_TIMEOUT };
@@ -193,10 +197,12 @@ impl Submitter {
         self.submit_until(tag, records, identity, gives_up).await
     }
 
-    /// Sends the records of a takeover, and reports refusals. A result is `None` if the term of [`Self::begin_term`] ends, the node
-    /// stops or the wait times out.
+    /// Sends the records of a takeover, and reports refusals. A result is `None` if the term of [`Self::begin_term`]
+    /// ends, the node stops or the wait times out.
     pub async fn submit_at_start(&mut self, records: &[Vec<u8>], identity: &str) -> Vec<Option<RecordResult>> {
-        let (stop, status, tag) = (Arc::clone(&self.stop), Arc::clone(&self.status), self.own_tag);
+        let stop = Arc::clone(&self.stop);
+        let status = Arc::clone(&self.status);
+        let tag = self.own_tag;
         let gives_up = |waited_ns| {
             stop.is_requested() || status.term_tag() != tag || Duration::from_nanos(waited_ns) >= RESULT_TIMEOUT
         };
@@ -227,14 +233,16 @@ impl Submitter {
         self.last_request = self.last_request.max(u64::from(tag) << 32);
         let first = self.last_request + 1;
         let mut sent: Vec<(Vec<u8>, Option<RecordResult>)> = Vec::with_capacity(records.len());
-        let (mut known, key) = (0, self.key.take());
+        let mut known = 0;
+        let key = self.key.take();
         let mut last_ns = self.steps.now_ns();
         while known < records.len() {
             while sent.len() < records.len() && sent.len() - known < IN_FLIGHT_MAX && self.flush() {
                 self.last_request += 1;
                 let mut record = signed(&records[sent.len()], identity, self.last_request);
                 if let Some((key, fingerprint)) = key {
-                    let (is_first, is_last) = (sent.is_empty(), sent.len() + 1 == records.len());
+                    let is_first = sent.is_empty();
+                    let is_last = sent.len() + 1 == records.len();
                     add_key(&mut record, Idempotency { key, fingerprint, is_first, is_last });
                 }
                 if !self.ring.push(tag, &record) {
@@ -317,8 +325,8 @@ mod tests {
         assert_eq!(tags, [1; IN_FLIGHT_MAX + 1]);
     }
 
-    /// Regression: a record that found the ring full had no result, like one that was sent. `open-day` then expected the
-    /// day to open, and the schedule did not open it.
+    /// Regression: a record that found the ring full had no result, like one that was sent. `open-day` then expected
+    /// the day to open, and the schedule did not open it.
     #[test]
     fn a_record_that_finds_the_ring_full_does_not_count_as_sent() {
         let (mut ring, _out) = lockstep_runtime::ring::create(64 << 10, 1).unwrap();
@@ -338,8 +346,8 @@ mod tests {
         assert_eq!(operator.do_work(Now { monotonic_ns }), Wake::Over);
     }
 
-    /// Regression: a full ring blocked the control thread. And a leader that was re-elected meanwhile sent into its new term what had
-    /// been due in the old one.
+    /// Regression: a full ring blocked the control thread. And a leader that was re-elected meanwhile sent into its new
+    /// term what had been due in the old one.
     #[test]
     fn a_pushed_record_waits_for_space_without_blocking_and_keeps_its_term() {
         let (mut ring, mut out) = lockstep_runtime::ring::create(64 << 10, 1).unwrap();
@@ -361,7 +369,8 @@ mod tests {
         assert_eq!(out.peek().unwrap().tag, 1);
     }
 
-    /// Regression: a scheduled roll had no request id, so the state was read before it committed, and it was sent again.
+    /// Regression: a scheduled roll had no request id, so the state was read before it committed, and it was sent
+    /// again.
     #[test]
     fn a_numbered_record_is_pending_until_its_result_but_blocks_no_command() {
         let (ring, _out) = lockstep_runtime::ring::create(64 << 10, 1).unwrap();

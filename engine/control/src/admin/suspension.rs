@@ -1,7 +1,8 @@
 //! Keeps a suspended venue from trading, and resumes it (docs/decisions/0109).
 //!
-//! Disabled order entry stops only new orders. Resting ones still trade when an auction ends, or when a cancel moves the quote of a
-//! pegged order. So the instruments that have such orders are halted, each with a marker of the state that it had.
+//! Disabled order entry stops only new orders. Resting ones still trade when an auction ends, or when a cancel moves
+//! the quote of a pegged order. So the instruments that have such orders are halted, each with a marker of the state
+//! that it had.
 
 use super::context::CommandContext;
 use super::translate::state_change;
@@ -27,8 +28,8 @@ struct Suspended {
 }
 
 impl CommandContext {
-    /// If venue time is frozen, halts the instruments and releases it. The term's first batch must be applied. Returns false if that
-    /// has failed; time then stays frozen.
+    /// If venue time is frozen, halts the instruments and releases it. The term's first batch must be applied. Returns
+    /// false if that has failed; time then stays frozen.
     pub(crate) async fn establish_suspension(&mut self, term: Term) -> bool {
         if !self.status.suspension.is_time_frozen(term) {
             return true;
@@ -45,7 +46,8 @@ impl CommandContext {
         true
     }
 
-    /// Call it before a record that opens or rolls a day: a schedule ends a halt at its close, and would reopen the instrument.
+    /// Call it before a record that opens or rolls a day: a schedule ends a halt at its close, and would reopen the
+    /// instrument.
     pub(crate) async fn renew_suspension(&mut self) -> Result<(), Problem> {
         let halts = self.halts().await?;
         self.submitter.push(&halts);
@@ -62,8 +64,8 @@ impl CommandContext {
         Ok(())
     }
 
-    /// Resumes the instruments, then enables the venue, so that an interrupted command can be repeated. Returns whether the venue was
-    /// suspended.
+    /// Resumes the instruments, then enables the venue, so that an interrupted command can be repeated. Returns whether
+    /// the venue was suspended.
     pub(super) async fn end_suspension(&mut self, identity: &str) -> Result<bool, Problem> {
         let Some(Suspended { instruments, .. }) = self.suspended().await? else {
             return Ok(false);
@@ -101,7 +103,8 @@ impl CommandContext {
         is_suspended
     }
 
-    /// The records that halt every instrument that could trade. That includes halted ones, which a timer may close first.
+    /// The records that halt every instrument that could trade. That includes halted ones, which a timer may close
+    /// first.
     async fn halts(&mut self) -> Result<Vec<Vec<u8>>, Problem> {
         let Some(Suspended { entry, instruments }) = self.suspended().await? else {
             return Ok(Vec::new());
@@ -138,8 +141,9 @@ fn encode(it: &PhaseView) -> u32 {
     it.schedule_position << 8 | u32::from(it.state as u8)
 }
 
-/// The record that returns a halted instrument to the state in its marker or, if its schedule has advanced since, to the scheduled one.
-/// An auction that was cut short is repeated, because participants could not enter orders. `None`: an operator has halted it too.
+/// The record that returns a halted instrument to the state in its marker or, if its schedule has advanced since, to
+/// the scheduled one. An auction that was cut short is repeated, because participants could not enter orders. `None`:
+/// an operator has halted it too.
 fn resume_record(it: &PhaseView, marker: u32, identity: &str) -> Option<Vec<u8>> {
     let before = TradingState::from_u8(marker as u8).filter(|state| *state != TradingState::Halted)?;
     let state = match it.scheduled.filter(|_| marker >> 8 != it.schedule_position).unwrap_or(before) {

@@ -16,7 +16,8 @@ use std::time::Duration;
 
 /// Poll interval while waiting for the engine to reach the term.
 const ENGINE_PAUSE: Duration = Duration::from_micros(200);
-/// After waiting this long for the log, an attempt ends, so that the admin socket is served while the leader cannot commit.
+/// After waiting this long for the log, an attempt ends, so that the admin socket is served while the leader cannot
+/// commit.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(500);
 /// The grace period of a new cluster. `set-grace` changes it.
 const GRACE: Duration = Duration::from_secs(30);
@@ -34,8 +35,8 @@ struct TermStart {
 }
 
 impl CommandContext {
-    /// Takes over from the previous leader, then allows logins. Returns false if the term ended meanwhile, or a wait timed out. The
-    /// next attempt continues from the state, as a later leader would.
+    /// Takes over from the previous leader, then allows logins. Returns false if the term ended meanwhile, or a wait
+    /// timed out. The next attempt continues from the state, as a later leader would.
     pub async fn begin_term(&mut self, term: Term, steps: &Steps) -> bool {
         self.submitter.begin_term(term);
         if !self.submitter.await_start_records(ATTEMPT_TIMEOUT).await {

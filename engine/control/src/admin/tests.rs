@@ -169,7 +169,8 @@ fn instrument_change_keeps_omitted_fields() {
     for (field, differences) in fields {
         venue.accepts(&change(field));
         let now = at_once(VenueState::instrument(&venue.machine, 1)).unwrap();
-        let (a, b) = (all.parameters, now.parameters);
+        let a = all.parameters;
+        let b = now.parameters;
         let found = [
             all.symbol != now.symbol,
             all.tick_size != now.tick_size,
@@ -195,8 +196,8 @@ fn instrument_change_keeps_omitted_fields() {
     assert_eq!(at_once(VenueState::instrument(&venue.machine, 2)).unwrap().tick_size, 500);
 }
 
-/// Regression: only a raw record could set a session's self-trade prevention, and any change of the session by an operator
-/// removed it.
+/// Regression: only a raw record could set a session's self-trade prevention, and any change of the session by an
+/// operator removed it.
 #[test]
 fn session_change_keeps_omitted_fields() {
     let mut venue = Venue::new();

@@ -1,7 +1,7 @@
 //! Executes manual transfers, and explains their results.
 //!
-//! **Invariant:** only the state machine decides whether a transfer is a repetition. One is logged too, so that its result is
-//! committed, and a standby that has its sequence also has the original.
+//! **Invariant:** only the state machine decides whether a transfer is a repetition. One is logged too, so that its
+//! result is committed, and a standby that has its sequence also has the original.
 
 use super::context::CommandContext;
 use super::engine_state::EngineState;
@@ -37,8 +37,8 @@ impl CommandContext {
     }
 }
 
-/// Adds the code to the result of a transfer's record, and changes no other result. The state machine refuses a repeated
-/// transfer, but its sender has the result that it wanted.
+/// Adds the code to the result of a transfer's record, and changes no other result. The state machine refuses a
+/// repeated transfer, but its sender has the result that it wanted.
 pub(super) fn set_outcome(result: &mut CommandResult, refusal: Option<Refusal>) {
     let Some(record) = result.records.first().filter(|record| Some(&*record.kind) == Kind::TRANSFER.name()) else {
         return;
@@ -49,7 +49,8 @@ pub(super) fn set_outcome(result: &mut CommandResult, refusal: Option<Refusal>) 
     if refusal == Some(Refusal::TransferRepeated) {
         result.repeated = true;
         for record in &mut result.records {
-            (record.outcome, record.reason) = (RecordOutcome::Applied, None);
+            record.outcome = RecordOutcome::Applied;
+            record.reason = None;
         }
     }
 }

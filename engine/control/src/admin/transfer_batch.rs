@@ -1,6 +1,7 @@
 //! Executes a batch of transfers of one series, with one record for each (decision 0132).
 //!
-//! **Invariant:** a malformed transfer refuses the whole request, and uses no number. Every other check is the state machine's.
+//! **Invariant:** a malformed transfer refuses the whole request, and uses no number. Every other check is the state
+//! machine's.
 
 use super::context::CommandContext;
 use super::identity::has_transfer_role;

@@ -21,8 +21,8 @@ use lockstep_record::command as body;
 use lockstep_record::{Amount, Currency, Direction, FirmId, Price, Scale, TransferTerms};
 use lockstep_runtime::notation::{self, Decimal};
 
-/// Whether the command's record takes a free id, omitted fields or a scale from the state. It would overwrite the effect
-/// of an earlier record that is not applied yet, or be read in the scale that such a record sets.
+/// Whether the command's record takes a free id, omitted fields or a scale from the state. It would overwrite the
+/// effect of an earlier record that is not applied yet, or be read in the scale that such a record sets.
 pub(super) fn merges_with_state(command: &Command) -> bool {
     matches!(
         command,
@@ -180,7 +180,8 @@ async fn disable(disable: &Disable, known: &impl VenueState) -> Result<Vec<u8>, 
             "a cancel-only window applies to the whole venue: specify `duration_ms` only with `venue`",
         ));
     }
-    let (duration, limit) = (duration_ms.saturating_mul(1_000_000), body::StartCancelOnly::DURATION_MAX);
+    let duration = duration_ms.saturating_mul(1_000_000);
+    let limit = body::StartCancelOnly::DURATION_MAX;
     if !(1..=limit).contains(&duration) {
         return Err(malformed(format!(
             "the duration of a cancel-only window must be from 1ms to {}, not {duration_ms}ms: omit it to disable order \

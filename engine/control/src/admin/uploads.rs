@@ -22,7 +22,8 @@ impl std::fmt::Debug for Uploads {
 impl Uploads {
     /// Appends a piece. One that has arrived before is ignored, so that a request can be repeated.
     pub(super) fn append(&mut self, piece: &UploadDefinition) -> Result<(), Problem> {
-        let (offset, added) = (piece.offset as usize, piece.text.expose());
+        let offset = piece.offset as usize;
+        let added = piece.text.expose();
         if offset + added.len() > DEFINITION_LENGTH_MAX {
             return Err(malformed(format!(
                 "the file is longer than the limit of {DEFINITION_LENGTH_MAX} bytes: split it"

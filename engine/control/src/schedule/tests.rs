@@ -69,8 +69,8 @@ fn a_change_of_the_day_is_known_before_it_is_due() {
     assert!(s.is_due_by(MIDNIGHT + 2 * HOUR));
 }
 
-/// Regression: clocks went back and the operator corrected the offset. The schedule compared midnights and found that of
-/// the open day an hour too early. It closed the day in the middle of trading, and opened none until the next date.
+/// Regression: clocks went back and the operator corrected the offset. The schedule compared midnights and found that
+/// of the open day an hour too early. It closed the day in the middle of trading, and opened none until the next date.
 #[test]
 fn another_time_zone_does_not_end_the_day() {
     let mut s = schedule("time_zone = \"Etc/GMT-2\"");

@@ -86,7 +86,8 @@ fn records(commands: &[Command]) -> Records {
 
 /// The record that only the future build has.
 fn set_order_count(count: u64) -> Records {
-    let (mut bytes, mut records) = ([0; 64], Records::default());
+    let mut bytes = [0; 64];
+    let mut records = Records::default();
     let source = lockstep_record::Source::default();
     let body = future::SetOrderCount(count);
     let length = lockstep_record::RecordWriter::new(&mut bytes, source, &body).finish();
@@ -145,7 +146,8 @@ fn builds_agree_until_activation() {
             assert_eq!(today.digest(), later.digest(), "batch {}", batch.index);
             // Each continues from the other's snapshot.
             if at % 97 == 96 {
-                let (of_today, of_later) = (Image::of(&today), image(&later));
+                let of_today = Image::of(&today);
+                let of_later = image(&later);
                 assert!(of_today == of_later, "batch {}", batch.index);
                 (today, later) = (load(&of_later).unwrap(), load_later(&of_today));
             }

@@ -28,7 +28,8 @@ impl StateMachine {
     ) -> Result<(), ApplyError> {
         let header = record.header();
         if header.partition != Partition(0) {
-            let (sequence, partition) = (self.position.sequence, header.partition);
+            let sequence = self.position.sequence;
+            let partition = header.partition;
             return Err(ApplyError::Partition { sequence, partition });
         }
         // The most frequent kinds come first. The first two use comparisons instead of the jump
@@ -409,7 +410,8 @@ impl StateMachine {
             self.advance_revision(record, out);
         }
         if let Some(part) = idempotency(record) {
-            let (sequence, kind) = (self.position.sequence, record.header().kind);
+            let sequence = self.position.sequence;
+            let kind = record.header().kind;
             self.executions.insert(part, sequence, kind, refusal);
         }
         self.report_result(record, refusal, out);
@@ -439,7 +441,8 @@ impl StateMachine {
 
     #[cold]
     fn halt(&self, record: &Record<'_>, halt: Halt) -> ApplyError {
-        let (sequence, kind) = (self.position.sequence, record.header().kind);
+        let sequence = self.position.sequence;
+        let kind = record.header().kind;
         ApplyError::HaltPart { sequence, kind, tag: halt.0.0 }
     }
 

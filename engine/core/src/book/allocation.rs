@@ -201,8 +201,10 @@ impl OrderPool {
         let over = u64::from(wanted) - share;
         // The first order also gets what the orders behind it cannot absorb.
         let back = over.saturating_sub(quantity - first);
-        let (mut open, mut left) = (wanted, wanted);
-        let (mut slot, mut allocated) = (head, Quantity((share + back) as u32));
+        let mut open = wanted;
+        let mut left = wanted;
+        let mut slot = head;
+        let mut allocated = Quantity((share + back) as u32);
         loop {
             let next = self.orders[slot as usize].next;
             open = self.fill_order(level, slot, lane, tick, open, allocated, sink);
@@ -253,7 +255,8 @@ impl OrderPool {
             over -= round.share(self.order(slot).open);
             slot = self.sizes.next(slot, open_min);
         }
-        let (mut open, mut left) = (wanted, wanted);
+        let mut open = wanted;
+        let mut left = wanted;
         slot = if over.is_zero() { first } else { head };
         while !left.is_zero() && !open.is_zero() && sink.executions_left() != 0 {
             let order = self.orders[slot as usize];
@@ -280,7 +283,7 @@ impl OrderPool {
         allocated: Quantity,
         sink: &mut S,
     ) -> Quantity {
-        let fill = self.match_order(slot, lane, tick, (open, allocated), sink);
+        let fill = self.match_order(slot, lane, tick, open, allocated, sink);
         self.apply_fill(level, &fill, sink);
         open - fill.aggressor_loss
     }
@@ -340,7 +343,9 @@ impl OrderPool {
         let last = entry.tail;
         entry.tail = slot;
         let order = &mut self.orders[slot as usize];
-        (order.open, order.prev, order.next) = (open, last, NONE);
+        order.open = open;
+        order.prev = last;
+        order.next = NONE;
         if last == NONE {
             self.levels.level_mut(level).head = slot;
         } else {

@@ -117,7 +117,7 @@ impl OrderBooks {
     pub fn prefetch_for(&self, ahead: &mut Prefetcher, book: u32, hint: &PrefetchHint) {
         let last = self.books.len() - 1;
         let at = |id: u32| &self.books[(id as usize).min(last)].0;
-        ahead.prefetch_for::<true>(&self.pool, (book, hint), at);
+        ahead.prefetch_for::<true>(&self.pool, book, hint, at);
     }
 
     /// Side, price and open quantity of a live order in any book.
@@ -150,7 +150,8 @@ impl OrderBooks {
 
     /// Checks every book in linear time. The error describes the violated invariant.
     pub fn check_invariants(&self) -> Result<(), &'static str> {
-        let (mut orders, mut levels) = (0, 0);
+        let mut orders = 0;
+        let mut levels = 0;
         for Lines(book) in &self.books {
             let counts = self.pool.check_book(book)?;
             orders += counts.0;

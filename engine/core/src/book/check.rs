@@ -39,7 +39,9 @@ impl OrderPool {
 
     fn check_level(&self, book: &Book, lane: usize, id: u32, tick: u32) -> Result<u32, &'static str> {
         let level = self.level(id);
-        let (mut count, mut quantity, mut last) = (0, 0u64, NONE);
+        let mut count = 0;
+        let mut quantity = 0u64;
+        let mut last = NONE;
         for slot in self.level_orders(id) {
             let order = self.order(slot);
             if order.open.is_zero() {

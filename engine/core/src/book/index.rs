@@ -123,8 +123,8 @@ impl OrderIndex {
         self.heads.get(bucket.0 as usize).copied().unwrap_or(NONE)
     }
 
-    /// Finds the order with this key, or `NONE`, and its bucket. `has_key` returns whether an order of the table has the
-    /// key.
+    /// Finds the order with this key, or `NONE`, and its bucket. `has_key` returns whether an order of the table has
+    /// the key.
     #[inline(always)]
     pub fn find(&self, owner: u32, number: u32, has_key: impl Fn(u32) -> bool) -> (u32, Bucket) {
         let bucket = self.bucket(owner, number);

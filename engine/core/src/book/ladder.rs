@@ -296,7 +296,8 @@ impl LevelPool {
         let in_trie = self.find_in_trie(ladder, base);
         let leaf = if in_trie == NONE { self.take_leaf(base) } else { in_trie };
         let at = cache_slot(base);
-        let (other_base, other) = (ladder.bases[at], ladder.leaves[at]);
+        let other_base = ladder.bases[at];
+        let other = ladder.leaves[at];
         if other_base < base {
             if in_trie == NONE {
                 self.trie_insert(ladder, base, leaf);
@@ -306,7 +307,8 @@ impl LevelPool {
         if in_trie != NONE {
             self.trie_remove(ladder, base);
         }
-        (ladder.bases[at], ladder.leaves[at]) = (base, leaf);
+        ladder.bases[at] = base;
+        ladder.leaves[at] = leaf;
         if other_base != NONE {
             self.trie_insert(ladder, other_base, other);
         }

@@ -233,7 +233,7 @@ impl OrderBook {
     /// wrong hint costs time but changes no result.
     #[inline(always)]
     pub fn prefetch_for(&self, ahead: &mut Prefetcher, hint: &PrefetchHint) {
-        ahead.prefetch_for::<false>(&self.pool, (0, hint), |_| &self.book);
+        ahead.prefetch_for::<false>(&self.pool, 0, hint, |_| &self.book);
     }
 
     /// Price of the best level, in ticks. `None` if the side is empty.

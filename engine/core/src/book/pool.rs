@@ -138,7 +138,8 @@ impl Book {
     #[inline(always)]
     pub fn crosses(&self, side: Side, tick: u32) -> bool {
         let against = side as usize ^ 1;
-        let (displayed, hidden) = (&self.best[against], &self.best[against | 2]);
+        let displayed = &self.best[against];
+        let hidden = &self.best[against | 2];
         // A key counts from the best price of its own side. The limit on the other side is therefore the mirrored key.
         let limit = Key(Key::of(side, tick).0 ^ TICK_MAX);
         displayed.key.min(hidden.key) <= limit
@@ -148,7 +149,8 @@ impl Book {
     /// better.
     #[inline(always)]
     pub(super) fn next_lane(&self, side: Side) -> usize {
-        let (displayed, hidden) = (lane(side, false), lane(side, true));
+        let displayed = lane(side, false);
+        let hidden = lane(side, true);
         let hidden_is_better = self.best[hidden].key < self.best[displayed].key;
         if hidden_is_better { hidden } else { displayed }
     }
@@ -279,7 +281,8 @@ impl OrderPool {
     #[inline(always)]
     pub fn rest(&mut self, book: &mut Book, side: Side, tick: u32, new: &NewOrder) -> u32 {
         debug_assert!(!new.open.is_zero() && self.free != NONE);
-        let (slot, lane) = (self.free, lane(side, new.hidden));
+        let slot = self.free;
+        let lane = lane(side, new.hidden);
         let level = self.levels.occupy(&mut book.best[lane], &mut book.ladders[lane], Key::of(side, tick));
         let entry = self.levels.level_mut(level);
         let last = entry.tail;
@@ -396,7 +399,8 @@ impl OrderPool {
     #[inline(always)]
     fn leave_level(&mut self, book: &mut Book, order: &Order) {
         debug_assert!(!order.open.is_zero() && order.book() == book.id);
-        let (is_first, is_last) = (order.prev == NONE, order.next == NONE);
+        let is_first = order.prev == NONE;
+        let is_last = order.next == NONE;
         let entry = self.levels.level_mut(order.level);
         entry.quantity -= u64::from(order.open);
         entry.head = select_unpredictable(is_first, order.next, entry.head);

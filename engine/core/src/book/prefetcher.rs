@@ -77,7 +77,8 @@ impl Prefetcher {
     pub(super) fn prefetch_for<'a, const MANY: bool>(
         &mut self,
         pool: &OrderPool,
-        (id, hint): (u32, &PrefetchHint),
+        id: u32,
+        hint: &PrefetchHint,
         book: impl Fn(u32) -> &'a Book,
     ) {
         let now = self.hinted;
@@ -233,7 +234,9 @@ mod tests {
     fn play(commands: &[Command], hinted: &[Command]) -> (Vec<Trade>, Vec<Option<u32>>) {
         let bounds = BookCapacity { orders_max: 40, levels_max: 30 };
         let mut books = OrderBooks::new(bounds, BOOKS);
-        let (mut ahead, mut trades, mut left) = (Prefetcher::default(), Vec::new(), Vec::new());
+        let mut ahead = Prefetcher::default();
+        let mut trades = Vec::new();
+        let mut left = Vec::new();
         let mut sink = |trade: &Trade| trades.push(*trade);
         for (at, &(what, book, number, tick)) in commands.iter().enumerate() {
             if let Some(hint) = hinted.get(at) {

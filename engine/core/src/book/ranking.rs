@@ -71,13 +71,16 @@ impl Rankings {
 
     /// Inserts a node after all nodes of the same rank.
     pub fn enter(&mut self, root: &mut u32, index: u32, rank: i32, value: i32) {
-        let (mut parent, mut side, mut at) = (NONE, AFTER, *root);
+        let mut parent = NONE;
+        let mut side = AFTER;
+        let mut at = *root;
         while at != NONE {
             work::step();
             let node = &mut self.nodes[at as usize];
             node.highest = node.highest.max(value);
             side = if rank < node.rank { BEFORE } else { AFTER };
-            (parent, at) = (at, node.children[side]);
+            parent = at;
+            at = node.children[side];
         }
         self.nodes[index as usize] = Node { rank, value, highest: value, parent, children: [NONE; 2] };
         if parent == NONE {
@@ -229,7 +232,9 @@ impl Rankings {
         if root == NONE {
             return Ok(0);
         }
-        let (mut at, mut count, mut last) = (root, 0, None);
+        let mut at = root;
+        let mut count = 0;
+        let mut last = None;
         if self.nodes[root as usize].parent != NONE {
             return Err("the root of a ranking has a parent");
         }

@@ -145,7 +145,7 @@ impl OrderPool {
             let next = self.orders[slot as usize].next;
             prefetch(&self.orders, next as usize);
             sink.prefetch_next(next);
-            let fill = self.match_order(slot, lane, tick, (open, open), sink);
+            let fill = self.match_order(slot, lane, tick, open, open, sink);
             open -= fill.aggressor_loss;
             lost += u64::from(fill.resting_loss);
             let refresh_quantity = sink.filled(&fill);
@@ -174,7 +174,7 @@ impl OrderPool {
     /// the aggressor's remaining quantity.
     pub fn take_held<S: FillSink>(&mut self, slot: u32, tick: u32, open: Quantity, sink: &mut S) -> Quantity {
         let lane = self.orders[slot as usize].lane();
-        let fill = self.match_order(slot, lane, tick, (open, open), sink);
+        let fill = self.match_order(slot, lane, tick, open, open, sink);
         let refresh_quantity = sink.filled(&fill);
         debug_assert!(refresh_quantity.is_zero());
         if fill.resting_open.is_zero() {
@@ -190,7 +190,8 @@ impl OrderPool {
         slot: u32,
         lane: usize,
         tick: u32,
-        (open, wanted): (Quantity, Quantity),
+        open: Quantity,
+        wanted: Quantity,
         sink: &mut S,
     ) -> Fill {
         work::step();

@@ -173,7 +173,8 @@ impl OrderPool {
     fn max_volume(&self, books: Books<'_>) -> Option<Range> {
         let mut bids = Walk::new(self, books, Side::Buy);
         let mut asks = Walk::new(self, books, Side::Sell);
-        let (mut bid, mut ask) = (bids.next(), asks.next());
+        let mut bid = bids.next();
+        let mut ask = asks.next();
         let mut range = None;
         while let (Some((high, bid_left)), Some((low, ask_left))) = (bid, ask)
             && high >= low
@@ -191,16 +192,16 @@ impl OrderPool {
     fn within_limits(&self, books: Books<'_>, range: &Range) -> Option<Range> {
         let Range { quantity, low, high } = *range;
         let open = low == market_tick(Side::Sell) || high == market_tick(Side::Buy);
-        let (mut lowest, mut highest) = (low, high);
+        let mut lowest = low;
+        let mut highest = high;
         if open {
             let bids = Walk::new(self, books, Side::Buy).limits();
             let asks = Walk::new(self, books, Side::Sell).limits();
             let ticks = [bids, asks].into_iter().flatten();
-            let (first, last) = (
-                ticks.clone().map(|(best, worst)| best.min(worst)).min()?,
-                ticks.map(|(best, worst)| best.max(worst)).max()?,
-            );
-            (lowest, highest) = (first, last);
+            let first = ticks.clone().map(|(best, worst)| best.min(worst)).min()?;
+            let last = ticks.map(|(best, worst)| best.max(worst)).max()?;
+            lowest = first;
+            highest = last;
         }
         Some(Range { quantity, low: low.max(lowest), high: high.min(highest) })
     }
@@ -218,7 +219,8 @@ impl OrderPool {
 
     /// Returns whether orders of these books would trade with each other.
     pub fn is_crossed(&self, books: Books<'_>) -> bool {
-        let (bid, ask) = (Walk::new(self, books, Side::Buy).best(), Walk::new(self, books, Side::Sell).best());
+        let bid = Walk::new(self, books, Side::Buy).best();
+        let ask = Walk::new(self, books, Side::Sell).best();
         bid != Key(NONE) && ask != Key(NONE) && bid.tick(Side::Buy) >= ask.tick(Side::Sell)
     }
 

@@ -20,7 +20,8 @@ impl StateMachine {
 
     /// The instrument must be defined. `check_invariants` compares its name with the symbols.
     pub(super) fn read_directory_entry(&mut self, id: Locate, reader: &mut Reader<'_>) -> Loaded {
-        let (mut entry, mut is_used) = (DirectoryEntry::DEFAULT, false);
+        let mut entry = DirectoryEntry::DEFAULT;
+        let mut is_used = false;
         walk_entry(reader, &mut entry);
         if self.features.instrument_limits {
             walk_limits(reader, &mut entry.limits);
@@ -46,7 +47,8 @@ impl StateMachine {
     }
 
     pub(super) fn read_rates(&mut self, reader: &mut Reader<'_>) -> Loaded {
-        let (mut currency, mut rates) = (Currency::NONE, [(Currency::NONE, 0); RATES_MAX]);
+        let mut currency = Currency::NONE;
+        let mut rates = [(Currency::NONE, 0); RATES_MAX];
         walk_currency(reader, &mut currency);
         let rates = rates.get_mut(..reader.get()? as usize);
         let rates = rates.ok_or_else(|| reader.invalid("there are too many rates"))?;

@@ -65,7 +65,8 @@ impl StateMachine {
         let more = if own.is_empty() { 0 } else { OVERRIDES_FOLLOW };
         writer.put(self.active.iter().count() as u32 | more);
         for (feature, state) in self.active.iter() {
-            let (mut since, mut state) = (last_since(state), *state);
+            let mut since = last_since(state);
+            let mut state = *state;
             walk_named(writer, &mut Named::of(feature), &mut since);
             walk_state(writer, &mut self.features.value(feature), &mut state);
         }
@@ -79,7 +80,8 @@ impl StateMachine {
         }
     }
 
-    /// The registry's entry for a feature in an image. It must match in every byte, or the state would have another image.
+    /// The registry's entry for a feature in an image. It must match in every byte, or the state would have another
+    /// image.
     fn known_feature(
         &self,
         reader: &Reader<'_>,
@@ -99,7 +101,8 @@ impl StateMachine {
         let mut last = None;
         let count = reader.get()?;
         for _ in 0..count {
-            let (mut named, mut sequence) = (Named::BLANK, Sequence(0));
+            let mut named = Named::BLANK;
+            let mut sequence = Sequence(0);
             walk_named(reader, &mut named, &mut sequence);
             reader.check()?;
             let feature = self.known_feature(reader, &named, sequence)?;
@@ -149,11 +152,13 @@ impl StateMachine {
             let mut last = 0;
             let count = reader.get()?;
             for _ in 0..count & !OVERRIDES_FOLLOW {
-                let (mut named, mut since) = (Named::BLANK, Sequence(0));
+                let mut named = Named::BLANK;
+                let mut since = Sequence(0);
                 walk_named(reader, &mut named, &mut since);
                 reader.check()?;
                 let feature = self.known_feature(reader, &named, since)?;
-                let (mut value, mut state) = (feature.default, FeatureState::default());
+                let mut value = feature.default;
+                let mut state = FeatureState::default();
                 walk_state(reader, &mut value, &mut state);
                 reader.check()?;
                 let changed = state.active.is_none() || value != feature.default;
@@ -208,11 +213,12 @@ fn walk_named(walk: &mut impl Walk, named: &mut Named, since: &mut Sequence) {
 
 fn walk_state(walk: &mut impl Walk, value: &mut u64, state: &mut FeatureState) {
     let FeatureState { active, planned } = state;
-    let (mut is_active, mut is_planned) = (active.is_some(), planned.is_some());
+    let mut is_active = active.is_some();
+    let mut is_planned = planned.is_some();
     let mut now_final = active.is_some_and(|active| active.is_final);
     let earlier = active.map(|active| active.earlier).unwrap_or_default();
-    let (mut had_value, mut is_restored) =
-        (matches!(earlier, PreviousValue::Value(_)), earlier == PreviousValue::Restored);
+    let mut had_value = matches!(earlier, PreviousValue::Value(_));
+    let mut is_restored = earlier == PreviousValue::Restored;
     let mut now_latest = active.is_some_and(|active| active.is_latest);
     let flags = [&mut is_active, &mut is_planned, &mut now_final, &mut had_value, &mut is_restored, &mut now_latest];
     walk_flags(walk, flags);
@@ -235,7 +241,8 @@ fn walk_state(walk: &mut impl Walk, value: &mut u64, state: &mut FeatureState) {
             earlier: PreviousValue::Inactive,
             is_latest: false,
         });
-        (*is_final, *is_latest) = (now_final, now_latest);
+        *is_final = now_final;
+        *is_latest = now_latest;
         walk.u64(value);
         walk_since(walk, since);
         walk_guards(walk, guards);
@@ -248,7 +255,8 @@ fn walk_state(walk: &mut impl Walk, value: &mut u64, state: &mut FeatureState) {
             guards: Guards::default(),
             since: NO_SINCE,
         });
-        let (mut activates, mut wanted) = (value.is_some(), value.unwrap_or(0));
+        let mut activates = value.is_some();
+        let mut wanted = value.unwrap_or(0);
         walk.flag(&mut activates);
         walk.u64(&mut wanted);
         *value = activates.then_some(wanted);

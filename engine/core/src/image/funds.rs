@@ -69,11 +69,14 @@ impl StateMachine {
         // It sorts before every code.
         let mut last = Currency::NONE;
         for _ in 0..count {
-            let (mut code, mut supply, mut totals) = (Currency::NONE, Amount::ZERO, Vec::new());
+            let mut code = Currency::NONE;
+            let mut supply = Amount::ZERO;
+            let mut totals = Vec::new();
             walk_currency(reader, &mut code);
             reader.u128(&mut supply.0);
             for _ in 0..reader.get()? {
-                let (firm, mut total) = (FirmId(reader.get()?), Amount::ZERO);
+                let firm = FirmId(reader.get()?);
+                let mut total = Amount::ZERO;
                 reader.u128(&mut total.0);
                 reader.check()?;
                 let is_sorted = totals.last().is_none_or(|(before, _)| *before < firm);
@@ -92,7 +95,8 @@ impl StateMachine {
     }
 
     fn read_funding(&mut self, id: Locate, reader: &mut Reader<'_>) -> Loaded {
-        let (mut is_funded, mut bytes) = (false, [0; 8]);
+        let mut is_funded = false;
+        let mut bytes = [0; 8];
         let mut has_quote_fees = false;
         walk_flags(reader, [&mut is_funded, &mut has_quote_fees]);
         if !is_funded && !has_quote_fees {
@@ -104,7 +108,8 @@ impl StateMachine {
         if has_quote_fees && (!is_funded || quote_fee_max == 0 || !self.features.corrections_0_3) {
             return Err(reader.invalid("quote_fee_max is 0, or lacks its feature or a funded instrument"));
         }
-        let (ledger, data) = (&mut self.risk.ledger, &self.directory.get(id).data);
+        let ledger = &mut self.risk.ledger;
+        let data = &self.directory.get(id).data;
         let has_assets = ledger.has_asset(data.base_currency) && ledger.has_asset(data.quote_currency);
         let is_spot =
             !self.instruments.get(id).grid().is_signed() && self.instruments.phase(id).contract.expires_at.is_none();
@@ -114,7 +119,7 @@ impl StateMachine {
                 reader.invalid("a funded instrument has an invalid fee or an unknown asset, or cannot be funded")
             );
         }
-        ledger.set_funding((id, self.instruments.id(id)), data, funding, &mut || ());
+        ledger.set_funding(id, self.instruments.id(id), data, funding, &mut || ());
         Ok(())
     }
 }

@@ -9,7 +9,8 @@ use crate::state::tick::{TICK_BANDS_MAX, TickBand, TickTable};
 use crate::state::trading_state::TradingState;
 use lockstep_record::{Price, Timestamp};
 
-/// Set in the byte of `Phase::next_scheduled` if `Phase::recentred_at` follows, which needs the feature `corrections_0_3`.
+/// Set in the byte of `Phase::next_scheduled` if `Phase::recentred_at` follows, which needs the feature
+/// `corrections_0_3`.
 const IS_RECENTRED: u8 = 0x80;
 
 pub(super) fn walk_instrument(walk: &mut impl Walk, instrument: &mut Instrument) {

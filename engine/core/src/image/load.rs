@@ -209,7 +209,8 @@ impl StateMachine {
     fn read_numbers(&mut self, id: SessionId, reader: &mut Reader<'_>) -> Loaded {
         let mut above = 0;
         for _ in 0..reader.get()? {
-            let (mut index, mut channel) = (0, Channel::default());
+            let mut index = 0;
+            let mut channel = Channel::default();
             walk_channel(reader, &mut index, &mut channel);
             reader.check()?;
             if u32::from(index) < above || channel.last == 0 {
@@ -248,7 +249,8 @@ impl StateMachine {
         walk_instrument(reader, &mut instrument);
         walk_ticks(reader, self.ticks.get_mut(id));
         reader.check()?;
-        let (tick_size, lot_size) = (instrument.tick_size, instrument.lot_size);
+        let tick_size = instrument.tick_size;
+        let lot_size = instrument.lot_size;
         let legal = (1..=TICK_MAX).contains(&tick_size) && instrument.grid().is_legal() && lot_size != 0;
         if !legal || self.instruments.find(instrument.symbol).is_some() {
             return Err(
@@ -271,8 +273,10 @@ impl StateMachine {
         *self.instruments.phase_mut(id) = phase;
         self.read_directory_entry(id, reader)?;
         let listing = self.instruments.get_mut(id);
-        (listing.banded, listing.retired) = (banded, instrument.retired);
-        (listing.state, listing.last_price) = (instrument.state, instrument.last_price);
+        listing.banded = banded;
+        listing.retired = instrument.retired;
+        listing.state = instrument.state;
+        listing.last_price = instrument.last_price;
         listing.statistics = instrument.statistics;
         listing.collared = phase.parameters.collars();
         self.set_allocation(id, instrument.allocation);
@@ -350,7 +354,8 @@ impl StateMachine {
         tick: Option<u32>,
         reader: &mut Reader<'_>,
     ) -> Result<u32, LoadError> {
-        let (mut order, mut detail) = (FREE_ORDER, FREE_DETAIL);
+        let mut order = FREE_ORDER;
+        let mut detail = FREE_DETAIL;
         let mut deadline = Timestamp(0);
         walk_order(reader, &mut order, &mut detail, &mut deadline);
         let mut extended = false;
@@ -372,7 +377,8 @@ impl StateMachine {
             }
         }
         reader.check()?;
-        let (owner, number) = (order.owner, order.number);
+        let owner = order.owner;
+        let number = order.number;
         if self.sessions.find(owner_session(owner)).is_none() || !self.firms.is_defined(detail.firm()) {
             return Err(reader.invalid("an order's session or firm is not defined"));
         }
@@ -400,8 +406,7 @@ impl StateMachine {
         }
         if let Some(peg) = peg {
             // `link_sessions` puts it into its session's list later.
-            let order = (slot, detail.reference);
-            self.pegs.hold(detail.extension, (id.0, side_of(lane)), peg, order);
+            self.pegs.hold(detail.extension, id.0, side_of(lane), peg, slot, detail.reference);
         }
         self.details[slot as usize] = detail;
         self.extensions.deadlines.add(slot, deadline, &self.details);
@@ -420,7 +425,8 @@ impl StateMachine {
     fn read_waiting(&mut self, reader: &mut Reader<'_>, references: &mut References) -> Loaded {
         let mut last = None;
         for _ in 0..reader.get()? {
-            let (id, lane) = (Locate(reader.get()?), reader.get()? as usize);
+            let id = Locate(reader.get()?);
+            let lane = reader.get()? as usize;
             let known = self.instruments.in_bounds(id) && self.instruments.get(id).is_defined();
             if !known || lane >= LANES {
                 return Err(reader.invalid("a held order has an invalid instrument or side"));
@@ -523,7 +529,8 @@ impl StateMachine {
     fn link_sessions(&mut self, references: &[(u64, u32)]) {
         for &(_, slot) in references {
             let order = self.pool.order(slot);
-            let (session, instrument) = (owner_session(order.owner), order.instrument());
+            let session = owner_session(order.owner);
+            let instrument = order.instrument();
             let extension = self.details[slot as usize].extension;
             if extension != NONE && !order.is_held() {
                 self.extensions.link(extension, instrument);

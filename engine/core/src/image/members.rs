@@ -54,7 +54,8 @@ impl StateMachine {
         let Confirmation { mut is_needed, pending } = self.confirmation;
         walk_flags(writer, [&mut is_needed, &mut pending.is_some()]);
         if let Some(mut pending) = pending {
-            let (mut bytes, length) = ([0; RECORD_MAX], pending.record().bytes().len());
+            let mut bytes = [0; RECORD_MAX];
+            let length = pending.record().bytes().len();
             bytes[..length].copy_from_slice(pending.record().bytes());
             writer.put(length as u32);
             writer.bytes(&mut bytes[..length]);
@@ -63,7 +64,8 @@ impl StateMachine {
     }
 
     pub(super) fn read_confirmation(&mut self, reader: &mut Reader<'_>) -> Result<(), LoadError> {
-        let (mut is_needed, mut has_pending) = (false, false);
+        let mut is_needed = false;
+        let mut has_pending = false;
         walk_flags(reader, [&mut is_needed, &mut has_pending]);
         if !is_needed && !has_pending {
             return Err(reader.invalid("the confirmation state is empty"));

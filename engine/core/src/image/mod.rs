@@ -5,9 +5,9 @@
 //! and serializes to the same bytes again.
 //!
 //! # To add a field
-//! One `walk_*` function, in the file named after its subject, both writes and reads each structure. It names all fields (no `..`), so
-//! a new field does not compile until it is in its `walk_*` function. A new list needs a `write_*` function here and a
-//! `read_*` function in `load.rs`.
+//! One `walk_*` function, in the file named after its subject, both writes and reads each structure. It names all
+//! fields (no `..`), so a new field does not compile until it is in its `walk_*` function. A new list needs a `write_*`
+//! function here and a `read_*` function in `load.rs`.
 //!
 //! If most states lack the new field, use `walk_flags` to write it only when present. Older images
 //! then stay readable, and older journals keep their state hashes.
@@ -167,7 +167,8 @@ impl StateMachine {
         let mut writer = Writer::new(sink);
         writer.section(Section::Position);
         writer.put(IMAGE_VERSION);
-        let (mut position, mut digest) = (self.position, self.digest);
+        let mut position = self.position;
+        let mut digest = self.digest;
         walk_position(&mut writer, &mut position, &mut digest);
         writer.u64(&mut self.staging.revision.0.clone());
         self.write_executions(&mut writer);
@@ -329,7 +330,8 @@ impl StateMachine {
 
     #[inline(always)]
     fn write_order(&self, slot: u32, writer: &mut Writer<'_>) {
-        let (mut order, mut detail) = (*self.pool.order(slot), self.details[slot as usize]);
+        let mut order = *self.pool.order(slot);
+        let mut detail = self.details[slot as usize];
         walk_order(writer, &mut order, &mut detail, &mut self.deadline_at(slot));
         let mut extended = detail.extension != NONE;
         writer.flag(&mut extended);
@@ -355,7 +357,8 @@ impl StateMachine {
         for id in self.sessions.defined() {
             let mut slot = self.sessions.get(id).first_order;
             while slot != NONE {
-                let (order, detail) = (self.pool.order(slot), &self.details[slot as usize]);
+                let order = self.pool.order(slot);
+                let detail = &self.details[slot as usize];
                 if order.is_held() {
                     writer.put(order.book());
                     writer.put(order.lane() as u32);

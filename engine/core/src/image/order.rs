@@ -53,7 +53,8 @@ pub(super) fn walk_order(walk: &mut impl Walk, order: &mut Order, detail: &mut D
     walk.u8(display);
     walk.u8(capacity);
     walk.u8(cross_type);
-    let (mut codes, mut expire_time) = (options.codes(), options.expire_time());
+    let mut codes = options.codes();
+    let mut expire_time = options.expire_time();
     walk.bytes(&mut codes);
     if *time_in_force == tif::GTD {
         walk.u64(&mut deadline.0);

@@ -32,7 +32,8 @@ impl StateMachine {
         } = &self.order_rules;
         writer.put(stored.len() as u32);
         for &StoredRule { number, since, ref rule } in stored {
-            let (source, upgraded) = (rule.source().into(), rule.upgraded_schema().copied());
+            let source = rule.source().into();
+            let upgraded = rule.upgraded_schema().copied();
             walk_definition(writer, &mut Definition { number, since, language: LANGUAGE_VERSION, source, upgraded });
         }
         self.instruments.defined().for_each(|id| self.write_rule_state(id, writer));
@@ -45,7 +46,8 @@ impl StateMachine {
         }
     }
 
-    /// The instruments must have been read. `check_invariants` compares the rules with each other and with the features.
+    /// The instruments must have been read. `check_invariants` compares the rules with each other and with the
+    /// features.
     pub(super) fn read_rules(&mut self, reader: &mut Reader<'_>) -> Loaded {
         let count = reader.get()? as usize;
         if count > RULES_MAX {

@@ -1,9 +1,8 @@
 //! Page-by-page checksums of the state, so that two copies can be compared while they change.
 //!
-//! A page takes a few microseconds. If both copies have applied the same batches, a page has the
-//! same checksum in both, regardless of memory layout. A pass covers instruments with their
-//! rule state, sessions with their limits and their firm's balances, and live orders with their prices and links, but not
-//! positions or past trades.
+//! A page takes a few microseconds. If both copies have applied the same batches, a page has the same checksum in both,
+//! regardless of memory layout. A pass covers instruments with their rule state, sessions with their limits and their
+//! firm's balances, and live orders with their prices and links, but not positions or past trades.
 
 use super::instrument::{walk_instrument, walk_phase, walk_ticks};
 use super::session::walk_session;
@@ -123,7 +122,9 @@ impl StateMachine {
             NONE => session.first_order,
             found => found,
         };
-        let (mut last, mut orders, mut skipped) = (cursor, 0, 0);
+        let mut last = cursor;
+        let mut orders = 0;
+        let mut skipped = 0;
         // A link may itself be corrupt, so it can point anywhere.
         while orders < ORDERS_MAX
             && skipped < SKIPPED_MAX

@@ -145,13 +145,15 @@ impl StateMachine {
     }
 
     fn read_positions(&mut self, reader: &mut Reader<'_>) -> Loaded {
-        let (mut last, mut needs_purge) = ((0, 0), false);
+        let mut last = (0, 0);
+        let mut needs_purge = false;
         for _ in 0..reader.get()? {
             let mut read = FREE_POSITION;
             walk_position(reader, &mut read);
             reader.check()?;
             let pair = (read.firm, read.instrument);
-            let (firm, instrument) = (FirmId(read.firm), Locate(read.instrument));
+            let firm = FirmId(read.firm);
+            let instrument = Locate(read.instrument);
             let known = self.firms.is_defined(firm) && (1..self.instruments.id_end()).contains(&instrument.0);
             needs_purge |= !self.instruments.is_defined(instrument);
             let sane = (-CARRIED_MAX..=CARRIED_MAX).contains(&read.carried);
@@ -181,7 +183,8 @@ impl StateMachine {
     fn read_trades(&mut self, reader: &mut Reader<'_>) -> Loaded {
         reader.u64(&mut self.risk.trades.today);
         reader.u64(&mut self.risk.trades.first_breakable);
-        let (first, today) = (self.risk.trades.first_breakable, self.risk.trades.today);
+        let first = self.risk.trades.first_breakable;
+        let today = self.risk.trades.today;
         if first > today || today.saturating_sub(1) > self.last.match_number {
             return Err(reader.invalid("the day's first match number is in the future"));
         }

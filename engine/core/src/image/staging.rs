@@ -21,7 +21,8 @@ impl StateMachine {
     /// Checks only the framing of the records. Their commit checks the content.
     pub(super) fn read_staged(&mut self, reader: &mut Reader<'_>) -> Result<(), LoadError> {
         self.staging.refused_at = Some(reader.get()?).filter(|position| *position != NONE);
-        let (mut read, mut buffer) = (RecordBuffer::new(), RecordBuffer::new());
+        let mut read = RecordBuffer::new();
+        let mut buffer = RecordBuffer::new();
         for _ in 0..reader.get()? {
             let length = reader.get()? as usize;
             let Some(bytes) = read.0.get_mut(..length) else {

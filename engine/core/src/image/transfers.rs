@@ -1,5 +1,5 @@
-//! The end of the section `Funds`: the manual transfers and, with the feature `corrections_0_3`, their states, the series, the
-//! precisions and the unreported outcomes.
+//! The end of the section `Funds`: the manual transfers and, with the feature `corrections_0_3`, their states, the
+//! series, the precisions and the unreported outcomes.
 
 use super::directory::walk_currency;
 use super::load::Loaded;

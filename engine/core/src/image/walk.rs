@@ -179,7 +179,8 @@ impl<'a> Reader<'a> {
         let Some((section, bytes)) = self.sections.next() else {
             return Ok(None);
         };
-        (self.section, self.rest) = (*section, bytes);
+        self.section = *section;
+        self.rest = bytes;
         Ok(Some(*section))
     }
 

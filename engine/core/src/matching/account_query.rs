@@ -1,5 +1,5 @@
-//! Account Query: returns the next user reference number that a client may use, and on request
-//! the session's terms, an instrument's trading terms, a firm's balances, the end of the cancel-only window or the session's open orders
+//! Account Query: returns the next user reference number that a client may use, and on request the session's terms, an
+//! instrument's trading terms, a firm's balances, the end of the cancel-only window or the session's open orders
 //! (`docs/reference/matching.md`, "Account Query").
 //!
 //! A restatement walks the session's list of orders in slices, like a sweep. It ends at the end of
@@ -31,8 +31,8 @@ const COST_PER_BALANCE_NS: u64 = 1_000_000;
 const BALANCES_CREDIT_NS: u64 = 1_000_000_000;
 
 impl StateMachine {
-    /// `parts` are those of the record. The options that only this request takes are not among `options`, because they are
-    /// invalid in every other one.
+    /// `parts` are those of the record. The options that only this request takes are not among `options`, because they
+    /// are invalid in every other one.
     pub(crate) fn account_query<S: EventSink>(
         &mut self,
         session: SessionId,
@@ -56,7 +56,7 @@ impl StateMachine {
             self.charge_balances(session, count, out.timestamp);
         }
         let asked = parts.find(PartTag::CANCEL_ONLY_UNTIL);
-        let until = (asked.and_then(|part| part.u64())).map(|_| self.cancel_only_until().map_or(0, |until| until.0));
+        let until = asked.and_then(|part| part.u64()).map(|_| self.cancel_only_until().map_or(0, |until| until.0));
         let response =
             AccountQueryResponse { cancel_only_until: until, withholds_balances, ..self.query_response(owner) };
         if parts.find(PartTag::OPEN_ORDERS).and_then(|part| part.u8()) != Some(flag::YES) {
@@ -126,7 +126,8 @@ impl StateMachine {
     }
 
     fn may_restate(&self, id: SessionId, now: Timestamp) -> bool {
-        let (session, running) = (self.sessions.get(id), &self.sessions.sweeps.restatements);
+        let session = self.sessions.get(id);
+        let running = &self.sessions.sweeps.restatements;
         let needs_slices = session.open_orders > self.features.sweep_first;
         now >= session.restate_from
             && running.iter().all(|other| owner_session(other.owner) != id)
@@ -164,7 +165,8 @@ impl StateMachine {
     }
 
     fn restate_order<S: EventSink>(&mut self, slot: u32, out: &mut Outbox<'_, S>) {
-        let (order, detail) = (*self.pool.order(slot), self.details[slot as usize]);
+        let order = *self.pool.order(slot);
+        let detail = self.details[slot as usize];
         let mut options = Options::NONE;
         self.inherit_options(&mut options, slot, detail.time_in_force, detail.display);
         let mut echo = [0; ECHO_LENGTH_MAX];

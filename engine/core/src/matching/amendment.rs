@@ -57,7 +57,8 @@ impl StateMachine {
 
     /// The price at which a live order counts for the minimum notional.
     fn notional_price(&self, slot: u32) -> u64 {
-        let (limit, id) = (self.limit_of(slot), self.pool.order(slot).instrument());
+        let limit = self.limit_of(slot);
+        let id = self.pool.order(slot).instrument();
         if !Price(limit).is_market() {
             let extension = self.details[slot as usize].extension;
             if extension == NONE || !self.pegs.holds(extension) {

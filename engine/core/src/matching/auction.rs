@@ -46,7 +46,8 @@ impl StateMachine {
     }
 
     pub(crate) fn indicate<S: EventSink>(&mut self, id: Locate, out: &mut Outbox<'_, S>) {
-        let (state, budget) = (self.instruments.get(id).state, self.features.work_max);
+        let state = self.instruments.get(id).state;
+        let budget = self.features.work_max;
         if self.expiry.is_pending && !self.clear_auction(id, state, budget, out) {
             // It would count expired orders.
             return;
@@ -143,9 +144,10 @@ impl StateMachine {
             let session = owner_session(order.owner);
             if let Some(settlement) = &settlement {
                 let to = (session, order.side());
-                deliver_with_fee((&mut self.sessions, &self.firms), to, &executed, &other, settlement, out);
+                deliver_with_fee(&mut self.sessions, &self.firms, to, &executed, &other, settlement, out);
             } else if self.sessions.have_levels() {
-                let (sessions, firms) = (&mut self.sessions, &self.firms);
+                let sessions = &mut self.sessions;
+                let firms = &self.firms;
                 deliver_execution(sessions, firms, session, &executed, &other, out);
             } else {
                 out.deliver(&mut self.sessions, session, Event::Executed(&executed));
@@ -164,7 +166,8 @@ impl StateMachine {
         quantity
     }
 
-    /// Updates positions, balances, the stored trades and the market-maker protections. The buyer counts as the aggressor.
+    /// Updates positions, balances, the stored trades and the market-maker protections. The buyer counts as the
+    /// aggressor.
     fn record_crossing<S>(
         &mut self,
         id: Locate,
@@ -178,12 +181,13 @@ impl StateMachine {
             let first = self.sessions.get(session).first_protection;
             if first != NONE {
                 let group_id = self.details[slot as usize].group_id;
-                self.risk.count_execution(first, group_id, (id, quantity), out.timestamp);
+                self.risk.count_execution(first, group_id, id, quantity, out.timestamp);
             }
         }
         self.risk.fill(Matching::Auction, || {
             let [aggressor, resting] = slots.map(|slot| {
-                let (order, detail) = (self.pool.order(slot), &self.details[slot as usize]);
+                let order = self.pool.order(slot);
+                let detail = &self.details[slot as usize];
                 TradeSide {
                     owner: order.owner,
                     number: order.number,
@@ -227,8 +231,8 @@ impl StateMachine {
         }
     }
 
-    /// Holds back the reserves after an auction, and restates each order, in order reference order. Between days nothing
-    /// is reported.
+    /// Holds back the reserves after an auction, and restates each order, in order reference order. Between days
+    /// nothing is reported.
     ///
     /// An order keeps what is left of its display, and its priority. If nothing is left, it is refreshed. Any other
     /// change of its display would show the market that it has a reserve.
@@ -236,7 +240,8 @@ impl StateMachine {
         let mut index = self.extensions.first_reserve(id);
         while index != NONE {
             let extension = *self.extensions.get(index);
-            let (slot, order) = (extension.slot, *self.pool.order(extension.slot));
+            let slot = extension.slot;
+            let order = *self.pool.order(extension.slot);
             let left = order.open - self.extensions.hold_back(index);
             if left.is_zero() {
                 self.refresh_after_auction(id, index, out);

@@ -140,7 +140,8 @@ impl StateMachine {
     #[inline(always)]
     fn take_out(&mut self, slot: u32, bucket: Option<Bucket>) -> Order {
         let order = self.pool.order(slot);
-        let (instrument, book_kind) = (order.instrument(), order.book_kind());
+        let instrument = order.instrument();
+        let book_kind = order.book_kind();
         let order = if order.is_held() {
             self.remove_waiting(slot)
         } else {

@@ -127,7 +127,8 @@ impl StateMachine {
     /// A pegged order whose price crosses with another order, or `None`. Of two pegged orders, the later one.
     pub(crate) fn crossing_peg(&self, id: Locate) -> Option<PricedPeg> {
         let first = |side| self.pegs.first(id.0, &self.peg_inputs(id, side));
-        let (bid, ask) = (first(Side::Buy), first(Side::Sell));
+        let bid = first(Side::Buy);
+        let ask = first(Side::Sell);
         let cross = bid.zip(ask).is_some_and(|(bid, ask)| bid.tick >= ask.tick);
         let book = &self.instruments.get(id).book;
         let bid = bid.filter(|bid| cross || book.crosses(Side::Buy, bid.tick));
@@ -137,7 +138,8 @@ impl StateMachine {
 
     /// A resting pegged order as an aggressor at its current price.
     pub(crate) fn aggressor_from_peg(&self, priced: &PricedPeg, id: Locate) -> Aggressor {
-        let (order, detail) = (self.pool.order(priced.slot), &self.details[priced.slot as usize]);
+        let order = self.pool.order(priced.slot);
+        let detail = &self.details[priced.slot as usize];
         let extension = self.extensions.get(detail.extension);
         let price = self.pegs.get(detail.extension).price;
         let mut aggressor = self.aggressor_from_held(id, order, detail, extension, price);

@@ -18,7 +18,8 @@ const WHOLE: i64 = 10_000;
 impl StateMachine {
     /// The worst tick at which an order of a side may trade, by the static and by the dynamic collar; `None` = any.
     pub(crate) fn collar_ticks(&self, id: Locate, side: Side) -> [Option<u32>; 2] {
-        let (grid, parameters) = (self.instruments.get(id).grid(), &self.instruments.phase(id).parameters);
+        let grid = self.instruments.get(id).grid();
+        let parameters = &self.instruments.phase(id).parameters;
         let [static_centre, dynamic_centre] = self.collar_centres(id);
         // A percentage of a low price can be less than a tick, and such a collar would allow no move at all.
         let distance_min = if self.features.corrections_0_3 { grid.tick_size.into() } else { 0 };
@@ -57,8 +58,8 @@ impl StateMachine {
             })
     }
 
-    /// Returns whether a market order that expects continuous trading must be rejected. In a volatility auction no collar
-    /// would bound it, so repeating the order that a collar has just stopped would trade at any price.
+    /// Returns whether a market order that expects continuous trading must be rejected. In a volatility auction no
+    /// collar would bound it, so repeating the order that a collar has just stopped would trade at any price.
     #[cold]
     pub(crate) fn evades_collar(&self, id: Locate) -> bool {
         let instrument = self.instruments.get(id);
@@ -109,14 +110,15 @@ impl StateMachine {
     pub(crate) fn call_volatility_auction<S: EventSink>(&mut self, id: Locate, out: &mut Outbox<'_, S>) {
         self.enter_state(id, TradingState::VolatilityAuction, out);
         let parameters = self.instruments.phase(id).parameters;
-        let (duration_ms, random_end_ms) = (parameters.duration_ms, parameters.random_end_ms);
+        let duration_ms = parameters.duration_ms;
+        let random_end_ms = parameters.random_end_ms;
         let next = TradingState::Trading;
         self.time_call(id, duration_ms, random_end_ms, next, out.timestamp);
     }
 
-    /// Call it when an auction is due. If a volatility auction's price is beyond the collar, the collar follows by one width.
-    /// If it is beyond that one too, the auction is extended, so that one small trade cannot set any price. Returns whether
-    /// it was.
+    /// Call it when an auction is due. If a volatility auction's price is beyond the collar, the collar follows by one
+    /// width. If it is beyond that one too, the auction is extended, so that one small trade cannot set any price.
+    /// Returns whether it was.
     pub(crate) fn extend_auction<S: EventSink>(&mut self, id: Locate, out: &mut Outbox<'_, S>) -> bool {
         let parameters = self.instruments.phase(id).parameters;
         let state = self.instruments.get(id).state;

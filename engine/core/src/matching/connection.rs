@@ -19,7 +19,8 @@ use lockstep_record::{
 impl StateMachine {
     pub(crate) fn login<S: EventSink>(&mut self, record: &Record<'_>, body: &ArchivedLogin, out: &mut Outbox<'_, S>) {
         let source = record.header().source;
-        let (gateway, connection) = (source.gateway, body.connection.to_native());
+        let gateway = source.gateway;
+        let connection = body.connection.to_native();
         let number = body.requested_number.to_native();
         let id = source.session;
         if let Err(reason) = self.check_login(record, body, number) {
@@ -180,8 +181,8 @@ impl StateMachine {
         Ok(())
     }
 
-    /// Ends a session's connection or its grace period, and applies cancel-on-disconnect. The connection's requests that
-    /// are later in the log are stale.
+    /// Ends a session's connection or its grace period, and applies cancel-on-disconnect. The connection's requests
+    /// that are later in the log are stale.
     pub(crate) fn force_disconnect<S: EventSink>(&mut self, id: SessionId, out: &mut Outbox<'_, S>) {
         let session = self.sessions.get(id);
         let is_awaited = session.reconnect_by.is_some();
@@ -211,7 +212,9 @@ impl StateMachine {
     fn end_connection<S: EventSink>(&mut self, id: SessionId, why: ConnectionEnd, out: &mut Outbox<'_, S>) {
         let session = self.sessions.get_mut(id);
         session.connected = false;
-        let (gateway, connection, epoch) = (session.gateway, session.connection, session.epoch);
+        let gateway = session.gateway;
+        let connection = session.connection;
+        let epoch = session.epoch;
         out.control(&Control::ConnectionEnded { gateway, connection, session: id, epoch, why });
     }
 

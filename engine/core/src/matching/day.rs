@@ -23,7 +23,8 @@ impl StateMachine {
         body: &ArchivedDayOpen,
         out: &mut Outbox<'_, S>,
     ) -> Result<(), Refusal> {
-        let (date, midnight) = (body.date.to_native(), body.midnight.to_native());
+        let date = body.date.to_native();
+        let midnight = body.midnight.to_native();
         let blank = trim(&body.session_name).is_empty();
         if self.day.open {
             return Err(Refusal::DayOpen);
@@ -86,7 +87,8 @@ impl StateMachine {
         body: &ArchivedDayRoll,
         out: &mut Outbox<'_, S>,
     ) -> Result<(), Refusal> {
-        let (date, midnight) = (body.date.to_native(), body.midnight.to_native());
+        let date = body.date.to_native();
+        let midnight = body.midnight.to_native();
         let times = DayTimes {
             date,
             from: body.times_from.to_native(),
@@ -214,8 +216,8 @@ impl StateMachine {
         out.after_outage = false;
     }
 
-    /// Restates all live orders at the beginning of a trading session, by session, oldest order reference first. Marks their
-    /// numbers as used.
+    /// Restates all live orders at the beginning of a trading session, by session, oldest order reference first. Marks
+    /// their numbers as used.
     pub(crate) fn carry_orders<S: EventSink>(&mut self, out: &mut Outbox<'_, S>) {
         for id in (1..self.sessions.id_end()).map(SessionId) {
             let mut slot = self.sessions.get(id).first_order;
@@ -227,7 +229,8 @@ impl StateMachine {
                 let price = self.price_of(slot);
                 let detail = &self.details[slot as usize];
                 let next = detail.next;
-                let (reference, drawn) = (OrderReference(detail.reference), self.display_reference(slot));
+                let reference = OrderReference(detail.reference);
+                let drawn = self.display_reference(slot);
                 let user_ref = owner_ref(order.owner, order.number);
                 let shown = if order.is_hidden() || order.is_held() {
                     Quantity::ZERO

@@ -78,7 +78,7 @@ impl StateMachine {
             permitted: permitted.ok_or(Refusal::Undefined)?,
             self_trade: self_trade(record).ok_or(Refusal::Value)?,
             password: password_of(record).ok_or(Refusal::Value)?,
-            drop_copy: self.check_drop_copy(record, id, (user, firm), pending)?,
+            drop_copy: self.check_drop_copy(record, id, user, firm, pending)?,
         })
     }
 
@@ -235,7 +235,8 @@ impl StateMachine {
         pending: &Pending,
     ) -> Result<(Grid, TickTable, Allocation, AuctionParameters), Refusal> {
         let id = self.locate(body.instrument.to_native());
-        let (tick_size, lot_size) = (body.tick_size.to_native(), body.lot_size.to_native());
+        let tick_size = body.tick_size.to_native();
+        let lot_size = body.lot_size.to_native();
         let instrument = InstrumentId(body.instrument.to_native());
         self.check_identity(instrument, body.symbol, pending)?;
         self.check_expires_at(record, pending)?;

@@ -1,10 +1,10 @@
 //! Defines order rules, and swaps the rule in force together with its state (decision 0117).
 //!
-//! The feature `rules` admits definitions, and the value of the feature `order_rule` is the number of the rule in force.
-//! `order_rule.rs` applies that rule to orders.
+//! The feature `rules` admits definitions, and the value of the feature `order_rule` is the number of the rule in
+//! force. `order_rule.rs` applies that rule to orders.
 //!
-//! **Invariant:** a swap cannot fail. Migrations are type-checked at the definition, and a rule that a revert, a guard, a
-//! plan or a confirmation can put in force is never evicted.
+//! **Invariant:** a swap cannot fail. Migrations are type-checked at the definition, and a rule that a revert, a guard,
+//! a plan or a confirmation can put in force is never evicted.
 
 use crate::matching::outbox::Outbox;
 use crate::state::active::{PreviousValue, Since};
@@ -25,7 +25,8 @@ impl StateMachine {
 
     /// How the stored rule with this number is used.
     pub fn rule_status(&self, number: u32) -> RuleStatus {
-        let (state, value) = (self.active.get(Feature::get(ORDER_RULE)), u64::from(number));
+        let state = self.active.get(Feature::get(ORDER_RULE));
+        let value = u64::from(number);
         let pending = self.pending_change().and_then(|pending| pending.record().body::<ActivateFeature>());
         if self.features.order_rule == number {
             RuleStatus::InForce
@@ -77,13 +78,14 @@ impl StateMachine {
         self.order_rules.stored.push(StoredRule { number, since, rule });
     }
 
-    /// Checks whether a rule can replace the one in force. A rule that upgrades another is refused if its migration would
-    /// not run, except on the way back from the rule that replaced it.
+    /// Checks whether a rule can replace the one in force. A rule that upgrades another is refused if its migration
+    /// would not run, except on the way back from the rule that replaced it.
     pub(super) fn check_rule_swap(&self, number: u32) -> Result<(), Refusal> {
         if !self.features.rules {
             return Err(Refusal::FeatureNeeds);
         }
-        let (rules, in_force) = (&self.order_rules, self.features.order_rule);
+        let rules = &self.order_rules;
+        let in_force = self.features.order_rule;
         let upgrades = rules.find(number).ok_or(Refusal::RuleUnknown)?.upgrades();
         let is_back = self.is_previous_rule(number) || rules.find(in_force).and_then(Rule::upgrades) == Some(number);
         if is_back || upgrades.is_none_or(|old| old == in_force) { Ok(()) } else { Err(Refusal::RuleUpgrade) }

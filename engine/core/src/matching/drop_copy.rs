@@ -17,7 +17,8 @@ impl StateMachine {
         &self,
         record: &Record<'_>,
         id: SessionId,
-        (user, firm): ([u8; 6], FirmId),
+        user: [u8; 6],
+        firm: FirmId,
         pending: &Pending,
     ) -> Result<Option<DropCopySession>, Refusal> {
         let part = record.parts().find(PartTag::DROP_COPY);

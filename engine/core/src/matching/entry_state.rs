@@ -142,8 +142,8 @@ impl StateMachine {
             && (who.first_protection == NONE || !self.risk.protections.refuses(who.first_protection, group_id))
     }
 
-    /// The reject reason of a session that may not enter orders for this firm. What the client can undo comes last, because
-    /// undoing it would not help while another cause applies.
+    /// The reject reason of a session that may not enter orders for this firm. What the client can undo comes last,
+    /// because undoing it would not help while another cause applies.
     #[cold]
     #[inline(never)]
     pub(crate) fn why_disabled(&self, session: SessionId, firm: FirmId) -> RejectReason {

@@ -268,7 +268,8 @@ impl<S: EventSink> Executions<'_, '_, S> {
     fn publish(&mut self, fill: &Fill) {
         let detail = &self.details[fill.slot as usize];
         let reference = self.extensions.display_reference(detail);
-        let (quantity, match_number) = (fill.resting_loss, MatchNumber(self.last.match_number));
+        let quantity = fill.resting_loss;
+        let match_number = MatchNumber(self.last.match_number);
         let event = match fill.action {
             MatchAction::Trade if fill.hidden => {
                 BookEvent::HiddenTrade { quantity: quantity.0, price: self.price(fill), match_number }
@@ -304,7 +305,8 @@ impl<S: EventSink> Executions<'_, '_, S> {
     /// whether it did.
     #[cold]
     fn cancel_over_notional(&mut self, pool: &mut OrderPool, priced: &PricedPeg) -> bool {
-        let (order, detail) = (*pool.order(priced.slot), self.details[priced.slot as usize]);
+        let order = *pool.order(priced.slot);
+        let detail = self.details[priced.slot as usize];
         let counted = OrderRisk {
             session: owner_session(order.owner),
             firm: detail.firm(),
@@ -343,7 +345,7 @@ impl<S: EventSink> Executions<'_, '_, S> {
             let first = self.sessions.get(owner_session(owner)).first_protection;
             if first != NONE {
                 let now = self.out.timestamp;
-                self.risk.count_execution(first, detail.group_id, (self.instrument, fill.quantity), now);
+                self.risk.count_execution(first, detail.group_id, self.instrument, fill.quantity, now);
             }
         }
         self.risk.fill(
@@ -405,18 +407,21 @@ impl<S: EventSink> Executions<'_, '_, S> {
     fn deliver_settled(&mut self, fill: &Fill, mut executed: Executed, settlement: &Settlement) {
         self.out.control(&Control::TradeSettled(*settlement));
         let resting = (owner_session(fill.owner), self.side.opposite());
-        deliver_with_fee((self.sessions, self.firms), resting, &executed, self.detail, settlement, self.out);
+        deliver_with_fee(self.sessions, self.firms, resting, &executed, self.detail, settlement, self.out);
         executed.user_ref = owner_ref(self.owner, self.number);
         executed.liquidity = REMOVED;
-        let (aggressor, other) = ((owner_session(self.owner), self.side), &self.details[fill.slot as usize]);
-        deliver_with_fee((self.sessions, self.firms), aggressor, &executed, other, settlement, self.out);
+        let aggressor = (owner_session(self.owner), self.side);
+        let other = &self.details[fill.slot as usize];
+        deliver_with_fee(self.sessions, self.firms, aggressor, &executed, other, settlement, self.out);
     }
 
     /// Reports a trade to both sides when some session has a protocol level above 0.
     #[cold]
     fn deliver_by_level(&mut self, fill: &Fill, mut executed: Executed) {
-        let (resting, aggressor) = (owner_session(fill.owner), owner_session(self.owner));
-        let (sessions, firms) = (&mut *self.sessions, self.firms);
+        let resting = owner_session(fill.owner);
+        let aggressor = owner_session(self.owner);
+        let sessions = &mut *self.sessions;
+        let firms = self.firms;
         deliver_execution(sessions, firms, resting, &executed, self.detail, self.out);
         executed.user_ref = owner_ref(self.owner, self.number);
         executed.liquidity = REMOVED;
@@ -549,7 +554,9 @@ impl StateMachine {
             None => executions.take(&mut against, limit, order.open),
             Some(budget) => executions.take_within(budget, against, limit, order.open),
         };
-        let (traded, first, last) = (executions.traded, executions.first_tick, executions.last_tick);
+        let traded = executions.traded;
+        let first = executions.first_tick;
+        let last = executions.last_tick;
         let executions_left = executions.executions_left;
         self.work.done += self.features.work_max - executions_left;
         if !traded.is_zero() {

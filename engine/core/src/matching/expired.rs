@@ -31,7 +31,8 @@ impl StateMachine {
         {
             self.remove_expired(slot, out);
         }
-        let (id, budget) = (order.instrument, &mut { self.features.work_max });
+        let id = order.instrument;
+        let budget = &mut { self.features.work_max };
         (!self.pegs.any_of(id.0) || self.clear_quote(id, budget, out)) && self.clear_reach(order, budget, out)
     }
 
@@ -42,7 +43,8 @@ impl StateMachine {
         peg: &Peg,
         out: &mut Outbox<'_, S>,
     ) -> bool {
-        let (id, budget) = (order.instrument, &mut { self.features.work_max });
+        let id = order.instrument;
+        let budget = &mut { self.features.work_max };
         if !self.clear_quote(id, budget, out) {
             return false;
         }

@@ -1,8 +1,8 @@
 //! Expires orders: at their expiry time, at the close or the roll of the trading day, and with their instrument.
 //!
-//! Any number of orders can expire at one instant, which takes constant time (`state/expiry.rs`). Each batch then begins
-//! with one slice of their removal, and `expired.rs` keeps the remaining ones from having an effect. Only the close and
-//! the opening of a day, when nothing trades, remove them all at once.
+//! Any number of orders can expire at one instant, which takes constant time (`state/expiry.rs`). Each batch then
+//! begins with one slice of their removal, and `expired.rs` keeps the remaining ones from having an effect. Only the
+//! close and the opening of a day, when nothing trades, remove them all at once.
 
 use crate::book::pool::LANES;
 use crate::matching::outbox::Outbox;

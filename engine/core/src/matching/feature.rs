@@ -392,7 +392,8 @@ impl StateMachine {
 
     /// Drops the overrides and the pending change of the instruments that this day has deleted.
     pub(crate) fn end_retired_values<S: EventSink>(&mut self, out: &mut Outbox<'_, S>) {
-        let (instruments, features) = (&self.instruments, &self.features);
+        let instruments = &self.instruments;
+        let features = &self.features;
         let count = self.active.overrides().len();
         self.active.retain_overrides(|own| {
             let stays = instruments.is_defined(instruments.locate(own.instrument));
@@ -425,7 +426,8 @@ impl StateMachine {
         out: &mut Outbox<'_, S>,
     ) {
         self.report_superseded_plan(feature, out);
-        let (before, after) = (self.features.value(feature), value.unwrap_or(feature.default));
+        let before = self.features.value(feature);
+        let after = value.unwrap_or(feature.default);
         let earlier = earlier_after(why, self.active.get(feature).active.map(|_| before));
         self.active.supersede(feature);
         self.features.set(feature, after);

@@ -25,7 +25,8 @@ impl StateMachine {
         data: &ReferenceData,
         pending: &Pending,
     ) -> Result<Option<Funding>, Refusal> {
-        let (ledger, id) = (&self.risk.ledger, self.locate(body.instrument.to_native()));
+        let ledger = &self.risk.ledger;
+        let id = self.locate(body.instrument.to_native());
         let is_defined = self.instruments.is_defined(id);
         let is_funded = is_defined && ledger.is_funded(id);
         // With the policy `Ignore`, the part reaches this rule even without the feature.
@@ -57,8 +58,8 @@ impl StateMachine {
 
     /// Stores the funding of an instrument that has its directory entry.
     pub(crate) fn set_funding<S: EventSink>(&mut self, id: Locate, funding: Option<Funding>, out: &mut Outbox<'_, S>) {
-        let (ids, data) = ((id, self.instruments.id(id)), &self.directory.get(id).data);
-        self.risk.ledger.set_funding(ids, data, funding, &mut || out.sink.progress());
+        let data = &self.directory.get(id).data;
+        self.risk.ledger.set_funding(id, self.instruments.id(id), data, funding, &mut || out.sink.progress());
         if funding.is_some() {
             self.ensure_tracking();
         }
@@ -82,8 +83,8 @@ impl StateMachine {
         if is_covered { Ok(()) } else { Err(RejectReason::InsufficientFunds) }
     }
 
-    /// Called after a revert, so that an earlier release can load the image. A revert is possible only while there is no
-    /// asset, so no other refusal of the feature can be stored.
+    /// Called after a revert, so that an earlier release can load the image. A revert is possible only while there is
+    /// no asset, so no other refusal of the feature can be stored.
     pub(super) fn remove_funds_state(&mut self) {
         self.risk.ledger.transfers.precisions.clear();
         // They may set a precision.
@@ -127,7 +128,8 @@ impl StateMachine {
 /// Reports one side of a settled trade. `other` is the order on the other side.
 #[inline(never)]
 pub(crate) fn deliver_with_fee<S: EventSink>(
-    (sessions, firms): (&mut Sessions, &Firms),
+    sessions: &mut Sessions,
+    firms: &Firms,
     (session, side): (SessionId, Side),
     executed: &Executed,
     other: &Detail,

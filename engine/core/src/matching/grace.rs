@@ -1,5 +1,5 @@
-//! The grace period after a failover, the end of a day or the loss of a gateway's link: a session that does not reconnect
-//! in time loses its token, and its orders if it uses cancel-on-disconnect.
+//! The grace period after a failover, the end of a day or the loss of a gateway's link: a session that does not
+//! reconnect in time loses its token, and its orders if it uses cancel-on-disconnect.
 
 use crate::matching::outbox::Outbox;
 use crate::state::NEVER;

@@ -40,7 +40,8 @@ impl StateMachine {
             let in_force = machine.features;
             machine.features.set(feature, previous);
             // The fast-path limits are derived from the values in force. 0 disables them.
-            (machine.features.fast_quantity_max, machine.features.fast_price_max) = (0, 0);
+            machine.features.fast_quantity_max = 0;
+            machine.features.fast_price_max = 0;
             let is_caused = is_admitted(machine);
             machine.features = in_force;
             is_caused
@@ -58,7 +59,8 @@ impl StateMachine {
         };
         let quantity = u64::from(order.open) + u64::from(order.executed);
         let is_caused = |machine: &mut Self, feature: &Feature, previous: u64| {
-            let (limits, entry) = (FeatureLimits::only(feature, previous), machine.directory.get(order.instrument));
+            let limits = FeatureLimits::only(feature, previous);
+            let entry = machine.directory.get(order.instrument);
             let is_above = if feature.number == PRICE_MAX {
                 price > limits.price_max(entry.data.scale)
             } else {
@@ -69,8 +71,8 @@ impl StateMachine {
         self.count_for_guards(what, 0, owner_session(order.owner), is_caused);
     }
 
-    /// `is_caused` gets a feature and its previous value. The event counts for the session's own firm, whichever firm the order
-    /// names: a session that may enter orders for several firms is still one participant.
+    /// `is_caused` gets a feature and its previous value. The event counts for the session's own firm, whichever firm
+    /// the order names: a session that may enter orders for several firms is still one participant.
     fn count_for_guards(
         &mut self,
         what: Guarded,
@@ -78,7 +80,8 @@ impl StateMachine {
         session: SessionId,
         is_caused: impl Fn(&mut Self, &Feature, u64) -> bool,
     ) {
-        let (now, firm) = (self.position.timestamp, self.sessions.get(session).firm);
+        let now = self.position.timestamp;
+        let firm = self.sessions.get(session).firm;
         for (at, feature) in REGISTRY.iter().enumerate() {
             let active = self.active.get(feature).active.as_ref();
             let active = active.filter(|active| active.guards.apply_to(what, reason, now));

@@ -1,7 +1,7 @@
 //! Enforces the limits in an instrument's definition, under the feature `instrument_limits` (decision 0121).
 //!
-//! **Invariant:** no trade is above its instrument's `price_max`. Every trade is at the price of an order in a book, of a
-//! pegged order, or at an auction's reference price. No order's limit is above it, and the other two are capped by
+//! **Invariant:** no trade is above its instrument's `price_max`. Every trade is at the price of an order in a book, of
+//! a pegged order, or at an auction's reference price. No order's limit is above it, and the other two are capped by
 //! [`StateMachine::tick_max`].
 //!
 //! **Invariant:** without the feature no instrument has limits, so that an earlier release can load the image.
@@ -132,8 +132,8 @@ impl StateMachine {
         }
     }
 
-    /// The highest value of an instrument's override. The registry has the range of the default scale, and a released entry
-    /// cannot change.
+    /// The highest value of an instrument's override. The registry has the range of the default scale, and a released
+    /// entry cannot change.
     pub fn override_max(&self, feature: &Feature, instrument: InstrumentId) -> u64 {
         let data = self.reference_data(instrument).filter(|_| self.features.instrument_limits);
         let ceilings = data.map_or(FeatureLimits::NONE, |data| FeatureLimits::ceilings(data.scale));

@@ -11,7 +11,8 @@ impl StateMachine {
     /// Call it after a trade was broken. If that was its instrument's last valid trade, the one before it sets the last
     /// price, and triggers stops as a new trade would. If that price is not stored, there is no last price.
     pub(crate) fn restore_last_price<S: EventSink>(&mut self, broken: &Trade, out: &mut Outbox<'_, S>) {
-        let (id, trades) = (broken.instrument, &self.risk.trades);
+        let id = broken.instrument;
+        let trades = &self.risk.trades;
         let progress = &mut || out.sink.progress();
         let mut previous: Option<&Trade> = None;
         for trade in trades.valid_beside(broken, progress) {
@@ -23,7 +24,8 @@ impl StateMachine {
         let price = |trade: Option<&Trade>| trade.map_or(OptionalPrice::NONE, |trade| trades.price(trade));
         let instrument = self.instruments.get_mut(id);
         instrument.statistics.last_price = price(previous.filter(|trade| trade.match_number >= trades.today));
-        let (grid, withdrawn) = (instrument.grid(), instrument.last_height());
+        let grid = instrument.grid();
+        let withdrawn = instrument.last_height();
         instrument.last_price = OptionalPrice::NONE;
         let Some(price) = price(previous).get().filter(|&price| grid.contains(price)) else {
             return;

@@ -96,7 +96,8 @@ impl StateMachine {
         _: &mut Outbox<'_, S>,
     ) -> Result<(), Refusal> {
         let id = SessionId(body.session.to_native());
-        let (window, messages_max) = (body.window.to_native(), body.messages_max.to_native());
+        let window = body.window.to_native();
+        let messages_max = body.messages_max.to_native();
         self.check_throttle(body, &self.nothing_pending())?;
         *self.risk.throttle_mut(id) = Throttle { window, messages_max, ..Throttle::default() };
         self.update_screening(id);
@@ -249,11 +250,13 @@ impl StateMachine {
         self.check_position(incoming, freed, exceeds)
     }
 
-    /// The same checks, for any scale and currency. A replacement releases `freed_notional` and the open quantity `freed`.
+    /// The same checks, for any scale and currency. A replacement releases `freed_notional` and the open quantity
+    /// `freed`.
     #[cold]
     #[inline(never)]
     fn check_converted(&self, incoming: IncomingOrder, freed_notional: u128, freed: i128) -> Result<(), RejectReason> {
-        let (conversion, id) = (&self.risk.conversion, incoming.instrument);
+        let conversion = &self.risk.conversion;
+        let id = incoming.instrument;
         let unit = conversion.units(id).quantity_unit();
         let worth = |quantity| conversion.value(id, notional(incoming.price, quantity));
         let mut bits = 0;

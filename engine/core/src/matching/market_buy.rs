@@ -1,6 +1,7 @@
 //! Market buys in funded instruments, by quantity or by amount (`docs/reference/funds.md`, decision 0130).
 //!
-//! **Invariant:** a market buy never rests or waits. It executes in the step that checked its budget, so it needs no hold.
+//! **Invariant:** a market buy never rests or waits. It executes in the step that checked its budget, so it needs no
+//! hold.
 
 use crate::matching::budget::Budget;
 use crate::matching::execution::{Aggressor, Outcome};
@@ -21,8 +22,9 @@ impl Options {
 }
 
 impl StateMachine {
-    /// What an order's amount buys at the best displayed offer, up to its own quantity unless that is 0. Hidden orders do
-    /// not count, because the quantity in Accepted would reveal them. 0 if [`Self::check_amount`] will reject the order.
+    /// What an order's amount buys at the best displayed offer, up to its own quantity unless that is 0. Hidden orders
+    /// do not count, because the quantity in Accepted would reveal them. 0 if [`Self::check_amount`] will reject the
+    /// order.
     #[cold]
     pub(crate) fn quantity_for_amount(&self, body: &ArchivedEnterOrder, options: &Options) -> Quantity {
         let id = self.instruments.find(body.symbol).filter(|&id| self.risk.ledger.is_funded(id));
@@ -51,8 +53,8 @@ impl StateMachine {
         if self.instruments.get(id).book.best(Side::Sell).is_none() { Err(RejectReason::LimitRequired) } else { Ok(()) }
     }
 
-    /// Checks that a buy without a limit price can execute at once within a collar, and that its firm can pay for it at the
-    /// best displayed offer.
+    /// Checks that a buy without a limit price can execute at once within a collar, and that its firm can pay for it at
+    /// the best displayed offer.
     #[cold]
     pub(crate) fn check_market_buy(
         &self,

@@ -28,7 +28,8 @@ impl StateMachine {
         let user_ref = owner_ref(owner(session, options.user_ref_idx), number);
         match self.mass_cancel_filter(session, body, options) {
             Ok(filter) => {
-                let (firm, symbol) = (body.firm, body.symbol);
+                let firm = body.firm;
+                let symbol = body.symbol;
                 let response = MassCancelResponse { user_ref, firm, symbol };
                 out.deliver(&mut self.sessions, session, Event::MassCancelResponse(&response));
                 self.sweep(session, &filter, CancelReason::User, out);

@@ -19,7 +19,8 @@ impl StateMachine {
         self.members.all()
     }
 
-    /// Like [`Self::members`], but begins with node 0 if a standalone node has reported since the last change of membership.
+    /// Like [`Self::members`], but begins with node 0 if a standalone node has reported since the last change of
+    /// membership.
     pub fn recorded_nodes(&self) -> impl Iterator<Item = &Member> {
         self.members.recorded()
     }
@@ -59,7 +60,8 @@ impl StateMachine {
             0 => self.members.standalone.insert(Member::new(0)),
             node => self.members.get_mut(node).ok_or(Refusal::Undefined)?,
         };
-        (member.report, member.since) = (report, since);
+        member.report = report;
+        member.since = since;
         Ok(())
     }
 

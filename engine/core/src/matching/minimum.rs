@@ -44,7 +44,8 @@ pub(crate) struct Liquidity {
 impl Liquidity {
     pub fn new(machine: &StateMachine, order: &Aggressor) -> Self {
         let Admitted { side, limit, .. } = order.admitted;
-        let (id, against) = (order.instrument, side.opposite());
+        let id = order.instrument;
+        let against = side.opposite();
         let book = &machine.instruments.get(id).book;
         let pegged = machine.pegs.any() && machine.pegs.any_of(id.0);
         let mut pegs = pegged.then(|| machine.pegs.walk(id.0, machine.peg_inputs(id, against)));

@@ -34,7 +34,8 @@ impl StateMachine {
     /// depend on hidden orders, because a reject would reveal them.
     #[inline(always)]
     pub(crate) fn valuation(&self, id: Locate, admitted: &Admitted, price: i64, stop_price: i64) -> u32 {
-        let (instrument, side) = (self.instruments.get(id), admitted.side);
+        let instrument = self.instruments.get(id);
+        let side = admitted.side;
         let grid = instrument.grid();
         let is_market = admitted.limit == Limit::Market;
         // Valid prices have at most 31 bits and a sign.
@@ -98,7 +99,8 @@ impl StateMachine {
 
     /// The price of an aggressor's next trade, in ticks.
     pub(crate) fn next_tick(&self, order: &Aggressor) -> Option<u32> {
-        let (id, Admitted { side, limit, .. }) = (order.instrument, order.admitted);
+        let id = order.instrument;
+        let Admitted { side, limit, .. } = order.admitted;
         let resting = self.instruments.get(id).book.best_of_all(side.opposite());
         let resting = resting.filter(|&tick| limit.allows(side, tick));
         let pegged = self.pegs.any() && self.pegs.any_of(id.0);
@@ -155,7 +157,8 @@ impl StateMachine {
     }
 
     fn cap_of(&self, slot: u32) -> u64 {
-        let (counted, order) = (self.order_risk(slot), self.pool.order(slot));
+        let counted = self.order_risk(slot);
+        let order = self.pool.order(slot);
         live_cap(&self.risk, &counted, order, self.limit_of(slot))
     }
 
@@ -170,7 +173,9 @@ impl StateMachine {
     ) {
         let grid = self.instruments.get(id).grid();
         // The orders that are left fit at every price in `lowest..=highest`.
-        let (mut lowest, mut highest, mut round) = (0, 0, 0);
+        let mut lowest = 0;
+        let mut highest = 0;
+        let mut round = 0;
         while let Some(next) = self.equilibrium(id, state).map(|e| grid.price(e.tick))
             && !(lowest..=highest).contains(&next)
         {
@@ -186,12 +191,14 @@ impl StateMachine {
                 if price > machine.cap_of(slot) {
                     return machine.cancel_live(slot, CancelReason::NotionalLimit, out);
                 }
-                let (counted, open) = (machine.order_risk(slot), machine.open_of(slot));
+                let counted = machine.order_risk(slot);
+                let open = machine.open_of(slot);
                 machine.risk.revalue(&counted, &revalued(counted), open);
             });
             self.for_each_undervalued(id, state, checked, |machine, slot| {
                 out.sink.progress();
-                let (counted, open) = (machine.order_risk(slot), machine.open_of(slot));
+                let counted = machine.order_risk(slot);
+                let open = machine.open_of(slot);
                 machine.risk.revalue(&revalued(counted), &counted, open);
             });
         }

@@ -30,7 +30,8 @@ impl Feature {
 }
 
 impl StateMachine {
-    /// Returns whether a part belongs to an inactive feature. It is then unknown, as it is to a release without the feature.
+    /// Returns whether a part belongs to an inactive feature. It is then unknown, as it is to a release without the
+    /// feature.
     pub(crate) fn is_inactive_part(&self, tag: PartTag) -> bool {
         Feature::of_part(tag).is_some_and(|feature| self.features.value(feature) == feature.default)
     }

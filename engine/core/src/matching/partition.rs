@@ -9,7 +9,8 @@ use lockstep_record::event::Refusal;
 use lockstep_record::{PARTITION_SHIFT, Timestamp};
 
 impl StateMachine {
-    /// Only a venue without a definition, and so without orders, can get a partition. `at`: the time of a planned change.
+    /// Only a venue without a definition, and so without orders, can get a partition. `at`: the time of a planned
+    /// change.
     pub(super) fn check_partition(&self, at: Option<Timestamp>) -> Result<(), Refusal> {
         if self.is_seeded() || at.is_some() { Err(Refusal::PartitionFixed) } else { Ok(()) }
     }

@@ -99,7 +99,8 @@ impl StateMachine {
         if self.expiry.is_pending && !self.clear_for_new_peg(*order, &peg, out) {
             return self.cancel_remainder(order, order.open, CancelReason::WorkLimit, out);
         }
-        let (mut left, mut executed) = (order.open, order.executed);
+        let mut left = order.open;
+        let mut executed = order.executed;
         if let Some(tick) = self.peg_tick(id, side, &peg) {
             let mut order = *order;
             order.admitted.limit = Limit::Tick(tick);
@@ -124,7 +125,7 @@ impl StateMachine {
         let index = self.extensions.add(extension, slot);
         self.extensions.deadlines.add(slot, order.admitted.deadline, &self.details);
         self.details[slot as usize].extension = index;
-        self.pegs.hold(index, (id.0, side), peg, (slot, detail.reference));
+        self.pegs.hold(index, id.0, side, peg, slot, detail.reference);
         self.rank_peg(index, id);
         if self.extensions.first.is_kept {
             self.record_initial_quantity(slot);

@@ -91,7 +91,8 @@ impl StateMachine {
     /// Begins the day of the risk state, after retired instruments were removed: earlier trades become carried
     /// positions. After a roll, later batches finish the purge of positions.
     pub(crate) fn begin_risk_day(&mut self) {
-        let (is_roll, instruments) = (self.day.has_rolled, &self.instruments);
+        let is_roll = self.day.has_rolled;
+        let instruments = &self.instruments;
         let locates = (1..instruments.id_end()).map(Locate);
         let free = locates.filter(|locate| !instruments.is_defined(*locate));
         self.risk.trades.begin_day(self.last.match_number, is_roll, free);

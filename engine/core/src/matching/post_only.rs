@@ -52,7 +52,9 @@ impl StateMachine {
     /// The most aggressive valid price at which an order does not trade. `None` if there is none,
     /// or if no price level is free for it.
     fn nearest_passive_tick(&self, order: &Aggressor) -> Option<u32> {
-        let (id, side, limit) = (order.instrument, order.admitted.side, order.admitted.limit);
+        let id = order.instrument;
+        let side = order.admitted.side;
+        let limit = order.admitted.limit;
         let instrument = self.instruments.get(id);
         let against = side.opposite();
         let resting = instrument.book.best_of_all(against);

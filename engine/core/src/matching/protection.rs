@@ -31,7 +31,8 @@ impl StateMachine {
         let unit = quantity_unit(quantity_exponent_of(record.parts()).ok_or(Refusal::Value)?);
         let quantity_max = u128::from(body.quantity_max.to_native()) * u128::from(unit);
         let executions_max = body.executions_max.to_native();
-        let (window, group_id) = (body.window.to_native(), body.group_id.to_native());
+        let window = body.window.to_native();
+        let group_id = body.group_id.to_native();
         let ends = executions_max == 0 && quantity_max == 0;
         if !names_group(body.by_group, group_id) || (window == 0) != ends {
             return Err(Refusal::Value);

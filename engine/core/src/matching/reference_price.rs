@@ -49,15 +49,17 @@ impl StateMachine {
 
     /// The prices around which the static and the dynamic collar lie.
     pub(crate) fn collar_centres(&self, id: Locate) -> [Option<i64>; 2] {
-        let (instrument, reference) = (self.instruments.get(id), self.instruments.phase(id).reference_price);
+        let instrument = self.instruments.get(id);
+        let reference = self.instruments.phase(id).reference_price;
         let last = if self.is_recentred(id) { reference } else { instrument.statistics.last_price.or(reference) };
         let fixed = if self.features.corrections_0_3 { reference.or(last) } else { reference };
         // A price from before `price_min` was raised centres no collar.
         [fixed, last].map(|centre| centre.get().filter(|&price| price > instrument.grid().price(0)))
     }
 
-    /// Centres the collars on the edge at which they stopped an auction, or an order that cannot take part in one. Otherwise a
-    /// market in which all takers use IOC or market orders would never reach the new price. Returns whether they have moved.
+    /// Centres the collars on the edge at which they stopped an auction, or an order that cannot take part in one.
+    /// Otherwise a market in which all takers use IOC or market orders would never reach the new price. Returns whether
+    /// they have moved.
     pub(crate) fn follow_breach<S: EventSink>(&mut self, id: Locate, tick: u32, out: &mut Outbox<'_, S>) -> bool {
         let grid = self.instruments.get(id).grid();
         let moves = self.features.corrections_0_3 && grid.contains(grid.price(tick));

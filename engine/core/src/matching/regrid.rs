@@ -1,7 +1,7 @@
 //! Changes the tick size or `price_min` of an instrument that has live orders (feature `live_prices`, decision 0122).
 //!
-//! Books, stops and pegged orders store prices relative to the instrument's [`Grid`], so each is converted. Real prices,
-//! priorities, slots and risk totals do not change, and no participant gets a message.
+//! Books, stops and pegged orders store prices relative to the instrument's [`Grid`], so each is converted. Real
+//! prices, priorities, slots and risk totals do not change, and no participant gets a message.
 //!
 //! **Invariant:** once [`StateMachine::orders_fit`] has passed, the conversion cannot fail. It neither allocates nor
 //! needs a free order, price level or extension.
@@ -37,7 +37,8 @@ impl StateMachine {
                 .all(id.0, |stop, trigger| limit_fits(stop.price) && trigger.on(stop.side, now, grid).is_some())
     }
 
-    /// Converts the instrument's live orders, which must fit, from its current grid to `grid`. The caller then stores `grid`.
+    /// Converts the instrument's live orders, which must fit, from its current grid to `grid`. The caller then stores
+    /// `grid`.
     pub(crate) fn regrid<S: EventSink>(&mut self, id: Locate, grid: Grid, out: &mut Outbox<'_, S>) {
         let now = self.instruments.get(id).grid();
         let progress = &mut || out.sink.progress();

@@ -45,8 +45,8 @@ impl StateMachine {
         Ok(())
     }
 
-    /// Stores an order rule that was never sent, and activates the feature `rules` if necessary. Returns the value of the
-    /// feature `order_rule` that puts it in force.
+    /// Stores an order rule that was never sent, and activates the feature `rules` if necessary. Returns the value of
+    /// the feature `order_rule` that puts it in force.
     pub fn rehearse_rule(&mut self, source: &[u8]) -> Result<u32, RuleRefusal> {
         let rule = self.check_rule(source).map_err(RuleRefusal::Invalid)?;
         let number = self.next_rule_number().ok_or(RuleRefusal::Refused(Refusal::RuleNumber))?;
@@ -66,7 +66,8 @@ impl StateMachine {
             && self.sessions.find(id).is_some()
         {
             let session = self.sessions.get_mut(id);
-            (session.first_readable, session.next_outbound) = (recorded.first_readable, recorded.next_outbound);
+            session.first_readable = recorded.first_readable;
+            session.next_outbound = recorded.next_outbound;
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Keeps a symbol, a name or a firm's code from getting a new meaning while a client may hold the old one (decision 0131).
+//! Keeps a symbol, a name or a firm's code from getting a new meaning while a client may hold the old one (decision
+//! 0131).
 //!
 //! **Invariant:** a name becomes reserved only if it was taken before. So a commit of definitions, whose checks ignore
 //! what its earlier records release, never passes a record that is then refused here.

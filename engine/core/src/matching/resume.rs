@@ -1,7 +1,7 @@
 //! Resume: a gateway process continues a client's connection on a new link (docs/decisions/0100).
 //!
-//! **Invariant:** a resume never replaces another connection of the session, because every login replaces the token. Its
-//! count is final, because the new epoch makes all later requests of older links ineffective.
+//! **Invariant:** a resume never replaces another connection of the session, because every login replaces the token.
+//! Its count is final, because the new epoch makes all later requests of older links ineffective.
 
 use crate::matching::outbox::Outbox;
 use crate::state::machine::StateMachine;
@@ -12,7 +12,9 @@ use lockstep_record::{Record, ResumeRefusal, SessionId, StreamNumber};
 impl StateMachine {
     pub(crate) fn resume<S: EventSink>(&mut self, record: &Record<'_>, body: &ArchivedResume, out: &mut Outbox<'_, S>) {
         let source = record.header().source;
-        let (id, gateway, connection) = (source.session, source.gateway, body.connection.to_native());
+        let id = source.session;
+        let gateway = source.gateway;
+        let connection = body.connection.to_native();
         let control = match self.check_resume(id, body) {
             Ok(requests) => {
                 self.connect(source, connection, ConnectionEnd::Resumed, out);

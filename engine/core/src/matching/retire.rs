@@ -63,7 +63,8 @@ impl StateMachine {
     /// Deletes the retired instruments when a day begins, except those that await their settlement or the removal of
     /// their orders.
     pub(crate) fn remove_retired(&mut self) {
-        let (stops, pegs) = (&self.stops, &self.pegs);
+        let stops = &self.stops;
+        let pegs = &self.pegs;
         let has_held = |id: Locate| stops.any_of(id.0) || pegs.any_of(id.0);
         self.instruments.delete_retired(has_held, |id| self.directory.release_currency(id));
     }

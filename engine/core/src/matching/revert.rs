@@ -1,7 +1,7 @@
 //! Reverts a change of a feature on an operator's command, for the venue or for one instrument.
 //!
-//! **Invariant:** where two operators are required, one alone can only restore the values that were in force just before the
-//! feature's latest change, once, and within [`UNDO_TIME`] (decision 0061).
+//! **Invariant:** where two operators are required, one alone can only restore the values that were in force just
+//! before the feature's latest change, once, and within [`UNDO_TIME`] (decision 0061).
 
 use crate::matching::feature::planned_for;
 use crate::matching::outbox::Outbox;
@@ -40,7 +40,8 @@ impl StateMachine {
         if record.parts().find(PartTag::FEATURE_PLAN).is_some() {
             return self.drop_planned_and_pending(body, out);
         }
-        let (number, instrument) = (body.feature.to_native(), body.instrument.to_native());
+        let number = body.feature.to_native();
+        let instrument = body.instrument.to_native();
         match self.validate_revert(record, body) {
             Ok((feature, revert)) => {
                 let is_exempt =
@@ -160,7 +161,8 @@ impl StateMachine {
         }
     }
 
-    /// Called after a revert of `corrections_0_3`. Images then omit this state, so that an earlier release can load them.
+    /// Called after a revert of `corrections_0_3`. Images then omit this state, so that an earlier release can load
+    /// them.
     pub(super) fn remove_corrections_state(&mut self) {
         self.reserved = Reserved::default();
         self.risk.ledger.remove_corrections_state();
@@ -210,7 +212,8 @@ impl StateMachine {
         };
         let venue = self.active.get(feature).active.filter(|_| instrument.0 == 0);
         let own = self.active.own(feature, instrument);
-        let change = (venue.map(|venue| (venue.is_latest, venue.earlier, venue.since)))
+        let change = venue
+            .map(|venue| (venue.is_latest, venue.earlier, venue.since))
             .or(own.map(|own| (own.is_latest, own.earlier, own.since)));
         change.is_some_and(|(is_latest, earlier, since)| {
             let age = self.position.timestamp.0.saturating_sub(since.timestamp.0);
@@ -224,7 +227,8 @@ impl StateMachine {
         body: &ArchivedRevertFeature,
         out: &mut Outbox<'_, S>,
     ) -> Result<(), Refusal> {
-        let (number, instrument) = (body.feature.to_native(), body.instrument.to_native());
+        let number = body.feature.to_native();
+        let instrument = body.instrument.to_native();
         let is_planned = |feature: &&Feature| self.active.get(feature).planned.is_some();
         let planned = Feature::of_number(number).filter(is_planned);
         let planned = planned.filter(|_| instrument == 0);

@@ -40,7 +40,8 @@ impl StateMachine {
         entry.limits = self.defined_limits(record).ok_or(Refusal::Value)?;
         let id = InstrumentId(body.instrument.to_native());
         let limits = self.feature_limits(id);
-        let (tick_size, lot_size) = (body.tick_size.to_native(), body.lot_size.to_native());
+        let tick_size = body.tick_size.to_native();
+        let lot_size = body.lot_size.to_native();
         check_tradable(limits, &entry, tick_size, lot_size).map_err(|_| Refusal::Value)?;
         let is_taken = |name: InstrumentName| {
             let holder = self.holder_of(&name).map(|it| self.instruments.id(it));
@@ -95,7 +96,8 @@ impl StateMachine {
 
     /// Makes the fast path's limits safe for an instrument. An order above them is checked against its own limits.
     pub(crate) fn lower_fast_limits(&mut self, id: Locate) {
-        let (price_max, quantity_max) = (self.price_max_at(id), self.quantity_max_at(id));
+        let price_max = self.price_max_at(id);
+        let quantity_max = self.quantity_max_at(id);
         let features = &mut self.features;
         features.fast_price_max = features.fast_price_max.min(price_max);
         features.fast_quantity_max = features.fast_quantity_max.min(quantity_max);
@@ -120,7 +122,8 @@ impl StateMachine {
 
     /// Refuses a feature's value that would reject even an order of one lot at one tick.
     pub(crate) fn check_tradable_at(&self, feature: &Feature, value: u64, id: Locate) -> Result<(), Refusal> {
-        let (instrument, limits) = (self.instruments.get(id), FeatureLimits::only(feature, value));
+        let instrument = self.instruments.get(id);
+        let limits = FeatureLimits::only(feature, value);
         let entry = self.directory.get(id);
         check_tradable(limits, entry, instrument.tick_size, instrument.lot_size)
     }

@@ -25,8 +25,8 @@ impl StateMachine {
         Some(self.risk.throttle(id).messages_max).filter(|limit| *limit != 0)
     }
 
-    /// Handles a request of the session's current connection, which its throttle has counted. Returns whether the request
-    /// may not add risk, and then sets `Risk::restriction`.
+    /// Handles a request of the session's current connection, which its throttle has counted. Returns whether the
+    /// request may not add risk, and then sets `Risk::restriction`.
     #[cold]
     #[inline(never)]
     pub(crate) fn screen_request<S: EventSink>(

@@ -96,7 +96,8 @@ impl StateMachine {
     /// Checks definition records as a commit would, and changes nothing. They must have no `STAGED` and no
     /// `OPERATOR_REQUEST` part. The error has the position of the first one that would be refused.
     pub fn check_definition<'a>(&self, records: impl IntoIterator<Item = &'a [u8]>) -> Result<(), (u32, Refusal)> {
-        let (mut pending, mut buffer) = (self.nothing_pending(), RecordBuffer::new());
+        let mut pending = self.nothing_pending();
+        let mut buffer = RecordBuffer::new();
         for (bytes, position) in records.into_iter().zip(0..) {
             let record = buffer.parse(bytes).ok_or(Refusal::Value);
             let checked = record.and_then(|record| self.check_staged_record(&record, &mut pending));
@@ -196,7 +197,8 @@ impl StateMachine {
             self.staging.refused_at = Some(position);
             return Ok(Err(refusal));
         }
-        let (refused, mut buffer) = (self.counters.refused, RecordBuffer::new());
+        let refused = self.counters.refused;
+        let mut buffer = RecordBuffer::new();
         for bytes in records.iter() {
             let Some(record) = buffer.parse(bytes) else {
                 unreachable!("the record was checked");

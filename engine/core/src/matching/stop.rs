@@ -43,7 +43,8 @@ impl StateMachine {
         request: &OrderRequest,
         options: &Options,
     ) -> Result<bool, RejectReason> {
-        let (price, offset) = (options.trigger_price(instrument.grid()), options.trail_offset);
+        let price = options.trigger_price(instrument.grid());
+        let offset = options.trail_offset;
         let legal = price.is_some_and(|price| self.is_valid_price(instrument, price));
         let kind = options.stop_kind().unwrap_or(StopKind::None);
         let right = match kind {

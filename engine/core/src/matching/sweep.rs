@@ -8,7 +8,8 @@
 //! likely candidates are scanned first: the instrument's orders, or the session's newest orders. If
 //! that finds them all, they are cancelled immediately.
 //!
-//! A *withdrawal* (`withdrawal.rs`) and an *expiry* (`expiry.rs`) are sweeps that visit all sessions, one after another.
+//! A *withdrawal* (`withdrawal.rs`) and an *expiry* (`expiry.rs`) are sweeps that visit all sessions, one after
+//! another.
 
 use crate::book::pool::{LANES, side_of};
 use crate::matching::outbox::Outbox;
@@ -111,7 +112,8 @@ impl StateMachine {
         core::iter::successors(at(last), move |&slot| at(self.details[slot as usize].prev))
     }
 
-    /// Runs one slice of the oldest sweep, or else of a restatement. An expiry has its own slices, so it delays neither.
+    /// Runs one slice of the oldest sweep, or else of a restatement. An expiry has its own slices, so it delays
+    /// neither.
     #[cold]
     pub(crate) fn sweep_slice<S: EventSink>(&mut self, out: &mut Outbox<'_, S>) {
         let oldest = self.sessions.sweeps.iter().position(|sweep| !sweep.is_expiry());
@@ -128,7 +130,8 @@ impl StateMachine {
         }
     }
 
-    /// Removes all expired orders and completes all sweeps at once, because these orders must be gone before what follows.
+    /// Removes all expired orders and completes all sweeps at once, because these orders must be gone before what
+    /// follows.
     #[cold]
     pub(crate) fn end_sweeps<S: EventSink>(&mut self, out: &mut Outbox<'_, S>) {
         self.remove_all_expired(out);

@@ -18,7 +18,8 @@ impl StateMachine {
         body: &ArchivedStartTimeline,
         out: &mut Outbox<'_, S>,
     ) -> Result<(), Refusal> {
-        let (first_reference, first_match) = (body.first_reference.to_native(), body.first_match.to_native());
+        let first_reference = body.first_reference.to_native();
+        let first_match = body.first_match.to_native();
         let mut timeline = body.timeline.to_native();
         if !(1..=TIMELINE_MAX).contains(&timeline) || first_reference.max(first_match) > FIRST_NUMBER_MAX {
             return Err(Refusal::Value);

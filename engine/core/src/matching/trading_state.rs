@@ -40,7 +40,8 @@ impl StateMachine {
         let (Some(state), Some(next @ (Trading | Closed))) = states else {
             return Err(Refusal::Value);
         };
-        let (duration, random_end) = (body.duration_ms.to_native(), body.random_end_ms.to_native());
+        let duration = body.duration_ms.to_native();
+        let random_end = body.random_end_ms.to_native();
         if !state.is_auction() || duration > DAY_MS || random_end > RANDOM_END_MS_MAX {
             return Err(Refusal::Value);
         }

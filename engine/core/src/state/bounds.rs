@@ -25,10 +25,11 @@ pub struct Capacity {
     /// Number of the last feature that the binary supports. Only the simulator lowers it, to model
     /// earlier releases.
     pub features_max: u32,
-    /// Only tests set it, to model a release that matches differently once an order rule is deployed. A release build ignores it.
+    /// Only tests set it, to model a release that matches differently once an order rule is deployed. A release build
+    /// ignores it.
     pub ignores_order_rule: bool,
-    /// `None`: the tables of orders and levels are allocated for the venue's limits. Otherwise they start with space for this many
-    /// live orders, and [`reserve_orders`](crate::StateMachine::reserve_orders) must precede each batch.
+    /// `None`: the tables of orders and levels are allocated for the venue's limits. Otherwise they start with space
+    /// for this many live orders, and [`reserve_orders`](crate::StateMachine::reserve_orders) must precede each batch.
     pub orders_reserved: Option<u32>,
 }
 
@@ -69,7 +70,8 @@ pub fn state_bytes(bounds: &Bounds, risk: &RiskBounds) -> u64 {
 impl Capacity {
     /// Checks that the tables for these limits fit.
     pub fn check(&self, bounds: &Bounds, risk: &RiskBounds) -> Result<(), TooSmall> {
-        let (needed_bytes, held_bytes) = (state_bytes(bounds, risk), self.state_bytes_max);
+        let needed_bytes = state_bytes(bounds, risk);
+        let held_bytes = self.state_bytes_max;
         if needed_bytes > held_bytes {
             return Err(TooSmall { needed_bytes, held_bytes });
         }

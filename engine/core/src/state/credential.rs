@@ -61,8 +61,8 @@ pub struct Credential {
     /// The last record that changed the password, or the user of a session with a password, or that ended the
     /// connections of a drop copy session; 0 = none.
     pub sequence: Sequence,
-    /// Date of the last day on which another user had the session id, YYYYMMDD; 0 = none. Of an earlier trading session, order
-    /// entry replays only later days.
+    /// Date of the last day on which another user had the session id, YYYYMMDD; 0 = none. Of an earlier trading
+    /// session, order entry replays only later days.
     pub other_user_until: u32,
     pub access: Access,
 }

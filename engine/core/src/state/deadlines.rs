@@ -21,7 +21,8 @@ const _: () = assert!(size_of::<Entry>() == 12);
 impl Entry {
     fn is_before(self, other: Self, details: &[Detail]) -> bool {
         let reference = |slot: u32| details[slot as usize].reference;
-        let (own, others) = (self.deadline, other.deadline);
+        let own = self.deadline;
+        let others = other.deadline;
         own < others || (own == others && reference(self.slot) < reference(other.slot))
     }
 }

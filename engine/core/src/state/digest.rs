@@ -148,7 +148,8 @@ impl Digest {
             } => {
                 let [a, b] = text(session_name);
                 let who = link(*gateway, *session, *epoch);
-                let (first, next) = (first_number.0, next_number.0);
+                let first = first_number.0;
+                let next = next_number.0;
                 (80, fold([*connection, who, a, b, first, next, *requests, 0]))
             }
             Control::ResumeRefused { gateway, connection, reason } => {
@@ -215,15 +216,19 @@ fn code(asset: Currency) -> u64 {
 #[inline(always)]
 fn payment(payment: &Payment) -> u64 {
     let Payment { asset, payer, payee, amount, fee, payer_total, payee_total, fees_total } = *payment;
-    let ([a, b], [c, d], [e, f]) = (halves(amount), halves(fee), halves(payer_total));
-    let ([g, h], [i, j]) = (halves(payee_total), halves(fees_total));
+    let [a, b] = halves(amount);
+    let [c, d] = halves(fee);
+    let [e, f] = halves(payer_total);
+    let [g, h] = halves(payee_total);
+    let [i, j] = halves(fees_total);
     fold([code(asset), u64::from(payer.0) << 32 | u64::from(payee.0), a, b, c, d, e, f, g, h, i, j])
 }
 
 fn transfer(outcome: &Transferred) -> u64 {
     let Transferred { terms, refusal, total, payee_total } = *outcome;
     let TransferTerms { firm, series, id, asset, direction, amount, payee } = terms;
-    let ([a, b], [c, d]) = (halves(amount), halves(total));
+    let [a, b] = halves(amount);
+    let [c, d] = halves(total);
     let released = fold([u64::from(firm.0), id, code(asset), direction as u64, a, b, c, d]);
     if series == 0 && payee.is_none() && refusal.is_none() {
         return released;
@@ -355,11 +360,13 @@ fn rare_event(event: &Event<'_>) -> (u64, u64) {
         Event::ExecutedWithFee(ExecutedWithFee { executed: e, counterparty, fee, asset }) => {
             let who = user_ref(e.user_ref) << 8 | u64::from(e.liquidity);
             let other = counterparty.map_or(u64::MAX, |firm| u32::from_le_bytes(firm).into());
-            let (price, [low, high]) = (e.price.0.cast_unsigned(), halves(*fee));
+            let price = e.price.0.cast_unsigned();
+            let [low, high] = halves(*fee);
             (21, fold([who, u64::from(e.quantity), price, e.match_number.0, other, code(*asset), low, high]))
         }
         Event::Balance(Balance { firm, asset, total, held }) => {
-            let ([a, b], [c, d]) = (halves(*total), halves(*held));
+            let [a, b] = halves(*total);
+            let [c, d] = halves(*held);
             (22, fold([u32::from_le_bytes(*firm).into(), code(*asset), a, b, c, d]))
         }
         Event::Accepted(_) | Event::Replaced(_) | Event::Executed(_) | Event::Canceled(_) => {

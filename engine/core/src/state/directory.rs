@@ -18,7 +18,7 @@ pub struct DirectoryEntry {
 }
 
 impl DirectoryEntry {
-    /// That of a definition without any of the parts.
+    /// The entry of an instrument whose definition has no optional part.
     pub const DEFAULT: Self = Self::new(ReferenceData::DEFAULT);
 
     /// An entry with the default `quantity_max`: that of OUCH for the default scale, so that stock clients never see a

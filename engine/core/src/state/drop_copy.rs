@@ -11,9 +11,9 @@ pub const DROP_COPY_SESSIONS_MAX: usize = 256;
 pub enum DropCopy {
     /// No orders: its stream pauses, and it cannot log in.
     Off = b'O',
-    /// Those of its own firm and of its permitted firms.
+    /// The orders of the session's own firm and of its permitted firms.
     Firms = b'F',
-    /// Those of all firms.
+    /// The orders of all firms.
     Venue = b'V',
 }
 

@@ -16,14 +16,16 @@ pub(crate) struct Expiry {
     /// False if no order has expired. It may stay true after the last one is gone, so it may only guard code that has
     /// no effect without expired orders.
     pub is_pending: bool,
-    /// Orders with a deadline up to this time have expired. It is the batch's time, or that of the timer that is firing.
+    /// Orders with a deadline up to this time have expired. It is the batch's time, or that of the timer that is
+    /// firing.
     pub horizon: Timestamp,
     /// Day orders up to this order reference have expired: the `last_reference` of the expiry sweep, or 0.
     pub day_reference: u64,
     /// A bit for each retired instrument that may still have orders, by locate.
     retired: Vec<u64>,
     pub(super) retired_count: u32,
-    /// A direct-mapped cache of price levels without expired orders. It only saves visits, and never changes an outcome.
+    /// A direct-mapped cache of price levels without expired orders. It only saves visits, and never changes an
+    /// outcome.
     pub(super) clean_levels: [CleanLevel; CLEAN_LEVELS],
 }
 
@@ -45,7 +47,8 @@ impl Expiry {
 
     /// Adds an instrument to those whose orders are being removed, or drops it.
     pub fn set_retired(&mut self, id: Locate, is_retired: bool) {
-        let (word, bit) = (&mut self.retired[id.0 as usize / 64], id.0 % 64);
+        let word = &mut self.retired[id.0 as usize / 64];
+        let bit = id.0 % 64;
         self.retired_count -= word.count_ones();
         *word = *word & !(1 << bit) | u64::from(is_retired) << bit;
         self.retired_count += word.count_ones();

@@ -264,8 +264,8 @@ impl Extensions {
         extension.exposed = extension.exposed.min(open);
     }
 
-    /// Takes the next display quantity out of a reserve and returns it; 0 if the reserve is empty. The quantity gets the
-    /// next order reference, so that the market cannot tell it from a new order.
+    /// Takes the next display quantity out of a reserve and returns it; 0 if the reserve is empty. The quantity gets
+    /// the next order reference, so that the market cannot tell it from a new order.
     pub fn refresh(&mut self, index: u32, draw: &Draw, last_reference: &mut u64) -> Quantity {
         let extension = &mut self.table[index as usize];
         let size = extension.next_size(draw, 1);

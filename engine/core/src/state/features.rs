@@ -8,7 +8,8 @@
 //! `QUANTITY_CEILING`.
 /// Hard maximum of a limit price, in its instrument's units. It comes from OUCH, and no feature raises it.
 pub const PRICE_CEILING: u64 = 1_999_999_900;
-/// Hard maximum of an order's quantity over its replace chain, in its instrument's units. Rankings store it as an `i32`.
+/// Hard maximum of an order's quantity over its replace chain, in its instrument's units. Rankings store it as an
+/// `i32`.
 pub const QUANTITY_CEILING: u32 = i32::MAX as u32;
 /// The largest quantity that OUCH 5.0 allows, and so the default for an instrument with the default scale.
 pub const OUCH_QUANTITY_MAX: u32 = 999_999;
@@ -66,7 +67,8 @@ pub struct Features {
     pub funds: bool,
     /// Instruments can have a position limit, a highest price and a minimum notional.
     pub instrument_limits: bool,
-    /// The price grid of a live book can be extended, settlement prices are published, and a broken trade is no last price.
+    /// The price grid of a live book can be extended, settlement prices are published, and a broken trade is no last
+    /// price.
     pub live_prices: bool,
     /// The top 8 bits of order references and match numbers (`matching/partition.rs`); 0 = the venue is one cluster.
     pub partition: u8,

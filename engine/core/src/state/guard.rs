@@ -1,7 +1,7 @@
 //! Guards of a feature: limits on the events that its last change causes. If one is exceeded, the change is reverted.
 //!
-//! **Invariant:** a guard that requires several firms counts at most an equal share of its threshold for each firm. So one
-//! participant cannot exceed it, not even while others cause a few events (decision 0061).
+//! **Invariant:** a guard that requires several firms counts at most an equal share of its threshold for each firm. So
+//! one participant cannot exceed it, not even while others cause a few events (decision 0061).
 
 use lockstep_record::{PartTag, Record, Timestamp};
 
@@ -93,7 +93,8 @@ impl Guard {
         bytes[..8].copy_from_slice(&self.window.to_le_bytes());
         bytes[8..12].copy_from_slice(&self.most.to_le_bytes());
         bytes[12..14].copy_from_slice(&self.reason.to_le_bytes());
-        (bytes[14], bytes[15]) = (self.counts as u8, self.firms);
+        bytes[14] = self.counts as u8;
+        bytes[15] = self.firms;
         bytes[16..24].copy_from_slice(&self.lifetime.to_le_bytes());
         bytes[24] = u8::from(self.warn_only);
         bytes
@@ -104,7 +105,8 @@ impl Guard {
         let ([window, rest, lifetime], &[warn_only @ (0 | 1)]) = value.as_chunks::<8>() else {
             return None;
         };
-        let (window, rest) = (u64::from_le_bytes(*window), u64::from_le_bytes(*rest));
+        let window = u64::from_le_bytes(*window);
+        let rest = u64::from_le_bytes(*rest);
         let counts = Guarded::from_u8((rest >> 48) as u8)?;
         let guard = Self {
             firms: (rest >> 56) as u8,
@@ -131,7 +133,8 @@ impl Guard {
     }
 
     fn is_exceeded(&self) -> bool {
-        let (most, firms) = (u64::from(self.most), u64::from(self.firms));
+        let most = u64::from(self.most);
+        let firms = u64::from(self.firms);
         let counts = self.by_firm.iter().filter(|slot| slot.firm != 0);
         let shares = counts.map(|slot| u64::from(slot.count).min(most / firms + 1));
         shares.clone().count() as u64 >= firms && shares.sum::<u64>() > most
@@ -160,7 +163,7 @@ impl Guard {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Exceeded {
     pub any: u32,
-    /// Those of `any` with an exceeded guard that is not warn-only.
+    /// One bit for each feature with an exceeded guard that is not warn-only.
     pub reverts: u32,
 }
 
@@ -229,10 +232,12 @@ impl Guards {
 
     /// Counts an event of a firm. Returns whether it exceeds any guard, and whether it exceeds one that reverts.
     pub(crate) fn count(&mut self, what: Guarded, reason: u16, firm: u32, now: Timestamp) -> (bool, bool) {
-        let (mut any, mut reverts) = (false, false);
+        let mut any = false;
+        let mut reverts = false;
         for guard in self.0.iter_mut().flatten() {
             if guard.applies_to(what, reason, now) && guard.count(firm, now) {
-                (any, reverts) = (true, reverts || !guard.warn_only);
+                any = true;
+                reverts = reverts || !guard.warn_only;
             }
         }
         (any, reverts)

@@ -263,7 +263,8 @@ mod tests {
             assert_eq!(first.is_busy(), prepared < 41);
             first.begin();
             assert_eq!(in_use(&first), prepared, "the activation allocates no memory");
-            let (visited, mut steps) = (Cell::new(0), 0);
+            let visited = Cell::new(0);
+            let mut steps = 0;
             while first.is_busy() {
                 let before = in_use(&first);
                 visited.set(0);

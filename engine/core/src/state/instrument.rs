@@ -39,7 +39,8 @@ pub(crate) struct Instrument {
 }
 
 const _: () = {
-    let (first, end) = (offset_of!(Instrument, book.best), offset_of!(Instrument, retired) + 1);
+    let first = offset_of!(Instrument, book.best);
+    let end = offset_of!(Instrument, retired) + 1;
     assert!(first.is_multiple_of(64) && end <= first + 64);
 };
 
@@ -189,7 +190,8 @@ impl Instruments {
         let instrument = &mut self.table[id.0 as usize];
         let before = instrument.is_defined().then_some(instrument.symbol);
         instrument.symbol = symbol;
-        (instrument.tick_size, instrument.origin) = (grid.tick_size, grid.origin);
+        instrument.tick_size = grid.tick_size;
+        instrument.origin = grid.origin;
         instrument.lot_size = lot_size;
         if before != Some(symbol) {
             if let Some(before) = before {
@@ -213,14 +215,16 @@ impl Instruments {
     pub fn delete_retired(&mut self, has_held: impl Fn(Locate) -> bool, mut deleted: impl FnMut(Locate)) {
         self.locates.delete_if(|locate| {
             let at = locate.0 as usize;
-            let (instrument, phase) = (&mut self.table[at], &self.phases[at]);
+            let instrument = &mut self.table[at];
+            let phase = &self.phases[at];
             let is_deleted = instrument.retired
                 && !phase.contract.is_unsettled()
                 && [&instrument.book, &phase.call, &phase.close].iter().all(|book| book.is_empty())
                 && !has_held(locate);
             if is_deleted {
                 self.symbols.remove(instrument.symbol);
-                (instrument.tick_size, instrument.retired) = (0, false);
+                instrument.tick_size = 0;
+                instrument.retired = false;
                 deleted(locate);
             }
             is_deleted

@@ -81,7 +81,8 @@ impl StateMachine {
     /// A live order's contribution to the risk totals. An order without an extension is never held.
     #[inline(always)]
     pub(crate) fn order_risk(&self, slot: u32) -> OrderRisk {
-        let (order, detail) = (self.pool.order(slot), &self.details[slot as usize]);
+        let order = self.pool.order(slot);
+        let detail = &self.details[slot as usize];
         let instrument = order.instrument();
         let price = if detail.extension == NONE && order.book_kind() == BookKind::Continuous {
             self.instruments.get(instrument).grid().magnitude(self.pool.tick(order))

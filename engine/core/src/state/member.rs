@@ -111,8 +111,8 @@ pub(crate) struct Members {
     /// The first `count` entries are in use, sorted by node id.
     all: [Member; MEMBERS_MAX],
     count: usize,
-    /// The latest report of a standalone node, whose id is 0. It is only a record of what has run: the one binary that writes an
-    /// activation supports it.
+    /// The latest report of a standalone node, whose id is 0. It is only a record of what has run: the one binary that
+    /// writes an activation supports it.
     pub standalone: Option<Member>,
 }
 
@@ -193,7 +193,8 @@ mod tests {
         assert_eq!(nodes(&members), [(1, 0), (2, 0), (3, 0)]);
         members.get_mut(2).unwrap().report.release[0] = 7;
         members.get_mut(3).unwrap().report.release[0] = 8;
-        (body.voters, body.learners) = ([1, 2, 4, 0, 0, 0, 0], [5, 0, 0, 0, 0, 0, 0]);
+        body.voters = [1, 2, 4, 0, 0, 0, 0];
+        body.learners = [5, 0, 0, 0, 0, 0, 0];
         members.set(&body);
         assert_eq!(nodes(&members), [(1, 0), (2, 7), (4, 0), (5, 0)]);
     }

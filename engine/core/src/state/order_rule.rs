@@ -69,8 +69,8 @@ impl OrderRules {
         }
     }
 
-    /// The state that an instrument would have under the rule at index `to`: migrated or reverted if one of that rule and
-    /// the rule in force upgrades the other, and otherwise the initial state.
+    /// The state that an instrument would have under the rule at index `to`: migrated or reverted if one of that rule
+    /// and the rule in force upgrades the other, and otherwise the initial state.
     pub fn converted_state(&mut self, id: Locate, to: usize) -> State {
         let state = self.states[id.0 as usize];
         let upgrades = |new: usize, old: usize| self.stored[new].rule.upgrades() == Some(self.stored[old].number);

@@ -73,7 +73,8 @@ impl Peg {
 
     /// Its offset, which is in ticks of `from`, in ticks of `to`. `None` if that is no whole number.
     pub fn offset_on(&self, from: Grid, to: Grid) -> Option<i32> {
-        let (offset, tick_size) = (i64::from(self.offset) * i64::from(from.tick_size), i64::from(to.tick_size));
+        let offset = i64::from(self.offset) * i64::from(from.tick_size);
+        let tick_size = i64::from(to.tick_size);
         i32::try_from(offset / tick_size).ok().filter(|_| offset % tick_size == 0)
     }
 }
@@ -274,7 +275,7 @@ impl Pegs {
     }
 
     /// Stores what an order follows. Call `rank` afterwards to give it its priority.
-    pub fn hold(&mut self, index: u32, (instrument, side): (u32, Side), peg: Peg, (slot, reference): (u32, u64)) {
+    pub fn hold(&mut self, index: u32, instrument: u32, side: Side, peg: Peg, slot: u32, reference: u64) {
         self.nodes[index as usize] = Node {
             peg,
             slot,
@@ -295,9 +296,11 @@ impl Pegs {
         trees.live += 1;
         // The cached quote does not cover the new order.
         trees.matched_quote = None;
-        let (side, kind) = (side as usize, peg.kind.index());
+        let side = side as usize;
+        let kind = peg.kind.index();
         // The best order has the lowest rank.
-        let (by_offset, by_limit) = (!terms.offset, !terms.limit);
+        let by_offset = !terms.offset;
+        let by_limit = !terms.limit;
         let reach = terms.reach();
         let root = &mut trees.by_offset[side][kind];
         self.by_offset.enter(root, index, by_offset, reach);
@@ -309,7 +312,8 @@ impl Pegs {
         let node = self.nodes[index as usize];
         let trees = &mut self.trees[node.instrument as usize];
         trees.live -= 1;
-        let (side, kind) = (node.side as usize, node.peg.kind.index());
+        let side = node.side as usize;
+        let kind = node.peg.kind.index();
         let root = &mut trees.by_offset[side][kind];
         self.by_offset.leave(root, index);
         let root = &mut trees.by_limit[side][kind];
@@ -330,9 +334,11 @@ impl Pegs {
         roots.into_iter().flatten().flat_map(ranking).map(|index| self.get(index))
     }
 
-    /// Converts the offsets and limits of an instrument's pegged orders, which must be valid on `to`. Their priority stays.
+    /// Converts the offsets and limits of an instrument's pegged orders, which must be valid on `to`. Their priority
+    /// stays.
     pub fn regrid(&mut self, instrument: u32, from: Grid, to: Grid, progress: Progress<'_>) {
-        let (trees, nodes) = (&mut self.trees[instrument as usize], &mut self.nodes);
+        let trees = &mut self.trees[instrument as usize];
+        let nodes = &mut self.nodes;
         let terms = |node: &Node| Terms::new(node.side, node.peg.offset, node.peg.limit(to));
         trees.matched_quote = None;
         for root in trees.by_offset.as_flattened_mut() {
@@ -378,7 +384,8 @@ impl Pegs {
         let mut best = None;
         for (kind, follows) in walk.peg_inputs.follows.into_iter().enumerate() {
             let Some(follows) = follows else { continue };
-            let (offset, limit) = (walk.by_offset[kind], walk.by_limit[kind]);
+            let offset = walk.by_offset[kind];
+            let limit = walk.by_limit[kind];
             if offset != NONE {
                 let wanted = i64::from(!self.by_offset.rank(offset)) + i64::from(follows);
                 let reference = Reverse(self.nodes[offset as usize].reference);

@@ -305,8 +305,8 @@ impl Feature {
         self.number <= WORK_MAX
     }
 
-    /// The features that every venue should have on. They are features only so that old logs replay unchanged. A release
-    /// adds at most one (decision 0129).
+    /// The features that every venue should have on. They are features only so that old logs replay unchanged. A
+    /// release adds at most one (decision 0129).
     pub fn corrections() -> impl Iterator<Item = &'static Self> {
         [REJECT_REASONS, MARKET_STATUS, LIVE_PRICES, CORRECTIONS_0_3].into_iter().map(Self::get)
     }

@@ -250,8 +250,9 @@ pub(crate) struct Phase {
     pub indicates: Timestamp,
     pub parameters: AuctionParameters,
     pub reference_price: OptionalPrice,
-    /// The day's number of trades when the reference price was set by an operator or a breach. Until the next trade that
-    /// price outranks the last one (`matching/reference_price.rs`). A flag would have to be cleared on the order path.
+    /// The day's number of trades when the reference price was set by an operator or a breach. Until the next trade
+    /// that price outranks the last one (`matching/reference_price.rs`). A flag would have to be cleared on the order
+    /// path.
     pub recentred_at: Option<u32>,
     pub contract: Contract,
     /// Auction-only orders for the current or the next auction.
@@ -280,7 +281,8 @@ impl Phase {
     }
 
     pub fn clear_reference_price(&mut self) {
-        (self.reference_price, self.recentred_at) = (OptionalPrice::NONE, None);
+        self.reference_price = OptionalPrice::NONE;
+        self.recentred_at = None;
     }
 
     /// Returns whether these values are reachable through definitions and the daily schedule.

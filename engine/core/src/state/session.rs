@@ -70,11 +70,13 @@ pub(crate) struct Session {
     pub level: u8,
     pub permitted: [FirmId; PERMITTED_FIRMS_MAX],
     pub user: [u8; 6],
-    /// True from a change of its user until the next login. That user's message numbers belong to another session's stream.
+    /// True from a change of its user until the next login. That user's message numbers belong to another session's
+    /// stream.
     pub has_new_user: bool,
     /// Set for a drop copy session, which has no connection, no orders and no outbound stream here.
     pub drop_copy: Option<DropCopy>,
-    /// The timeline of its last login. On another one, its client's message numbers may belong to a session that has ended.
+    /// The timeline of its last login. On another one, its client's message numbers may belong to a session that has
+    /// ended.
     pub timeline: u32,
     /// Date of the last day on which another user had this id; 0 = none. This user must not read the streams up to that
     /// day.
@@ -82,8 +84,8 @@ pub(crate) struct Session {
     /// The first message of the current stream that this user may read. It is above 1 only if the user changed after a
     /// day roll, when the stream held earlier days of the other user.
     pub first_readable: u64,
-    /// Set if its connection ended with a leader, a day or a gateway's link, and it has not reconnected: when it loses its
-    /// orders. [`NEVER`] = no deadline yet; the next term or day sets one.
+    /// Set if its connection ended with a leader, a day or a gateway's link, and it has not reconnected: when it loses
+    /// its orders. [`NEVER`] = no deadline yet; the next term or day sets one.
     pub reconnect_by: Option<Timestamp>,
     /// `None` if its latest login was direct.
     pub through_gateway: Option<GatewayConnection>,
@@ -298,7 +300,8 @@ impl Sessions {
 
     /// The state of an owner's channel.
     pub fn channel(&self, owner: u32) -> Channel {
-        let (session, index) = (self.get(owner_session(owner)), usize::from(owner as u8));
+        let session = self.get(owner_session(owner));
+        let index = usize::from(owner as u8);
         let wrapped = session.wrapped[index / 64] >> (index % 64) & 1 != 0;
         let last = if index == 0 && !wrapped { session.number } else { self.numbers[owner as usize] };
         Channel { last, wrapped }
@@ -306,7 +309,8 @@ impl Sessions {
 
     /// Sets the state of an owner's channel. Only [`Self::begin_day`] undoes a wrap.
     pub fn set_channel(&mut self, owner: u32, Channel { last, wrapped }: Channel) {
-        let (session, index) = (self.get_mut(owner_session(owner)), usize::from(owner as u8));
+        let session = self.get_mut(owner_session(owner));
+        let index = usize::from(owner as u8);
         session.wrapped[index / 64] |= u64::from(wrapped) << (index % 64);
         if index == 0 {
             session.number = if wrapped { u32::MAX } else { last };
@@ -419,7 +423,8 @@ impl Sessions {
     /// Returns whether orders of these owners belong to one party, for self-trade prevention.
     #[inline(always)]
     pub fn same_party(&self, one: u32, other: u32) -> bool {
-        let (one, other) = (owner_session(one), owner_session(other));
+        let one = owner_session(one);
+        let other = owner_session(other);
         let group = self.get(one).self_trade_group;
         one == other || (group != 0 && group == self.get(other).self_trade_group)
     }

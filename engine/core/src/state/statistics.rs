@@ -43,7 +43,9 @@ impl Statistics {
     pub(crate) fn traded(&mut self, first: i64, last: i64, quantity: u64, trades: u32) {
         let [first, last] = [first, last].map(OptionalPrice::some);
         if self.trade_count == 0 {
-            (self.open_price, self.low_price, self.high_price) = (first, first, first);
+            self.open_price = first;
+            self.low_price = first;
+            self.high_price = first;
         }
         self.low_price.0 = self.low_price.0.min(first.0).min(last.0);
         self.high_price.0 = self.high_price.0.max(first.0).max(last.0);

@@ -3,7 +3,8 @@
 //! Every operation takes one descent of a tree, however many stops are held. This module does not
 //! allocate after `grow`, and the shape of the tree cannot influence an outcome.
 //!
-//! Trigger and trade prices are *heights* here (`Grid::height`): they are positive on every instrument, so 0 means none.
+//! Trigger and trade prices are *heights* here (`Grid::height`): they are positive on every instrument, so 0 means
+//! none.
 //!
 //! # How it works
 //! Each side of an instrument has one tree, ordered by *reach*. For sell stops the reach of a price is the price
@@ -91,7 +92,8 @@ impl Trigger {
 
     /// The same trigger, whose heights are those of `from`, with the heights of `to`. `None` if it is not valid there.
     ///
-    /// A trailing stop's trigger may lie beyond one end of the price range, and its extreme beyond the other, as at entry.
+    /// A trailing stop's trigger may lie beyond one end of the price range, and its extreme beyond the other, as at
+    /// entry.
     pub fn on(&self, side: Side, from: Grid, to: Grid) -> Option<Self> {
         let shift = i64::from(from.origin) - i64::from(to.origin);
         let own = i64::from(if self.is_trailing() { self.extreme } else { self.fixed });
@@ -441,7 +443,9 @@ impl Stops {
             self.nodes[last as usize].right = index;
         }
         let node = &mut self.nodes[index as usize];
-        (node.left, node.right, node.parent) = (last, NONE, NONE);
+        node.left = last;
+        node.right = NONE;
+        node.parent = NONE;
         node.next = NONE;
         self.triggered += 1;
     }
@@ -514,7 +518,8 @@ impl Stops {
     /// Recomputes a node's subtree aggregates.
     fn update_aggregates(&mut self, index: u32) {
         let node = self.nodes[index as usize];
-        let (mut next, mut next_level) = (index, node.trigger.signed_level());
+        let mut next = index;
+        let mut next_level = node.trigger.signed_level();
         let mut closest = index;
         for child in [node.left, node.right] {
             if child == NONE {
@@ -523,10 +528,12 @@ impl Stops {
             let below = &self.nodes[child as usize];
             let level = below.next_level;
             if level > next_level || (level == next_level && self.is_older(below.next, next)) {
-                (next, next_level) = (below.next, level);
+                next = below.next;
+                next_level = level;
             }
             let offset = |index: u32| self.nodes[index as usize].trigger.offset;
-            let (theirs, ours) = (offset(below.closest), offset(closest));
+            let theirs = offset(below.closest);
+            let ours = offset(closest);
             if theirs < ours || (theirs == ours && self.is_older(below.closest, closest)) {
                 closest = below.closest;
             }
@@ -537,7 +544,9 @@ impl Stops {
             next_level = self.level_at(closest, node.lazy_extreme);
         }
         let node = &mut self.nodes[index as usize];
-        (node.next, node.next_level, node.closest) = (next, next_level, closest);
+        node.next = next;
+        node.next_level = next_level;
+        node.closest = closest;
     }
 
     /// Splits a tree into the stops with an extreme below `extreme`, and the rest.
@@ -591,7 +600,8 @@ impl Stops {
 
     /// Checks the trees and queues. Returns the number of stops, or the violated invariant.
     pub fn check(&self) -> Result<u32, &'static str> {
-        let (mut held, mut triggered) = (0, 0);
+        let mut held = 0;
+        let mut triggered = 0;
         for (instrument, trees) in (0..).zip(&self.trees) {
             for side in [Side::Buy, Side::Sell] {
                 held += self.check_tree(self.root(instrument, side), NONE, side, 0)?;

@@ -87,7 +87,8 @@ impl Symbols {
 
     /// No other instrument may have the symbol.
     pub fn insert(&mut self, symbol: [u8; 8], locate: Locate) {
-        let (symbol, locate) = (u64::from_le_bytes(symbol), locate.0);
+        let symbol = u64::from_le_bytes(symbol);
+        let locate = locate.0;
         let mut at = self.home(symbol);
         while self.table[at].locate != NONE {
             at = self.next(at);

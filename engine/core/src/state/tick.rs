@@ -125,7 +125,8 @@ mod tests {
     fn nearest_matches_linear_search() {
         let mut table = TickTable::default();
         for (at, (from_price, tick_size)) in [(105, 10), (1_012, 25), (1_500, 100)].iter().enumerate() {
-            (table.bands[at].from_price, table.bands[at].tick_size) = (*from_price, *tick_size);
+            table.bands[at].from_price = *from_price;
+            table.bands[at].tick_size = *tick_size;
         }
         table.count = 3;
         for start in (-2_500..2_500).step_by(5) {

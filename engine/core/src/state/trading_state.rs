@@ -86,7 +86,8 @@ impl TradingState {
 mod tests {
     use super::*;
 
-    /// Compares with the table in `docs/reference/matching.md`, "Trading states": rows from, columns to, in the order of `ALL`.
+    /// Compares with the table in `docs/reference/matching.md`, "Trading states": rows from, columns to, in the order
+    /// of `ALL`.
     #[test]
     fn transitions_match_the_documented_table() {
         const ALL: [TradingState; 7] =

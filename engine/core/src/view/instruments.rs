@@ -21,7 +21,8 @@ pub struct InstrumentView {
     pub tick_size: u32,
     /// The lowest valid price, if it is zero or negative. `None`: only positive prices are valid.
     pub price_min: Option<i32>,
-    /// The highest price that the instrument can carry. Its definition and the feature `price_max` may set lower limits.
+    /// The highest price that the instrument can carry. Its definition and the feature `price_max` may set lower
+    /// limits.
     pub price_ceiling: Price,
     pub lot_size: u32,
     /// True if it has expired or was removed from trading. It is deleted when the next day begins; a contract only
@@ -222,7 +223,8 @@ impl StateMachine {
     /// The highest of a defined instrument's last trade price, reference price and best bid, if it has any of them.
     pub fn market_price(&self, id: InstrumentId) -> Option<Price> {
         let id = self.instruments.locate(id);
-        let (instrument, phase) = (self.instruments.get(id), self.instruments.phase(id));
+        let instrument = self.instruments.get(id);
+        let phase = self.instruments.phase(id);
         let bid = instrument.book.best_of_all(Side::Buy);
         let bid = bid.map(|tick| instrument.grid().price(tick));
         let known = instrument.last_price.get().max(phase.reference_price.get());
@@ -249,7 +251,8 @@ impl StateMachine {
         if !self.instruments.is_defined(id) || !self.instruments.get(id).collared {
             return None;
         }
-        let (grid, phase) = (self.instruments.get(id).grid(), self.instruments.phase(id));
+        let grid = self.instruments.get(id).grid();
+        let phase = self.instruments.phase(id);
         let edge =
             |side| self.collar_ticks(id, side)[0].map(|tick| Price(grid.price(tick.min(self.tick_max(id)).max(1))));
         Some(CollarView {
@@ -272,7 +275,8 @@ impl StateMachine {
         if !self.instruments.is_defined(id) {
             return None;
         }
-        let (instrument, phase) = (self.instruments.get(id), self.instruments.phase(id));
+        let instrument = self.instruments.get(id);
+        let phase = self.instruments.phase(id);
         let accumulates = instrument.state.accumulates();
         let outcome = accumulates.then(|| self.equilibrium(id, instrument.state));
         let outcome = outcome.flatten().map(|e| OutcomeView {

@@ -94,7 +94,8 @@ impl StateMachine {
         let id = self.instruments.locate(id);
         let instrument = self.instruments.is_defined(id).then(|| self.instruments.get(id));
         let lane = lane(side, false);
-        let (mut left, mut at) = (orders_max, None);
+        let mut left = orders_max;
+        let mut at = None;
         let mut behind = behind.zip(instrument).map(|(price, instrument)| match side {
             Side::Buy => instrument.grid().tick_up(price.0),
             Side::Sell => instrument.grid().tick(price.0),

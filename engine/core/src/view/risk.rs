@@ -219,7 +219,8 @@ impl StateMachine {
             firm: side.firm,
             user_ref: owner_ref(side.owner, side.number),
         };
-        let (aggressor, resting) = (side(&trade.aggressor), side(&trade.resting));
+        let aggressor = side(&trade.aggressor);
+        let resting = side(&trade.resting);
         let (buyer, seller) = match trade.side {
             Side::Buy => (aggressor, resting),
             _ => (resting, aggressor),

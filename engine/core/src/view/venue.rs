@@ -247,7 +247,8 @@ impl StateMachine {
         defined.then(|| FirmView { firm, code: self.firms.code(firm), entry: self.risk.firm(firm).entry })
     }
 
-    /// Firms for which a session may enter orders, or receives drop copy, in addition to its own. Empty if the session is not defined.
+    /// Firms for which a session may enter orders, or receives drop copy, in addition to its own. Empty if the session
+    /// is not defined.
     pub fn session_permitted_firms(&self, id: SessionId) -> &[FirmId] {
         let session = self.sessions.find(id);
         session.map_or(&[], |s| &s.permitted[..usize::from(s.permitted_count)])

@@ -107,7 +107,9 @@ impl EventSink for Recorder {
             Event::TradingTerms(e) => Message::TradingTerms(*e),
             Event::OpenOrder(e) => Message::OpenOrder(e.executed, terms(e.instrument, &e.terms)),
         };
-        let (session, number, time_ns) = (to.session.0, to.number.0, to.time_ns);
+        let session = to.session.0;
+        let number = to.number.0;
+        let time_ns = to.time_ns;
         self.0.push(Output::Event { session, number, time_ns, message });
     }
 

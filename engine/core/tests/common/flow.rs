@@ -73,8 +73,8 @@ impl Step {
         Self { kind, variation, ..self }
     }
 
-    /// Turns day rolls, and most steps that could remove orders or end an instrument, into new orders, so that the books
-    /// fill up. Logins and changes of trading states and features stay.
+    /// Turns day rolls, and most steps that could remove orders or end an instrument, into new orders, so that the
+    /// books fill up. Logins and changes of trading states and features stay.
     pub fn about_depth(self) -> Self {
         let kind = match self.kind {
             kind if self.variation_value.is_multiple_of(7) => kind,
@@ -434,7 +434,8 @@ impl Step {
             1 | 2 => command.option(PartTag::FEATURE_AT, soon.to_le_bytes()),
             3..=5 => {
                 let reason = [0, 0x0F, 0x13][usize::from(self.side % 3)];
-                let (most, window) = (self.side.into(), 1 + few * 50);
+                let most = self.side.into();
+                let window = 1 + few * 50;
                 let guard = match self.side {
                     0 | 3 | 6 => Guard::new(Guarded::TradesThrough, 0, most / 3, window),
                     _ => Guard::new(Guarded::Rejects, reason, most, window),

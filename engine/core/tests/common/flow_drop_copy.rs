@@ -20,7 +20,8 @@ impl Step {
     /// A command about one of the drop copy sessions 5 to 7, or about the names in their reports. Some are refused.
     pub fn drop_copy_command(&self) -> Command {
         let session = 5 + u32::from(self.session);
-        let (own, other) = (1 + session % 2, 2 - session % 2);
+        let own = 1 + session % 2;
+        let other = 2 - session % 2;
         let scope = b"FFFFVOOX"[usize::from(self.side)];
         match self.variation_value % 16 {
             0 => login(session, &drop_copy_user(session), 1),

@@ -42,7 +42,8 @@ impl Step {
     /// stale, and there are cancel-only windows.
     pub fn gateway_command(&self, oracle: &Oracle) -> Command {
         let session = u32::from(self.session) + 1;
-        let (epoch, token) = (oracle.epoch(session), oracle.token(session));
+        let epoch = oracle.epoch(session);
+        let token = oracle.token(session);
         let is_valid = token.is_some_and(|(_, is_valid)| is_valid);
         let token = token.map_or(1, |(token, _)| token);
         let time = [3, 20, 1_000_000, 4_000_000_000][usize::from(self.price % 4)];

@@ -8,7 +8,8 @@ use super::*;
 impl Step {
     /// An operator command that concerns limits, order entry or orders.
     pub(super) fn protect(&self, oracle: &Oracle) -> Command {
-        let (session, side) = (u32::from(self.session) + 1, self.side);
+        let session = u32::from(self.session) + 1;
+        let side = self.side;
         let firm = u32::from(self.price % 3);
         match self.pick % 24 {
             0 if self.price % 2 == 1 => operator_disconnect(u32::from(side % 5)),

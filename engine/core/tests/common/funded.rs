@@ -140,15 +140,16 @@ impl Pair {
         Ok(())
     }
 
-    /// Sends a step of the funded flow, and compares all balances and books. Events do not show why a transfer is refused,
-    /// so it first compares that with the machine's dry run.
+    /// Sends a step of the funded flow, and compares all balances and books. Events do not show why a transfer is
+    /// refused, so it first compares that with the machine's dry run.
     pub fn send_funded(&mut self, step: &Step, mix: Mix) -> Result<(), String> {
         let command = step.funded_command(&self.oracle, mix);
         if let Request::Transfer(body) = &command.request
             && command.parts.is_empty()
             && let Some(terms) = TransferTerms::read(body, Parts::NONE)
         {
-            let (result, wanted) = (self.driver.machine.validate_transfer(&terms), self.oracle.check_transfer(&terms));
+            let result = self.driver.machine.validate_transfer(&terms);
+            let wanted = self.oracle.check_transfer(&terms);
             if result != wanted {
                 return Err(format!("{terms:?}\nmachine: {result:?}\noracle: {wanted:?}"));
             }
@@ -191,8 +192,8 @@ impl Step {
         self.with_market_buys(definition, oracle)
     }
 
-    /// While their feature is active, gives most definitions a collar and fees in the quote currency, and turns every third
-    /// buy into a market buy. A few other requests get an amount too, also without the feature.
+    /// While their feature is active, gives most definitions a collar and fees in the quote currency, and turns every
+    /// third buy into a market buy. A few other requests get an amount too, also without the feature.
     fn with_market_buys(&self, mut command: Command, oracle: &Oracle) -> Command {
         let draw = self.variation_value / 211;
         let with_amount = |command: Command, amount: u128| {
@@ -229,8 +230,8 @@ impl Step {
         }
     }
 
-    /// Puts some transfers into a series, mostly with its next number, and gives some withdrawals a payee. Without their
-    /// feature, few get either.
+    /// Puts some transfers into a series, mostly with its next number, and gives some withdrawals a payee. Without
+    /// their feature, few get either.
     fn with_transfer_parts(&self, mut body: Transfer, oracle: &Oracle) -> Command {
         let draw = self.variation_value / 211;
         if !oracle.has_feature("corrections_0_3") && !draw.is_multiple_of(13) {

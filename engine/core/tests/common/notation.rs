@@ -90,7 +90,8 @@ fn entry_response_line(response: &EntryResponse) -> String {
 
 impl fmt::Display for Terms {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (side, tif) = (self.side as char, self.time_in_force as char);
+        let side = self.side as char;
+        let tif = self.time_in_force as char;
         let who = user_ref(self.user_ref);
         write!(f, "{who} {side} {} {} @{} tif {tif}", self.quantity, text(&self.symbol), self.price)?;
         write!(f, " ref {}", self.order_reference)?;
@@ -131,7 +132,8 @@ impl fmt::Display for Message {
                 e.counterparty.map_or(Ok(()), |other| write!(f, " with '{}'", text(&other)))
             }
             Message::SessionTerms(t) => {
-                let (session, firm) = (t.session.0, text(&t.firm));
+                let session = t.session.0;
+                let firm = text(&t.firm);
                 write!(
                     f,
                     "session {session} of {firm}, partition {}, timeline {}, {} from {}",
@@ -146,7 +148,8 @@ impl fmt::Display for Message {
                 write!(f, "modified {} {} {}", user_ref(m.user_ref), m.side as char, m.quantity)
             }
             Message::Broken(b) => {
-                let (who, reason) = (user_ref(b.user_ref), b.reason as char);
+                let who = user_ref(b.user_ref);
+                let reason = b.reason as char;
                 write!(f, "broken {who} match {} {reason}", b.match_number)
             }
             Message::AccountQueryResponse(r) => {
@@ -176,7 +179,8 @@ impl fmt::Display for Message {
                 write!(f, "active {who} @{} {shown} ref {}", p.price, p.order_reference)
             }
             Message::MassCancelResponse(r) => {
-                let (firm, symbol) = (text(&r.firm), text(&r.symbol));
+                let firm = text(&r.firm);
+                let symbol = text(&r.symbol);
                 let line = format!("mass cancel {} {firm} {symbol}", user_ref(r.user_ref));
                 write!(f, "{}", line.trim_end())
             }

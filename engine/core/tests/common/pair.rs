@@ -178,10 +178,12 @@ impl Pair {
         Self::set_up(pair, bounds, allocation)
     }
 
-    /// Like `new`, but every command is moved to other units (`scaled.rs`), and with a `floor` also to prices around zero.
+    /// Like `new`, but every command is moved to other units (`scaled.rs`), and with a `floor` also to prices around
+    /// zero.
     pub fn scaled(bounds: (u32, u32), allocation: u16, scaling: scaled::Scaling, floor: Option<i32>) -> Self {
         let mut pair = Self::before_all(Driver::default(), Fault::None);
-        (pair.scaling, pair.floor) = (Some(scaling), floor);
+        pair.scaling = Some(scaling);
+        pair.floor = floor;
         Self::set_up(pair, bounds, allocation)
     }
 
@@ -207,7 +209,8 @@ impl Pair {
     fn set_up(mut pair: Self, (orders_max, levels_max): (u32, u32), allocation: u16) -> Self {
         for mut command in small_venue() {
             if let Request::SetBounds(bounds) = &mut command.request {
-                (bounds.open_orders_max, bounds.price_levels_max) = (orders_max, levels_max);
+                bounds.open_orders_max = orders_max;
+                bounds.price_levels_max = levels_max;
             }
             if matches!(command.request, Request::DefineInstrument(_)) {
                 command = allocated(command, allocation.min(7));
@@ -317,7 +320,8 @@ impl Pair {
             return Ok(());
         }
         let value = feature.highest.min(feature.lowest.max(101));
-        let (mut changed, mut same) = (self.driver.copy(), self.driver.copy());
+        let mut changed = self.driver.copy();
+        let mut same = self.driver.copy();
         let output = changed.send(&[activate(feature.name, value), revert(feature.name)]);
         same.send(&[]);
         // Each record continues a backlog, so the two copies differ for another reason.
@@ -398,7 +402,8 @@ impl Pair {
             self.compare_phase(id)?;
             for side in [Side::Buy, Side::Sell] {
                 let view = |o: inspect::OrderView| {
-                    let (number, channel) = (o.user_ref.number, o.user_ref.index);
+                    let number = o.user_ref.number;
+                    let channel = o.user_ref.index;
                     (o.session.0, number, channel, o.price.0, (o.open, o.shown), o.executed, o.reference.0)
                 };
                 let orders: Vec<_> = machine.book_orders(id, side).map(view).collect();
@@ -432,7 +437,8 @@ impl Pair {
     /// Compares the ids, locates, expiry times and settlement prices of all instruments.
     fn compare_listings(&self) -> Result<(), String> {
         let view = |it: inspect::InstrumentView| {
-            let (expires_at, price) = (it.expires_at.map(|at| at.0), it.settlement_price.map(|it| it.0));
+            let expires_at = it.expires_at.map(|at| at.0);
+            let price = it.settlement_price.map(|it| it.0);
             (it.instrument.0, (it.locate.0, expires_at, price))
         };
         let listed: Vec<_> = self.driver.machine.instruments().map(view).collect();
@@ -455,7 +461,8 @@ impl Pair {
             return Err(format!("{id}: {state:?}, {:?}", self.oracle.state(id.0)));
         }
         let Some(state) = state else { return Ok(()) };
-        let (prices, wanted) = (machine.statistics(id), self.oracle.prices(id.0));
+        let prices = machine.statistics(id);
+        let wanted = self.oracle.prices(id.0);
         if prices != wanted {
             return Err(format!("{id}\nmachine: {prices:?}\noracle: {wanted:?}"));
         }
@@ -466,7 +473,8 @@ impl Pair {
         if outcome != wanted {
             return Err(format!("{id} auction: {outcome:?}, oracle {wanted:?}"));
         }
-        let (next, wanted) = (machine.next_deadline(), self.oracle.next_deadline());
+        let next = machine.next_deadline();
+        let wanted = self.oracle.next_deadline();
         // A migration requests batches until it is complete.
         if !machine.is_migrating() && next.map(|time| time.0) != wanted {
             return Err(format!("next deadline {next:?}, oracle {wanted:?}"));
@@ -479,6 +487,7 @@ impl Pair {
 fn difference(whose: &str, output: &[Output], wanted: &[Output]) -> String {
     let same = output.iter().zip(wanted).take_while(|(output, wanted)| output == wanted).count();
     let before: Vec<String> = output[..same].iter().map(ToString::to_string).collect();
-    let (output, wanted) = (output.get(same), wanted.get(same));
+    let output = output.get(same);
+    let wanted = wanted.get(same);
     format!("{whose}\nboth: {before:#?}\nmachine: {output:?}\noracle: {wanted:?}")
 }

@@ -1,7 +1,7 @@
 //! Logs of releases, in `tests/released`, with the digest after each batch and the state hash at the end.
 //!
-//! A file holds streams: `u32 batches · batches · state hash 32`. A batch is `u8 kind · 3 zeros · u32 records · u32 length ·
-//! u64 term · u64 timestamp · u64 digest · records`, little-endian.
+//! A file holds streams: `u32 batches · batches · state hash 32`. A batch is `u8 kind · 3 zeros · u32 records · u32
+//! length · u64 term · u64 timestamp · u64 digest · records`, little-endian.
 
 use super::*;
 use std::path::PathBuf;
@@ -37,7 +37,8 @@ fn decode(mut rest: &[u8]) -> Vec<Stream> {
     let mut streams = Vec::new();
     while !rest.is_empty() {
         let count = u32::from_le_bytes(take(&mut rest));
-        let (mut batches, mut first) = (Vec::new(), 1);
+        let mut batches = Vec::new();
+        let mut first = 1;
         for index in 1..=u64::from(count) {
             let [kind, 0, 0, 0] = take(&mut rest) else {
                 panic!("corrupt release log");

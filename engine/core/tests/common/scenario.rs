@@ -79,7 +79,9 @@ impl Stage {
         let orders = sides.flat_map(|side| machine.book_orders(instrument, side));
         let output = orders.map(|order| {
             let who = user_ref(order.user_ref);
-            let (session, side, price) = (order.session.0, order.side as char, order.price.0);
+            let session = order.session.0;
+            let side = order.side as char;
+            let price = order.price.0;
             let reserve = match order.open - order.shown {
                 0 => String::new(),
                 reserve => format!(" reserve {reserve}"),

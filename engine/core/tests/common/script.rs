@@ -162,12 +162,14 @@ fn parse_client(session: u32, words: &[&str]) -> Parsed<Command> {
             with_options(client(body.into()), rest)
         }
         ["disable", n, firm, rest @ ..] => {
-            let (user_ref_num, firm) = (number(n)?, padded(firm)?);
+            let user_ref_num = number(n)?;
+            let firm = padded(firm)?;
             let body = DisableEntry { user_ref_num, firm };
             with_options(client(body.into()), rest)
         }
         ["enable", n, firm, rest @ ..] => {
-            let (user_ref_num, firm) = (number(n)?, padded(firm)?);
+            let user_ref_num = number(n)?;
+            let firm = padded(firm)?;
             let body = EnableEntry { user_ref_num, firm };
             with_options(client(body.into()), rest)
         }
@@ -230,7 +232,8 @@ fn parse_operator(words: &[&str]) -> Parsed<Command> {
             with_options(operator(body), &options)
         }
         ["instrument", instrument, symbol, tick, lot, rest @ ..] => {
-            let (instrument, symbol) = (number(instrument)?, padded(symbol)?);
+            let instrument = number(instrument)?;
+            let symbol = padded(symbol)?;
             let body = define_instrument(instrument, &symbol, number(tick)?, number(lot)?);
             with_options(body, rest)
         }

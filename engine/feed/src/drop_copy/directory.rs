@@ -35,7 +35,8 @@ impl Directory {
             directory.set_firm(firm.firm, firm.code);
         }
         for session in machine.sessions() {
-            let (user, firm) = (session.user, session.firm);
+            let user = session.user;
+            let firm = session.firm;
             *entry(&mut directory.owners, session.session.0) = Owner { user, firm };
         }
         for view in machine.instruments() {

@@ -61,7 +61,8 @@ impl Entitlements {
 
     fn new(mut all: Vec<Entitlement>) -> Self {
         all.retain(|it| it.scope.has_stream());
-        let (mut of_venue, mut by_firm) = (Vec::new(), Vec::<Vec<usize>>::new());
+        let mut of_venue = Vec::new();
+        let mut by_firm = Vec::<Vec<usize>>::new();
         for (at, entitlement) in all.iter().enumerate() {
             if entitlement.scope == DropCopy::Venue {
                 of_venue.push(at);

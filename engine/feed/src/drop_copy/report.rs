@@ -134,7 +134,8 @@ impl<'a, O: Output> Sender<'a, O> {
     }
 
     pub fn balance<'e>(&mut self, directory: &Directory, to: impl Recipients<'e>, balance: &BalanceView) {
-        let (firm, asset) = (directory.code(balance.firm), balance.asset.padded());
+        let firm = directory.code(balance.firm);
+        let asset = balance.asset.padded();
         let message = Balance { timestamp: self.timestamp, date: self.date, firm, asset, total: balance.total };
         let message = message.encode_with_id(balance.firm);
         self.send_to_each(to, if directory.has_corrections { &message } else { &message[..Balance::LENGTH] });
@@ -142,7 +143,8 @@ impl<'a, O: Output> Sender<'a, O> {
 
     pub fn settlement<'e>(&mut self, directory: &Directory, to: impl Recipients<'e>, id: InstrumentId, price: Price) {
         let (symbol, scale) = directory.instrument(id);
-        let (timestamp, date) = (self.timestamp, self.date);
+        let timestamp = self.timestamp;
+        let date = self.date;
         let message = Settlement { timestamp, date, instrument: id.0, symbol, scale: scale.to_bytes(), price };
         self.send_to_each(to, &message.encode());
     }

@@ -73,7 +73,9 @@ impl Reader {
     pub fn read(&mut self, bytes: &[u8]) -> String {
         let m = Fields(bytes);
         assert!(LENGTHS.contains(&(bytes[0], bytes.len())), "{bytes:?}");
-        let (kind, locate, time_ns) = (m.letter(0), m.number(1, 2), m.number(5, 6));
+        let kind = m.letter(0);
+        let locate = m.number(1, 2);
+        let time_ns = m.number(5, 6);
         let begins_day = kind == 'S' && matches!(m.letter(11), 'O' | 'S');
         assert!(begins_day || time_ns >= self.time_ns, "time goes back");
         self.time_ns = time_ns;
@@ -106,12 +108,14 @@ impl Reader {
         let carried = self.rolled.remove(&locate).map(|it| Instrument { state: None, ..it });
         let instrument = self.instruments.entry(locate);
         let instrument = instrument.or_insert(carried.unwrap_or_default());
-        let (symbol, scale) = (m.0[11..19].to_vec(), m.number(34, 4));
+        let symbol = m.0[11..19].to_vec();
+        let scale = m.number(34, 4);
         // The sign may change under live orders, but not the units. The value 1 means four price decimals.
         let units = |field: u64| if field == 1 { 0x04_0000 } else { field & 0xFF_FFFF };
         let is_same = (&symbol, units(scale)) == (&instrument.symbol, units(instrument.scale));
         assert!(is_same || instrument.sides.iter().all(Vec::is_empty));
-        (instrument.symbol, instrument.scale) = (symbol, scale);
+        instrument.symbol = symbol;
+        instrument.scale = scale;
         instrument.lot_size = m.number(21, 4);
         format!("[{locate}]")
     }

@@ -51,7 +51,8 @@ impl Node {
 
     /// Returns the batch's messages.
     pub fn apply(&mut self, batch: &BatchInfo, records: &Records) -> Vec<Vec<u8>> {
-        let (machine, feed) = (&mut self.driver.machine, &mut self.feed);
+        let machine = &mut self.driver.machine;
+        let feed = &mut self.feed;
         let batch = BatchInfo {
             first_sequence: Sequence(machine.last_sequence().0 + 1),
             record_count: records.count,
@@ -75,7 +76,8 @@ impl Node {
 
     /// A subscriber that has read a GLIMPSE snapshot.
     fn joined(&self) -> Reader {
-        let (mut reader, mut next_number) = (Reader::default(), None);
+        let mut reader = Reader::default();
+        let mut next_number = None;
         self.feed.glimpse(self.machine(), |message| {
             assert_eq!(next_number, None, "a message follows the end");
             match EndOfSnapshot::parse(message) {

@@ -219,7 +219,8 @@ fn with_market_status_cancel_only_periods_are_trading_actions() {
     let mut venue = Venue::new();
     venue.play(&["operator state 2 V"]);
     assert!(venue.send(&[set_entry_state(b'V', 0, b'D')]).is_empty(), "the bytes of release 0.1.0");
-    let (restricted, open) = (["H [1] P CXL", "H [2] Q CXL"], ["H [1] T", "H [2] Q"]);
+    let restricted = ["H [1] P CXL", "H [2] Q CXL"];
+    let open = ["H [1] T", "H [2] Q"];
     assert_eq!(venue.send(&[activate("market_status", 1)]), restricted);
     assert_eq!(venue.send(&[set_entry_state(b'V', 0, b'E')]), open);
     assert_eq!(venue.send(&[start_cancel_only(100)]), restricted);
@@ -254,7 +255,8 @@ fn time_wraps_on_a_day_that_never_ends() {
     let mut driver = venue_of(Driver::logging());
     driver.timestamp = (1 << 48) + 4;
     driver.send(&[define_instrument(1, b"AAAA    ", 100, 1)]);
-    let (mut node, log) = (Node::default(), driver.log.unwrap());
+    let mut node = Node::default();
+    let log = driver.log.unwrap();
     let messages = log.iter().flat_map(|(batch, records)| node.apply(batch, records));
     let last = messages.last().unwrap();
     assert_eq!(Message::parse(&last).unwrap().header().time_ns, 5);
@@ -269,7 +271,8 @@ fn reference_data_follows_definitions_and_limits() {
     assert_eq!(venue.send(&[named]), ["R [3]", "H [3] T"]);
     let messages = venue.send(&[activate("quantity_max", 50)]);
     assert_eq!(messages, ["R [1]", "R [2]", "R [3]"]);
-    let (node, mut messages) = (&venue.replay.node, Vec::new());
+    let node = &venue.replay.node;
+    let mut messages = Vec::new();
     node.feed.reference_data(node.machine(), |it| messages.push(it.to_vec()));
     let end = EndOfSnapshot::parse(&messages.pop().unwrap()).unwrap();
     assert_eq!(end.next_number, node.feed.checkpoint().mark(StreamId::ITCH).count + 1);
@@ -288,7 +291,8 @@ fn a_new_tick_and_floor_repeat_only_the_directory() {
     venue.play(&["operator activate live_prices 1", "1 enter #1 B 5 AAAA @100"]);
     assert_eq!(venue.play(&["operator instrument 1 AAAA 10 1 price-min=-1000"]), ["R [1]"]);
     assert_eq!(venue.play(&["2 enter #1 S 8 AAAA @-10"]), ["E 1 5 match 1", "A 2 S 3 @-10"]);
-    let (node, mut messages) = (&venue.replay.node, Vec::new());
+    let node = &venue.replay.node;
+    let mut messages = Vec::new();
     node.feed.reference_data(node.machine(), |it| messages.push(it.to_vec()));
     let it = InstrumentReference::parse(&messages[0]).unwrap();
     assert_eq!((it.tick_size, it.price_min), (10, -1000));
@@ -299,7 +303,8 @@ fn a_new_tick_and_floor_repeat_only_the_directory() {
 fn reference_data_has_a_settlement_price_under_live_prices() {
     let mut venue = Venue::new();
     let contract = |venue: &Venue| {
-        let (node, mut messages) = (&venue.replay.node, Vec::new());
+        let node = &venue.replay.node;
+        let mut messages = Vec::new();
         node.feed.reference_data(node.machine(), |it| messages.push(it.to_vec()));
         (messages[2].len(), InstrumentReference::parse(&messages[2]).unwrap().extended.settlement_price.map(|it| it.0))
     };
@@ -319,7 +324,8 @@ fn reference_data_has_a_settlement_price_under_live_prices() {
 fn every_move_of_a_static_collar_is_announced_and_in_reference_data() {
     let mut venue = Venue::new();
     let band = |venue: &Venue| {
-        let (node, mut messages) = (&venue.replay.node, Vec::new());
+        let node = &venue.replay.node;
+        let mut messages = Vec::new();
         node.feed.reference_data(node.machine(), |it| messages.push(it.to_vec()));
         InstrumentReference::parse(&messages[0]).unwrap().collars.map(|it| it.static_band)
     };
@@ -367,7 +373,8 @@ fn the_bytes_of_every_message_type_are_frozen() {
         "operator state 1 T",
     ]);
     messages.extend(venue.send(&[break_trade(1), roll_day_at(20_250_102, 2)]));
-    let (node, mut snapshots) = (&venue.replay.node, Mark::default());
+    let node = &venue.replay.node;
+    let mut snapshots = Mark::default();
     node.feed.glimpse(node.machine(), |it| snapshots.add(it));
     node.feed.reference_data(node.machine(), |it| snapshots.add(it));
     messages.extend(venue.play(&["operator close-day"]));
@@ -381,7 +388,8 @@ fn the_bytes_of_every_message_type_are_frozen() {
     assert_eq!(found, "34 1594f6e25d8ea8c8 d722dcd0b122e211 33a999737c516884");
 }
 
-/// The same for release 0.2.0: a cancel-only period, a roll, and reference data with fees, limits and a settlement price.
+/// The same for release 0.2.0: a cancel-only period, a roll, and reference data with fees, limits and a settlement
+/// price.
 #[test]
 fn the_bytes_under_features_15_to_18_are_frozen() {
     let mut venue = Venue::new();
@@ -403,7 +411,8 @@ fn the_bytes_under_features_15_to_18_are_frozen() {
     for wanted in ["E 1 17 match 1", "H [1] P CXL", "S Q", "R [3]"] {
         assert!(messages.iter().any(|text| text == wanted), "no {wanted:?} in {messages:?}");
     }
-    let (node, mut snapshots) = (&venue.replay.node, Mark::default());
+    let node = &venue.replay.node;
+    let mut snapshots = Mark::default();
     node.feed.glimpse(node.machine(), |it| snapshots.add(it));
     node.feed.reference_data(node.machine(), |it| snapshots.add(it));
     let checkpoint = node.feed.checkpoint();

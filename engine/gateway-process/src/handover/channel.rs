@@ -98,7 +98,8 @@ impl Channel {
     }
 
     fn read(&self, length: usize, descriptors: &mut Vec<OwnedFd>) -> io::Result<Vec<u8>> {
-        let (mut bytes, mut filled) = (Vec::new(), 0);
+        let mut bytes = Vec::new();
+        let mut filled = 0;
         while filled < length {
             if filled == bytes.len() {
                 bytes.resize(length.min(filled + READ_BYTES_MAX), 0);

@@ -1,7 +1,7 @@
 //! The control socket, on which `lockstep gateway upgrade` reaches a gateway, and the thread that serves it.
 //!
-//! The thread does all of an upgrade that takes long, while the relay continues. It is not pinned and keeps the capabilities
-//! of kernel bypass, because the new process inherits both from it.
+//! The thread does all of an upgrade that takes long, while the relay continues. It is not pinned and keeps the
+//! capabilities of kernel bypass, because the new process inherits both from it.
 
 use super::channel::Channel;
 use super::old_process::{self, Failure, Successor};
@@ -52,7 +52,8 @@ enum Job {
 impl Control {
     /// Starts the thread, which waits for its socket. Call it between [`Host::prepare`] and [`Host::begin`].
     pub fn start(host: &Host) -> Result<Self, Fatal> {
-        let ((start, started), (submit, jobs)) = (channel(), channel());
+        let (start, started) = channel();
+        let (submit, jobs) = channel();
         let has_job = Arc::<AtomicBool>::default();
         let server =
             Server { config: host.config.file.clone(), submit, has_job: Arc::clone(&has_job), waker: host.waker() };
@@ -78,7 +79,8 @@ impl Control {
         }
     }
 
-    /// The control socket of a successor. If links lead to the configuration, its names may have changed, so it is bound again.
+    /// The control socket of a successor. If links lead to the configuration, its names may have changed, so it is
+    /// bound again.
     pub(super) fn rebind(&self, inherited: UnixListener) -> UnixListener {
         if self.socket_file.has_links() { self.socket_file.bind().unwrap_or(inherited) } else { inherited }
     }
@@ -201,7 +203,8 @@ impl Server {
 
 /// Checks the user before it reads, so that other users cannot occupy the thread.
 fn read_request(command: &Channel) -> io::Result<(PathBuf, Duration)> {
-    let (peer, own) = (peer_of(&command.stream)?, own_uid());
+    let peer = peer_of(&command.stream)?;
+    let own = own_uid();
     if !may_upgrade(peer.uid, own) {
         let uid = peer.uid;
         return Err(io::Error::other(format!(
@@ -226,7 +229,8 @@ fn may_upgrade(uid: u32, gateway_uid: u32) -> bool {
     uid == 0 || uid == gateway_uid
 }
 
-/// Makes the gateway of the file `config` hand over to `binary`, an absolute path, which has `timeout_ms` to become ready.
+/// Makes the gateway of the file `config` hand over to `binary`, an absolute path, which has `timeout_ms` to become
+/// ready.
 ///
 /// # Errors
 /// [`ExitCode::NotRunning`], [`ExitCode::NotPermitted`], [`ExitCode::CheckFailed`] with the gateway's reason, or

@@ -12,9 +12,9 @@
 //!                                    closes its copies ◀────────  Commit               ┘
 //!  Upgraded ◀──────────────────────  exits ◀────────────────────  Running
 //! ```
-//! **Invariant:** at most one process uses the sockets. The kernel decides which. The old process gives up by shutting down
-//! its end of the channel for reading: `Commit` is then either in its queue, or its `send` fails. It kills the new process
-//! before it continues. So a new process that outlives the old one with the complete state may take over, too.
+//! **Invariant:** at most one process uses the sockets. The kernel decides which. The old process gives up by shutting
+//! down its end of the channel for reading: `Commit` is then either in its queue, or its `send` fails. It kills the new
+//! process before it continues. So a new process that outlives the old one with the complete state may take over, too.
 
 mod channel;
 mod control;

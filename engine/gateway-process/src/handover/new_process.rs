@@ -106,7 +106,8 @@ impl Predecessor {
         }
     }
 
-    /// Each doubling of the table waits for an RCU grace period in a process with threads, which would be most of the pause.
+    /// Each doubling of the table waits for an RCU grace period in a process with threads, which would be most of the
+    /// pause.
     fn grow_descriptor_table(&self, host: &Host) {
         let wanted = FILES + u64::from(host.settings.limits().connections_max);
         let limit = getrlimit(Resource::Nofile).current.unwrap_or(wanted);

@@ -1,7 +1,8 @@
 //! After its upgrade, a gateway's first process stays as the parent of all later ones.
 //!
-//! A container or a supervisor watches that process, and may kill the others when it exits. Only systemd follows a successor.
-//! The successors share a process group, so the parent need not know which of them serves, and they may be of any release.
+//! A container or a supervisor watches that process, and may kill the others when it exits. Only systemd follows a
+//! successor. The successors share a process group, so the parent need not know which of them serves, and they may be
+//! of any release.
 
 use crate::Host;
 use lockstep_net::WaitSet;
@@ -56,8 +57,8 @@ fn status_of(pid: &str, key: &str) -> Option<String> {
     line.split_whitespace().next_back().map(str::to_owned)
 }
 
-/// Frees the host that has handed over to `successor`. If this process must stay, forwards signals until the last gateway has
-/// ended, and returns its exit code.
+/// Frees the host that has handed over to `successor`. If this process must stay, forwards signals until the last
+/// gateway has ended, and returns its exit code.
 pub fn stay_as_parent(host: Host, successor: u32) -> Option<i32> {
     let group = Pid::from_raw(successor.cast_signed()).filter(|_| !is_followed())?;
     let mut sleep = WaitSet::new(host.waker());

@@ -1,7 +1,8 @@
-//! Before the new process is ready, it checks that the nodes accept a changed key, and that changed addresses lead to them.
+//! Before the new process is ready, it checks that the nodes accept a changed key, and that changed addresses lead to
+//! them.
 //!
-//! It ends each handshake after the node's challenge, which proves that the node has the key. So the old process's connections
-//! are not affected. Without a change nothing is checked, and an upgrade also works during an outage.
+//! It ends each handshake after the node's challenge, which proves that the node has the key. So the old process's
+//! connections are not affected. Without a change nothing is checked, and an upgrade also works during an outage.
 
 use crate::Host;
 use lockstep_api::config::HostPort;
@@ -66,7 +67,9 @@ impl Upstream {
     fn judge(&self, settings: &Settings, responses: &[(&HostPort, Response)]) -> Result<(), String> {
         let key = settings.key.name();
         let is_new_key = settings.key.fingerprint() != self.key_fingerprint;
-        let (mut refusing, mut accepting, mut failures) = (Vec::new(), Vec::new(), String::new());
+        let mut refusing = Vec::new();
+        let mut accepting = Vec::new();
+        let mut failures = String::new();
         for (node, response) in responses {
             match response {
                 Response::Accepted => accepting.push(*node),
@@ -135,7 +138,8 @@ fn is_accepted(address: SocketAddr, settings: &Settings) -> io::Result<bool> {
     let mut packet = [0; PACKET_LENGTH_MAX];
     let length = hello.encode(&mut packet);
     stream.write_all(&packet[..length])?;
-    let (mut bytes, mut length) = ([0; FRAME_LENGTH_MAX], 0);
+    let mut bytes = [0; FRAME_LENGTH_MAX];
+    let mut length = 0;
     let frame = loop {
         if let Some(frame) = link::split(&bytes[..length]).map_err(io::Error::other)? {
             break frame;

@@ -1,7 +1,7 @@
 //! The file of the control socket.
 //!
-//! It is only ever in a directory that an administrator controls, so no other user can take its name or pose as the gateway.
-//! An abstract address, or a name in `/dev/shm`, would belong to whoever binds it first.
+//! It is only ever in a directory that an administrator controls, so no other user can take its name or pose as the
+//! gateway. An abstract address, or a name in `/dev/shm`, would belong to whoever binds it first.
 
 use lockstep_api::admin::client::connect_within;
 use lockstep_api::config::{GatewayConfig, GatewayName};
@@ -34,7 +34,8 @@ impl SocketFile {
         self.0.len() > 1
     }
 
-    /// Binds the first path that works, and replaces an earlier socket there. The later names become symbolic links to it.
+    /// Binds the first path that works, and replaces an earlier socket there. The later names become symbolic links to
+    /// it.
     pub fn bind(&self) -> io::Result<UnixListener> {
         let (listener, bound) = first_of(self.0.as_flattened(), |path| {
             let _ = std::fs::remove_file(path);
@@ -63,7 +64,8 @@ impl SocketFile {
 
 /// The first success of `action`, with its path. The error names all paths, and is a denial if one of them was.
 fn first_of<T>(paths: &[PathBuf], action: impl Fn(&Path) -> io::Result<T>) -> io::Result<(T, &PathBuf)> {
-    let (mut kind, mut errors) = (ErrorKind::Other, Vec::new());
+    let mut kind = ErrorKind::Other;
+    let mut errors = Vec::new();
     for path in paths {
         let error = match with_short_path(path, &action) {
             Ok(value) => return Ok((value, path)),
@@ -79,7 +81,7 @@ fn first_of<T>(paths: &[PathBuf], action: impl Fn(&Path) -> io::Result<T>) -> io
 
 /// A socket's address has at most 107 bytes, so `action` gets a path through a descriptor of the directory.
 fn with_short_path<T>(path: &Path, action: impl Fn(&Path) -> io::Result<T>) -> io::Result<T> {
-    let (directory, name) = (path.parent().zip(path.file_name())).ok_or(ErrorKind::NotFound)?;
+    let (directory, name) = path.parent().zip(path.file_name()).ok_or(ErrorKind::NotFound)?;
     let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
     let directory = rustix::fs::open(directory, flags, Mode::empty())?;
     // In any other directory, whoever can take the name can also replace the configuration.

@@ -90,7 +90,8 @@ impl Link {
         if let Some(id) = self.id() {
             net.close(id, Close::Now);
         }
-        (self.stage, self.is_paused) = (Stage::Unused, false);
+        self.stage = Stage::Unused;
+        self.is_paused = false;
     }
 }
 
@@ -132,7 +133,8 @@ impl Client {
     /// Called with the result of the driver's `connect`.
     pub fn handle_connecting(&mut self, id: Option<ConnectionId>, cx: &Context) {
         self.link.stage = id.map_or(Stage::Waiting, Stage::Connecting);
-        (self.link.attempt_ns, self.link.heard_ns) = (cx.clock.now_ns, cx.clock.now_ns);
+        self.link.attempt_ns = cx.clock.now_ns;
+        self.link.heard_ns = cx.clock.now_ns;
     }
 
     pub fn handle_connected(&mut self, cx: &mut Context, net: &mut Connections) {
@@ -199,7 +201,8 @@ impl Client {
 
     fn handle_challenge(
         &mut self,
-        (id, nonce): (ConnectionId, Nonce),
+        id: ConnectionId,
+        nonce: Nonce,
         frame: &Frame<'_>,
         cx: &mut Context,
         net: &mut Connections,
@@ -225,13 +228,15 @@ impl Client {
                 unreachable!("a client in this phase opens no link")
             }
         }
-        (self.link.stage, self.link.sent_ns) = (Stage::Requested(id), cx.clock.now_ns);
+        self.link.stage = Stage::Requested(id);
+        self.link.sent_ns = cx.clock.now_ns;
         Ok(())
     }
 
     fn accept_login(
         &mut self,
-        (id, session): (ConnectionId, Option<u32>),
+        id: ConnectionId,
+        session: Option<u32>,
         frame: &Frame<'_>,
         routes: &mut Routes,
         cx: &mut Context,
@@ -401,7 +406,8 @@ impl Client {
             return 0;
         }
         let fitting = &bytes[..bytes.len().min(self.capacity(net))];
-        let (mut length, mut count) = (0, 0);
+        let mut length = 0;
+        let mut count = 0;
         while let Ok(Some(frame)) = link::split(&fitting[length..])
             && frame.packet_type == b'S'
         {
@@ -418,7 +424,8 @@ impl Client {
         length
     }
 
-    /// Handles the first packet of `bytes`, which [`Client::relay_messages`] has left. Returns its length; 0 if it must wait.
+    /// Handles the first packet of `bytes`, which [`Client::relay_messages`] has left. Returns its length; 0 if it must
+    /// wait.
     fn take_link_packet(
         &mut self,
         id: ConnectionId,
@@ -435,7 +442,7 @@ impl Client {
             if frame.packet_type == kind::REFUSED {
                 self.handle_link_lost(routes, cx, net);
             } else {
-                self.handle_challenge((id, nonce), &frame, cx, net)?;
+                self.handle_challenge(id, nonce, &frame, cx, net)?;
             }
             return Ok(frame.length());
         }
@@ -482,7 +489,7 @@ impl Client {
         }
         match (frame.packet_type, &self.phase) {
             (b'A', &Phase::LoggingIn { session, .. }) => {
-                self.accept_login((id, session), frame, routes, cx, net)?;
+                self.accept_login(id, session, frame, routes, cx, net)?;
             }
             (b'J', Phase::LoggingIn { .. }) => self.count_rejection("the node rejected it", cx),
             (b'A' | b'J' | b'S', _) => return Err(LinkError::Unexpected(frame.packet_type)),

@@ -5,9 +5,9 @@
 //!                          ├──A without Opened──▶ Reading ──Z, link lost──▶ Ended
 //!                          └──J, too old, client gone──▶ Ended
 //! ```
-//! A trading client outlives its connection until the venue has recorded its departure, however long that takes, unless a new
-//! connection needs its slot. This file has the client's side; `link` has the node's.
-//! Neither ever creates, drops, repeats or reorders a request or a sequenced message.
+//! A trading client outlives its connection until the venue has recorded its departure, however long that takes, unless
+//! a new connection needs its slot. This file has the client's side; `link` has the node's. Neither ever creates,
+//! drops, repeats or reorders a request or a sequenced message.
 
 mod link;
 mod saved;
@@ -208,7 +208,8 @@ impl Client {
         let Some(since_ns) = self.backlog.since_ns(&cx.clock) else {
             return cx.clock.now_ns;
         };
-        let (read, limits) = (length.saturating_sub(self.kept_bytes), net.limits());
+        let read = length.saturating_sub(self.kept_bytes);
+        let limits = net.limits();
         let is_full = read >= limits.receive_budget_bytes as usize || read == limits.short_budget_bytes as usize;
         self.backlog.handle_read(is_full, &cx.clock);
         since_ns
@@ -273,8 +274,9 @@ impl Client {
         self.want_link(routes, cx);
     }
 
-    /// Stops reading at the first input behind a pending login, and records its time. Until then the connection is read, so
-    /// that a slow login does not age the requests of a client that waits for it. Returns the number of bytes consumed.
+    /// Stops reading at the first input behind a pending login, and records its time. Until then the connection is
+    /// read, so that a slow login does not age the requests of a client that waits for it. Returns the number of bytes
+    /// consumed.
     #[cold]
     fn hold_behind_login(&mut self, bytes: &[u8], received_ns: u64, net: &mut Connections) -> usize {
         if bytes.starts_with(&soup::CLIENT_HEARTBEAT) {
@@ -374,7 +376,8 @@ impl Client {
         self.log_departure(why, false, cx);
         if matches!(self.phase, Phase::Trading { .. }) {
             self.ending = Some(Ending::Logout);
-            // The idle timeout limits how long a client that does not read its last messages occupies the gateway and the node.
+            // The idle timeout limits how long a client that does not read its last messages occupies the gateway and
+            // the node.
             self.soup = ServerSession::logged_in(cx.clock.now_ns, cx.settings.timing);
             self.forward(cx, net);
         } else {
@@ -506,6 +509,6 @@ impl Client {
     }
 
     fn log(&self, topic: Topic, what: &'static str, why: Option<&'static str>, cx: &mut Context) {
-        cx.log_client(topic, what, (self.user, self.address), why);
+        cx.log_client(topic, what, self.user, self.address, why);
     }
 }

@@ -1,7 +1,7 @@
 //! The messages of a gateway's upgrade: between the command and the gateway, and between the old and the new process.
 //!
-//! `docs/reference/gateway-handover.md` is the specification. A receiver ignores fields that it does not know, and the two
-//! processes also skip unknown types. Any other change needs a new version.
+//! `docs/reference/gateway-handover.md` is the specification. A receiver ignores fields that it does not know, and the
+//! two processes also skip unknown types. Any other change needs a new version.
 
 mod connection;
 #[cfg(test)]
@@ -75,8 +75,8 @@ pub enum Message {
     Ready,
     /// Old to new, with one descriptor for each record that has a socket. The payload is their buffers.
     Connections { connections: Vec<ConnectionRecord> },
-    /// Old to new, with the listeners. The payload is the relay's encoded state. `paused_at_ns` is the `CLOCK_MONOTONIC` of
-    /// the relay's last duty cycle.
+    /// Old to new, with the listeners. The payload is the relay's encoded state. `paused_at_ns` is the
+    /// `CLOCK_MONOTONIC` of the relay's last duty cycle.
     State { paused_at_ns: u64 },
     /// New to old: it owns the sockets from the moment when the old process's end of the channel accepts this message.
     Commit,

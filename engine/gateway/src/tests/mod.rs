@@ -278,7 +278,8 @@ fn bad_input_and_a_flood_of_connections_do_not_affect_a_session() {
     assert_eq!((stats.violations, stats.evicted), (1, 50));
 }
 
-/// The new process sent a heartbeat on every connection and every link at once, which delayed the orders that had waited.
+/// The new process sent a heartbeat on every connection and every link at once, which delayed the orders that had
+/// waited.
 #[test]
 fn a_handover_keeps_the_heartbeat_interval() {
     let mut rig = Rig::new();

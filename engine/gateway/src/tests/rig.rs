@@ -72,7 +72,8 @@ impl End {
 
     /// The payloads of all received packets of this type.
     pub fn received(&self, packet_type: u8) -> Vec<&[u8]> {
-        let (mut rest, mut payloads) = (&self.input[..], Vec::new());
+        let mut rest = &self.input[..];
+        let mut payloads = Vec::new();
         while let Some(frame) = link::split(rest).unwrap() {
             payloads.extend((frame.packet_type == packet_type).then_some(frame.payload));
             rest = &rest[frame.length()..];
@@ -128,7 +129,8 @@ impl Venue {
     pub fn kill(&mut self) {
         self.listener = None;
         self.peers.clear();
-        (self.loses_requests, self.withholds_messages) = (false, false);
+        self.loses_requests = false;
+        self.withholds_messages = false;
     }
 
     fn step(&mut self, is_heartbeat_due: bool) {
@@ -181,7 +183,8 @@ impl Venue {
             let (hello, version) = Hello::parse(frame).unwrap();
             let mut keys = [key(1), key(2)].into_iter();
             let key = keys.find(|it| it.fingerprint() == hello.fingerprint);
-            let (key, mut out) = (key.unwrap(), [0; PACKET_LENGTH_MAX]);
+            let key = key.unwrap();
+            let mut out = [0; PACKET_LENGTH_MAX];
             let (transcript, length) = Transcript::challenge(&key, frame, version, [0; 16], &mut out);
             peer.end.output.extend(&out[..length]);
             peer.handshake = Some((hello, key, transcript));
@@ -225,7 +228,8 @@ impl Venue {
                 assert!(peer.next.is_some(), "a request before the link is open");
                 let is_stale = packet_type == link::kind::STALE_REQUEST;
                 self.applied.push((number(frame.payload), is_stale));
-                let (token, applied) = (self.token, self.applied.len() as u64);
+                let token = self.token;
+                let applied = self.applied.len() as u64;
                 if applied.is_multiple_of(CONFIRM_INTERVAL)
                     && let Some(watch) = self.watch_of(at)
                 {
@@ -269,7 +273,8 @@ impl Rig {
 
     /// Nothing has run yet, so the first client's login is still to be sent.
     pub fn logging_in() -> Self {
-        let (network, settings) = (MemoryNetwork::new(1), settings());
+        let network = MemoryNetwork::new(1);
+        let settings = settings();
         let mut driver = network.driver(GATEWAY.ip(), &settings.limits()).unwrap();
         driver.listen(GATEWAY, settings.backlog()).unwrap();
         let mut rig = Self {
@@ -321,9 +326,10 @@ impl Rig {
     pub fn hand_over(&mut self, settings: Settings) {
         let bytes = self.relay.export().encode();
         let sockets = self.driver.release().unwrap();
-        self.driver = (self.network.driver(GATEWAY.ip(), &settings.limits())).unwrap();
+        self.driver = self.network.driver(GATEWAY.ip(), &settings.limits()).unwrap();
         self.driver.adopt(sockets).unwrap();
-        let (state, now_ns) = (crate::State::decode(&bytes).unwrap(), self.now_ms * 1_000_000);
+        let state = crate::State::decode(&bytes).unwrap();
+        let now_ns = self.now_ms * 1_000_000;
         let seed = u128::from(now_ns).to_le_bytes();
         self.relay = Relay::import(settings, seed, now_ns, &state, Duration::ZERO).unwrap();
     }

@@ -1,7 +1,7 @@
 //! Reports the node's state and heartbeat in the metrics file, and to systemd (sd_notify(3)); decision 0094.
 //!
-//! It has its own thread, which never touches the data directory, so it also reports during recovery and while a disk is stalled. It
-//! feeds the watchdog only while every thread of the order path, and the control thread, makes progress.
+//! It has its own thread, which never touches the data directory, so it also reports during recovery and while a disk
+//! is stalled. It feeds the watchdog only while every thread of the order path, and the control thread, makes progress.
 
 mod notify;
 mod watch;

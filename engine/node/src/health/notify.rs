@@ -1,7 +1,7 @@
 //! Sends notifications to the service manager (sd_notify(3)).
 //!
-//! `sd_notify::notify` opens a socket for each message and blocks while the manager's queue is full. A manager that does not read
-//! would then stop the heartbeat and the shutdown, and a lack of descriptors would starve the watchdog.
+//! `sd_notify::notify` opens a socket for each message and blocks while the manager's queue is full. A manager that
+//! does not read would then stop the heartbeat and the shutdown, and a lack of descriptors would starve the watchdog.
 
 use sd_notify::NotifyState;
 use std::ffi::OsStr;

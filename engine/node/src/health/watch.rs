@@ -1,15 +1,18 @@
-//! Judges the progress of the order path's threads and of the control thread, and decides what to report. No I/O and no clock.
+//! Judges the progress of the order path's threads and of the control thread, and decides what to report. No I/O and no
+//! clock.
 
 use lockstep_runtime::health::NodeState;
 use lockstep_runtime::pulse::CONTROL_STALL_TIMEOUT;
 use std::time::Duration;
 
-/// A thread without a duty cycle for this long makes the node `stalled`. A parked thread runs one at least every 5 ms, and the engine
-/// yields within a long batch.
+/// A thread without a duty cycle for this long makes the node `stalled`. A parked thread runs one at least every 5 ms,
+/// and the engine yields within a long batch.
 const STALL_TIMEOUT: Duration = Duration::from_secs(3);
-/// After this time in a state that may wait for peers, the start counts as complete. A bootstrap passes through it faster.
+/// After this time in a state that may wait for peers, the start counts as complete. A bootstrap passes through it
+/// faster.
 const PEER_WAIT_MAX: Duration = Duration::from_secs(3);
-/// A longer shutdown is abandoned, and starves the watchdog. It equals the unit's `TimeoutStopSec`, which does not apply to `admin restart`.
+/// A longer shutdown is abandoned, and starves the watchdog. It equals the unit's `TimeoutStopSec`, which does not
+/// apply to `admin restart`.
 pub(crate) const STOP_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// What was observed of one thread.
@@ -51,7 +54,8 @@ struct Thread {
 /// The life cycle of a node, and the progress of its threads.
 #[derive(Debug)]
 pub(super) struct Watch {
-    /// The interval between samples. Time is counted in samples, so a pause of the whole process is not a stall of a thread.
+    /// The interval between samples. Time is counted in samples, so a pause of the whole process is not a stall of a
+    /// thread.
     period: Duration,
     state: NodeState,
     in_state: Duration,
@@ -83,7 +87,8 @@ impl Watch {
             return self.verdict(None, self.in_state < STOP_TIMEOUT);
         }
         self.threads.resize(samples.len(), Thread::default());
-        let (mut stall, mut feeds_watchdog) = (None, true);
+        let mut stall = None;
+        let mut feeds_watchdog = true;
         for (at, (thread, sample)) in self.threads.iter_mut().zip(samples).enumerate() {
             let Sample { pulse, is_blocked, is_control } = sample;
             if std::mem::replace(&mut thread.pulse, pulse) != pulse || pulse == 0 {
@@ -124,7 +129,8 @@ mod tests {
         watch
     }
 
-    /// Samples a thread that always progresses, and one with these pulses. Returns the states, and whether the watchdog was fed.
+    /// Samples a thread that always progresses, and one with these pulses. Returns the states, and whether the watchdog
+    /// was fed.
     fn run(watch: &mut Watch, pulses: &[u64], is_blocked: bool) -> Vec<(NodeState, bool)> {
         let step = |(healthy, pulse): (u64, &u64)| {
             let samples = [healthy, *pulse].map(|pulse| Sample { pulse, is_blocked, is_control: false });
@@ -138,7 +144,8 @@ mod tests {
 
     #[test]
     fn one_stuck_thread_starves_the_watchdog_and_stalls_the_node_until_it_resumes() {
-        let (fed, starved) = ((Running, true), (Running, false));
+        let fed = (Running, true);
+        let starved = (Running, false);
         assert_eq!(
             run(&mut watch_in(Running), &[1, 2, 2, 2, 2, 2, 3, 3], false),
             [fed, fed, starved, starved, (Stalled, false), (Stalled, false), fed, starved]

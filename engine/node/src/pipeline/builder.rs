@@ -1,7 +1,8 @@
 //! Collects the agents and workers of a node. Each `add_*` method wires one crate.
 //!
-//! To add a pipeline stage, give it an [`AgentName`] and a stop order, and call [`Builder::add_agent`]. To add a consumer of the
-//! committed log, pass it a [`LogAccess`] and call [`Builder::add_worker`], as [`Builder::add_backup`] does.
+//! To add a pipeline stage, give it an [`AgentName`] and a stop order, and call [`Builder::add_agent`]. To add a
+//! consumer of the committed log, pass it a [`LogAccess`] and call [`Builder::add_worker`], as [`Builder::add_backup`]
+//! does.
 
 use super::parts::{Parts, setup_fatal};
 use super::venue::{Control, Sessions};
@@ -194,7 +195,8 @@ impl<'a> Builder<'a> {
         Ok(())
     }
 
-    /// Adds the continuous backup, whose disk may be mounted later. `term` and `loss_term` are those of the recovered log.
+    /// Adds the continuous backup, whose disk may be mounted later. `term` and `loss_term` are those of the recovered
+    /// log.
     pub fn add_backup<S: Storage>(&mut self, log: &LogAccess<S>, archive: S, (term, loss_term): (u64, u64)) {
         let handler = if self.config.cluster.is_enabled() {
             LossHandler::Cluster(Arc::clone(&self.status))
@@ -216,10 +218,19 @@ impl<'a> Builder<'a> {
             capacity: self.platform.capacity(),
             repairs: Arc::clone(&self.status.repairs),
         };
-        let (files, config) = ((streams, Arc::clone(&log.buffer)), &self.config.journal);
-        let (status, stop) = (Arc::clone(&self.status), Arc::clone(&self.stop));
+        let config = &self.config.journal;
+        let status = Arc::clone(&self.status);
+        let stop = Arc::clone(&self.stop);
         let run_files = RunFiles::new(&log.storage, log.buffer.path().to_owned(), status, stop);
-        self.add_worker(RepairWorker::new(parts, files, run_files, config, repaired_files, self.counters));
+        self.add_worker(RepairWorker::new(
+            parts,
+            streams,
+            Arc::clone(&log.buffer),
+            run_files,
+            config,
+            repaired_files,
+            self.counters,
+        ));
     }
 
     /// Adds the snapshot agent, if a thread is configured for it.
@@ -312,14 +323,16 @@ impl<'a> Builder<'a> {
         };
         let hash_key = self.platform.random_id();
         let hash = KeyedHash(hash_key.map_err(setup_fatal("random numbers"))?);
-        let (limits, status) = (self.config.logins.clone(), Arc::clone(&self.status));
-        let (logins, workers) = DropCopyLogins::new(verifier, (limits, hash), status, self.counters);
+        let limits = self.config.logins.clone();
+        let status = Arc::clone(&self.status);
+        let (logins, workers) = DropCopyLogins::new(verifier, limits, hash, status, self.counters);
         self.workers.extend(workers);
         Ok(Some(Box::new(logins)))
     }
 
     fn add_feed_server<S: Storage, N: Network + 'static>(&mut self, setup: FeedServerSetup<S, N>) {
-        let (counters, status) = (self.counters.clone(), Arc::clone(&self.status));
+        let counters = self.counters.clone();
+        let status = Arc::clone(&self.status);
         let make: MakeAgent = Box::new(move || {
             let agent = FeedServerAgent::new(setup, &counters)?;
             let (public, drop_copy) = agent.addresses();
@@ -340,7 +353,8 @@ impl<'a> Builder<'a> {
         parts: Parts<N>,
         ends: OrderEntryEnds,
         sessions: Sessions,
-        (streams, reader): (DayStreams<S>, DayReaders<S>),
+        streams: DayStreams<S>,
+        reader: DayReaders<S>,
         data: &S,
     ) -> Result<(), Fatal> {
         let config = self.config;
@@ -373,7 +387,8 @@ impl<'a> Builder<'a> {
             )),
         }
         let random = || self.platform.random_id().map_err(setup_fatal("random numbers"));
-        let (hash_key, nonce_key) = (random()?, random()?);
+        let hash_key = random()?;
+        let nonce_key = random()?;
         let redirect = || Redirector::new(config.cluster.node, Arc::clone(&self.status));
         let order_entry = OrderEntryParts {
             timing: timing(&config.network),
@@ -412,8 +427,10 @@ impl<'a> Builder<'a> {
 
     /// Adds the worker that serves the admin socket and follows the calendar. Returns its command queue.
     pub fn add_control(&mut self, ends: ControlEnds, state: Control) -> Commands {
-        let (steps, commands) = (Steps::new(Arc::clone(&self.status.control_pulse)), Commands::default());
-        let (status, stop) = (&self.status, &self.stop);
+        let steps = Steps::new(Arc::clone(&self.status.control_pulse));
+        let commands = Commands::default();
+        let status = &self.status;
+        let stop = &self.stop;
         let report = || capabilities::of_this_binary(self.config.cluster.node, &*self.platform);
         let context = CommandContext {
             config: self.config.clone(),

@@ -72,7 +72,8 @@ impl<N: Network> Parts<N> {
                 (self.report)(&format!("recovery: {}", failure.fatal.message));
                 try_recover(data, config, &mut context)?
             }
-            // The file may have disappeared during this recovery. Only one that misses it from the beginning can repair it.
+            // The file may have disappeared during this recovery. Only one that misses it from the beginning can repair
+            // it.
             Err(RecoveryFailure { fatal, missing: None })
                 if matches!(fatal.code, ExitCode::JournalMissing | ExitCode::JournalDamaged) =>
             {

@@ -54,7 +54,8 @@ impl Venue {
         order_entry_waker: Option<Waker>,
         counters: &Counters,
     ) -> Result<Self, Fatal> {
-        let (machine, log) = (&recovered.machine, &recovered.log);
+        let machine = &recovered.machine;
+        let log = &recovered.log;
         let (followed, passwords, calendar) = Followed::start(machine);
         check_partition(config, machine)?;
         if machine.is_seeded() {
@@ -125,7 +126,8 @@ fn cache<S: Storage, N>(config: &Config, recovered: &Recovered<S>, parts: &Parts
 
 /// Refuses the log of another partition, as after a restore from the wrong backup.
 fn check_partition(config: &Config, machine: &StateMachine) -> Result<(), Fatal> {
-    let (configured, stored) = (config.cluster.partition, machine.features().partition);
+    let configured = config.cluster.partition;
+    let stored = machine.features().partition;
     if configured == stored || (stored == 0 && !machine.is_seeded()) {
         return Ok(());
     }

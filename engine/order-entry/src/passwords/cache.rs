@@ -180,7 +180,8 @@ impl LoginCache {
 
     /// Looks the password up. An entry expires unless each hit is stored again.
     pub(super) fn check(&self, credential: &Credential, password: &Password, address: IpAddr) -> Lookup {
-        let (mac, now_s) = (self.mac(credential, password), self.now_s());
+        let mac = self.mac(credential, password);
+        let now_s = self.now_s();
         let cached = self.table().entries.get(&credential.session).copied();
         match cached {
             Some(cached) if equal(&cached.mac, &mac) && now_s.abs_diff(cached.used_s) < AGE_MAX_S => {
@@ -417,8 +418,8 @@ mod tests {
         assert_eq!(check(&credential("BOB", 3, "hash 1"), "secret", HOME), Lookup::Miss);
     }
 
-    /// After an upgrade or a failover, another release reads these entries. If they missed, every login would need a hash. The MACs
-    /// are from Python's `hmac`.
+    /// After an upgrade or a failover, another release reads these entries. If they missed, every login would need a
+    /// hash. The MACs are from Python's `hmac`.
     #[test]
     fn golden_file_and_shared_entry() {
         let bytes = |halves: [u128; 2]| halves.map(u128::to_be_bytes).concat();
@@ -427,7 +428,8 @@ mod tests {
         let mut golden = [&b"LKSPROOF"[..], &[0; 8], &[1; 32], b"\x02\0/d"].concat();
         golden.resize(4_096 + 3 * 64, 0);
         let memory = tempfile::tempdir_in(DIRECTORY_OF_FILES).unwrap();
-        let (path, directory) = (memory.path().join("logins"), Path::new("/d"));
+        let path = memory.path().join("logins");
+        let directory = Path::new("/d");
         assert!(header(&[1; 32], directory)[..] == golden[..4_096]);
         let file = open_private(&path).unwrap();
         file.write_all_at(&golden, 0).unwrap();

@@ -84,7 +84,8 @@ impl Table {
     }
 
     fn insert(&mut self, credential: Credential) {
-        let (session, user) = (credential.session, *credential.user.padded());
+        let session = credential.session;
+        let user = *credential.user.padded();
         self.remove(session);
         self.users.insert(session, user);
         // A user that moves to another session may arrive there before it has left the first.

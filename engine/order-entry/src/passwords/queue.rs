@@ -52,7 +52,7 @@ impl HashQueue {
         self.waiting.retain(|waiting| is_live(waiting.request.connection));
         let free = |(_, waiting): &(usize, &Waiting)| !self.in_progress.contains(&waiting.user);
         let (index, _) =
-            (self.waiting.iter().enumerate()).filter(free).min_by_key(|(_, waiting)| self.wasted(waiting))?;
+            self.waiting.iter().enumerate().filter(free).min_by_key(|(_, waiting)| self.wasted(waiting))?;
         let Waiting { request, user, network } = self.waiting.remove(index);
         self.in_progress.push(user);
         Some(Taken { request, user, network })

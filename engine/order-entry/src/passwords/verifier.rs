@@ -122,7 +122,8 @@ impl Verifier {
             let slots = 0..parts.connections_max;
             slots.map(|_| AtomicU32::new(0)).collect()
         };
-        let (live, cache_miss) = (by_slot(), by_slot());
+        let live = by_slot();
+        let cache_miss = by_slot();
         let unread = Arc::default();
         let (requests, incoming) = sync_channel(REQUESTS_MAX);
         let hash_threads = parts.hash_threads.max(1);
@@ -196,7 +197,8 @@ impl Shared {
     fn receive(&self, request: Request) {
         let credential = self.passwords.find(&request.user);
         if let Some(credential) = &credential {
-            let (password, address) = (&request.password, request.address);
+            let password = &request.password;
+            let address = request.address;
             let lookup = self.cache.check(credential, password, address);
             if lookup == Lookup::HitFromUsualNetwork || lookup == Lookup::Hit && !request.is_limited {
                 self.cache.insert(credential, password, address);
@@ -324,7 +326,7 @@ impl Worker for HashWorker {
         let unhashed = self.shared.unhashed();
         let has_nothing =
             |u: &mut Unhashed| !u.is_closed && u.verified.is_empty() && !u.queue.has_free(|c| self.shared.is_live(c));
-        let woken = (self.shared.changed).wait_timeout_while(unhashed, timeout, has_nothing);
+        let woken = self.shared.changed.wait_timeout_while(unhashed, timeout, has_nothing);
         drop(woken);
     }
 }
@@ -483,7 +485,8 @@ mod tests {
         let mut verifier = start(&Passwords::new(vec![credential("ALICE", "right", 5)]));
         let limited = |verifier: &mut Verifier, password: &str, address| {
             let mut request = request(3, "ALICE", password);
-            (request.address, request.is_limited) = (address, true);
+            request.address = address;
+            request.is_limited = true;
             assert!(verifier.request(request));
             verdict(verifier).finding
         };

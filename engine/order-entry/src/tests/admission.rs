@@ -112,8 +112,8 @@ fn cache_misses_are_evicted_before_new_connections() {
     assert_eq!(harness.wait_record().0, Kind::LOGIN);
 }
 
-/// Regression: the hash of an evicted login finished before the driver reported the close. Its rejection made the connection
-/// count as open again, so it was evicted and counted twice.
+/// Regression: the hash of an evicted login finished before the driver reported the close. Its rejection made the
+/// connection count as open again, so it was evicted and counted twice.
 #[test]
 fn a_late_rejection_does_not_revive_an_evicted_connection() {
     let mut harness = Harness::new();
@@ -122,7 +122,7 @@ fn a_late_rejection_does_not_revive_an_evicted_connection() {
     }
     assert_eq!(harness.closed(), [0]);
     let why = LoginRejectReason::NotAuthorized;
-    (harness.order_entry).reject_login(id(0), why, &mut harness.out);
+    harness.order_entry.reject_login(id(0), why, &mut harness.out);
     harness.accept_from(9, ATTACKER);
     assert_eq!(harness.counter(CounterId::ConnectionsEvicted), 2);
 }
@@ -237,7 +237,8 @@ fn proxy_header_sets_client_address() {
         for piece in [1, 7, 50, 400] {
             let mut harness = Harness::new();
             harness.accept_from(0, PROXY);
-            let (mut begin, mut end) = (0, 0);
+            let mut begin = 0;
+            let mut end = 0;
             while begin < bytes.len() {
                 end = (end + piece).min(bytes.len());
                 begin += harness.feed(0, &bytes[begin..end]);

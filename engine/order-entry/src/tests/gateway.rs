@@ -148,7 +148,8 @@ fn a_login_through_a_gateway_has_its_token_and_the_clients_address() {
     harness.request(0, &open());
     harness.feed(0, &login_packet("alice", "secret", 1));
     harness.read_record(|record| {
-        let (token, grace_ns) = (TOKEN, 10 * SECOND_NS);
+        let token = TOKEN;
+        let grace_ns = 10 * SECOND_NS;
         let expected = GatewayLogin { token, grace_ns };
         assert_eq!(GatewayLogin::of(record), Some(expected));
         let login = record.body::<Login>().unwrap();
@@ -173,7 +174,8 @@ fn only_stale_requests_are_marked_and_confirmations_use_the_watch() {
         token: TOKEN,
         requests: 32,
     });
-    let (token, applied) = (TOKEN, 32);
+    let token = TOKEN;
+    let applied = 32;
     let confirmed = packet(NodePacket::Confirmed { token, applied });
     assert_eq!((harness.sent(WATCH), harness.sent(0)), (confirmed, vec![]));
 }
@@ -242,7 +244,8 @@ fn a_link_that_ends_while_its_resume_is_committed_can_be_resumed_again() {
     assert_eq!(harness.disconnect_reason(), reason::LINK_LOST);
 }
 
-/// Regression: it was logged as the client's departure, so cancel-on-disconnect removed the orders of earlier connections.
+/// Regression: it was logged as the client's departure, so cancel-on-disconnect removed the orders of earlier
+/// connections.
 #[test]
 fn a_link_that_ends_while_its_login_is_committed_is_only_lost() {
     let mut harness = Harness::watched();
@@ -340,8 +343,8 @@ fn links_are_logged_as_lost_if_the_same_term_continues() {
     }
 }
 
-/// Regression: a direct client's session stayed connected in the log, so cancel-on-disconnect waited for the next term. So did a
-/// session whose login was applied while the leader was suppressed.
+/// Regression: a direct client's session stayed connected in the log, so cancel-on-disconnect waited for the next term.
+/// So did a session whose login was applied while the leader was suppressed.
 #[test]
 fn direct_clients_are_logged_as_dropped_if_the_same_term_continues() {
     for (term, is_login_late) in [(1, false), (1, true), (2, false), (2, true)] {
@@ -388,10 +391,12 @@ fn a_parked_node_with_many_slots_sends_its_status_in_time() {
     }
 }
 
-/// Regression: a burst of large orders was sequenced as a whole. Here its batch is never reported, as with a full side ring.
+/// Regression: a burst of large orders was sequenced as a whole. Here its batch is never reported, as with a full side
+/// ring.
 #[test]
 fn a_link_is_read_as_far_as_its_window_allows() {
-    let (mut harness, times) = (Harness::linked(), BatchTimes::new(None));
+    let mut harness = Harness::linked();
+    let times = BatchTimes::new(None);
     let mut order = [&b"\0\x30UO"[..], &[0; 46]].concat();
     order[9..13].copy_from_slice(&990_000u32.to_be_bytes());
     for admitted in [2, 4] {

@@ -36,7 +36,8 @@ fn no_session_starves_while_others_flood_the_ring() {
     }
     let flood = QUERY.repeat(2048 / QUERY.len());
     let mut waits_since = [None; 5];
-    let (mut drained, mut longest_wait) = (0usize, 0);
+    let mut drained = 0usize;
+    let mut longest_wait = 0;
     let mut served = [0usize; 5];
     for _ in 0..CYCLES {
         // Like the driver, read one budget from each connection that is not paused, in slot order.
@@ -220,15 +221,16 @@ fn a_flood_of_logins_does_not_delay_other_clients() {
     }
 }
 
-/// Regression: a session kept the engine busy with one expensive order after the other. The owner of the resting orders gets
-/// as many executions, and must not pause.
+/// Regression: a session kept the engine busy with one expensive order after the other. The owner of the resting orders
+/// gets as many executions, and must not pause.
 #[test]
 fn only_the_aggressor_pauses_after_excessive_executions() {
     for liquidity in *b"AR" {
         let mut harness = Harness::new();
         harness.log_in(0, 1, 1);
         let mut frame = [0; egress::MESSAGE_HEADER + 39];
-        (frame[egress::MESSAGE_HEADER + 3], frame[egress::MESSAGE_HEADER + 28]) = (b'E', liquidity);
+        frame[egress::MESSAGE_HEADER + 3] = b'E';
+        frame[egress::MESSAGE_HEADER + 28] = liquidity;
         for number in 1..=20_000 {
             egress::write_message_header(&mut frame, SESSION, StreamNumber(number), 39);
             assert!(harness.engine.push(egress::TAG_MESSAGE, &frame));

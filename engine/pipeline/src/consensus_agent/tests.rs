@@ -86,7 +86,8 @@ fn sequencer_stops_before_another_writer_gets_the_log() {
     let appender = buffer.appender(options.timeline_id).unwrap();
     let counters = Counters::create(&memory.path().join("counters")).unwrap();
     let status = Arc::new(Status::new(AppliedDigest::default(), LogIndex(0)));
-    let (script, leadership) = (Arc::<Mutex<Script>>::default(), Arc::default());
+    let script = Arc::<Mutex<Script>>::default();
+    let leadership = Arc::default();
     let parts = ConsensusParts {
         log: reader,
         buffer,

@@ -35,8 +35,10 @@ pub struct Skip {
 
 impl Poison {
     fn encode(&self) -> String {
-        let (binary_hash, boot) = (hex::encode(self.binary_hash), hex::encode(self.boot.0));
-        let (sequence, why) = (self.sequence, self.why.trim_end());
+        let binary_hash = hex::encode(self.binary_hash);
+        let boot = hex::encode(self.boot.0);
+        let sequence = self.sequence;
+        let why = self.why.trim_end();
         format!("record {sequence} program {binary_hash} boot {boot}\n{why}\n")
     }
 

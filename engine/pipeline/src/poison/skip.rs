@@ -37,7 +37,9 @@ impl Body {
 
 /// Replaces the skipped records in the body of a batch whose first sequence is `first`.
 pub fn apply_skips(records: &[u8], first: Sequence, skips: &[Skip]) -> Result<Body, RecordError> {
-    let (mut rest, mut sequence, mut left) = (records, first.0, Vec::new());
+    let mut rest = records;
+    let mut sequence = first.0;
+    let mut left = Vec::new();
     while !rest.is_empty() {
         let (record, after) = Record::parse(rest)?;
         match skips.iter().find(|skip| skip.sequence == sequence) {
@@ -54,7 +56,8 @@ pub fn apply_skips(records: &[u8], first: Sequence, skips: &[Skip]) -> Result<Bo
                 left.extend(definition::record(&body, &[], &skip.by));
             }
         }
-        (rest, sequence) = (after, sequence + 1);
+        rest = after;
+        sequence = sequence + 1;
     }
     Ok(Body::of(&left))
 }
@@ -76,7 +79,8 @@ pub fn skip_record(sequence: u64, by: &str) -> Vec<u8> {
 
 /// Searches the records of a batch for the operator's decision to skip `poison`.
 pub fn skip_in(records: &[u8], first: Sequence, poison: u64) -> Option<Skip> {
-    let (mut rest, mut sequence) = (records, first.0);
+    let mut rest = records;
+    let mut sequence = first.0;
     while let Ok((record, after)) = Record::parse(rest) {
         let body = record.body::<SkipRecord>();
         let body = body.filter(|_| record.header().kind == Kind::SKIP_RECORD);
@@ -85,7 +89,8 @@ pub fn skip_in(records: &[u8], first: Sequence, poison: u64) -> Option<Skip> {
             let by = operator.map_or(&[][..], |part| part.value);
             return Some(Skip { sequence: poison, logged: sequence, by: String::from_utf8_lossy(by).into_owned() });
         }
-        (rest, sequence) = (after, sequence + 1);
+        rest = after;
+        sequence = sequence + 1;
     }
     None
 }

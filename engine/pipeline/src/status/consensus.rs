@@ -68,7 +68,8 @@ impl Status {
         self.consensus.leader.load(Ordering::Relaxed)
     }
 
-    /// The IP addresses in this node's advertised address for clients. Consensus resolves them, and control watches them.
+    /// The IP addresses in this node's advertised address for clients. Consensus resolves them, and control watches
+    /// them.
     pub fn client_ips(&self) -> MutexGuard<'_, Vec<IpAddr>> {
         self.consensus.client_ips.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -10,7 +10,8 @@ pub(super) struct SequencerStatus {
     clock_agrees_at_ns: AtomicU64,
     /// The term in which this node leads; 0 = it does not lead.
     leading_term: AtomicU64,
-    /// How often the sequencer has begun to lead. After a failed leadership transfer, it does so again in the same term.
+    /// How often the sequencer has begun to lead. After a failed leadership transfer, it does so again in the same
+    /// term.
     sequencer_starts: AtomicU64,
 }
 

@@ -33,15 +33,15 @@ impl Harness {
         };
         let config = LoginsConfig { user_failures_max: 2, ..LoginsConfig::default() };
         let status = Arc::new(Status::new(AppliedDigest::default(), LogIndex(0)));
-        let (logins, workers) = DropCopyLogins::new(parts, (config, KeyedHash([7; 16])), status, &counters);
+        let (logins, workers) = DropCopyLogins::new(parts, config, KeyedHash([7; 16]), status, &counters);
         let harness = Self { logins, workers, passwords, _directory: directory };
-        harness.define((1, b"ALICE "), "secret", Access::OrderEntry);
-        harness.define((5, b"CLEAR "), "secret", Access::DropCopy);
+        harness.define(1, b"ALICE ", "secret", Access::OrderEntry);
+        harness.define(5, b"CLEAR ", "secret", Access::DropCopy);
         harness
     }
 
     /// Applies a change and copies it, as the engine and the control worker do.
-    fn define(&self, (session, user): (u32, &[u8; 6]), password: &str, access: Access) {
+    fn define(&self, session: u32, user: &[u8; 6], password: &str, access: Access) {
         let sequence = Sequence(self.passwords.copied().0 + 1);
         let hash = hash_password(&Password::new(password).unwrap(), HashCost::CHEAP).unwrap();
         self.logins.status.set_access_sequence(sequence);
@@ -88,7 +88,7 @@ impl Harness {
 #[test]
 fn every_wrong_login_gets_the_same_verdict() {
     let mut harness = Harness::new();
-    harness.define((6, b"OFF   "), "secret", Access::Suspended);
+    harness.define(6, b"OFF   ", "secret", Access::Suspended);
     for (user, password) in [("CLEAR", "wrong"), ("ALICE", "secret"), ("OFF", "secret")] {
         assert_eq!(harness.log_in(1, user, password), [(1, Verdict::Denied)], "{user}");
     }
@@ -121,9 +121,9 @@ fn connection_ends_with_its_credential_only() {
     let mut harness = Harness::new();
     for (slot, password, access) in [(1, "secret", Access::DropCopy), (2, "new", Access::Suspended)] {
         assert_eq!(harness.log_in(slot, "CLEAR", password), [(slot as u32, GRANTED)]);
-        harness.define((1, b"ALICE "), "other", Access::OrderEntry);
+        harness.define(1, b"ALICE ", "other", Access::OrderEntry);
         assert_eq!(harness.verdicts(), []);
-        harness.define((5, b"CLEAR "), "new", access);
+        harness.define(5, b"CLEAR ", "new", access);
         assert_eq!(harness.verdicts(), [(slot as u32, Verdict::Revoked(CHANGED))]);
     }
 }
@@ -136,7 +136,7 @@ fn old_password_is_not_accepted_by_a_stale_copy() {
     assert_eq!(harness.logins.poll_verdict(0), None);
     harness.logins.status.set_access_sequence(Sequence(3));
     assert_eq!(harness.verdicts(), []);
-    harness.define((5, b"CLEAR "), "new", Access::DropCopy);
+    harness.define(5, b"CLEAR ", "new", Access::DropCopy);
     assert_eq!(harness.verdicts(), [(1, Verdict::Denied)]);
 }
 

@@ -25,7 +25,7 @@ const ORDERS_RESERVED: u32 = 1 << 14;
 pub(super) struct Muted {
     /// Up to this one, they were due before the publisher resumed.
     pub index: u64,
-    /// Those with an earlier timestamp.
+    /// Only batches with an earlier timestamp.
     pub before_ns: u64,
 }
 
@@ -115,7 +115,8 @@ impl<S: Storage> Follower<S> {
     /// Applies some of the batches that the engine has applied. Returns how many.
     pub fn follow(&mut self, parts: &PublisherParts<S>, muted: Muted) -> Result<usize, Fatal> {
         let Self { source, replayer, feed, held } = self;
-        let (engine, mut batches) = (parts.status.applied(), 0);
+        let engine = parts.status.applied();
+        let mut batches = 0;
         let until = engine.index.0.max(parts.status.applied_index().0);
         let sequence_max = source.tail().next_sequence + RECORDS_MAX;
         while batches < BATCHES_MAX && source.tail().next_sequence < sequence_max {

@@ -15,7 +15,8 @@ impl Lag {
     /// Takes the indices of the last published batch, and of the last one that was committed at `known_ns`.
     pub fn update(&mut self, known_ns: u64, published: u64, committed: u64) {
         if published >= committed {
-            (self.complete_ns, self.target) = (Some(known_ns), None);
+            self.complete_ns = Some(known_ns);
+            self.target = None;
             return;
         }
         if let Some((_, seen_ns)) = self.target.take_if(|(index, _)| published >= *index) {

@@ -1,4 +1,5 @@
-//! The agent `publisher`: applies the log to a state machine of its own, and publishes the feed's streams (decision 0088).
+//! The agent `publisher`: applies the log to a state machine of its own, and publishes the feed's streams (decision
+//! 0088).
 //!
 //! ```text
 //! log buffer or segments ─▶ state machine ─▶ Feed ─┬─▶ multicast
@@ -6,8 +7,8 @@
 //! ```
 //! While the feed has no receivers, it advances in steps, and no batch wakes it (decision 0136).
 //!
-//! **Invariants:** it applies only what the engine has applied. Nothing waits for it. It never returns an error: after a
-//! failure it resumes from a snapshot, with backoff.
+//! **Invariants:** it applies only what the engine has applied. Nothing waits for it. It never returns an error: after
+//! a failure it resumes from a snapshot, with backoff.
 
 mod follower;
 mod lag;
@@ -143,7 +144,8 @@ impl<S: Storage> PublisherAgent<S> {
     }
 
     fn publish(&mut self) -> Result<usize, Fatal> {
-        let (now_ns, committed) = (self.now_ns, self.committed());
+        let now_ns = self.now_ns;
+        let committed = self.committed();
         let Some(follower) = &mut self.follower else {
             return self.resume();
         };
@@ -227,7 +229,8 @@ impl<S: Storage> PublisherAgent<S> {
 
     /// Publishes the state to receivers, to the feed server and to operators.
     fn announce(&mut self) {
-        let (state, before) = (self.state(), self.report.state);
+        let state = self.state();
+        let before = self.report.state;
         let is_live = state == FeedState::Live;
         if state != before && (is_live || before == FeedState::Live) && !self.is_stopping {
             tracing::info!(state = state.name(), "feed: the state has changed");

@@ -163,7 +163,8 @@ impl Multicast {
             return;
         };
         self.heartbeat_ns = now_ns + HEARTBEAT_NS;
-        let (name, number) = (&session.name, session.packet.next_number());
+        let name = &session.name;
+        let number = session.packet.next_number();
         match &mut session.end_repeats {
             None => self.sender.send(&mold::heartbeat(name, number)),
             Some(0) => {}

@@ -1,4 +1,5 @@
-//! The committed log, from the log buffer or else from the segments. It holds neither, so trading and retention never wait.
+//! The committed log, from the log buffer or else from the segments. It holds neither, so trading and retention never
+//! wait.
 
 use lockstep_journal::directory::JournalMeta;
 use lockstep_journal::log_buffer::{LossyReader, Overrun};
@@ -38,8 +39,8 @@ impl<S: Storage> Source<S> {
         &self.tail
     }
 
-    /// Passes the next batch to `apply`, unless it comes after the committed batch `until` or cannot be read yet. Returns
-    /// whether it did.
+    /// Passes the next batch to `apply`, unless it comes after the committed batch `until` or cannot be read yet.
+    /// Returns whether it did.
     pub fn next(&mut self, until: u64, apply: impl FnOnce(&BatchView<'_>) -> Result<(), Fatal>) -> Result<bool, Fatal> {
         if self.tail.index >= until {
             return Ok(false);
@@ -70,7 +71,8 @@ impl<S: Storage> Source<S> {
         until: u64,
         apply: impl FnOnce(&BatchView<'_>) -> Result<(), Fatal>,
     ) -> Result<bool, Fatal> {
-        let (Log { journal, meta, buffer }, from) = (&self.log, self.tail);
+        let Log { journal, meta, buffer } = &self.log;
+        let from = self.tail;
         // The batch ends before this position, even after the gap at the end of a segment.
         let end_max = buffer.commit_position().min(from.position.plus(2 * BATCH_LENGTH_MAX));
         // A reader that existed before may have cached an incomplete write.

@@ -65,8 +65,8 @@ impl Admission {
         new.is_admitted
     }
 
-    /// Checks that another ITCH stream leaves an eighth of the public port, rounded down, for snapshots. Subscribers that
-    /// are already connected need those to continue.
+    /// Checks that another ITCH stream leaves an eighth of the public port, rounded down, for snapshots. Subscribers
+    /// that are already connected need those to continue.
     pub fn check_itch_limit(
         &self,
         id: ConnectionId,
@@ -77,7 +77,7 @@ impl Admission {
             return Ok(());
         }
         let streams_max = self.connections_max - self.connections_max / 8;
-        let streams = (subscribers.values()).filter(|it| it.is_itch && !it.is_reserved && !it.is_evictable(now_ns));
+        let streams = subscribers.values().filter(|it| it.is_itch && !it.is_reserved && !it.is_evictable(now_ns));
         if streams.count() >= streams_max as usize {
             return Err(Reason::ItchStreamsMax(streams_max));
         }
@@ -108,7 +108,8 @@ impl Admission {
         }
         let shares_port = |other: &Subscriber| other.is_admitted && !other.is_reserved && other.port == new.port;
         let address = network_of(new.peer.ip());
-        let (mut of_port, mut of_address) = (0, 0);
+        let mut of_port = 0;
+        let mut of_address = 0;
         for other in others.values().filter(|other| shares_port(other)) {
             of_port += 1;
             of_address += u32::from(network_of(other.peer.ip()) == address);
@@ -117,7 +118,8 @@ impl Admission {
             return Err(Reason::ConnectionsPerAddressMax(self.per_address_max));
         }
         if of_port >= self.connections_max {
-            (others.values_mut())
+            others
+                .values_mut()
                 .filter(|other| shares_port(other) && other.is_evictable(now_ns))
                 .min_by_key(|other| other.progress_ns)
                 .ok_or(Reason::ConnectionsMax(self.connections_max))?

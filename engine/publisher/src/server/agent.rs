@@ -72,21 +72,24 @@ impl<S: Storage, N: Network> FeedServerAgent<S, N> {
     /// # Errors
     /// An address cannot be bound, or the driver cannot be created. The message names the key.
     pub fn new(setup: FeedServerSetup<S, N>, counters: &Counters) -> Result<Self, Fatal> {
-        let (config, mut network) = (&setup.config, setup.network.for_nodes());
-        let mut driver = (network.driver(&limits(config)))
+        let config = &setup.config;
+        let mut network = setup.network.for_nodes();
+        let mut driver = network
+            .driver(&limits(config))
             .map_err(|error| Fatal::new(ExitCode::Setup, format!("feed server: {error}")))?;
         let mut listen = |key, address| match driver.listen(address, BACKLOG) {
             Ok((_, bound)) => Ok(bound),
             Err(error) => Err(Fatal::new(ExitCode::Bind, format!("feed.{key}: {error}"))),
         };
         let public = listen("listen", config.listen)?;
-        let drop_copy = (config.drop_copy_listen).map(|address| listen("drop_copy_listen", address)).transpose()?;
+        let drop_copy = config.drop_copy_listen.map(|address| listen("drop_copy_listen", address)).transpose()?;
         let retransmission = (!config.retransmit_networks.is_empty())
             .then(|| bind_retransmission(&network, public))
             .transpose()?
             .map(|socket| (socket, Retransmitter::new(config, counters)));
         let admission = Admission::new(config);
-        let (store, shared) = (setup.store, setup.shared);
+        let store = setup.store;
+        let shared = setup.shared;
         Ok(Self {
             server: FeedServer::new(setup.partition, admission, store, shared, setup.authenticator, counters),
             driver,
@@ -165,7 +168,8 @@ impl<S: Storage, N: Network> Agent for FeedServerAgent<S, N> {
         self.driver.flush();
         work += self.serve_requests(now.monotonic_ns);
         // A send frees space in a send buffer, which the next duty cycle may fill.
-        let (counter, sent_bytes) = (&self.server.counters.sent_bytes, self.driver.stats().bytes_sent);
+        let counter = &self.server.counters.sent_bytes;
+        let sent_bytes = self.driver.stats().bytes_sent;
         if counter.get() != sent_bytes {
             counter.set(sent_bytes);
             work += 1;

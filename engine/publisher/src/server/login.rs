@@ -12,8 +12,8 @@ use lockstep_net::{ConnectionId, Connections};
 use lockstep_wire::soup::{LoginRequest, PermanentRefusal};
 
 /// How long a login waits for a position that this node has not reached, as after a switch from a faster node. A live
-/// node lags by at most a second. Nothing can be sent meanwhile, so it must be well below the 2.5 s after which the Rust
-/// client gives up: otherwise it never learns that a recovery has lost its session.
+/// node lags by at most a second. Nothing can be sent meanwhile, so it must be well below the 2.5 s after which the
+/// Rust client gives up: otherwise it never learns that a recovery has lost its session.
 const AHEAD_NS_MAX: u64 = 3 * SECOND_NS / 2;
 const BLANK_SESSION: [u8; 10] = [b' '; 10];
 
@@ -57,7 +57,7 @@ impl<S: Storage> FeedServer<S> {
             BLANK_SESSION => current,
             named => named,
         };
-        let itch_limit = (self.admission).check_itch_limit(id, &self.subscribers, self.now_ns);
+        let itch_limit = self.admission.check_itch_limit(id, &self.subscribers, self.now_ns);
         let subscriber = self.subscribers.get_mut(&id).expect("it sent the login");
         let snapshot = match request.user().as_bytes() {
             b"GLIMPS" => Some(SnapshotKind::Glimpse),
@@ -117,7 +117,8 @@ impl<S: Storage> FeedServer<S> {
 
     /// Accepts or refuses the logins that ask for a stream.
     pub(super) fn serve_logins(&mut self, out: &mut Connections) -> usize {
-        let (mut work, now_ns) = (0, self.now_ns);
+        let mut work = 0;
+        let now_ns = self.now_ns;
         for subscriber in self.subscribers.values_mut() {
             let Phase::Seeking(wanted) = subscriber.phase else {
                 continue;
@@ -150,7 +151,8 @@ fn seeking(session: [u8; 10], stream: StreamId, number: u64) -> Phase {
 
 /// Returns the number of the first message to send. It does no I/O for a login that has to wait.
 fn seek<S: Storage>(store: &mut StoreReader<S>, wanted: &Cursor) -> Result<u64, Refusal> {
-    let (session, number) = (wanted.session, wanted.number);
+    let session = wanted.session;
+    let number = wanted.number;
     let unknown = || Reason::Permanent(PermanentRefusal::UnknownSession(session));
     let current = store.session().ok_or(Refusal::NotYet(Reason::NotLive))?;
     let refusal = |error| match error {
@@ -162,7 +164,7 @@ fn seek<S: Storage>(store: &mut StoreReader<S>, wanted: &Cursor) -> Result<u64, 
         ReadError::UnknownSession => Refusal::Final(unknown()),
         error => Refusal::Final(Reason::Read(error)),
     };
-    let next = (store.next_number(&wanted.session, wanted.stream)).map_err(refusal)?;
+    let next = store.next_number(&wanted.session, wanted.stream).map_err(refusal)?;
     if number > next {
         let is_earlier = wanted.session.trim_ascii() < current.name.trim_ascii();
         let has_ended = is_earlier || wanted.session == current.name && current.has_ended;
@@ -172,7 +174,7 @@ fn seek<S: Storage>(store: &mut StoreReader<S>, wanted: &Cursor) -> Result<u64, 
             Refusal::NotYet(Reason::Ahead { number, next })
         });
     }
-    let retained = (store.range(&wanted.session, wanted.stream)).map_err(refusal)?;
+    let retained = store.range(&wanted.session, wanted.stream).map_err(refusal)?;
     match number {
         0 => Ok(next),
         _ if number >= retained.start => Ok(number),

@@ -133,12 +133,13 @@ impl<S: Storage> FeedServer<S> {
 
     /// Whether the node has not been live for so long that nothing may be served. Its messages may be wrong.
     fn is_stale(&self) -> bool {
-        (self.not_live_since_ns).is_some_and(|since| self.now_ns - since >= NOT_LIVE_NS_MAX)
+        self.not_live_since_ns.is_some_and(|since| self.now_ns - since >= NOT_LIVE_NS_MAX)
     }
 
     fn poll_timers(&mut self, out: &mut Connections) {
         let now_ns = self.now_ns;
-        let (is_live, is_stale) = (self.not_live_since_ns.is_none(), self.is_stale());
+        let is_live = self.not_live_since_ns.is_none();
+        let is_stale = self.is_stale();
         for subscriber in self.subscribers.values_mut() {
             let reason = match subscriber.soup.poll_timer(now_ns, now_ns) {
                 Some(TimerAction::LoginTimedOut) => Some(Reason::LoginTimeout),
@@ -197,11 +198,12 @@ impl<S: Storage> Handler for FeedServer<S> {
     fn received(&mut self, out: &mut Connections, id: ConnectionId, bytes: &[u8]) -> usize {
         let mut consumed = 0;
         while let Some(subscriber) = self.subscribers.get_mut(&id) {
-            let (rest, now_ns) = (&bytes[consumed..], self.now_ns);
+            let rest = &bytes[consumed..];
+            let now_ns = self.now_ns;
             let decoded = match subscriber.soup.handle_bytes(rest, now_ns) {
                 Ok(decoded) => decoded,
                 Err(violation) => {
-                    (self.counters).end(subscriber, &Reason::Violation(violation), now_ns, out);
+                    self.counters.end(subscriber, &Reason::Violation(violation), now_ns, out);
                     return bytes.len();
                 }
             };

@@ -86,8 +86,8 @@ fn respond<S: Storage>(request: &Request, store: &mut StoreReader<S>) -> Result<
 struct RateLimiter {
     /// The time that one request costs its source.
     interval_ns: u64,
-    /// Only an admitted request adds an entry, and an entry is removed soon after its time. So the total rate limits the
-    /// size, whatever addresses are forged.
+    /// Only an admitted request adds an entry, and an entry is removed soon after its time. So the total rate limits
+    /// the size, whatever addresses are forged.
     paid_until_ns: BTreeMap<u64, u64>,
     total_paid_until_ns: u64,
     next_sweep_ns: u64,
@@ -109,7 +109,7 @@ impl RateLimiter {
             self.next_sweep_ns = now_ns + BURST_NS;
             self.paid_until_ns.retain(|_, until_ns| *until_ns > now_ns);
         }
-        let own_ns = (self.paid_until_ns.get(&source)).map_or(now_ns, |ns| now_ns.max(*ns));
+        let own_ns = self.paid_until_ns.get(&source).map_or(now_ns, |ns| now_ns.max(*ns));
         let total_ns = self.total_paid_until_ns.max(now_ns);
         if own_ns.max(total_ns) >= now_ns + BURST_NS {
             return false;

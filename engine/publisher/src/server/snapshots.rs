@@ -24,7 +24,8 @@ impl<S: Storage> FeedServer<S> {
             work += 1;
             let snapshot = Arc::new(snapshot);
             for subscriber in self.subscribers.values_mut() {
-                // A later ticket needs a later build, because this one may predate a change that its subscriber has seen.
+                // A later ticket needs a later build, because this one may predate a change that its subscriber has
+                // seen.
                 let Phase::AwaitingSnapshot { ticket, session } = subscriber.phase else {
                     continue;
                 };
@@ -35,7 +36,7 @@ impl<S: Storage> FeedServer<S> {
                     let phase = Phase::SendingSnapshot { ticket: built, snapshot: Arc::clone(&snapshot), sent: 0 };
                     subscriber.enter(phase, self.now_ns);
                 } else {
-                    (self.counters).end(subscriber, &Reason::SessionChanged, self.now_ns, out);
+                    self.counters.end(subscriber, &Reason::SessionChanged, self.now_ns, out);
                 }
             }
             self.limit_snapshots(kind, out);
@@ -60,7 +61,7 @@ impl<S: Storage> FeedServer<S> {
             held.remove(&stalled);
             for subscriber in self.subscribers.values_mut() {
                 if held_build(&subscriber.phase, kind).is_some_and(|(build, _)| build == stalled) {
-                    (self.counters).end(subscriber, &Reason::Stalled, self.now_ns, out);
+                    self.counters.end(subscriber, &Reason::Stalled, self.now_ns, out);
                 }
             }
         }

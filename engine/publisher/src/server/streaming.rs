@@ -78,7 +78,7 @@ impl<S: Storage> FeedServer<S> {
         }
         self.report_read_error(&error);
         if let Some(subscriber) = self.subscribers.get_mut(&id) {
-            (self.counters).end(subscriber, &Reason::Read(error), self.now_ns, out);
+            self.counters.end(subscriber, &Reason::Read(error), self.now_ns, out);
         }
         1
     }
@@ -104,7 +104,8 @@ fn send_chunk<S: Storage>(
     now_ns: u64,
     out: &mut Connections,
 ) -> Result<usize, ReadError> {
-    let (mut budget, mut reads) = (CHUNK_BYTES, 0);
+    let mut budget = CHUNK_BYTES;
+    let mut reads = 0;
     let is_drop_copy = subscriber.port == Port::DropCopy;
     let reserved = if is_drop_copy { DEBUG_PACKET_LENGTH_MAX } else { 0 };
     while budget >= STREAM_PACKET_LENGTH_MAX + reserved {

@@ -154,7 +154,8 @@ impl Subscriber {
         !matches!(self.phase, Phase::SendingSnapshot { .. }) && out.send_pending(self.id) == 0
     }
 
-    /// Precedes the response to a login. Partitions have the same session names, so a subscriber cannot tell them apart otherwise.
+    /// Precedes the response to a login. Partitions have the same session names, so a subscriber cannot tell them apart
+    /// otherwise.
     pub fn send_partition(&mut self, partition: u8, now_ns: u64, out: &mut Connections) {
         let mut packet = [0; DEBUG_PACKET_LENGTH_MAX];
         let length = encode_debug(&format_args!("partition {partition}"), &mut packet);
@@ -175,7 +176,7 @@ impl Subscriber {
     /// Sends Login Accepted. `number` is that of the first message.
     pub fn accept(&mut self, session: &[u8; 10], number: u64, now_ns: u64, out: &mut Connections) {
         let mut packet = [0; LOGIN_ACCEPTED_FRAME_LENGTH];
-        (self.soup).login_accepted(session, StreamNumber(number), now_ns, &mut packet).expect("a login is pending");
+        self.soup.login_accepted(session, StreamNumber(number), now_ns, &mut packet).expect("a login is pending");
         self.send(&packet, now_ns, out);
         out.resume(self.id);
     }

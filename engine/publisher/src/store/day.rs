@@ -46,7 +46,8 @@ impl<S: Storage> OpenDay<S> {
     /// Begins an empty directory. Its streams continue after `counts`, and ITCH after `itch`.
     pub fn create(
         root: &S,
-        (day, boot_id): (StreamDay, BootId),
+        day: StreamDay,
+        boot_id: BootId,
         itch: Mark,
         counts: impl Iterator<Item = (u32, u64)>,
     ) -> Result<Self, StoreError> {
@@ -60,7 +61,8 @@ impl<S: Storage> OpenDay<S> {
         DayEnd::remove(&directory)?;
         let mut open = Self::new(directory, begun, Begin::Fresh)?;
         open.write_begun(boot_id)?;
-        (open.itch, open.checksum_due) = (itch, itch.count);
+        open.itch = itch;
+        open.checksum_due = itch.count;
         open.append_checksum()?;
         open.flush()?;
         Ok(open)
@@ -126,9 +128,9 @@ impl<S: Storage> OpenDay<S> {
     pub fn append(&mut self, stream: StreamId, number: u64, message: &[u8]) -> Result<(), StoreError> {
         if stream != StreamId::ITCH {
             let slot = self.files.add_session(stream.0)?;
-            return self.append_packet((stream.0, slot), number, message);
+            return self.append_packet(stream.0, slot, number, message);
         }
-        self.append_packet((stream.0, self.itch_slot), number, message)?;
+        self.append_packet(stream.0, self.itch_slot, number, message)?;
         self.itch.add(message);
         if self.itch.count == self.checksum_due {
             self.append_checksum()?;
@@ -141,16 +143,11 @@ impl<S: Storage> OpenDay<S> {
         let slot = self.files.add_session(CHECKSUMS)?;
         let number = self.checksums_up_to(self.itch.count);
         self.checksum_due += CHECKSUM_INTERVAL;
-        self.append_packet((CHECKSUMS, slot), number, &self.itch.checksum.to_le_bytes())
+        self.append_packet(CHECKSUMS, slot, number, &self.itch.checksum.to_le_bytes())
     }
 
     #[inline]
-    fn append_packet(
-        &mut self,
-        (stream, slot): (u32, StreamSlot),
-        number: u64,
-        message: &[u8],
-    ) -> Result<(), StoreError> {
+    fn append_packet(&mut self, stream: u32, slot: StreamSlot, number: u64, message: &[u8]) -> Result<(), StoreError> {
         let [high, low] = (message.len() as u16).wrapping_add(1).to_be_bytes();
         self.packet.clear();
         self.packet.extend_from_slice(&[high, low, b'S']);
@@ -182,7 +179,8 @@ impl<S: Storage> OpenDay<S> {
     pub fn reaches(&self, checkpoint: &Checkpoint) -> Result<bool, StoreError> {
         let stored = self.files.marks();
         let has = |stream: u32| {
-            let (own, count) = (stored.get(stream), checkpoint.mark(StreamId(stream)).count);
+            let own = stored.get(stream);
+            let count = checkpoint.mark(StreamId(stream)).count;
             stream == CHECKSUMS || (own.before..=own.last()).contains(&count)
         };
         if !stored.all().all(|(stream, _)| has(stream)) || !checkpoint.marks().all(|(stream, _)| has(stream.0)) {
@@ -198,23 +196,25 @@ impl<S: Storage> OpenDay<S> {
     /// The mark of the stored ITCH stream after `count` messages. `None` if the checksum before them is missing.
     fn itch_at(&self, count: u64, stored: &StreamMarks) -> Result<Option<Mark>, StreamError> {
         let number = self.checksums_up_to(count);
-        let (checksums, itch) = (stored.get(CHECKSUMS), stored.get(StreamId::ITCH.0));
+        let checksums = stored.get(CHECKSUMS);
+        let itch = stored.get(StreamId::ITCH.0);
         if number > checksums.packets {
             return Ok(None);
         }
         let mut mark = Mark { count: itch.before + (number - 1) * CHECKSUM_INTERVAL, checksum: 0 };
-        self.read((CHECKSUMS, checksums), number, number, |bytes| {
+        self.read(CHECKSUMS, checksums, number, number, |bytes| {
             mark.checksum = bytes.try_into().map_or(0, u64::from_le_bytes);
         })?;
         let first = mark.count + 1;
-        self.read((StreamId::ITCH.0, itch), first, count, |message| mark.add(message))?;
+        self.read(StreamId::ITCH.0, itch, first, count, |message| mark.add(message))?;
         Ok(Some(mark))
     }
 
     /// Passes the stored messages from `first` to `last` to `visit`.
     fn read(
         &self,
-        (stream, mark): (u32, StreamMark),
+        stream: u32,
+        mark: StreamMark,
         mut first: u64,
         last: u64,
         mut visit: impl FnMut(&[u8]),

@@ -141,18 +141,21 @@ impl<S: Storage> StoreReader<S> {
         Ok(first.ok_or(ReadError::UnknownSession)?..end)
     }
 
-    /// Returns the packets at the cursor that fit in `length_max` bytes, and at least one if there is one. It may return
-    /// fewer than the store has. The caller advances the cursor by their count.
+    /// Returns the packets at the cursor that fit in `length_max` bytes, and at least one if there is one. It may
+    /// return fewer than the store has. The caller advances the cursor by their count.
     pub fn read(&mut self, cursor: &Cursor, length_max: usize) -> Result<Packets<'_>, ReadError> {
         self.refresh();
         let catalog = self.catalog.as_ref().ok_or(ReadError::Unavailable)?;
-        let (stream, number) = (cursor.stream, cursor.number);
+        let stream = cursor.stream;
+        let number = cursor.number;
         let last = days_of(catalog, &cursor.session).next_back();
         let last = last.ok_or(ReadError::UnknownSession)?;
         let has_ended = catalog.has_ended || last.progress.is_none();
         let end = last.numbers(stream).end;
         if number >= end {
-            let (count, bytes, is_end) = (0, &[][..], has_ended);
+            let count = 0;
+            let bytes = &[][..];
+            let is_end = has_ended;
             return Ok(Packets { count, bytes, is_end });
         }
         let mut days = days_of(catalog, &cursor.session).rev();
@@ -229,7 +232,8 @@ impl<S: Storage> Files<S> {
         number: u64,
         length_max: usize,
     ) -> Result<(u64, &[u8]), StreamError> {
-        let (key, mark) = ((day.day(), stream), day.marks.get(stream.0));
+        let key = (day.day(), stream);
+        let mark = day.marks.get(stream.0);
         let mut reader = match self.open.iter().position(|(other, _)| *other == key) {
             Some(at) => self.open.remove(at).1,
             None => {
@@ -247,13 +251,15 @@ impl<S: Storage> Files<S> {
         let read = reader.read(number - mark.before, target)?;
         assert!(read.count != 0, "the catalog has message {number}");
         self.open.push((key, reader));
-        let (mut count, mut length) = (0, 0);
+        let mut count = 0;
+        let mut length = 0;
         for message in messages(&target[..read.length]) {
             let end = length + PACKET_HEADER_LENGTH + message.len();
             if count != 0 && end > length_max {
                 break;
             }
-            (count, length) = (count + 1, end);
+            count = count + 1;
+            length = end;
         }
         Ok((count, &target[..length]))
     }

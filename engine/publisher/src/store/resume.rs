@@ -59,8 +59,8 @@ impl Start {
 }
 
 impl<S: Storage> FeedStore<S> {
-    /// Loads a snapshot of `journal`, cuts the store back to it, and opens the store for reading. It blocks on the disk;
-    /// after a reboot it reads all files of that snapshot's day. Any earlier writer must have been dropped.
+    /// Loads a snapshot of `journal`, cuts the store back to it, and opens the store for reading. It blocks on the
+    /// disk; after a reboot it reads all files of that snapshot's day. Any earlier writer must have been dropped.
     pub fn resume(&self, journal: &S, meta: &JournalMeta, capacity: Capacity) -> Result<Resumed<S>, StoreError> {
         self.shared.publish(None);
         let root = self.data.create_directory(FEED_DIRECTORY)?;
@@ -136,7 +136,7 @@ impl<S: Storage> FeedStore<S> {
             "the feed store reaches no snapshot; filling it from the log"
         );
         let counts = start.checkpoint.marks().map(|(id, mark)| (id.0, mark.count));
-        let create = |day| OpenDay::create(root, (day, self.boot_id), itch, counts);
+        let create = |day| OpenDay::create(root, day, self.boot_id, itch, counts);
         let open = start.day().map(create).transpose()?;
         Ok(self.resumed(root, start, state, Vec::new(), open))
     }

@@ -81,7 +81,8 @@ impl Harness {
 
 #[test]
 fn streams_continue_over_rolls_until_retention_removes_their_days() {
-    let (mut store, late) = (Harness::new(), StreamId(7));
+    let mut store = Harness::new();
+    let late = StreamId(7);
     store.send(ITCH, 100);
     store.begin_day(SESSION, 20_261_218, true);
     store.send(ITCH, 100);

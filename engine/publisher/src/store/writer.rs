@@ -71,7 +71,8 @@ impl<S: Storage> StoreWriter<S> {
     }
 
     fn next_day(&mut self, day: &FeedDay) -> Result<OpenDay<S>, StoreError> {
-        let (mut itch, mut marks) = (Mark::default(), StreamMarks::default());
+        let mut itch = Mark::default();
+        let mut marks = StreamMarks::default();
         match std::mem::replace(&mut self.state, State::Empty) {
             State::Empty => {}
             State::Failed(error) => return Err(error),
@@ -87,7 +88,7 @@ impl<S: Storage> StoreWriter<S> {
         let day = stream_day(day);
         marks.begin_day(day);
         let counts = marks.all().map(|(stream, mark)| (stream, mark.before));
-        let open = OpenDay::create(&self.catalog.root, (day, self.boot_id), itch, counts)?;
+        let open = OpenDay::create(&self.catalog.root, day, self.boot_id, itch, counts)?;
         let names = self.catalog.root.list()?;
         let is_retained = |past: &StoredDay| names.contains(&past.day().directory());
         let days = &mut self.catalog.days;

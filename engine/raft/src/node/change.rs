@@ -59,11 +59,12 @@ impl RaftNode {
         Some(self.membership.completed())
     }
 
-    /// Whether a header of `term` with this commit index proves that the current membership is committed. Every membership batch
-    /// needs such a header: a node that restarts with it would otherwise count quorums of a membership that is two changes old
-    /// (decision 0053).
+    /// Whether a header of `term` with this commit index proves that the current membership is committed. Every
+    /// membership batch needs such a header: a node that restarts with it would otherwise count quorums of a membership
+    /// that is two changes old (decision 0053).
     pub fn covers_membership(&self, commit: LogIndex, term: Term) -> bool {
-        // `membership_at` is 0 for a membership from before the start, which precedes every batch of this leader's term.
+        // `membership_at` is 0 for a membership from before the start, which precedes every batch of this leader's
+        // term.
         commit.0 >= self.membership_at && self.log().term(commit.0) == Some(term.0)
     }
 

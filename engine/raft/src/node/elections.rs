@@ -186,12 +186,11 @@ impl RaftNode {
                     self.store_vote_after_pre_vote(from, message);
                 }
             }
-            Body::PreVoteReply(reply) => self.handle_vote_reply((from, None), term, true, &reply),
-            Body::VoteReply(reply) => self.handle_vote_reply((from, None), term, false, &reply),
+            Body::PreVoteReply(reply) => self.handle_vote_reply(from, None, term, true, &reply),
+            Body::VoteReply(reply) => self.handle_vote_reply(from, None, term, false, &reply),
             Body::RestrictedVote(vote) => {
                 let reply = VoteReply { granted: true, commit: vote.commit, commit_term: vote.commit_term };
-                let voter = (from, Some(vote.restriction));
-                self.handle_vote_reply(voter, term, vote.is_pre_vote, &reply);
+                self.handle_vote_reply(from, Some(vote.restriction), term, vote.is_pre_vote, &reply);
             }
             Body::Append(append) => {
                 self.check_leader(from, term)?;
@@ -353,7 +352,8 @@ impl RaftNode {
         // Only a learner's timeout can exceed the range that `raft` allows.
         self.raft.set_randomized_election_timeout(timeout.min(2 * least - 1));
         if self.raft.leader_id != 0 {
-            (self.quick_attempts, self.skipped_elections) = (0, 0);
+            self.quick_attempts = 0;
+            self.skipped_elections = 0;
             self.stop_awaiting_voters();
         }
     }

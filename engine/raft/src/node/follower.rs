@@ -95,7 +95,8 @@ impl RaftNode {
 
     /// Call it only if this log has the batch that precedes those of `append`.
     fn accept_append(&mut self, append: &Append) -> Result<Option<Batches>, Refused> {
-        let (last, term) = (append.last.0, append.batch_term.0);
+        let last = append.last.0;
+        let term = append.batch_term.0;
         // Batches that are older than the known terms were committed long ago.
         let oldest = self.log().first_to_send() - 1;
         let mut common_end = append.previous.0.max(oldest).min(last);
@@ -113,7 +114,8 @@ impl RaftNode {
             });
         }
         let follower = self.role.follower_mut();
-        // No leader waits for the reply to a mere commit. If it is a probe as well, the next heartbeat brings the reply.
+        // No leader waits for the reply to a mere commit. If it is a probe as well, the next heartbeat brings the
+        // reply.
         let is_mere_commit = follower.has_replied
             && append.batches() == 0
             && last == self.matched
@@ -140,7 +142,8 @@ impl RaftNode {
     /// have the later batches. They are not committed, so it is harmless if a crash restores them.
     fn truncate_after(&mut self, after: u64) {
         debug_assert!(self.matched <= after, "truncation below the match index");
-        (self.truncating, self.truncation_requested) = (Some(after), false);
+        self.truncating = Some(after);
+        self.truncation_requested = false;
         self.log_mut().truncate(after);
         self.store_mut().memberships.retain(|(at, _)| *at <= after);
         self.memory_ack_index = self.memory_ack_index.min(after);
@@ -155,8 +158,8 @@ impl RaftNode {
         }
     }
 
-    /// Reports that the batches after the index from [`Self::poll_truncation`] are removed, also from stable storage. From
-    /// now on, [`Self::handle_stored`] refers to the shorter log.
+    /// Reports that the batches after the index from [`Self::poll_truncation`] are removed, also from stable storage.
+    /// From now on, [`Self::handle_stored`] refers to the shorter log.
     pub fn handle_truncated(&mut self) {
         assert!(self.truncating.take().is_some(), "no truncation is in progress");
         self.request_retransmission();
@@ -192,7 +195,8 @@ impl RaftNode {
         follower.leader_commit = follower.leader_commit.max(heartbeat.commit.0);
         self.follow_commit();
         if let Some(recovery) = &mut self.recovery {
-            // It may have lost its vote in this term too. A restricted vote for another candidate must not become a full one.
+            // It may have lost its vote in this term too. A restricted vote for another candidate must not become a
+            // full one.
             self.raft.vote = from.0;
             if heartbeat.incarnation == self.incarnation && recovery.until.is_none() {
                 recovery.until = Some(heartbeat.last.0);

@@ -118,7 +118,8 @@ impl Peer {
 impl RaftNode {
     /// Updates the list of peers from the membership.
     pub(super) fn update_peers(&mut self) {
-        let (membership, this) = (self.membership, self.config.node);
+        let membership = self.membership;
+        let this = self.config.node;
         self.peer_order.retain(|node| membership.is_member(*node));
         if let RoleState::Leader(leader) = &mut self.role {
             leader.peers.retain(|peer| membership.is_member(peer.node));
@@ -160,7 +161,8 @@ impl RaftNode {
     /// Updates the leader's own match index like that of any peer. A quorum may have a batch before
     /// the leader has stored it.
     pub(super) fn count_own(&mut self) {
-        let (this, own) = (self.config.node, self.own_counted());
+        let this = self.config.node;
+        let own = self.own_counted();
         self.count(this, own);
         self.advance();
     }
@@ -209,10 +211,12 @@ impl RaftNode {
     fn handle_append_reply(&mut self, at: usize, reply: &AppendReply) -> Result<(), Refused> {
         let last = self.log().last();
         if reply.buffered.0 > last {
-            let (index, last) = (reply.buffered, LogIndex(last));
+            let index = reply.buffered;
+            let last = LogIndex(last);
             return Err(Refused::BeyondLog { index, last });
         }
-        let (policy, now_ns) = (self.policy(), self.now_ns);
+        let policy = self.policy();
+        let now_ns = self.now_ns;
         let peer = &mut self.role.leader_mut().peers[at];
         peer.state = reply.state;
         // These may decrease: a peer may have lost batches in a restart.
@@ -220,9 +224,13 @@ impl RaftNode {
             peer.rounds = Rounds::default();
         }
         peer.rounds.record(reply.buffered.0, last, now_ns);
-        (peer.buffered, peer.stored) = (reply.buffered.0, reply.stored.0);
-        (peer.needs_state_sync, peer.has_refused) = (false, false);
-        let (node, buffered, counted) = (peer.node, peer.buffered, peer.counted(policy));
+        peer.buffered = reply.buffered.0;
+        peer.stored = reply.stored.0;
+        peer.needs_state_sync = false;
+        peer.has_refused = false;
+        let node = peer.node;
+        let buffered = peer.buffered;
+        let counted = peer.counted(policy);
         let Some(progress) = self.raft.mut_prs().get_mut(node.0) else {
             return Ok(());
         };
@@ -242,8 +250,10 @@ impl RaftNode {
 
     fn handle_mismatch(&mut self, at: usize, mismatch: &Mismatch) {
         let peer = &mut self.role.leader_mut().peers[at];
-        (peer.state, peer.has_refused) = (mismatch.state, true);
-        let (node, counts) = (peer.node, peer.counts());
+        peer.state = mismatch.state;
+        peer.has_refused = true;
+        let node = peer.node;
+        let counts = peer.counts();
         let (hint, _) = self.raft.raft_log.find_conflict_by_term(mismatch.hint.0, mismatch.hint_term.0);
         let Some(progress) = self.raft.mut_prs().get_mut(node.0) else {
             return;
@@ -327,7 +337,8 @@ impl RaftNode {
 
     fn send_batches_to(&mut self, at: usize) {
         let node = self.role.peers()[at].node;
-        let (last, first_to_send) = (self.log().last(), self.log().first_to_send());
+        let last = self.log().last();
+        let first_to_send = self.log().first_to_send();
         loop {
             let Some(progress) = self.raft.mut_prs().get_mut(node.0) else {
                 return;
@@ -389,8 +400,8 @@ impl RaftNode {
         }
     }
 
-    /// Sends a new commit index to `node` now instead of with the next append or heartbeat, even if it has not acknowledged those batches yet.
-    /// Does nothing unless this node leads.
+    /// Sends a new commit index to `node` now instead of with the next append or heartbeat, even if it has not
+    /// acknowledged those batches yet. Does nothing unless this node leads.
     pub fn send_commit_to(&mut self, node: NodeId) {
         let commit = self.raft.raft_log.committed;
         let is_due = |peer: &Peer| {
@@ -521,12 +532,15 @@ impl RaftNode {
         peer.last_contact_ns.is_some_and(is_recent)
     }
 
-    /// Measures how long each peer has lagged without progress. The time in which it is silent neither counts nor clears a stall.
+    /// Measures how long each peer has lagged without progress. The time in which it is silent neither counts nor
+    /// clears a stall.
     pub(super) fn track_progress(&mut self, passed_ns: u64) {
-        let (policy, last) = (self.policy(), self.log().last());
+        let policy = self.policy();
+        let last = self.log().last();
         for at in 0..self.role.peers().len() {
             let peer = &self.role.peers()[at];
-            let (acknowledged, (before, waited_ns)) = (peer.acknowledged(policy), peer.progress);
+            let acknowledged = peer.acknowledged(policy);
+            let (before, waited_ns) = peer.progress;
             let waited_ns = if acknowledged > before || acknowledged >= last {
                 0
             } else {
@@ -547,7 +561,8 @@ impl RaftNode {
         self.role.peers().iter().filter(is_stalled).map(|peer| peer.node)
     }
 
-    /// A transfer without a target chooses one of these voters only if no other is as healthy. The first set is the worse choice.
+    /// A transfer without a target chooses one of these voters only if no other is as healthy. The first set is the
+    /// worse choice.
     pub fn avoid_successors(&mut self, nodes: [NodeSet; 2]) {
         self.avoided = nodes;
     }

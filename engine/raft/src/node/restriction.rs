@@ -1,11 +1,12 @@
 //! Elections with nodes that may have lost acknowledged batches (decisions 0056 and 0126).
 //!
-//! Raft assumes that a voter still has what it acknowledged. A node that cannot be sure of this is *restricted* until it has caught
-//! up: its acknowledgements do not count, and its vote counts only in a unanimous election. The winner of such an election has a log
-//! at least as up to date as that of every voter, so it has each committed batch of which a voter has a copy. The caller then decides
-//! from the [`Ballot`] whether that log may be incomplete.
+//! Raft assumes that a voter still has what it acknowledged. A node that cannot be sure of this is *restricted* until
+//! it has caught up: its acknowledgements do not count, and its vote counts only in a unanimous election. The winner of
+//! such an election has a log at least as up to date as that of every voter, so it has each committed batch of which a
+//! voter has a copy. The caller then decides from the [`Ballot`] whether that log may be incomplete.
 //!
-//! A vote is also restricted for a while after a power loss, and if the candidate lacks a batch that is known to be committed.
+//! A vote is also restricted for a while after a power loss, and if the candidate lacks a batch that is known to be
+//! committed.
 
 use super::RaftNode;
 use crate::message::{Body, RestrictedVote, VoteReply, VoteRequest};
@@ -43,8 +44,8 @@ impl RaftNode {
         self.recovery.map(|recovery| recovery.restriction)
     }
 
-    /// Restricts this node's vote until `until_ns`, or until it has a leader. After a power loss a disk may have dropped writes without
-    /// a trace, and only a unanimous election then finds the voter that still has them.
+    /// Restricts this node's vote until `until_ns`, or until it has a leader. After a power loss a disk may have
+    /// dropped writes without a trace, and only a unanimous election then finds the voter that still has them.
     pub fn await_voters(&mut self, until_ns: u64) {
         self.doubts.voters_until_ns = Some(until_ns);
     }
@@ -63,8 +64,9 @@ impl RaftNode {
         self.doubts.defers_to_learner = defers;
     }
 
-    /// Handles the term and index of a batch that some node of this timeline has reported as committed, now or before this start.
-    pub fn handle_known_commit(&mut self, (term, index): (Term, LogIndex)) {
+    /// Handles the term and index of a batch that some node of this timeline has reported as committed, now or before
+    /// this start.
+    pub fn handle_known_commit(&mut self, term: Term, index: LogIndex) {
         let commits = &mut self.doubts.commits;
         if let Some((_, known)) = commits.iter_mut().find(|(known, _)| *known == term) {
             *known = index.max(*known);
@@ -73,7 +75,8 @@ impl RaftNode {
         }
     }
 
-    /// Reports that a timeline starts in `loss_term` or later, so that commit positions of earlier terms no longer bind any log.
+    /// Reports that a timeline starts in `loss_term` or later, so that commit positions of earlier terms no longer bind
+    /// any log.
     pub fn handle_loss_term(&mut self, loss_term: Term) {
         self.doubts.loss_term = loss_term;
         self.doubts.commits.retain(|(term, _)| *term >= loss_term);
@@ -94,8 +97,8 @@ impl RaftNode {
         self.doubts.commits.iter().copied().filter(is_missing).max()
     }
 
-    /// A batch that is known to be committed, and that no log can have together with this node's committed batches. Raft excludes that,
-    /// so it proves that a history was lost: the one of the earlier term, which is returned.
+    /// A batch that is known to be committed, and that no log can have together with this node's committed batches.
+    /// Raft excludes that, so it proves that a history was lost: the one of the earlier term, which is returned.
     /// Positions that the log has confirmed are dropped.
     #[inline]
     pub fn poll_conflicting_commit(&mut self) -> Option<(Term, LogIndex)> {
@@ -117,8 +120,9 @@ impl RaftNode {
         Some((own.map_or(term, |own| term.min(Term(own))), index))
     }
 
-    /// Returns the votes, with its own, once after this node has won an election in which one of them was restricted. Call it before
-    /// [`Self::poll_hard_state`] and [`Self::poll_message`]: the victory has ended this node's restriction, and ends those of its peers.
+    /// Returns the votes, with its own, once after this node has won an election in which one of them was restricted.
+    /// Call it before [`Self::poll_hard_state`] and [`Self::poll_message`]: the victory has ended this node's
+    /// restriction, and ends those of its peers.
     #[inline]
     pub fn take_unanimous_ballot(&mut self) -> Option<Ballot> {
         self.doubts.won_with.take()
@@ -131,9 +135,9 @@ impl RaftNode {
         self.advance();
     }
 
-    /// Reports that an operator has accepted the possible data loss at `chosen`, which has the longest log. This node's vote for it
-    /// counts in full. Otherwise this node stays restricted until it has caught up, so that shorter logs cannot form a quorum.
-    /// A restart forgets the choice.
+    /// Reports that an operator has accepted the possible data loss at `chosen`, which has the longest log. This node's
+    /// vote for it counts in full. Otherwise this node stays restricted until it has caught up, so that shorter logs
+    /// cannot form a quorum. A restart forgets the choice.
     pub fn accept_loss_at(&mut self, chosen: NodeId) {
         self.stop_awaiting_voters();
         if let Some(recovery) = &mut self.recovery {
@@ -151,7 +155,8 @@ impl RaftNode {
         }
     }
 
-    /// The restriction of this node's vote for a candidate. A doubt is sent as the mildest restriction that every release knows.
+    /// The restriction of this node's vote for a candidate. A doubt is sent as the mildest restriction that every
+    /// release knows.
     fn vote_restriction(&self, is_candidate_behind: bool) -> Option<Restriction> {
         let has_doubt = is_candidate_behind || self.awaits_voters();
         self.restriction().or(has_doubt.then_some(Restriction::TruncatedTail))
@@ -187,7 +192,8 @@ impl RaftNode {
     /// voters have granted theirs.
     pub(super) fn handle_vote_reply(
         &mut self,
-        (from, restriction): (NodeId, Option<Restriction>),
+        from: NodeId,
+        restriction: Option<Restriction>,
         term: u64,
         is_pre_vote: bool,
         reply: &VoteReply,

@@ -435,8 +435,8 @@ fn leader_in_joint_membership(node: u64) -> RaftNode {
     leader
 }
 
-/// Regression: the second batch was written as soon as consensus had committed the first. The node publishes a commit only after a
-/// hard-state write, so the header carried an older commit index.
+/// Regression: the second batch was written as soon as consensus had committed the first. The node publishes a commit
+/// only after a hard-state write, so the header carried an older commit index.
 #[test]
 fn the_second_batch_of_a_change_waits_for_the_published_commit() {
     let mut leader = leader_in_joint_membership(3);
@@ -454,8 +454,8 @@ fn only_current_term_commit_covers_recovered_membership() {
     assert!(leader.covers_membership(LogIndex(6), Term(2)));
 }
 
-/// Regression: a leader that had lost its vote stepped down without sending the commit index. Its successor still needed a quorum of the
-/// old voters.
+/// Regression: a leader that had lost its vote stepped down without sending the commit index. Its successor still
+/// needed a quorum of the old voters.
 #[test]
 fn leaving_leader_sends_commit_index_before_timeout_now() {
     let mut leader = leader_in_joint_membership(1);
@@ -501,7 +501,8 @@ fn contradictions_are_refused() {
     lead(&mut leader, 3);
     let beyond = Message { term: Term(2), body: ack(9, 9, false) };
     let refused = leader.handle_message(NodeId(2), &beyond, 0);
-    let (index, last) = (LogIndex(9), LogIndex(6));
+    let index = LogIndex(9);
+    let last = LogIndex(6);
     assert_eq!(refused, Err(Refused::BeyondLog { index, last }));
     assert_eq!(committed(&mut leader), 5);
 }
@@ -558,8 +559,8 @@ fn applies_any_sequence_of_memberships() {
     }
 }
 
-/// A new leader may truncate an uncommitted batch, and a power loss erases an unsynced one. Neither is a fault of the disk, so peers must
-/// not store such a batch as acknowledged.
+/// A new leader may truncate an uncommitted batch, and a power loss erases an unsynced one. Neither is a fault of the
+/// disk, so peers must not store such a batch as acknowledged.
 #[test]
 fn only_a_committed_and_synced_batch_is_reported_as_acknowledged() {
     let mut follower = raft_node(3, AcknowledgePolicy::Replicated, false);

@@ -65,7 +65,8 @@ fn power_cut_after_weaker_policy(seed: u64, mutant: Mutant) {
     (1..=3).for_each(|node| world.node_mut(NodeId(node)).write_ns = 20 * MS);
     let followers = (1..=3).map(NodeId).filter(|node| *node != leader);
     let followers: Vec<_> = followers.collect();
-    let (lossy, behind) = (followers[0], followers[1]);
+    let lossy = followers[0];
+    let behind = followers[1];
     world.change(MembershipChange::SetPolicy(REPLICATED)).unwrap();
     world.run_until(1_000 * MS, "the policy", |world| world.raft(lossy).membership().policy == REPLICATED);
     world.kill(behind);

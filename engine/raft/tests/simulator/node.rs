@@ -106,7 +106,9 @@ impl Disk {
                 .map(|batch| TailBatch { entry: batch.entry(), membership: batch.membership })
                 .collect(),
             stored_position: self.synced.max(committed) * BATCH_BYTES,
-            restriction: (self.has_data_loss.then_some(Restriction::DataLoss))
+            restriction: self
+                .has_data_loss
+                .then_some(Restriction::DataLoss)
                 .or(self.has_truncated_tail.then_some(Restriction::TruncatedTail)),
         }
     }

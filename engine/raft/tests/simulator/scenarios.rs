@@ -309,7 +309,8 @@ fn leader_with_hung_disk_commits_and_transfers_leadership() {
 #[test]
 fn an_unhealthy_leader_without_a_successor_stays() {
     let (mut world, leader) = serving(3, DURABLE, 3);
-    let (healthy, gone) = (others(&world, leader)[0], others(&world, leader)[1]);
+    let healthy = others(&world, leader)[0];
+    let gone = others(&world, leader)[1];
     world.kill(gone);
     assert!(world.with_raft(healthy, |raft| raft.stop()));
     let lags = Health { engine_lags: true, ..Health::default() };

@@ -77,7 +77,8 @@ fn a_distant_standby_of_a_busy_cluster_can_take_over() {
     let standby = NodeId(2);
     world.change(MembershipChange::AddStandby(standby)).unwrap();
     world.run_for(10 * MS);
-    (world.network.delay_least, world.network.delay_most) = (30 * MS, 31 * MS);
+    world.network.delay_least = 30 * MS;
+    world.network.delay_most = 31 * MS;
     world.batch_every = MS / 20;
     // The log is long before the standby begins to follow.
     world.run_for(500 * MS);

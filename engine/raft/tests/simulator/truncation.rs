@@ -16,13 +16,14 @@ fn serving(voters: u64, seed: u64) -> (World, NodeId, Vec<NodeId>) {
     (world, leader, followers.collect())
 }
 
-/// Regression: one node was down, and the other two lost power. A bit had flipped in the follower's last batch, which recovery truncated.
-/// That node voted for the one that had been down, and an acknowledged trade was lost.
+/// Regression: one node was down, and the other two lost power. A bit had flipped in the follower's last batch, which
+/// recovery truncated. That node voted for the one that had been down, and an acknowledged trade was lost.
 #[test]
 fn a_node_that_truncated_its_tail_waits_for_the_voter_with_the_last_copy() {
     for seed in 0..20 {
         let (mut world, leader, followers) = serving(3, seed);
-        let (damaged, behind) = (followers[0], followers[1]);
+        let damaged = followers[0];
+        let behind = followers[1];
         world.kill(behind);
         world.run_for(20 * MS);
         world.cut_power(leader);
@@ -56,7 +57,8 @@ fn a_power_loss_with_torn_tails_on_any_nodes_needs_no_operator() {
     }
 }
 
-/// Power losses with torn tails on all nodes, while a minority of disks has also lost acknowledged batches. Nodes come back in any order.
+/// Power losses with torn tails on all nodes, while a minority of disks has also lost acknowledged batches. Nodes come
+/// back in any order.
 fn run(seed: u64, _: Mutant) -> u64 {
     let mut choice = Random::new(seed ^ 0x7a11);
     let voters = *choice.pick(&[3, 3, 5]);

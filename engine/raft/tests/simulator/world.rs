@@ -1,4 +1,5 @@
-//! The simulated world: nodes, disks, links and clocks, driven by one queue of events. The same seed gives the same run.
+//! The simulated world: nodes, disks, links and clocks, driven by one queue of events. The same seed gives the same
+//! run.
 
 use crate::invariants::Invariants;
 use crate::node::{Batch, Disk, MS, Process, US, chain};
@@ -167,7 +168,8 @@ impl World {
         if self.node(id).process.is_some() {
             return;
         }
-        let (seed, clock) = (self.random.next(), self.clock(id));
+        let seed = self.random.next();
+        let clock = self.clock(id);
         let node = self.node_mut(id);
         node.start += 1;
         // Recovery writes to disk what the log buffer still has.
@@ -214,7 +216,8 @@ impl World {
         self.random = random;
     }
 
-    /// Cuts the power during a write, so that recovery truncates the log. It also truncates `damaged` batches that were synced.
+    /// Cuts the power during a write, so that recovery truncates the log. It also truncates `damaged` batches that were
+    /// synced.
     pub fn tear_tail(&mut self, id: NodeId, damaged: u64) {
         self.cut_power(id);
         let disk = &mut self.node_mut(id).disk;
@@ -266,7 +269,8 @@ impl World {
 
     /// Runs until `done` returns true. Fails after `ns`.
     pub fn run_until(&mut self, ns: u64, what: &str, mut done: impl FnMut(&mut Self) -> bool) -> u64 {
-        let (begun, end) = (self.now, self.now + ns);
+        let begun = self.now;
+        let end = self.now + ns;
         while !done(self) {
             assert!(self.step(end), "INVARIANT liveness: after {} ms still not: {what}\n{}", ns / MS, self.describe());
         }
@@ -458,8 +462,10 @@ impl World {
     }
 
     fn write_time(&mut self, id: NodeId) -> u64 {
-        let (now, node) = (self.now, self.node(id));
-        let (write_ns, hangs_until) = (node.write_ns, node.disk_hangs_until);
+        let now = self.now;
+        let node = self.node(id);
+        let write_ns = node.write_ns;
+        let hangs_until = node.disk_hangs_until;
         let takes = self.random.range(write_ns / 2, write_ns * 2);
         now.max(hangs_until) + takes
     }
@@ -489,7 +495,8 @@ impl World {
             self.at(done, id, Event::Truncated { after: after.0 });
         }
         let node = self.node(id);
-        let (last, synced) = (node.disk.last(), node.disk.synced);
+        let last = node.disk.last();
+        let synced = node.disk.synced;
         let process = self.process(id);
         if last > synced && !process.is_writing && !process.is_truncating {
             process.is_writing = true;
@@ -503,7 +510,8 @@ impl World {
 
     fn send(&mut self, id: NodeId) {
         while let Some(outgoing) = self.process(id).raft.poll_message() {
-            let (to, message) = (outgoing.to, outgoing.message);
+            let to = outgoing.to;
+            let message = outgoing.message;
             let batches = match message.body {
                 Body::Append(append) => {
                     let log = &self.node(id).disk.log;

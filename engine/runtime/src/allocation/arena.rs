@@ -227,7 +227,8 @@ mod tests {
     /// Allocates as many blocks as possible and frees every second one, which gives the highest number of gaps.
     #[test]
     fn gap_table_holds_worst_case_fragmentation() {
-        let (mut arena, mut end) = (Arena::new(), HUGE_PAGE);
+        let mut arena = Arena::new();
+        let mut end = HUGE_PAGE;
         let mut taken = Vec::new();
         while let Some(block) = allocate(&mut arena, 128 << 10, &mut end) {
             taken.push(block);

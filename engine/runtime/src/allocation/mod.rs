@@ -60,7 +60,8 @@ fn prefer_huge_pages(span: Span) {
 /// Maps `length` bytes, aligned to a huge page. Returns `None` if `mmap` fails.
 fn map(length: usize) -> Option<Span> {
     let mapped = length.checked_add(HUGE_PAGE)?;
-    let (access, kind) = (libc::PROT_READ | libc::PROT_WRITE, libc::MAP_PRIVATE | libc::MAP_ANONYMOUS);
+    let access = libc::PROT_READ | libc::PROT_WRITE;
+    let kind = libc::MAP_PRIVATE | libc::MAP_ANONYMOUS;
     // SAFETY: an anonymous mapping at an address that the kernel chooses cannot alias existing
     // memory.
     let pointer = unsafe { libc::mmap(ptr::null_mut(), mapped, access, kind, -1, 0) };

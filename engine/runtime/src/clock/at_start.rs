@@ -37,7 +37,8 @@ impl ClockRefusal {
     }
 
     fn accepted(&self) -> String {
-        let (both, behind) = (self.both(), self.behind_ns());
+        let both = self.both();
+        let behind = self.behind_ns();
         if behind == 0 {
             return format!("clock: {both}: accepted");
         }

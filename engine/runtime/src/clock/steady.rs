@@ -1,8 +1,8 @@
 //! The wall clock of a node in a cluster: it shows cluster time, whatever the host's clock does.
 //!
-//! Cluster time is kept as an offset from the monotonic clock. While the host's clock is close to it, the host's clock is used, so
-//! that timestamps follow time synchronisation. `lockstep_cluster::ClusterTime` decides where the offset comes from, and is the
-//! only writer.
+//! Cluster time is kept as an offset from the monotonic clock. While the host's clock is close to it, the host's clock
+//! is used, so that timestamps follow time synchronisation. `lockstep_cluster::ClusterTime` decides where the offset
+//! comes from, and is the only writer.
 
 use super::{CLOCK_STEP_NS_MAX, DRIFT};
 use crate::platform::{Platform, SharedPlatform};
@@ -88,8 +88,8 @@ impl SteadyClock {
         }
     }
 
-    /// Follows the cluster time that a peer has sent. The message may be late, so it is a lower bound: it moves this clock forward at
-    /// once, and back only slowly. Must not be called while the sequencer runs.
+    /// Follows the cluster time that a peer has sent. The message may be late, so it is a lower bound: it moves this
+    /// clock forward at once, and back only slowly. Must not be called while the sequencer runs.
     pub fn follow(&self, cluster_ns: u64) {
         let (host_ns, monotonic_ns) = self.read();
         let sample_ns = cluster_ns.wrapping_sub(monotonic_ns).cast_signed();
@@ -115,10 +115,11 @@ impl SteadyClock {
         self.adjusted_ns.store(monotonic_ns, Ordering::Relaxed);
     }
 
-    /// The host's clock as an offset from monotonic time, and monotonic time. Between two reads, a process may stall for seconds,
-    /// which would look like a clock step.
+    /// The host's clock as an offset from monotonic time, and monotonic time. Between two reads, a process may stall
+    /// for seconds, which would look like a clock step.
     fn read(&self) -> (i64, u64) {
-        let (mut host_ns, mut monotonic_ns) = (0, self.platform.monotonic_ns());
+        let mut host_ns = 0;
+        let mut monotonic_ns = self.platform.monotonic_ns();
         for _ in 0..READS_MAX {
             let before_ns = monotonic_ns;
             (host_ns, monotonic_ns) = (self.host_ns(), self.platform.monotonic_ns());
@@ -214,8 +215,9 @@ mod tests {
         }
     }
 
-    /// Regression: time synchronisation set the clocks of all nodes three hours forward. The leader ended its process, and the
-    /// next one wrote the new time into the log. The trading day closed at noon, and venue time can never go back.
+    /// Regression: time synchronisation set the clocks of all nodes three hours forward. The leader ended its process,
+    /// and the next one wrote the new time into the log. The trading day closed at noon, and venue time can never go
+    /// back.
     #[test]
     fn cluster_time_ignores_a_clock_step() {
         let fixture = Fixture::new();

@@ -1,4 +1,5 @@
-//! The checksums after recent batches. Consensus compares them with those of its peers, and other processes may read them.
+//! The checksums after recent batches. Consensus compares them with those of its peers, and other processes may read
+//! them.
 //!
 //! ```text
 //! ring: 4,096 slots; batch i is in slot i mod 4,096

@@ -109,7 +109,9 @@ pub(super) static GATEWAY_LAYOUT: LazyLock<Layout> = LazyLock::new(|| Layout::ne
 
 impl Layout {
     fn new(is_included: fn(&Definition) -> bool) -> Self {
-        let (mut descriptors, mut schema, mut start) = (Vec::new(), String::new(), SERIES_AT);
+        let mut descriptors = Vec::new();
+        let mut schema = String::new();
+        let mut start = SERIES_AT;
         for Definition { id, name, shape, help } in COUNTERS.iter().filter(|it| is_included(it)) {
             let line = format!(
                 "{}\t{name}\t{}\t{}\t{start}\t{}\t{}\t{help}",

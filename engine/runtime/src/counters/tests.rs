@@ -109,7 +109,8 @@ fn optional_series_and_peers_come_and_go() {
 #[test]
 fn a_running_node_keeps_its_file_and_a_dead_one_leaves_it() {
     let directory = tempfile::tempdir().unwrap();
-    let (data, path) = (directory.path(), directory.path().join("metrics"));
+    let data = directory.path();
+    let path = directory.path().join("metrics");
     let first = Counters::create_for_node(&path, data).unwrap();
     let records = first.counter(CounterId::Records);
     records.set(5);
@@ -146,7 +147,8 @@ fn a_reader_trusts_only_its_own_user_and_groups_and_root() {
 #[test]
 fn every_spelling_of_a_data_directory_has_the_same_file() {
     let directory = tempfile::tempdir().unwrap();
-    let (data, link) = (directory.path().join("data"), directory.path().join("link"));
+    let data = directory.path().join("data");
+    let link = directory.path().join("link");
     let before = counters_path(&data, None);
     assert_eq!(before.parent(), Some(Path::new("/dev/shm")));
     std::fs::create_dir(&data).unwrap();
@@ -167,7 +169,8 @@ fn only_files_without_node_and_directory_are_orphans() {
     };
     std::fs::create_dir(memory.path().join("stopped")).unwrap();
     let (_node, running) = create("running");
-    let (stopped, deleted) = (create("stopped").1, create("deleted").1);
+    let stopped = create("stopped").1;
+    let deleted = create("deleted").1;
     remove_orphans(memory.path());
     assert_eq!([running, stopped, deleted].map(|it| it.exists()), [true, true, false]);
 }
@@ -196,7 +199,8 @@ fn the_ring_keeps_the_newest_warnings_and_cuts_between_characters() {
 #[test]
 fn a_reader_never_sees_a_mix_of_two_warnings() {
     let (_directory, path, counters) = created();
-    let (mut ring, is_done) = (counters.warnings(), AtomicBool::new(false));
+    let mut ring = counters.warnings();
+    let is_done = AtomicBool::new(false);
     let text = |number: u64| format!("{number:020}").repeat(20);
     let view = CountersView::open(&path).unwrap();
     let mut seen = Vec::new();
@@ -217,7 +221,8 @@ fn a_reader_never_sees_a_mix_of_two_warnings() {
 #[test]
 fn checksums_are_read_from_outside_and_never_torn() {
     let (_directory, path, counters) = created();
-    let (history, view) = (counters.checksums(ChecksumKind::Streams), CountersView::open(&path).unwrap());
+    let history = counters.checksums(ChecksumKind::Streams);
+    let view = CountersView::open(&path).unwrap();
     const LAST: u64 = 300_000;
     std::thread::scope(|scope| {
         scope.spawn(|| (1..=LAST).for_each(|index| history.record(index, !index)));

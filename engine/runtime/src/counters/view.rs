@@ -131,8 +131,8 @@ impl CountersView {
     }
 }
 
-/// Every user can create a file of this name, and let the reader open it. Only a user or group of the reader is trusted,
-/// which the mode of a real metrics file implies anyway. Root reads every file.
+/// Every user can create a file of this name, and let the reader open it. Only a user or group of the reader is
+/// trusted, which the mode of a real metrics file implies anyway. Root reads every file.
 pub(super) fn is_trusted(owner: (u32, u32), user: u32, groups: &[u32]) -> bool {
     user == 0 || [0, user].contains(&owner.0) || groups.contains(&owner.1)
 }
@@ -140,7 +140,8 @@ pub(super) fn is_trusted(owner: (u32, u32), user: u32, groups: &[u32]) -> bool {
 fn check_owner(status: &Metadata) -> io::Result<()> {
     let groups = getgroups()?.into_iter().chain([getegid()]);
     let groups = Vec::from_iter(groups.map(|group| group.as_raw()));
-    let (user, group) = (status.uid(), status.gid());
+    let user = status.uid();
+    let group = status.gid();
     if is_trusted((user, group), geteuid().as_raw(), &groups) {
         return Ok(());
     }

@@ -56,8 +56,8 @@ impl Drop for StagedFile {
     }
 }
 
-/// Whether a live process of this user writes the metrics file. The lock alone must not stop a start, because every reader can
-/// take it. Only this user can write a heartbeat.
+/// Whether a live process of this user writes the metrics file. The lock alone must not stop a start, because every
+/// reader can take it. Only this user can write a heartbeat.
 #[expect(clippy::disallowed_methods, reason = "the metrics file is a real file in shared memory")]
 pub fn is_in_use(path: &Path) -> bool {
     let user = rustix::process::geteuid().as_raw();
@@ -65,8 +65,8 @@ pub fn is_in_use(path: &Path) -> bool {
         && CountersView::open(path).is_ok_and(|old| old.health().is_up())
 }
 
-/// The file, opened a second time. A lock on the mapped descriptor would last until the kernel has freed the memory of a
-/// killed process.
+/// The file, opened a second time. A lock on the mapped descriptor would last until the kernel has freed the memory of
+/// a killed process.
 #[derive(Debug)]
 struct Lock(File);
 

@@ -233,8 +233,8 @@ fn market(control: &Control, time: SystemTime, names: &Names) -> Option<Line> {
         }
         Control::Uncrossed { instrument, price, quantity, cross_type, scale } => {
             let line = info("auction traded").with("symbol", &*names.symbol(instrument.0));
-            let (price, quantity) =
-                (Decimal::price(price.0, scale).short(), Decimal::quantity(quantity, scale).trimmed());
+            let price = Decimal::price(price.0, scale).short();
+            let quantity = Decimal::quantity(quantity, scale).trimmed();
             let line = line.with("price", &*price.to_string());
             let line = line.with("quantity", &*quantity.to_string());
             line.with("auction", cross_name(cross_type))

@@ -1,4 +1,5 @@
-//! Values with a fixed number of places: notional limits and the feature `price_max` as decimals, and ratios as percentages.
+//! Values with a fixed number of places: notional limits and the feature `price_max` as decimals, and ratios as
+//! percentages.
 
 use super::{Decimal, NotationError};
 use lockstep_record::Scale;

@@ -28,7 +28,8 @@ pub const WITHHELD: &str = "(withheld)";
 /// Replaces each argon2 PHC string in `text` by [`WITHHELD`].
 pub fn without_hashes(text: &str) -> String {
     let is_phc = |letter: char| letter.is_ascii_alphanumeric() || "$=,+/.-".contains(letter);
-    let (mut shown, mut rest) = (String::new(), text);
+    let mut shown = String::new();
+    let mut rest = text;
     while let Some(at) = rest.find("$argon2") {
         shown += &rest[..at];
         shown += WITHHELD;
@@ -59,8 +60,8 @@ mod tests {
         assert_eq!(without_hashes(&text), shown);
     }
 
-    /// Regression: a client order id with `ESC [2J` cleared the operator's screen, and one with a line end added a row to a
-    /// table.
+    /// Regression: a client order id with `ESC [2J` cleared the operator's screen, and one with a line end added a row
+    /// to a table.
     #[test]
     fn nothing_that_steers_a_terminal_is_left() {
         let cases = [

@@ -77,9 +77,9 @@ impl Decimal {
         }
     }
 
-    /// Reads a number that TOML or JSON has parsed as a float. Up to 15 digits, its shortest form is the text from which it
-    /// was parsed; a longer shortest form is refused. Digits that the parser has already dropped cannot be detected
-    /// here, so the readers of files and requests check their source text.
+    /// Reads a number that TOML or JSON has parsed as a float. Up to 15 digits, its shortest form is the text from
+    /// which it was parsed; a longer shortest form is refused. Digits that the parser has already dropped cannot be
+    /// detected here, so the readers of files and requests check their source text.
     pub fn from_float(number: f64) -> Result<Self, NotationError> {
         let text = number.to_string();
         let value: Self = text.parse()?;
@@ -253,7 +253,8 @@ mod tests {
 
     #[test]
     fn prints_real_decimals() {
-        let (btc, shib) = (Scale::new(2, -5).unwrap(), Scale::new(8, 3).unwrap());
+        let btc = Scale::new(2, -5).unwrap();
+        let shib = Scale::new(8, 3).unwrap();
         for (value, text) in [
             (Decimal::price(25_000_001, btc), "250000.01"),
             (Decimal::quantity(1, btc), "0.00001"),

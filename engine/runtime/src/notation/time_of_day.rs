@@ -49,7 +49,8 @@ fn parse(text: &str) -> Option<TimeOfDay> {
         None => (text, "0"),
     };
     let mut fields = clock.split(':').map(|field| digits(field, 2, 2));
-    let (hours, minutes) = (fields.next()??, fields.next()??);
+    let hours = fields.next()??;
+    let minutes = fields.next()??;
     let seconds = fields.next().unwrap_or(Some(0))?;
     let legal = hours < 24 && minutes < 60 && seconds < 60 && fields.next().is_none();
     let fraction_ms = digits(fraction, 1, 3)? * 10_u32.pow(3 - fraction.len() as u32);
@@ -65,8 +66,10 @@ fn digits(text: &str, least: usize, most: usize) -> Option<u32> {
 
 impl fmt::Display for TimeOfDay {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (hours, minutes) = (self.ms / MS_PER_HOUR, self.ms / MS_PER_MINUTE % 60);
-        let (seconds, ms) = (self.ms / MS_PER_SECOND % 60, self.ms % MS_PER_SECOND);
+        let hours = self.ms / MS_PER_HOUR;
+        let minutes = self.ms / MS_PER_MINUTE % 60;
+        let seconds = self.ms / MS_PER_SECOND % 60;
+        let ms = self.ms % MS_PER_SECOND;
         write!(f, "{hours:02}:{minutes:02}")?;
         if seconds != 0 || ms != 0 {
             write!(f, ":{seconds:02}")?;

@@ -69,7 +69,7 @@ struct Known {
 #[derive(Debug, Default)]
 pub struct Facts {
     known: BTreeMap<Key, Known>,
-    /// Those of a recovered node's uncommitted tail, which a lost leader may have replaced (decision 0054).
+    /// The keys of a recovered node's uncommitted tail, which a lost leader may have replaced (decision 0054).
     exempt: BTreeSet<Key>,
     conflicts: Vec<(Key, String)>,
     /// Messages that contradicted a subscriber's book, with their trading session.
@@ -104,7 +104,8 @@ impl Facts {
         match (known.value, fact.value) {
             (None, Some(_)) => (known.value, known.source) = (fact.value, source),
             (Some(first), Some(second)) if first != second => {
-                let (name, first) = (describe(&fact.key()), known.source);
+                let name = describe(&fact.key());
+                let first = known.source;
                 let what = format!("{name} has two meanings: one for {first}, one for {source}");
                 self.conflicts.push((fact.key(), what));
             }
@@ -112,8 +113,8 @@ impl Facts {
         }
     }
 
-    /// Fails if a position has two meanings. After a forced promotion, call it only once both logs are read, because they show
-    /// what is exempt.
+    /// Fails if a position has two meanings. After a forced promotion, call it only once both logs are read, because
+    /// they show what is exempt.
     pub fn check_meanings(&self) -> Result<(), Violation> {
         let mut conflicts = self.conflicts.iter();
         let conflict = conflicts.find(|(key, _)| !self.exempt.contains(key));
@@ -130,7 +131,8 @@ impl Facts {
     pub fn check_all_logged(&self) -> Result<(), Violation> {
         match self.known.iter().find(|(_, known)| !known.is_logged) {
             Some((key, known)) => {
-                let (name, source) = (describe(key), known.source);
+                let name = describe(key);
+                let source = known.source;
                 let what = format!("{source} has {name}, but no committed log has it");
                 Err(Violation::new(Invariant::Feed, what))
             }
@@ -155,7 +157,8 @@ mod tests {
     #[test]
     fn a_second_meaning_and_an_unlogged_message_are_violations() {
         let fact = |number, bytes: &[u8]| Fact::message([b'1'; 10], StreamId::ITCH, number, bytes);
-        let (mut facts, host) = (Facts::default(), [10, 2, 0, 1].into());
+        let mut facts = Facts::default();
+        let host = [10, 2, 0, 1].into();
         facts.add_observed(fact(1, b"a"), host);
         assert!(facts.check_all_logged().is_err());
         facts.add_logged(fact(1, b"a"));

@@ -20,7 +20,7 @@ const SIDES: [Side; 2] = [Side::Buy, Side::Sell];
 
 /// The orders of a subscriber's book, by locate and side, in priority order.
 pub fn book_rows(book: &Book) -> Vec<Row> {
-    let sides = (book.instruments()).flat_map(|it| SIDES.map(|side| it.orders(side)));
+    let sides = book.instruments().flat_map(|it| SIDES.map(|side| it.orders(side)));
     let orders = sides.flatten();
     orders.map(|it| (it.locate.into(), it.side, it.reference.0, it.price.0, it.quantity)).collect()
 }
@@ -30,7 +30,8 @@ fn engine_rows(machine: &StateMachine) -> Vec<Row> {
     let mut rows = Vec::new();
     for view in machine.instruments() {
         for side in SIDES {
-            let (locate, orders) = (view.locate.0, machine.displayed_orders(view.instrument, side));
+            let locate = view.locate.0;
+            let orders = machine.displayed_orders(view.instrument, side);
             rows.extend(orders.map(|it| (locate, side, it.reference.0, it.price.0, it.quantity)));
         }
     }
@@ -75,14 +76,14 @@ impl Output for Recorder {
         if stream == StreamId::ITCH
             && let Err(error) = self.book.apply(message)
         {
-            (self.error).get_or_insert(format!("ITCH message {number}: {error}"));
+            self.error.get_or_insert(format!("ITCH message {number}: {error}"));
         }
         (self.facts).push(Fact::message(self.session, stream, number, message));
     }
 
     fn end_session(&mut self) {
         for (stream, count) in std::mem::take(&mut self.counts) {
-            (self.facts).push(Fact::exists(self.session, Subject::End(stream, count + 1)));
+            self.facts.push(Fact::exists(self.session, Subject::End(stream, count + 1)));
         }
     }
 }
@@ -142,23 +143,24 @@ impl Reference {
         header: &BatchHeader,
         is_fork: bool,
     ) -> Result<(), Violation> {
-        let (index, is_open) = (header.index, self.checkpoint().is_open);
+        let index = header.index;
+        let is_open = self.checkpoint().is_open;
         let next_number = self.checkpoint().mark(StreamId::ITCH).count + 1;
         let recorder = self.feed.output_mut();
         // Between sessions nothing is published, and a snapshot is empty.
         let rows = is_open.then(|| engine_rows(machine));
-        let difference = (rows.as_ref()).and_then(|rows| compare(&recorder.book, rows));
+        let difference = rows.as_ref().and_then(|rows| compare(&recorder.book, rows));
         if let Some(what) = recorder.error.take().or(difference) {
             let what = format!("after batch {index}: {what}");
             return Err(Violation::new(Invariant::Feed, what));
         }
         if !recorder.facts.is_empty() {
             let rows = rows.unwrap_or_default();
-            (recorder.facts).push(book_fact(recorder.session, next_number, &rows));
+            recorder.facts.push(book_fact(recorder.session, next_number, &rows));
         }
         self.unproven.retain(|(at, _)| *at > header.commit_index);
         if is_fork {
-            (self.fork_tail).extend(self.unproven.drain(..).map(|(_, fact)| fact));
+            self.fork_tail.extend(self.unproven.drain(..).map(|(_, fact)| fact));
         }
         (self.unproven).extend(recorder.facts.iter().map(|fact| (index, *fact)));
         self.logged.append(&mut recorder.facts);
@@ -174,7 +176,8 @@ impl Reference {
 fn compare(book: &Book, engine: &[Row]) -> Option<String> {
     let book = book_rows(book);
     let at = (0..book.len().max(engine.len())).find(|at| book.get(*at) != engine.get(*at))?;
-    let (ours, theirs) = (book.get(at), engine.get(at));
+    let ours = book.get(at);
+    let theirs = engine.get(at);
     Some(format!(
         "order {at} (locate, side, reference, price, quantity) is {ours:?} by ITCH, and {theirs:?} in the engine"
     ))

@@ -102,7 +102,8 @@ impl Checker {
         connection.expect("each connection is recorded when it is opened")
     }
 
-    /// Records that a client which had not left has lost its connection. Whether that was justified shows later, in the log.
+    /// Records that a client which had not left has lost its connection. Whether that was justified shows later, in the
+    /// log.
     pub fn handle_disconnect(
         &mut self,
         address: SocketAddr,
@@ -151,7 +152,8 @@ impl Checker {
                 self.connection(address).expired = Some((log_ns, period_ns));
             }
             Entry::Request(applied) => {
-                let (number, sent) = (applied.index + 1, connection.sent.get(applied.index));
+                let number = applied.index + 1;
+                let sent = connection.sent.get(applied.index);
                 if sent.is_none_or(|sent| sent.fingerprint != applied.fingerprint) {
                     let what = format!("request {number} in the log is not request {number} of the client");
                     return Err(Violation::new(Invariant::Requests, what));
@@ -173,9 +175,11 @@ impl Checker {
             }
             Entry::Left { requests, is_logout } => {
                 let is_orderly = matches!(connection.left, Some((Departure::Logout | Departure::HalfClose, _)));
-                let (sent, gateway) = (connection.sent.len(), &gateways[connection.gateway]);
+                let sent = connection.sent.len();
+                let gateway = &gateways[connection.gateway];
                 let has_crashed = gateway.has_crashed_since(connection.opened_ns);
-                // At the end of its grace period, a gateway disconnects a client without reading the rest, which may have a logout.
+                // At the end of its grace period, a gateway disconnects a client without reading the rest, which may
+                // have a logout.
                 let was_dropped =
                     !is_logout && gateway.longest_outage_ns(&(connection.worked_ns()..u64::MAX)) >= GRACE_NS;
                 if is_orderly && requests != sent && !has_crashed && !was_dropped {
@@ -195,7 +199,8 @@ impl Checker {
         log_ns: u64,
         gateway: &GatewayHost,
     ) -> Result<(), Violation> {
-        let (number, sent_ns) = (applied.index + 1, connection.sent[applied.index].at_ns);
+        let number = applied.index + 1;
+        let sent_ns = connection.sent[applied.index].at_ns;
         let resumed_ns = applied.resumed_ns.filter(|_| self.has_true_clocks);
         let resumed_ns = resumed_ns.map(|it| self.time_of(it));
         let thawed_ns = gateway.freezes.iter().find(|it| it.contains(&sent_ns));
@@ -266,7 +271,8 @@ impl Checker {
                 || gateway.has_crashed_in(&(connection.opened_ns..ended_ns + 1))
                 || outage_ns >= grace_ns;
             if !has_cause {
-                let (at, ms) = (Seconds(ended_ns - begin_ns), outage_ns / MS);
+                let at = Seconds(ended_ns - begin_ns);
+                let ms = outage_ns / MS;
                 let what = format!("{address} {how} at {at}, after an outage of at most {ms} ms");
                 return Err(Violation::new(Invariant::Connection, what));
             }

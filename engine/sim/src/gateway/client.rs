@@ -1,4 +1,5 @@
-//! A client without recovery logic. It sends each request once, and stays on its connection until that ends or it leaves.
+//! A client without recovery logic. It sends each request once, and stays on its connection until that ends or it
+//! leaves.
 
 use super::checker::{Checker, Connection, Departure, Sent};
 use super::host::GatewayHost;
@@ -139,7 +140,7 @@ impl PlainClient {
         let gateway = self.random.below(cx.gateways.len() as u64) as usize;
         let stream = cx.network.connect(self.host, cx.gateways[gateway].address);
         let address = stream.local_addr();
-        (cx.trace).note(format_args!("{address} connects to gateway {gateway}"));
+        cx.trace.note(format_args!("{address} connects to gateway {gateway}"));
         let connection = Connection::new(gateway, cx.now_ns);
         cx.checker.connections.insert(address, connection);
         let timing = ClientTiming { idle_timeout_ns: u64::MAX, ..ClientTiming::default() };
@@ -158,7 +159,8 @@ impl PlainClient {
     }
 
     fn handle_packets(&mut self, socket: &mut Socket, cx: &mut Context<'_>) -> Result<(), Violation> {
-        let (address, mut rest) = (socket.address, &socket.unparsed[..]);
+        let address = socket.address;
+        let mut rest = &socket.unparsed[..];
         let broken = |what| Violation::new(Invariant::Streams, format!("{address}: {what}"));
         socket.received_ns = cx.now_ns;
         loop {
@@ -170,7 +172,8 @@ impl PlainClient {
             rest = &rest[decoded.consumed..];
             match decoded.input {
                 Some(ServerInput::LoginAccepted { session, number }) => {
-                    let (name, number) = (text(&session), number.0);
+                    let name = text(&session);
+                    let number = number.0;
                     let what = format!("is logged in to {name}, next message {number}");
                     // After a forced promotion, a lower number is the first message that was lost.
                     let is_truncated = !cx.checker.forks.is_empty() && number < self.position.1;
@@ -179,12 +182,13 @@ impl PlainClient {
                         return Err(broken(format!("{what}, but requested {:?}", self.position)));
                     }
                     cx.trace.note(format_args!("{address} {what}"));
-                    (self.position, socket.is_accepted) = ((session, number), true);
+                    self.position = (session, number);
+                    socket.is_accepted = true;
                 }
                 Some(ServerInput::Sequenced { number, payload }) => {
                     let message = StreamMessage::of(self.position.0, self.session, number.0, payload);
                     let kind = char::from(payload[0]);
-                    (cx.trace).note(format_args!("{address} receives {}: {kind}", number.0));
+                    cx.trace.note(format_args!("{address} receives {}: {kind}", number.0));
                     cx.checker.received.push(message);
                     self.position.1 = number.0 + 1;
                 }
@@ -204,16 +208,18 @@ impl PlainClient {
     }
 
     fn handle_end(&mut self, socket: Socket, cx: &mut Context<'_>) -> Result<(), Violation> {
-        let (address, why) = (socket.address, &socket.explanation);
-        (cx.trace).note(format_args!("the connection of {address} ends: {why:?}"));
+        let address = socket.address;
+        let why = &socket.explanation;
+        cx.trace.note(format_args!("the connection of {address} ends: {why:?}"));
         self.due_ns = cx.now_ns + self.random.around(Duration::from_millis(200));
         if socket.is_leaving || !socket.is_accepted {
             return Ok(());
         }
-        // A close waits only for a limited time, so the explanation may not reach a stalled reader. It still needs a cause.
+        // A close waits only for a limited time, so the explanation may not reach a stalled reader. It still needs a
+        // cause.
         let was_stalled = cx.now_ns < self.stalled_until_ns + SLACK_NS;
-        let explanation = (socket.explanation).or(was_stalled.then(|| "while stalled".to_owned()));
-        (cx.checker).handle_disconnect(address, cx.now_ns, explanation, cx.gateways)
+        let explanation = socket.explanation.or(was_stalled.then(|| "while stalled".to_owned()));
+        cx.checker.handle_disconnect(address, cx.now_ns, explanation, cx.gateways)
     }
 
     /// Sends the login once the connection is open, and then heartbeats.
@@ -221,7 +227,8 @@ impl PlainClient {
         if socket.soup.state() == ClientState::Connected {
             let login = Login::new(&venue::user(self.session), venue::PASSWORD, self.position.1);
             let login = Login { session: self.position.0, ..login.expect("constants") };
-            let (mut soup, mut packet) = (socket.soup.clone(), [0; 64]);
+            let mut soup = socket.soup.clone();
+            let mut packet = [0; 64];
             let length = soup.log_in(&login, cx.now_ns, &mut packet);
             if socket.send(&packet[..length.expect("the first login")], cx.now_ns) {
                 socket.soup = soup;
@@ -233,7 +240,8 @@ impl PlainClient {
 
     /// Whether it gives up its connection. Fails if a running gateway has sent no heartbeat.
     fn has_timed_out(&self, socket: &Socket, cx: &Context<'_>) -> Result<bool, Violation> {
-        let (gateway, silent_ns) = (&cx.gateways[socket.gateway], cx.now_ns - socket.received_ns);
+        let gateway = &cx.gateways[socket.gateway];
+        let silent_ns = cx.now_ns - socket.received_ns;
         let is_logged_in = socket.soup.state() == ClientState::LoggedIn && !socket.is_leaving;
         let opened_ns = cx.checker.connections[&socket.address].opened_ns;
         if is_logged_in
@@ -241,11 +249,13 @@ impl PlainClient {
             && !gateway.has_crashed_since(opened_ns)
             && !gateway.was_frozen_since(socket.received_ns)
         {
-            let (address, ms) = (socket.address, silent_ns / MS);
+            let address = socket.address;
+            let ms = silent_ns / MS;
             let what = format!("{address} has received no heartbeat for {ms} ms");
             return Err(Violation::new(Invariant::Connection, what));
         }
-        // A login that is in flight may overtake the next one, with or without a gateway. Only one that a frozen gateway holds must not.
+        // A login that is in flight may overtake the next one, with or without a gateway. Only one that a frozen
+        // gateway holds must not.
         let is_held = gateway.frozen_for_ns(cx.now_ns) > 2 * STALE_AFTER_NS;
         let may_hurry = is_logged_in || !socket.is_accepted && is_held;
         Ok(silent_ns > IDLE_TIMEOUT_NS || may_hurry && silent_ns > socket.timeout_ns)
@@ -256,15 +266,17 @@ impl PlainClient {
         let (Some((address, _)), Some(socket)) = (self.logged_in(), &mut self.socket) else {
             return;
         };
-        let (mut message, mut packet) = ([0; 64], [0; 128]);
+        let mut message = [0; 64];
+        let mut packet = [0; 128];
         let length = self.requests.encode_some(&mut self.random, &mut message);
         let message = &message[..length];
         let length = encode_unsequenced(message, &mut packet);
         if socket.send(&packet[..length], cx.now_ns) {
             let sent = &mut cx.checker.connection(address).sent;
             sent.push(Sent { fingerprint: message_fingerprint(message), at_ns: cx.now_ns });
-            let (number, kind) = (sent.len(), char::from(message[0]));
-            (cx.trace).note(format_args!("{address} sends request {number}: {kind}"));
+            let number = sent.len();
+            let kind = char::from(message[0]);
+            cx.trace.note(format_args!("{address} sends request {number}: {kind}"));
         }
     }
 
@@ -273,7 +285,7 @@ impl PlainClient {
         let Some(mut socket) = self.socket.take() else {
             return;
         };
-        (cx.trace).note(format_args!("{} leaves: {departure:?}", socket.address));
+        cx.trace.note(format_args!("{} leaves: {departure:?}", socket.address));
         cx.checker.connection(socket.address).left = Some((departure, cx.now_ns));
         let absence = Duration::from_millis(*self.random.pick(&[100, 1_000, 5_000]));
         self.due_ns = cx.now_ns + self.random.around(absence);

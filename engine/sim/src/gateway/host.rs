@@ -144,7 +144,8 @@ impl GatewayHost {
                 let state = lockstep_gateway::State::decode(&state).expect("just written");
                 let elapsed = Duration::from_nanos(now_ns - old.ran_ns);
                 let uptime_ns = self.random.below(100 * MS);
-                let (settings, seed) = (self.settings.clone(), self.new_seed());
+                let settings = self.settings.clone();
+                let seed = self.new_seed();
                 let relay = Relay::import(settings, seed, uptime_ns, &state, elapsed);
                 Process {
                     driver: self.new_driver(),
@@ -204,7 +205,7 @@ impl GatewayHost {
 
     /// Whether an outage was recorded in the step at this time.
     pub fn has_outage(&self, now_ns: u64) -> bool {
-        (self.outages.last()).is_some_and(|it| it.end == now_ns + RESUMES_WITHIN_NS)
+        self.outages.last().is_some_and(|it| it.end == now_ns + RESUMES_WITHIN_NS)
     }
 
     /// The length of the longest outage that overlaps this time, with the time to resume after it; 0 if there is none.

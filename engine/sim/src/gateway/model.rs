@@ -1,6 +1,7 @@
 //! What a log says about the connections through gateways: a model of their tokens, links and grace periods.
 //!
-//! It counts requests and computes deadlines by itself, and checks the state machine's resumes, rejects and cancels against that.
+//! It counts requests and computes deadlines by itself, and checks the state machine's resumes, rejects and cancels
+//! against that.
 
 use super::MS;
 use super::requests::record_fingerprint;
@@ -114,14 +115,15 @@ impl ConnectionModel {
 
     /// `machine` has not applied the batch yet.
     pub fn begin_batch(&mut self, header: &BatchHeader, machine: &StateMachine) {
-        (self.now_ns, self.current) = (header.timestamp, Current::Other);
+        self.now_ns = header.timestamp;
+        self.current = Current::Other;
         self.is_day_open = machine.day().open;
         self.cancels.clear();
         if self.live.is_empty() {
             return;
         }
         let cancelling = machine.sessions().filter(|it| it.cancel_on_disconnect);
-        (self.cancels).extend(cancelling.map(|it| (it.session.0, false)));
+        self.cancels.extend(cancelling.map(|it| (it.session.0, false)));
         if BatchKind::from_u8(header.kind).is_some_and(BatchKind::begins_term) {
             let venue_ns = Some(machine.grace_period()).filter(|ns| *ns != 0);
             for live in self.live.values_mut() {
@@ -141,7 +143,8 @@ impl ConnectionModel {
     /// Checks that cancel-on-disconnect was applied where it was due. Returns the first violation of the batch.
     pub fn end_batch(&mut self, machine: &StateMachine) -> Result<(), Violation> {
         for view in machine.sessions().filter(|it| it.cancel_on_disconnect) {
-            let (session, open) = (view.session.0, view.open_orders);
+            let session = view.session.0;
+            let open = view.open_orders;
             if open > 0 && self.cancels.get(&session) == Some(&true) {
                 let what = format!("session {session} has lost its connection, and keeps {open} orders");
                 self.fail(Invariant::CancelOnDisconnect, what);
@@ -151,7 +154,8 @@ impl ConnectionModel {
     }
 
     pub fn handle_record(&mut self, sequence: Sequence, record: &Record<'_>) {
-        let (source, kind) = (record.header().source, record.header().kind);
+        let source = record.header().source;
+        let kind = record.header().kind;
         let session = source.session.0;
         self.current = Current::Other;
         if let Some((body, login)) = record.body::<Login>().zip(GatewayLogin::of(record)) {
@@ -188,7 +192,7 @@ impl ConnectionModel {
                     resumed_ns: live.resumed_ns,
                 };
                 live.requests += 1;
-                (self.entries).push((live.address, self.now_ns, Entry::Request(applied)));
+                self.entries.push((live.address, self.now_ns, Entry::Request(applied)));
                 self.current = Current::Request { session, kind, is_stale };
             }
             None => {}
@@ -210,7 +214,7 @@ impl ConnectionModel {
                     return self.fail(Invariant::Connection, what);
                 };
                 (live.epoch, live.grace, live.resumed_ns) = (Some(epoch), None, Some(self.now_ns));
-                (self.entries).push((live.address, self.now_ns, Entry::Resumed));
+                self.entries.push((live.address, self.now_ns, Entry::Resumed));
             }
             (Control::ResumeRefused { reason, .. }, Current::Resume { session, token }) => {
                 if let Some(live) = self.live.get(&session).filter(|it| it.login.token == token) {
@@ -228,7 +232,7 @@ impl ConnectionModel {
             (Control::DayRolled { .. }, _) => {
                 for live in self.live.values() {
                     let has_link = live.epoch.is_some();
-                    (self.entries).push((live.address, self.now_ns, Entry::Rolled { has_link }));
+                    self.entries.push((live.address, self.now_ns, Entry::Rolled { has_link }));
                 }
             }
             (Control::CancelOnly { until }, _) => self.cancel_only_until_ns = until.0,
@@ -266,7 +270,7 @@ impl ConnectionModel {
                 let Some(live) = self.live.get(&to).filter(|_| !is_by_operator) else {
                     return;
                 };
-                let ms = (live.grace.as_ref()).map_or(0, |it| (self.now_ns - it.start) / MS);
+                let ms = live.grace.as_ref().map_or(0, |it| (self.now_ns - it.start) / MS);
                 let what = format!("an order is cancelled when {} had no link for {ms} ms", live.address);
                 (Invariant::CancelOnDisconnect, what)
             }
@@ -279,7 +283,7 @@ impl ConnectionModel {
     fn void_all(&mut self) {
         self.cancels.clear();
         while let Some((_, live)) = self.live.pop_first() {
-            (self.entries).push((live.address, self.now_ns, Entry::Voided));
+            self.entries.push((live.address, self.now_ns, Entry::Voided));
         }
     }
 

@@ -28,7 +28,8 @@ impl Requests {
         let quantity = 100 * (1 + random.below(9) as u32);
         let price = Price(10_000 * (95 + random.below(11).cast_signed()));
         self.last_user_ref += 1;
-        let (user_ref_num, firm) = (self.last_user_ref, OWN_FIRM);
+        let user_ref_num = self.last_user_ref;
+        let firm = OWN_FIRM;
         let order = |user_ref, random: &mut Random| LimitOrder {
             user_ref,
             side: *random.pick(&[Side::Buy, Side::Sell]),

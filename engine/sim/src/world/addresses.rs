@@ -28,14 +28,16 @@ pub struct Addresses {
 }
 
 impl World {
-    /// Moves a node to another IP address. Only its own file and DNS change: it keeps its host name, takes a new one, or drops it.
+    /// Moves a node to another IP address. Only its own file and DNS change: it keeps its host name, takes a new one,
+    /// or drops it.
     pub(super) fn move_node(&mut self, at: usize, random: &mut Random) -> Result<(), Violation> {
         // If every node moved before any other had stored that, none could find another.
         if !self.are_addresses_stored() || self.addresses.moves == u8::MAX {
             return Ok(());
         }
         self.addresses.moves += 1;
-        let (moves, old) = (self.addresses.moves, self.machines[at].host);
+        let moves = self.addresses.moves;
+        let old = self.machines[at].host;
         let new = IpAddr::from([10, 100 + at as u8, moves, 1]);
         let own = self.machines[at].config.cluster.this_node().expect("a node of a cluster");
         let name = match (random.below(3), own.address.socket_addr()) {
@@ -61,7 +63,8 @@ impl World {
         let moved = self.machines[at].configure(|config| {
             config.network.listen = SocketAddr::new(new, 7000);
             crate::venue::bind_feed(config, at as u8 + 1, new);
-            let (node, nodes) = (config.cluster.node, &mut config.cluster.nodes);
+            let node = config.cluster.node;
+            let nodes = &mut config.cluster.nodes;
             for own in nodes.iter_mut().filter(|entry| entry.node == node) {
                 let address = |port| format!("{host}:{port}").parse().expect("a valid address");
                 (own.address, own.clients) = (address(9000), address(7000));
@@ -106,7 +109,8 @@ impl World {
         let clients: Vec<_> = self.clients.iter().map(|client| client.host).collect();
         self.network.heal_all();
         for (at, machine) in self.machines.iter().enumerate() {
-            let (mut host, is_up) = (machine.network_configuration(), !self.is_interface_down(at));
+            let mut host = machine.network_configuration();
+            let is_up = !self.is_interface_down(at);
             let mut failures = self.addresses.name_failures.iter();
             host.names.clear();
             if failures.all(|(failed, _)| *failed != at) {
@@ -121,7 +125,8 @@ impl World {
 
     /// Ends the failures whose time is over, and checks that a leader without an interface hands over if it can.
     pub(super) fn check_addresses(&mut self) -> Result<(), Violation> {
-        let (now_ns, faults) = (self.now_ns, &mut self.addresses);
+        let now_ns = self.now_ns;
+        let faults = &mut self.addresses;
         if faults.name_failures.is_empty() && faults.interface_failures.is_empty() {
             return Ok(());
         }

@@ -1,5 +1,5 @@
-//! A power loss of all hosts, after which some of their newest batches are damaged. Each batch keeps one intact copy, so nothing
-//! may be lost, and the cluster must serve again without an operator.
+//! A power loss of all hosts, after which some of their newest batches are damaged. Each batch keeps one intact copy,
+//! so nothing may be lost, and the cluster must serve again without an operator.
 
 use super::World;
 use crate::fault::FaultKind;

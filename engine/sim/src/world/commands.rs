@@ -113,7 +113,8 @@ impl World {
     /// No further command begins, and no further fault is aimed.
     pub(crate) fn end_cluster_commands(&mut self) {
         if let Some(operator) = &mut self.cluster_operator {
-            (operator.is_ending, operator.injection) = (true, None);
+            operator.is_ending = true;
+            operator.injection = None;
             operator.since_ns = self.now_ns;
         }
     }
@@ -130,7 +131,8 @@ impl World {
         operation.is_some_and(|operation| operation.leaving == Some(at))
     }
 
-    /// Clients do not connect to a host that has left the cluster. It may stay switched off, so each attempt would take a timeout.
+    /// Clients do not connect to a host that has left the cluster. It may stay switched off, so each attempt would take
+    /// a timeout.
     pub(super) fn avoid_free_hosts(&mut self) {
         if self.cluster_operator.is_none() && !self.causes.has_lost_data {
             return;
@@ -148,7 +150,7 @@ impl World {
             return Ok(());
         }
         operator.poll_ns = self.now_ns + operator.random.around(POLL_INTERVAL);
-        let is_faulty = (operator.injection.as_ref()).is_some_and(Injection::has_begun);
+        let is_faulty = operator.injection.as_ref().is_some_and(Injection::has_begun);
         if !is_faulty && self.now_ns > operator.since_ns + DONE_WITHIN.as_nanos() as u64 {
             return Err(self.overdue(operator));
         }
@@ -178,7 +180,8 @@ impl World {
                 self.machines[at].role = Role::Free;
             }
             self.network.heal_all();
-            (operator.operation, operator.injection) = (None, None);
+            operator.operation = None;
+            operator.injection = None;
         }
         Ok(())
     }
@@ -190,7 +193,8 @@ impl World {
             (_, None) => "a node has not caught up".to_owned(),
         };
         let stored = |machine: &Machine| {
-            let (node, membership) = (machine.config.cluster.node, machine.hard_state().membership);
+            let node = machine.config.cluster.node;
+            let membership = machine.hard_state().membership;
             let [voters, old] = [membership.voters, membership.leaving_voters].map(|set| members::set(&set));
             format!("node id {node} has voters {voters:?}, old voters {old:?}")
         };
@@ -218,7 +222,8 @@ impl World {
         let operation = self.plan_command(operator, leader, &membership);
         self.trace.note(format_args!("the operator begins {operation:?}"));
         operator.injection = self.plan_injection(operator, &operation);
-        (operator.operation, operator.since_ns) = (Some(operation), self.now_ns);
+        operator.operation = Some(operation);
+        operator.since_ns = self.now_ns;
     }
 
     fn plan_command(&self, operator: &mut ClusterOperator, leader: usize, membership: &StoredMembership) -> Operation {

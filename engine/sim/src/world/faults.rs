@@ -393,7 +393,8 @@ pub fn end(world: &mut World) {
     world.end_of_sites();
     world.end_cluster_commands();
     world.network.heal_all();
-    let (now_ns, true_ns) = (world.now_ns, world.true_ns());
+    let now_ns = world.now_ns;
+    let true_ns = world.true_ns();
     for client in &mut world.clients {
         client.end_faults(now_ns);
     }

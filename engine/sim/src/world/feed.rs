@@ -65,7 +65,7 @@ impl FeedWorld {
 
     /// The next timer of a subscriber.
     pub fn deadline_ns(&self, now_ns: u64) -> Option<u64> {
-        let deadlines = (self.subscribers.iter()).filter_map(|it| it.deadline_ns(now_ns));
+        let deadlines = self.subscribers.iter().filter_map(|it| it.deadline_ns(now_ns));
         deadlines.filter(|at| *at > now_ns).min()
     }
 
@@ -76,7 +76,9 @@ impl FeedWorld {
             while let Ok(Some((length, source))) = socket.receive(&mut datagram) {
                 let packet = Packet::parse(&datagram[..length])
                     .map_err(|error| Violation::new(Invariant::Feed, format!("node {at} multicasts: {error}")))?;
-                let (session, first, host) = (packet.session(), packet.number(), source.ip());
+                let session = packet.session();
+                let first = packet.number();
+                let host = source.ip();
                 for (number, message) in (first..).zip(packet.messages()) {
                     let fact = Fact::message(session, StreamId::ITCH, number, message);
                     self.facts.add_observed(fact, host);
@@ -86,7 +88,7 @@ impl FeedWorld {
                 }
                 let subject =
                     if packet.is_end_of_session() { Subject::End(StreamId::ITCH, first) } else { Subject::Book(first) };
-                (self.facts).add_observed(Fact::exists(session, subject), host);
+                self.facts.add_observed(Fact::exists(session, subject), host);
                 if let Some(isolation) = &self.isolation {
                     isolation.check_heartbeat(at, now_ns)?;
                 }
@@ -116,7 +118,7 @@ pub(super) fn compare_checksum(
 impl World {
     /// The number of feed messages that nodes have multicast and subscribers have received.
     pub fn feed_messages(&self) -> u64 {
-        (self.feed.as_ref()).map_or(0, |feed| feed.facts.observed_messages)
+        self.feed.as_ref().map_or(0, |feed| feed.facts.observed_messages)
     }
 
     fn node_hosts(&self) -> Vec<IpAddr> {
@@ -144,7 +146,8 @@ impl World {
     pub(super) fn collect_logged_facts(&mut self) {
         let before = self.has_sites.then(|| self.sites.before());
         for auditor in [&mut self.auditor].into_iter().chain(before) {
-            let (logged, exempt) = (&mut auditor.feed.logged, &mut auditor.feed.fork_tail);
+            let logged = &mut auditor.feed.logged;
+            let exempt = &mut auditor.feed.fork_tail;
             if let Some(FeedWorld { facts, .. }) = &mut self.feed {
                 logged.iter().for_each(|fact| facts.add_logged(*fact));
                 exempt.iter().for_each(|fact| facts.add_exempt(*fact));
@@ -186,7 +189,8 @@ impl World {
         }
     }
 
-    /// Once the faults have ended: waits until every subscriber has the engine's book, and each node has served its whole store.
+    /// Once the faults have ended: waits until every subscriber has the engine's book, and each node has served its
+    /// whole store.
     pub(super) fn converge_feed(&mut self) -> Result<(), Violation> {
         let Some(feed) = &mut self.feed else {
             return Ok(());

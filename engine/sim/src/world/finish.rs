@@ -50,7 +50,8 @@ impl World {
             let what = "every node has stored the addresses of all";
             self.step_until(until_ns, what, Self::have_moves_spread)?;
             while let Some(file) = self.unrestored() {
-                let (what, next_ns) = (format!("{file} is restored"), self.now_ns + 500_000_000);
+                let what = format!("{file} is restored");
+                let next_ns = self.now_ns + 500_000_000;
                 self.step_until(until_ns, &what, |world| world.now_ns >= next_ns)?;
             }
             return self.compare_final_state();
@@ -127,7 +128,8 @@ impl World {
             state.sort_unstable();
             open.sort_unstable();
             if state != open {
-                let (session, has) = (client.session, open.len());
+                let session = client.session;
+                let has = open.len();
                 let what = format!("session {session} has {has} open orders, the state {}", state.len());
                 return Err(Violation::new(Invariant::Durability, what));
             }
@@ -168,7 +170,7 @@ mod tests {
         for date in [20_261_218, 20_261_219] {
             for command in [Command::CloseDay, Command::OpenDay(OpenDay { date: Some(date), far_ahead: false })] {
                 let node = world.machines[0].node.as_ref().unwrap();
-                (world.operator).give(&node.commands, command, &world.trace);
+                world.operator.give(&node.commands, command, &world.trace);
                 trade(&mut world, 2);
             }
         }
@@ -234,7 +236,7 @@ mod tests {
     fn a_day_that_closes_at_the_very_end_is_opened_again() {
         let mut world = venue();
         let node = world.machines[0].node.as_ref().unwrap();
-        (world.operator).give(&node.commands, Command::CloseDay, &world.trace);
+        world.operator.give(&node.commands, Command::CloseDay, &world.trace);
         world.end().unwrap();
     }
 

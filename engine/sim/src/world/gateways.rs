@@ -73,15 +73,16 @@ fn addresses(machines: &[Machine]) -> Vec<SocketAddr> {
 impl World {
     /// The time of the gateways and their clients.
     fn gateway_ns(&self) -> u64 {
-        (self.gateways.as_ref()).map_or(0, |it| it.checker.time_of(self.true_ns()))
+        self.gateways.as_ref().map_or(0, |it| it.checker.time_of(self.true_ns()))
     }
 
     /// Call it before the nodes' clocks skip. The nodes then close all links as after a stall.
     pub(super) fn hide_skip_from_gateways(&mut self, by_ns: u64) {
-        let (true_ns, now_ns) = (self.true_ns(), self.gateway_ns());
+        let true_ns = self.true_ns();
+        let now_ns = self.gateway_ns();
         if let Some(Gateways { hosts, checker, .. }) = &mut self.gateways {
             checker.skips.push(true_ns..true_ns + by_ns);
-            (hosts.iter_mut()).for_each(|it| it.note_outage(now_ns, now_ns));
+            hosts.iter_mut().for_each(|it| it.note_outage(now_ns, now_ns));
         }
     }
 
@@ -129,9 +130,11 @@ impl World {
         });
     }
 
-    /// Records for each gateway whether a link could work now. This uses only the injected faults and the nodes' progress.
+    /// Records for each gateway whether a link could work now. This uses only the injected faults and the nodes'
+    /// progress.
     fn track_outages(&mut self) {
-        let (now_ns, history) = (self.gateway_ns(), self.sites.history);
+        let now_ns = self.gateway_ns();
+        let history = self.sites.history;
         let leader = self.leader().and_then(|at| {
             let status = &self.machines[at].node.as_ref()?.status;
             Some(((at, status.leading()?.0), status.applied_index().0))
@@ -182,15 +185,16 @@ impl World {
         }
         let mut received = checker.received.iter();
         if let Some(it) = received.find(|it| has_one_history && self.auditor.agrees(it) == Some(false)) {
-            let (session, number) = (it.session, it.number);
+            let session = it.session;
+            let number = it.number;
             let what = format!("session {session} received message {number} with content that differs from the log");
             return Err(Violation::new(Invariant::Streams, what));
         }
         checker.check_departures(self.auditor.connection_model(), hosts)
     }
 
-    /// Without faults, each client's connection must deliver all requests and messages. Then the clients leave, and the log
-    /// must show that.
+    /// Without faults, each client's connection must deliver all requests and messages. Then the clients leave, and the
+    /// log must show that.
     pub(super) fn drain_gateways(&mut self) -> Result<(), Violation> {
         if self.gateways.is_none() {
             return Ok(());
@@ -216,7 +220,8 @@ impl World {
             let Some((address, _)) = client.logged_in() else {
                 return false;
             };
-            let (connection, (name, next)) = (&gateways.checker.connections[&address], client.position);
+            let connection = &gateways.checker.connections[&address];
+            let (name, next) = client.position;
             self.auditor.connection_model().linked().any(|it| it == address)
                 && connection.applied == connection.sent.len()
                 && self.auditor.sent(name, client.session) + 1 == next
@@ -230,7 +235,9 @@ impl World {
             return Ok(());
         };
         if let Some(it) = checker.received.first() {
-            let (session, number, name) = (it.session, it.number, text(&it.name));
+            let session = it.session;
+            let number = it.number;
+            let name = text(&it.name);
             let what = format!("session {session} received a message {number} of {name} that is in no log");
             return Err(Violation::new(Invariant::Durability, what));
         }

@@ -10,9 +10,11 @@ pub fn tamper(world: &mut World, at: usize, random: &mut Random) {
     let count = world.machines.len();
     let other = (at + 1 + random.below(count as u64 - 1) as usize) % count;
     let path = [at, other].map(|at| world.machines[at].host);
-    let (trace, mut random) = (world.trace.clone(), random.clone());
+    let trace = world.trace.clone();
+    let mut random = random.clone();
     // A second attack follows at times, so that it hits the handshake after the first one.
-    let (mut attacks, mut spared) = (1 + random.below(2), random.below(20));
+    let mut attacks = 1 + random.below(2);
+    let mut spared = random.below(20);
     world.network.intercept(move |from, to, bytes| {
         if [from.ip(), to.ip()] != path || attacks == 0 || bytes.is_empty() {
             return;
@@ -46,7 +48,8 @@ pub fn tamper(world: &mut World, at: usize, random: &mut Random) {
     });
 }
 
-/// Takes the next step of a rotation on one host. As in docs/how-to/rotate-key.md, all hosts finish a step before any takes the next one.
+/// Takes the next step of a rotation on one host. As in docs/how-to/rotate-key.md, all hosts finish a step before any
+/// takes the next one.
 pub fn rotate_key(world: &mut World, from: usize) {
     let hosts = (from..world.machines.len()).chain(0..from);
     let at = hosts.min_by_key(|at| world.machines[*at].rotation_steps).unwrap_or(from);

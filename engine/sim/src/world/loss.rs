@@ -1,7 +1,7 @@
 //! The invariant `data-loss`: a loss of which a disk holds proof suspends trading, and nothing else does.
 //!
-//! The verdicts follow from the injected faults, from the bytes on the disks ([`Survey`]) and from the committed log, never from what
-//! a node has concluded.
+//! The verdicts follow from the injected faults, from the bytes on the disks ([`Survey`]) and from the committed log,
+//! never from what a node has concluded.
 
 use super::World;
 use super::blackout::journal;
@@ -23,7 +23,8 @@ const REPAIR_NS: u64 = 12_000_000_000;
 /// What may explain a new timeline, in any scenario.
 #[derive(Debug, Default)]
 pub(super) struct Causes {
-    /// The hosts that may have lost acknowledged batches and have not caught up since, with the last index that they had.
+    /// The hosts that may have lost acknowledged batches and have not caught up since, with the last index that they
+    /// had.
     suspects: BTreeMap<usize, u64>,
     /// No timeline may start in a later term.
     until_term: u64,
@@ -61,8 +62,8 @@ struct Disk {
 enum Verdict {
     /// No node has served since the outage.
     Pending,
-    /// The log has the first `kept` committed batches, and a disk proves that there were more. Nothing may trade after the true
-    /// time `due_ns`, which is unknown until such a disk has connected.
+    /// The log has the first `kept` committed batches, and a disk proves that there were more. Nothing may trade after
+    /// the true time `due_ns`, which is unknown until such a disk has connected.
     Owed { kept: usize, due_ns: Option<u64> },
     /// Nothing is lost, no disk holds proof, or the timeline has changed.
     Resolved { kept: usize },
@@ -113,7 +114,8 @@ impl World {
 
     /// Checks whether a power loss has left a host in doubt about the end of its log.
     pub(super) fn inspect_disk(&mut self, at: usize) {
-        let (machine, end) = (&self.machines[at], self.auditor.tail().position);
+        let machine = &self.machines[at];
+        let end = self.auditor.tail().position;
         let stored = machine.hard_state();
         let is_volatile =
             stored.membership.is_replicated || stored.policy.is_some_and(|it| it != AcknowledgementPolicy::Durable);
@@ -180,9 +182,11 @@ impl World {
 
     /// Records the copies and the proofs that the disks hold, before any node starts.
     pub(super) fn assess(&self, voters: &[usize], is_timely: &[bool], intact: MemoryStorage) -> Loss {
-        let (mut disks, mut backups) = (Vec::new(), Vec::new());
+        let mut disks = Vec::new();
+        let mut backups = Vec::new();
         for (machine, &is_timely) in self.machines.iter().zip(is_timely) {
-            let (survey, stored) = (Survey::of_disk(machine.disk.inner()), machine.hard_state());
+            let survey = Survey::of_disk(machine.disk.inner());
+            let stored = machine.hard_state();
             let backup = machine.backup().map(Survey::of_backup).unwrap_or_default();
             let snapshots = journal(machine).and_then(|journal| snapshot::list(&journal).ok()).unwrap_or_default();
             let peers = self.machines.iter().map(|peer| stored.members.acknowledged(peer.config.cluster.node));
@@ -202,7 +206,8 @@ impl World {
         Loss { cut_ns: self.true_ns(), committed, intact, recoverable, voters, disks, verdict: Verdict::Pending }
     }
 
-    /// Whether the log of a node may belong to a history that an outage has ended. It is then not compared with the auditor's.
+    /// Whether the log of a node may belong to a history that an outage has ended. It is then not compared with the
+    /// auditor's.
     pub(super) fn is_in_doubt(&self, at: usize) -> bool {
         let Some(loss) = &self.outages.current else {
             return false;
@@ -273,7 +278,9 @@ impl World {
 
     /// Checks that a proven loss has started a timeline, before which nothing has traded.
     pub(super) fn check_suspension(&mut self) -> Result<(), Violation> {
-        let (now_ns, true_ns, has_leader) = (self.now_ns, self.true_ns(), self.leader().is_some());
+        let now_ns = self.now_ns;
+        let true_ns = self.true_ns();
+        let has_leader = self.leader().is_some();
         let Some(loss @ &mut Loss { verdict: Verdict::Owed { kept, due_ns }, .. }) = self.outages.current.as_mut()
         else {
             return Ok(());

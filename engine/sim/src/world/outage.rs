@@ -1,5 +1,5 @@
-//! A power loss of all hosts, after which disks have lost or damaged their last writes, and hosts boot late. Unlike in a blackout,
-//! every copy of a batch may be gone. `loss.rs` checks what the venue then does.
+//! A power loss of all hosts, after which disks have lost or damaged their last writes, and hosts boot late. Unlike in
+//! a blackout, every copy of a batch may be gone. `loss.rs` checks what the venue then does.
 
 use super::World;
 use super::blackout::{DISTANCES, journal, newest_batches};
@@ -58,7 +58,8 @@ impl World {
         let Some(leader) = self.leader().filter(|_| is_ready) else {
             return Ok(());
         };
-        // After a loss the auditor reads the log from its first batch, which a node that continued from a snapshot may lack.
+        // After a loss the auditor reads the log from its first batch, which a node that continued from a snapshot may
+        // lack.
         if !self.machines.iter().all(|machine| Survey::of_disk(machine.disk.inner()).is_whole()) {
             return Ok(());
         }
@@ -82,7 +83,8 @@ impl World {
         }
         self.network.heal_all();
         let intact = self.read_log_from_disks(committed)?;
-        // The hardest case: the other hosts drop writes without a trace, and only this one, which boots late, holds proof.
+        // The hardest case: the other hosts drop writes without a trace, and only this one, which boots late, holds
+        // proof.
         let witness = random.below(self.machines.len() as u64) as usize;
         let is_aimed = voters != [witness] && self.outages.damages.contains(&DroppedWrites) && random.happens(35);
         let victims = self.damage_disks(&voters, is_aimed.then_some(witness), &image, random);
@@ -134,7 +136,8 @@ impl World {
         image: &(usize, MemoryStorage),
         random: &mut Random,
     ) -> Vec<usize> {
-        let (damages, mut hosts) = (self.outages.damages.clone(), voters.to_vec());
+        let damages = self.outages.damages.clone();
+        let mut hosts = voters.to_vec();
         if damages.is_empty() {
             return Vec::new();
         }
@@ -143,7 +146,8 @@ impl World {
         hosts.truncate(*random.pick(&[0, 1, 1, 1, voters.len() / 2 + 1, voters.len(), voters.len(), hosts.len()]));
         let mut plan = (*random.pick(&damages), *random.pick(DISTANCES));
         if let Some(witness) = witness {
-            (hosts, plan.0) = (self.others(&[witness]), DroppedWrites);
+            hosts = self.others(&[witness]);
+            plan.0 = DroppedWrites;
         }
         hosts.retain(|&at| {
             if witness.is_none() && random.happens(25) {
@@ -215,7 +219,8 @@ fn damage(machine: &Machine, kind: FaultKind, distance: usize, random: &mut Rand
     // Recovery does not read the batches before these. Their damage is the subject of `rot.rs`.
     let batches = newest_batches(&journal)?;
     let at = batches.len().checked_sub(distance + 1)?;
-    let (batch, last) = (&batches[at], batches.last()?);
+    let batch = &batches[at];
+    let last = batches.last()?;
     let inside = batch.position.plus(random.below(BATCH_HEADER_LENGTH as u64 + u64::from(batch.body_length)));
     let what = match kind {
         DroppedWrites => {

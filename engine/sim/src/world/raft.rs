@@ -1,7 +1,8 @@
 //! Raft's safety properties (figure 3 of the paper), checked after every step. Election safety is in `cluster.rs`.
 //!
-//! A header's checksum covers the checksum of the header before, so two logs with the same header are equal up to there. Each
-//! batch is therefore compared twice on each node, when it is appended and when it is committed, and no log is ever scanned.
+//! A header's checksum covers the checksum of the header before, so two logs with the same header are equal up to
+//! there. Each batch is therefore compared twice on each node, when it is appended and when it is committed, and no log
+//! is ever scanned.
 
 use super::World;
 use crate::invariant::{Invariant, Violation};
@@ -40,7 +41,8 @@ impl RaftChecker {
 
     /// Log matching: batches with the same term and index are equal, and so are all before them.
     fn check_appended(&mut self, at: usize, header: &BatchHeader) -> Result<(), Violation> {
-        let (term, index) = (header.term, header.index);
+        let term = header.term;
+        let index = header.index;
         self.chain
             .insert(header.header_checksum.0, (LogTail::after(header, header.position), header.previous_checksum));
         let known = self.appended.entry((header.timeline_id.0, term, index));
@@ -52,7 +54,8 @@ impl RaftChecker {
         Ok(())
     }
 
-    /// State machine safety: all nodes commit the same batch at an index. `leader_term`: of the leader that the node follows.
+    /// State machine safety: all nodes commit the same batch at an index. `leader_term`: of the leader that the node
+    /// follows.
     fn check_committed(
         &mut self,
         (at, history): (usize, u32),
@@ -102,7 +105,8 @@ impl World {
             let (Some(node), Some(log)) = (&machine.node, &mut machine.log) else {
                 continue;
             };
-            let (status, who) = (&node.status, (at, machine.history));
+            let status = &node.status;
+            let who = (at, machine.history);
             while let Some(header) = log.poll_appended()? {
                 self.raft.check_appended(at, &header)?;
             }
@@ -110,7 +114,8 @@ impl World {
                 continue;
             }
             let batches: Vec<_> = std::iter::from_fn(|| log.poll_committed(status.commit_index().0)).collect();
-            let (leader_term, leading) = (status.leader_history.leader_term(), status.leading());
+            let leader_term = status.leader_history.leader_term();
+            let leading = status.leading();
             if self.is_in_doubt(at) {
                 continue;
             }

@@ -1,8 +1,8 @@
 //! A venue that never closes: passes its days, and aims faults at its rolls.
 //!
-//! A simulated day has a few seconds of trading. Then the clocks of all nodes skip to shortly before the roll, as if the hosts had
-//! been suspended, and the leader rolls by its calendar. The network's clock does not skip, so clients and gateways see
-//! no pause.
+//! A simulated day has a few seconds of trading. Then the clocks of all nodes skip to shortly before the roll, as if
+//! the hosts had been suspended, and the leader rolls by its calendar. The network's clock does not skip, so clients
+//! and gateways see no pause.
 
 mod state_sync;
 mod usage;
@@ -18,8 +18,8 @@ use usage::Usage;
 
 const MS: u64 = 1_000_000;
 const DAY_NS: u64 = 86_400_000 * MS;
-/// Clients send in every step for this long after each skip, so that the log of a single node fills segments. In a cluster
-/// the skip disconnects them.
+/// Clients send in every step for this long after each skip, so that the log of a single node fills segments. In a
+/// cluster the skip disconnects them.
 const RUSH_NS: u64 = 15 * MS;
 const ROLL_FAULTS: [FaultKind; 6] = [RollCrash, RollPowerLoss, RollPartition, RollOutage, RollStateSync, RuleStateSync];
 
@@ -80,7 +80,7 @@ impl Rolls {
 impl World {
     /// Whether the run must continue, so that it does not end at a roll.
     pub(super) fn has_day_left(&self) -> bool {
-        (self.rolls.as_ref()).is_some_and(|rolls| rolls.skip_ns.is_some())
+        self.rolls.as_ref().is_some_and(|rolls| rolls.skip_ns.is_some())
     }
 
     /// Injects the aimed fault and skips to the next roll, if they are due. No day begins after `end_ns`.
@@ -117,7 +117,8 @@ impl World {
         }
         // The skip lets the nodes trim their logs.
         self.read_log()?;
-        let (date, today) = (self.auditor.day().date, self.today().date);
+        let date = self.auditor.day().date;
+        let today = self.today().date;
         if date > today {
             let what = format!("the day has rolled to {date} on {today}");
             return Err(Violation::new(Invariant::Expiry, what));
@@ -242,7 +243,8 @@ impl World {
         for client in &self.clients {
             let mut open = client.trader.orders().iter().filter(|(_, order)| order.open > 0);
             if let Some((id, _)) = open.find(|(id, _)| lifetimes.has_expired(client.session, id.user_ref)) {
-                let (session, number) = (client.session, id.user_ref);
+                let session = client.session;
+                let number = id.user_ref;
                 let what = format!("session {session} got no cancel of its expired order {number}");
                 return Err(Violation::new(Invariant::Expiry, what));
             }
@@ -289,7 +291,8 @@ mod tests {
 
     #[test]
     fn thirty_days_on_one_connection_need_no_more_memory_than_six() {
-        let (early, late) = (heap_bytes_after(6), heap_bytes_after(30));
+        let early = heap_bytes_after(6);
+        let late = heap_bytes_after(30);
         println!("heap after 6 days: {early} bytes; after 30: {late}");
         assert!(early > 1 << 20, "the node was not measured: {early} bytes");
         assert!(late - early < 32 << 10, "{early} bytes, then {late}");

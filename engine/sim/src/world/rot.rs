@@ -1,4 +1,5 @@
-//! Bit rot: flips a bit in a file at rest or deletes the file, on a running or a stopped node. At the end, each file must be restored.
+//! Bit rot: flips a bit in a file at rest or deletes the file, on a running or a stopped node. At the end, each file
+//! must be restored.
 
 use super::World;
 use crate::fault::FaultKind;
@@ -91,8 +92,8 @@ impl World {
         (0..finished.unwrap_or(0)).filter(|number| number % hosts != host as u64).collect()
     }
 
-    /// The first damaged file that is not restored. Retention may have removed a snapshot or a day, and only the newest snapshot is
-    /// missed.
+    /// The first damaged file that is not restored. Retention may have removed a snapshot or a day, and only the newest
+    /// snapshot is missed.
     pub(super) fn unrestored(&self) -> Option<String> {
         let is_restored = |rotten: &&Rotten| {
             let Some(files) = directory(&self.machines[rotten.host], rotten.day.as_deref()) else {

@@ -32,7 +32,8 @@ const STABLE_NS: u64 = 1_000_000_000;
 /// Time until a connection attempt to a partitioned host is given up.
 const PROBE_NS: u64 = 1_000_000_000;
 
-/// How long the operator lets a node wait for peers that are lost. By itself it waits for `cluster.peer_wait`, which is 10 s.
+/// How long the operator lets a node wait for peers that are lost. By itself it waits for `cluster.peer_wait`, which is
+/// 10 s.
 const REPAIR_NS: u64 = 12_000_000_000;
 
 /// What the operator is doing.
@@ -145,7 +146,8 @@ impl World {
         self.sites.step == Step::Promote(at)
     }
 
-    /// Truncates the log of a node that waits for a copy from a lost or fenced site. No other repair gets an operator's help.
+    /// Truncates the log of a node that waits for a copy from a lost or fenced site. No other repair gets an operator's
+    /// help.
     pub(super) fn cut_if_site_is_lost(&mut self, at: usize) -> Result<(), Violation> {
         let machine = &self.machines[at];
         let is_lost = machine.history != self.sites.history || matches!(self.sites.step, Step::Promote(_));
@@ -175,7 +177,7 @@ impl World {
                 let fault = Some(FaultKind::Sites);
                 let to = self.machines[self.others(&voters)[0]].config.cluster.node;
                 let command = Command::SwitchSite(SwitchSite { to, force: false });
-                (self.operator).send_as(fault, &node.commands, command, &self.trace);
+                self.operator.send_as(fault, &node.commands, command, &self.trace);
             }
             let other = random.below(self.machines.len() as u64) as usize;
             self.plan_failure(&[leader, other]);
@@ -304,7 +306,7 @@ impl World {
             Step::Lagging { until_ns } if self.now_ns >= until_ns => return self.end_lagging(),
             Step::Lagging { .. } => {}
             Step::Promote(at) => self.promote(at, response),
-            Step::Exchange { from, to, node } => return self.exchange((from, to), node, response),
+            Step::Exchange { from, to, node } => return self.exchange(from, to, node, response),
             Step::Return { at_ns } if self.now_ns >= at_ns => return self.restore_lost_site(),
             Step::Return { .. } => {}
         }
@@ -405,7 +407,7 @@ impl World {
     }
 
     /// Takes the next step in replacing the promoted host by another.
-    fn exchange(&mut self, (from, to): (usize, usize), node: u64, response: Option<Outcome>) -> Result<(), Violation> {
+    fn exchange(&mut self, from: usize, to: usize, node: u64, response: Option<Outcome>) -> Result<(), Violation> {
         self.partition_lost_site();
         self.prepare_host(to, node, response)?;
         let Some(leader) = self.leader() else {

@@ -19,8 +19,8 @@ use lockstep_runtime::platform::Stopwatch;
 use std::thread::ScopedJoinHandle;
 use std::time::Duration;
 
-/// The sleep of a replay that has caught up with the verifier. That still reads the preallocated segments, which can take a
-/// second, and spinning meanwhile would take a core from the other processes of the host.
+/// The sleep of a replay that has caught up with the verifier. That still reads the preallocated segments, which can
+/// take a second, and spinning meanwhile would take a core from the other processes of the host.
 const VERIFIER_POLL: Duration = Duration::from_micros(200);
 
 type Opened<S> = Result<Journal<S>, OpenError>;
@@ -30,7 +30,8 @@ pub(super) struct Replayed<S: Storage> {
     pub journal: Journal<S>,
     pub machine: StateMachine,
     pub digests: DigestCheck,
-    /// Index and term of the first batch of each term that was applied. The first entry is the batch where the replay began.
+    /// Index and term of the first batch of each term that was applied. The first entry is the batch where the replay
+    /// began.
     pub terms: Vec<(u64, u64)>,
     pub members: Option<MembersRecord>,
 }

@@ -105,7 +105,8 @@ pub struct ReplicaLog<S: Storage = DirectStorage> {
 }
 
 impl<S: Storage> OpenLog<S> {
-    /// See [`DigestCheck::expect`]. A batch beyond the end of the log is lost, and another one may get its term and index.
+    /// See [`DigestCheck::expect`]. A batch beyond the end of the log is lost, and another one may get its term and
+    /// index.
     pub fn expect_digest(&mut self, answered: Option<BatchDigest>) {
         let answered = answered.filter(|answered| answered.index <= self.tail.index);
         if let Some((digests, answered)) = self.digests.as_mut().zip(answered) {
@@ -258,7 +259,8 @@ pub fn try_recover<S: Storage>(
     config: &Config,
     context: &mut RecoveryContext<'_>,
 ) -> Result<Recovered<S>, RecoveryFailure> {
-    let (host, report) = (context.host.clone(), context.report);
+    let host = context.host.clone();
+    let report = context.report;
     let begun = Stopwatch::start(&context.platform);
     let storage = data.open_directory(JOURNAL_DIRECTORY).map_err(|e| {
         let fatal = storage_fatal(&e);
@@ -312,8 +314,7 @@ pub fn try_recover<S: Storage>(
     };
     let exclusions = poison::exclusions(&storage, directory.meta(), &begin.from, &start)?;
     let unlogged = poison::unlogged(&storage, directory.meta(), &exclusions)?;
-    begin.replayer =
-        (begin.replayer).clustered(context.commit_mode == CommitMode::Cluster).excluding(exclusions.clone());
+    begin.replayer = begin.replayer.clustered(context.commit_mode == CommitMode::Cluster).excluding(exclusions.clone());
     let snapshot_ms = begun.elapsed_ms();
     tracing::debug!(
         after_index = begin.from.index,
@@ -332,7 +333,7 @@ pub fn try_recover<S: Storage>(
         from: begin.from,
         witness_index: begin.witness_index.max(committed_alone.unwrap_or(0)),
         commit_mode: context.commit_mode,
-        held_sequence: (exclusions.poison.as_ref()).map_or(u64::MAX, |poison| poison.sequence),
+        held_sequence: exclusions.poison.as_ref().map_or(u64::MAX, |poison| poison.sequence),
         has_backup: config.archive.continuous,
     };
     // A start that ends by asking other copies would discard a concurrent replay.
@@ -379,7 +380,7 @@ pub fn try_recover<S: Storage>(
     // If this fails, the next start takes longer.
     let _ = owner.begin(journal.buffer.identity().log_buffer_id);
     let reader = streams.readers();
-    let mut log = open_log(&mut journal, context.commit_mode, (terms, members))?;
+    let mut log = open_log(&mut journal, context.commit_mode, terms, members)?;
     log.hold = poison::hold(&storage, &exclusions);
     log.digests = log.member.is_some().then_some(digests);
     tracing::debug!(
@@ -401,8 +402,8 @@ pub fn try_recover<S: Storage>(
     })
 }
 
-/// The last batch on the disk of a sole voter. No other node can replace it, so it is as good as committed, and the replay includes it.
-/// `None` if an uncommitted batch changes the membership, or the log cannot be read.
+/// The last batch on the disk of a sole voter. No other node can replace it, so it is as good as committed, and the
+/// replay includes it. `None` if an uncommitted batch changes the membership, or the log cannot be read.
 fn committed_alone<S: Storage>(directory: &JournalDirectory<S>, stored: &HardState) -> Option<u64> {
     let from = |index| {
         let reader = JournalReader::new(directory.storage().clone(), directory.meta(), ReadOptions::ALL);
@@ -437,7 +438,8 @@ fn policy<S: Storage>(config: &Config, storage: &S) -> AcknowledgementPolicy {
 
 fn described(buffer: &LogBuffer, wanted_bytes: u64) -> String {
     let locked = if buffer.memory_locked() { "locked" } else { "not locked (`ulimit -l` is too low)" };
-    let (length, memory) = (buffer.identity().ring_length, buffer.memory());
+    let length = buffer.identity().ring_length;
+    let memory = buffer.memory();
     let mut text = format!("log buffer: {} MiB, {locked}, in {memory}", length >> 20);
     if length < wanted_bytes {
         let wanted = wanted_bytes >> 20;
@@ -470,7 +472,8 @@ fn whole_history<S: Storage>(journal: &Journal<S>, mut terms: Vec<(u64, u64)>) -
 fn open_log<S: Storage>(
     journal: &mut Journal<S>,
     commit_mode: CommitMode,
-    (terms, members): (Vec<(u64, u64)>, Option<MembersRecord>),
+    terms: Vec<(u64, u64)>,
+    members: Option<MembersRecord>,
 ) -> Result<OpenLog<S>, Fatal> {
     let buffer = Arc::clone(&journal.buffer);
     let consensus_reader = buffer.reader().map_err(|e| log_buffer_fatal(&e))?;

@@ -54,7 +54,9 @@ fn find<S: Storage>(journal: &S, meta: &JournalMeta, sequence: u64) -> Result<Fo
     };
     let reader = JournalReader::new(journal.clone(), meta, ReadOptions::ALL);
     let mut reader = reader.seek_sequence(sequence).map_err(|e| read_fatal(&e))?;
-    let (mut found, mut committed, mut logged_in) = (Found::default(), committed, 0);
+    let mut found = Found::default();
+    let mut committed = committed;
+    let mut logged_in = 0;
     while let Some(batch) = reader.next_batch().map_err(|e| read_fatal(&e))? {
         committed = committed.max(batch.header.commit_index);
         let first = Sequence(batch.header.first_sequence);
@@ -74,7 +76,8 @@ fn find<S: Storage>(journal: &S, meta: &JournalMeta, sequence: u64) -> Result<Fo
 }
 
 fn describe(records: &[u8], first: Sequence, wanted: u64) -> Option<String> {
-    let (mut rest, mut sequence) = (records, first.0);
+    let mut rest = records;
+    let mut sequence = first.0;
     while let Ok((record, after)) = Record::parse(rest) {
         if sequence == wanted {
             let header = record.header();
@@ -84,13 +87,14 @@ fn describe(records: &[u8], first: Sequence, wanted: u64) -> Option<String> {
                 session => format!("{kind} of session {session}"),
             });
         }
-        (rest, sequence) = (after, sequence + 1);
+        rest = after;
+        sequence = sequence + 1;
     }
     None
 }
 
-/// Whether the stream files may have messages that a record caused before it aborted the process. If it is skipped, other
-/// messages get their numbers.
+/// Whether the stream files may have messages that a record caused before it aborted the process. If it is skipped,
+/// other messages get their numbers.
 pub(super) fn may_have_left_messages<S: Storage>(journal: &S) -> bool {
     // `exclusions` reports the errors.
     let has_unlogged = |skips: Vec<Skip>| skips.iter().any(|skip| skip.logged == 0);
@@ -148,7 +152,8 @@ pub(super) fn exclusions<S: Storage>(
 }
 
 fn described<S: Storage>(journal: &S, poison: &Poison, what: &str, commit_mode: CommitMode) -> String {
-    let (sequence, directory) = (poison.sequence, journal.describe());
+    let sequence = poison.sequence;
+    let directory = journal.describe();
     let (does, place) = match commit_mode {
         CommitMode::SingleNode => ("The venue cannot start with it", "here"),
         CommitMode::Cluster => ("This node pauses before applying it, and serves no clients", "on any node"),
@@ -181,7 +186,8 @@ pub(super) fn unlogged<S: Storage>(
     meta: &JournalMeta,
     exclusions: &Exclusions,
 ) -> Result<Unlogged<S>, Fatal> {
-    let (mut skips, mut logged) = (Vec::new(), Vec::new());
+    let mut skips = Vec::new();
+    let mut logged = Vec::new();
     for skip in exclusions.skips.iter().filter(|skip| skip.logged == 0) {
         // The previous start may have been interrupted after logging the skip.
         match find(journal, meta, skip.sequence)?.skip {

@@ -34,9 +34,9 @@ pub(super) fn choose<S: Storage>(
 ) -> Result<StartPoint, Fatal> {
     let first = first_segment(storage, meta)?;
     let index_max = rebuild_from(storage, meta, first, streams, report)?;
-    match choose_at_most(storage, meta, (first, index_max), streams, capacity, report) {
+    match choose_at_most(storage, meta, first, index_max, streams, capacity, report) {
         // The streams of an earlier day must not prevent the start.
-        Err(_) if index_max != u64::MAX => choose_at_most(storage, meta, (first, u64::MAX), streams, capacity, report),
+        Err(_) if index_max != u64::MAX => choose_at_most(storage, meta, first, u64::MAX, streams, capacity, report),
         begun => begun,
     }
 }
@@ -92,12 +92,14 @@ fn rebuild_from<S: Storage>(
 fn choose_at_most<S: Storage>(
     storage: &S,
     meta: &JournalMeta,
-    (first, index_max): (Option<u64>, u64),
+    first: Option<u64>,
+    index_max: u64,
     streams: &mut DayStreams<S>,
     capacity: Capacity,
     report: &dyn Fn(&str),
 ) -> Result<StartPoint, Fatal> {
-    let (mut witness_index, mut cause) = (0, None);
+    let mut witness_index = 0;
+    let mut cause = None;
     // The last batch that is known to have opened or rolled a day.
     let mut day_index = 0;
     let indices = snapshot::list(storage).map_err(|e| storage_fatal(&e))?;
@@ -245,8 +247,8 @@ fn resume_streams_of_earlier_day<S: Storage>(
     Ok(loaded)
 }
 
-/// A sole segment without a batch was only prepared. The log then ends in the one before, and the journal's recovery finds out what is
-/// missing of it.
+/// A sole segment without a batch was only prepared. The log then ends in the one before, and the journal's recovery
+/// finds out what is missing of it.
 fn first_segment<S: Storage>(storage: &S, meta: &JournalMeta) -> Result<Option<u64>, Fatal> {
     let names = storage.list().map_err(|e| storage_fatal(&e))?;
     let numbers: Vec<_> = names.iter().filter_map(|name| segment_number(name)).collect();

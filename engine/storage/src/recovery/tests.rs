@@ -183,7 +183,8 @@ impl<S: Storage> NodeRun<S> {
 
     /// Writes the batch only to the log buffer.
     fn publish(&mut self, kind: BatchKind, records: &[Vec<u8>]) -> Published {
-        let (log, machine) = (&mut self.recovered.log, &self.recovered.machine);
+        let log = &mut self.recovered.log;
+        let machine = &self.recovered.machine;
         let tail = *log.appender.tail();
         let length: usize = records.iter().map(Vec::len).sum();
         log.appender.begin(length.max(self.reserved)).unwrap();
@@ -454,7 +455,8 @@ fn r23_newer_snapshot_format_is_skipped_or_refused() {
     fixture.assert_from(&lines, fixture.before_day);
     // There is no other snapshot, and the beginning of the log is gone.
     std::fs::remove_file(directory.join(snapshot_name(fixture.before_day))).unwrap();
-    let (first, later) = (directory.join(segment_name(0)), directory.join(segment_name(1)));
+    let first = directory.join(segment_name(0));
+    let later = directory.join(segment_name(1));
     std::fs::rename(first, later).unwrap();
     let fatal = fixture.venue.try_start().err().expect("refused");
     assert_eq!(fatal.code, ExitCode::NewerFormat, "{fatal}");
@@ -464,7 +466,8 @@ fn r23_newer_snapshot_format_is_skipped_or_refused() {
 fn r24_trimmed_log_without_snapshot_is_refused() {
     let fixture = Fixture::new();
     let directory = journal_directory(&fixture.venue.config);
-    let (first, later) = (directory.join(segment_name(0)), directory.join(segment_name(1)));
+    let first = directory.join(segment_name(0));
+    let later = directory.join(segment_name(1));
     std::fs::rename(first, later).unwrap();
     for index in [fixture.before_day, fixture.in_day] {
         std::fs::remove_file(directory.join(snapshot_name(index))).unwrap();

@@ -1,4 +1,5 @@
-//! Checks one file. If it is damaged, tries the sources in turn: the archive, each connected peer, and a replay of the log.
+//! Checks one file. If it is damaged, tries the sources in turn: the archive, each connected peer, and a replay of the
+//! log.
 
 use super::RepairParts;
 use super::rebuild::Rebuild;
@@ -22,7 +23,8 @@ enum Source<S: Storage> {
 
 impl<S: Storage> Source<S> {
     fn first(parts: &RepairParts<S>) -> Self {
-        let (archive, length) = (parts.archive.clone(), parts.meta.segment_data_length);
+        let archive = parts.archive.clone();
+        let length = parts.meta.segment_data_length;
         Self::Archive(FileServer::new(None, None, archive, length))
     }
 
@@ -185,7 +187,8 @@ impl<S: Storage> Job<S> {
         Outcome::Busy
     }
 
-    /// The archive and all peers were tried. They may be damaged in different places, so they are tried again if that has helped.
+    /// The archive and all peers were tried. They may be damaged in different places, so they are tried again if that
+    /// has helped.
     fn end_round(&mut self, parts: &RepairParts<S>, window: &mut Window<S::File>) -> Outcome {
         self.remote = Remote::default();
         let progress = self.check.progress();
@@ -219,7 +222,8 @@ impl<S: Storage> Job<S> {
 
     fn fail(&mut self, window: &mut Window<S::File>) -> Outcome {
         self.is_exhausted = true;
-        let (missing, failures) = (self.check.missing(window), self.failures.join("; "));
+        let missing = self.check.missing(window);
+        let failures = self.failures.join("; ");
         Outcome::Failed(format!("{missing} ({failures})"))
     }
 }

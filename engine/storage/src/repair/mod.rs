@@ -44,7 +44,7 @@ pub struct RepairParts<S: Storage> {
 
 impl<S: Storage> RepairParts<S> {
     fn has_archive(&self) -> bool {
-        (self.archive.as_ref()).is_some_and(|archive| archive.location().is_ok())
+        self.archive.as_ref().is_some_and(|archive| archive.location().is_ok())
     }
 
     /// `None` if there is none, or its manifest cannot be read. The archiver reports that.

@@ -1,5 +1,5 @@
-//! Derives a snapshot or the messages of one session from the log, in a state machine of its own. Both are functions of the log, so the
-//! result is what the file held.
+//! Derives a snapshot or the messages of one session from the log, in a state machine of its own. Both are functions of
+//! the log, so the result is what the file held.
 
 use super::RepairParts;
 use crate::replay::Replayer;
@@ -34,7 +34,8 @@ pub(super) struct Rebuild<S: Storage> {
 }
 
 impl<S: Storage> Rebuild<S> {
-    /// Loads the newest snapshot before the damage, which in a stream is at `offset`. `None`: this kind of file cannot be derived.
+    /// Loads the newest snapshot before the damage, which in a stream is at `offset`. `None`: this kind of file cannot
+    /// be derived.
     pub fn begin(
         parts: &RepairParts<S>,
         file: FileName,
@@ -46,7 +47,8 @@ impl<S: Storage> Rebuild<S> {
             FileName::Snapshot(index) => index,
             FileName::Stream { .. } => commit_index,
         };
-        let (storage, meta) = (parts.with_archive(), &parts.meta);
+        let storage = parts.with_archive();
+        let meta = &parts.meta;
         let (replayer, sink, from, timeline_id) = match base(parts, &storage, file, offset) {
             Some(LoadedSnapshot { machine, streams, checkpoint, header }) => {
                 let sink = SnapshotSink::new(&machine, streams, checkpoint);
@@ -108,8 +110,7 @@ impl<S: Storage> Rebuild<S> {
             return Err(difference.to_string());
         }
         let machine = &self.replayer.machine;
-        let marks = (&self.sink.streams, self.sink.checkpoint());
-        let saved = save(&self.journal, machine, marks, tail, self.ids);
+        let saved = save(&self.journal, machine, &self.sink.streams, self.sink.checkpoint(), tail, self.ids);
         let header = saved.map_err(|e| e.to_string())?;
         read_back(&self.journal, &header).map_err(|e| e.to_string())?;
         Ok(true)
@@ -151,7 +152,8 @@ impl<S: Storage> EventSink for StreamSink<'_, S> {
     }
 
     fn deliver(&mut self, to: &Delivery, event: Event<'_>) {
-        let (day, session) = (self.day, self.session);
+        let day = self.day;
+        let session = self.session;
         if to.session.0 != session {
             return;
         }

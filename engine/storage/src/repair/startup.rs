@@ -105,8 +105,8 @@ impl<S: Storage> StartupRepair<S> {
         Ok(RepairProgress::NoContinuation)
     }
 
-    /// `is_enough` gets the peers that have no copy of the log's end, and whether intact batches follow the damage. It returns whether
-    /// the remaining peers need not be awaited.
+    /// `is_enough` gets the peers that have no copy of the log's end, and whether intact batches follow the damage. It
+    /// returns whether the remaining peers need not be awaited.
     pub fn step(&mut self, is_enough: &dyn Fn(&[u64], bool) -> bool) -> Result<RepairProgress, HardStateError> {
         let Some(mut job) = self.job.take() else {
             return Ok(self.begin_job()?);
@@ -128,7 +128,8 @@ impl<S: Storage> StartupRepair<S> {
                 return Ok(RepairProgress::Repaired(job.file, "other copies, as far as they reach".to_owned()));
             }
             Outcome::Failed(why) => {
-                // A peer's uncommitted batch may have made the previous segment look complete, so the next attempt starts over.
+                // A peer's uncommitted batch may have made the previous segment look complete, so the next attempt
+                // starts over.
                 self.plan = None;
                 let failed = RepairProgress::Failed(format!("{}: {why}", job.file));
                 return Ok(self.escalate(job.peers_without_copy(), is_enough)?.unwrap_or(failed));
@@ -154,8 +155,8 @@ impl<S: Storage> StartupRepair<S> {
         Ok(progress)
     }
 
-    /// Whether a partial repair of `file` is safe: a partly restored segment could look complete, and an uncommitted batch would block the
-    /// repair with the right one.
+    /// Whether a partial repair of `file` is safe: a partly restored segment could look complete, and an uncommitted
+    /// batch would block the repair with the right one.
     fn is_salvageable(&self, file: FileName) -> bool {
         let exists = exists(&self.parts.journal, &file.to_string()) == Ok(true);
         exists && matches!(self.missing, Missing::Log { .. }) && !self.is_last_resort
@@ -187,8 +188,9 @@ impl<S: Storage> StartupRepair<S> {
         self.ambiguous_tail().map(|_| self.stop_asking()).transpose()
     }
 
-    /// Moves an ambiguous tail to the end of what was fetched, so that the sources are asked for more without another recovery and
-    /// another wait. Returns false if recovery must look first, because intact batches followed the damage.
+    /// Moves an ambiguous tail to the end of what was fetched, so that the sources are asked for more without another
+    /// recovery and another wait. Returns false if recovery must look first, because intact batches followed the
+    /// damage.
     fn advance_tail(&mut self) -> bool {
         let Missing::Tail(ambiguous) = &mut self.missing else {
             return false;
@@ -210,7 +212,8 @@ impl<S: Storage> StartupRepair<S> {
         if matches!(self.plan, Some(Plan::Done)) && self.advance_tail() {
             return Ok(RepairProgress::Busy);
         }
-        let (parts, window) = (&self.parts, &mut self.window);
+        let parts = &self.parts;
+        let window = &mut self.window;
         let plan = match (&mut self.plan, &self.missing) {
             (Some(plan), _) => plan,
             (none, &Missing::Log { segment, end }) => none.insert(Plan::Forward { segment, end }),

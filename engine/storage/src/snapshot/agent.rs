@@ -188,7 +188,8 @@ impl<S: Storage> SnapshotAgent<S> {
             self.next_poll_ns = now.monotonic_ns + POLL_NS;
             self.trial = tried.map(Trial::new);
         }
-        let (index, records) = (shadow.tail().index, shadow.tail().next_sequence);
+        let index = shadow.tail().index;
+        let records = shadow.tail().next_sequence;
         let by_records = self.config.every_records != 0 && records - self.records_at_last >= self.config.every_records;
         let by_time = self.config.every_seconds != 0 && now.monotonic_ns >= self.next_time_ns;
         let requested = wanted.filter(|_| caught_up);
@@ -269,7 +270,8 @@ impl<S: Storage> Agent for SnapshotAgent<S> {
                 self.failures.add(1);
                 let seconds = self.backoff.on_failure(now.monotonic_ns);
                 tracing::error!(again_in_seconds = seconds, "no snapshots: {fatal}");
-                (self.shadow, self.trial) = (None, None);
+                self.shadow = None;
+                self.trial = None;
                 Ok(0)
             }
             other => other,

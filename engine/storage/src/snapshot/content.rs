@@ -1,4 +1,5 @@
-//! The content of a snapshot: the sections of the state image, the length of each outbound stream, and the feed's checkpoint.
+//! The content of a snapshot: the sections of the state image, the length of each outbound stream, and the feed's
+//! checkpoint.
 
 use super::coverage::MessageTypes;
 use crate::stream_agent::begun_day;
@@ -98,7 +99,8 @@ impl<S: Storage> ImageSink for FileSink<S> {
 pub fn save<S: Storage>(
     storage: &S,
     machine: &StateMachine,
-    (streams, checkpoint): (&StreamMarkSink, &Checkpoint),
+    streams: &StreamMarkSink,
+    checkpoint: &Checkpoint,
     tail: &LogTail,
     (cluster_id, timeline_id): (ClusterId, TimelineId),
 ) -> Result<SnapshotHeader, StorageError> {
@@ -148,8 +150,8 @@ pub enum Unusable {
 }
 
 impl Unusable {
-    /// An error if the snapshot's state has a feature that this binary lacks, or is too large. An older snapshot would not
-    /// help: the log after it has the same change, and the state machine would stop there.
+    /// An error if the snapshot's state has a feature that this binary lacks, or is too large. An older snapshot would
+    /// not help: the log after it has the same change, and the state machine would stop there.
     pub(crate) fn check_supported(&self) -> Result<(), Fatal> {
         match self {
             Self::Image { source: LoadError::Feature { .. }, .. } => {
@@ -217,7 +219,8 @@ pub fn read_checkpoint(file: &SnapshotFile) -> Option<Checkpoint> {
 }
 
 fn is_of_day(checkpoint: &Checkpoint, machine: &StateMachine) -> bool {
-    let (day, own) = (machine.day(), checkpoint.day.unwrap_or_default());
+    let day = machine.day();
+    let own = checkpoint.day.unwrap_or_default();
     checkpoint.is_open == day.open && (!day.open || (own.session_name, own.date) == (day.session_name, day.date))
 }
 
@@ -243,7 +246,8 @@ fn image_hash(sections: &[(Section, &[u8])]) -> [u8; 32] {
 }
 
 fn contradiction(machine: &StateMachine, header: &SnapshotHeader) -> Option<&'static str> {
-    let (info, tail) = (&header.info, &header.info.tail);
+    let info = &header.info;
+    let tail = &header.info.tail;
     let rows = [
         (machine.last_index().0 == tail.index, "index"),
         (machine.last_term().0 == tail.term, "term"),
@@ -263,7 +267,8 @@ fn agree(marks: &StreamMarks, machine: &StateMachine) -> bool {
     let same = |session: lockstep_core::inspect::SessionView| {
         session.next_outbound.0 == marks.get(session.session.0).last() + 1
     };
-    let (day, own) = (machine.day(), marks.day());
+    let day = machine.day();
+    let own = marks.day();
     let roll_is_same =
         if own.is_rolled() { own.roll_date == day.date } else { marks.all().all(|(_, mark)| mark.before == 0) };
     let name_is_same = day.session_name == own.session_name && roll_is_same;

@@ -33,7 +33,8 @@ pub struct EndedDay {
     pub types: MessageTypes,
 }
 
-/// The types of the ITCH messages that the feed checksum covers. Like that checksum, they begin again with each session.
+/// The types of the ITCH messages that the feed checksum covers. Like that checksum, they begin again with each
+/// session.
 #[derive(Default, Debug)]
 pub(super) struct ItchTypes(pub MessageTypes);
 

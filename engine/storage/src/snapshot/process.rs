@@ -117,7 +117,8 @@ pub fn follow<S: Storage>(
     let mut shadow = start_shadow(storage, &meta, report)?;
     let log_buffer = options.log_buffer.clone();
     let mut watch = CommitWatch::new(storage, &meta, log_buffer, *shadow.tail());
-    let (begun, mut backoff) = (Instant::now(), Backoff::default());
+    let begun = Instant::now();
+    let mut backoff = Backoff::default();
     let mut due = begun + options.every;
     let mut records = shadow.tail().next_sequence;
     let mut commit_index = 0;
@@ -155,7 +156,8 @@ pub fn follow<S: Storage>(
 }
 
 fn saved(result: Result<SnapshotHeader, Fatal>, tail: &LogTail) -> String {
-    let (index, sequence) = (tail.index, tail.next_sequence - 1);
+    let index = tail.index;
+    let sequence = tail.next_sequence - 1;
     match result {
         Ok(header) => {
             let bytes = header.file_length;

@@ -76,7 +76,8 @@ impl<S: Storage> RollSnapshots<S> {
             return Ok(applied != 0);
         }
         let header = shadow.save()?;
-        let (index, bytes) = (header.info.tail.index, header.file_length);
+        let index = header.info.tail.index;
+        let bytes = header.file_length;
         self.newest.set(&self.storage, index);
         tracing::info!(index, bytes, "snapshot taken");
         self.shadow = None;

@@ -49,8 +49,8 @@ impl<S: Storage> Shadow<S> {
         Self::after(storage, meta, capacity, newest)
     }
 
-    /// Starts as early as the segments allow, but not before the log time `since_ns`: at the beginning of the log, or else from
-    /// the oldest usable snapshot. If all of those are before `since_ns`, it starts from the latest of them.
+    /// Starts as early as the segments allow, but not before the log time `since_ns`: at the beginning of the log, or
+    /// else from the oldest usable snapshot. If all of those are before `since_ns`, it starts from the latest of them.
     pub fn start_since(storage: &S, meta: &JournalMeta, capacity: Capacity, since_ns: u64) -> Result<Self, Fatal> {
         let first = first_segment(storage)?;
         if first == 0 && begins_since(storage, meta, since_ns)? {
@@ -192,9 +192,10 @@ impl<S: Storage> Shadow<S> {
         }
         self.sync_log().map_err(|e| storage_fatal(&e))?;
         let ids = (self.meta.cluster_id, self.timeline_id);
-        let (machine, tail) = (&self.replayer.machine, *self.reader.tail());
-        let marks = (&self.sink.streams, self.sink.checkpoint());
-        let header = save(&self.storage, machine, marks, &tail, ids).map_err(|e| storage_fatal(&e))?;
+        let machine = &self.replayer.machine;
+        let tail = *self.reader.tail();
+        let header = save(&self.storage, machine, &self.sink.streams, self.sink.checkpoint(), &tail, ids)
+            .map_err(|e| storage_fatal(&e))?;
         if let Err(error) = read_back(&self.storage, &header) {
             let what = format!("a snapshot just written does not read back: {error}");
             return Err(Fatal::new(ExitCode::Io, what));

@@ -1,4 +1,5 @@
-//! Derives from the events of a replay what a snapshot holds besides the state: the stream marks and the feed's checkpoint.
+//! Derives from the events of a replay what a snapshot holds besides the state: the stream marks and the feed's
+//! checkpoint.
 
 use super::content::StreamMarkSink;
 use super::coverage::{EndedDay, ItchTypes, MessageTypes};

@@ -44,7 +44,8 @@ impl<S: Storage> DayStreams<S> {
         later.try_for_each(|day| self.root.remove_directory(day)).map_err(|e| storage_fatal(&e))
     }
 
-    /// Returns the days before `current` whose files a crash has left incomplete, oldest first. Call it before a replay.
+    /// Returns the days before `current` whose files a crash has left incomplete, oldest first. Call it before a
+    /// replay.
     pub fn incomplete_days(&self, current: StreamDay) -> Result<Vec<String>, Fatal> {
         let current = current.directory();
         if let Some(keep) = &self.keep {

@@ -29,8 +29,8 @@ const CHUNK_LENGTH: usize = 256 << 10;
 const PAUSE: Duration = Duration::from_micros(200);
 /// Interval between scans for files to seal or remove.
 const SCAN_PERIOD: Duration = Duration::from_secs(5);
-/// Longest wait for the end of a trading session. The store writes its end marker shortly after order entry has begun the
-/// next one.
+/// Longest wait for the end of a trading session. The store writes its end marker shortly after order entry has begun
+/// the next one.
 const END_TIMEOUT: Duration = Duration::from_secs(5);
 /// Queries that may be pending for connections of the current trading session.
 const CURRENT_QUERIES_MAX: usize = 16;
@@ -150,7 +150,8 @@ impl StreamHistory {
         is_sent
     }
 
-    /// Requests the first available number of the current trading session. Returns false if too many queries are pending.
+    /// Requests the first available number of the current trading session. Returns false if too many queries are
+    /// pending.
     pub fn first(&mut self, reader: u64, cursor: StreamCursor) -> bool {
         self.has_capacity() && self.submit(Query::First { reader, cursor })
     }
@@ -354,7 +355,8 @@ impl<S: Storage> HistoryWorker<S> {
 
     fn search(&mut self, mut search: Search, now: Now) {
         let found = self.search_on(&mut search, now);
-        let (reader, cursor) = (search.reader, search.cursor);
+        let reader = search.reader;
+        let cursor = search.cursor;
         match found {
             Ok(true) => self.respond(match self.sequel(&search) {
                 Ok(sequel) => Response::Found { reader, cursor, sequel },
@@ -455,7 +457,8 @@ impl<S: Storage> HistoryWorker<S> {
         match prune(root, &self.config, current) {
             Ok(removed) if removed.is_empty() => {}
             Ok(removed) => {
-                let (directory, days) = (root.describe(), removed.join(", "));
+                let directory = root.describe();
+                let days = removed.join(", ");
                 tracing::info!(directory, days, "removed old stream files");
             }
             Err(error) => tracing::warn!(%error, "old stream files cannot be removed"),
@@ -463,7 +466,8 @@ impl<S: Storage> HistoryWorker<S> {
     }
 
     fn seal(&mut self, mut sealing: Sealing<S>) {
-        let (directory, progress) = (&sealing.directory, &mut sealing.progress);
+        let directory = &sealing.directory;
+        let progress = &mut sealing.progress;
         match sealing.end.seal(directory, progress, &mut self.buffer) {
             Ok(false) => self.sealing = Some(sealing),
             // Further days may be waiting.

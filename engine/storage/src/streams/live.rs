@@ -24,8 +24,9 @@ pub(super) struct RolledDirectories {
 }
 
 impl RolledDirectories {
-    /// Creates a day's directory and leaves the sync to the history worker, because the caller may be on the order path. It syncs only
-    /// if the worker has not since the previous roll: recovery would not notice a missing day between two others.
+    /// Creates a day's directory and leaves the sync to the history worker, because the caller may be on the order
+    /// path. It syncs only if the worker has not since the previous roll: recovery would not notice a missing day
+    /// between two others.
     pub fn create<S: Storage>(&self, root: &S, day: StreamDay) -> Result<S, StorageError> {
         self.sync(root)?;
         let directory = root.create_directory_unsynced(&day.directory())?;
@@ -53,8 +54,8 @@ impl DeletedDays {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Opens the directory of the open day, and creates it again if it was deleted. The writer then continues in new files, whose
-    /// beginnings the repair worker restores.
+    /// Opens the directory of the open day, and creates it again if it was deleted. The writer then continues in new
+    /// files, whose beginnings the repair worker restores.
     pub fn open<S: Storage>(&self, root: &S, day: StreamDay, progress: &StreamProgress) -> Result<S, StorageError> {
         match root.open_directory(&day.directory()) {
             Err(StorageError::NotFound { .. }) => {

@@ -74,8 +74,8 @@ impl<S: Storage> StreamOwner<S> {
 
     /// Fails if the last process wrote stream files of a newer format. They have no header of their own.
     ///
-    /// The line has no checksum, so a newer format must also change the word after its version. Otherwise the version is damaged, and
-    /// the files are rewritten because the line matches no run.
+    /// The line has no checksum, so a newer format must also change the word after its version. Otherwise the version
+    /// is damaged, and the files are rewritten because the line matches no run.
     pub fn check_format(&self) -> Result<(), StorageError> {
         let parse = || {
             let text = self.directory.map(NAME).ok()?;
@@ -163,7 +163,8 @@ mod tests {
     /// For the state after a clean stop see `recovery/tests.rs`.
     #[test]
     fn only_the_latest_process_is_the_last_writer() {
-        let (boot_id, mine) = (BootId([5; 16]), LogBufferId([7; 16]));
+        let boot_id = BootId([5; 16]);
+        let mine = LogBufferId([7; 16]);
         let owner = StreamOwner::new(MemoryStorage::new(), boot_id);
         let of = |boot_id, log_buffer_id| HardState { boot_id, log_buffer_id, ..HardState::default() };
         let storage = MemoryStorage::new();

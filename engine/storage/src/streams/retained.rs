@@ -74,7 +74,8 @@ impl<S: Storage> PastDays<S> {
         };
         let is_open = open.is_of(&cursor.session_name);
         let mut end = is_open.then_some(open_mark.before + 1);
-        let (mut first, mut files) = (end, Vec::new());
+        let mut first = end;
+        let mut files = Vec::new();
         let names = days(&self.root)?;
         self.ends.retain(|name, _| names.contains(name));
         for name in names {
@@ -88,7 +89,8 @@ impl<S: Storage> PastDays<S> {
             let Some(ended) = self.end_of(&name)? else {
                 break;
             };
-            let (mark, is_sealed) = (ended.of(cursor.session), ended.is_sealed());
+            let mark = ended.of(cursor.session);
+            let is_sealed = ended.is_sealed();
             if first.is_some_and(|first| first != mark.last() + 1) {
                 break;
             }

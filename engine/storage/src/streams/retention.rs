@@ -6,7 +6,8 @@ use lockstep_journal::storage::{Storage, StorageError};
 use lockstep_journal::stream::{DayEnd, StreamDay};
 use lockstep_record::SessionName;
 
-/// The first of `days` that ended in this boot and is not synced yet. After a power loss it may have to be rebuilt from the log.
+/// The first of `days` that ended in this boot and is not synced yet. After a power loss it may have to be rebuilt from
+/// the log.
 pub fn awaits_seal<S: Storage>(root: &S, days: Vec<String>, boot_id: BootId) -> Result<Option<String>, StorageError> {
     for day in days {
         let end = match root.open_directory(&day) {
@@ -50,7 +51,8 @@ pub fn prune<S: Storage>(root: &S, keep: &StreamsConfig, current: &str) -> Resul
     };
     let mut bytes = measure(current);
     let before = days(root)?.into_iter().filter(|day| day.as_str() < current);
-    let (mut dates, mut last_date) = (0, date_of(current));
+    let mut dates = 0;
+    let mut last_date = date_of(current);
     for day in before {
         bytes += measure(&day);
         if date_of(&day) != last_date {

@@ -89,7 +89,8 @@ fn a_roll_of_many_sessions_does_little_file_work_per_duty_cycle() {
     use lockstep_runtime::agent::{Agent, Now};
 
     const SESSIONS: u32 = 1_000;
-    let (session_name, date) = (*b"  20261121", 20_261_122);
+    let session_name = *b"  20261121";
+    let date = 20_261_122;
     let disk = FaultyStorage::new(MemoryStorage::new(), Fault::Fail, 0);
     let mut streams = DayStreams::new(disk.clone(), BootId::ZERO).unwrap();
     streams.begin_day(StreamDay::first(&session_name)).unwrap();
@@ -113,7 +114,8 @@ fn a_roll_of_many_sessions_does_little_file_work_per_duty_cycle() {
     let status = lockstep_pipeline::status::Status::new(Default::default(), lockstep_record::LogIndex(0));
     let mut agent = StreamAgent::new(egress, streams, Arc::default(), status.into(), &counters.unwrap());
     for ms in 0..1_000 {
-        let (before, monotonic_ns) = (disk.operation_count(), ms * 1_000_000);
+        let before = disk.operation_count();
+        let monotonic_ns = ms * 1_000_000;
         agent.do_work(Now { monotonic_ns }).unwrap();
         let operations = disk.operation_count() - before;
         assert!(operations < 100, "{operations} file operations in cycle {ms}");

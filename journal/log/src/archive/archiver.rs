@@ -71,8 +71,8 @@ impl<S: Storage, A: Storage> Archiver<S, A> {
         self.archive = Some(archive);
     }
 
-    /// Deletes what the archive has beyond `keep_days` ([`expiry_point`]). What remains begins with a verified snapshot, and
-    /// has all of the log after it. Returns the number of deleted files.
+    /// Deletes what the archive has beyond `keep_days` ([`expiry_point`]). What remains begins with a verified
+    /// snapshot, and has all of the log after it. Returns the number of deleted files.
     pub fn expire(&mut self, keep_days: u32) -> Result<usize, ArchiveError> {
         let Some(archive) = &mut self.archive else {
             return Ok(0);

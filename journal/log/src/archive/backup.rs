@@ -19,7 +19,8 @@ use sha2::{Digest, Sha256};
 
 /// Suffix of the backup of the open segment.
 const OPEN: &str = ".open";
-/// What a restore needs besides the log: every replay the skipped records, and a promotion the addresses of the members.
+/// What a restore needs besides the log: every replay the skipped records, and a promotion the addresses of the
+/// members.
 const SMALL_FILES: [&str; 2] = [SKIPPED_NAME, ADDRESSES_NAME];
 /// Maximum number of batches read per step.
 const BATCHES_MAX: usize = 1 << 14;
@@ -104,7 +105,8 @@ impl<J: Storage, A: Storage> ContinuousBackup<J, A> {
         let Some(last) = last.filter(|last| Some(last.number) != self.compared) else {
             return Ok(());
         };
-        let (directory, name) = (self.archive.storage().describe(), segment_name(last.number));
+        let directory = self.archive.storage().describe();
+        let name = segment_name(last.number);
         if last.number >= open {
             let end = LogPosition((last.number + 1).saturating_mul(self.meta.segment_data_length));
             return Err(ArchiveError::Ahead { end, directory, name });
@@ -127,7 +129,8 @@ impl<J: Storage, A: Storage> ContinuousBackup<J, A> {
         let reader = match &mut self.reader {
             Some(reader) => reader,
             None => {
-                let (journal, all) = (self.journal.clone(), ReadOptions::ALL);
+                let journal = self.journal.clone();
+                let all = ReadOptions::ALL;
                 let reader = JournalReader::concurrent(journal, &self.meta, all);
                 self.reader.insert(reader.seek_index(commit_index)?)
             }
@@ -177,7 +180,8 @@ impl<J: Storage, A: Storage> ContinuousBackup<J, A> {
         };
         let block = &mut self.bytes.get_mut()[..BLOCK_LENGTH as usize];
         source.read_at(0, block)?;
-        let (name, storage) = (open_segment_name(number), self.archive.storage());
+        let name = open_segment_name(number);
+        let storage = self.archive.storage();
         let file = match storage.open(&name, WriteMode::Buffered) {
             Err(StorageError::NotFound { .. }) => storage.create(&name, WriteMode::Buffered)?,
             file => file?,
@@ -202,7 +206,8 @@ impl<J: Storage, A: Storage> ContinuousBackup<J, A> {
             let offset = BLOCK_LENGTH + (copied.0 - begin.0);
             // The journal is read in whole blocks.
             let blocks = length.next_multiple_of(BLOCK_LENGTH as usize);
-            let (known, here) = (&mut known[..length], &mut self.bytes.get_mut()[..blocks]);
+            let known = &mut known[..length];
+            let here = &mut self.bytes.get_mut()[..blocks];
             file.read_at(offset, known)?;
             source.read_at(offset, here)?;
             if *known != here[..length] {
@@ -295,7 +300,8 @@ pub fn restore_open_segment<A: Storage, J: Storage>(
     archive: &Archive<A>,
     journal: &J,
 ) -> Result<Vec<String>, ArchiveError> {
-    let (storage, names) = (archive.storage(), journal.list()?);
+    let storage = archive.storage();
+    let names = journal.list()?;
     let mut restored = Vec::new();
     for number in ends(storage)? {
         let name = segment_name(number);
@@ -336,7 +342,8 @@ mod tests {
 
     /// Restores a journal from only the archive, and returns the tail that recovery finds.
     fn restored(archive: &MemoryStorage, meta: &JournalMeta) -> LogTail {
-        let (archive, journal) = (Archive::open(archive.clone()).unwrap(), MemoryStorage::new());
+        let archive = Archive::open(archive.clone()).unwrap();
+        let journal = MemoryStorage::new();
         for entry in archive.entries() {
             let restored = archive.restore(&journal, entry.kind, entry.number);
             restored.unwrap();

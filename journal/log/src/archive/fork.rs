@@ -1,6 +1,7 @@
 //! Finds the batch at which a journal's continuous backup and its committed log differ. It only reads.
 //!
-//! A backup that is merely longer has no fork yet. If the log has lost those batches, the first batch of the next term creates one.
+//! A backup that is merely longer has no fork yet. If the log has lost those batches, the first batch of the next term
+//! creates one.
 
 use super::backup::{ends, open_segment_name};
 use super::{Archive, ArchiveError, ArchiveKind};
@@ -12,7 +13,8 @@ use crate::segment::{SegmentHeader, segment_name};
 use crate::storage::{Storage, StorageError, StorageFile};
 use crate::{BatchHeader, BatchView};
 
-/// So many of a backup's last bytes are compared first. Batches are chained, so one equal header covers all earlier batches.
+/// So many of a backup's last bytes are compared first. Batches are chained, so one equal header covers all earlier
+/// batches.
 const END_LENGTH: u64 = 1 << 20;
 
 /// The first batch of a backup in whose place the log has committed another.
@@ -156,7 +158,8 @@ mod tests {
 
     #[test]
     fn a_fork_is_found_in_any_segment_once_it_is_committed() {
-        let (original, archive) = (log(25, u64::MAX), MemoryStorage::new());
+        let original = log(25, u64::MAX);
+        let archive = MemoryStorage::new();
         assert!(original.appender.tail().position.0 > 2 * DATA_LENGTH);
         let opened = Archive::open(archive.clone()).unwrap();
         let mut backup = ContinuousBackup::new(&original.storage, &original.meta, opened);

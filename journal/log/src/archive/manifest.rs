@@ -12,7 +12,8 @@ use std::ops::Range;
 /// Name of the manifest's first part in the archive directory.
 pub const MANIFEST_NAME: &str = "archive.manifest";
 const PREPARING_NAME: &str = "archive.manifest.preparing";
-/// Lines of a full part, about 900 kB. Adding a file rewrites one part. The crate's tests have short parts, so that their faults hit several.
+/// Lines of a full part, about 900 kB. Adding a file rewrites one part. The crate's tests have short parts, so that
+/// their faults hit several.
 const PART_LINES: usize = if cfg!(test) { 3 } else { 4096 };
 
 /// The kind of an archived file.
@@ -119,7 +120,8 @@ fn without_crc(line: &str) -> Option<&str> {
     (with_crc(content) == line).then_some(content)
 }
 
-/// The entries of all parts. An entry never moves to another part, and a part is never removed, so each change replaces one file.
+/// The entries of all parts. An entry never moves to another part, and a part is never removed, so each change replaces
+/// one file.
 #[derive(Debug)]
 pub(super) struct Manifest {
     entries: Vec<ArchiveEntry>,
@@ -129,7 +131,8 @@ pub(super) struct Manifest {
 
 impl Manifest {
     pub fn read<A: Storage>(storage: &A) -> Result<Self, ArchiveError> {
-        let (mut entries, mut ends) = (Vec::new(), Vec::new());
+        let mut entries = Vec::new();
+        let mut ends = Vec::new();
         while let Some(part) = read_part(storage, ends.len())? {
             entries.extend(part);
             ends.push(entries.len());
@@ -154,7 +157,8 @@ impl Manifest {
         self.entries.iter().rposition(is_match)
     }
 
-    /// Reads the parts again in which another process may have added or changed this file. The caller holds the archive's lock.
+    /// Reads the parts again in which another process may have added or changed this file. The caller holds the
+    /// archive's lock.
     pub fn refresh<A: Storage>(&mut self, storage: &A, kind: ArchiveKind, number: u64) -> Result<(), ArchiveError> {
         let last = self.ends.len() - 1;
         let has_next = exists(storage, &part_name(last + 1))?;
@@ -250,7 +254,7 @@ fn read_part<A: Storage>(storage: &A, part: usize) -> Result<Option<Vec<ArchiveE
         ArchiveError::Manifest { name, line }
     };
     let version = |line| without_crc(line)?.strip_prefix("format ")?.parse().ok();
-    let version: u32 = (lines.next().flatten().and_then(version)).ok_or_else(|| damaged(1))?;
+    let version: u32 = lines.next().flatten().and_then(version).ok_or_else(|| damaged(1))?;
     if version != u32::from(FORMAT_VERSION) {
         let path = format!("{}/{name}", storage.describe());
         return Err(StorageError::OtherFormat { path, version }.into());

@@ -1,5 +1,5 @@
-//! The archive: compressed copies of journal files in another directory, with a manifest (docs/reference/journal-format.md,
-//! "Archive").
+//! The archive: compressed copies of journal files in another directory, with a manifest
+//! (docs/reference/journal-format.md, "Archive").
 //!
 //! A file is removed from the journal only after its copy was synced, read back and compared, and is in the manifest.
 //! [`retention`] decides what may be removed; it always keeps what recovery or the day's streams need.

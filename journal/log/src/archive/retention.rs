@@ -52,8 +52,8 @@ pub fn plan(snapshots: &[SnapshotInfo], retention: Retention, now_ns: u64, segme
 }
 
 /// The newest of the archived `snapshots` (ascending by index) before which the archive may be deleted. At least
-/// `keep_days` later trading days have a snapshot, and the log after it spans as many times 24 hours. So neither a clock
-/// step nor a day that is reopened many times shortens the retention.
+/// `keep_days` later trading days have a snapshot, and the log after it spans as many times 24 hours. So neither a
+/// clock step nor a day that is reopened many times shortens the retention.
 pub fn expiry_point(snapshots: &[SnapshotInfo], keep_days: u32) -> Option<&SnapshotInfo> {
     const DAY_NS: u64 = 86_400_000_000_000;
     let keep_ns = u64::from(keep_days).saturating_mul(DAY_NS);

@@ -117,8 +117,8 @@ impl<A: Storage> Archive<A> {
         Some(SnapshotHeader::decode(&block).ok()?.info)
     }
 
-    /// Deletes the snapshots before index `snapshot`, and the segments before number `segment`. Returns the number of files.
-    /// They leave the manifest first. If a crash leaves some behind, the next call deletes them.
+    /// Deletes the snapshots before index `snapshot`, and the segments before number `segment`. Returns the number of
+    /// files. They leave the manifest first. If a crash leaves some behind, the next call deletes them.
     pub(super) fn delete_before(&mut self, snapshot: u64, segment: u64) -> Result<usize, ArchiveError> {
         let _lock = self.storage.lock(LOCK_NAME)?;
         self.manifest = Manifest::read(&self.storage)?;
@@ -232,7 +232,8 @@ impl<A: Storage> Archive<A> {
         }
         let mut decoder = FrameDecoder::new(&stored[..]);
         let mut chunk = vec![0; CHUNK_LENGTH];
-        let (mut hash, mut length) = (Sha256::new(), 0);
+        let mut hash = Sha256::new();
+        let mut length = 0;
         loop {
             let read = decoder.read(&mut chunk).map_err(|_| damaged())?;
             if read == 0 {

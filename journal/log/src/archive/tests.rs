@@ -114,7 +114,8 @@ fn shared_archive_keeps_original_segments() {
 /// Regression: each added file rewrote the whole manifest, which grows with uptime.
 #[test]
 fn adding_a_file_replaces_one_part_of_the_manifest() {
-    let (journal, directory) = (MemoryStorage::new(), MemoryStorage::new());
+    let journal = MemoryStorage::new();
+    let directory = MemoryStorage::new();
     let open = || Archive::open(directory.clone());
     let mut archives = [open().unwrap(), open().unwrap()];
     let mut add = |by: usize, number: u64, byte: u8| {
@@ -129,7 +130,8 @@ fn adding_a_file_replaces_one_part_of_the_manifest() {
     assert_eq!(open().unwrap().entries(), added);
 
     // Each process sees what the other has replaced in an earlier part.
-    let (before, replaced) = (added[5], add(0, 5, 2));
+    let before = added[5];
+    let replaced = add(0, 5, 2);
     assert_ne!(replaced, before);
     added[4] = add(1, 4, 2);
     added[5] = replaced;
@@ -180,7 +182,8 @@ fn without_archive_removes_only_snapshots() {
 /// the other process had finished, which deadlocks the single-threaded simulator.
 #[test]
 fn skips_locked_archive() {
-    let (harness, directory) = (journal(), MemoryStorage::new());
+    let harness = journal();
+    let directory = MemoryStorage::new();
     let archive = Archive::open(directory.clone()).unwrap();
     let mut archiver = Archiver::new(&harness.storage, &harness.meta, Some(archive), ONE);
     let before = files(&harness.storage);
@@ -272,7 +275,8 @@ fn archiving_is_crash_safe() {
 
 #[test]
 fn round_trip_on_disk() {
-    let (journal, archive) = (disk_directory(), disk_directory());
+    let journal = disk_directory();
+    let archive = disk_directory();
     let storage = DirectStorage::open(journal.path()).unwrap();
     let mut harness = Harness::new(storage, AcknowledgementPolicy::Local);
     while harness.buffer.published_position().0 < DATA_LENGTH + 5000 {

@@ -1,16 +1,20 @@
-//! The rule for possible data loss (decision 0126): a timeline continues only if no quorum of its voters may have acknowledged a batch
-//! after the end of the log that continues it. A single node and a sole voter are such a quorum by themselves.
+//! The rule for possible data loss (decision 0126): a timeline continues only if no quorum of its voters may have
+//! acknowledged a batch after the end of the log that continues it. A single node and a sole voter are such a quorum by
+//! themselves.
 //!
-//! Recovery, repair and tools only store [`Evidence`]. A single node applies the rule at its start, and a cluster at each election.
+//! Recovery, repair and tools only store [`Evidence`]. A single node applies the rule at its start, and a cluster at
+//! each election.
 
 use super::{HardState, LOSS_TERM_NEXT, OWED_UNKNOWN};
 use crate::{LogPosition, LogTail};
 
-/// What suggests that one copy of the log lacks batches that its node has acknowledged. The default value: nothing does.
+/// What suggests that one copy of the log lacks batches that its node has acknowledged. The default value: nothing
+/// does.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Evidence {
-    /// The copy has lost writes that left no trace, so nothing limits how many: it was copied, rolled back or truncated by an operator,
-    /// a segment is short, another copy shows that it was longer, or its acknowledgements were not synced.
+    /// The copy has lost writes that left no trace, so nothing limits how many: it was copied, rolled back or truncated
+    /// by an operator, a segment is short, another copy shows that it was longer, or its acknowledgements were not
+    /// synced.
     pub has_lost_writes: bool,
     /// See [`HardState::truncated_end`].
     pub truncated_end: u64,
@@ -37,8 +41,8 @@ impl HardState {
         Self { loss_term, owed_index, ..self }
     }
 
-    /// Applies the rule to a log that only this node has acknowledged, and that ends at `tail`. The result replaces the evidence: after
-    /// possible data loss, the next term starts a new timeline.
+    /// Applies the rule to a log that only this node has acknowledged, and that ends at `tail`. The result replaces the
+    /// evidence: after possible data loss, the next term starts a new timeline.
     #[must_use]
     pub fn for_sole_copy(self, tail: &LogTail) -> Self {
         let term = self.term.max(tail.term);

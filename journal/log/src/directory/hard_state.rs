@@ -5,8 +5,8 @@
 //! the new one. Afterwards both slots hold the same state, so damage to one of them cannot lose a
 //! vote.
 //!
-//! It also names the log buffer in use and the [`FileId`] of its own file. If a slot names another file, the directory is
-//! a copy, and the log buffer belongs to the original.
+//! It also names the log buffer in use and the [`FileId`] of its own file. If a slot names another file, the directory
+//! is a copy, and the log buffer belongs to the original.
 
 use super::membership::{
     MEMBERS_MAX, PeerJournals, RawAcknowledged, RawClusterFlags, RawHistory, RawNodeSets, RawPeer, RawStart,
@@ -56,15 +56,19 @@ pub struct HardState {
     /// Whether recovery has truncated the log since this replica last caught up. A torn write is
     /// indistinguishable from damage to an acknowledged batch, so its vote is restricted.
     pub has_truncated_tail: bool,
-    /// The log position at which the invalid bytes ended that recovery has found after the log; 0 = none. They may have been
-    /// acknowledged batches, unless an intact copy of the log reaches this position. It is cleared with `has_truncated_tail`.
+    /// The log position at which the invalid bytes ended that recovery has found after the log; 0 = none. They may have
+    /// been acknowledged batches, unless an intact copy of the log reaches this position. It is cleared with
+    /// `has_truncated_tail`.
     pub truncated_end: u64,
-    /// The other copies were asked for the end of the log, or an operator has chosen that end. The next start does not ask them.
+    /// The other copies were asked for the end of the log, or an operator has chosen that end. The next start does not
+    /// ask them.
     pub has_asked_copies: bool,
-    /// The host of this replica has lost power, and it has neither had a leader since, nor waited its full time for all voters.
+    /// The host of this replica has lost power, and it has neither had a leader since, nor waited its full time for all
+    /// voters.
     pub awaits_voters: bool,
-    /// Acknowledged batches of terms before this one may have been lost; 0 = never. A leader whose log has no batch of this term or
-    /// a later one must start a new timeline. The value never decreases, so no crash can drop the obligation.
+    /// Acknowledged batches of terms before this one may have been lost; 0 = never. A leader whose log has no batch of
+    /// this term or a later one must start a new timeline. The value never decreases, so no crash can drop the
+    /// obligation.
     pub loss_term: u64,
     /// The acknowledgement policy of the last run; `None` before the first run. Unless it is
     /// `durable`, a power cut may have lost acknowledged batches. It is stored because the next run
@@ -130,8 +134,8 @@ pub struct NamedLogBuffer {
 /// The hard state as read from its file.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct HardStateLoad {
-    /// In a copied directory `log_buffer_id` is zero, because the log buffer belongs to the original. `stopped_index` is 0
-    /// if a slot was damaged.
+    /// In a copied directory `log_buffer_id` is zero, because the log buffer belongs to the original. `stopped_index`
+    /// is 0 if a slot was damaged.
     pub state: HardState,
     /// The log buffer of this directory's last run; `None` after a clean stop.
     pub log_buffer: Option<NamedLogBuffer>,
@@ -197,8 +201,8 @@ impl<S: Storage> HardStateFile<S> {
         Self::open(storage, meta)
     }
 
-    /// If the file was deleted, writes it again from this descriptor, with the newest state that any handle has stored. Call it only
-    /// when the log buffer is no longer needed, because that names the old file as its owner.
+    /// If the file was deleted, writes it again from this descriptor, with the newest state that any handle has stored.
+    /// Call it only when the log buffer is no longer needed, because that names the old file as its owner.
     pub(crate) fn restore(&self, storage: &S) -> Result<(), StorageError> {
         if exists(storage, HARD_STATE_NAME) != Ok(false) {
             return Ok(());
@@ -247,7 +251,8 @@ impl<S: Storage> HardStateFile<S> {
         let slot = encode(&self.meta, self.file_id, state, generation, &self.log_buffer_path);
         self.file.write_at(self.next_slot * BLOCK_LENGTH, &slot)?;
         self.file.sync()?;
-        (self.generation, self.state) = (generation, *state);
+        self.generation = generation;
+        self.state = *state;
         // This second copy need not be synced now, because the next state is written to the same slot.
         self.next_slot = 1 - self.next_slot;
         self.file.write_at(self.next_slot * BLOCK_LENGTH, &slot)

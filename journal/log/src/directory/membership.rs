@@ -78,7 +78,8 @@ impl StoredMembership {
     }
 }
 
-/// The stored form of [`StoredMembership`] has three parts, which are not adjacent in the hard state. This is the first.
+/// The stored form of [`StoredMembership`] has three parts, which are not adjacent in the hard state. This is the
+/// first.
 #[derive(FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
 #[repr(C)]
 pub(crate) struct RawNodeSets {
@@ -119,7 +120,8 @@ pub struct PeerJournals {
     acknowledged: [Acknowledged; MEMBERS_MAX],
 }
 
-/// A batch that a node has reported as committed and synced. If its log later ends before it, its disk has lost data. Zeros: none.
+/// A batch that a node has reported as committed and synced. If its log later ends before it, its disk has lost data.
+/// Zeros: none.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Acknowledged {
     /// Term of the batch.

@@ -242,8 +242,9 @@ pub fn rebuild_metadata<S: Storage>(storage: &S, meta: &JournalMeta) -> Result<V
     Ok(made)
 }
 
-/// Rebuilds a damaged or missing `journal.meta` from the header of a segment whose ids the hard state confirms (row R13). Nothing is
-/// lost by that. Returns what was wrong with the file, or `None` if nothing was changed; [`JournalDirectory::open`] reports the rest.
+/// Rebuilds a damaged or missing `journal.meta` from the header of a segment whose ids the hard state confirms (row
+/// R13). Nothing is lost by that. Returns what was wrong with the file, or `None` if nothing was changed;
+/// [`JournalDirectory::open`] reports the rest.
 pub fn repair_meta<S: Storage>(storage: &S) -> Result<Option<String>, StorageError> {
     let defect = match read_meta(storage) {
         Err(DirectoryError::NotAJournal { .. }) => "it was missing".to_owned(),

@@ -1,4 +1,5 @@
-//! Finds the log buffers that earlier processes left in shared memory: this directory's own, and those of other directories.
+//! Finds the log buffers that earlier processes left in shared memory: this directory's own, and those of other
+//! directories.
 //!
 //! A copy of a directory has the same ids as the original and continues the same log, so ids do not
 //! identify the owner of a log buffer. The hard state names the right one, and is valid only in the
@@ -72,9 +73,9 @@ pub(super) fn take_own(
     }))
 }
 
-/// Handles a directory that was copied or moved here while it was in use. If the original directory is gone and only its log
-/// buffer has the last acknowledged batches, the start is refused. If the original still exists, this directory is a copy,
-/// which is only reported.
+/// Handles a directory that was copied or moved here while it was in use. If the original directory is gone and only
+/// its log buffer has the last acknowledged batches, the start is refused. If the original still exists, this directory
+/// is a copy, which is only reported.
 pub(super) fn check_original(load: &HardStateLoad, host: &Host, tail: &LogTail) -> Result<Option<Finding>, OpenError> {
     let named = load.original_log_buffer.as_ref();
     let Some(named) = named.filter(|named| named.boot_id == host.boot_id) else {
@@ -176,7 +177,8 @@ pub enum TakeError {
 /// Reassigns a log buffer to this directory, at an operator's command, and returns its path. The
 /// next start recovers its batches. `path` names it if the hard state does not.
 pub fn take_log_buffer<S: Storage>(directory: &JournalDirectory<S>, path: Option<&Path>) -> Result<PathBuf, TakeError> {
-    let (storage, meta) = (directory.storage(), directory.meta());
+    let storage = directory.storage();
+    let meta = directory.meta();
     let load = HardStateLoad::read(storage, meta)?;
     let named = load.original_log_buffer.or(load.log_buffer);
     let found = match (path, named) {

@@ -222,8 +222,8 @@ fn rejects_copy_naming_original_log_buffer() {
     assert_eq!(start(&original).unwrap().recovery.tail.index, 4);
 }
 
-/// Regression: a backup was copied over the files of a crashed directory. Then the hard state is the same file, but names no
-/// log buffer.
+/// Regression: a backup was copied over the files of a crashed directory. Then the hard state is the same file, but
+/// names no log buffer.
 #[test]
 fn stale_hard_state_does_not_hide_last_batches() {
     let host = Host::new();

@@ -134,7 +134,8 @@ impl Appender {
         let length = batch_length(max_body as u64);
         let segment = self.head.buffer.identity().segment_data_length;
         let start = batch_start(self.head.tail.position, length, segment);
-        let (end, has_body) = (start.plus(length), max_body > 0);
+        let end = start.plus(length);
+        let has_body = max_body > 0;
         if !self.head.has_space(end, has_body) || has_body && !self.head.fits_peers(end) {
             return Err(Full);
         }
@@ -177,8 +178,8 @@ impl Appender {
         self.open.map_or(0, |open| body_length(&open) as usize)
     }
 
-    /// Makes the open batch part of the log. The fields must continue [`Self::tail`]; otherwise the sequencer has a bug,
-    /// and the process aborts.
+    /// Makes the open batch part of the log. The fields must continue [`Self::tail`]; otherwise the sequencer has a
+    /// bug, and the process aborts.
     pub fn seal(&mut self, fields: &SealFields) -> Published {
         let Some(open) = self.open.take() else { panic!("no batch is open") };
         let mut header = self.header(fields, &open);
@@ -188,7 +189,9 @@ impl Appender {
         assert!(fields.commit_index < fields.index, "a batch cannot be committed before it exists");
         let bytes = header.encode();
         header.header_checksum = Checksum(crate::bytes::get_array(&bytes, HEADER_CHECKSUM));
-        let (index, position, length) = (header.index, open.start, header.length());
+        let index = header.index;
+        let position = open.start;
+        let length = header.length();
         // The padding is already zero: its block was zeroed when the batch reached it, and padding never leaves the
         // block of the batch's last byte.
         let end = position.plus(length);

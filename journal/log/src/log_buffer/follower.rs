@@ -194,21 +194,24 @@ impl Follower {
     }
 
     fn check(&self, header: &BatchHeader) -> Result<(), FollowError> {
-        let (tail, identity) = (&self.head.tail, self.head.buffer.identity());
+        let tail = &self.head.tail;
+        let identity = self.head.buffer.identity();
         header.follows(tail, identity.cluster_id)?;
         if !header.is_positioned_after(tail, identity.segment_data_length) {
-            let (found, end) = (header.position, tail.position);
+            let found = header.position;
+            let end = tail.position;
             return Err(FollowError::Position { found, end });
         }
-        let (length, max) = (u64::from(header.body_length), self.head.body_length_max());
+        let length = u64::from(header.body_length);
+        let max = self.head.body_length_max();
         if length > max {
             return Err(FollowError::TooLong { length, max });
         }
         Ok(())
     }
 
-    /// Adds the next bytes of the batch. Its padding is stored as zeros, whatever the leader has sent: release 0.2.0 sends damaged
-    /// padding from its disk.
+    /// Adds the next bytes of the batch. Its padding is stored as zeros, whatever the leader has sent: release 0.2.0
+    /// sends damaged padding from its disk.
     pub fn push(&mut self, bytes: &[u8]) -> Result<(), FollowError> {
         let Some(incoming) = &mut self.incoming else {
             return Err(FollowError::NotActive);
@@ -236,8 +239,10 @@ impl Follower {
         let Some(incoming) = &self.incoming else {
             return Err(FollowError::NotActive);
         };
-        let (header, header_bytes) = (incoming.header, incoming.header_bytes);
-        let (expected, found) = (header.length(), incoming.received + BATCH_HEADER_LENGTH as u64);
+        let header = incoming.header;
+        let header_bytes = incoming.header_bytes;
+        let expected = header.length();
+        let found = incoming.received + BATCH_HEADER_LENGTH as u64;
         let position = header.position;
         let body = position.plus(BATCH_HEADER_LENGTH as u64);
         let stored = self.head.writer.unpublished(body, u64::from(header.body_length));
@@ -286,7 +291,9 @@ impl Follower {
             return Ok(());
         }
         let buffer = &self.head.buffer;
-        let (index, position, commit_index) = (end.index, end.position, buffer.commit_index());
+        let index = end.index;
+        let position = end.position;
+        let commit_index = buffer.commit_index();
         if index < commit_index || position < buffer.commit_position() {
             return Err(TruncateError::Committed { index, commit_index });
         }
@@ -297,7 +304,8 @@ impl Follower {
         Ok(())
     }
 
-    /// Copies the uncommitted batches after `end`, with the gaps between them. Returns the position of the first byte too.
+    /// Copies the uncommitted batches after `end`, with the gaps between them. Returns the position of the first byte
+    /// too.
     pub fn copy_after(&self, end: &LogTail) -> Option<(LogPosition, Vec<u8>)> {
         let first = self.first_after(end)?;
         let bytes = self.head.writer.published_bytes(first, self.head.tail.position.0 - first.0)?;
@@ -353,6 +361,7 @@ impl Follower {
         if first_dropped >= zeroed {
             self.head.writer.zero(first_dropped, first_dropped.plus(BLOCK_LENGTH));
         }
-        (self.head.tail, self.head.zeroed) = (*end, zeroed);
+        self.head.tail = *end;
+        self.head.zeroed = zeroed;
     }
 }

@@ -76,7 +76,9 @@ impl Head {
         };
         let tail = end.tail;
         if expected.is_some_and(|expected| expected != (tail.index, tail.position)) {
-            let (index, term, position) = (tail.index, tail.term, tail.position);
+            let index = tail.index;
+            let term = tail.term;
+            let position = tail.position;
             return Err(ResumeError::OtherEnd { index, term, position });
         }
         *idle = None;
@@ -94,7 +96,8 @@ impl Head {
             return;
         }
         self.writer.deactivate();
-        let (tail, timeline_id) = (self.tail, Some(self.timeline_id));
+        let tail = self.tail;
+        let timeline_id = Some(self.timeline_id);
         let idle = self.buffer.idle_end.lock();
         *idle.unwrap_or_else(PoisonError::into_inner) = Some(End { tail, timeline_id });
     }

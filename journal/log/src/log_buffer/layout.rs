@@ -1,4 +1,5 @@
-//! The header block of a log buffer: its identity, and the offsets of its counters (docs/reference/journal-format.md, "Log buffer").
+//! The header block of a log buffer: its identity, and the offsets of its counters (docs/reference/journal-format.md,
+//! "Log buffer").
 
 use crate::file_id::{FileId, RawFileId};
 use crate::header_block::{self, HeaderBlockError, Prefix};
@@ -51,7 +52,8 @@ pub const fn consumer(slot: usize) -> usize {
     CONSUMERS + slot * COUNTER_STRIDE
 }
 
-/// The last [`TRUNCATION_COUNT`] that the consumer in `slot` has seen; [`SEES_NO_TRUNCATION`] if it reads committed batches only.
+/// The last [`TRUNCATION_COUNT`] that the consumer in `slot` has seen; [`SEES_NO_TRUNCATION`] if it reads committed
+/// batches only.
 pub const fn consumer_truncations(slot: usize) -> usize {
     consumer(slot) + 8
 }

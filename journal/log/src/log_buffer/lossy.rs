@@ -36,7 +36,8 @@ impl LossyReader {
 
     /// Returns the batch after `tail`, or `None` if it is not committed yet.
     pub fn next_committed(&mut self, tail: &LogTail) -> Result<Option<BatchView<'_>>, Overrun> {
-        let (committed, identity) = (self.buffer.commit_position(), *self.buffer.identity());
+        let committed = self.buffer.commit_position();
+        let identity = *self.buffer.identity();
         if tail.position >= committed {
             return Ok(None);
         }
@@ -77,12 +78,14 @@ impl LossyReader {
     /// Copies only committed bytes, because later ones may be truncated and replaced.
     fn copy(&mut self, from: LogPosition, length_max: u64, committed: LogPosition) -> Option<()> {
         let identity = self.buffer.identity();
-        let (ring_length, ring_offset) = (identity.ring_length, u64::from(identity.ring_offset));
+        let ring_length = identity.ring_length;
+        let ring_offset = u64::from(identity.ring_offset);
         let available = committed.0.checked_sub(from.0)?;
         if available > ring_length {
             return None;
         }
-        let (length, at) = (available.min(length_max), from.0 % ring_length);
+        let length = available.min(length_max);
+        let at = from.0 % ring_length;
         let target = &mut self.bytes.get_mut()[..length as usize];
         let (before_wrap, after_wrap) = target.split_at_mut(length.min(ring_length - at) as usize);
         self.copied = 0..0;

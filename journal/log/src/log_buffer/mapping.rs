@@ -47,7 +47,8 @@ unsafe impl Sync for Mapping {}
 impl Mapping {
     /// Maps `file`, which must be long enough for header and ring. Locks the memory if the limits allow it.
     pub fn new(file: &File, identity: &Identity) -> io::Result<Self> {
-        let (ring_length, offset) = (identity.ring_length, identity.ring_offset as usize);
+        let ring_length = identity.ring_length;
+        let offset = identity.ring_offset as usize;
         let ring_bytes = usize::try_from(ring_length).map_err(|_| io::ErrorKind::InvalidInput)?;
         let header = map_shared(ptr::null_mut(), file, 0, HEADER_LENGTH)?;
         let ring = match map_twice(file, offset, ring_bytes) {
@@ -198,8 +199,10 @@ fn map_twice(file: &File, offset: usize, length: usize) -> io::Result<NonNull<u8
 
 /// Reserves address space without access, aligned to a huge page, so that the file's huge pages are mapped as such.
 fn reserve_aligned(length: usize) -> io::Result<NonNull<u8>> {
-    let (huge, flags) = (HUGE_PAGE_LENGTH as usize, MapFlags::PRIVATE | MapFlags::NORESERVE);
-    let (whole, none) = (length + huge, ProtFlags::empty());
+    let huge = HUGE_PAGE_LENGTH as usize;
+    let flags = MapFlags::PRIVATE | MapFlags::NORESERVE;
+    let whole = length + huge;
+    let none = ProtFlags::empty();
     // SAFETY: a fresh anonymous mapping without access; touches no existing memory.
     let address = unsafe { mm::mmap_anonymous(ptr::null_mut(), whole, none, flags) }?;
     let reserved = checked(address)?;
@@ -329,7 +332,9 @@ impl RingWriter {
         counter(PUBLISHED_POSITION).store(end.0, Ordering::Release);
         counter(PUBLISHED_INDEX).store(index, Ordering::Release);
         counter(TRUNCATION_COUNT).fetch_add(1, Ordering::AcqRel);
-        (self.published, self.ceiling, self.waits) = (end, NOTHING.1, true);
+        self.published = end;
+        self.ceiling = NOTHING.1;
+        self.waits = true;
     }
 
     /// Whether no consumer holds dropped bytes any more. Only then can the writer store again.

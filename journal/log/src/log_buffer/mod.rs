@@ -1,8 +1,8 @@
 //! The log buffer: the newest part of the log, as a ring in shared memory that survives the process.
 //!
 //! The sequencer's [`Appender`] builds batches in it. The engine, replication and the journal's writer read them there
-//! without a copy. Space is reused only when all of them have finished with it, and a directory never uses the log buffer
-//! of another directory. The layout is in docs/reference/journal-format.md, "Log buffer".
+//! without a copy. Space is reused only when all of them have finished with it, and a directory never uses the log
+//! buffer of another directory. The layout is in docs/reference/journal-format.md, "Log buffer".
 
 mod appender;
 mod error;
@@ -94,8 +94,8 @@ pub struct LogBuffer {
 }
 
 impl LogBuffer {
-    /// The default path of the log buffer with this id. Each initialisation has a new id, so two journal directories never
-    /// share a path, even if one is a copy of the other.
+    /// The default path of the log buffer with this id. Each initialisation has a new id, so two journal directories
+    /// never share a path, even if one is a copy of the other.
     pub fn default_path(log_buffer_id: LogBufferId) -> PathBuf {
         Self::path_in(Path::new(DEFAULT_DIRECTORY), log_buffer_id)
     }
@@ -107,10 +107,10 @@ impl LogBuffer {
 
     /// Creates a log buffer, or initialises this directory's own again, so that the log continues after `tail`.
     ///
-    /// `prefix` holds the log's bytes from the start of the block that contains `tail.position` up to that position. The
-    /// batches of an existing buffer are lost, so recovery must have saved them before. A buffer of another directory is
-    /// refused, and so is one with committed batches that are missing from the log up to `tail`. All memory is reserved
-    /// first: too little memory gives an error or a shorter ring, never a SIGBUS.
+    /// `prefix` holds the log's bytes from the start of the block that contains `tail.position` up to that position.
+    /// The batches of an existing buffer are lost, so recovery must have saved them before. A buffer of another
+    /// directory is refused, and so is one with committed batches that are missing from the log up to `tail`. All
+    /// memory is reserved first: too little memory gives an error or a shorter ring, never a SIGBUS.
     pub fn create(options: &LogBufferOptions, tail: &LogTail, prefix: &[u8]) -> Result<Arc<Self>, LogBufferError> {
         Self::create_with_end(options, tail, tail, prefix)
     }
@@ -224,8 +224,8 @@ impl LogBuffer {
         Head::new(Arc::clone(self), writer, timeline_id)
     }
 
-    /// Returns a consumer's handle, which starts where the log of this buffer starts. Take all readers before the appender:
-    /// later, their first batches could be overwritten.
+    /// Returns a consumer's handle, which starts where the log of this buffer starts. Take all readers before the
+    /// appender: later, their first batches could be overwritten.
     ///
     /// It also reads uncommitted batches. In a cluster, these are truncated only after the consumer
     /// has released them.
@@ -248,7 +248,8 @@ impl LogBuffer {
         if slot >= CONSUMERS_MAX {
             return Err(LogBufferError::TooManyConsumers);
         }
-        let (mapping, begin) = (Arc::clone(&self.mapping), self.committed);
+        let mapping = Arc::clone(&self.mapping);
+        let begin = self.committed;
         let reader = RingReader::new(mapping, slot, begin, committed_only);
         Ok(LogBufferReader::new(reader, self.identity.segment_data_length))
     }

@@ -144,7 +144,8 @@ impl ObservedLogBuffer {
             file.read_exact_at(&mut self.bytes[begin..begin + length], offset)?;
             end -= length as u64;
         }
-        let (begin, mirror) = (self.skip, BATCH_LENGTH_MAX as usize);
+        let begin = self.skip;
+        let mirror = BATCH_LENGTH_MAX as usize;
         self.bytes.copy_within(begin..begin + mirror, begin + ring);
         Ok(())
     }
@@ -157,7 +158,8 @@ impl ObservedLogBuffer {
 
     /// Returns the batch at `position`, if it is published, not overwritten, and valid.
     pub fn batch_at(&self, position: LogPosition) -> Result<BatchView<'_>, BatchError> {
-        let (first, end) = (self.first_position(), self.published_position);
+        let first = self.first_position();
+        let end = self.published_position;
         if position < first || position >= end {
             return Err(BatchError::Short { available: 0 });
         }

@@ -1,6 +1,7 @@
 //! Identifies the journal directory that a log buffer belongs to.
 //!
-//! A copy of a directory has the same ids and continues the same log. Each directory must still use only its own log buffer.
+//! A copy of a directory has the same ids and continues the same log. Each directory must still use only its own log
+//! buffer.
 
 use crate::file_id::FileId;
 use std::path::PathBuf;

@@ -141,7 +141,8 @@ impl PreviousLogBuffer {
             }
         };
         let counter = |offset| mapping.counter(offset).load(Ordering::Acquire);
-        let (published, durable) = (counter(PUBLISHED_POSITION), counter(DURABLE_POSITION));
+        let published = counter(PUBLISHED_POSITION);
+        let durable = counter(DURABLE_POSITION);
         let commit_index = counter(COMMIT_INDEX);
         Ok(LogBufferImage {
             identity,
@@ -159,7 +160,8 @@ impl PreviousLogBuffer {
         identity.filter(|identity| identity.boot_id == boot_id)
     }
 
-    /// Refuses a log buffer that another directory may still need. That directory may be a copy of this one, or its original.
+    /// Refuses a log buffer that another directory may still need. That directory may be a copy of this one, or its
+    /// original.
     pub(crate) fn refuse_foreign(
         &self,
         journal_id: JournalId,
@@ -172,7 +174,8 @@ impl PreviousLogBuffer {
         }
         match self.of_boot(boot_id) {
             Some(identity) if identity.journal_id != journal_id || !identity.hard_state.is_same(&owner.hard_state) => {
-                let (path, directory) = (self.path.clone(), self.directory.clone());
+                let path = self.path.clone();
+                let directory = self.directory.clone();
                 Err(LogBufferError::OtherDirectory { path, directory })
             }
             _ => Ok(()),
@@ -209,7 +212,8 @@ fn lock_with_retry(file: &File) -> io::Result<bool> {
 }
 
 pub(super) fn check(identity: Identity, file_length: u64) -> Result<Identity, HeaderBlockError> {
-    let (ring, offset) = (identity.ring_length, u64::from(identity.ring_offset));
+    let ring = identity.ring_length;
+    let offset = u64::from(identity.ring_offset);
     let bounded = (RING_LENGTH_MIN..=RING_LENGTH_MAX).contains(&ring) && ring.is_power_of_two();
     let placed = offset == ring_offset(ring);
     if bounded && placed && file_length >= offset + ring { Ok(identity) } else { Err(HeaderBlockError::Malformed) }

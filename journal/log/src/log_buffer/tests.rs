@@ -130,9 +130,11 @@ fn durable_block_is_not_overwritten() {
 /// committed without that batch, and only a commit frees the ring.
 #[test]
 fn full_ring_accepts_term_start_batches() {
-    let ((_directories, buffer), (_others, other)) = (create(), create());
+    let (_directories, buffer) = create();
+    let (_others, other) = create();
     let mut reader = buffer.reader().unwrap();
-    let (_follower, mut follower) = (buffer.follower().unwrap(), other.follower().unwrap());
+    let _follower = buffer.follower().unwrap();
+    let mut follower = other.follower().unwrap();
     follower.resume().unwrap();
     let mut appender = buffer.appender(TimelineId::ZERO).unwrap();
     for length in [4096, 64, 8] {
@@ -164,13 +166,15 @@ fn full_ring_accepts_term_start_batches() {
 /// and the cluster deadlocked.
 #[test]
 fn uncommitted_bytes_fit_smallest_peer_ring() {
-    let ((long_directory, _), (_directory, short)) = (create(), create());
+    let (long_directory, _) = create();
+    let (_directory, short) = create();
     let mut long = options(&long_directory);
     long.ring_length *= 4;
     long.path = long_directory.path().join("long");
     let long = LogBuffer::create(&long, &LogTail::EMPTY, &[]).unwrap();
     let mut reader = long.reader().unwrap();
-    let (_unused, mut follower) = (long.follower().unwrap(), short.follower().unwrap());
+    let _unused = long.follower().unwrap();
+    let mut follower = short.follower().unwrap();
     follower.resume().unwrap();
     long.set_uncommitted_max(short.identity().ring_length);
     let mut appender = long.appender(TimelineId::ZERO).unwrap();
@@ -246,8 +250,8 @@ fn rejects_foreign_log_buffer() {
     LogBuffer::create(&options(&directory), &LogTail::EMPTY, &[]).unwrap();
 }
 
-/// Regression: an older hard state was put in place after a crash. Then nothing names the log buffer that holds the newest
-/// batches.
+/// Regression: an older hard state was put in place after a crash. Then nothing names the log buffer that holds the
+/// newest batches.
 #[test]
 fn keeps_unsaved_committed_batches() {
     let (directory, buffer) = create();
@@ -428,7 +432,8 @@ fn threads_pass_batches_through_many_laps() {
 /// Bytes of this process's mappings of `path` that are in huge pages.
 fn huge_bytes(path: &Path) -> u64 {
     let smaps = std::fs::read_to_string("/proc/self/smaps").unwrap();
-    let (mut ours, mut kib) = (false, 0);
+    let mut ours = false;
+    let mut kib = 0;
     for line in smaps.lines() {
         let mut words = line.split_whitespace();
         match words.next() {

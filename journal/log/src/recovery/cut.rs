@@ -10,8 +10,9 @@ use crate::storage::{Storage, StorageError, StorageFile};
 use crate::{LogBufferId, LogPosition, LogTail};
 use thiserror::Error;
 
-/// The end of a log, of which nothing on this disk proves that it is where the acknowledged batches ended (row R4, decisions 0108 and
-/// 0126). Invalid bytes after it may be a torn write or damage, and zeros may be writes that the disk has dropped.
+/// The end of a log, of which nothing on this disk proves that it is where the acknowledged batches ended (row R4,
+/// decisions 0108 and 0126). Invalid bytes after it may be a torn write or damage, and zeros may be writes that the
+/// disk has dropped.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 #[error("{}", self.describe())]
 pub struct AmbiguousTail {
@@ -42,21 +43,23 @@ impl AmbiguousTail {
         )
     }
 
-    /// Whether another copy could prevent a loss that an election cannot. An election covers a last batch that another voter has
-    /// (decision 0056), but neither the intact batches that a truncation destroys, nor those that only a standby or the backup has.
+    /// Whether another copy could prevent a loss that an election cannot. An election covers a last batch that another
+    /// voter has (decision 0056), but neither the intact batches that a truncation destroys, nor those that only a
+    /// standby or the backup has.
     pub(crate) fn needs_copies(&self, stored: &HardState, has_backup: bool) -> bool {
         let has_standby = stored.membership.learners[0] != 0;
         !stored.has_asked_copies && (has_backup || has_standby || self.has_later_batch && !stored.is_only_copy())
     }
 
-    /// Where this disk's bytes ended, valid or not. A batch from here on that it is known to have had was dropped without a trace.
+    /// Where this disk's bytes ended, valid or not. A batch from here on that it is known to have had was dropped
+    /// without a trace.
     pub fn written_end(&self) -> LogPosition {
         self.tail.position.max(LogPosition(self.truncated_end))
     }
 }
 
-/// Saves `bytes`, the batches from `position` on that a leader is about to replace, in a `.cut` file. Returns its name once it is
-/// durable, or `None` if the disk has no space for it.
+/// Saves `bytes`, the batches from `position` on that a leader is about to replace, in a `.cut` file. Returns its name
+/// once it is durable, or `None` if the disk has no space for it.
 pub fn keep_replaced<S: Storage>(
     storage: &S,
     position: LogPosition,

@@ -346,7 +346,9 @@ impl Damage {
 
     /// Names only what recovery and `journal repair` accept, in the order of what it loses.
     fn remedy(&self) -> String {
-        let (directory, name, sequence) = (&self.directory, segment_name(self.segment), self.sequence);
+        let directory = &self.directory;
+        let name = segment_name(self.segment);
+        let sequence = self.sequence;
         let repair = format!("`lockstep journal repair {directory} --cut-at {sequence}`");
         let was_stopped = matches!(self.witness, Witness::Stopped { .. });
         let may_cut = !self.is_in_snapshot && (self.has_peers || !was_stopped);

@@ -5,8 +5,8 @@ use crate::LogPosition;
 /// How far the log must be intact.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum LogEnd {
-    /// The journal is in use. A batch that is committed and durable ends at this position, and only the journal's writer may write
-    /// from its block on.
+    /// The journal is in use. A batch that is committed and durable ends at this position, and only the journal's
+    /// writer may write from its block on.
     Running(LogPosition),
     /// Nothing writes to the journal. The log is known to have reached both this batch and this position.
     Stopped {
@@ -17,8 +17,8 @@ pub enum LogEnd {
         /// Whether recovery will notice if the log is shorter than it was, from a clean stop or from the log buffer.
         is_final: bool,
     },
-    /// Nothing writes to the journal, and a power loss has left its end unknown. The log must reach this batch, and continues as far
-    /// as the source does.
+    /// Nothing writes to the journal, and a power loss has left its end unknown. The log must reach this batch, and
+    /// continues as far as the source does.
     Unknown {
         /// Index of the batch.
         index: u64,

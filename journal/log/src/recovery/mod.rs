@@ -92,7 +92,8 @@ pub struct Recovery {
     pub has_truncated_tail: bool,
     /// See [`HardState::truncated_end`]. It includes what this recovery truncates.
     pub truncated_end: u64,
-    /// Whether the log buffer or a clean stop proves where the log ended, or no node has run on it. False after a power loss.
+    /// Whether the log buffer or a clean stop proves where the log ended, or no node has run on it. False after a power
+    /// loss.
     pub is_end_proven: bool,
     /// See [`AmbiguousTail::has_later_batch`].
     pub(crate) has_later_batch: bool,
@@ -204,7 +205,8 @@ pub(crate) fn recover_with_progress<S: Storage>(
         }
     });
     decide(&mut recovery, meta, &numbers, &remains, stop, damage)?;
-    // The log buffer or a clean stop proves where the synced log ended, so bytes after that were never acknowledged as durable.
+    // The log buffer or a clean stop proves where the synced log ended, so bytes after that were never acknowledged as
+    // durable.
     let is_end_proven = ring.is_some() || recovery.is_clean_stop();
     recovery.has_truncated_tail = hard_state.has_truncated_tail
         || options.commit_mode == CommitMode::Cluster && recovery.cut.is_some() && !is_end_proven;
@@ -219,7 +221,8 @@ pub(crate) fn recover_with_progress<S: Storage>(
         recovery.owed_index = OWED_UNKNOWN;
     }
     // In a cluster, a new leader's batch can reach the disk before its term does.
-    let (stored, log) = (recovery.hard_state.term, recovery.tail.term);
+    let stored = recovery.hard_state.term;
+    let log = recovery.tail.term;
     if options.commit_mode == CommitMode::SingleNode && stored < log {
         let behind = Finding::HardStateBehind { stored, log };
         recovery.findings.push(behind);
@@ -228,8 +231,8 @@ pub(crate) fn recover_with_progress<S: Storage>(
     Ok(recovery)
 }
 
-/// Whether a file that would hold the batch after the tail is short or missing. No crash causes that, because a segment gets its name
-/// only when its whole length is on disk.
+/// Whether a file that would hold the batch after the tail is short or missing. No crash causes that, because a segment
+/// gets its name only when its whole length is on disk.
 fn is_end_missing<S: Storage>(
     source: &mut SegmentSource<S>,
     meta: &JournalMeta,
@@ -259,7 +262,8 @@ fn witness(
     remains: &Remains,
     options: &RecoveryOptions<'_>,
 ) -> Option<Witness> {
-    // A quorum of a `durable` cluster has stored each committed batch, so it can be restored even if this node's write was torn.
+    // A quorum of a `durable` cluster has stored each committed batch, so it can be restored even if this node's write
+    // was torn.
     let membership = &recovery.hard_state.membership;
     let is_stored = membership.is_cluster() && !membership.is_replicated;
     let (later, owed_index) = match (options.commit_mode, remains.witness) {
@@ -371,8 +375,8 @@ fn load_hard_state<S: Storage>(
     }
 }
 
-/// The id of the log buffer that continues this log. In a copied directory it is the original's: the caller has decided to
-/// use it.
+/// The id of the log buffer that continues this log. In a copied directory it is the original's: the caller has decided
+/// to use it.
 fn named(load: &HardStateLoad) -> LogBufferId {
     let named = load.log_buffer.as_ref();
     let named = named.or(load.original_log_buffer.as_ref());
@@ -421,7 +425,8 @@ fn check_headers<S: Storage>(
         let length = file.len() as u64;
         match SegmentHeader::decode(file) {
             Ok(header) if header == SegmentHeader::new(meta, segment) => {}
-            // The newest segments of a peer may lack batches that this node has acknowledged. Earlier ones are chained to them.
+            // The newest segments of a peer may lack batches that this node has acknowledged. Earlier ones are chained
+            // to them.
             Ok(header)
                 if is_full(segment, last)
                     && SegmentHeader { journal_id: meta.journal_id, ..header } == SegmentHeader::new(meta, segment) =>

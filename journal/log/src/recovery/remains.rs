@@ -11,8 +11,9 @@ use crate::storage::{LANE_DEPTH_MAX, Storage, StorageError, UNREADABLE_BLOCK};
 use crate::writer::WRITE_LENGTH_MAX;
 use crate::{BatchView, LogPosition, LogTail};
 
-/// How far after a proven end of the log its remains can begin. They are batches that consensus has truncated, and those are
-/// contiguous. The longest run of zeros among them is a zeroed header block, the rest of that batch, and a gap.
+/// How far after a proven end of the log its remains can begin. They are batches that consensus has truncated, and
+/// those are contiguous. The longest run of zeros among them is a zeroed header block, the rest of that batch, and a
+/// gap.
 pub(super) const SEARCH_LENGTH: u64 = 4 << 20;
 const _: () = assert!(SEARCH_LENGTH > BLOCK_LENGTH + 2 * BATCH_LENGTH_MAX);
 /// Bytes that a scan reads between two pauses.
@@ -38,7 +39,8 @@ pub(super) struct Remains {
 }
 
 impl Remains {
-    /// Whether the [`SEARCH_LENGTH`] bytes after `end` are zero. If the log is proven to end there, it then has no remains.
+    /// Whether the [`SEARCH_LENGTH`] bytes after `end` are zero. If the log is proven to end there, it then has no
+    /// remains.
     pub(super) fn are_absent<S: Storage>(
         source: &mut SegmentSource<S>,
         end: LogPosition,
@@ -97,8 +99,8 @@ impl Remains {
         }
     }
 
-    /// Whether the bytes at `tail` were written completely before the later ones, so that they cannot be a torn write. The writer has a
-    /// limited number of bytes in flight, and all in one segment.
+    /// Whether the bytes at `tail` were written completely before the later ones, so that they cannot be a torn write.
+    /// The writer has a limited number of bytes in flight, and all in one segment.
     pub(super) fn is_beyond_last_write(&self, tail: &LogTail) -> bool {
         let in_flight_max = LANE_DEPTH_MAX as u64 * WRITE_LENGTH_MAX + BATCH_LENGTH_MAX;
         let is_far = matches!(self.witness, Some(Witness::LaterBatch { position, .. }) if position > tail.position.plus(in_flight_max));
@@ -132,7 +134,8 @@ impl Remains {
                 && let Ok(view) = BatchView::verified(&bytes[offset..], position)
                 && view.header.cluster_id == meta.cluster_id
             {
-                let (index, commit_index) = (view.header.index, view.header.commit_index);
+                let index = view.header.index;
+                let commit_index = view.header.commit_index;
                 self.valid_batches += 1;
                 self.last_index = self.last_index.max(index);
                 self.has_later_batch |= index > tail.index + 1 && view.header.term >= tail.term;

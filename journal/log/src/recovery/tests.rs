@@ -1,4 +1,5 @@
-//! One test for each row of the decision table in docs/reference/journal-format.md, then damage to every byte of a small journal.
+//! One test for each row of the decision table in docs/reference/journal-format.md, then damage to every byte of a
+//! small journal.
 
 use super::*;
 use crate::batch::OrderError;

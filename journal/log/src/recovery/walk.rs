@@ -260,7 +260,8 @@ impl<'a, S: Storage> Walk<'a, S> {
 
     fn take_from_ring(&mut self, header: &BatchHeader, position: LogPosition, on_disk: Result<BatchHeader, EndReason>) {
         let data_length = self.meta.segment_data_length;
-        let (segment, index) = (position.segment(data_length), header.index);
+        let segment = position.segment(data_length);
+        let index = header.index;
         let finding = match on_disk {
             Err(EndReason::Zeros | EndReason::NoSegment) => None,
             Err(reason) => Some(Finding::Repaired {

@@ -1,10 +1,11 @@
 //! Verifies segments, snapshots and stream files, and repairs them from another copy (decision 0075).
 //!
-//! A check reads one file from its start, one disk read per step. Where the file is damaged, it continues in a [`Remote`] copy, whose
-//! chunks the caller fetches from a [`FileServer`]: the archive's, or a peer's. So a scrub is a repair that finds nothing to fetch.
+//! A check reads one file from its start, one disk read per step. Where the file is damaged, it continues in a
+//! [`Remote`] copy, whose chunks the caller fetches from a [`FileServer`]: the archive's, or a peer's. So a scrub is a
+//! repair that finds nothing to fetch.
 //!
-//! **Invariant:** only verified bytes are written, and only over bytes that failed verification or batches that a later term has
-//! replaced. A crash or a bad source leaves the file no worse than it was.
+//! **Invariant:** only verified bytes are written, and only over bytes that failed verification or batches that a later
+//! term has replaced. A crash or a bad source leaves the file no worse than it was.
 
 mod remote;
 mod segment;
@@ -46,9 +47,9 @@ pub enum FileName {
     },
 }
 
-/// In a [`ChunkPosition::list`], the bits from here on hold the kind of a file that is requested by name. List ids count from 1 and
-/// never get there. The bits below hold the name of a trading session, six for each character. [`ChunkPosition::file`]
-/// then has the date of the roll in its upper half, and the session id in its lower.
+/// In a [`ChunkPosition::list`], the bits from here on hold the kind of a file that is requested by name. List ids
+/// count from 1 and never get there. The bits below hold the name of a trading session, six for each character.
+/// [`ChunkPosition::file`] then has the date of the roll in its upper half, and the session id in its lower.
 const KIND_SHIFT: u32 = 60;
 const SEGMENT: u64 = 8;
 const SNAPSHOT: u64 = 9;
@@ -132,14 +133,15 @@ pub trait Check<S: Storage>: Send + fmt::Debug {
     /// Reads from the disk about once. All steps of one check get the same `window` and `remote`.
     fn step(&mut self, window: &mut Window<S::File>, remote: &mut Remote) -> Result<Step, RepairError>;
 
-    /// The offset in the file up to which the content is known. If it has grown, a source that failed earlier may help again.
+    /// The offset in the file up to which the content is known. If it has grown, a source that failed earlier may help
+    /// again.
     fn progress(&self) -> u64;
 
     /// Describes what is missing at [`Self::progress`]. It may read the rest of the file.
     fn missing(&mut self, window: &mut Window<S::File>) -> String;
 
-    /// Writes the verified part of a repair that no source can finish, so that less is lost if an operator gives up the rest. Returns
-    /// whether there was such a part.
+    /// Writes the verified part of a repair that no source can finish, so that less is lost if an operator gives up the
+    /// rest. Returns whether there was such a part.
     fn salvage(&mut self, _window: &mut Window<S::File>) -> Result<bool, RepairError> {
         Ok(false)
     }

@@ -17,7 +17,8 @@ pub struct Remote {
 }
 
 impl Remote {
-    /// Returns the bytes of `file` from `offset` on: at least `length`, unless the source has fewer. The error is the chunk to fetch first.
+    /// Returns the bytes of `file` from `offset` on: at least `length`, unless the source has fewer. The error is the
+    /// chunk to fetch first.
     pub(crate) fn get(&mut self, file: FileName, offset: u64, length: usize) -> Result<&[u8], ChunkPosition> {
         let block = offset - offset % BLOCK_LENGTH;
         if self.file != Some(file) || !(self.begin..=self.end()).contains(&block) {
@@ -42,7 +43,8 @@ impl Remote {
         self.commit_index == u64::MAX
     }
 
-    /// Adds the response to a [`super::Step::Fetch`]. A chunk that is short, or is not the requested one, ends the source's copy.
+    /// Adds the response to a [`super::Step::Fetch`]. A chunk that is short, or is not the requested one, ends the
+    /// source's copy.
     pub fn handle_chunk(&mut self, chunk: &Chunk) {
         let is_requested = self.file.map(|file| file.at(self.end())) == Some(chunk.at);
         if !is_requested || chunk.bytes.len() > CHUNK_LENGTH {

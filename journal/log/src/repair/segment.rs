@@ -1,8 +1,9 @@
 //! Verifies a segment batch by batch, and takes the batches that are damaged from another copy.
 //!
-//! A fetched batch must verify and continue the log. That alone does not make it the right one: a peer may hold a batch that was never
-//! committed. So it is written only with a proof: the next intact batch of this journal chains to it, which makes it the very batch that
-//! was here, or its source has committed it. The exception is [`SegmentCheck::accepting_uncommitted`].
+//! A fetched batch must verify and continue the log. That alone does not make it the right one: a peer may hold a batch
+//! that was never committed. So it is written only with a proof: the next intact batch of this journal chains to it,
+//! which makes it the very batch that was here, or its source has committed it. The exception is
+//! [`SegmentCheck::accepting_uncommitted`].
 
 mod patch;
 mod search;
@@ -77,7 +78,8 @@ impl<S: Storage> SegmentCheck<S> {
         let file = if_exists(journal.open_to_read(&segment_name(number)))?;
         let length = file.as_ref().map(StorageFile::length).transpose()?;
         window.open(file);
-        let (header, mut patches) = (SegmentHeader::new(meta, number).encode(), Patches::default());
+        let header = SegmentHeader::new(meta, number).encode();
+        let mut patches = Patches::default();
         if !window.get(0, header.len())?.starts_with(&header) {
             patches.push(0, header.to_vec());
         }
@@ -99,16 +101,18 @@ impl<S: Storage> SegmentCheck<S> {
         })
     }
 
-    /// Continues the log after `tail`, whose evidence recovery has stored. If a source shows that this disk has dropped a write, that is
-    /// stored too, before the repair hides it: no asynchronous copy can show that it has all that was dropped.
+    /// Continues the log after `tail`, whose evidence recovery has stored. If a source shows that this disk has dropped
+    /// a write, that is stored too, before the repair hides it: no asynchronous copy can show that it has all that was
+    /// dropped.
     pub fn continuing(self, tail: &AmbiguousTail, is_sole_voter: bool) -> Self {
         let continuation = Continuation { written_end: tail.written_end(), is_sole_voter, has_lost_writes: false };
         Self { continuation: Some(continuation), ..self }
     }
 
-    /// Takes any batch that continues the log, without a proof: after a power loss, no node knows that its last batches are committed.
-    /// The log is then a prefix of the source's, as after an append in Raft. But it may lack an acknowledged batch, so the node is
-    /// restricted. This is a last resort, because such a batch blocks the repair with the right one.
+    /// Takes any batch that continues the log, without a proof: after a power loss, no node knows that its last batches
+    /// are committed. The log is then a prefix of the source's, as after an append in Raft. But it may lack an
+    /// acknowledged batch, so the node is restricted. This is a last resort, because such a batch blocks the repair
+    /// with the right one.
     pub fn accepting_uncommitted(self) -> Self {
         assert!(matches!(self.end, LogEnd::Unknown { .. }), "recovery would apply the batch as committed");
         Self { accepts_uncommitted: true, ..self }
@@ -149,7 +153,8 @@ impl<S: Storage> SegmentCheck<S> {
         }
     }
 
-    /// Whether the last batch was fetched, and an intact batch of this journal with the next index does not chain to it.
+    /// Whether the last batch was fetched, and an intact batch of this journal with the next index does not chain to
+    /// it.
     fn contradicts(&self, local: &BatchHeader) -> bool {
         let is_next = self.tail.is_some_and(|tail| tail.index + 1 == local.index);
         is_next && self.tail != self.local.tail && !self.follows(local)
@@ -175,7 +180,8 @@ impl<S: Storage> SegmentCheck<S> {
 
     /// Returns the source's batch at the cursor, if it is intact and continues the log.
     fn remote_batch(&self, remote: &mut Remote) -> Result<Option<(BatchHeader, Vec<u8>)>, ChunkPosition> {
-        let (name, offset) = (FileName::Segment(self.number), self.offset(self.position()));
+        let name = FileName::Segment(self.number);
+        let offset = self.offset(self.position());
         let header = self.header_in(remote.get(name, offset, BATCH_HEADER_LENGTH)?);
         let Some(header) = header.filter(|header| self.follows(header)) else {
             return Ok(None);
@@ -205,12 +211,15 @@ impl<S: Storage> SegmentCheck<S> {
 
     /// Discards what was fetched after `to`.
     fn fail(&mut self, to: Cursor, why: &'static str) -> Step {
-        (self.tail, self.proven, self.is_source_at_gap) = (to.tail, to, false);
+        self.tail = to.tail;
+        self.proven = to;
+        self.is_source_at_gap = false;
         self.patches.truncate(to.patches);
         Step::SourceFailed(why)
     }
 
-    /// Continues where this file has no batch: at the gap that ends the segment, or at damage. `None`: a batch was fetched.
+    /// Continues where this file has no batch: at the gap that ends the segment, or at damage. `None`: a batch was
+    /// fetched.
     fn step_without_batch(
         &mut self,
         window: &mut Window<S::File>,
@@ -225,7 +234,8 @@ impl<S: Storage> SegmentCheck<S> {
             }
             _ => {}
         }
-        // The next segment is damaged, so only the zeros suggest that this one ends here. It is checked again after that repair.
+        // The next segment is damaged, so only the zeros suggest that this one ends here. It is checked again after
+        // that repair.
         let continues = matches!(self.end, LogEnd::Running(end) if end > self.next_position());
         let is_undecided = may_be_gap && next.is_none();
         if is_undecided && continues && self.tail == self.local.tail && self.is_gap_zero(window)? {
@@ -245,7 +255,8 @@ impl<S: Storage> SegmentCheck<S> {
                         self.proven = self.cursor();
                     }
                     if let Some(continuation) = &mut self.continuation {
-                        // The backup is copied from this disk. Peers can commit without it, unless it is the sole voter's.
+                        // The backup is copied from this disk. Peers can commit without it, unless it is the sole
+                        // voter's.
                         let was_here =
                             remote.is_archive() || continuation.is_sole_voter && header.index <= remote.commit_index();
                         continuation.has_lost_writes |= was_here && header.position >= continuation.written_end;
@@ -275,7 +286,8 @@ impl<S: Storage> SegmentCheck<S> {
 
     /// Whether `next`, the first batch of the source's next segment, shows that this segment ends at the cursor.
     ///
-    /// If it is not committed, this log may have shorter batches in its place. Then nothing is zeroed, and recovery has the last word.
+    /// If it is not committed, this log may have shorter batches in its place. Then nothing is zeroed, and recovery has
+    /// the last word.
     fn proves_gap(
         &self,
         next: &BatchHeader,
@@ -299,7 +311,8 @@ impl<S: Storage> SegmentCheck<S> {
     }
 
     fn is_gap_zero(&self, window: &mut Window<S::File>) -> Result<bool, StorageError> {
-        let (offset, left) = (self.offset(self.position()), self.left());
+        let offset = self.offset(self.position());
+        let left = self.left();
         let gap = window.get(offset, left as usize)?.get(..left as usize);
         Ok(gap.is_some_and(all_zero) && !window.is_unreadable(offset, offset + left))
     }
@@ -310,7 +323,8 @@ impl<S: Storage> SegmentCheck<S> {
             let zeros = vec![0; self.left() as usize];
             self.patches.push(self.offset(self.position()), zeros);
         }
-        let (journal, meta) = (&self.journal, &self.meta);
+        let journal = &self.journal;
+        let meta = &self.meta;
         if self.patches.breaks_seal(journal, meta, self.number, window)? {
             return Ok(self.fail(self.local, "does not match the segment's seal"));
         }
@@ -336,10 +350,11 @@ impl<S: Storage> SegmentCheck<S> {
         match self.length {
             Some(found) if found == length || writable == length => {
                 let is_running = matches!(self.end, LogEnd::Running(_));
-                (self.patches).apply(&self.journal, &name, (writable, length), is_running, window)?
+                self.patches.apply(&self.journal, &name, writable, length, is_running, window)?
             }
-            None if writable == length => (self.patches).create(&self.journal, &name, length, window)?,
-            // The writer would continue in the deleted file. After a power failure, the new one would look like a complete log.
+            None if writable == length => self.patches.create(&self.journal, &name, length, window)?,
+            // The writer would continue in the deleted file. After a power failure, the new one would look like a
+            // complete log.
             _ => return Err(RepairError::InUse),
         }
         Ok(Step::Repaired)
@@ -350,8 +365,8 @@ impl<S: Storage> SegmentCheck<S> {
         self.end.is_open() && self.tail != self.local.tail
     }
 
-    /// Whether the log continues after this segment. If not, it looks complete after the repair, although the damage may have taken
-    /// further acknowledged batches.
+    /// Whether the log continues after this segment. If not, it looks complete after the repair, although the damage
+    /// may have taken further acknowledged batches.
     fn has_later_segment(&self) -> Result<bool, StorageError> {
         for number in self.journal.list()?.iter().filter_map(|name| segment_number(name)) {
             if number > self.number && first_header(&self.journal, &self.meta, number)?.is_some() {
@@ -408,13 +423,15 @@ impl<S: Storage> Check<S> for SegmentCheck<S> {
         };
         let (to, end) = match self.next_intact(window) {
             Some(next) => {
-                let (index, sequence) = (next.index - 1, next.first_sequence.saturating_sub(1));
+                let index = next.index - 1;
+                let sequence = next.first_sequence.saturating_sub(1);
                 let to = format!("batch {index} (record {sequence})");
                 (to, next.position)
             }
             None => ("its last batch".to_owned(), self.next_position()),
         };
-        let (begin, end) = (self.offset(self.position()), self.offset(end));
+        let begin = self.offset(self.position());
+        let end = self.offset(end);
         format!("the log is missing from {from} to {to}, at offsets {begin} to {end}")
     }
 }

@@ -1,4 +1,5 @@
-//! Reads chunks of files that are requested by name. It verifies nothing: a damaged file still has parts that another node may need.
+//! Reads chunks of files that are requested by name. It verifies nothing: a damaged file still has parts that another
+//! node may need.
 
 use super::{FileName, if_exists};
 use crate::LogPosition;
@@ -25,8 +26,8 @@ impl<S: Storage> FileServer<S> {
         Self { journal, streams, archive, segment_data_length, unpacked: None }
     }
 
-    /// Returns the chunk at `at`, which is short or empty if there is no more. Of the log, only the bytes before `end` are served, and
-    /// [`Chunk::length`] is `commit_index`, which the caller must have read before `end`.
+    /// Returns the chunk at `at`, which is short or empty if there is no more. Of the log, only the bytes before `end`
+    /// are served, and [`Chunk::length`] is `commit_index`, which the caller must have read before `end`.
     pub fn read(&mut self, at: ChunkPosition, commit_index: u64, end: LogPosition) -> Result<Chunk, ArchiveError> {
         let name = FileName::of(at);
         let is_possible = at.offset.is_multiple_of(BLOCK_LENGTH) && at.offset <= u64::MAX >> 2;

@@ -25,10 +25,11 @@ struct Verifier {
 
 impl Verifier {
     fn is_complete(&self) -> bool {
-        (self.header.as_ref()).is_some_and(|header| header.file_length == self.offset)
+        self.header.as_ref().is_some_and(|header| header.file_length == self.offset)
     }
 
-    /// Takes the whole blocks of `bytes`, up to the end of the snapshot, and returns them. `None`: there is none, or one is damaged.
+    /// Takes the whole blocks of `bytes`, up to the end of the snapshot, and returns them. `None`: there is none, or
+    /// one is damaged.
     fn take<'a>(&mut self, bytes: &'a [u8], id: (ClusterId, u64)) -> Option<&'a [u8]> {
         let mut taken = 0;
         for block in bytes.chunks_exact(BLOCK) {
@@ -106,8 +107,9 @@ impl<S: Storage> SnapshotCheck<S> {
     }
 
     fn fetch(&mut self, remote: &mut Remote) -> Result<Step, StorageError> {
-        let (id, preparing) = ((self.meta.cluster_id, self.index), self.preparing_name());
-        let offset = (self.incoming.as_ref()).map_or(0, |incoming| incoming.verifier.offset);
+        let id = (self.meta.cluster_id, self.index);
+        let preparing = self.preparing_name();
+        let offset = self.incoming.as_ref().map_or(0, |incoming| incoming.verifier.offset);
         let bytes = match remote.get(FileName::Snapshot(self.index), offset, BLOCK) {
             Ok([]) if offset == 0 => return Ok(Step::SourceFailed(NO_COPY)),
             Ok(bytes) => bytes,

@@ -1,4 +1,5 @@
-//! Verifies a stream file and its index, and rewrites the damaged packets in place, from a peer's copy or from a replay.
+//! Verifies a stream file and its index, and rewrites the damaged packets in place, from a peer's copy or from a
+//! replay.
 //!
 //! It writes only below the end that it was given, so the writer may append meanwhile.
 
@@ -25,8 +26,8 @@ pub struct StreamCheck<S: Storage> {
 }
 
 impl<S: Storage> StreamCheck<S> {
-    /// Begins the check of the first `end` packets in the `directory` of `day`. Only a synced file is read from the disk: a direct
-    /// read of another would force out its dirty pages, and delay its writer.
+    /// Begins the check of the first `end` packets in the `directory` of `day`. Only a synced file is read from the
+    /// disk: a direct read of another would force out its dirty pages, and delay its writer.
     pub fn new(
         directory: S,
         (day, session): (StreamDay, u32),
@@ -104,7 +105,8 @@ impl<S: Storage> Check<S> for StreamCheck<S> {
         if taken != 0 {
             return Ok(Step::Continue);
         }
-        let (day, session) = (self.day, self.session);
+        let day = self.day;
+        let session = self.session;
         let name = FileName::Stream { day, session };
         let bytes = match remote.get(name, self.verified.bytes, STREAM_PACKET_LENGTH_MAX) {
             Ok(bytes) => bytes,
@@ -123,7 +125,8 @@ impl<S: Storage> Check<S> for StreamCheck<S> {
     }
 
     fn missing(&mut self, _: &mut Window<S::File>) -> String {
-        let (first, last) = (self.verified.count + 1, self.end.count);
+        let first = self.verified.count + 1;
+        let last = self.end.count;
         let of_day = if self.day.is_rolled() { " of that day" } else { "" };
         format!("messages {first} to {last}{of_day} cannot be replayed to the session")
     }

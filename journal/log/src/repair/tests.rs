@@ -39,11 +39,13 @@ impl Log {
         LogEnd::Running(self.tail.position)
     }
 
-    /// Checks a segment of `own`. Each source has committed the batches up to its index. The error describes what is missing.
+    /// Checks a segment of `own`. Each source has committed the batches up to its index. The error describes what is
+    /// missing.
     fn repair(
         &self,
         own: &MemoryStorage,
-        (number, end): (u64, LogEnd),
+        number: u64,
+        end: LogEnd,
         sources: &[(&MemoryStorage, u64)],
     ) -> Result<Step, String> {
         let mut window = Window::default();
@@ -57,7 +59,8 @@ fn run(
     mut window: Window<<MemoryStorage as Storage>::File>,
     mut sources: &[(&MemoryStorage, u64)],
 ) -> Result<Step, String> {
-    let (mut remote, mut failure) = (Remote::default(), "");
+    let mut remote = Remote::default();
+    let mut failure = "";
     loop {
         let step = check.step(&mut window, &mut remote);
         match (step.map_err(|e| e.to_string())?, sources.first()) {
@@ -72,7 +75,9 @@ fn run(
                 remote.handle_chunk(&chunk.unwrap());
             }
             (Step::SourceFailed(why), _) => {
-                (remote, failure, sources) = (Remote::default(), why, &sources[1..]);
+                remote = Remote::default();
+                failure = why;
+                sources = &sources[1..];
             }
             (step, _) => return Ok(step),
         }
@@ -81,7 +86,8 @@ fn run(
 
 /// A copy of `storage` with one bit flipped in a file.
 fn flipped(storage: &MemoryStorage, name: &str, offset: usize) -> MemoryStorage {
-    let (copy, mut bytes) = (storage.copy(), storage.get(name).unwrap());
+    let copy = storage.copy();
+    let mut bytes = storage.get(name).unwrap();
     bytes[offset] ^= 0x10;
     copy.put(name, &bytes);
     copy
@@ -97,14 +103,15 @@ const ALL: u64 = u64::MAX;
 
 #[test]
 fn a_flipped_bit_anywhere_in_a_segment_is_repaired() {
-    let (log, name) = (Log::new(ALL), segment_name(1));
+    let log = Log::new(ALL);
+    let name = segment_name(1);
     let intact = log.storage.get(&name).unwrap();
-    assert_eq!(log.repair(&log.storage, (1, log.end()), &[]), Ok(Step::Intact));
+    assert_eq!(log.repair(&log.storage, 1, log.end(), &[]), Ok(Step::Intact));
     // The header block, batch headers, records, padding and the gap.
     for offset in (0..intact.len()).step_by(37) {
         let own = flipped(&log.storage, &name, offset);
         // The chain proves the batch, so the source need not have committed it.
-        let step = log.repair(&own, (1, log.end()), &[(&log.storage, 0)]);
+        let step = log.repair(&own, 1, log.end(), &[(&log.storage, 0)]);
         assert_eq!(step, Ok(Step::Repaired), "offset {offset}");
         assert!(own.power_cut(|| false).get(&name).unwrap() == intact, "offset {offset}");
     }
@@ -112,13 +119,14 @@ fn a_flipped_bit_anywhere_in_a_segment_is_repaired() {
 
 #[test]
 fn a_missing_or_short_segment_is_assembled_from_two_damaged_copies() {
-    let (log, name) = (Log::new(ALL), segment_name(1));
+    let log = Log::new(ALL);
+    let name = segment_name(1);
     let intact = log.storage.get(&name).unwrap();
     let [early, late] = [6_000, 15_000].map(|offset| flipped(&log.storage, &name, offset));
     let short = log.storage.copy();
     short.put(&name, &intact[..5_000]);
     for own in [without(&log.storage, 1), short] {
-        let step = log.repair(&own, (1, log.end()), &[(&late, ALL), (&early, ALL)]);
+        let step = log.repair(&own, 1, log.end(), &[(&late, ALL), (&early, ALL)]);
         assert_eq!(step, Ok(Step::Repaired));
         assert!(own.get(&name).unwrap() == intact);
     }
@@ -126,38 +134,42 @@ fn a_missing_or_short_segment_is_assembled_from_two_damaged_copies() {
 
 #[test]
 fn a_source_with_damaged_padding_still_has_the_batch() {
-    let (log, name) = (Log::new(ALL), segment_name(1));
+    let log = Log::new(ALL);
+    let name = segment_name(1);
     let own = flipped(&log.storage, &name, 6_100);
     let source = flipped(&log.storage, &name, 7_551);
-    assert_eq!(log.repair(&own, (1, log.end()), &[(&source, ALL)]), Ok(Step::Repaired));
+    assert_eq!(log.repair(&own, 1, log.end(), &[(&source, ALL)]), Ok(Step::Repaired));
     assert!(own.get(&name) == log.storage.get(&name));
 }
 
 #[test]
 fn without_an_intact_copy_nothing_is_written_and_the_range_is_named() {
-    let (log, name) = (Log::new(ALL), segment_name(1));
+    let log = Log::new(ALL);
+    let name = segment_name(1);
     let own = flipped(&log.storage, &name, 6_100);
     let before = own.get(&name);
-    let missing = log.repair(&own, (1, log.end()), &[(&own.copy(), ALL)]);
+    let missing = log.repair(&own, 1, log.end(), &[(&own.copy(), ALL)]);
     // A batch has 1,728 bytes, and nine fit into a segment.
     let range = "from batch 11 (record 11) to batch 11 (record 11), at offsets 5824 to 7552";
     assert_eq!(missing, Err(format!("{NO_COPY}: the log is missing {range}")));
     assert!(own.get(&name) == before);
-    let missing = log.repair(&without(&own, 1), (1, log.end()), &[]).unwrap_err();
+    let missing = log.repair(&without(&own, 1), 1, log.end(), &[]).unwrap_err();
     assert!(missing.contains("from batch 10 (record 10) to batch 18 (record 18)"), "{missing}");
 }
 
 /// The other log's batches verify and continue ours, and their node claims that they are committed.
 #[test]
 fn batches_of_a_diverged_log_are_refused() {
-    let (log, other, name) = (Log::new(ALL), Log::new(11), segment_name(1));
+    let log = Log::new(ALL);
+    let other = Log::new(11);
+    let name = segment_name(1);
     for own in [flipped(&log.storage, &name, 6_100), without(&log.storage, 1)] {
         let before = own.get(&name);
-        let refused = log.repair(&own, (1, log.end()), &[(&other.storage, ALL)]);
+        let refused = log.repair(&own, 1, log.end(), &[(&other.storage, ALL)]);
         assert!(refused.unwrap_err().starts_with("has other batches"));
         assert!(own.get(&name) == before);
         let sources = [(&other.storage, ALL), (&log.storage, 0)];
-        assert_eq!(log.repair(&own, (1, log.end()), &sources), Ok(Step::Repaired));
+        assert_eq!(log.repair(&own, 1, log.end(), &sources), Ok(Step::Repaired));
         assert!(own.get(&name) == log.storage.get(&name));
     }
 }
@@ -166,8 +178,8 @@ fn stopped_at(index: u64) -> LogEnd {
     LogEnd::Stopped { index, position: LogPosition(0), is_final: true }
 }
 
-/// Regression: a deposed leader's uncommitted batch had not fitted into the segment. Its gap was copied over the damaged batch, and over
-/// the acknowledged ones after it.
+/// Regression: a deposed leader's uncommitted batch had not fitted into the segment. Its gap was copied over the
+/// damaged batch, and over the acknowledged ones after it.
 #[test]
 fn the_gap_before_an_uncommitted_batch_is_not_copied() {
     let log = Log::of(17, |index| (1 + u64::from(index >= 15), 1_496));
@@ -179,62 +191,66 @@ fn the_gap_before_an_uncommitted_batch_is_not_copied() {
         for commit_index in [14, ALL] {
             let own = flipped(&log.storage, &name, 13_000);
             let sources = [(&deposed.storage, commit_index), (&log.storage, 17)];
-            assert_eq!(log.repair(&own, (1, end), &sources), Ok(Step::Repaired));
+            assert_eq!(log.repair(&own, 1, end, &sources), Ok(Step::Repaired));
             assert!(own.get(&name) == log.storage.get(&name));
         }
     }
 }
 
-/// Regression: a diverged log was noticed only if its batches had the same lengths. Otherwise they overwrote intact ones.
+/// Regression: a diverged log was noticed only if its batches had the same lengths. Otherwise they overwrote intact
+/// ones.
 #[test]
 fn only_a_later_term_overwrites_intact_batches() {
-    let (earlier, name) = (Log::new(ALL), segment_name(1));
+    let earlier = Log::new(ALL);
+    let name = segment_name(1);
     let later = Log::of(40, |index| if index < 11 { (1, 1_496) } else { (2, 2_000) });
     let own = flipped(&later.storage, &name, 6_100);
     let before = own.get(&name);
-    let refused = later.repair(&own, (1, stopped_at(13)), &[(&earlier.storage, ALL)]);
+    let refused = later.repair(&own, 1, stopped_at(13), &[(&earlier.storage, ALL)]);
     assert!(refused.unwrap_err().starts_with("has other batches"));
     assert!(own.get(&name) == before);
     let own = flipped(&earlier.storage, &name, 6_100);
-    let step = earlier.repair(&own, (1, stopped_at(13)), &[(&later.storage, ALL)]);
+    let step = earlier.repair(&own, 1, stopped_at(13), &[(&later.storage, ALL)]);
     assert_eq!(step, Ok(Step::Repaired));
 }
 
 /// With the next segment missing too, no batch of this journal contradicts the other log.
 #[test]
 fn a_segment_that_does_not_match_its_seal_is_refused() {
-    let (log, other) = (Log::new(ALL), Log::new(11));
+    let log = Log::new(ALL);
+    let other = Log::new(11);
     let mut sealer = Sealer::new(&log.storage, &log.meta, None);
     while sealer.do_work(log.tail.position).unwrap() != 0 {}
     let own = without(&without(&log.storage, 1), 2);
-    let refused = log.repair(&own, (1, log.end()), &[(&other.storage, ALL)]);
+    let refused = log.repair(&own, 1, log.end(), &[(&other.storage, ALL)]);
     assert!(refused.unwrap_err().starts_with("does not match the segment's seal"));
-    assert_eq!(log.repair(&own, (1, log.end()), &[(&log.storage, ALL)]), Ok(Step::Repaired));
+    assert_eq!(log.repair(&own, 1, log.end(), &[(&log.storage, ALL)]), Ok(Step::Repaired));
 }
 
 /// Nothing is chained to the last batch.
 #[test]
 fn the_last_batch_needs_a_source_that_has_committed_it_and_a_stopped_writer() {
-    let (log, name) = (Log::new(ALL), segment_name(4));
+    let log = Log::new(ALL);
+    let name = segment_name(4);
     let offset = 4_096 + log.tail.position.offset_in_segment(DATA_LENGTH) as usize - 100;
     let stopped = |is_final| LogEnd::Stopped { index: 40, position: LogPosition(0), is_final };
     let loss_term = |own| HardStateLoad::read(own, &log.meta).unwrap().state.loss_term;
     let own = flipped(&log.storage, &name, offset);
     let in_use = Err(RepairError::InUse.to_string());
-    assert_eq!(log.repair(&own, (4, log.end()), &[(&log.storage, 40)]), in_use);
-    assert_eq!(log.repair(&without(&own, 4), (4, log.end()), &[(&log.storage, 40)]), in_use);
-    assert!(log.repair(&own, (4, stopped(true)), &[(&log.storage, 39)]).is_err());
+    assert_eq!(log.repair(&own, 4, log.end(), &[(&log.storage, 40)]), in_use);
+    assert_eq!(log.repair(&without(&own, 4), 4, log.end(), &[(&log.storage, 40)]), in_use);
+    assert!(log.repair(&own, 4, stopped(true), &[(&log.storage, 39)]).is_err());
     let after_power_loss = own.copy();
-    assert_eq!(log.repair(&own, (4, stopped(true)), &[(&log.storage, 40)]), Ok(Step::Repaired));
+    assert_eq!(log.repair(&own, 4, stopped(true), &[(&log.storage, 40)]), Ok(Step::Repaired));
     assert_eq!(loss_term(&own), 0);
     // Later batches may have been acknowledged, and lost with the same damage.
-    let step = log.repair(&after_power_loss, (4, stopped(false)), &[(&log.storage, 40)]);
+    let step = log.repair(&after_power_loss, 4, stopped(false), &[(&log.storage, 40)]);
     assert_eq!(step, Ok(Step::Repaired));
     assert_ne!(loss_term(&after_power_loss), 0);
 }
 
-/// Regression: after a power failure, a replica took any damage for a torn write, and truncated all later segments. If that happened on
-/// each node, acknowledged orders were lost, although every batch had two intact copies.
+/// Regression: after a power failure, a replica took any damage for a torn write, and truncated all later segments. If
+/// that happened on each node, acknowledged orders were lost, although every batch had two intact copies.
 #[test]
 fn a_replica_does_not_truncate_at_damage_before_its_last_segment() {
     let log = Log::new(ALL);
@@ -250,18 +266,19 @@ fn a_replica_does_not_truncate_at_damage_before_its_last_segment() {
     let Err(RecoveryError::Damaged(damage)) = recover(&own, &log.meta, &options) else {
         panic!("the log was truncated");
     };
-    let step = log.repair(&own, (damage.tail_segment, damage.end()), &[(&log.storage, 0)]);
+    let step = log.repair(&own, damage.tail_segment, damage.end(), &[(&log.storage, 0)]);
     assert_eq!(step, Ok(Step::Repaired));
     assert_eq!(recover(&own, &log.meta, &options).unwrap().tail, log.tail);
     let torn = flipped(&log.storage, &segment_name(4), 4_200);
     assert_eq!(recover(&torn, &log.meta, &options).unwrap().tail.index, 36);
 }
 
-/// Regression: a segment that was repaired after the continuous backup had copied it counted as one of another log, and nothing was
-/// trimmed any more.
+/// Regression: a segment that was repaired after the continuous backup had copied it counted as one of another log, and
+/// nothing was trimmed any more.
 #[test]
 fn a_repaired_segment_replaces_its_damaged_copy_in_the_archive() {
-    let (log, name) = (Log::new(ALL), segment_name(1));
+    let log = Log::new(ALL);
+    let name = segment_name(1);
     let mut archive = Archive::open(MemoryStorage::new()).unwrap();
     let mut add = |journal: &MemoryStorage| archive.add(journal, ArchiveKind::Segment, 1).is_ok();
     assert!(add(&flipped(&log.storage, &name, 6_100)));
@@ -272,7 +289,8 @@ fn a_repaired_segment_replaces_its_damaged_copy_in_the_archive() {
 
 #[test]
 fn a_stream_and_its_index_are_repaired_in_place() {
-    let (day, session) = (StreamDay::first(b"  20261217"), 7);
+    let day = StreamDay::first(b"  20261217");
+    let session = 7;
     let root = MemoryStorage::new();
     let mut writer = StreamWriter::new(StreamOptions::default());
     let directory = root.create_directory("20261217").unwrap();
@@ -341,7 +359,8 @@ fn golden_positions() {
     assert_eq!(FileName::of(later), None);
 }
 
-/// Regression: the block with the end of the log could not be repaired, and a source served nothing near its own bad sector.
+/// Regression: the block with the end of the log could not be repaired, and a source served nothing near its own bad
+/// sector.
 #[test]
 fn an_unreadable_block_anywhere_in_the_log_is_repaired() {
     let log = Log::new(ALL);
@@ -351,10 +370,11 @@ fn an_unreadable_block_anywhere_in_the_log_is_repaired() {
         let name = segment_name(number);
         let used = 4096 + DATA_LENGTH.min(log.tail.position.0 - number * DATA_LENGTH) as usize;
         for offset in (0..used as u64).step_by(4096) {
-            let (own, source) = (log.storage.copy(), log.storage.copy());
+            let own = log.storage.copy();
+            let source = log.storage.copy();
             assert!(own.make_unreadable(&name, offset));
             assert!(source.make_unreadable(&name, if offset == 0 { 4096 } else { 0 }));
-            assert_eq!(log.repair(&own, (number, end), &[(&source, ALL)]), Ok(Step::Repaired), "{name} {offset}");
+            assert_eq!(log.repair(&own, number, end, &[(&source, ALL)]), Ok(Step::Repaired), "{name} {offset}");
             assert!(own.get(&name).unwrap()[..used] == log.storage.get(&name).unwrap()[..used], "{name} {offset}");
         }
     }

@@ -43,7 +43,9 @@ impl<F: StorageFile> Default for Window<F> {
 impl<F: StorageFile> Window<F> {
     /// Changes to another file. `None` reads as an empty file.
     pub fn open(&mut self, file: Option<F>) {
-        (self.file, self.begin, self.has_read) = (file, u64::MAX, false);
+        self.file = file;
+        self.begin = u64::MAX;
+        self.has_read = false;
         self.unreadable.clear();
     }
 
@@ -62,7 +64,8 @@ impl<F: StorageFile> Window<F> {
         self.unreadable.range(begin..end).next().is_some()
     }
 
-    /// Returns the bytes from `offset` on: at least `length` (at most [`BATCH_LENGTH_MAX`]), unless the file ends before.
+    /// Returns the bytes from `offset` on: at least `length` (at most [`BATCH_LENGTH_MAX`]), unless the file ends
+    /// before.
     pub(crate) fn get(&mut self, offset: u64, length: usize) -> Result<&[u8], StorageError> {
         let is_held =
             offset >= self.begin && (self.is_at_end || offset + length as u64 <= self.begin + self.held as u64);

@@ -18,10 +18,11 @@ pub(super) struct SealChain<S: Storage> {
 }
 
 impl<S: Storage> SealChain<S> {
-    /// Opens the chain, or creates it. There may be only one writer. A chain with a defect is kept aside, and its intact
-    /// entries are continued.
+    /// Opens the chain, or creates it. There may be only one writer. A chain with a defect is kept aside, and its
+    /// intact entries are continued.
     pub fn open(storage: &S, meta: &JournalMeta, state: &ChainState, key: Option<SealKey>) -> Result<Self, SealError> {
-        let (kind, last) = (state.kind, state.repair(storage)?);
+        let kind = state.kind;
+        let last = state.repair(storage)?;
         let file = match storage.create(kind.file_name(), WriteMode::Buffered) {
             Ok(file) => {
                 storage.sync_directory()?;

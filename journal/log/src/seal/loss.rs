@@ -1,7 +1,7 @@
 //! Detects a chain that has lost seals, and keeps the evidence when it is continued.
 //!
-//! A chain alone cannot show that its end is missing, so a second file has a copy of its newest entry. An attacker who removes both can
-//! only be detected with exported seals.
+//! A chain alone cannot show that its end is missing, so a second file has a copy of its newest entry. An attacker who
+//! removes both can only be detected with exported seals.
 
 use super::read::scan;
 use super::{SEAL_LENGTH, Seal, SealError, SealKind};
@@ -44,10 +44,11 @@ impl ChainState {
         Ok(Self { kind, last, defect })
     }
 
-    /// Keeps a chain with a defect aside, and replaces it by its intact entries. Returns the entry to continue. It can be interrupted
-    /// and repeated.
+    /// Keeps a chain with a defect aside, and replaces it by its intact entries. Returns the entry to continue. It can
+    /// be interrupted and repeated.
     pub fn repair<S: Storage>(&self, storage: &S) -> Result<Option<Seal>, StorageError> {
-        let (file, mut last) = (self.kind.file_name(), self.last);
+        let file = self.kind.file_name();
+        let mut last = self.last;
         if self.defect.is_some() {
             let bytes = content(storage, file)?;
             let checksum = hex::encode(&Checksum::of(&bytes).0[..4]);

@@ -248,7 +248,8 @@ impl Seal {
         let kind = SealKind::ALL.into_iter().find(|k| k.name() == kind)?;
         let ordinal = words.next()?.parse().ok()?;
         let number = words.next()?.parse().ok()?;
-        let (chain, mac) = (parse_hash(words.next()?)?, parse_hash(words.next()?)?);
+        let chain = parse_hash(words.next()?)?;
+        let mac = parse_hash(words.next()?)?;
         words.next().is_none().then_some((kind, ordinal, number, chain, mac))
     }
 }

@@ -64,7 +64,8 @@ impl<S: Storage> Sealer<S> {
         last.map_or(0, |last| last.number)
     }
 
-    /// The signs of lost seals that were found since the last call. The caller must report them, because they may be tampering.
+    /// The signs of lost seals that were found since the last call. The caller must report them, because they may be
+    /// tampering.
     pub fn take_losses(&mut self) -> Vec<SealError> {
         std::mem::take(&mut self.losses)
     }
@@ -82,7 +83,8 @@ impl<S: Storage> Sealer<S> {
     pub fn do_work(&mut self, committed: LogPosition) -> Result<usize, SealError> {
         let is_whole = |chains: &Chains<S>| !chains.segments.is_shortened() && !chains.snapshots.is_shortened();
         if !self.chains.as_ref().is_some_and(is_whole) {
-            (self.chains, self.hashing) = (None, None);
+            self.chains = None;
+            self.hashing = None;
             let segments = self.open(SealKind::Segment)?;
             self.chains = Some(Chains { segments, snapshots: self.open(SealKind::Snapshot)? });
         }
@@ -104,7 +106,8 @@ impl<S: Storage> Sealer<S> {
         // A new chain starts with the first segment that exists. After that, no segment may be left out.
         if let Some(number) = wanted.or(first).filter(|number| *number < finished) {
             let end = BLOCK_LENGTH + self.meta.segment_data_length;
-            let (kind, name) = (SealKind::Segment, segment_name(number));
+            let kind = SealKind::Segment;
+            let name = segment_name(number);
             return Ok(Some(self.begin(kind, number, &name, BLOCK_LENGTH, end)?));
         }
         let last = self.sealed_snapshots();

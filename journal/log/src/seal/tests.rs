@@ -39,7 +39,8 @@ fn faults(storage: &MemoryStorage, meta: &JournalMeta, key: Option<&SealKey>) ->
 #[test]
 fn finished_segments_are_sealed_once_and_verify() {
     let harness = journal();
-    let (storage, meta) = (&harness.storage, &harness.meta);
+    let storage = &harness.storage;
+    let meta = &harness.meta;
     let sealer = seal_all(storage, meta, 2 * DATA_LENGTH - 1, Some(key())).unwrap();
     assert_eq!(sealer.sealed_segments(), 1, "only finished segments");
     drop(sealer);
@@ -64,7 +65,8 @@ fn finished_segments_are_sealed_once_and_verify() {
 #[test]
 fn alteration_is_found_and_recomputing_the_chain_does_not_hide_it() {
     let harness = journal();
-    let (storage, meta) = (&harness.storage, &harness.meta);
+    let storage = &harness.storage;
+    let meta = &harness.meta;
     seal_all(storage, meta, 3 * DATA_LENGTH, Some(key())).unwrap();
     let mut altered = storage.get(&segment_name(1)).unwrap();
     altered[5000] ^= 1;
@@ -84,7 +86,8 @@ fn alteration_is_found_and_recomputing_the_chain_does_not_hide_it() {
 #[test]
 fn detects_removal_and_reordering() {
     let harness = journal();
-    let (storage, meta) = (&harness.storage, &harness.meta);
+    let storage = &harness.storage;
+    let meta = &harness.meta;
     seal_all(storage, meta, 3 * DATA_LENGTH, Some(key())).unwrap();
     let name = SealKind::Segment.file_name();
     let good = storage.get(name).unwrap();
@@ -105,7 +108,8 @@ fn detects_removal_and_reordering() {
 #[test]
 fn every_damaged_byte_of_the_chain_is_found() {
     let harness = journal();
-    let (storage, meta) = (&harness.storage, &harness.meta);
+    let storage = &harness.storage;
+    let meta = &harness.meta;
     seal_all(storage, meta, 2 * DATA_LENGTH, Some(key())).unwrap();
     let name = SealKind::Segment.file_name();
     let good = storage.get(name).unwrap();
@@ -163,10 +167,13 @@ fn lost_seals_are_calculated_again_and_stay_evident() {
         |storage, file, _| storage.put(file, &[]),
         |storage, file, good| storage.put(file, &good[..SEAL_LENGTH]),
     ];
-    let (kind, committed) = (SealKind::Segment, 3 * DATA_LENGTH + 100);
+    let kind = SealKind::Segment;
+    let committed = 3 * DATA_LENGTH + 100;
     for case in 0..7 {
         let harness = journal();
-        let (storage, meta, file) = (&harness.storage, &harness.meta, kind.file_name());
+        let storage = &harness.storage;
+        let meta = &harness.meta;
+        let file = kind.file_name();
         let mut sealer = seal_all(storage, meta, committed, Some(key())).unwrap();
         assert_eq!((sealer.take_losses(), find_losses(storage, meta, kind).unwrap()), (vec![], vec![]));
         let good = storage.get(file).unwrap();
@@ -197,7 +204,9 @@ fn lost_seals_are_calculated_again_and_stay_evident() {
 #[test]
 fn a_chain_begins_anew_if_the_segments_of_its_lost_seals_are_gone() {
     let harness = journal();
-    let (storage, meta, file) = (&harness.storage, &harness.meta, SealKind::Segment.file_name());
+    let storage = &harness.storage;
+    let meta = &harness.meta;
+    let file = SealKind::Segment.file_name();
     seal_all(storage, meta, 3 * DATA_LENGTH, None).unwrap();
     storage.put(file, &storage.get(file).unwrap()[..SEAL_LENGTH]);
     (0..2).for_each(|number| storage.delete(&segment_name(number)).unwrap());

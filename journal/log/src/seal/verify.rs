@@ -123,7 +123,8 @@ pub fn verify_seals<S: Storage>(
     if let Some((ordinal, chain)) = anchor {
         let found = seals.get(ordinal as usize);
         if found.is_none_or(|seal| seal.chain != chain) {
-            let (number, fault) = (found.map_or(0, |seal| seal.number), SealFault::Anchor);
+            let number = found.map_or(0, |seal| seal.number);
+            let fault = SealFault::Anchor;
             report.findings.push(SealFinding { ordinal, number, fault });
         }
     }
@@ -132,7 +133,8 @@ pub fn verify_seals<S: Storage>(
 
 impl SealReport {
     fn find(&mut self, seal: &Seal, fault: SealFault) {
-        let (ordinal, number) = (seal.ordinal, seal.number);
+        let ordinal = seal.ordinal;
+        let number = seal.number;
         self.findings.push(SealFinding { ordinal, number, fault });
     }
 }
@@ -177,7 +179,8 @@ fn content<S: Storage>(storage: &S, meta: &JournalMeta, seal: &Seal) -> Result<O
         Err(StorageError::NotFound { .. }) => return Ok(None),
         other => other?,
     };
-    let (content, rest) = (bytes.get(begin..).unwrap_or_default(), length as usize);
+    let content = bytes.get(begin..).unwrap_or_default();
+    let rest = length as usize;
     if seal.kind == SealKind::Snapshot && content.len() != rest {
         return Ok(Some([0; 32]));
     }

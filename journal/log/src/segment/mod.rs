@@ -69,8 +69,8 @@ pub fn segment_file_length(data_length: u64) -> u64 {
     BLOCK_LENGTH + data_length
 }
 
-/// Whether the file `copy` is `intact` with damage: where they differ, `intact` has a header block, batches or a gap that verify, and
-/// `copy` has no batch that verifies. The segment of a diverged log has one.
+/// Whether the file `copy` is `intact` with damage: where they differ, `intact` has a header block, batches or a gap
+/// that verify, and `copy` has no batch that verifies. The segment of a diverged log has one.
 pub(crate) fn is_damaged_copy(copy: &[u8], intact: &[u8]) -> bool {
     let Ok(header) = SegmentHeader::decode(intact) else {
         return false;
@@ -78,7 +78,8 @@ pub(crate) fn is_damaged_copy(copy: &[u8], intact: &[u8]) -> bool {
     if SegmentHeader::decode(copy).is_ok_and(|other| other != header) {
         return false;
     }
-    let (mut offset, mut position) = (BLOCK_LENGTH as usize, header.first_position());
+    let mut offset = BLOCK_LENGTH as usize;
+    let mut position = header.first_position();
     loop {
         let [other, own] = [copy, intact].map(|file| {
             let batch = BatchView::verified(file.get(offset..).unwrap_or(&[]), position);
@@ -97,8 +98,8 @@ pub(crate) fn is_damaged_copy(copy: &[u8], intact: &[u8]) -> bool {
     }
 }
 
-/// The fields of a segment's header block, and why each exists. All of them are known before the segment has a batch, because
-/// segments are prepared ahead of need.
+/// The fields of a segment's header block, and why each exists. All of them are known before the segment has a batch,
+/// because segments are prepared ahead of need.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct SegmentHeader {
     /// The cluster whose log it holds. An archive or a restored directory with files of another
@@ -155,8 +156,8 @@ impl SegmentHeader {
         LogPosition(self.number * self.data_length)
     }
 
-    /// Whether this header block alone was misdirected to `file`, which should have `expected`. Otherwise the whole file may be a copy
-    /// of another segment, and hide the loss of its batches.
+    /// Whether this header block alone was misdirected to `file`, which should have `expected`. Otherwise the whole
+    /// file may be a copy of another segment, and hide the loss of its batches.
     pub(crate) fn is_misdirected(&self, expected: &Self, file: &[u8]) -> bool {
         let is_own = match BatchHeader::decode(&file[BLOCK_LENGTH as usize..]) {
             Ok(first) => first.position == expected.first_position(),

@@ -133,8 +133,8 @@ impl<S: Storage> SegmentPreparer<S> {
         1
     }
 
-    /// Allows a new attempt after a full disk, because there may be space again, and after the unfinished file was deleted. Any
-    /// other failure is final. The failure stays set until a segment has been created.
+    /// Allows a new attempt after a full disk, because there may be space again, and after the unfinished file was
+    /// deleted. Any other failure is final. The failure stays set until a segment has been created.
     pub fn try_again(&mut self) {
         let may_pass = |error| matches!(error, StorageError::NoSpace { .. } | StorageError::NotFound { .. });
         self.has_failed = self.has_failed && !self.supply.failure().is_some_and(may_pass);

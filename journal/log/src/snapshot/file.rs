@@ -94,7 +94,8 @@ impl SnapshotFile {
     fn check(name: &str, bytes: &[u8], index: u64, cluster_id: ClusterId) -> Result<SnapshotHeader, SnapshotError> {
         let name = || name.to_owned();
         let header = SnapshotHeader::decode(bytes).map_err(|source| SnapshotError::Header { name: name(), source })?;
-        let (expected, found) = (header.file_length, bytes.len() as u64);
+        let expected = header.file_length;
+        let found = bytes.len() as u64;
         if header.info.cluster_id != cluster_id {
             let found = header.info.cluster_id;
             return Err(SnapshotError::OtherCluster { name: name(), found });
@@ -139,7 +140,8 @@ impl SnapshotFile {
     /// The bytes of a section, and the checksum that the header records for them.
     fn find_section(&self, tag: u32) -> Option<(&[u8], Checksum)> {
         let section = self.header.sections.iter().find(|s| s.tag == tag)?;
-        let (begin, end) = (section.offset, section.offset + section.length);
+        let begin = section.offset;
+        let end = section.offset + section.length;
         let bytes = self.bytes.get(begin as usize..end as usize)?;
         Some((bytes, section.checksum))
     }
@@ -150,7 +152,8 @@ impl SnapshotFile {
         tags.filter_map(|tag| Some((tag, self.section(tag)?)))
     }
 
-    /// Fails if a block could not be read. That can also happen after [`Self::verify`], so call it after using the sections.
+    /// Fails if a block could not be read. That can also happen after [`Self::verify`], so call it after using the
+    /// sections.
     pub fn check_readable(&self) -> Result<(), SnapshotError> {
         Ok(self.bytes.check_readable(&self.name)?)
     }

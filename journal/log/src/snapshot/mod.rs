@@ -1,4 +1,5 @@
-//! Snapshot files: the state after one batch, in sections with checksums (docs/reference/journal-format.md, "Snapshot").
+//! Snapshot files: the state after one batch, in sections with checksums (docs/reference/journal-format.md,
+//! "Snapshot").
 //!
 //! A file gets its final name only when it is complete: the sections are written and synced, then
 //! the header, then the file is renamed. This module handles tags, lengths and checksums, but never
@@ -54,8 +55,8 @@ pub fn list<S: Storage>(storage: &S) -> Result<Vec<u64>, StorageError> {
     Ok(indices)
 }
 
-/// The content of a snapshot's header, except its sections. All of it follows from the log: a repair on any node, by any
-/// release, must restore the bytes that the snapshot's seal covers.
+/// The content of a snapshot's header, except its sections. All of it follows from the log: a repair on any node, by
+/// any release, must restore the bytes that the snapshot's seal covers.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SnapshotInfo {
     /// The cluster whose log the snapshot belongs to.
@@ -153,7 +154,8 @@ const _: () = assert!(size_of::<RawSection>() == 48);
 impl SnapshotHeader {
     /// Encodes the header block with its checksum.
     pub fn encode(&self) -> [u8; BLOCK_LENGTH as usize] {
-        let (info, tail) = (&self.info, &self.info.tail);
+        let info = &self.info;
+        let tail = &self.info.tail;
         let mut raw = RawHeader {
             // There is no journal id, because a snapshot belongs to the log, not to one copy of it.
             prefix: Prefix::new(MAGIC, info.cluster_id, JournalId::ZERO),

@@ -21,7 +21,8 @@ pub fn read_back<S: Storage>(storage: &S, written: &SnapshotHeader) -> Result<()
         return Err(SnapshotError::ReadBackMismatch { name: name() });
     }
     for section in &header.sections {
-        let (mut at, end) = (section.offset, section.offset + section.length);
+        let mut at = section.offset;
+        let end = section.offset + section.length;
         let mut crc = 0;
         while at < end {
             let wanted = (end - at).next_multiple_of(BLOCK_LENGTH) as usize;
@@ -33,7 +34,8 @@ pub fn read_back<S: Storage>(storage: &S, written: &SnapshotHeader) -> Result<()
             };
             let (content, padding) = chunk[..length].split_at(length.min((end - at) as usize));
             if !crate::bytes::all_zero(padding) {
-                let (name, offset) = (name(), end);
+                let name = name();
+                let offset = end;
                 return Err(SnapshotError::Padding { name, offset });
             }
             if content.is_empty() {
@@ -43,7 +45,8 @@ pub fn read_back<S: Storage>(storage: &S, written: &SnapshotHeader) -> Result<()
             at += content.len() as u64;
         }
         if at < end || Checksum::of_crc(crc) != section.checksum {
-            let (tag, offset) = (section.tag, section.offset);
+            let tag = section.tag;
+            let offset = section.offset;
             let name = name();
             return Err(SnapshotError::Section { name, tag, offset });
         }

@@ -64,7 +64,8 @@ fn a_snapshot_reads_back_from_memory_and_from_a_disk() {
     let disk = DirectStorage::open(directory.path()).unwrap();
     write(&disk, 42).unwrap();
     assert_whole(&disk, 42);
-    let (one, other) = (memory.get(&snapshot_name(42)).unwrap(), disk.map(&snapshot_name(42)));
+    let one = memory.get(&snapshot_name(42)).unwrap();
+    let other = disk.map(&snapshot_name(42));
     assert_eq!(one, other.unwrap().to_vec(), "the same bytes everywhere");
 }
 

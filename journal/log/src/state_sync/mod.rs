@@ -138,7 +138,8 @@ impl FileEntry {
     }
 
     fn encode(&self) -> [u8; ENTRY_LENGTH] {
-        let (day, mut session_name) = (self.day.unwrap_or_default(), [0; 12]);
+        let day = self.day.unwrap_or_default();
+        let mut session_name = [0; 12];
         let name = day.session_name.trim_ascii();
         session_name[..name.len()].copy_from_slice(name);
         zerocopy::transmute!(RawEntry {

@@ -302,7 +302,8 @@ impl<S: Storage> StateSyncReceiver<S> {
             prepare_now(&self.journal, &self.meta, listed.number)?;
             return self.journal.open(&name, WriteMode::Buffered);
         }
-        let (part, kept) = (format!("{name}{PART_SUFFIX}"), name + KEPT_SUFFIX);
+        let part = format!("{name}{PART_SUFFIX}");
+        let kept = name + KEPT_SUFFIX;
         let directory = match listed.directory() {
             Some(day) => self.streams.create_directory(&day)?,
             None => self.journal.clone(),
@@ -336,7 +337,8 @@ impl<S: Storage> StateSyncReceiver<S> {
         file.sync()?;
         drop(file);
         let name = listed.name();
-        let (part, kept) = (format!("{name}{PART_SUFFIX}"), name + KEPT_SUFFIX);
+        let part = format!("{name}{PART_SUFFIX}");
+        let kept = name + KEPT_SUFFIX;
         remove_file(&self.journal, &kept)?;
         self.journal.rename(&part, &kept)?;
         self.journal.sync_directory()

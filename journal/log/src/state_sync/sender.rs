@@ -167,7 +167,8 @@ impl<S: Storage> StateSyncSender<S> {
     fn needed(&self, end: LogPosition) -> Result<Vec<FileEntry>, StorageError> {
         let data_length = self.meta.segment_data_length;
         let listed = |kind, number, length| FileEntry { kind, number, length, day: None };
-        let (mut snapshots, mut files) = (Vec::new(), Vec::new());
+        let mut snapshots = Vec::new();
+        let mut files = Vec::new();
         for index in snapshot::list(&self.journal)? {
             // The receiver detects a damaged snapshot when it reads it, as after a restart.
             if let Ok(file) = SnapshotFile::open(&self.journal, index, self.meta.cluster_id)

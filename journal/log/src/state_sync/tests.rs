@@ -88,7 +88,8 @@ fn sender() -> Sender {
 
 impl Sender {
     fn server(&self) -> StateSyncSender<MemoryStorage> {
-        let (journal, buffer) = (self.harness.storage.clone(), self.harness.buffer.clone());
+        let journal = self.harness.storage.clone();
+        let buffer = self.harness.buffer.clone();
         StateSyncSender::new(journal, Some(self.streams.clone()), self.harness.meta, buffer)
     }
 }
@@ -176,7 +177,8 @@ impl Receiver {
 
 #[test]
 fn transfers_minimum_retained_files() {
-    let (sender, receiver) = (sender(), Receiver::new());
+    let sender = sender();
+    let receiver = Receiver::new();
     let result = receiver.transfer(&mut sender.server(), 999, |_, _| ()).unwrap();
     assert!(result.unwrap());
     receiver.check(&sender);
@@ -244,7 +246,8 @@ fn serves_concurrent_receivers() {
 /// to under 1 MB/s. Requests are now pipelined, and responses arrive in request order.
 #[test]
 fn pipelined_requests_match_chunk_order() {
-    let (sender, receiver) = (sender(), Receiver::new());
+    let sender = sender();
+    let receiver = Receiver::new();
     let mut server = sender.server();
     let mut sync = receiver.begin().unwrap();
     let mut requested = Vec::new();
@@ -282,7 +285,8 @@ fn resumes_large_file_at_offset() {
     let is_part = |name: &String| name.ends_with(".kept") || name.ends_with(".part");
     let mut resumed = 0;
     for (chunks, is_power_cut) in (1..).flat_map(|chunks| [(chunks, false), (chunks, true)]) {
-        let (receiver, mut server) = (Receiver::new(), sender.server());
+        let receiver = Receiver::new();
+        let mut server = sender.server();
         let mut sync = receiver.begin().unwrap();
         (0..chunks).for_each(|_| take(&mut sync, &mut server));
         let (Some(next), before) = (sync.wanted(), sync.copied()) else {
@@ -315,7 +319,8 @@ fn resumes_large_file_at_offset() {
 /// The sender has trimmed its log meanwhile, or the new sender retains less of it.
 #[test]
 fn resume_removes_unlisted_files() {
-    let (sender, receiver) = (sender(), Receiver::new());
+    let sender = sender();
+    let receiver = Receiver::new();
     let interrupted = receiver.transfer(&mut sender.server(), 12, |_, _| ());
     assert!(interrupted.is_none());
     receiver.journal.put(&snapshot_name(1), &[1; 99]);
@@ -378,7 +383,8 @@ fn removed_files_are_unavailable() {
 #[test]
 fn open_snapshot_survives_unlink() {
     const HOUR_NS: u64 = 3_600_000_000_000;
-    let (sender, receiver) = (sender(), Receiver::new());
+    let sender = sender();
+    let receiver = Receiver::new();
     let mut server = sender.server();
     let list = server.read(NODE, ChunkPosition::default(), 0).unwrap().unwrap();
     for index in snapshot::list(&sender.harness.storage).unwrap() {
@@ -420,7 +426,8 @@ fn a_short_log_is_not_offered() {
 /// ruled out a later state sync, so it replayed years of log.
 #[test]
 fn empty_first_start_allows_state_sync() {
-    let (sender, receiver) = (sender(), Receiver::new());
+    let sender = sender();
+    let receiver = Receiver::new();
     let store = |vote| {
         let mut file = HardStateFile::open(&receiver.journal, &receiver.meta).unwrap();
         let state = *file.state();
@@ -448,7 +455,8 @@ fn golden_file_list() {
     let mut list = head.concat();
     assert_eq!(ListHead::new(&CLUSTER).as_bytes(), list);
     assert_eq!(ListHead::ref_from_bytes(&list).unwrap().membership(), CLUSTER);
-    let (none, day) = ([0; 16], *b"20260102B\0\0\0\x07\x25\x35\x01");
+    let none = [0; 16];
+    let day = *b"20260102B\0\0\0\x07\x25\x35\x01";
     let day_of = |kind| if (3..=5).contains(&kind) { day } else { none };
     for kind in 1..=6 {
         list.extend([&words(&[kind, 7, 4096])[..], &day_of(kind)].concat());
@@ -457,7 +465,8 @@ fn golden_file_list() {
     let encoded: Vec<_> = files.iter().flat_map(FileEntry::encode).collect();
     assert_eq!(encoded, list[HEAD_LENGTH..]);
     let names: Vec<_> = files.iter().map(FileEntry::name).collect();
-    let (snapshot, segment) = ("0000000000000007.snapshot", "0000000000000007.segment");
+    let snapshot = "0000000000000007.snapshot";
+    let segment = "0000000000000007.segment";
     assert_eq!(names, [snapshot, segment, "7.stream", "7.index", "ended", "skipped.records"]);
     assert_eq!(files[2].day.unwrap().roll_date, 0x0135_2507);
     // A later release may append anything, after an ignorable kind.

@@ -10,8 +10,8 @@ use std::os::fd::AsRawFd;
 
 /// The content of a file, aligned to at least 8 bytes.
 ///
-/// A block that the disk cannot read appears as [`super::UNREADABLE_BLOCK`]. The kernel may evict a page and fail to read
-/// it again, so bytes can change after they were verified: check [`Self::has_failed`] after using them.
+/// A block that the disk cannot read appears as [`super::UNREADABLE_BLOCK`]. The kernel may evict a page and fail to
+/// read it again, so bytes can change after they were verified: check [`Self::has_failed`] after using them.
 #[derive(Debug)]
 pub struct StorageBytes(Source);
 

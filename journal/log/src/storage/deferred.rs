@@ -69,7 +69,8 @@ impl<F: SharedFile> DeferredLane<F> {
 
     fn submit(&mut self, file: &F, token: u64, operation: Operation) {
         if let Operation::Write { offset, bytes } = &operation {
-            let (begin, end) = (*offset, offset + bytes.len() as u64);
+            let begin = *offset;
+            let end = offset + bytes.len() as u64;
             for other in self.pending.iter().filter(|o| o.name == file.name()) {
                 if let Operation::Write { offset, bytes } = &other.operation {
                     let apart = end <= *offset || offset + bytes.len() as u64 <= begin;

@@ -63,7 +63,8 @@ impl DirectStorage {
 
     /// Allocates nothing for a path of usual length, because an idle node looks for its open files every second.
     fn metadata(&self, name: &str) -> io::Result<fs::Metadata> {
-        let (directory, mut buffer) = (self.directory.as_os_str().as_bytes(), [b'/'; 256]);
+        let directory = self.directory.as_os_str().as_bytes();
+        let mut buffer = [b'/'; 256];
         match buffer.get_mut(..directory.len() + 1 + name.len()) {
             Some(path) if !directory.is_empty() => {
                 path[..directory.len()].copy_from_slice(directory);

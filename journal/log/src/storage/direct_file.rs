@@ -108,7 +108,8 @@ impl DirectFile {
             return Ok(());
         }
         let path = self.path.display().to_string();
-        let (expected, written) = (expected as u64, written as u64);
+        let expected = expected as u64;
+        let written = written as u64;
         Err(StorageError::ShortWrite { path, offset, expected, written })
     }
 }

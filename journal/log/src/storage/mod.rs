@@ -90,7 +90,8 @@ pub trait Storage: Clone + Send + Sync + std::fmt::Debug + 'static {
     fn space(&self) -> Result<DiskSpace, StorageError>;
     /// Opens a subdirectory.
     fn open_directory(&self, name: &str) -> Result<Self, StorageError>;
-    /// Like [`Self::open_directory`], but creates the directory if it does not exist. Its name is durable when this returns.
+    /// Like [`Self::open_directory`], but creates the directory if it does not exist. Its name is durable when this
+    /// returns.
     fn create_directory(&self, name: &str) -> Result<Self, StorageError>;
     /// Like [`Self::create_directory`], but does not wait for the disk. Durable after [`Self::sync_directory`].
     fn create_directory_unsynced(&self, name: &str) -> Result<Self, StorageError>;

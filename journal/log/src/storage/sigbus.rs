@@ -55,7 +55,8 @@ impl Slot {
         let offset = (address - begin) / REPLACED_LENGTH * REPLACED_LENGTH;
         let length = REPLACED_LENGTH.min(self.length.load(SeqCst) - offset);
         let whole = length.next_multiple_of(UNREADABLE_BLOCK.len());
-        let (protection, flags) = (libc::PROT_READ | libc::PROT_WRITE, libc::MAP_PRIVATE | libc::MAP_ANONYMOUS);
+        let protection = libc::PROT_READ | libc::PROT_WRITE;
+        let flags = libc::MAP_PRIVATE | libc::MAP_ANONYMOUS;
         // SAFETY: a fresh anonymous mapping; it touches no existing memory.
         let pages = unsafe { libc::mmap(ptr::null_mut(), whole, protection, flags, -1, 0) };
         if pages == libc::MAP_FAILED {
@@ -67,9 +68,10 @@ impl Slot {
             // Set before the pages are visible, so that a thread that sees the pattern also sees the flag.
             self.has_failed.store(true, SeqCst);
         }
-        let (flags, at) = (libc::MREMAP_MAYMOVE | libc::MREMAP_FIXED, (begin + offset) as *mut c_void);
-        // SAFETY: the target lies in the registered mapping, which the faulting thread borrows. Its owner unmaps the new
-        // pages with the rest. The replacement is atomic, so other threads never see a hole.
+        let flags = libc::MREMAP_MAYMOVE | libc::MREMAP_FIXED;
+        let at = (begin + offset) as *mut c_void;
+        // SAFETY: the target lies in the registered mapping, which the faulting thread borrows. Its owner unmaps the
+        // new pages with the rest. The replacement is atomic, so other threads never see a hole.
         unsafe { libc::mremap(pages, whole, whole, flags, at) != libc::MAP_FAILED }
     }
 }

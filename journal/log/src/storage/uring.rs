@@ -93,7 +93,9 @@ impl UringLane {
     }
 
     fn complete(operation: &InFlight, result: i32) -> Completion {
-        let (path, offset, expected) = (&operation.path, operation.offset, operation.expected);
+        let path = &operation.path;
+        let offset = operation.offset;
+        let expected = operation.expected;
         let result = match u64::try_from(result) {
             Ok(written) if written == expected => Ok(()),
             Ok(written) => {
@@ -121,13 +123,15 @@ impl WriteLane for UringLane {
         token: u64,
     ) -> Result<(), StorageError> {
         assert!(bytes.is_of(&self.source), "the bytes belong to another log buffer");
-        let (descriptor, length) = (types::Fd(file.descriptor()), bytes.length() as u32);
+        let descriptor = types::Fd(file.descriptor());
+        let length = bytes.length() as u32;
         let entry = if self.registered {
             opcode::WriteFixed::new(descriptor, bytes.pointer(), length, LOG_BUFFER).offset(offset).build()
         } else {
             opcode::Write::new(descriptor, bytes.pointer(), length).offset(offset).build()
         };
-        let (path, expected) = (Arc::clone(file.path()), bytes.length());
+        let path = Arc::clone(file.path());
+        let expected = bytes.length();
         self.submit(entry, InFlight { token, operation: "write", path, offset, expected })
     }
 

@@ -1,9 +1,11 @@
 //! Sends buffered writes to the disk soon after they were made, from another thread.
 //!
-//! The kernel keeps dirty pages for 30 seconds by default, and then writes them all at once. Under load the stream files and
-//! the feed store collect hundreds of megabytes in that time, and the writes of the log would wait behind them for a second.
+//! The kernel keeps dirty pages for 30 seconds by default, and then writes them all at once. Under load the stream
+//! files and the feed store collect hundreds of megabytes in that time, and the writes of the log would wait behind
+//! them for a second.
 //!
-//! Nothing here makes a byte durable or reports an error: a later [`StorageFile::sync`](super::StorageFile::sync) still does both.
+//! Nothing here makes a byte durable or reports an error: a later [`StorageFile::sync`](super::StorageFile::sync) still
+//! does both.
 
 use std::fs::File;
 use std::ops::Range;
@@ -12,7 +14,8 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::sync::{Arc, OnceLock};
 use std::thread::Thread;
 
-/// A file is written back in aligned pieces of this many bytes. The piece that an appending writer still fills is left alone.
+/// A file is written back in aligned pieces of this many bytes. The piece that an appending writer still fills is left
+/// alone.
 const PIECE_LENGTH: u64 = 256 << 10;
 /// If more requests wait, the disk cannot keep up anyway, and the kernel writes the others in its own time.
 const REQUESTS_MAX: usize = 4_096;
@@ -28,7 +31,8 @@ static QUEUE: OnceLock<(SyncSender<Request>, Thread)> = OnceLock::new();
 pub struct WriteBack(Receiver<Request>);
 
 impl WriteBack {
-    /// From now on, the calling thread is unparked whenever there is a request. `None` if another thread has called this.
+    /// From now on, the calling thread is unparked whenever there is a request. `None` if another thread has called
+    /// this.
     pub fn attach() -> Option<Self> {
         let (sender, receiver) = sync_channel(REQUESTS_MAX);
         QUEUE.set((sender, std::thread::current())).ok().map(|()| Self(receiver))
@@ -64,12 +68,15 @@ mod tests {
     use super::*;
     use crate::storage::{DirectStorage, Storage, StorageFile, WriteMode};
 
-    /// Regression: 700 MB of stream files were written at once, the log's writes stalled for a second, and the leader changed.
+    /// Regression: 700 MB of stream files were written at once, the log's writes stalled for a second, and the leader
+    /// changed.
     #[test]
     fn each_complete_piece_of_a_buffered_file_is_requested_once() {
-        let (write_back, directory) = (WriteBack::attach().unwrap(), tempfile::tempdir().unwrap());
+        let write_back = WriteBack::attach().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let file = DirectStorage::at(directory.path()).create("stream", WriteMode::Buffered).unwrap();
-        let (mut offset, mut pieces) = (0, Vec::new());
+        let mut offset = 0;
+        let mut pieces = Vec::new();
         for length in [100, PIECE_LENGTH - 100, 1, 2 * PIECE_LENGTH, 5_000] {
             // Other tests write files too.
             write_back.0.try_iter().for_each(drop);

@@ -2,8 +2,8 @@
 
 use std::cmp::Ordering;
 
-/// One trading day of a trading session. A session has several if its day is rolled. Days sort in the order of the log, as
-/// the names of their directories do.
+/// One trading day of a trading session. A session has several if its day is rolled. Days sort in the order of the log,
+/// as the names of their directories do.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct StreamDay {
     /// The SoupBinTCP session name, padded with spaces; zeros before the first day.
@@ -33,8 +33,8 @@ impl StreamDay {
         self.session_name.trim_ascii() == session_name.trim_ascii()
     }
 
-    /// `20261217`, or `20261217.20261218` after a roll. The session name is reduced to letters and digits, so a peer cannot
-    /// name a file outside the streams directory.
+    /// `20261217`, or `20261217.20261218` after a roll. The session name is reduced to letters and digits, so a peer
+    /// cannot name a file outside the streams directory.
     pub fn directory(&self) -> String {
         let name = self.session_name.iter().map(|&b| char::from(b));
         let name: String = name.filter(char::is_ascii_alphanumeric).collect();
@@ -44,8 +44,9 @@ impl StreamDay {
         }
     }
 
-    /// The inverse of [`Self::directory`]. `None` unless the session name is a date, with a letter if the date was reopened,
-    /// or ten digits and capital letters of a later timeline. It does not allocate, because workers call it periodically.
+    /// The inverse of [`Self::directory`]. `None` unless the session name is a date, with a letter if the date was
+    /// reopened, or ten digits and capital letters of a later timeline. It does not allocate, because workers call it
+    /// periodically.
     pub fn parse(directory: &str) -> Option<Self> {
         let (name, roll_date) = match directory.split_once('.') {
             None => (directory, 0),

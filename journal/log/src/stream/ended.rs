@@ -147,7 +147,8 @@ impl DayEnd {
     /// Like [`Self::write`], for a file of another name.
     pub fn write_to<S: Storage>(&self, directory: &S, name: &str) -> Result<(), StorageError> {
         let preparing = format!("{name}.preparing");
-        let (boot_id, marks) = (self.boot_id.unwrap_or_default(), self.marks.encode());
+        let boot_id = self.boot_id.unwrap_or_default();
+        let marks = self.marks.encode();
         let mut head = RawHead { magic: *MAGIC, version: u32::from(FORMAT_VERSION).into(), crc: U32::ZERO, boot_id };
         head.crc = head.computed_crc(&marks).into();
         let bytes = [head.as_bytes(), &marks].concat();
@@ -173,8 +174,8 @@ impl DayEnd {
         }
     }
 
-    /// Hashes as much of one file as `buffer` holds, and syncs the file at its end. After the last file, it writes the sealed
-    /// `ended` and returns true.
+    /// Hashes as much of one file as `buffer` holds, and syncs the file at its end. After the last file, it writes the
+    /// sealed `ended` and returns true.
     pub fn seal<S: Storage>(
         &mut self,
         directory: &S,
@@ -258,7 +259,8 @@ mod tests {
 
     fn sealed() -> (MemoryStorage, DayEnd, Vec<u8>) {
         let (directory, mut end, all) = day();
-        let (mut progress, mut buffer) = (SealProgress::default(), [0; 4096]);
+        let mut progress = SealProgress::default();
+        let mut buffer = [0; 4096];
         while !end.seal(&directory, &mut progress, &mut buffer).unwrap() {}
         (directory, end, all)
     }

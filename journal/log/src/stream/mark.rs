@@ -196,7 +196,8 @@ mod tests {
 
     #[test]
     fn numbers_continue_across_rolls_and_restart_with_a_session() {
-        let (mut marks, day) = (StreamMarks::default(), StreamDay::first(b"  20261121"));
+        let mut marks = StreamMarks::default();
+        let day = StreamDay::first(b"  20261121");
         marks.begin_day(day);
         for (session, date) in [(7, 20_261_122), (7, 20_261_123), (9, 20_261_124)] {
             marks.of(session).unwrap().append(session, b"\x00\x02Sc");

@@ -137,7 +137,8 @@ pub(crate) fn stored_length(session: u32, number: u64, bytes: &[u8]) -> Result<O
 
 /// Removes the checksums from whole packets, which [`whole_packets`] has checked. Returns the length of the rest.
 fn remove_checksums(bytes: &mut [u8]) -> usize {
-    let (mut from, mut to) = (0, 0);
+    let mut from = 0;
+    let mut to = 0;
     while let Ok(Some(length)) = packet_length(&bytes[from..]) {
         bytes.copy_within(from..from + length, to);
         from += length + CHECKSUM_LENGTH;
@@ -190,7 +191,8 @@ impl<F: StorageFile> StreamFiles<F> {
         while prefix.count < count && prefix.bytes < end {
             let limit = scratch.len().min((end - prefix.bytes) as usize);
             let read = read_tolerant(&self.stream, prefix.bytes, &mut scratch[..limit])?;
-            let (first, most) = ((session, prefix.count + 1), count - prefix.count);
+            let first = (session, prefix.count + 1);
+            let most = count - prefix.count;
             let (packets, length) = whole_packets(first, prefix.bytes, &scratch[..read], most)?;
             if packets == 0 {
                 break;
@@ -201,15 +203,16 @@ impl<F: StorageFile> StreamFiles<F> {
     }
 }
 
-/// Checks the packets at the start of `bytes`, of which the first has the number `first`. Returns how many whole packets
-/// there are, at most `count`, and their length in the file.
+/// Checks the packets at the start of `bytes`, of which the first has the number `first`. Returns how many whole
+/// packets there are, at most `count`, and their length in the file.
 fn whole_packets(
     (session, first): (u32, u64),
     offset: u64,
     bytes: &[u8],
     count: u64,
 ) -> Result<(u64, usize), StreamError> {
-    let (mut packets, mut length) = (0, 0);
+    let mut packets = 0;
+    let mut length = 0;
     while packets < count {
         match stored_length(session, first + packets, &bytes[length..]) {
             Ok(Some(packet)) => {

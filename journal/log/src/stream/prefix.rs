@@ -12,8 +12,8 @@ pub(crate) type IndexEntry = [u8; INDEX_ENTRY_LENGTH as usize];
 const SUM_AT: usize = 8;
 const CRC_AT: usize = 12;
 
-/// What a packet adds to the checksum of its stream. A changed encoder flips the same bits of many CRCs, and such changes
-/// could cancel in a plain sum. This bijection is not linear.
+/// What a packet adds to the checksum of its stream. A changed encoder flips the same bits of many CRCs, and such
+/// changes could cancel in a plain sum. This bijection is not linear.
 #[inline(always)]
 pub(super) fn summand(packet_checksum: [u8; CHECKSUM_LENGTH]) -> u32 {
     let product = u32::from_le_bytes(packet_checksum).wrapping_mul(0x9E37_79B9);
@@ -39,7 +39,8 @@ pub(crate) struct Prefix {
 
 impl Prefix {
     pub fn written(&self) -> Written {
-        let (count, bytes) = (self.count, self.bytes);
+        let count = self.count;
+        let bytes = self.bytes;
         Written { count, bytes }
     }
 

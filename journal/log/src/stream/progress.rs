@@ -68,7 +68,8 @@ impl StreamProgress {
         self.slot(session).map_or(0, |slot| slot.before.load(Ordering::SeqCst))
     }
 
-    /// Makes the writer and the readers open their files again, because one was repaired. It may have been deleted before.
+    /// Makes the writer and the readers open their files again, because one was repaired. It may have been deleted
+    /// before.
     pub fn reopen_files(&self) {
         self.files_version.fetch_add(1, Ordering::Release);
     }

@@ -49,7 +49,8 @@ impl<S: Storage> StreamReader<S> {
 
     /// Reads the file of a day that is over.
     pub fn ended(directory: &S, session: u32, mark: &StreamMark) -> Result<Self, StreamError> {
-        let (count, bytes) = (mark.packets, mark.stored_length());
+        let count = mark.packets;
+        let bytes = mark.stored_length();
         Ok(Self { extent: Extent::Ended(Written { count, bytes }), ..Self::of_files(directory, session)? })
     }
 
@@ -68,8 +69,8 @@ impl<S: Storage> StreamReader<S> {
         }
     }
 
-    /// Fills `target` with whole packets from `number` on (from 1), as many as exist and fit. Every packet is checked, so
-    /// damage is an error and is never returned.
+    /// Fills `target` with whole packets from `number` on (from 1), as many as exist and fit. Every packet is checked,
+    /// so damage is an error and is never returned.
     ///
     /// If there is no such packet yet, `count` is 0. `target` must have at least [`STREAM_PACKET_LENGTH_MAX`] bytes.
     pub fn read(&mut self, number: u64, target: &mut [u8]) -> Result<StreamRead, StreamError> {

@@ -225,7 +225,8 @@ fn wrong_numbers_and_packets_are_refused() {
 
 #[test]
 fn a_new_day_begins_at_number_one_and_ends_old_readers() {
-    let (monday, tuesday) = (MemoryStorage::new(), MemoryStorage::new());
+    let monday = MemoryStorage::new();
+    let tuesday = MemoryStorage::new();
     let mut writer = writer(&monday, Begin::Fresh);
     append(&mut writer, 4, 100);
     let mut reader = live(&writer, &monday, 4);
@@ -250,7 +251,8 @@ fn every_length_of_the_files_resumes() {
     let mut first = writer(&directory, Begin::Fresh);
     append(&mut first, 2, 300);
     first.flush_all().unwrap();
-    let (stream, index) = (directory.get("2.stream").unwrap(), directory.get("2.index").unwrap());
+    let stream = directory.get("2.stream").unwrap();
+    let index = directory.get("2.index").unwrap();
     assert_eq!(index.len() as u64, 300u64.div_ceil(STREAM_INDEX_INTERVAL) * INDEX_ENTRY_LENGTH);
     let mut random = Random(5);
     for round in 0..400 {
@@ -304,7 +306,8 @@ fn a_damaged_index_does_not_change_the_checksum() {
     }
 }
 
-/// Regression: a power cut left an index of zeros without its stream, and the writer took 128 packets to be in the empty file.
+/// Regression: a power cut left an index of zeros without its stream, and the writer took 128 packets to be in the
+/// empty file.
 #[test]
 fn index_entry_without_a_packet_is_not_trusted() {
     let directory = MemoryStorage::new();
@@ -357,7 +360,8 @@ fn a_damaged_message_is_never_sent() {
         directory.put("2.stream", bytes);
         let mut reader = live(&writer, &directory, 2);
         sent.clear();
-        let (mut next, mut target) = (1, vec![0; STREAM_PACKET_LENGTH_MAX]);
+        let mut next = 1;
+        let mut target = vec![0; STREAM_PACKET_LENGTH_MAX];
         while next <= 100 {
             let read = reader.read(next, &mut target)?;
             sent.extend_from_slice(&target[..read.length]);

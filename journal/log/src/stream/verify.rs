@@ -30,8 +30,10 @@ impl StreamScan {
 
     /// Reads as much as `buffer` holds, at least one packet. Returns true at the end. Damage is an error.
     pub fn advance<S: Storage>(&mut self, directory: &S, buffer: &mut [u8]) -> Result<bool, StreamError> {
-        let (session, offset) = (self.session, self.done.bytes);
-        let (damaged, end) = (StreamError::Damaged { session, offset }, self.expected.stored_length());
+        let session = self.session;
+        let offset = self.done.bytes;
+        let damaged = StreamError::Damaged { session, offset };
+        let end = self.expected.stored_length();
         if offset < end {
             let file = directory.open(&stream_name(session), WriteMode::Buffered)?;
             let limit = (buffer.len() as u64).min(end - offset) as usize;
@@ -83,8 +85,9 @@ pub fn matches_mark<S: Storage>(
     }
 }
 
-/// Truncates the stream of a session to what the mark describes, and rebuilds its index from it. After a power loss, later bytes and
-/// any index entry may have any value. Returns whether all packets of the mark are there and intact. Call it before there is any reader.
+/// Truncates the stream of a session to what the mark describes, and rebuilds its index from it. After a power loss,
+/// later bytes and any index entry may have any value. Returns whether all packets of the mark are there and intact.
+/// Call it before there is any reader.
 pub fn truncate_to_mark<S: Storage>(directory: &S, session: u32, mark: &StreamMark) -> Result<bool, StreamError> {
     let files = create_files(directory, session)?;
     if files.stream.length()? > mark.stored_length() {

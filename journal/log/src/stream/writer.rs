@@ -11,7 +11,8 @@ use crate::storage::{Storage, StorageError, StorageFile, WriteMode, write_tolera
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-/// A long chunk has the length of this many ordinary ones. Per byte, a buffered write of 128 KiB costs half as much as one of 16 KiB.
+/// A long chunk has the length of this many ordinary ones. Per byte, a buffered write of 128 KiB costs half as much as
+/// one of 16 KiB.
 const LONG_CHUNK_FACTOR: usize = 8;
 
 /// Limits of a [`StreamWriter`]. All memory is allocated when it is created or a session is added.
@@ -159,8 +160,8 @@ impl<S: Storage> StreamWriter<S> {
         self.begin_day_at(directory, begin, &StreamMarks::default())
     }
 
-    /// Begins a trading day in its own directory, with the first numbers of `marks`. The streams of the previous day are
-    /// flushed and closed.
+    /// Begins a trading day in its own directory, with the first numbers of `marks`. The streams of the previous day
+    /// are flushed and closed.
     pub fn begin_day_at(&mut self, directory: S, begin: Begin, marks: &StreamMarks) -> Result<(), StreamError> {
         if self.day.is_some() {
             self.flush_all()?;
@@ -170,7 +171,8 @@ impl<S: Storage> StreamWriter<S> {
         self.streams.clear();
         self.unwritten.clear();
         self.slots.clear();
-        (self.sum, self.open_count) = (0, 0);
+        self.sum = 0;
+        self.open_count = 0;
         self.day = None;
         if begin == Begin::Fresh {
             for name in directory.list()? {
@@ -197,7 +199,8 @@ impl<S: Storage> StreamWriter<S> {
             Begin::Fresh => Prefix::default(),
             Begin::Resume => repair(&create_files(directory, session)?, session)?,
         };
-        let (slot, written) = (StreamSlot(self.streams.len()), stored.written());
+        let slot = StreamSlot(self.streams.len());
+        let written = stored.written();
         self.sum = self.sum.wrapping_add(stored.sum);
         self.streams.push(Stream {
             session,
@@ -260,7 +263,8 @@ impl<S: Storage> StreamWriter<S> {
         let Some(stream) = self.streams.get(slot.0) else {
             return Err(StreamError::NoDay);
         };
-        let (session, written) = (stream.session, stream.written);
+        let session = stream.session;
+        let written = stream.written;
         if count >= written.count {
             return Ok((count == written.count).then_some(written.bytes));
         }
@@ -272,8 +276,8 @@ impl<S: Storage> StreamWriter<S> {
         files.locate(session, count + 1, written.bytes, &mut scratch).map(|before| Some(before.bytes))
     }
 
-    /// Appends message `number` in the form in which it is sent: length, `S`, payload. It writes to the file only if the
-    /// chunk is full.
+    /// Appends message `number` in the form in which it is sent: length, `S`, payload. It writes to the file only if
+    /// the chunk is full.
     #[inline]
     pub fn append(&mut self, slot: StreamSlot, number: u64, packet: &[u8]) -> Result<Appended, StreamError> {
         let stream = self.streams.get_mut(slot.0).ok_or(StreamError::NoDay)?;
@@ -407,7 +411,9 @@ impl<S: Storage> StreamWriter<S> {
         files.stream.set_length(kept.bytes)?;
         files.index.set_length(count.div_ceil(STREAM_INDEX_INTERVAL) * INDEX_ENTRY_LENGTH)?;
         self.sum = self.sum.wrapping_sub(stream.sum).wrapping_add(kept.sum);
-        (stream.written, stream.count, stream.sum) = (kept.written(), count, kept.sum);
+        stream.written = kept.written();
+        stream.count = count;
+        stream.sum = kept.sum;
         self.progress.publish(stream.session, stream.written);
         Ok(())
     }
@@ -478,7 +484,8 @@ pub(crate) fn create_files<S: Storage>(directory: &S, session: u32) -> Result<St
 pub(super) fn repair<F: StorageFile>(files: &StreamFiles<F>, session: u32) -> Result<Prefix, StreamError> {
     let end = files.stream.length()?;
     let mut start = last_indexed(files, session, end)?;
-    let (mut verified, mut entries) = (start, Vec::new());
+    let mut verified = start;
+    let mut entries = Vec::new();
     let mut scratch = vec![0; 2 * STREAM_PACKET_LENGTH_MAX];
     while verified.count.is_multiple_of(STREAM_INDEX_INTERVAL) {
         let count = verified.count + STREAM_INDEX_INTERVAL;

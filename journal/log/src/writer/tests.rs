@@ -150,7 +150,8 @@ fn delays_only_short_writes_for_responses() {
         }
         harness.append(1, &[64], 0);
         harness.writer.do_work().unwrap();
-        let (before, first) = (harness.writer.counts().writes, harness.buffer.published_position());
+        let before = harness.writer.counts().writes;
+        let first = harness.buffer.published_position();
         for _ in 0..batches {
             harness.append(1, &[length], 0);
         }

@@ -36,7 +36,8 @@ impl<S: Storage> JournalWriter<S> {
     /// One duty cycle during a truncation.
     pub(super) fn truncate(&mut self) -> Result<usize, JournalError> {
         let truncation = self.buffer.truncation();
-        let (step, end) = (truncation.step(), truncation.end());
+        let step = truncation.step();
+        let end = truncation.end();
         let first_dropped = truncation.first_dropped();
         match step {
             Step::Wanted if self.in_flight.is_empty() && self.retiring.is_none() => {
@@ -53,12 +54,14 @@ impl<S: Storage> JournalWriter<S> {
         // A header counts as stored even if only a part of its batch was submitted.
         self.dropped = (self.submitted > first_dropped).then_some(Dropped::Stored);
         self.submitted = self.submitted.min(end);
-        (self.seen, self.held_cycles) = (self.submitted, 0);
+        self.seen = self.submitted;
+        self.held_cycles = 0;
         self.buffer.lower_durable(end);
         let number = self.submitted.segment(self.data_length);
         if self.current.as_ref().is_some_and(|s| s.number > number) {
             // Everything in the current segment is dropped. The previous one will be opened again.
-            (self.current, self.next) = (None, None);
+            self.current = None;
+            self.next = None;
         }
     }
 

@@ -103,21 +103,23 @@ fn never_truncates_committed_batches() {
     let (leader, mut replica, _) = pair(5);
     replica.receive(&leader.log);
     replica.commit(3);
-    let (second, mut third) = (replica.end_of(2), replica.end_of(3));
+    let second = replica.end_of(2);
+    let mut third = replica.end_of(3);
     let follower = &mut replica.process().follower;
     let refused = TruncateError::Committed { index: 2, commit_index: 3 };
     assert_eq!(follower.truncate(&second), Err(refused));
     assert_eq!(follower.truncate(&LogTail::EMPTY).map_err(drop), Err(()));
     third.header_checksum = second.header_checksum;
-    let (index, position) = (third.index, third.position);
+    let index = third.index;
+    let position = third.position;
     let refused = TruncateError::NotInLog { index, position };
     assert_eq!(follower.truncate(&third), Err(refused));
 }
 
 /// Restarts a follower right after it has replaced an uncommitted tail, while its disk may still have the old one.
 ///
-/// Regression: the new leader's log had a gap at the end of a segment. After a crash the follower's disk kept the truncated
-/// batches there, so the seals of two nodes would have differed.
+/// Regression: the new leader's log had a gap at the end of a segment. After a crash the follower's disk kept the
+/// truncated batches there, so the seals of two nodes would have differed.
 #[test]
 fn a_restart_after_a_truncation_leaves_the_leaders_bytes_on_disk() {
     let (old, _, mut random) = pair(40);

@@ -18,8 +18,8 @@ pub enum LoginRejectReason {
     /// The client requested an earlier trading session. An order entry agent that has the stream replays it;
     /// any other gateway responds with `S`.
     EarlierSession = b'E',
-    /// Like `EarlierSession`, for a session from before a recovery with possible data loss. The client may have received more
-    /// messages than its stream has now.
+    /// Like `EarlierSession`, for a session from before a recovery with possible data loss. The client may have
+    /// received more messages than its stream has now.
     EarlierTimeline = b'T',
     /// The client requested a session that began after the fork, in the lost part of the log. None
     /// of its messages remain.
@@ -174,8 +174,8 @@ pub enum Control {
         /// Determines whether `Z` is sent.
         why: ConnectionEnd,
     },
-    /// A trading session has begun: a day has opened, or a new timeline continues the open day. New outbound streams begin at
-    /// number 1.
+    /// A trading session has begun: a day has opened, or a new timeline continues the open day. New outbound streams
+    /// begin at number 1.
     DayOpened {
         /// YYYYMMDD.
         date: u32,
@@ -184,8 +184,8 @@ pub enum Control {
         /// The SoupBinTCP session name, padded left with spaces.
         session_name: [u8; 10],
     },
-    /// The open day has ended and the next one has begun. Connections and outbound streams continue. The next message on
-    /// every stream is the System Event `S`, and its timestamp counts from the new midnight.
+    /// The open day has ended and the next one has begun. Connections and outbound streams continue. The next message
+    /// on every stream is the System Event `S`, and its timestamp counts from the new midnight.
     DayRolled {
         /// YYYYMMDD of the new day.
         date: u32,
@@ -229,7 +229,8 @@ pub enum Control {
     TradeSettled(Settlement),
     /// A transfer has its outcome.
     Transferred(Transferred),
-    /// Repeats an outcome from between two trading sessions, for the streams of the one that has begun. It changes nothing.
+    /// Repeats an outcome from between two trading sessions, for the streams of the one that has begun. It changes
+    /// nothing.
     TransferReported(Transferred),
     /// The indicative price and imbalance of an auction in its call phase.
     Indication {

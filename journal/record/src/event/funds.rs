@@ -131,7 +131,8 @@ impl Settlement {
 
 impl Payment {
     fn postings(self) -> [Posting; 4] {
-        let (amount, fee) = (self.amount.0.cast_signed(), self.fee.0.cast_signed());
+        let amount = self.amount.0.cast_signed();
+        let fee = self.fee.0.cast_signed();
         let posting = |firm, kind, change, total| Posting { firm, asset: self.asset, kind, change, total };
         [
             posting(self.payer, PostingKind::Trade, -amount, self.payer_total),

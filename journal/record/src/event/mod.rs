@@ -332,7 +332,8 @@ pub struct AccountQueryResponse {
     pub next: UserRef,
     /// Set if the query asked for the open orders.
     pub restatement: Option<RestatementMark>,
-    /// Set if the query asked for it: the end of the cancel-only window in ns since the Unix epoch, or 0 if there is none.
+    /// Set if the query asked for it: the end of the cancel-only window in ns since the Unix epoch, or 0 if there is
+    /// none.
     pub cancel_only_until: Option<u64>,
     /// True if the query asked for the balances, and a limit withheld them. The client may ask again later.
     pub withholds_balances: bool,
@@ -483,8 +484,8 @@ pub trait EventSink {
     /// instrument's quantity units; a negative value is a short position.
     #[inline(always)]
     fn final_position(&mut self, _instrument: InstrumentId, _firm: FirmId, _net: i128) {}
-    /// Returns whether the sink receives [`Self::book`]. The result must not change. If it is a constant, and the sink's
-    /// type is known, book events cost no instruction.
+    /// Returns whether the sink receives [`Self::book`]. The result must not change. If it is a constant, and the
+    /// sink's type is known, book events cost no instruction.
     #[inline(always)]
     fn wants_book(&self) -> bool {
         false

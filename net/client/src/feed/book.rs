@@ -189,12 +189,14 @@ impl Book {
         let change = match message {
             Message::AddOrder(it) => {
                 self.listed(locate, it.stock())?;
-                let (reference, side) = (it.order_reference(), side(it.side())?);
+                let reference = it.order_reference();
+                let side = side(it.side())?;
                 self.add(self.new_order(locate, reference, side, it.price(), it.shares())?)
             }
             Message::AddAttributedOrder(it) => {
                 self.listed(locate, it.stock())?;
-                let (reference, side) = (it.order_reference(), side(it.side())?);
+                let reference = it.order_reference();
+                let side = side(it.side())?;
                 self.add(self.new_order(locate, reference, side, it.price(), it.shares())?)
             }
             Message::OrderExecuted(it) => {
@@ -244,7 +246,8 @@ impl Book {
 
     /// Adds an instrument or updates it. A previous holder of the locate or of the symbol is removed.
     fn list(&mut self, entry: &StockDirectory) -> Result<(), BookError> {
-        let (locate, symbol) = (entry.header.locate, entry.stock);
+        let locate = entry.header.locate;
+        let symbol = entry.stock;
         let (scale, is_signed) = parse_scale_field(entry.etp_leverage).ok_or(invalid("scale", entry.etp_leverage))?;
         let holders = [Some(locate), self.locates.get(&symbol).copied()];
         let replaced = holders.map(|holder| {
@@ -263,8 +266,10 @@ impl Book {
             }
         }
         self.locates.insert(symbol, locate);
-        let listed = (self.instruments.entry(locate)).or_insert_with(|| InstrumentBook::new(locate, symbol));
-        (listed.scale, listed.is_signed, listed.lot_size) = (scale, is_signed, entry.round_lot_size);
+        let listed = self.instruments.entry(locate).or_insert_with(|| InstrumentBook::new(locate, symbol));
+        listed.scale = scale;
+        listed.is_signed = is_signed;
+        listed.lot_size = entry.round_lot_size;
         Ok(())
     }
 
@@ -331,7 +336,7 @@ impl Book {
     }
 
     fn instrument_of(&mut self, order: &RestingOrder) -> &mut InstrumentBook {
-        (self.instruments.get_mut(&order.locate)).expect("an instrument with orders stays listed")
+        self.instruments.get_mut(&order.locate).expect("an instrument with orders stays listed")
     }
 }
 

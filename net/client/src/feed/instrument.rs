@@ -67,7 +67,8 @@ pub struct InstrumentBook {
     pub lot_size: u32,
     /// From Trading Action: `T` trading, `Q` quotation only, `P` paused, `H` halted; `H` before the first.
     pub state: u8,
-    /// From Trading Action: whether the venue rejects all new orders. Only a venue with the feature `market_status` reports it.
+    /// From Trading Action: whether the venue rejects all new orders. Only a venue with the feature `market_status`
+    /// reports it.
     pub is_cancel_only: bool,
     /// The price of the last trade since the snapshot. `None` if that trade was broken.
     pub last_price: Option<Price>,
@@ -118,12 +119,12 @@ impl InstrumentBook {
 
     /// The depth of one side, best price first.
     pub fn levels(&self, side: Side) -> impl Iterator<Item = Level> {
-        (self.sides[side as usize].iter()).map(move |(key, it)| it.level(Price(rank(side, *key))))
+        self.sides[side as usize].iter().map(move |(key, it)| it.level(Price(rank(side, *key))))
     }
 
     /// The orders of one side in priority order: best price first, then by arrival.
     pub fn orders(&self, side: Side) -> impl Iterator<Item = &RestingOrder> {
-        (self.sides[side as usize].values()).flat_map(|queue| queue.orders.values())
+        self.sides[side as usize].values().flat_map(|queue| queue.orders.values())
     }
 
     pub(super) fn order(&self, at: Position) -> Option<&RestingOrder> {
@@ -142,7 +143,8 @@ impl InstrumentBook {
 
     /// Reduces the order at `at` by at most its quantity. Returns the level's new total.
     pub(super) fn reduce(&mut self, at: Position, quantity: u32) -> Level {
-        let (levels, key) = (&mut self.sides[at.side as usize], rank(at.side, at.price.0));
+        let levels = &mut self.sides[at.side as usize];
+        let key = rank(at.side, at.price.0);
         let queue = levels.get_mut(&key).expect("the level of an indexed order");
         let order = queue.orders.get_mut(&at.arrival).expect("an indexed order");
         order.quantity -= quantity;

@@ -201,7 +201,8 @@ impl Link {
     /// Ends the backoff. An accepted login alone is no success: a node that accepts and then closes
     /// would be tried in a tight loop.
     pub fn handle_success(&mut self) {
-        (self.failures, self.timeout_factor) = (0, 1);
+        self.failures = 0;
+        self.timeout_factor = 1;
     }
 
     pub fn handle_connected(&mut self, now_ns: u64) {
@@ -287,7 +288,9 @@ impl Connection {
             }
             Some(ServerInput::EndOfSession) if is_stream => Input::SessionEnd {
                 next_number,
-                next_session: (self.debug.strip_prefix("next session "))
+                next_session: self
+                    .debug
+                    .strip_prefix("next session ")
                     .and_then(|name| format!("{name:>10}").into_bytes().try_into().ok()),
             },
             Some(ServerInput::EndOfSession) => Input::Failed("incomplete snapshot".to_owned()),

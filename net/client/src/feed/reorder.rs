@@ -120,7 +120,8 @@ impl Reorder {
         Some(datagram)
     }
 
-    /// Call this after each datagram, when [`Self::pop`] returns nothing more. Returns false if the gap needs a snapshot.
+    /// Call this after each datagram, when [`Self::pop`] returns nothing more. Returns false if the gap needs a
+    /// snapshot.
     pub fn track_gap(&mut self, next_number: u64, now_ns: u64) -> bool {
         let silence_ns = now_ns - std::mem::replace(&mut self.arrived_ns, now_ns);
         let Some((&end, first)) = self.held.first_key_value() else {

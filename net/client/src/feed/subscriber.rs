@@ -43,7 +43,8 @@ impl MulticastSockets {
         let any = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0));
         Ok(Self {
             requests: bind(Endpoint::Unicast(any), SOCKET_BUFFER_BYTES)?,
-            groups: (groups.iter())
+            groups: groups
+                .iter()
                 .map(|&group| Endpoint::MulticastReceiver { group, interface })
                 .map(|endpoint| bind(endpoint, SOCKET_BUFFER_BYTES))
                 .collect::<io::Result<_>>()?,
@@ -177,7 +178,7 @@ impl<D: Driver, C: TimeSource> Subscriber<D, C> {
         if self.multicast.is_none() {
             return self.driver.wait(timeout);
         }
-        match (self.wait.take()).or_else(|| Waker::new().ok().map(WaitSet::new)) {
+        match self.wait.take().or_else(|| Waker::new().ok().map(WaitSet::new)) {
             Some(mut wait) => {
                 wait.begin(timeout);
                 self.prepare_wait(&mut wait);
@@ -193,7 +194,7 @@ impl<D: Driver, C: TimeSource> Subscriber<D, C> {
     pub fn prepare_wait(&mut self, wait: &mut WaitSet) {
         wait.limit(self.timeout());
         if let Some(MulticastSockets { groups, requests }) = &self.multicast {
-            (groups.iter().chain([requests])).for_each(|socket| socket.prepare_wait(wait));
+            groups.iter().chain([requests]).for_each(|socket| socket.prepare_wait(wait));
         }
         self.driver.prepare_wait(wait);
     }
@@ -214,14 +215,14 @@ impl<D: Driver, C: TimeSource> Subscriber<D, C> {
             let before = work;
             for socket in groups {
                 if let Ok(Some((length, _))) = socket.receive(&mut self.datagram) {
-                    (self.handler).handle_datagram(&self.datagram[..length], now_ns, emit);
+                    self.handler.handle_datagram(&self.datagram[..length], now_ns, emit);
                     work += 1;
                 }
             }
             if let Ok(Some((length, source))) = requests.receive(&mut self.datagram) {
                 // Any host can send to this socket.
                 if self.handler.subscription().nodes.contains(&source) {
-                    (self.handler).handle_datagram(&self.datagram[..length], now_ns, emit);
+                    self.handler.handle_datagram(&self.datagram[..length], now_ns, emit);
                 }
                 work += 1;
             }
@@ -295,7 +296,7 @@ impl<E: FnMut(FeedEvent<'_>)> Handler for Adapter<'_, E> {
 
     fn received(&mut self, _: &mut Connections, connection: ConnectionId, bytes: &[u8]) -> usize {
         match self.find(connection) {
-            Some(link) => (self.handler).handle_bytes(link, bytes, self.now_ns, self.emit),
+            Some(link) => self.handler.handle_bytes(link, bytes, self.now_ns, self.emit),
             None => bytes.len(),
         }
     }

@@ -16,13 +16,15 @@ fn message(message_type: u8, locate: u16, fields: &[&[u8]]) -> Vec<u8> {
 }
 
 fn directory((locate, symbol): Instrument, scale: u32) -> Vec<u8> {
-    let (lot, scale) = (1u32.to_be_bytes(), scale.to_be_bytes());
+    let lot = 1u32.to_be_bytes();
+    let scale = scale.to_be_bytes();
     let fields: &[&[u8]] = &[symbol, b"  ", &lot, &[b' '; 9], &scale, b"N"];
     message(b'R', locate, fields)
 }
 
 fn add((locate, symbol): Instrument, order: u64, side: u8, quantity: u32, price: i32) -> Vec<u8> {
-    let (order, quantity) = (order.to_be_bytes(), quantity.to_be_bytes());
+    let order = order.to_be_bytes();
+    let quantity = quantity.to_be_bytes();
     let fields: &[&[u8]] = &[&order, &[side], &quantity, symbol, &price.to_be_bytes()];
     message(b'A', locate, fields)
 }
@@ -34,7 +36,8 @@ fn reduce(message_type: u8, order: u64, quantity: u32, rest: &[&[u8]]) -> Vec<u8
 }
 
 fn replace(old: u64, new: u64, quantity: u32, price: i32) -> Vec<u8> {
-    let (old, new) = (old.to_be_bytes(), new.to_be_bytes());
+    let old = old.to_be_bytes();
+    let new = new.to_be_bytes();
     let fields: &[&[u8]] = &[&old, &new, &quantity.to_be_bytes(), &price.to_be_bytes()];
     message(b'U', 1, fields)
 }
@@ -62,7 +65,7 @@ fn queue(book: &Book, symbol: &str, side: Side) -> Vec<(u64, u32)> {
 
 fn levels(update: Update) -> Vec<(i64, u64, usize)> {
     let levels = update.levels().map(|it| it.level);
-    (levels.map(|it| (it.price.0, it.quantity, it.order_count))).collect()
+    levels.map(|it| (it.price.0, it.quantity, it.order_count)).collect()
 }
 
 #[test]
@@ -83,7 +86,8 @@ fn reduction_keeps_priority_and_replacement_loses_it() {
 #[test]
 fn each_trade_is_counted_once() {
     let mut book = book();
-    let (number, price) = (9u64.to_be_bytes(), 99i32.to_be_bytes());
+    let number = 9u64.to_be_bytes();
+    let price = 99i32.to_be_bytes();
     let maker = Some((OrderReference(2), Side::Buy));
     let hidden: &[&[u8]] = &[&[0; 8], b"B", &[0, 0, 0, 5], AAPL.1, &price, &number];
     let cross = |volume: u64| [&volume.to_be_bytes()[..], AAPL.1, &price, &number, b"O"].concat();

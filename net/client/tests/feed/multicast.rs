@@ -11,7 +11,7 @@ use std::time::Duration;
 /// In sync at message 11. The nodes multicast only what the test sends.
 fn scripted() -> World {
     let mut world = World::joined(Subscription::multicast);
-    (world.nodes.iter_mut()).for_each(|node| node.multicasts = false);
+    world.nodes.iter_mut().for_each(|node| node.multicasts = false);
     world
 }
 
@@ -44,7 +44,7 @@ fn old_datagram_changes_nothing() {
 #[test]
 fn gap_causes_no_request_storm() {
     let mut world = scripted();
-    (world.nodes.iter_mut()).for_each(|node| node.retransmits = false);
+    world.nodes.iter_mut().for_each(|node| node.retransmits = false);
     world.publish(1002);
     for number in 13..1013 {
         send(&mut world, 0, number..number + 1);
@@ -171,7 +171,7 @@ fn other_feed_fills_a_gap_without_a_request() {
         subscription.limits.arbitration_ns = 5_000_000;
         subscription
     });
-    (world.nodes.iter_mut()).for_each(|node| node.multicasts = false);
+    world.nodes.iter_mut().for_each(|node| node.multicasts = false);
     world.publish(9);
     send(&mut world, 0, 14..20);
     world.run(3);
@@ -186,7 +186,7 @@ fn gap_that_cannot_be_filled_is_closed_by_a_snapshot() {
     // Without a retransmission server, and longer than `gap_messages_max`.
     for (lost, retransmits) in [(5, false), (200_000, true)] {
         let mut world = scripted();
-        (world.nodes.iter_mut()).for_each(|node| node.retransmits = retransmits);
+        world.nodes.iter_mut().for_each(|node| node.retransmits = retransmits);
         world.publish(lost);
         for _ in 0..5 {
             world.nodes[0].send(&mold::heartbeat(&FIRST, 11 + lost));
@@ -200,11 +200,11 @@ fn gap_that_cannot_be_filled_is_closed_by_a_snapshot() {
 #[test]
 fn gap_that_is_open_during_an_election_needs_no_snapshot() {
     let mut world = scripted();
-    (world.nodes.iter_mut()).for_each(|node| node.is_live = false);
+    world.nodes.iter_mut().for_each(|node| node.is_live = false);
     world.publish(4);
     send(&mut world, 0, 13..15);
     world.run(2800);
-    (world.nodes.iter_mut()).for_each(|node| node.is_live = true);
+    world.nodes.iter_mut().for_each(|node| node.is_live = true);
     world.nodes[0].send(&mold::heartbeat(&FIRST, 15));
     world.run(10);
     world.assert_current();
@@ -218,7 +218,7 @@ fn full_reorder_buffer_drops_packets_and_requests_them() {
         subscription.limits.buffer_bytes_max = 1000;
         subscription
     });
-    (world.nodes.iter_mut()).for_each(|node| node.multicasts = false);
+    world.nodes.iter_mut().for_each(|node| node.multicasts = false);
     world.publish(100);
     (12..111).for_each(|number| send(&mut world, 0, number..number + 1));
     world.run(50);
@@ -241,7 +241,7 @@ fn next_session_is_read_from_its_first_message_and_the_old_one_never_again() {
         world.assert_current();
         assert_eq!(world.seen(), [Reset(name, 1), InSync]);
 
-        (world.nodes.iter_mut()).for_each(|node| node.multicasts = false);
+        world.nodes.iter_mut().for_each(|node| node.multicasts = false);
         for _ in 0..50 {
             world.nodes[0].send(&world.sessions[0].packet(1..11));
             world.run(100);
@@ -275,10 +275,12 @@ fn every_message_arrives_once_despite_loss_duplication_and_reordering() {
             }
         }
         world.assert_current();
-        let (end, mut seen) = (world.session().next_number, world.seen());
+        let end = world.session().next_number;
+        let mut seen = world.seen();
         seen.retain(|it| ![InSync, Stale].contains(it));
         assert_eq!(seen, [Reset(FIRST, 1), End(end)], "seed {seed}");
-        let (faults, stats) = (world.network.datagram_stats(), world.stats());
+        let faults = world.network.datagram_stats();
+        let stats = world.stats();
         assert_eq!(stats.messages, end - 1);
         let fired = [faults.lost, faults.duplicated, faults.reordered, faults.cut];
         assert!(!fired.contains(&0), "seed {seed}: {faults:?}");

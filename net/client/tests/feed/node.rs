@@ -232,7 +232,8 @@ impl Node {
             self.snapshots_to_cut -= 1;
             return bytes;
         }
-        let (mut end, next_number) = ([0; EndOfSnapshot::LENGTH], session.next_number);
+        let mut end = [0; EndOfSnapshot::LENGTH];
+        let next_number = session.next_number;
         EndOfSnapshot { next_number }.encode(&mut end);
         bytes.extend(frame(b'S', &end));
         bytes

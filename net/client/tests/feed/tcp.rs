@@ -58,7 +58,8 @@ fn failover_resumes_at_the_exact_number_without_an_event() {
 fn node_of_another_partition_is_refused() {
     for (ours, theirs) in [(1, 2), (0, 2), (1, 0)] {
         let mut world = World::new(1, Subscription::tcp);
-        (world.nodes[0].partition, world.nodes[1].partition) = (ours, theirs);
+        world.nodes[0].partition = ours;
+        world.nodes[1].partition = theirs;
         world.run(1100);
         assert_eq!(world.seen(), [Reset(FIRST, 11), InSync]);
         world.nodes[0].is_live = false;
@@ -80,7 +81,8 @@ fn node_of_another_partition_is_refused() {
 #[test]
 fn subscription_that_names_its_partition_skips_the_others() {
     let mut world = World::new(1, |nodes| Subscription { partition: Some(2), ..Subscription::tcp(nodes) });
-    (world.nodes[0].partition, world.nodes[1].partition) = (1, 2);
+    world.nodes[0].partition = 1;
+    world.nodes[1].partition = 2;
     world.run(1100);
     world.assert_current();
     assert_eq!(world.subscriber.handler().other_partition().unwrap().node, world.nodes[0].address);
@@ -104,7 +106,7 @@ fn node_that_lags_repeats_no_message() {
 #[test]
 fn cluster_without_a_leader_is_stale_and_is_retried_with_backoff() {
     let mut world = World::joined(Subscription::tcp);
-    (world.nodes.iter_mut()).for_each(|node| node.is_live = false);
+    world.nodes.iter_mut().for_each(|node| node.is_live = false);
     world.run(10_000);
     assert_eq!(world.seen(), [Stale]);
     assert!((5..20).contains(&world.nodes[1].logins.len()));
@@ -113,7 +115,7 @@ fn cluster_without_a_leader_is_stale_and_is_retried_with_backoff() {
     // Slowly enough that the subscriber is seen catching up.
     world.network.set_default_link(Link { bytes_per_second: 100_000, segment_bytes_max: 200, ..Link::default() });
     world.publish(1000);
-    (world.nodes.iter_mut()).for_each(|node| node.is_live = true);
+    world.nodes.iter_mut().for_each(|node| node.is_live = true);
     for _ in 0..2000 {
         world.run(1);
         let is_current = world.application.next_number == 1011;
@@ -126,7 +128,8 @@ fn cluster_without_a_leader_is_stale_and_is_retried_with_backoff() {
 fn snapshot_replaces_only_messages_that_no_node_retains() {
     for (retained_from, expected) in [(1, &[][..]), (50, &[Stale, Reset(FIRST, 111), InSync])] {
         let mut world = World::joined(Subscription::tcp);
-        (world.nodes[0].first_available, world.nodes[1].first_available) = (retained_from, 50);
+        world.nodes[0].first_available = retained_from;
+        world.nodes[1].first_available = 50;
         miss(&mut world, 100);
         world.run(200);
         world.assert_current();
@@ -153,7 +156,8 @@ fn incomplete_or_outdated_snapshot_is_never_delivered() {
 fn book_error_makes_the_feed_stale_and_snapshots_are_rate_limited() {
     let mut world = World::joined(Subscription::tcp);
     world.publish(1);
-    let (mut book, mut error_count) = (Book::default(), 0);
+    let mut book = Book::default();
+    let mut error_count = 0;
     for _ in 0..2500 {
         world.step_nodes();
         error_count += u32::from(world.subscriber.poll_book(&mut book).is_err());
@@ -194,7 +198,8 @@ fn recovery_with_data_loss_is_reported_by_the_end_of_the_session() {
     for refuses in [true, false] {
         let mut world = World::joined(drop_copy("secret"));
         miss(&mut world, 0);
-        (world.session().next_number, world.session().has_ended) = (8, refuses);
+        world.session().next_number = 8;
+        world.session().has_ended = refuses;
         world.sessions.push(Session::new(*b"BZX01K7Q2X"));
         world.publish(3);
         world.run(200);
@@ -223,18 +228,20 @@ fn node_with_an_older_session_is_not_followed() {
     assert_eq!(world.seen(), [Reset(SECOND, 1), InSync]);
 }
 
-/// Regression: after a second forced promotion, a subscriber failed over to the lost site, which was still running. It then
-/// refused the promoted site for the rest of the session, because it had left that session.
+/// Regression: after a second forced promotion, a subscriber failed over to the lost site, which was still running. It
+/// then refused the promoted site for the rest of the session, because it had left that session.
 #[test]
 fn subscriber_returns_from_an_abandoned_timeline_once() {
-    let (abandoned, promoted) = (*b"BZX01K7Q2X", *b"BZX0212345");
+    let abandoned = *b"BZX01K7Q2X";
+    let promoted = *b"BZX0212345";
     let mut world = World::new(1, Subscription::tcp);
     world.nodes[1].lagging = Some(vec![Session::new(abandoned)]);
     world.sessions.extend([abandoned, promoted].map(Session::new));
     world.run(100);
     assert_eq!(world.seen(), [Reset(promoted, 1), InSync]);
     for (live, expected) in [(1, abandoned), (0, promoted), (1, promoted)] {
-        (world.nodes[live].is_live, world.nodes[1 - live].is_live) = (true, false);
+        world.nodes[live].is_live = true;
+        world.nodes[1 - live].is_live = false;
         world.run(10_000);
         assert_eq!(world.application.session, expected);
     }
@@ -243,7 +250,8 @@ fn subscriber_returns_from_an_abandoned_timeline_once() {
 /// Regression: one answer of the lost site kept a subscriber stale for the rest of its session.
 #[test]
 fn probe_of_an_abandoned_timeline_is_forgotten() {
-    let (abandoned, promoted) = (*b"BZX01K7Q2X", *b"BZX0212345");
+    let abandoned = *b"BZX01K7Q2X";
+    let promoted = *b"BZX0212345";
     let mut world = World::new(1, Subscription::tcp);
     world.nodes[1].lagging = Some(vec![Session::new(abandoned)]);
     world.nodes[1].is_live = false;
@@ -260,20 +268,23 @@ fn probe_of_an_abandoned_timeline_is_forgotten() {
         world.stats().probes > probes
     });
     assert!(probed);
-    (world.nodes[0].is_live, world.nodes[1].is_live) = (true, false);
+    world.nodes[0].is_live = true;
+    world.nodes[1].is_live = false;
     world.run(10_000);
     assert_eq!(world.seen(), [InSync]);
 }
 
 #[test]
 fn subscription_begins_at_a_number() {
-    let (session, number) = (FIRST, 4);
+    let session = FIRST;
+    let number = 4;
     for (start, first, is_reset) in
         [(Start::Number(4), 4, true), (Start::Number(0), 11, true), (Start::Resume { session, number }, 4, false)]
     {
         let mut world = World::new(1, |nodes| Subscription { start, ..Subscription::tcp(nodes) });
         if !is_reset {
-            (world.application.session, world.application.next_number) = (session, number);
+            world.application.session = session;
+            world.application.next_number = number;
         }
         world.run(100);
         world.assert_current();
@@ -304,7 +315,8 @@ fn drop_copy_fails_over_and_reports_what_is_lost() {
     world.run(100);
     assert_eq!(world.seen(), []);
 
-    (world.nodes[0].first_available, world.nodes[1].first_available) = (60, 50);
+    world.nodes[0].first_available = 60;
+    world.nodes[1].first_available = 50;
     miss(&mut world, 100);
     world.run(200);
     world.assert_current();
@@ -313,7 +325,8 @@ fn drop_copy_fails_over_and_reports_what_is_lost() {
     miss(&mut world, 0);
     world.sessions.push(Session::new(SECOND));
     for node in &mut world.nodes {
-        (node.first_session, node.first_available) = (1, 1);
+        node.first_session = 1;
+        node.first_available = 1;
     }
     world.publish(5);
     world.run(200);

@@ -57,7 +57,9 @@ impl Application {
             FeedEvent::SnapshotEnd => self.is_in_snapshot = false,
             FeedEvent::Reset { session, next_number } => {
                 assert!(session != self.session || next_number >= self.next_number);
-                (self.session, self.next_number, self.is_in_snapshot) = (session, next_number, true);
+                self.session = session;
+                self.next_number = next_number;
+                self.is_in_snapshot = true;
                 self.seen.push(Seen::Reset(session, next_number));
             }
             FeedEvent::ReferenceData { next_number, instruments } => {
@@ -143,7 +145,7 @@ impl World {
     pub fn run(&mut self, duration_ms: u64) {
         for _ in 0..duration_ms {
             self.step_nodes();
-            (self.subscriber).poll(|event| self.application.handle(event, &self.sessions));
+            self.subscriber.poll(|event| self.application.handle(event, &self.sessions));
         }
     }
 
@@ -166,7 +168,8 @@ impl World {
 
     #[track_caller]
     pub fn assert_current(&self) {
-        let (venue, ours) = (self.sessions.last().unwrap(), &self.application);
+        let venue = self.sessions.last().unwrap();
+        let ours = &self.application;
         assert_eq!(
             (ours.session, ours.next_number),
             (venue.name, venue.next_number),

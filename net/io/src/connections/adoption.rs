@@ -69,7 +69,8 @@ impl Connections {
     }
 
     fn occupy<S>(&mut self, connection: &Released<S>) {
-        let (id, index) = (connection.id, connection.id.slot());
+        let id = connection.id;
+        let index = connection.id.slot();
         let slot = self.slot_mut(index);
         slot.occupy(Phase::Open, connection.stage != Stage::ConnectFailed);
         slot.generation = id.generation();

@@ -114,8 +114,9 @@ impl Connections {
         self.find(connection).is_some_and(|index| self.slot(index).phase == Phase::Open)
     }
 
-    /// Copies `bytes` into the connection's send buffer. Returns how many fit; 0 if the connection is not open. The next
-    /// flush passes them to the kernel. If not all fit, the handler gets `sendable` when half of the buffer is free.
+    /// Copies `bytes` into the connection's send buffer. Returns how many fit; 0 if the connection is not open. The
+    /// next flush passes them to the kernel. If not all fit, the handler gets `sendable` when half of the buffer is
+    /// free.
     pub fn send(&mut self, connection: ConnectionId, bytes: &[u8]) -> usize {
         let Some(index) = self.find_open(connection) else {
             return 0;
@@ -356,7 +357,8 @@ impl Connections {
         let capacity = self.out.piece_bytes();
         let slot = &mut self.slots[index as usize];
         slot.out.consume(capacity, count);
-        let (length, phase) = (slot.out.length(), slot.phase);
+        let length = slot.out.length();
+        let phase = slot.phase;
         if slot.wants_sendable && length <= capacity / 2 {
             slot.wants_sendable = false;
             slot.due.sendable = true;

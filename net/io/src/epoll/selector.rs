@@ -75,7 +75,8 @@ impl Selector {
     pub(crate) fn next(&mut self) -> Option<Event> {
         let event = *self.events[..self.count].get(self.next)?;
         self.next += 1;
-        let (flags, data) = (event.flags, event.data);
+        let flags = event.flags;
+        let data = event.data;
         Some(Event {
             token: data.u64(),
             readable: flags.intersects(READABLE),
@@ -84,8 +85,8 @@ impl Selector {
         })
     }
 
-    /// Blocks until there are events, or `timeout` has passed. The timeout is in nanoseconds, which `epoll_wait` does not
-    /// support.
+    /// Blocks until there are events, or `timeout` has passed. The timeout is in nanoseconds, which `epoll_wait` does
+    /// not support.
     pub(crate) fn wait(&self, timeout: Duration) {
         let mut polled = [PollFd::new(&self.epoll, PollFlags::IN)];
         // The next `fetch` finds the events, whatever ended the wait.

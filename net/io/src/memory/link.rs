@@ -31,7 +31,8 @@ pub struct Link {
     pub datagram_losses_per_million: u32,
     /// Probability that a datagram arrives twice.
     pub datagram_duplicates_per_million: u32,
-    /// Probability that a datagram is delayed by up to 2 ms more, so that later ones overtake it. `jitter` reorders datagrams too.
+    /// Probability that a datagram is delayed by up to 2 ms more, so that later ones overtake it. `jitter` reorders
+    /// datagrams too.
     pub datagram_delays_per_million: u32,
 }
 
@@ -83,8 +84,8 @@ impl Link {
     }
 }
 
-/// Whether a fault happens. It draws a number only if the fault is possible, so that a fault which is switched off changes
-/// no other random number.
+/// Whether a fault happens. It draws a number only if the fault is possible, so that a fault which is switched off
+/// changes no other random number.
 pub(super) fn happens(random: &mut Random, per_million: u32) -> bool {
     per_million > 0 && random.below(1_000_000) < u64::from(per_million)
 }

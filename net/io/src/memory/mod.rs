@@ -1,11 +1,11 @@
 //! An in-memory network, for tests and the simulator.
 //!
 //! [`MemoryNetwork`] is one value, which all simulated nodes and clients share. It has no thread, no clock and no
-//! random source: the caller advances its time and gives it a seed. The same seed and the same calls give the same bytes
-//! at the same times. For this, only one thread should make the calls.
+//! random source: the caller advances its time and gives it a seed. The same seed and the same calls give the same
+//! bytes at the same times. For this, only one thread should make the calls.
 //!
-//! A host is an IP address. A node's order entry gets the [`MemoryDriver`] of its host. Clients, and links between nodes,
-//! may also use plain connections ([`MemoryStream`], [`MemoryListener`]).
+//! A host is an IP address. A node's order entry gets the [`MemoryDriver`] of its host. Clients, and links between
+//! nodes, may also use plain connections ([`MemoryStream`], [`MemoryListener`]).
 //!
 //! ```
 //! use lockstep_net::MemoryNetwork;
@@ -27,8 +27,8 @@
 //! assert_eq!(server.read(&mut [0; 8]).unwrap(), 5);
 //! ```
 //!
-//! It must never lose, repeat or reorder a byte of a live connection, except by [`MemoryNetwork::intercept`], and it must
-//! depend only on its seed and the calls.
+//! It must never lose, repeat or reorder a byte of a live connection, except by [`MemoryNetwork::intercept`], and it
+//! must depend only on its seed and the calls.
 
 mod calls;
 mod datagram_socket;
@@ -157,8 +157,8 @@ impl MemoryNetwork {
         self.world().black_hole(one, other);
     }
 
-    /// Puts an attacker on every path, in place of the previous one. It gets the sender, the receiver and the bytes of each write, and
-    /// may change the bytes. It must not use the network.
+    /// Puts an attacker on every path, in place of the previous one. It gets the sender, the receiver and the bytes of
+    /// each write, and may change the bytes. It must not use the network.
     pub fn intercept(&self, attacker: impl FnMut(SocketAddr, SocketAddr, &mut Vec<u8>) + Send + 'static) {
         self.world().interceptor = Some(Interceptor(Box::new(attacker)));
     }

@@ -37,7 +37,8 @@ impl MemoryNetwork {
         limits.check()?;
         let mut world = self.world();
         world.power_on(host);
-        let (queue, clock) = (world.new_queue(), Clock::Simulated(world.clock()));
+        let queue = world.new_queue();
+        let clock = Clock::Simulated(world.clock());
         drop(world);
         let memory = Memory {
             network: self.clone(),

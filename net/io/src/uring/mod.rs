@@ -1,14 +1,15 @@
 //! The network driver that uses io_uring, the Linux queue for asynchronous system calls.
 //!
-//! A connection has at most one receive and one send in progress, and a listener one accept. The kernel reads and writes
-//! the connection's own buffers, so the driver copies nothing. (Decision 0005 compares this with provided buffers.)
+//! A connection has at most one receive and one send in progress, and a listener one accept. The kernel reads and
+//! writes the connection's own buffers, so the driver copies nothing. (Decision 0005 compares this with provided
+//! buffers.)
 //!
 //! Therefore the work of one poll is bounded, whatever a peer does: each connection has one budget
 //! in each direction, and each listener accepts one connection. A paused connection has no receive
 //! in progress. Heavy connections yield to light ones (`budget`).
 //!
-//! **Invariant:** the memory of a connection is not freed or reused while an operation may use it. So a connection's slot
-//! becomes free only when all its operations have completed.
+//! **Invariant:** the memory of a connection is not freed or reused while an operation may use it. So a connection's
+//! slot becomes free only when all its operations have completed.
 #![allow(unsafe_code)]
 
 mod operation;
@@ -162,7 +163,8 @@ impl UringDriver {
         let socket = self.socket_of(index);
         self.outstanding[index as usize].connecting = true;
         let address = &self.memory.addresses[index as usize];
-        let (pointer, length) = (address.as_ptr().cast(), address.addr_len());
+        let pointer = address.as_ptr().cast();
+        let length = address.addr_len();
         // SAFETY: the table of addresses never moves, and this entry is written only when the slot is
         // taken, which cannot be before `connecting` is cleared by the completion.
         unsafe { self.ring.push_connect(socket, pointer, length, Kind::Connect.tag(index)) };
@@ -174,7 +176,8 @@ impl UringDriver {
             return;
         }
         let range = connections.out_front(index);
-        let (pointer, length) = (connections.out_pool().pointer(index, &range), range.len());
+        let pointer = connections.out_pool().pointer(index, &range);
+        let length = range.len();
         let socket = self.socket_of(index);
         self.outstanding[index as usize].sending = true;
         // SAFETY: `OutPosition` gives no queued byte out for writing until `sent` consumed it, and the
@@ -198,10 +201,12 @@ impl UringDriver {
             let short = self.memory.connections.limits().short_budget_bytes as usize;
             range.end = range.end.min(range.start + short);
         }
-        let (pointer, length) = (self.memory.inboxes.pointer(index, &range), range.len());
+        let pointer = self.memory.inboxes.pointer(index, &range);
+        let length = range.len();
         let socket = self.socket_of(index);
         self.outstanding[index as usize].receiving = true;
-        let (wait_first, tag) = (outstanding.drained, Kind::Receive.tag(index));
+        let wait_first = outstanding.drained;
+        let tag = Kind::Receive.tag(index);
         // SAFETY: `Inboxes` shows nothing beyond the kept bytes and moves nothing outside `arm`, which
         // is not called again, nor the slot finished, before the completion clears `receiving`.
         unsafe { self.ring.push_receive(socket, pointer, length, wait_first, tag) };
@@ -245,7 +250,8 @@ impl UringDriver {
 
     fn complete<H: Handler>(&mut self, handler: &mut H, completion: (u64, i32, u32)) {
         let (user_data, result, flags) = completion;
-        let (kind, index) = (Kind::of(user_data), user_data as u32);
+        let kind = Kind::of(user_data);
+        let index = user_data as u32;
         if matches!(kind, Kind::Wake | Kind::CancelAccept) {
             if kind == Kind::Wake {
                 self.armed[index as usize] = false;

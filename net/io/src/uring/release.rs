@@ -1,7 +1,7 @@
 //! Releases and adopts the sockets of the io_uring driver.
 //!
-//! A receive in flight would swallow bytes, an accept a connection, and a send leaves open how many bytes the kernel took. So
-//! every operation is cancelled and its result recorded first.
+//! A receive in flight would swallow bytes, an accept a connection, and a send leaves open how many bytes the kernel
+//! took. So every operation is cancelled and its result recorded first.
 
 use std::net::TcpStream;
 use std::os::fd::OwnedFd;
@@ -79,7 +79,8 @@ impl UringDriver {
     /// Like `complete`, but leaves the callbacks to the next poll.
     fn record_completions(&mut self) {
         while let Some((user_data, result, _)) = self.ring.next_completion() {
-            let (kind, index) = (Kind::of(user_data), user_data as u32);
+            let kind = Kind::of(user_data);
+            let index = user_data as u32;
             match kind {
                 Kind::CancelAccept => {}
                 Kind::Wake => self.armed[index as usize] = false,

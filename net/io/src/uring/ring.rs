@@ -44,8 +44,8 @@ impl std::fmt::Debug for Ring {
 impl Ring {
     /// Creates a ring for at most `submissions` queued operations and `completions` unread results.
     ///
-    /// With deferred task work, an event wakes only a thread that waits in this ring. With `is_pollable`, it interrupts any
-    /// sleep of the thread, and so makes [`Ring::descriptor`] readable.
+    /// With deferred task work, an event wakes only a thread that waits in this ring. With `is_pollable`, it interrupts
+    /// any sleep of the thread, and so makes [`Ring::descriptor`] readable.
     pub(crate) fn new(submissions: u32, completions: u32, is_pollable: bool) -> Result<Self, SetupError> {
         let mut builder = IoUring::builder();
         if is_pollable {

@@ -279,7 +279,8 @@ impl World {
 
     /// Sends until the buffers of both sides are full. Returns how many bytes they hold.
     pub fn fill(&mut self, connection: ConnectionId) -> usize {
-        let (mut sent, mut still) = (0, self.topology.now());
+        let mut sent = 0;
+        let mut still = self.topology.now();
         let mut next = pattern(sent, 10_000);
         self.until("its buffers are full", |world| {
             let taken = world.driver.send(connection, &next);

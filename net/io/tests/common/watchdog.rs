@@ -7,7 +7,8 @@ use std::time::Duration;
 /// Far longer than the slowest test needs in a debug build on a loaded host.
 const DEADLINE: Duration = Duration::from_secs(900);
 
-/// Ends the process with the test's name unless the result is dropped in time. A blocked thread cannot be made to panic.
+/// Ends the process with the test's name unless the result is dropped in time. A blocked thread cannot be made to
+/// panic.
 #[must_use]
 pub fn start() -> Sender<()> {
     let test = std::thread::current().name().unwrap_or("?").to_owned();

@@ -82,7 +82,7 @@ impl Field for TickBands {
 pub struct ExtendedTerms {
     /// The fee rates of a funded instrument.
     pub funding: Option<Funding>,
-    /// That of a settled contract. It may be outside the range of limit prices, and between two ticks.
+    /// The price of a settled contract. It may be outside the range of limit prices, and between two ticks.
     pub settlement_price: Option<Price>,
     /// The largest net position of a firm, long or short; 0 = no limit.
     pub position_max: u64,
@@ -125,7 +125,8 @@ impl Field for ExtendedTerms {
     }
 }
 
-/// An instrument's price collars at the time of the snapshot. Only a venue with the feature `corrections_0_3` sends them.
+/// An instrument's price collars at the time of the snapshot. Only a venue with the feature `corrections_0_3` sends
+/// them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Collars {
     /// True if a breach starts a volatility auction. Otherwise the order is rejected.

@@ -1,7 +1,8 @@
 //! The handshake: mutual challenge-response authentication with a shared key.
 //!
-//! The node's MAC covers the hello and the challenge. The gateway's covers the node's MAC and its own request. Each side
-//! contributes a nonce, so neither packet can be replayed. Later packets are not authenticated, and nothing is encrypted.
+//! The node's MAC covers the hello and the challenge. The gateway's covers the node's MAC and its own request. Each
+//! side contributes a nonce, so neither packet can be replayed. Later packets are not authenticated, and nothing is
+//! encrypted.
 
 use super::fields::{Reader, Writer};
 use super::{FRAME_LENGTH_MAX, LinkError, PACKET_LENGTH_MAX, VERSION_MAX, VERSION_MIN, kind};
@@ -33,7 +34,8 @@ pub struct Hello {
     pub nonce: [u8; 16],
     /// Random, and the same on all connections of a gateway. The node finds a link's watch connection by it.
     pub instance: u64,
-    /// The age from which the gateway marks requests, in ns; not 0. The node closes a connection that is silent for as long.
+    /// The age from which the gateway marks requests, in ns; not 0. The node closes a connection that is silent for as
+    /// long.
     pub stale_after_ns: u64,
     /// The partition that the gateway serves. Release 0.1.0 has no such field, and 0 is not sent.
     pub partition: u16,
@@ -58,7 +60,8 @@ impl Hello {
             return Err(LinkError::Unexpected(frame.packet_type));
         }
         let mut fields = Reader::new(frame);
-        let (min, max) = (fields.u16()?, fields.u16()?);
+        let min = fields.u16()?;
+        let max = fields.u16()?;
         let version = max.min(VERSION_MAX);
         if version < min.max(VERSION_MIN) {
             return Err(LinkError::Version { min, max });
@@ -110,8 +113,8 @@ pub struct Transcript {
 }
 
 impl Transcript {
-    /// On the node: writes the response to `hello`, for the `version` from [`Hello::parse`] and a new random `nonce`. Also
-    /// returns its length. `out` must hold [`PACKET_LENGTH_MAX`] bytes.
+    /// On the node: writes the response to `hello`, for the `version` from [`Hello::parse`] and a new random `nonce`.
+    /// Also returns its length. `out` must hold [`PACKET_LENGTH_MAX`] bytes.
     pub fn challenge(
         key: &impl Key,
         hello: &Frame<'_>,

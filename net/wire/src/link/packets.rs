@@ -31,7 +31,8 @@ pub enum Departure {
     GatewayStop = 4,
 }
 
-/// What a node reports on a watch connection: at once when it changes, and as a heartbeat at a quarter of `stale_after`.
+/// What a node reports on a watch connection: at once when it changes, and as a heartbeat at a quarter of
+/// `stale_after`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Status {
     /// The node's id; 0 for a single node.
@@ -78,7 +79,8 @@ pub enum NodePacket<'a> {
         /// Its order port, as `host:port`.
         address: &'a str,
     },
-    /// On a watch connection: the gateway may forget a link's first requests. The token may be of a client that is gone.
+    /// On a watch connection: the gateway may forget a link's first requests. The token may be of a client that is
+    /// gone.
     Confirmed {
         /// The link's token.
         token: u64,
@@ -119,8 +121,8 @@ impl<'a> NodePacket<'a> {
         })
     }
 
-    /// Writes the packet and returns its length. `out` must hold [`PACKET_LENGTH_MAX`](super::PACKET_LENGTH_MAX) bytes, and
-    /// the whole of a [`NodePacket::Soup`].
+    /// Writes the packet and returns its length. `out` must hold [`PACKET_LENGTH_MAX`](super::PACKET_LENGTH_MAX) bytes,
+    /// and the whole of a [`NodePacket::Soup`].
     pub fn encode(&self, out: &mut [u8]) -> usize {
         let packet = match *self {
             Self::Soup(frame) => Writer::new(frame.packet_type, out).bytes(frame.payload),

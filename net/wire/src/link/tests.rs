@@ -93,14 +93,17 @@ fn packets_have_the_bytes_of_version_1_and_tolerate_more_fields() {
 #[test]
 fn unknown_types_are_relayed_refused_or_ignored_by_their_range() {
     let [soup, unknown, ignorable] = [[0, 1, 0x7f], [0, 1, 0xbf], [0, 1, 0xc0]];
-    let (soup, unknown, ignorable) = (frame(&soup), frame(&unknown), frame(&ignorable));
+    let soup = frame(&soup);
+    let unknown = frame(&unknown);
+    let ignorable = frame(&ignorable);
     let unexpected = LinkError::Unexpected(0xbf);
     assert_eq!(NodePacket::parse(&soup), Ok(NodePacket::Soup(soup)));
     assert_eq!(NodePacket::parse(&unknown), Err(unexpected));
     assert_eq!(NodePacket::parse(&ignorable), Ok(NodePacket::Ignored));
     assert_eq!(GatewayPacket::parse(&unknown), Err(unexpected));
     assert_eq!(GatewayPacket::parse(&ignorable), Ok(GatewayPacket::Ignored));
-    let (reason, text) = (Refusal::Other, "");
+    let reason = Refusal::Other;
+    let text = "";
     let refused = NodePacket::Refused { reason, text };
     assert_eq!(NodePacket::parse(&frame(&hex("0005 87 0900 0000"))), Ok(refused));
     let gone = GatewayPacket::ClientGone(Departure::Lost);

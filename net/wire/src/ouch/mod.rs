@@ -5,8 +5,8 @@
 //! message:   u8 type | fixed fields | u16 appendage length | appendage
 //! appendage: elements of  u8 length (of tag and value) | u8 tag | value
 //! ```
-//! Integers are big-endian, text is padded with spaces on the right, prices are in their instrument's units. The requests `X`, `M`, `Q`
-//! and most responses may omit the length field together with the appendage.
+//! Integers are big-endian, text is padded with spaces on the right, prices are in their instrument's units. The
+//! requests `X`, `M`, `Q` and most responses may omit the length field together with the appendage.
 //!
 //! A view guarantees a known type and a valid length. Only the state machine validates field
 //! values.

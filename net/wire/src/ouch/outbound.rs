@@ -226,8 +226,8 @@ messages! {
         47 cancel_on_disconnect: u8,
     }
 
-    /// `V`: whose stream this is, and how to date its messages. A venue extension, sent only after an Account Query with
-    /// SessionTerms.
+    /// `V`: whose stream this is, and how to date its messages. A venue extension, sent only after an Account Query
+    /// with SessionTerms.
     SessionTerms / SessionTermsView = b'V', 36 bytes, Always appendage {
         1 timestamp: u64,
         9 session_id: u32,

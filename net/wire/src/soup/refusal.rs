@@ -51,7 +51,8 @@ impl PermanentRefusal {
 }
 
 fn padded(name: &str) -> [u8; 10] {
-    let (name, mut field) = (name.trim().as_bytes(), [b' '; 10]);
+    let name = name.trim().as_bytes();
+    let mut field = [b' '; 10];
     if let Some(start) = field.len().checked_sub(name.len()) {
         field[start..].copy_from_slice(name);
     }

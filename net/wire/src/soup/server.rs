@@ -266,8 +266,8 @@ impl ServerSession {
         true
     }
 
-    /// Returns whether a login is pending and nothing was sent for the heartbeat interval. SoupBinTCP has no heartbeat then,
-    /// but a gateway needs one.
+    /// Returns whether a login is pending and nothing was sent for the heartbeat interval. SoupBinTCP has no heartbeat
+    /// then, but a gateway needs one.
     pub fn is_pending_in_silence(&self, now_ns: u64) -> bool {
         self.state == State::LoginPending && now_ns.saturating_sub(self.sent_ns) >= self.timing.heartbeat_interval_ns
     }

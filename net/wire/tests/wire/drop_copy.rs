@@ -11,7 +11,8 @@ fn fields(heading: &str) -> Vec<(usize, usize, &'static str)> {
     let section = GUIDE.split("### ").find(|it| it.starts_with(heading));
     let row = |line: &'static str| {
         let mut cells = line.split('|').skip(1).map(str::trim);
-        let (offset, width) = (cells.next()?.parse().ok()?, cells.next()?.parse().ok()?);
+        let offset = cells.next()?.parse().ok()?;
+        let width = cells.next()?.parse().ok()?;
         Some((offset, width, cells.next()?))
     };
     section.unwrap().lines().filter_map(row).skip(1).collect()
@@ -49,7 +50,8 @@ fn each_byte_belongs_to_the_documented_field() {
             for at in offset..end {
                 let mut bytes = zeros.clone();
                 bytes[at] = 1;
-                let (before, after) = (values(&zeros), values(&bytes));
+                let before = values(&zeros);
+                let after = values(&bytes);
                 let same = before.bytes().zip(after.bytes()).take_while(|(a, b)| a == b);
                 let (start, _) = after[..same.count()].rsplit_once(':').unwrap();
                 assert!(start.ends_with(&format!(" {name}")), "byte {at}: {after}");

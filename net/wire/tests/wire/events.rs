@@ -291,7 +291,8 @@ fn open_orders_and_their_marks() {
         client_order_id: *b"client-order-1",
         options: Parts::NONE,
     };
-    let (instrument, executed) = (InstrumentId(1), 3);
+    let instrument = InstrumentId(1);
+    let executed = 3;
     let expected: [&[u8]; 7] = [
         b"O",
         &TIME,
@@ -391,7 +392,10 @@ fn longest_message_equals_outbound_limit() {
 #[test]
 fn only_the_aggressor_removes_liquidity() {
     use lockstep_wire::ouch::outbound::{self, removes_liquidity};
-    let (timestamp, user_ref_num, quantity, price) = (1, 2, 3, Price(4));
+    let timestamp = 1;
+    let user_ref_num = 2;
+    let quantity = 3;
+    let price = Price(4);
     let options = lockstep_wire::ouch::AppendageBuffer::new();
     for liquidity in *b"RAJO" {
         let match_number = MatchNumber(5);
@@ -419,11 +423,14 @@ fn the_fee_is_between_the_counterparty_and_the_channel() {
         Ok(Outbound::Executed(executed)) => executed.fee(),
         other => panic!("{other:?}"),
     };
-    let (price, match_number) = (Price(10_000), MatchNumber(258));
+    let price = Price(10_000);
+    let match_number = MatchNumber(258);
     let executed = Executed { user_ref: user_ref(INDEX), quantity: 50, price, liquidity: b'A', match_number };
-    let (fee, asset) = (Amount(1 << 120 | 3), Currency::new(b"BTC").unwrap());
+    let fee = Amount(1 << 120 | 3);
+    let asset = Currency::new(b"BTC").unwrap();
     let funded = ExecutedWithFee { executed, counterparty: Some(*b"ACME"), fee, asset };
-    let (plain, bytes) = (encoded(&Event::Executed(&executed)), encoded(&Event::ExecutedWithFee(&funded)));
+    let plain = encoded(&Event::Executed(&executed));
+    let bytes = encoded(&Event::ExecutedWithFee(&funded));
     let options = concat(&[&[17, 213, 1], &[0; 14], &[3, 9, 214], b"BTC     ", &[2, 28, INDEX]]);
     assert_eq!(bytes, concat(&[&plain[..34], &[0, 37, 5, 206], b"ACME", &options]));
     let anonymous = encoded(&Event::ExecutedWithFee(&ExecutedWithFee { counterparty: None, ..funded }));

@@ -53,7 +53,8 @@ fn rejects_wrong_length_or_type() {
 
 #[test]
 fn end_of_snapshot_is_padded_left_and_read_with_any_padding() {
-    let (end, mut out) = (EndOfSnapshot { next_number: 42 }, [0; 21]);
+    let end = EndOfSnapshot { next_number: 42 };
+    let mut out = [0; 21];
     assert_eq!((end.encode(&mut out), &out), (21, b"G                  42"));
     assert_eq!(EndOfSnapshot::parse(b"G42                  "), Ok(end));
     assert!(EndOfSnapshot::parse(b"G42").is_err());

@@ -58,7 +58,8 @@ fn full_packet_refuses_a_message_and_the_next_continues_its_numbers() {
 fn malformed_packets_are_rejected_whole() {
     let good = two_messages();
     for length in 0..good.len() {
-        let (count, complete) = (2, u16::from(length >= 25));
+        let count = 2;
+        let complete = u16::from(length >= 25);
         let expected = match length {
             ..20 => MoldError::Short(length),
             _ => MoldError::Truncated { count, complete },

@@ -1,8 +1,9 @@
 //! Handles the frames that arrive from the NIC: accepts those of connections in user space, and passes all others
 //! to the kernel.
 //!
-//! It must never lose a frame that it has read, except damaged and forged ones, and must keep those of one connection in
-//! order. So a frame that has to wait makes the later ones of its connection wait, too, but not those of other connections.
+//! It must never lose a frame that it has read, except damaged and forged ones, and must keep those of one connection
+//! in order. So a frame that has to wait makes the later ones of its connection wait, too, but not those of other
+//! connections.
 
 use super::{DataPath, Entry, State};
 use crate::frame::{self, FallbackReason, Tuple, Unusual};
@@ -85,7 +86,8 @@ impl DataPath {
 
     /// Handles the next frame of a connection. The frames of one connection stay in order.
     fn handle<D: Lender>(&mut self, driver: &mut D, held: Held) {
-        let (index, queue) = (held.index, held.queue);
+        let index = held.index;
+        let queue = held.queue;
         if self.entries[index as usize].waiting > 0 {
             return self.hold(driver, held);
         }

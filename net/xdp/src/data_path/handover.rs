@@ -187,8 +187,8 @@ impl DataPath {
         }
     }
 
-    /// Detects that requests of a connection in user space reach the kernel instead: the NIC has more receive queues than
-    /// at the start, or its driver was loaded again. The kernel's held socket drops them.
+    /// Detects that requests of a connection in user space reach the kernel instead: the NIC has more receive queues
+    /// than at the start, or its driver was loaded again. The kernel's held socket drops them.
     ///
     /// Also detects that the held socket was closed from outside, as with `ss -K`.
     fn check_bypassed<D: Lender>(&mut self, driver: &mut D, index: u32) {
@@ -311,8 +311,8 @@ impl DataPath {
         driver.take_back(index, false);
     }
 
-    /// Returns a connection to the kernel in this duty cycle if there is time, otherwise in one of the next. Until then,
-    /// user space continues. Returns whether the kernel has it.
+    /// Returns a connection to the kernel in this duty cycle if there is time, otherwise in one of the next. Until
+    /// then, user space continues. Returns whether the kernel has it.
     pub(crate) fn fall_back_soon<D: Lender>(&mut self, driver: &mut D, index: u32, reason: FallbackReason) -> bool {
         if self.handovers_left > 0 && self.fall_back(driver, index, reason) {
             return true;
@@ -353,7 +353,8 @@ impl DataPath {
         }
         // An operator's request must outlast the reasons that arise while the fallback fails.
         let reason = entry.pending_fallback.filter(|&it| it == FallbackReason::Requested).unwrap_or(reason);
-        let (saved, sent) = (flow.save(self.now), flow.in_flight());
+        let saved = flow.save(self.now);
+        let sent = flow.in_flight();
         let held = driver.socket(index).take();
         let held = held.expect("a bypassed connection keeps its socket");
         let unacknowledged = driver.parts().0.out_bytes(index, 0, sent);
@@ -510,7 +511,8 @@ impl Entry {
         if info.advertised_mss > MSS_MAX {
             return Err(FallbackReason::Mtu);
         }
-        // A new socket has measured nothing, and later perhaps only how long a quiet client delays its acknowledgements.
+        // A new socket has measured nothing, and later perhaps only how long a quiet client delays its
+        // acknowledgements.
         self.round_trip_us = self.round_trip_us.min(info.round_trip_us);
         if self.round_trip_us > ROUND_TRIP_US_MAX && self.round_trip_us != u32::MAX {
             return Err(FallbackReason::LongRoundTrip);
@@ -543,7 +545,8 @@ mod tests {
     /// delayed ACK, and its session stayed with the kernel permanently.
     #[test]
     fn minimum_rtt_survives_a_new_socket() {
-        let (mut near, mut far) = (Entry::new(), Entry::new());
+        let mut near = Entry::new();
+        let mut far = Entry::new();
         let measured = |round_trip_us| Info { is_established: true, round_trip_us, ..Info::default() };
         for round_trip_us in [u32::MAX, 80, u32::MAX, 40_000] {
             assert_eq!(near.check(&measured(round_trip_us)), Ok(()));

@@ -289,8 +289,8 @@ impl DataPath {
         })
     }
 
-    /// Passes the frames that are still in the rings to the kernel, which saves their retransmission. No connection may be
-    /// registered.
+    /// Passes the frames that are still in the rings to the kernel, which saves their retransmission. No connection may
+    /// be registered.
     pub(crate) fn drain<D: Lender>(&mut self, driver: &mut D) {
         for queue in 0..self.queues.len() {
             while self.poll_queue(driver, queue) > 0 {}
@@ -389,7 +389,8 @@ impl DataPath {
         let entry = &mut self.entries[index as usize];
         let flow = entry.flow.as_mut().expect("it has a deadline");
         let silent = flow.handle_time(self.now).err();
-        let (is_route_suspect, is_due) = (flow.is_route_suspect(), entry.fallback_at <= self.now);
+        let is_route_suspect = flow.is_route_suspect();
+        let is_due = entry.fallback_at <= self.now;
         // The flush sends what is due, and sets the next time.
         driver.parts().0.mark_dirty(index);
         if let Some(reason) = silent.or(entry.pending_fallback.filter(|_| is_due)) {

@@ -53,7 +53,8 @@ impl BadNetwork {
         finish_checksums(FAR);
         enter(&near);
         run(&format!("ip link set {NEAR} up"));
-        let (stop, nics) = (Arc::new(AtomicBool::new(false)), [nic(CLIENT_NIC), nic(NEAR)]);
+        let stop = Arc::new(AtomicBool::new(false));
+        let nics = [nic(CLIENT_NIC), nic(NEAR)];
         let its_stop = Arc::clone(&stop);
         let forwarder = thread::spawn(move || forward(nics, seed, &its_stop));
         Self { far, stop, forwarder: Some(forwarder) }
@@ -100,7 +101,8 @@ fn nic(name: &str) -> File {
 /// Forwards packets between two NICs. One in fifty is duplicated, and one in twenty is reordered.
 fn forward(mut nics: [File; 2], seed: u64, stop: &AtomicBool) -> u64 {
     const PAUSE: Duration = Duration::from_micros(50);
-    let (mut random, mut odd) = (Random::new(seed), 0);
+    let mut random = Random::new(seed);
+    let mut odd = 0;
     let mut waiting: Vec<(Instant, usize, Vec<u8>)> = Vec::new();
     while !stop.load(Ordering::Relaxed) {
         let now = Instant::now();

@@ -75,8 +75,8 @@ fn assert_fallback_failed(world: &mut World) {
     assert_eq!(error.step, "find a route to the client");
 }
 
-/// Regression: only the kernel handled a FIN. While the fallback failed, the session lived on until its heartbeat timeout,
-/// and an order traded three seconds after its owner had disconnected.
+/// Regression: only the kernel handled a FIN. While the fallback failed, the session lived on until its heartbeat
+/// timeout, and an order traded three seconds after its owner had disconnected.
 fn a_fin_ends_the_connection_although_the_fallback_fails(kind: Kind) {
     let (mut world, mut peer, id) = without_fallback(kind);
     peer.write_all(b"last").unwrap();
@@ -104,7 +104,8 @@ fn a_fallback_that_succeeds_after_the_fin_closes_in_order(kind: Kind) {
     assert_eq!(world.until_closed(id), CloseReason::PeerClosed);
 }
 
-/// Regression: segments that advertised a zero window were left to the kernel, so the FIN behind them was never in order.
+/// Regression: segments that advertised a zero window were left to the kernel, so the FIN behind them was never in
+/// order.
 fn zero_window_segments_are_processed_while_the_fallback_fails(kind: Kind) {
     let (mut world, mut peer, id) = without_fallback(kind);
     world.recorder.on_peer_finished = |_, _| {};
@@ -167,7 +168,8 @@ fn forged_segments_end_nothing_while_the_fallback_fails(kind: Kind) {
     assert_eq!(world.until_closed(id), CloseReason::Reset);
 }
 
-/// Regression: while the fallback failed, a close or a clean stop of the venue sent neither the last bytes nor FIN or RST.
+/// Regression: while the fallback failed, a close or a clean stop of the venue sent neither the last bytes nor FIN or
+/// RST.
 fn a_client_notices_a_close_or_a_stop_although_the_fallback_fails(kind: Kind) {
     let (mut world, mut peer, id) = without_fallback(kind);
     world.driver.send(id, b"goodbye");
@@ -207,8 +209,8 @@ fn a_killed_socket_ends_its_connection(kind: Kind) {
     assert!(world.read_some(&mut peer, 1).is_err());
 }
 
-/// Regression: the path MTU shrank during a session. User space never sees the ICMP error and retransmitted the same long
-/// segments, so fills came about a second late. Here the path drops them silently, so the kernel could not help.
+/// Regression: the path MTU shrank during a session. User space never sees the ICMP error and retransmitted the same
+/// long segments, so fills came about a second late. Here the path drops them silently, so the kernel could not help.
 fn responses_stay_prompt_when_the_path_mtu_shrinks(kind: Kind) {
     const RESPONSE_BYTES: usize = 5_000;
     let mut world = echoing(kind);
@@ -238,8 +240,8 @@ fn reason(world: &mut World, peer: &mut Peer, id: ConnectionId) -> FallbackReaso
     reason.unwrap()
 }
 
-/// Regression: an operator raised the NIC's MTU while the venue ran. New clients sent packets that did not fit into a frame
-/// of the receive ring, and their sessions ended after 15 seconds of silence.
+/// Regression: an operator raised the NIC's MTU while the venue ran. New clients sent packets that did not fit into a
+/// frame of the receive ring, and their sessions ended after 15 seconds of silence.
 fn a_connection_with_a_raised_mtu_stays_with_the_kernel(kind: Kind) {
     let mut world = echoing(kind);
     let raise = |nic| wire::run(&format!("ip link set {nic} mtu 3000"));

@@ -72,10 +72,12 @@ fn echoing_with(topology: Topology, driver: TestDriver) -> World {
 /// Runs a client until `stop` is set. It sends messages of random length, sometimes several at once, and checks every
 /// byte that returns. Returns the number of messages.
 fn spawn_client(peer: Peer, seed: u64, stop: &Arc<AtomicBool>) -> JoinHandle<usize> {
-    let (mut stream, stop) = (peer.into_socket(), Arc::clone(stop));
+    let mut stream = peer.into_socket();
+    let stop = Arc::clone(stop);
     thread::spawn(move || {
         let mut random = Random::new(seed);
-        let (mut position, mut messages) = (0, 0);
+        let mut position = 0;
+        let mut messages = 0;
         while !stop.load(Ordering::Relaxed) {
             let several = 1 + random.below(4) * random.below(2);
             let start = position;
@@ -122,8 +124,10 @@ fn change_data_path(world: &mut World, ids: &[ConnectionId], count: usize) {
 
 /// The same with up to `events_max` events between two changes.
 fn change_data_path_after(world: &mut World, ids: &[ConnectionId], count: usize, events_max: usize, seed: u64) {
-    let (mut random, mut changes) = (Random::new(seed), 0);
-    let (mut id, mut events) = (ids[0], 100);
+    let mut random = Random::new(seed);
+    let mut changes = 0;
+    let mut id = ids[0];
+    let mut events = 100;
     until(world, "handovers", |world, work| {
         if work < events {
             events -= work;
@@ -210,8 +214,9 @@ fn wireshark_finds_no_wrong_packet(kind: Kind) {
     };
     let ours = format!("tcp.dstport == {port}");
     let sent = matching_packets(&ours);
-    // We must not acknowledge bytes that were never sent. The client's kernel acknowledges only bytes that it has, so in its
-    // packets this flag means that the capture has lost a segment, or that Wireshark has misread a retransmission.
+    // We must not acknowledge bytes that were never sent. The client's kernel acknowledges only bytes that it has, so
+    // in its packets this flag means that the capture has lost a segment, or that Wireshark has misread a
+    // retransmission.
     let wrong = matching_packets(&format!(
         "(tcp.port == {port} && ({WRONG_CHECKSUM})) || ({ours} && tcp.analysis.ack_lost_segment)"
     ));
@@ -246,8 +251,8 @@ fn clients_with_other_options_are_bypassed(kind: Kind) {
     }
 }
 
-/// Regression: a process that another thread was starting had copies of all sockets for a moment. A connection that returned
-/// to the kernel at that moment found its addresses in use, and its client was reset.
+/// Regression: a process that another thread was starting had copies of all sockets for a moment. A connection that
+/// returned to the kernel at that moment found its addresses in use, and its client was reset.
 fn spawning_a_process_resets_no_connection(kind: Kind) {
     let mut world = echoing(kind);
     let (peer, id) = world.peer();
@@ -323,7 +328,8 @@ fn other_traffic_on_the_nic_is_served_by_the_kernel(kind: Kind) {
     let topology = Topology::new(kind);
     let (address, program) = other_server();
     let stream = topology.as_client(|| TcpStream::connect(address).unwrap());
-    let (stop, stop_other) = (Arc::default(), Arc::default());
+    let stop = Arc::default();
+    let stop_other = Arc::default();
     let other = spawn_client(Peer::Kernel(stream), 7, &stop_other);
 
     let mut world = echoing_at(topology);
@@ -347,8 +353,8 @@ fn other_traffic_on_the_nic_is_served_by_the_kernel(kind: Kind) {
     program.join().unwrap();
 }
 
-/// Regression: connections with much data moved to user space in a quiet moment. Their long packets then filled the NIC's
-/// ring, and the request of another session waited behind a hundred of them.
+/// Regression: connections with much data moved to user space in a quiet moment. Their long packets then filled the
+/// NIC's ring, and the request of another session waited behind a hundred of them.
 fn a_connection_with_long_packets_stays_with_the_kernel(kind: Kind) {
     let mut world = echoing(kind);
     let (mut peer, id) = world.peer();
@@ -362,8 +368,8 @@ fn a_connection_with_long_packets_stays_with_the_kernel(kind: Kind) {
     assert_eq!(reason, Some(FallbackReason::Heavy));
 }
 
-/// Regressions: another tool removed the program of a running system from the NIC, and its sessions hung. A second process
-/// took the NIC from the first.
+/// Regressions: another tool removed the program of a running system from the NIC, and its sessions hung. A second
+/// process took the NIC from the first.
 fn nic_attachment_is_exclusive(kind: Kind) {
     let mut world = echoing(kind);
     let (peer, id) = world.peer();

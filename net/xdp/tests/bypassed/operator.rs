@@ -122,7 +122,8 @@ fn sessions_survive_a_nic_that_is_off_for_a_moment(kind: Kind) {
     assert_eq!(wire::counter("Tcp", "OutRsts"), 0);
 }
 
-/// The NIC's driver is unloaded, or the network namespace at the other end disappears and takes its virtual NIC with it.
+/// The NIC's driver is unloaded, or the network namespace at the other end disappears and takes its virtual NIC with
+/// it.
 fn nic_removal_spares_other_connections(kind: Kind) {
     let mut world = echoing(kind);
     let (mut peer, id) = world.peer();
@@ -146,8 +147,8 @@ fn nic_removal_spares_other_connections(kind: Kind) {
     assert_eq!(driver(&mut world).bypass_stats().unwrap().bypassed, 0);
 }
 
-/// Hardened hosts drop packets whose source is not behind the NIC through which they come. Packets that user space passes
-/// to the kernel come through the loopback device, and must not be dropped.
+/// Hardened hosts drop packets whose source is not behind the NIC through which they come. Packets that user space
+/// passes to the kernel come through the loopback device, and must not be dropped.
 fn strict_rp_filter_drops_no_injected_packet(kind: Kind) {
     let topology = Topology::new(kind);
     for nic in ["all", "default", "lo", wire::NIC] {
@@ -216,7 +217,8 @@ fn two_thousand_clients_come_and_go_while_the_data_path_changes(kind: Kind) {
     let clients = || (1..=AT_ONCE).map(start).collect::<Vec<_>>();
     let clients = world.topology.as_client(clients);
     let mut random = Random::new(9);
-    let (mut open, mut seen) = (Vec::new(), 0);
+    let mut open = Vec::new();
+    let mut seen = 0;
     until(&mut world, "all clients have been there", |world, work| {
         for callback in &world.recorder.callbacks[seen..] {
             match callback {

@@ -35,8 +35,8 @@ pub(super) fn bytes_of(world: &World, id: ConnectionId) -> usize {
     world.recorder.bytes_of(id).len()
 }
 
-/// Regression: user space took one segment of a connection in each duty cycle, and the next one stopped the whole receive
-/// queue. A client that sent its orders as single packets delayed all others behind them.
+/// Regression: user space took one segment of a connection in each duty cycle, and the next one stopped the whole
+/// receive queue. A client that sent its orders as single packets delayed all others behind them.
 fn packet_burst_delays_no_other_client(kind: Kind) {
     const PACKETS: usize = 10;
     let mut world = echoing(kind);
@@ -52,7 +52,8 @@ fn packet_burst_delays_no_other_client(kind: Kind) {
         }
         one.write_all(b"order").unwrap();
         world.topology.await_arrival();
-        let (mut count, before_one) = (0, bytes_of(&world, one_id));
+        let mut count = 0;
+        let before_one = bytes_of(&world, one_id);
         world.until("the order of the other client", |world| {
             count += 1;
             bytes_of(world, one_id) > before_one
@@ -65,8 +66,8 @@ fn packet_burst_delays_no_other_client(kind: Kind) {
     assert!(polls.contains(&2), "{polls:?}");
 }
 
-/// Regression: a NIC lost its route for a moment, as with `netplan apply`. Every connection that returned to the kernel then
-/// was ended, and its client got neither FIN nor RST. The kernel itself would have waited for the route.
+/// Regression: a NIC lost its route for a moment, as with `netplan apply`. Every connection that returned to the kernel
+/// then was ended, and its client got neither FIN nor RST. The kernel itself would have waited for the route.
 fn sessions_live_on_without_a_route(kind: Kind) {
     let mut world = echoing(kind);
     let (mut peer, id) = world.peer();
@@ -95,7 +96,8 @@ fn responses_follow_the_kernel_route(kind: Kind) {
         wire::run(&format!("ip link add link {nic} name {ROUTER} address {ADDRESS} type macvlan mode bridge"));
         wire::run(&format!("ip link set {ROUTER} up"));
     });
-    let (client, nic) = (VirtualWire::CLIENT, wire::NIC);
+    let client = VirtualWire::CLIENT;
+    let nic = wire::NIC;
     wire::run(&format!("ip neighbour replace {client} dev {nic} lladdr {ADDRESS} nud permanent"));
     let (mut peer, id) = world.peer();
     until_bypassed(&mut world, &mut peer, id);
@@ -169,7 +171,8 @@ fn sessions_survive_more_queues(kind: Kind) {
     assert!(!reasons.contains(&Some(FallbackReason::Idle)), "{reasons:?}");
 }
 
-/// Regression: the NIC under a VLAN was named. Packets reached it without their tag, and responses left without one, too.
+/// Regression: the NIC under a VLAN was named. Packets reached it without their tag, and responses left without one,
+/// too.
 fn route_through_another_nic_prevents_bypass(kind: Kind) {
     const OTHER: &str = "other0";
     let topology = Topology::new(kind);
@@ -202,7 +205,8 @@ fn requests_that_come_through_another_nic_are_noticed(kind: Kind) {
     wire::run("ip address add 10.78.0.1/24 dev other0");
     wire::run("ip link set other0 up");
     topology.as_client(|| {
-        let (to, own) = (wire::VENUE, VirtualWire::CLIENT);
+        let to = wire::VENUE;
+        let own = VirtualWire::CLIENT;
         wire::run(&format!("ip route add {to}/32 dev other1 src {own}"));
     });
     let mut world = echoing_at(topology);
@@ -213,8 +217,8 @@ fn requests_that_come_through_another_nic_are_noticed(kind: Kind) {
     });
 }
 
-/// Regression: a trading system always connected from the same port. When its last connection was removed from the list, the
-/// new one was removed with it, and its orders waited for seconds.
+/// Regression: a trading system always connected from the same port. When its last connection was removed from the
+/// list, the new one was removed with it, and its orders waited for seconds.
 fn a_client_connects_again_from_the_same_port(kind: Kind) {
     let mut world = echoing(kind);
     let (first, old) = connect_from_one_port(&mut world);
@@ -250,12 +254,13 @@ fn connect_from_one_port(world: &mut World) -> (TcpStream, ConnectionId) {
     (client.join().unwrap(), accepted.unwrap())
 }
 
-/// Regression: a client's order acknowledged the last message of the venue, and user space took the connection with it. The
-/// kernel never saw the acknowledgement, and retransmitted the message for a quarter of an hour.
+/// Regression: a client's order acknowledged the last message of the venue, and user space took the connection with it.
+/// The kernel never saw the acknowledgement, and retransmitted the message for a quarter of an hour.
 fn kernel_retransmits_nothing_of_a_bypassed_connection(kind: Kind) {
     let mut world = echoing(kind);
     let (mut peer, id) = world.peer();
-    let (start, mut bypassed) = (Instant::now(), 0);
+    let start = Instant::now();
+    let mut bypassed = 0;
     while bypassed < 5 {
         driver(&mut world).fall_back(Some(id));
         driver(&mut world).enable_bypass(Some(id));
@@ -283,7 +288,8 @@ fn response_after_a_long_sleep_is_sent_once(kind: Kind) {
     let is_sent_once = (0..20).any(|_| {
         until_bypassed(&mut world, &mut peer, id);
         world.run_until_idle();
-        let (before, slept) = (sent(&mut world), Instant::now());
+        let before = sent(&mut world);
+        let slept = Instant::now();
         world.driver.wait(Duration::from_millis(20));
         let has_slept = slept.elapsed() > Duration::from_millis(10);
         // An acknowledgement that comes at once would hide the wrong deadline.
@@ -304,7 +310,8 @@ fn response_after_a_long_sleep_is_sent_once(kind: Kind) {
 fn connections_return_a_few_at_a_time(kind: Kind) {
     const COUNT: usize = 20;
     const AT_ONCE_MAX: u64 = 4;
-    let (topology, requests) = (Topology::new(kind), BypassRequests::default());
+    let topology = Topology::new(kind);
+    let requests = BypassRequests::default();
     let bypassing = bypass_driver(kind.of_kernel(), &limits(), &requests).unwrap();
     let mut world = echoing_with(topology, bypassing);
     let mut peers: Vec<_> = (0..COUNT).map(|_| world.peer()).collect();
@@ -354,8 +361,8 @@ fn long_responses_fit_the_path_mtu(kind: Kind) {
     assert!(!matches!(reason, Some(FallbackReason::Unreachable | FallbackReason::RetransmissionTimeout)), "{reason:?}");
 }
 
-/// Regressions: a NIC's driver refused native XDP. The reason was not reported, and the venue was slower than promised. Then a client
-/// sent 30 orders at once, and the kernel merged their packets into one that was too long.
+/// Regressions: a NIC's driver refused native XDP. The reason was not reported, and the venue was slower than promised.
+/// Then a client sent 30 orders at once, and the kernel merged their packets into one that was too long.
 fn a_nic_that_refuses_native_xdp_is_named(kind: Kind) {
     let topology = Topology::new(kind);
     // Native XDP on virtual NICs needs short packets on the other side.

@@ -43,7 +43,8 @@ pub fn try_run(line: &str) -> Result<(), String> {
 
 /// Sends up to 10,000 SYNs a second, until `stop` is set. Returns their number.
 pub fn flood(to: SocketAddrV4, stop: &AtomicBool) -> u64 {
-    let (socket, mut sent) = (socket(SocketType::RAW, Some(ipproto::RAW)), 0);
+    let socket = socket(SocketType::RAW, Some(ipproto::RAW));
+    let mut sent = 0;
     while !stop.load(Ordering::Relaxed) {
         for _ in 0..10 {
             // A flood may lose packets.

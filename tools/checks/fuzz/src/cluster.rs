@@ -45,7 +45,8 @@ pub mod peer_link {
     fn handshake(masks: [&[u8]; 2]) -> Option<[Channel; 2]> {
         let platform: SharedPlatform = Arc::new(SimulatedMachine::new(1, 0, Path::new("")));
         let current = SealKey::new(&[7; 32]).unwrap();
-        let (keys, cluster_id) = (HandshakeKey::all(&Keyring { current, new: None }), ClusterId([1; 16]));
+        let keys = HandshakeKey::all(&Keyring { current, new: None });
+        let cluster_id = ClusterId([1; 16]);
         let identity = Identity {
             node: NodeId(1),
             partition: 0,
@@ -167,7 +168,8 @@ pub mod peer_link {
     pub fn seeds() -> Vec<Vec<u8>> {
         let numbered = |kind: u8| {
             let mut content = vec![0; MESSAGE_LENGTH];
-            (content[2], content[8]) = (kind, 3);
+            content[2] = kind;
+            content[8] = 3;
             for word in content[16..].chunks_exact_mut(8) {
                 word[0] = 2;
             }

@@ -16,7 +16,8 @@ pub mod mold_packet {
             return;
         };
         assert_eq!(packet.messages().count(), usize::from(packet.count()));
-        let (session, number) = (packet.session(), packet.number());
+        let session = packet.session();
+        let number = packet.number();
         if packet.is_end_of_session() {
             assert_eq!(mold::end_of_session(&session, number), data);
             return;

@@ -39,15 +39,18 @@ pub mod feed_server {
     use super::*;
 
     pub fn run(data: &[u8]) {
-        let (network, shared) = (MemoryNetwork::new(1), Arc::<Shared>::default());
+        let network = MemoryNetwork::new(1);
+        let shared = Arc::<Shared>::default();
         let (mut agent, mut writer) = start(&network, &shared);
         let any_port = Endpoint::Unicast(SocketAddr::new(CLIENT, 0));
         let socket = network.bind_datagram(CLIENT, any_port, 1 << 20).unwrap();
         let mut clients = [(); 3].map(|()| Client::new(&network));
         network.advance(Duration::from_millis(1));
-        let (mut script, mut published) = (Script(data), 0);
+        let mut script = Script(data);
+        let mut published = 0;
         while !script.is_empty() {
-            let (action, length) = (script.u8(), script.u8());
+            let action = script.u8();
+            let length = script.u8();
             let client = &mut clients[usize::from(action / 8) % 3];
             match action % 8 {
                 0 | 1 => drop(client.stream.write(script.take(length.into()))),

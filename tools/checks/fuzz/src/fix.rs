@@ -7,7 +7,8 @@ pub mod fix_frame {
 
     /// The messages, if the bytes arrive in pieces. An empty one stands for an excessive length.
     fn messages(data: &[u8], piece: usize) -> Vec<Vec<u8>> {
-        let (mut all, mut start) = (Vec::new(), 0);
+        let mut all = Vec::new();
+        let mut start = 0;
         for end in (1..=data.len().div_ceil(piece)).map(|count| data.len().min(count * piece)) {
             loop {
                 start += match Frame::split(&data[start..end]) {
@@ -36,8 +37,8 @@ pub mod fix_frame {
     }
 }
 
-/// Each line is a time step and a message body, which gets a valid frame. The output is valid FIX without a gap in its numbers,
-/// and requests reach the application in order.
+/// Each line is a time step and a message body, which gets a valid frame. The output is valid FIX without a gap in its
+/// numbers, and requests reach the application in order.
 pub mod fix_session {
     use lockstep_fix::message::{Message, Reject};
     use lockstep_fix::session::{Application, Logon, Sender, Session, SessionState, Settings};
@@ -69,7 +70,8 @@ pub mod fix_session {
         let logon = Logon::parse(&decode(&logon), COMP_ID.as_bytes(), now).expect("a valid Logon");
         let settings = Settings { resend_buffer_bytes: 300, ..settings() };
         let mut session = Session::accept(SessionState::default(), &logon, &settings, now);
-        let (mut echo, mut sent) = (Echo { is_ready: true, last: 0 }, 0);
+        let mut echo = Echo { is_ready: true, last: 0 };
+        let mut sent = 0;
         for (step, body) in data.split(|byte| *byte == b'\n').filter_map(<[u8]>::split_first) {
             now.monotonic_ns += u64::from(step % 16) * SECOND_NS;
             echo.is_ready = step & 0x80 == 0;
@@ -77,7 +79,8 @@ pub mod fix_session {
             session.poll_timers(now);
             for message in Received::all(&session.sender.take_unwritten(now)) {
                 if message.get(141).is_some() {
-                    (sent, echo.last) = (0, 0);
+                    sent = 0;
+                    echo.last = 0;
                 }
                 if message.get(43).is_some() {
                     assert!(message.seq_num() <= sent, "{message}");

@@ -137,7 +137,8 @@ pub mod received {
             while !self.writer.is_drained() {
                 self.write();
             }
-            let (storage, meta) = (self.journal.directory.storage(), self.journal.directory.meta());
+            let storage = self.journal.directory.storage();
+            let meta = self.journal.directory.meta();
             let until = ReadOptions { until: Some(self.tail().position), ..ReadOptions::ALL };
             let mut reader = JournalReader::new(storage.clone(), meta, until);
             for (bytes, _) in &self.log {
@@ -220,13 +221,15 @@ pub mod received {
     }
 
     pub fn run(data: &[u8]) {
-        let (leaders, mut script) = (leaders_batches(), Script(data));
+        let leaders = leaders_batches();
+        let mut script = Script(data);
         let mut replica = Replica::new();
         for _ in 0..OPERATIONS_MAX {
             if script.is_empty() {
                 break;
             }
-            let (what, piece_length) = (script.u8() % 8, script.u16() as usize % 512);
+            let what = script.u8() % 8;
+            let piece_length = script.u16() as usize % 512;
             let next = replica.log.len() % leaders.len();
             match what {
                 0..=2 => {

@@ -60,7 +60,8 @@ fn check_export(relay: &Relay) {
     assert_eq!(clients(successor.expect("an exported state").export()), clients(state));
 }
 
-/// Whatever clients and an authenticated node send, clients get only SoupBinTCP packets, and the state can be handed over.
+/// Whatever clients and an authenticated node send, clients get only SoupBinTCP packets, and the state can be handed
+/// over.
 pub mod gateway_relay {
     use super::*;
 
@@ -92,7 +93,8 @@ pub mod gateway_relay {
     }
 
     pub fn run(data: &[u8]) {
-        let (network, settings) = (MemoryNetwork::new(1), settings());
+        let network = MemoryNetwork::new(1);
+        let settings = settings();
         let driver = network.driver(GATEWAY.ip(), &settings.limits());
         let mut driver = driver.expect("a driver");
         driver.listen(GATEWAY, 8).expect("a free port");
@@ -100,7 +102,8 @@ pub mod gateway_relay {
         let key = settings.key.clone();
         let mut relay = Relay::new(settings, [1; 16], 0);
         let [mut clients, mut pending, mut links, mut watches] = [const { Vec::new() }; 4];
-        let (mut script, mut now_ns) = (Script(&data[..data.len().min(1_024)]), 0);
+        let mut script = Script(&data[..data.len().min(1_024)]);
+        let mut now_ns = 0;
         while !script.is_empty() {
             match script.u8() % 8 {
                 CONNECT => clients.push(network.connect([10, 0, 1, 1].into(), GATEWAY)),

@@ -1,6 +1,7 @@
 //! The fuzz target for the messages of a gateway's upgrade.
 
-/// A frame is rejected, or survives a round trip. A driver refuses its connections, or releases them again under the same ids.
+/// A frame is rejected, or survives a round trip. A driver refuses its connections, or releases them again under the
+/// same ids.
 pub mod handover_message {
     use lockstep_gateway::handover::{HEADER_BYTES, Message, decode_connections, encode_connections};
     use lockstep_net::{Handover, Limits, MemoryNetwork, Sockets};
@@ -22,7 +23,8 @@ pub mod handover_message {
         let Message::Connections { connections } = &message else {
             return;
         };
-        let (network, host) = (MemoryNetwork::new(1), IpAddr::from([10, 0, 0, 1]));
+        let network = MemoryNetwork::new(1);
+        let host = IpAddr::from([10, 0, 0, 1]);
         let socket = |_| network.connect(host, SocketAddr::new(host, 1));
         let decode = |count| decode_connections(connections, payload, (0..count).map(socket)).ok();
         let Some(connections) = (0..=4).find_map(decode) else {

@@ -147,7 +147,8 @@ fn damage(storage: &MemoryStorage, ring: &mut [u8], script: &mut Script<'_>) -> 
     let mut touched = Vec::new();
     for _ in 0..script.u8() % 8 {
         let which = usize::from(script.u8() % 5);
-        let (offset, length) = (usize::from(script.u16()), usize::from(script.u8()));
+        let offset = usize::from(script.u16());
+        let length = usize::from(script.u8());
         let how = script.u8() % 8;
         let Some(name) = names.get(which) else {
             if how < 6 {
@@ -186,15 +187,16 @@ fn overwrite(bytes: &mut [u8], offset: usize, with: &[u8]) {
     }
 }
 
-/// Repairs a damaged segment from a damaged copy, whose server also gets an arbitrary request. Each byte that the repair changes must get
-/// its original value.
+/// Repairs a damaged segment from a damaged copy, whose server also gets an arbitrary request. Each byte that the
+/// repair changes must get its original value.
 pub mod repair {
     use super::*;
     use lockstep_journal::repair::{Check, FileServer, LogEnd, Remote, SegmentCheck, Step, Window};
     use lockstep_journal::state_sync::ChunkPosition;
 
     pub fn run(bytes: &[u8]) {
-        let (crashed, mut script) = (crashed(), Script(bytes));
+        let crashed = crashed();
+        let mut script = Script(bytes);
         let [own, source] = [(); 2].map(|()| {
             let copy = crashed.storage.copy();
             damage(&copy, &mut [], &mut script);
@@ -205,7 +207,9 @@ pub mod repair {
         let all = LogPosition(u64::MAX);
         let _ = server.read(ChunkPosition { list, file, offset }, 0, all);
         let end = LogEnd::Stopped { index: BATCHES - UNDRAINED, position: LogPosition(0), is_final: true };
-        let (name, mut window, mut remote) = (segment_name(0), Window::default(), Remote::default());
+        let name = segment_name(0);
+        let mut window = Window::default();
+        let mut remote = Remote::default();
         let before = own.get(&name).expect("a segment");
         let check = SegmentCheck::new(&own, &crashed.meta, 0, end, &mut window);
         let mut check = check.expect("a read from memory");
@@ -338,7 +342,8 @@ pub mod recovery {
     use super::*;
 
     pub fn run(data: &[u8]) {
-        let (base, mut script) = (crashed(), Script(data));
+        let base = crashed();
+        let mut script = Script(data);
         let storage = base.storage.copy();
         let mut ring = base.image.ring.to_vec();
         let with_ring = script.u8() % 2 == 0;

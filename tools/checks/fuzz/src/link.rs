@@ -72,7 +72,8 @@ pub mod gateway_link {
     pub fn seeds() -> Vec<Vec<u8>> {
         let hello = encoded(|out| HELLO.encode(out));
         let (transcript, challenge) = challenge(&hello);
-        let (token, client) = (6, "192.0.2.7:9".parse().expect("an address"));
+        let token = 6;
+        let client = "192.0.2.7:9".parse().expect("an address");
         let requests = [
             Request::Watch,
             Request::Open { token, grace_ns: 7, client },

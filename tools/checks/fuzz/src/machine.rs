@@ -323,7 +323,8 @@ pub mod apply_raw {
         for _ in 0..shape >> 6 {
             // Logins and operators' records have tags from 256 on.
             let first_tag = if kind == 1 || kind >= 64 { 256 } else { 0 };
-            let (tag, value) = (first_tag + u16::from(script.u8()), script.u8() % 17);
+            let tag = first_tag + u16::from(script.u8());
+            let value = script.u8() % 17;
             let mut part = [0; 32];
             let policy = script.pick(&[Policy::Ignore, Policy::Reject, Policy::Halt]);
             let value = script.take(usize::from(value));
@@ -343,9 +344,11 @@ pub mod apply_raw {
     }
 
     pub fn run(data: &[u8]) {
-        let (mut run, mut script) = (Run::new(), Script(data));
+        let mut run = Run::new();
+        let mut script = Script(data);
         while !script.is_empty() {
-            let (mut records, mut count) = (Vec::new(), 0);
+            let mut records = Vec::new();
+            let mut count = 0;
             let batch = script.u8();
             let is_staged = batch & 12 == 4;
             for _ in 0..=batch & 3 {
@@ -436,7 +439,8 @@ pub mod apply_orders {
                 10 => buffer.push(OptionTag(5), script.pick(&[1, 2, 10, 20, quantity])),
                 11 => buffer.push(OptionTag(13), script.pick(&[1u32, 10, 5, 0])),
                 _ => {
-                    let (tag, length) = (script.u8(), script.u8() % 9);
+                    let tag = script.u8();
+                    let length = script.u8() % 9;
                     buffer.push_bytes(OptionTag(tag), script.take(usize::from(length)))
                 }
             };
@@ -465,8 +469,10 @@ pub mod apply_orders {
     fn protection(session: u32, script: &mut Script<'_>) -> Vec<u8> {
         let operator = Source::default();
         let session = if script.u8() < 8 { small(script) } else { session };
-        let (firm, instrument) = (u32::from(script.u8() % 4), u32::from(script.u8() % 5));
-        let (by_group, group_id) = (script.pick(&[0, 0, 1, 2]), script.pick(&[0, 0, 1, 7]));
+        let firm = u32::from(script.u8() % 4);
+        let instrument = u32::from(script.u8() % 5);
+        let by_group = script.pick(&[0, 0, 1, 2]);
+        let group_id = script.pick(&[0, 0, 1, 7]);
         let choice = script.u8();
         match choice % 11 {
             0 => {
@@ -492,7 +498,8 @@ pub mod apply_orders {
                 record(&body, operator)
             }
             3 => {
-                let (match_number, reason) = (amount(script), script.pick(b"ECSX?"));
+                let match_number = amount(script);
+                let reason = script.pick(b"ECSX?");
                 record(&BreakTrade { match_number, reason, _reserved: [0; 7] }, operator)
             }
             4 | 5 => {
@@ -512,7 +519,8 @@ pub mod apply_orders {
                 record(&body, operator)
             }
             6 => {
-                let (window, messages_max) = (amount(script), small(script));
+                let window = amount(script);
+                let messages_max = small(script);
                 record(&SetThrottle { window, session, messages_max }, operator)
             }
             7 => {
@@ -723,7 +731,8 @@ pub mod apply_orders {
                 }
                 20..=23 => protection(session, script),
                 24 => {
-                    let (firm, id) = (u32::from(script.u8() % 4), amount(script));
+                    let firm = u32::from(script.u8() % 4);
+                    let id = amount(script);
                     let asset = script.pick(&[b"BTC     ", b"USD     ", b"USD     ", b"NONE    "]);
                     let unit = script.pick(&[1, 10_000_000, 10_000_000_000, 1 << 62, 1 << 64]);
                     transfer(firm, id, asset, script.pick(b"DDWW?"), u128::from(amount(script)) * unit)
@@ -762,7 +771,8 @@ pub mod apply_orders {
         let time_ns = script.pick(&[5, 1_000_000, 0, u64::MAX]);
         match script.u8() % 8 {
             0..=3 => {
-                let (mut out, mut part) = (login(session), [0; 24]);
+                let mut out = login(session);
+                let mut part = [0; 24];
                 let value = GatewayLogin { token, grace_ns: time_ns }.encode();
                 write_part(&mut part, PartTag::GATEWAY_LOGIN, Policy::Halt, &value);
                 out.extend(part);
@@ -790,10 +800,12 @@ pub mod apply_orders {
     }
 
     fn play(data: &[u8]) -> Run {
-        let (mut run, mut script) = (Run::new(), Script(data));
+        let mut run = Run::new();
+        let mut script = Script(data);
         let mut clients = Clients { refs: [0; SESSIONS as usize + 1], date: 1 };
         while !script.is_empty() {
-            let (mut records, mut count) = (Vec::new(), 0);
+            let mut records = Vec::new();
+            let mut count = 0;
             let batch = script.u8();
             for _ in 0..=batch & 3 {
                 records.extend_from_slice(&clients.record(&run, &mut script));

@@ -54,7 +54,8 @@ pub mod egress {
     pub fn run(data: &[u8]) {
         if let Some(message) = read_message(data) {
             let mut again = vec![0; MESSAGE_HEADER];
-            let (session, number) = (message.session, message.number);
+            let session = message.session;
+            let number = message.number;
             write_message_header(&mut again, session, number, message.packet.len());
             again.extend_from_slice(message.packet);
             assert_eq!(again, &data[..again.len()]);
@@ -118,7 +119,8 @@ pub mod metrics_file {
 
     pub fn seeds() -> Vec<Vec<u8>> {
         let patch = |at: usize, byte: u8| (u32::from(byte) << 24 | at as u32).to_le_bytes();
-        let (slot, schema) = (8 * 544, FILE.len() - 100);
+        let slot = 8 * 544;
+        let schema = FILE.len() - 100;
         let warning = [patch(slot, 1), patch(slot + 504, 1), patch(slot + 24, 9)];
         vec![Vec::new(), patch(32, 1).to_vec(), patch(schema, b',').to_vec(), warning.concat()]
     }

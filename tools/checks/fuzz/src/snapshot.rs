@@ -117,8 +117,10 @@ pub mod snapshot_image {
         let mut script = Script(data);
         let mut image = Image::of(&base());
         while !script.is_empty() {
-            let (which, at) = (usize::from(script.u8()), usize::from(script.u16()));
-            let (how, value) = (script.u8(), script.u8());
+            let which = usize::from(script.u8());
+            let at = usize::from(script.u16());
+            let how = script.u8();
+            let value = script.u8();
             let at_section = which % image.0.len();
             let section = &mut image.0[at_section].1;
             let at = at % section.len().max(1);

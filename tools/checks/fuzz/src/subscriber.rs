@@ -101,7 +101,8 @@ pub mod feed_handler {
     }
 
     fn datagram(script: &mut Script<'_>, next: u64) -> Vec<u8> {
-        let (session, number) = (script.pick(&SESSIONS), number(script, next));
+        let session = script.pick(&SESSIONS);
+        let number = number(script, next);
         match script.u8() {
             0..=3 => mold::end_of_session(&session, number).to_vec(),
             length @ 4..=40 => script.take(length.into()).to_vec(),
@@ -131,7 +132,8 @@ pub mod feed_handler {
         let mut handler = FeedHandler::new(subscription(&mut script), 0);
         let mut application = Application::default();
         let emit = &mut |event: FeedEvent<'_>| application.handle(event);
-        let (mut now_ns, mut is_open) = (0, [false; 2]);
+        let mut now_ns = 0;
+        let mut is_open = [false; 2];
         while !script.is_empty() {
             let link = script.pick(&[LinkId::Main, LinkId::Main, LinkId::Reference]);
             let next = handler.next_number();
@@ -216,7 +218,8 @@ pub mod itch_book {
     }
 
     pub fn run(data: &[u8]) {
-        let (mut script, mut book) = (Script(data), Book::default());
+        let mut script = Script(data);
+        let mut book = Book::default();
         let _ = book.apply(data);
         while !script.is_empty() {
             let _ = book.apply(&message(&mut script));

@@ -115,7 +115,8 @@ type Trace = Vec<String>;
 
 /// Splits the input into fragments with lengths from the script (0 = the rest).
 fn pieces<'a>(mut cuts: Script<'_>, bytes: &'a [u8]) -> Vec<&'a [u8]> {
-    let (mut rest, mut all) = (bytes, Vec::new());
+    let mut rest = bytes;
+    let mut all = Vec::new();
     while !rest.is_empty() {
         let cut = usize::from(cuts.u8());
         let length = if cut == 0 { rest.len() } else { cut.min(rest.len()) };
@@ -147,12 +148,15 @@ pub mod soup_server {
 
     fn play(pieces: &[&[u8]], accept: bool) -> Trace {
         let mut session = ServerSession::new(0, soup::Timing::default());
-        let (mut trace, mut held, mut now) = (Trace::new(), Vec::new(), 0);
+        let mut trace = Trace::new();
+        let mut held = Vec::new();
+        let mut now = 0;
         for piece in pieces {
             now += 1;
             held.extend_from_slice(piece);
             loop {
-                let (mut out, mut response) = ([0; soup::DEBUG_PACKET_LENGTH_MAX], None);
+                let mut out = [0; soup::DEBUG_PACKET_LENGTH_MAX];
+                let mut response = None;
                 let consumed = match session.handle_bytes(&held, now) {
                     Ok(taken) => {
                         match &taken.input {
@@ -218,7 +222,9 @@ pub mod soup_client {
         let mut session = ClientSession::new(0, Default::default());
         let request = soup::Login::new("ALICE", "SECRET", 1).expect("legal credentials");
         let _ = session.log_in(&request, 0, &mut [0; 64]);
-        let (mut trace, mut held, mut now) = (Trace::new(), Vec::new(), 0);
+        let mut trace = Trace::new();
+        let mut held = Vec::new();
+        let mut now = 0;
         'pieces: for piece in pieces {
             now += 1;
             held.extend_from_slice(piece);

@@ -22,8 +22,8 @@ impl Budget {
         Self { length, repeats, used: Duration::ZERO, coverage: String::new() }
     }
 
-    /// Starts at least one unit, and no other after the deadline. It begins at a random one, so that repeated short runs
-    /// cover all. `run` also gets the unit's share of the remaining time. A pass with a failure is the last.
+    /// Starts at least one unit, and no other after the deadline. It begins at a random one, so that repeated short
+    /// runs cover all. `run` also gets the unit's share of the remaining time. A pass with a failure is the last.
     pub fn run_units<T: Display>(
         &mut self,
         noun: &str,
@@ -31,9 +31,11 @@ impl Budget {
         mut run: impl FnMut(&T, Duration) -> Result<()>,
     ) -> Result<()> {
         ensure!(!units.is_empty(), "there are no {noun} to run");
-        let (count, mut units) = (units.len(), Vec::from_iter(units));
+        let count = units.len();
+        let mut units = Vec::from_iter(units);
         units.rotate_left(fresh_seed()? as usize % count);
-        let (start, runs) = (Instant::now(), Cell::new(0));
+        let start = Instant::now();
+        let runs = Cell::new(0);
         let left = || self.length.saturating_sub(start.elapsed());
         let result = loop {
             let in_time = units.iter().take_while(|_| runs.get() == 0 || !left().is_zero());
@@ -65,7 +67,8 @@ mod tests {
 
     /// Returns the coverage, and whether it passed. The run with the number `failing` fails.
     fn run(length: Duration, repeats: bool, units: &[u8], failing: u32) -> (String, bool) {
-        let (mut budget, mut runs) = (Budget::new(length, repeats), 0);
+        let mut budget = Budget::new(length, repeats);
+        let mut runs = 0;
         let result = budget.run_units("units", units, |_, _| {
             runs += 1;
             ensure!(runs != failing, "on purpose, in a unit test");

@@ -42,8 +42,8 @@ pub fn dev_tests(sh: &Shell) -> Result<Vec<Executable>> {
     build(sh, "test --workspace --no-run", |artifact| artifact["profile"]["test"] == true)
 }
 
-/// Builds a target of the package in `directory`, such as `--test machine`, with the profile `sim`. The selected packages
-/// are always the same, so that all targets share one build of their dependencies.
+/// Builds a target of the package in `directory`, such as `--test machine`, with the profile `sim`. The selected
+/// packages are always the same, so that all targets share one build of their dependencies.
 pub fn sim_executable(sh: &Shell, directory: &str, target: &str) -> Result<Executable> {
     let arguments = format!("build --profile sim -p lockstep-sim -p lockstep-core -p lockstep-raft {target}");
     let executable = build(sh, &arguments, |_| true)?.into_iter().find(|it| it.package.ends_with(directory));
@@ -79,7 +79,8 @@ pub struct Executable {
 impl Executable {
     /// Runs tests as `cargo test` does. `--show-output` prints the output of passing tests, where they report a skip.
     pub fn test(&self, sh: &Shell, arguments: &[&str]) -> Result<Transcript> {
-        let (path, _directory) = (&self.path, sh.push_dir(&self.package));
+        let path = &self.path;
+        let _directory = sh.push_dir(&self.package);
         Transcript::of(cmd!(sh, "{path} --show-output {arguments...}").env("CARGO_MANIFEST_DIR", &self.package))
     }
 }

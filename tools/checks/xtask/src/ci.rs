@@ -1,7 +1,7 @@
 //! `cargo xtask ci`: the checks that every change must pass. None of them asserts a timing.
 //!
-//! The workspace is compiled three times: for clippy, for the tests and for the release. A check that needs a fourth build
-//! belongs in the nightly task.
+//! The workspace is compiled three times: for clippy, for the tests and for the release. A check that needs a fourth
+//! build belongs in the nightly task.
 
 use crate::cargo::{dev_binary, dev_tests, release_binary, target_dir};
 use crate::step::{Outcome, Selection, Step, check_each, run_all, summarise};
@@ -88,7 +88,8 @@ pub fn run(sh: &Shell, selection: &Selection) -> Result<()> {
 
 /// [`BACKGROUND`] runs in a child process, which has its own priority, output and processor time.
 fn run_both_queues(sh: &Shell) -> Result<Vec<Outcome>> {
-    let (xtask, names) = (std::env::current_exe()?, BACKGROUND.iter().map(|step| step.name));
+    let xtask = std::env::current_exe()?;
+    let names = BACKGROUND.iter().map(|step| step.name);
     let log_path = target_dir(sh).join("ci-background.log");
     println!("\nthe background steps write to {}", log_path.display());
     let log = File::create(&log_path)?;
@@ -129,7 +130,8 @@ fn test(sh: &Shell) -> Result<()> {
 }
 
 fn bypass(sh: &Shell) -> Result<()> {
-    let (_variable, expected) = (sh.push_env("LOCKSTEP_BYPASS", "1"), expected_skips(sh)?);
+    let _variable = sh.push_env("LOCKSTEP_BYPASS", "1");
+    let expected = expected_skips(sh)?;
     let mut has_tests = false;
     // The bypass tests of `processes` do not depend on the variable, so the step `test` has run them.
     check_each(dev_tests(sh)?.into_iter().filter(|tests| tests.name != "processes"), |tests| {
@@ -175,7 +177,8 @@ pub fn interop_python(sh: &Shell) -> Result<PathBuf> {
 
 /// Runs `tools/checks/interop/{script}.py` against the release binary.
 pub fn run_interop(sh: &Shell, python: &Path, script: &str, more: &[&str]) -> Result<()> {
-    let (lockstep, output) = (release_binary(sh)?, target_dir(sh).join(script));
+    let lockstep = release_binary(sh)?;
+    let output = target_dir(sh).join(script);
     let command = cmd!(sh, "timeout 20m {python} tools/checks/interop/{script}.py {lockstep} {output} {more...}");
     Transcript::of(command)?.check_skips(&[])
 }

@@ -56,7 +56,8 @@ pub fn check_package(sh: &Shell) -> Result<()> {
 
 /// The CI step: the Compose file's commands, without a container engine.
 pub fn check_container(sh: &Shell) -> Result<()> {
-    let (lockstep, output) = (release_binary(sh)?, target_dir(sh).join("containers"));
+    let lockstep = release_binary(sh)?;
+    let output = target_dir(sh).join("containers");
     Ok(cmd!(sh, "timeout --signal=KILL 10m python3 tools/checks/packaging/check_container.py {lockstep} {output}")
         .run()?)
 }
@@ -101,7 +102,8 @@ fn stage(sh: &Shell, binary: &Path) -> Result<()> {
     Ok(sh.write_file(licenses, third_party_licenses(sh)?)?)
 }
 
-/// The licence texts of the C library and the crates in the binary, and of the console's libraries, each distinct text once.
+/// The licence texts of the C library and the crates in the binary, and of the console's libraries, each distinct text
+/// once.
 fn third_party_licenses(sh: &Shell) -> Result<String> {
     let host = host(sh)?;
     let linked =

@@ -62,7 +62,9 @@ fn kind(path: &str) -> usize {
 
 /// The lines of the blocks `#[cfg(test)] mod … { … }`. rustfmt puts only their last brace in the first column.
 fn inline_test_lines<'a>(lines: impl Iterator<Item = &'a str>) -> i64 {
-    let (mut count, mut previous, mut is_inside) = (0, "", false);
+    let mut count = 0;
+    let mut previous = "";
+    let mut is_inside = false;
     for line in lines {
         let is_for_tests = previous == "#[cfg(test)]" || previous.starts_with("#[cfg(all(test");
         if is_inside {

@@ -1,7 +1,9 @@
-//! Mutation testing of the simulator: it must find the bug in each patch of `engine/sim/mutants` (docs/design/simulator.md).
+//! Mutation testing of the simulator: it must find the bug in each patch of `engine/sim/mutants`
+//! (docs/design/simulator.md).
 //!
-//! A patch is only ever applied to a temporary copy of the sources, which has a target directory of its own. Cargo judges
-//! freshness by modification times, so in a shared directory a later normal build would reuse the mutated artifacts.
+//! A patch is only ever applied to a temporary copy of the sources, which has a target directory of its own. Cargo
+//! judges freshness by modification times, so in a shared directory a later normal build would reuse the mutated
+//! artifacts.
 
 use crate::budget::Budget;
 use crate::cargo::{host, sim_executable, target_dir};
@@ -69,7 +71,8 @@ fn kill_all(sh: &Shell, budget: &mut Budget, mutants: &[&Mutant], searches: u32)
     }
     let sandbox = Sandbox::new(sh)?;
     budget.run_units("mutants", mutants, |mutant, _| {
-        let (original, mutated) = (mutant.build(sh)?, sandbox.build(sh, mutant)?);
+        let original = mutant.build(sh)?;
+        let mutated = sandbox.build(sh, mutant)?;
         let mut first = 1;
         for _ in 0..searches {
             let kill = mutant.kill(
@@ -77,7 +80,8 @@ fn kill_all(sh: &Shell, budget: &mut Budget, mutants: &[&Mutant], searches: u32)
                 |seeds| mutant.simulate(sh, &mutated, seeds),
                 |seeds| mutant.simulate(sh, &original, seeds),
             )?;
-            let (name, seeds) = (&mutant.name, kill.seed - first + 1);
+            let name = &mutant.name;
+            let seeds = kill.seed - first + 1;
             println!("killed {name} after {seeds} seeds: {}", kill.invariant);
             first = kill.seed + 1;
         }
@@ -238,7 +242,8 @@ impl Sandbox {
         let sandbox = Self(sh.create_temp_dir()?);
         let files = cmd!(sh, "git ls-files -z --cached --others --exclude-standard").read()?;
         for file in files.split_terminator('\0') {
-            let (from, to) = (sh.current_dir().join(file), sandbox.sources().join(file));
+            let from = sh.current_dir().join(file);
+            let to = sandbox.sources().join(file);
             // Git still lists a file whose deletion is not staged.
             if from.is_file() {
                 sh.write_file(&to, sh.read_binary_file(&from)?)?;

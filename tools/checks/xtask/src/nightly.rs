@@ -81,7 +81,8 @@ pub fn run(sh: &Shell, Arguments { selection, minutes }: &Arguments) -> Result<(
         ensure!(selection.names.is_empty(), "the part `{name}` cannot be bounded: run it without --minutes");
         println!("{name} cannot be bounded, and is NOT run");
     }
-    let (start, commit) = (Instant::now(), cmd!(sh, "git describe --always --dirty --abbrev=8 --exclude=*").read()?);
+    let start = Instant::now();
+    let commit = cmd!(sh, "git describe --always --dirty --abbrev=8 --exclude=*").read()?;
     summarise(&Vec::from_iter(parts.iter().map(|part| run_part(sh, part, *minutes, &commit))), start)
 }
 
@@ -140,8 +141,10 @@ fn differential(sh: &Shell, budget: &mut Budget) -> Result<()> {
 }
 
 fn feed(sh: &Shell, budget: &mut Budget) -> Result<()> {
-    let (_rows, processes) = (sh.push_env("LOCKSTEP_FEED_ROWS", "57515"), processes(sh)?);
-    let (mut units, mut noun) = (Tests::list(sh, &processes, "feed_bench_counts", |name| name)?, "tests");
+    let _rows = sh.push_env("LOCKSTEP_FEED_ROWS", "57515");
+    let processes = processes(sh)?;
+    let mut units = Tests::list(sh, &processes, "feed_bench_counts", |name| name)?;
+    let mut noun = "tests";
     if sh.var_os("LOCKSTEP_TEST_DATA").is_some() {
         units.extend(Tests::list(sh, &processes, "feed_replay::", |name| name)?);
     } else {
@@ -158,7 +161,8 @@ fn processes(sh: &Shell) -> Result<Executable> {
 }
 
 fn long_tests(sh: &Shell, budget: &mut Budget) -> Result<()> {
-    let (executables, _long) = (dev_tests(sh)?, sh.push_env("LOCKSTEP_LONG", "1"));
+    let executables = dev_tests(sh)?;
+    let _long = sh.push_env("LOCKSTEP_LONG", "1");
     let mut units = Vec::new();
     for executable in &executables {
         // As a whole, each of these would take longer than a short run has.

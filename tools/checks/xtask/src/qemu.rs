@@ -126,7 +126,8 @@ fn add_file(sh: &Shell, file: &Path, root: &Path) -> Result<()> {
 fn build_tests(sh: &Shell) -> Result<Vec<PathBuf>> {
     let is_wanted = |tests: &Executable| {
         let is_driver = tests.package.ends_with("net/io") || tests.package.ends_with("net/xdp");
-        // `allocation` has no test harness, so it ignores the filter. It takes minutes, and does not depend on the kernel.
+        // `allocation` has no test harness, so it ignores the filter. It takes minutes, and does not depend on the
+        // kernel.
         tests.name == "processes" || is_driver && tests.name != "allocation"
     };
     Ok(dev_tests(sh)?.into_iter().filter(is_wanted).map(|tests| tests.path).collect())

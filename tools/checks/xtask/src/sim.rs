@@ -28,8 +28,8 @@ pub enum Group {
 
 /// Scenario, seeds in CI and in the smallest nightly batch, nightly part.
 ///
-/// A seed costs 0.1 to 0.2 s of processor time with one node, and 0.8 to 2 s with a cluster; with gateways two to five times as
-/// much. CI has about 90 s for all.
+/// A seed costs 0.1 to 0.2 s of processor time with one node, and 0.8 to 2 s with a cluster; with gateways two to five
+/// times as much. CI has about 90 s for all.
 const SCENARIOS: &[(&str, u64, Group)] = &[
     ("mixed", 8, Group::Node),
     ("crashes", 5, Group::Node),
@@ -92,9 +92,11 @@ pub fn nightly(sh: &Shell, budget: &mut Budget, group: Group) -> Result<()> {
     let simulator = &simulator(sh)?;
     let rows = SCENARIOS.iter().filter(|row| row.2 == group);
     let seeds_min = BTreeMap::from_iter(rows.map(|&(scenario, seeds, _)| (scenario, seeds)));
-    let (mut seeds, mut batch_max) = (0, 0);
+    let mut seeds = 0;
+    let mut batch_max = 0;
     let result = budget.run_units("scenarios", &Vec::from_iter(seeds_min.keys().copied()), |&scenario, share| {
-        let (first, seeds_min) = (fresh_seed()?, seeds_min[scenario]);
+        let first = fresh_seed()?;
+        let seeds_min = seeds_min[scenario];
         let results = std::thread::scope(|scope| {
             [first, first + (1 << 48)]
                 .map(|first| scope.spawn(move || run_batches(simulator, scenario, first, seeds_min, share)))
@@ -128,7 +130,10 @@ fn commit_number(sh: &Shell) -> Result<u64> {
 
 /// Runs consecutive seeds for about `length`. Returns their number, and the size of the largest batch.
 fn run_batches(simulator: &Path, scenario: &str, first: u64, seeds_min: u64, length: Duration) -> Result<(u64, u64)> {
-    let (start, mut done, mut batch_max, mut seeds) = (Instant::now(), 0, 0, seeds_min);
+    let start = Instant::now();
+    let mut done = 0;
+    let mut batch_max = 0;
+    let mut seeds = seeds_min;
     while seeds >= seeds_min {
         done += run_batch(simulator, scenario, first + done, seeds)?;
         batch_max = batch_max.max(seeds);

@@ -69,7 +69,8 @@ pub fn check_each<T: fmt::Display>(
     Ok(())
 }
 
-/// Prints the table of all steps, and then their errors again, because a CI service may show only the end of a long log.
+/// Prints the table of all steps, and then their errors again, because a CI service may show only the end of a long
+/// log.
 ///
 /// # Errors
 /// Names the steps that did not pass.
@@ -100,9 +101,11 @@ impl Outcome {
     pub fn of<Run>(step: &Step<Run>, run: impl FnOnce() -> Result<()>) -> Self {
         let name = step.name;
         println!("\n==> {name}: {}", step.about);
-        let (start, used) = (Instant::now(), children_processor_seconds());
+        let start = Instant::now();
+        let used = children_processor_seconds();
         let error = run().err().map(|error| format!("{error:#}"));
-        let (seconds, processor_seconds) = (start.elapsed().as_secs(), children_processor_seconds() - used);
+        let seconds = start.elapsed().as_secs();
+        let processor_seconds = children_processor_seconds() - used;
         let result = if error.is_some() { "FAILED" } else { "passed" };
         println!("==> {name} {result} in {seconds} s");
         error.iter().for_each(|error| println!("{error}"));
@@ -117,7 +120,8 @@ impl Outcome {
     pub fn parse(step: &Step, output: &str) -> Option<Self> {
         let row = output.lines().rev().find_map(|line| line.strip_prefix(step.name)?.strip_prefix(' '))?;
         let mut cells = row.split_whitespace();
-        let (seconds, processor_seconds) = (cells.next()?.parse().ok()?, cells.next()?.parse().ok()?);
+        let seconds = cells.next()?.parse().ok()?;
+        let processor_seconds = cells.next()?.parse().ok()?;
         Some(Self { name: step.name, seconds, processor_seconds, result: cells.next()?.to_owned(), error: None })
     }
 

@@ -45,7 +45,7 @@ impl Transcript {
         let expected: Vec<_> = allowed.chain(expected.iter().copied()).collect();
         let is_skip = |line: &&str| line.starts_with("SKIP") || line.contains("SKIP:");
         let (known, mut unexpected): (Vec<_>, Vec<_>) =
-            (self.0.lines().filter(is_skip)).partition(|line| expected.iter().any(|reason| line.contains(reason)));
+            self.0.lines().filter(is_skip).partition(|line| expected.iter().any(|reason| line.contains(reason)));
         println!("skips: {} expected, {} unexpected", known.len(), unexpected.len());
         unexpected.sort_unstable();
         unexpected.dedup();

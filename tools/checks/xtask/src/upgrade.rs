@@ -1,4 +1,5 @@
-//! Builds other versions of the binary, and upgrades a cluster between each of them and this one (tools/cli/tests/processes/releases.rs).
+//! Builds other versions of the binary, and upgrades a cluster between each of them and this one
+//! (tools/cli/tests/processes/releases.rs).
 
 use crate::cargo::{host, target_dir};
 use crate::transcript::{Transcript, expected_skips};
@@ -58,8 +59,10 @@ fn releases<'a>(text: &'a str, this_version: &str) -> Result<Vec<(&'a str, &'a s
 ///
 /// The target directory is not the workspace's, where a later build would reuse these artifacts.
 fn build(sh: &Shell, commit: &str, patch: Option<&str>) -> Result<PathBuf> {
-    let (temporary, target) = (sh.create_temp_dir()?, target_dir(sh).join("upgrade"));
-    let (archive, sources) = (temporary.path().join("tar"), temporary.path().join("sources"));
+    let temporary = sh.create_temp_dir()?;
+    let target = target_dir(sh).join("upgrade");
+    let archive = temporary.path().join("tar");
+    let sources = temporary.path().join("sources");
     let archived = cmd!(sh, "git archive --output {archive} {commit}").run();
     archived.context("a shallow clone needs `git fetch --unshallow`")?;
     let _directory = sh.push_dir(sh.create_dir(sources)?);

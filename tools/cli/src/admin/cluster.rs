@@ -137,7 +137,8 @@ struct Skipped {
 /// A standalone node cannot start with a poison record, so the decision is written to its journal directory.
 fn skip(options: &ClientOptions, connection: &mut NodeConnection<'_>, sequence: u64) -> Result<(), Fatal> {
     let mut send = || {
-        let (command, effect) = (Command::SkipPoison(SkipPoison { sequence }), format!("record {sequence} is skipped"));
+        let command = Command::SkipPoison(SkipPoison { sequence });
+        let effect = format!("record {sequence} is skipped");
         append(options, command, connection, |result, _| outcome::text(Some(effect), result))
     };
     // If the file is unreadable, the connection attempt reports the error.
@@ -167,7 +168,8 @@ fn set_policy(
     connection: &mut NodeConnection<'_>,
     policy: ClusterPolicy,
 ) -> Result<(), Fatal> {
-    let (mut dry_run, deadline) = (false, ChangeDeadline::new(options));
+    let mut dry_run = false;
+    let deadline = ChangeDeadline::new(options);
     loop {
         let view: PolicyView = connection.view(Command::SetPolicy(SetPolicy { policy, dry_run }))?;
         dry_run |= view.started;

@@ -78,7 +78,8 @@ fn describe(command: &Command, effect: &str, connection: &mut NodeConnection<'_>
             let detail: InstrumentDetail = connection.view(Command::ShowInstrument(ShowInstrument { symbol }))?;
             let before = detail.settlement_price;
             let before = before.map_or_else(String::new, |price| format!(" instead of {price}"));
-            let (symbol, price) = (escaped(&settle.symbol), &settle.price);
+            let symbol = escaped(&settle.symbol);
+            let price = &settle.price;
             format!("it settles {symbol} at {price}{before}; this is final when the next day begins")
         }
         Command::FinaliseFeature(request) => describe_finalise(&request.name, connection)?,
@@ -170,7 +171,9 @@ fn orders_of(
 
 fn of_session(which: &IdOrName, connection: &mut NodeConnection<'_>) -> Result<String, Fatal> {
     let session = session(which, connection)?;
-    let (id, orders, user) = (session.id, session.open_orders, escaped(&session.user));
+    let id = session.id;
+    let orders = session.open_orders;
+    let user = escaped(&session.user);
     Ok(format!("every open order of session {id} ({user}): {orders}"))
 }
 
@@ -180,13 +183,17 @@ fn of_firm(firm: &IdOrName, connection: &mut NodeConnection<'_>) -> Result<Strin
     let found = connection.view::<FirmDetail>(Command::ShowFirm(ShowFirm { firm: firm.clone() }));
     let found = found.map_err(not_found)?;
     let id = found.firm.id;
-    let (code, count, orders) = (escaped(&found.firm.code), found.sessions, found.open_orders);
+    let code = escaped(&found.firm.code);
+    let count = found.sessions;
+    let orders = found.open_orders;
     Ok(format!("all open orders of firm {id} ({code}), entered by {count} sessions with {orders} open orders"))
 }
 
 fn of_venue(connection: &mut NodeConnection<'_>) -> Result<String, Fatal> {
     let status: StatusView = connection.view(Command::ShowStatus)?;
-    let (orders, firms, sessions) = (status.open_orders, status.firms, status.sessions);
+    let orders = status.open_orders;
+    let firms = status.firms;
+    let sessions = status.sessions;
     Ok(format!("every open order of the venue: {orders}, of {firms} firms and {sessions} sessions"))
 }
 

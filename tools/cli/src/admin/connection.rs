@@ -45,14 +45,16 @@ impl<'a> NodeConnection<'a> {
     /// Sends a command with the operator's note, and returns the reply. Retries while the outcome is unknown.
     pub fn execute(&mut self, command: Command) -> Result<Reply, Fatal> {
         self.connect(false)?;
-        let (has_acted, has_effect) = (&self.options.has_acted, command.has_effect());
+        let has_acted = &self.options.has_acted;
+        let has_effect = command.has_effect();
         let mut request = Request::new(command);
         request.note.clone_from(&self.options.note);
         if request.command.appends_records() {
             let given = self.options.idempotency_key.map(IdempotencyKey).or(self.reserved_key);
             let key = given.map_or_else(IdempotencyKey::random, Ok);
             let key = key.map_err(|e| Fatal::new(ExitCode::Io, format!("admin: random numbers: {e}")))?;
-            // `rule deploy` sends two commands. The definition uses the complement, so that one key repeats both safely.
+            // `rule deploy` sends two commands. The definition uses the complement, so that one key repeats both
+            // safely.
             let is_definition = matches!(request.command, Command::DefineRule(_));
             self.reserved_key = is_definition.then_some(key);
             request.idempotency_key = Some(if is_definition { IdempotencyKey(!key.0) } else { key });
@@ -65,7 +67,8 @@ impl<'a> NodeConnection<'a> {
         while has_acted.get() && result.as_ref().is_err_and(has_no_leader) && Instant::now() < deadline {
             result = client.request_with_retries(&request);
         }
-        // Other errors have the exit code for an unknown result already, or mean that the node did not execute the request.
+        // Other errors have the exit code for an unknown result already, or mean that the node did not execute the
+        // request.
         if has_effect && matches!(result, Ok(_) | Err(ClientError::InvalidResponse(_))) {
             has_acted.set(true);
         }
@@ -105,8 +108,9 @@ fn has_no_leader(error: &ClientError) -> bool {
     matches!(error, ClientError::Problem(it) if it.code == ProblemCode::NotLeader)
 }
 
-/// Rewrites a node's error about a command, field or value that it cannot parse. This binary has written the request, so the node
-/// is older. Release 0.1.0 has no error code for that, and sends its parser's message followed by `(node N runs release R)`.
+/// Rewrites a node's error about a command, field or value that it cannot parse. This binary has written the request,
+/// so the node is older. Release 0.1.0 has no error code for that, and sends its parser's message followed by
+/// `(node N runs release R)`.
 fn unsupported_request(message: &str) -> Option<String> {
     let (before, rest) = message.split_once("request: unknown ")?;
     let name = rest.split('`').nth(1)?;

@@ -50,8 +50,8 @@ pub fn counters(arguments: &CountersArguments) -> Result<(), Fatal> {
     print(&table(values))
 }
 
-/// Each series with its value in the base unit, from its name, stored integer and decimals. The first series of a metric
-/// has its description.
+/// Each series with its value in the base unit, from its name, stored integer and decimals. The first series of a
+/// metric has its description.
 pub fn table<'a>(values: impl Iterator<Item = (&'a str, u64, u8)>) -> String {
     let mut table = Table::default().align_numbers();
     let mut previous = "";

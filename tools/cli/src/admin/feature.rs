@@ -102,14 +102,15 @@ enum Subcommands {
     Check(Activation),
     /// Replay recorded orders with and without a change, and compare the responses; changes nothing
     ///
-    /// It covers the log from the feature's last change on (docs/how-to/rehearsal.md). The exit code is 0 whether or not the
-    /// responses differ, and 1 if the activation would be refused or the range has no order.
+    /// It covers the log from the feature's last change on (docs/how-to/rehearsal.md). The exit code is 0 whether or
+    /// not the responses differ, and 1 if the activation would be refused or the range has no order.
     Rehearse(RehearseArguments),
     /// Set the value of a feature
     Activate(Activation),
     #[command(flatten)]
     Protocol(FeatureCommand),
-    /// Show or set how many operators a change requires. With 2, one requests it and another confirms within ten minutes
+    /// Show or set how many operators a change requires. With 2, one requests it and another confirms within ten
+    /// minutes
     Operators {
         /// The new number, 1 or 2 [default: only show it]
         #[arg(value_parser = clap::value_parser!(u8).range(1..=2))]
@@ -216,7 +217,8 @@ pub fn feature(arguments: &FeatureArguments) -> Result<(), Fatal> {
             }
         }
         Subcommands::Activate(activation) => {
-            let (wanted, node) = (activation.value(), source.node()?);
+            let wanted = activation.value();
+            let node = source.node()?;
             show_orders(options, &wanted, node)?;
             change(options, Command::ActivateFeature(wanted), node)
         }

@@ -288,8 +288,8 @@ impl Joining {
     }
 }
 
-/// The first new id of an earlier `rejoin` of `nodes` (ascending), if the newest members fit one: a standby that has never
-/// connected for each node that is still fenced, and a connected member for each of the others.
+/// The first new id of an earlier `rejoin` of `nodes` (ascending), if the newest members fit one: a standby that has
+/// never connected for each node that is still fenced, and a connected member for each of the others.
 fn earlier_successor(members: &[MemberView], fenced: &[u64], nodes: &[u64]) -> Option<u64> {
     let member = |node| members.iter().find(|it| it.node == node);
     let last = members.iter().map(|it| it.node).max()?;

@@ -1,4 +1,5 @@
-//! `lockstep admin …`, `lockstep cluster …` and `lockstep feature …`, clients of a node's admin socket, and `lockstep counters`.
+//! `lockstep admin …`, `lockstep cluster …` and `lockstep feature …`, clients of a node's admin socket, and
+//! `lockstep counters`.
 //!
 //! They print sentences or tables, or the reply as JSON with `--json`. The exit code is 1 if the state machine
 //! refused the command, and 26 if the result is unknown. They must also work with an invalid
@@ -75,10 +76,12 @@ pub struct ClientOptions {
     /// Do not prompt before irreversible commands
     #[arg(long, global = true)]
     yes: bool,
-    /// Response timeout, and how long a command with an unknown outcome is retried [default: 10s; 60s for `apply`, `export` and `promote`]
+    /// Response timeout, and how long a command with an unknown outcome is retried [default: 10s; 60s for `apply`,
+    /// `export` and `promote`]
     #[arg(long, value_name = "DURATION", global = true, value_parser = parse_timeout)]
     timeout: Option<Duration>,
-    /// Repeat a command whose outcome was unknown, with the key that it printed: it takes effect once [default: a random key]
+    /// Repeat a command whose outcome was unknown, with the key that it printed: it takes effect once [default: a
+    /// random key]
     #[arg(long, value_name = "NUMBER", global = true)]
     idempotency_key: Option<u64>,
     /// The key of the last request that had one.
@@ -90,8 +93,8 @@ pub struct ClientOptions {
 }
 
 impl ClientOptions {
-    /// Once a request may have taken effect, no failure may claim that nothing was done, whatever fails later: a poll, the next
-    /// step, decoding or printing. A refusal keeps its exit code.
+    /// Once a request may have taken effect, no failure may claim that nothing was done, whatever fails later: a poll,
+    /// the next step, decoding or printing. A refusal keeps its exit code.
     fn qualify_error(&self, result: Result<(), Fatal>) -> Result<(), Fatal> {
         result.map_err(|mut why| {
             if self.has_acted.get() {
@@ -135,7 +138,8 @@ enum Subcommands {
 
 /// Longer than the node's own timeout for the result of a command.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// A definition may have thousands of entries. A promotion probes the peers for up to 12 s, and may take effect until then.
+/// A definition may have thousands of entries. A promotion probes the peers for up to 12 s, and may take effect until
+/// then.
 const LONG_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub fn run(arguments: &AdminArguments) -> Result<(), Fatal> {
@@ -247,7 +251,8 @@ fn execute(options: &ClientOptions, command: Command, connection: &mut NodeConne
 /// Returns a function that appends, to an error with an unknown result, how to check whether
 /// `command` took effect.
 fn with_verification_hint(command: &Command) -> impl Fn(Fatal) -> Fatal + use<> {
-    let (is_view, verification) = (command.is_view(), command.attributes().verification);
+    let is_view = command.is_view();
+    let verification = command.attributes().verification;
     move |mut fatal| {
         if fatal.code == ExitCode::Unconfirmed && !is_view {
             fatal.message += &format!(

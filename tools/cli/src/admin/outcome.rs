@@ -1,7 +1,7 @@
 //! Describes in words what an admin command has changed.
 //!
-//! The words come from the command, because the reply to a repeated command does not contain its record. Nothing is described as
-//! done unless the node has applied it.
+//! The words come from the command, because the reply to a repeated command does not contain its record. Nothing is
+//! described as done unless the node has applied it.
 
 use super::table::{self, detail::labelled};
 use crate::journal::fields;
@@ -117,7 +117,8 @@ impl<N: Names> Effect<'_, N> {
             C::Close(which) => self.state(which.symbol.as_deref(), State::Closed),
             C::SetState(set) => self.state(set.symbol.as_deref(), set.state),
             C::StartAuction(start) => {
-                let (kind, length) = (value_name(&start.auction), milliseconds(start.duration_ms.into()));
+                let kind = value_name(&start.auction);
+                let length = milliseconds(start.duration_ms.into());
                 let random_end = match start.random_end_ms {
                     0 => String::new(),
                     ms => format!(" and up to {} more", milliseconds(ms.into())),
@@ -173,13 +174,15 @@ impl<N: Names> Effect<'_, N> {
             C::SetProtection(set) => self.protection_limits(set),
             C::ResetProtection(reset) => format!("{} is reset", self.protection(&reset.session, reset.group_id)),
             C::SetPosition(set) => {
-                let (firm, symbol) = (self.firm(&set.firm), upper(&set.symbol));
+                let firm = self.firm(&set.firm);
+                let symbol = upper(&set.symbol);
                 format!("the position of {firm} in {symbol} is {}, excluding today's trades", set.position)
             }
             C::Deposit(transfer) => self.transfer("deposit", transfer, "credited to"),
             C::Withdraw(transfer) => self.transfer("withdrawal", transfer, "debited from"),
             C::TransferBetween(it) => {
-                let (from, to) = (self.account(&it.from), self.account(&it.to));
+                let from = self.account(&it.from);
+                let to = self.account(&it.to);
                 self.moved(
                     &format!("transfer {}: {} {}", it.id, it.amount, upper(&it.asset)),
                     &format!("moved from {from} to {to}"),

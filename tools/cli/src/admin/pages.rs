@@ -22,7 +22,8 @@ pub fn orders(mut query: ShowOrders, connection: &mut NodeConnection<'_>) -> Res
 
 /// The best levels of a book.
 pub fn book(mut query: ShowBook, connection: &mut NodeConnection<'_>) -> Result<BookView, Fatal> {
-    let (mut bids, mut asks) = (Vec::new(), Vec::new());
+    let mut bids = Vec::new();
+    let mut asks = Vec::new();
     let mut remaining = query.levels;
     loop {
         query.levels = remaining.min(LEVELS_MAX);

@@ -29,16 +29,16 @@ pub struct RuleArguments {
 enum Subcommands {
     /// Type-check a rule; changes nothing
     ///
-    /// It needs no node, unless the rule begins with `upgrades N`: its migrations are checked against the stored rule N. The
-    /// exit code is 1 if the rule is invalid.
+    /// It needs no node, unless the rule begins with `upgrades N`: its migrations are checked against the stored rule
+    /// N. The exit code is 1 if the rule is invalid.
     Check {
         /// The rule's source (docs/reference/rule-language.md)
         file: PathBuf,
     },
     /// Type-check a rule, store it under the next number, and put it in force
     ///
-    /// It requires the feature `rules`. The last step is `feature activate order_rule=NUMBER`, so `feature revert order_rule`
-    /// undoes it (docs/how-to/rules.md).
+    /// It requires the feature `rules`. The last step is `feature activate order_rule=NUMBER`, so
+    /// `feature revert order_rule` undoes it (docs/how-to/rules.md).
     Deploy(Deployment),
     /// List the stored rules, and show the source and each instrument's state of the one in force
     Show {

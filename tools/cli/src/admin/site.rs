@@ -58,7 +58,8 @@ pub fn promote(
     }
     // Without `--yes`, the operator has read the time step and agreed.
     promote.accept_clock |= !options.yes;
-    let (begun, enables_venue) = (Instant::now(), promote.enable_venue);
+    let begun = Instant::now();
+    let enables_venue = promote.enable_venue;
     let view: PromotionView = connection.view(Command::PromoteNode(promote))?;
     loop {
         let mut cluster: ClusterView = connection.view(Command::ShowCluster)?;
@@ -118,8 +119,10 @@ fn effects(view: &PromotionView) -> String {
 
 /// The data loss of a promotion, as far as the node can determine it.
 fn loss(view: &PromotionView) -> String {
-    let (step, end) = (time_step(view), Utc(view.timestamp));
-    let (lag, lag_ms) = (view.lag_records, view.lag_ms);
+    let step = time_step(view);
+    let end = Utc(view.timestamp);
+    let lag = view.lag_records;
+    let lag_ms = view.lag_ms;
     if view.loss_known {
         let known = match lag {
             0 => "No record that a peer reported is lost".to_owned(),

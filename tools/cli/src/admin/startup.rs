@@ -56,7 +56,8 @@ impl Startup {
         })
     }
 
-    /// The error of a command that could not be sent. For a status command, this is the result: it fails as without a leader.
+    /// The error of a command that could not be sent. For a status command, this is the result: it fails as without a
+    /// leader.
     pub(super) fn into_error(self, options: &ClientOptions, is_status: bool) -> Fatal {
         if is_status
             && options.json

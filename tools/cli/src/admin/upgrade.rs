@@ -1,6 +1,7 @@
 //! `lockstep upgrade`: runs the new binary's shadow, and only then requests the restart (decision 0114).
 //!
-//! The running node executes the restart, and may be of a release without a shadow. So every check is made here, in the client.
+//! The running node executes the restart, and may be of a release without a shadow. So every check is made here, in the
+//! client.
 
 use super::connection::NodeConnection;
 use super::{ClientOptions, print, restart};
@@ -51,7 +52,8 @@ pub struct UpgradeArguments {
     /// How long it must then keep running before the upgrade is final; at most one hour
     #[arg(long = "probation", value_name = "DURATION", value_parser = parse::milliseconds::<u32>, default_value = "2s")]
     probation_ms: u32,
-    /// How long the first upgraded voter leads on probation, after following for half as long; 0s: it does not take the leadership
+    /// How long the first upgraded voter leads on probation, after following for half as long; 0s: it does not take the
+    /// leadership
     #[arg(long = "leader-probation", value_name = "DURATION", value_parser = leader_probation_ms, default_value = "10s")]
     leader_probation_ms: u32,
     /// Run the checks and the shadow, but do not restart the node
@@ -137,7 +139,8 @@ fn refused(why: impl Display) -> Fatal {
 
 /// Checks that the node at the admin socket is the one whose log the shadow reads, and excludes another upgrade of it.
 ///
-/// The lock is on the journal's directory, so no file is created. A lock on the data directory would keep the node from starting.
+/// The lock is on the journal's directory, so no file is created. A lock on the data directory would keep the node from
+/// starting.
 fn lock(config: &ConfigFile, node: &mut NodeConnection<'_>) -> Result<File, Fatal> {
     let (data, metrics) = config.counters_file()?;
     let status: StatusView = node.view(Command::ShowStatus)?;
@@ -161,9 +164,11 @@ fn lock(config: &ConfigFile, node: &mut NodeConnection<'_>) -> Result<File, Fata
     }
 }
 
-/// Waits while another node has the turn, as during its probation. Refuses to continue with a binary that was rolled back there.
+/// Waits while another node has the turn, as during its probation. Refuses to continue with a binary that was rolled
+/// back there.
 ///
-/// `upgraded` collects the nodes that have reported this binary. Any other obstacle is left to the checks of the restart.
+/// `upgraded` collects the nodes that have reported this binary. Any other obstacle is left to the checks of the
+/// restart.
 fn await_other_restart(
     node: &mut NodeConnection<'_>,
     request: &RestartNode,
@@ -203,7 +208,8 @@ fn await_other_restart(
     }
 }
 
-/// The leader's verdict, if it has led on probation with this binary. A leader of an earlier release does not know the query.
+/// The leader's verdict, if it has led on probation with this binary. A leader of an earlier release does not know the
+/// query.
 fn leader_verdict(node: &mut NodeConnection<'_>, sha256: &str) -> Option<ProbationView> {
     let verdict = node.view::<RestartStatus>(Command::ShowLeaderRestart).ok()?.probation?;
     let leader = node.view::<ClusterView>(Command::ShowCluster).ok()?.leader?;
@@ -211,7 +217,8 @@ fn leader_verdict(node: &mut NodeConnection<'_>, sha256: &str) -> Option<Probati
     nodes.iter().any(|it| it.node == leader && has_binary(it, sha256)).then_some(verdict)
 }
 
-/// A leader that goes earlier passes leadership to a node that has yet to restart, and clients would see a second pause.
+/// A leader that goes earlier passes leadership to a node that has yet to restart, and clients would see a second
+/// pause.
 fn check_leader_is_last(node: &mut NodeConnection<'_>, sha256: &str, is_allowed: bool) -> Result<(), Fatal> {
     let status: StatusView = node.view(Command::ShowStatus)?;
     if is_allowed || status.role != NodeRole::Leader {
@@ -239,7 +246,8 @@ fn runs(node: &mut NodeConnection<'_>, sha256: &str) -> Result<bool, Fatal> {
     Ok(nodes.iter().any(|it| it.node == status.node && has_binary(it, sha256)))
 }
 
-/// Waits until the log has the new binary, so that the leader's upgrade can follow at once. The upgrade has succeeded anyway.
+/// Waits until the log has the new binary, so that the leader's upgrade can follow at once. The upgrade has succeeded
+/// anyway.
 fn await_report(node: &mut NodeConnection<'_>, sha256: &str) {
     let until = Instant::now() + REPORT_TIMEOUT;
     while runs(node, sha256).is_ok_and(|runs| !runs) && Instant::now() < until && !signals::stop_requested() {
@@ -247,7 +255,8 @@ fn await_report(node: &mut NodeConnection<'_>, sha256: &str) {
     }
 }
 
-/// The shadow prints its own error. It has passed only if it has run for its duration, exits with 0 and has printed a report.
+/// The shadow prints its own error. It has passed only if it has run for its duration, exits with 0 and has printed a
+/// report.
 fn run_shadow(binary: &Binary, path: &Path, config: &Path, options: &ShadowOptions) -> Result<Report, Fatal> {
     let failed = |why: &dyn Display| refused(format!("the shadow of {} has not passed ({why})", shown(path)));
     let mut command = binary.command().map_err(|error| failed(&error))?;

@@ -107,7 +107,8 @@ impl Demo {
             [("p50", |summary| summary.p50), ("p99", |summary| summary.p99), ("p99.9", |summary| summary.p99_9)];
         for (name, figure) in figures {
             let of = |rounds: &[Summary]| median(rounds.iter().map(figure));
-            let (kernel, bypass) = (of(&kernel), of(&bypass));
+            let kernel = of(&kernel);
+            let bypass = of(&bypass);
             table.row(row(name, kernel, bypass));
         }
         print_table(&table);
@@ -124,7 +125,8 @@ impl Demo {
     }
 
     fn measure(&self, each: Duration) -> Result<Summary, LatencyError> {
-        let (directory, address) = (&self.directory, self.venue.address);
+        let directory = &self.directory;
+        let address = self.venue.address;
         let load = || latency::load(directory, address, SESSIONS + 1, self.cores, each);
         let loaded = self.wire.as_client(load);
         let failed = |error| LatencyError::Invalid(vec![format!("namespace: {error}")]);

@@ -25,7 +25,8 @@ pub(super) const RATE_PER_S: u64 = 5_000;
 /// detected immediately.
 pub(super) const CLUSTER: &str = "heartbeat = \"20ms\"\nelection_timeout = \"300ms\"";
 
-/// For `--upgrade`: however long a busy host stalls, the gateway neither rejects an order as stale nor disconnects a client.
+/// For `--upgrade`: however long a busy host stalls, the gateway neither rejects an order as stale nor disconnects a
+/// client.
 const GATEWAY: &str = "stale_after = \"60s\"\ngrace = \"60s\"";
 
 pub fn run(binary: &Path, path: &Path, arguments: &DemoArguments) -> Result<(), DemoError> {
@@ -128,7 +129,8 @@ impl ClusterDemo {
             "three nodes; an order is acknowledged when it is durable on a quorum of two; {SESSIONS} clients trade through a gateway"
         ));
         self.trade(self.load * 2 / 5)?;
-        let (leader, before) = (self.find_leader()?, self.flow.totals());
+        let leader = self.find_leader()?;
+        let before = self.flow.totals();
         self.flow.take_responses();
         self.cluster.kill(leader)?;
         self.trade(self.load / 5)?;
@@ -149,7 +151,8 @@ impl ClusterDemo {
         self.trade(self.load * 2 / 5)
     }
 
-    /// Waits until every request has a response, and returns the disconnects since there were `before`. Fails if there is one.
+    /// Waits until every request has a response, and returns the disconnects since there were `before`. Fails if there
+    /// is one.
     pub fn count_disconnects(&mut self, before: u64) -> Result<u64, DemoError> {
         let drained = self.flow.drain(TIMEOUT);
         let count = self.flow.totals().disconnects - before;
@@ -225,7 +228,8 @@ impl ClusterDemo {
                 continue;
             };
             if !ended.status.success() {
-                let (status, log) = (ended.status, ended.log);
+                let status = ended.status;
+                let log = ended.log;
                 return Err(VenueError::Ended { status, log }.into());
             }
             states.push((at, ended.state()));

@@ -87,13 +87,14 @@ impl Market {
 
     fn send(&mut self) -> Result<(), RequestError> {
         let count = INSTRUMENTS.len() as u64;
-        let (at, maker) = (self.steps % count, self.steps / count % MAKERS);
+        let at = self.steps % count;
+        let maker = self.steps / count % MAKERS;
         self.steps += 1;
         let (name, first_price) = INSTRUMENTS[at as usize];
         let symbol = symbol(name).expect("a valid symbol");
         let price = &mut self.prices[at as usize];
         // The walk reverts to the first price, so it never reaches zero.
-        let is_up = (self.random).chance((500 + first_price - *price).clamp(0, 1000) as u64);
+        let is_up = self.random.chance((500 + first_price - *price).clamp(0, 1000) as u64);
         if self.random.chance(400) {
             *price += if is_up { 1 } else { -1 };
         }

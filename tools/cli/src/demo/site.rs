@@ -21,7 +21,8 @@ impl ClusterDemo {
         self.trade(self.load / 5)?;
         self.flow.drain(TIMEOUT).map_err(DemoError::of_clients)?;
         standby::await_caught_up(&self.cluster, self.leader, standby)?;
-        let (old, before) = (self.leader, self.flow.totals().disconnects);
+        let old = self.leader;
+        let before = self.flow.totals().disconnects;
         let mut operator = standby::operator(&self.cluster, standby)?;
         (0..site_of_leader).try_for_each(|at| self.cluster.kill(at))?;
         // The standby refuses until it has detected the failure.

@@ -1,4 +1,5 @@
-//! `lockstep demo --stay`: a new venue with a moving market, a console for each node and a FIX translator, until Ctrl-C.
+//! `lockstep demo --stay`: a new venue with a moving market, a console for each node and a FIX translator, until
+//! Ctrl-C.
 //!
 //! The user may kill any node. The demo restarts it after a while, as a service manager would.
 
@@ -155,7 +156,8 @@ impl Node {
             State::Running(process) => {
                 // Ctrl-C also reaches the nodes.
                 if !process.is_running()? && !signals::stop_requested() {
-                    let (since, delay) = (Instant::now(), RESTART_DELAY.as_secs());
+                    let since = Instant::now();
+                    let delay = RESTART_DELAY.as_secs();
                     print_line(&format!("node {id} is down; it restarts in {delay} s"));
                     self.state = State::Down { since };
                 }
@@ -179,7 +181,9 @@ fn print_how_to_watch(binary: &Path, nodes: &[Node], leader: usize, feeds: &str,
             continue;
         };
         process.wait_feed_live(&node.directory)?;
-        let (id, pid, console) = (at + 1, process.id(), &node.console);
+        let id = at + 1;
+        let pid = process.id();
+        let console = &node.console;
         let role = if at == leader { "leader" } else { "follower" };
         consoles += &format!("\nconsole of node {id} ({role}, pid {pid}): {console}");
         if at == leader {
@@ -189,8 +193,10 @@ fn print_how_to_watch(binary: &Path, nodes: &[Node], leader: usize, feeds: &str,
     // A follower, if there is one, still answers after the leader was killed.
     let config = nodes[(leader + 1) % nodes.len()].directory.config();
     let down_s = RESTART_DELAY.as_secs();
-    let (binary, config) = (binary.display(), config.display());
-    let (user, password) = (VenueDir::user(FIX_SESSION), &nodes[leader].directory.password);
+    let binary = binary.display();
+    let config = config.display();
+    let user = VenueDir::user(FIX_SESSION);
+    let password = &nodes[leader].directory.password;
     print_line(&format!(
         "\na new venue trades until Ctrl-C. In another terminal you can\n\
          see the order book:\n  {binary} admin --config {config} show book AAPL\n\

@@ -1,5 +1,5 @@
-//! `lockstep demo --upgrade`: an operator replaces every binary and changes the matching rules, while clients trade through a
-//! gateway on the same connections.
+//! `lockstep demo --upgrade`: an operator replaces every binary and changes the matching rules, while clients trade
+//! through a gateway on the same connections.
 //!
 //! This file is the story. [`operator`] runs its commands under load.
 
@@ -108,7 +108,8 @@ fn rehearse(operator: &mut Operator) -> Result<(), DemoError> {
 }
 
 fn upgrade_nodes(operator: &mut Operator) -> Result<(), DemoError> {
-    let (mut remaining, mut retries) = (Vec::from_iter(0..NODES), 0..RETRIES_MAX);
+    let mut remaining = Vec::from_iter(0..NODES);
+    let mut retries = 0..RETRIES_MAX;
     while !remaining.is_empty() {
         let leader = operator.demo.find_leader()?;
         remaining.sort_by_key(|at| *at == leader);
@@ -180,7 +181,9 @@ fn conclude(operator: &mut Operator) -> Result<(), DemoError> {
         drained => drained.map_err(DemoError::of_clients),
     };
     // The audit reconnects the clients, so the counts are taken before it.
-    let (disconnects, orders, pause) = (operator.disconnects(), operator.demo.flow.order_counts(), operator.pause());
+    let disconnects = operator.disconnects();
+    let orders = operator.demo.flow.order_counts();
+    let pause = operator.pause();
     let result = check_counts(disconnects, orders).and(drained).and_then(|()| {
         print_line("");
         operator.demo.verify()

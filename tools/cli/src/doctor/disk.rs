@@ -135,7 +135,8 @@ fn mount_options(mount: Option<&Mount>) -> Finding {
 /// The block device of the directory's file system, as a name in `/sys/block`.
 fn block_device(host: &Host, directory: &Path) -> Option<String> {
     let device = std::fs::metadata(directory).ok()?.dev();
-    let (major, minor) = (libc::major(device), libc::minor(device));
+    let major = libc::major(device);
+    let minor = libc::minor(device);
     host.names("/sys/block").into_iter().find(|name| {
         let is = |path: String| host.text(&path) == Some(format!("{major}:{minor}"));
         is(format!("/sys/block/{name}/dev"))

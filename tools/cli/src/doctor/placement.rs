@@ -77,7 +77,8 @@ pub fn check(host: &Host, plan: Option<&PlacementPlan>, findings: &mut Vec<Findi
 fn obstacle(topology: &Topology, plan: &PlacementPlan) -> Option<String> {
     let limits = [(&topology.online, "online"), (&topology.allowed, "in this process's cpuset")];
     for (cores, what) in limits {
-        let (absent, cores) = (list(&(&plan.pinned - cores)), list(cores));
+        let absent = list(&(&plan.pinned - cores));
+        let cores = list(cores);
         if !absent.is_empty() {
             return Some(format!("cores {absent} are not {what} ({cores})"));
         }
@@ -113,13 +114,15 @@ impl Placement<'_> {
             let message = "a thread spins on the physical core of core 0, which does the kernel's housekeeping";
             return Finding::warn(LAYOUT, message, RETUNE);
         }
-        let (pinned, all) = (list(&self.plan.pinned), list(&self.topology.allowed));
+        let pinned = list(&self.plan.pinned);
+        let all = list(&self.topology.allowed);
         Finding::pass(LAYOUT, format!("agents on cores {pinned} of {all}"))
     }
 
     fn isolation(&self) -> Finding {
         const NAME: &str = "isolated cores";
-        let (pinned, topology) = (&self.plan.pinned, &self.topology);
+        let pinned = &self.plan.pinned;
+        let topology = &self.topology;
         let shared = list(&(pinned - &topology.isolated));
         let ticking = topology.nohz_full.as_ref().map(|it| list(&(pinned - it)));
         let message = match ticking {
@@ -346,7 +349,8 @@ mod tests {
         let xeon = fixtures::xeon();
         let tuned = tune(&xeon.host, VENUE, xeon.interface).unwrap();
         xeon.follow(&tuned.report);
-        // Regression: the queue that an NVMe disk has for a pinned core was reported, although no setting moves its IRQ.
+        // Regression: the queue that an NVMe disk has for a pinned core was reported, although no setting moves its
+        // IRQ.
         xeon.write("/proc/irq/90/nvme0q2/name", "");
         xeon.write("/proc/irq/90/effective_affinity_list", "3");
         xeon.write("/proc/irq/90/smp_affinity_list", "3,19");

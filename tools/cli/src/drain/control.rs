@@ -1,6 +1,7 @@
 //! The control directory: `supervisor` takes upgrades, and each worker has a socket that is named by its process id.
 //!
-//! A connection carries one line of JSON in each direction. The directory's mode admits only root and the service's user.
+//! A connection carries one line of JSON in each direction. The directory's mode admits only root and the service's
+//! user.
 
 use super::Handler;
 use lockstep_api::admin::client::connect_within;
@@ -117,7 +118,8 @@ impl Directory {
         listener.map_err(|error| unusable(&self.path, &error))
     }
 
-    /// Sends `request` to every worker, including this process's own. Each may take `timeout`, and they do so concurrently.
+    /// Sends `request` to every worker, including this process's own. Each may take `timeout`, and they do so
+    /// concurrently.
     pub fn query<T: DeserializeOwned>(&self, request: &impl Serialize, timeout: Duration) -> Responses<T> {
         let send = |pid: u32| {
             let stream = connect_within(&self.socket(&pid.to_string()), timeout)?;

@@ -4,8 +4,8 @@
 //! first process   supervisor thread ── one channel each ──▶ its own worker, and each successor's
 //! worker          runs the service; accepts or drains as the supervisor commands; responds on its control socket
 //! ```
-//! **Invariant:** the newest worker that has become ready and still runs accepts connections. Every other one drains: it keeps
-//! its connections, and ends with the last. The listeners stay open meanwhile, so no connection is refused.
+//! **Invariant:** the newest worker that has become ready and still runs accepts connections. Every other one drains:
+//! it keeps its connections, and ends with the last. The listeners stay open meanwhile, so no connection is refused.
 
 pub mod command;
 mod control;

@@ -1,7 +1,7 @@
 //! The thread of the first process that starts successors, and decides which worker accepts.
 //!
-//! The first process stays until the service ends, so systemd or a container watches one process id. A successor may be of any
-//! release, so the channel and the upgrade request are frozen (docs/reference/draining.md).
+//! The first process stays until the service ends, so systemd or a container watches one process id. A successor may be
+//! of any release, so the channel and the upgrade request are frozen (docs/reference/draining.md).
 
 use super::control::{self, Upgrade};
 use super::{ACCEPT, DRAIN, POLL_INTERVAL, READY, listeners};

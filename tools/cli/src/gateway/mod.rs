@@ -33,8 +33,9 @@ pub struct GatewayArguments {
 enum GatewayCommand {
     /// Replace the running gateway with a new process, without disconnecting a client
     ///
-    /// The gateway starts the binary, which reads the configuration file again, and passes it all sockets. If the new process
-    /// fails before it has taken over, the old one continues. Only root and the gateway's own user may run this command.
+    /// The gateway starts the binary, which reads the configuration file again, and passes it all sockets. If the new
+    /// process fails before it has taken over, the old one continues. Only root and the gateway's own user may run this
+    /// command.
     Upgrade(upgrade::UpgradeArguments),
 }
 

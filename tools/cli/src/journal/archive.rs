@@ -71,7 +71,8 @@ pub struct RestoreArguments {
     #[arg(long)]
     rebuild: bool,
     /// Restore for a drill, with a new cluster identity: the node can never fence or join production, or write to its
-    /// archive. Needs an explicit DIR, and implies --rebuild. Without --archive, the directory must be a file-level copy that was never started
+    /// archive. Needs an explicit DIR, and implies --rebuild. Without --archive, the directory must be a file-level
+    /// copy that was never started
     // The configured directory is production's, and the drill marker is permanent.
     #[arg(long, requires = "directory", conflicts_with_all = ["segment", "snapshot", "replace"])]
     drill: bool,
@@ -245,7 +246,8 @@ fn sealed(opened: &OpenedJournal, kind: SealKind) -> Result<u64, Failure> {
 fn trim(opened: &OpenedJournal, archive: Archive<DirectStorage>, keep: u32) -> Result<Vec<String>, Failure> {
     let retention = Retention { keep, keep_ns: 0 };
     let mut archiver = Archiver::new(&opened.storage, &opened.meta, Some(archive), retention);
-    let (segments, snapshots) = (sealed(opened, SealKind::Segment)?, sealed(opened, SealKind::Snapshot)?);
+    let segments = sealed(opened, SealKind::Segment)?;
+    let snapshots = sealed(opened, SealKind::Snapshot)?;
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
     let now_ns = now.map_or(0, |now| now.as_nanos() as u64);
     let mut trimmed = Vec::new();
@@ -303,8 +305,8 @@ pub fn restore(arguments: &RestoreArguments, out: &mut impl Write) -> Result<(),
     Ok(())
 }
 
-/// Paths of the same cluster's backups by nodes that joined later. `join` moves the backup from `DIR` or `DIR/node-M` to
-/// `DIR/node-N`. Lengths are not compared: after a forced promotion, the valid log can be the shorter one.
+/// Paths of the same cluster's backups by nodes that joined later. `join` moves the backup from `DIR` or `DIR/node-M`
+/// to `DIR/node-N`. Lengths are not compared: after a forced promotion, the valid log can be the shorter one.
 fn later_backups(archive: &Path) -> Vec<String> {
     let node = |path: &Path| -> Option<u64> {
         let name = path.file_name()?.to_str()?;

@@ -42,7 +42,8 @@ impl Directory {
     /// `cluster.partition`, if there is a valid configuration file and `directory` is its data or journal directory.
     pub fn configured_partition(&self, directory: &Path) -> Option<u8> {
         let config = self.config.load().ok()?;
-        let (own, directory) = (absolute(journal_directory(&config)).ok()?, absolute(directory).ok()?);
+        let own = absolute(journal_directory(&config)).ok()?;
+        let directory = absolute(directory).ok()?;
         (own == directory || own == directory.join(JOURNAL_DIRECTORY)).then_some(config.cluster.partition)
     }
 

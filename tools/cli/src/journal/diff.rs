@@ -144,7 +144,8 @@ struct Compared {
 }
 
 fn compare(a: &OpenedJournal, b: &OpenedJournal, applied: bool) -> Result<Compared, Failure> {
-    let (mut left, mut right) = (Cursor::new(a), Cursor::new(b));
+    let mut left = Cursor::new(a);
+    let mut right = Cursor::new(b);
     let progress = Progress::of_log("comparing", a);
     // If the beginning of one journal was trimmed, the comparison begins later.
     let first_sequence = a.first_sequence().max(b.first_sequence());
@@ -154,8 +155,10 @@ fn compare(a: &OpenedJournal, b: &OpenedJournal, applied: bool) -> Result<Compar
     let mut compared = Compared { first_sequence, batches: 0, records: 0, last_sequence: 0, difference: None };
     while compared.difference.is_none() {
         let done = left.tail().position.0;
-        let (end_a, end_b) = (*left.tail(), *right.tail());
-        let (in_a, in_b) = (left.next_batch()?, right.next_batch()?);
+        let end_a = *left.tail();
+        let end_b = *right.tail();
+        let in_a = left.next_batch()?;
+        let in_b = right.next_batch()?;
         compared.difference = match (&in_a, &in_b) {
             (None, None) => break,
             (Some(batch), None) => Some(Difference::Ends {
@@ -244,7 +247,8 @@ const FIELDS_OTHER: &[Field] = &[
 
 fn header_difference(a: &BatchHeader, b: &BatchHeader, fields: &[Field]) -> Option<(&'static str, (String, String))> {
     fields.iter().find_map(|(name, show)| {
-        let (a, b) = (show(a), show(b));
+        let a = show(a);
+        let b = show(b);
         (a != b).then_some((*name, (a, b)))
     })
 }
@@ -253,15 +257,18 @@ fn record_difference(a: &BatchView<'_>, b: &BatchView<'_>, at: Divergence) -> Op
     if a.body() == b.body() {
         return None;
     }
-    let (mut rest_a, mut rest_b) = (a.body(), b.body());
+    let mut rest_a = a.body();
+    let mut rest_b = b.body();
     let mut sequence = a.header.first_sequence;
     loop {
-        let (parsed_a, parsed_b) = (Record::parse(rest_a).ok(), Record::parse(rest_b).ok());
+        let parsed_a = Record::parse(rest_a).ok();
+        let parsed_b = Record::parse(rest_b).ok();
         let bytes = |parsed: &Option<(Record<'_>, &[u8])>, rest: &[u8]| match parsed {
             Some((record, _)) => record.bytes().to_vec(),
             None => rest.to_vec(),
         };
-        let (record_a, record_b) = (bytes(&parsed_a, rest_a), bytes(&parsed_b, rest_b));
+        let record_a = bytes(&parsed_a, rest_a);
+        let record_b = bytes(&parsed_b, rest_b);
         if record_a != record_b || parsed_a.is_none() || parsed_b.is_none() {
             let kind = |parsed: &Option<(Record<'_>, &[u8])>, rest: &[u8]| match parsed {
                 Some((record, _)) => fields::kind_name(record.header().kind),
@@ -282,7 +289,8 @@ fn record_difference(a: &BatchView<'_>, b: &BatchView<'_>, at: Divergence) -> Op
         let (Some((_, more_a)), Some((_, more_b))) = (parsed_a, parsed_b) else {
             return None;
         };
-        (rest_a, rest_b) = (more_a, more_b);
+        rest_a = more_a;
+        rest_b = more_b;
         sequence += 1;
     }
 }
@@ -298,7 +306,8 @@ fn differing(a: &Record<'_>, b: &Record<'_>) -> Vec<(String, Value, Value)> {
     let hashes = [a, b].map(|record| record.parts().find(PartTag::PASSWORD_HASH));
     let hidden = format!("+{}", fields::part_name(PartTag::PASSWORD_HASH));
     let hidden = (hashes[0] != hashes[1]).then_some(&hidden);
-    let (a, b) = (named(a), named(b));
+    let a = named(a);
+    let b = named(b);
     let mut names: Vec<&String> = a.keys().collect();
     names.extend(b.keys().filter(|name| !a.contains_key(*name)));
     let value = |map: &serde_json::Map<String, Value>, name: &String| map.get(name).cloned().unwrap_or(Value::Null);
@@ -365,7 +374,8 @@ impl Difference {
         match self {
             Self::Ends { which, how, .. } => {
                 let other = if *which == 'A' { 'B' } else { 'A' };
-                let (sequence, how) = (at.sequence, how.meaning());
+                let sequence = at.sequence;
+                let how = how.meaning();
                 format!("{which} ends before sequence {sequence} ({how}); {other} continues with {batch}")
             }
             Self::Header { field, a, b, .. } => {
@@ -468,7 +478,8 @@ mod tests {
                 password: PasswordHash::new(hash).unwrap(),
                 ..SessionDefinition::new(1, 1, *b"ALICE ")
             };
-            let (record, mut bytes) = (session.record("test"), Aligned([0; 256]));
+            let record = session.record("test");
+            let mut bytes = Aligned([0; 256]);
             bytes.0[..record.len()].copy_from_slice(&record);
             bytes
         });

@@ -73,7 +73,8 @@ fn terms(fields: &mut Fields, terms: &OrderTerms<'_>) {
         ("client_order_id", trimmed(&terms.client_order_id).into()),
     ]);
     let options = terms.options.map(|part| {
-        let (name, value) = (part_name(part.tag), part_value(&part));
+        let name = part_name(part.tag);
+        let value = part_value(&part);
         (name, value)
     });
     let options: serde_json::Map<String, Value> = options.collect();

@@ -206,7 +206,8 @@ impl History {
 
     /// Adds rows for changes of the two-operator rule and of the pending change.
     fn track_requests(&mut self, machine: &StateMachine) {
-        let (pending, requires_two) = (machine.pending_change(), machine.needs_confirmation());
+        let pending = machine.pending_change();
+        let requires_two = machine.needs_confirmation();
         let previous = self.pending.take();
         let is_same = |other: &UnconfirmedChange| pending.is_some_and(|pending| pending.since == other.since);
         let request = |event, feature, operator: &str| {

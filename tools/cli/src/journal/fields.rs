@@ -273,9 +273,11 @@ pub fn part_value(part: &Part<'_>) -> Value {
         }
         Some((_, PartValue::Guard)) => match part.value.as_chunks::<8>() {
             ([window, rest, lifetime], [warn_only]) => {
-                let (counts, firms) = (text(&rest[6..7]), rest[7]);
+                let counts = text(&rest[6..7]);
+                let firms = rest[7];
                 let [window, rest, lifetime] = [window, rest, lifetime].map(|word| u64::from_le_bytes(*word));
-                let (reason, most) = ((rest >> 32) as u16, rest as u32);
+                let reason = (rest >> 32) as u16;
+                let most = rest as u32;
                 format!("{counts}:{reason}:{most}:{window}:{firms}:{lifetime}:{warn_only}").into()
             }
             _ => hex(),

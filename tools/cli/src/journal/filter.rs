@@ -182,7 +182,8 @@ impl<'a> Filter<'a> {
         {
             return Ok(false);
         }
-        let (kind, time) = (record.header().kind, Utc(header.timestamp));
+        let kind = record.header().kind;
+        let time = Utc(header.timestamp);
         Ok(wanted.from.is_none_or(|from| sequence >= from)
             && wanted.until.is_none_or(|to| sequence <= to)
             && wanted.session.is_none_or(|name| self.is_named(session, name))

@@ -245,7 +245,8 @@ impl<'a, W: Write> Inspection<'a, W> {
     }
 
     fn print_identity(&mut self, log_end: &LogEnd) -> Result<(), Failure> {
-        let (meta, out) = (&self.opened.meta, &mut self.out);
+        let meta = &self.opened.meta;
+        let out = &mut self.out;
         row(out, "journal", self.opened.directory.display())?;
         row(out, "cluster id", meta.cluster_id)?;
         row(out, "journal id", meta.journal_id)?;

@@ -472,7 +472,9 @@ fn holder(directory: &Path) -> Option<u32> {
 /// Returns whether a line such as `1: FLOCK  ADVISORY  WRITE 4242 08:01:131 0 EOF` describes this lock.
 fn names_lock(line: &str, process: u32, inode: u64) -> bool {
     let mut words = line.split_whitespace().skip(1);
-    let (kind, holder, file) = (words.next(), words.nth(2), words.next());
+    let kind = words.next();
+    let holder = words.nth(2);
+    let file = words.next();
     kind == Some("FLOCK")
         && holder.and_then(|holder| holder.parse().ok()) == Some(process)
         && file.and_then(|file| file.rsplit(':').next()?.parse().ok()).is_some_and(|found: u64| found == inode)

@@ -20,7 +20,8 @@ use std::path::{Path, PathBuf};
 
 #[derive(Args)]
 pub struct BuffersArguments {
-    /// Delete log buffers that their journal no longer needs, and login caches and metrics files whose directory is gone
+    /// Delete log buffers that their journal no longer needs, and login caches and metrics files whose directory is
+    /// gone
     #[arg(long)]
     remove_unneeded: bool,
     /// Directory to search
@@ -116,7 +117,8 @@ pub fn run(arguments: &BuffersArguments, out: &mut impl Write) -> Result<(), Fai
             rows.push(to_json(&buffer, state, remove));
             continue;
         }
-        let (mib, path) = (buffer.identity.ring_length >> 20, buffer.path.display());
+        let mib = buffer.identity.ring_length >> 20;
+        let path = buffer.path.display();
         writeln!(out, "{path}  {mib} MiB  {}", state.name())?;
         writeln!(out, "    owner: {}", buffer.directory.display())?;
         let message = if remove { "removed" } else { state.meaning() };
@@ -150,7 +152,8 @@ fn logins(arguments: &BuffersArguments, out: &mut impl Write) -> Result<Vec<Valu
         if remove {
             remove_file(&file.path)?;
         }
-        let (path, directory) = (file.path.display(), file.directory.display());
+        let path = file.path.display();
+        let directory = file.directory.display();
         let state = if is_wanted { "needed" } else { "orphaned" };
         if arguments.json {
             rows.push(json!({

@@ -230,7 +230,8 @@ fn refused(error: &RecoveryError, from: &LogTail) -> Result<LogEnd, Failure> {
         }
         RecoveryError::Interrupted => unreachable!("tools never interrupt recovery"),
     };
-    let (tail, findings) = (*from, vec![finding]);
+    let tail = *from;
+    let findings = vec![finding];
     Ok(LogEnd { outcome, tail, committed_index: tail.index, recovery_start: *from, findings })
 }
 

@@ -104,7 +104,7 @@ pub fn run(arguments: &LossArguments, json: bool, out: &mut impl Write) -> Resul
         return Err(Failure::new(ExitCode::CheckFailed, message));
     }
     let recipient = if arguments.firm.is_some() { "this firm" } else { "a client" };
-    print_totals(&counts, (after, replayed.machine.last_sequence().0), recipient, json, out)
+    print_totals(&counts, after, replayed.machine.last_sequence().0, recipient, json, out)
 }
 
 /// A section of the text output.
@@ -131,7 +131,8 @@ fn print_lists(lists: &BTreeMap<List, Vec<String>>, out: &mut impl Write) -> Res
 /// Prints the totals. `after` is the last common record, and `last` the old site's last record.
 fn print_totals(
     counts: &Counts,
-    (after, last): (u64, u64),
+    after: u64,
+    last: u64,
     recipient: &str,
     json: bool,
     out: &mut impl Write,
@@ -190,7 +191,8 @@ fn last_common_record(old: &OpenedJournal, new: &OpenedJournal) -> Result<u64, F
         let message = "the two journals belong to different clusters";
         return Err(Failure::new(ExitCode::CheckFailed, message));
     }
-    let (mut left, mut right) = (Cursor::new(old), Cursor::new(new));
+    let mut left = Cursor::new(old);
+    let mut right = Cursor::new(new);
     let first = old.first_sequence().max(new.first_sequence());
     for cursor in [&mut left, &mut right] {
         while cursor.tail().next_sequence < first && cursor.next_batch()?.is_some() {}
@@ -204,8 +206,10 @@ fn last_common_record(old: &OpenedJournal, new: &OpenedJournal) -> Result<u64, F
     let mut timeline_id = None;
     loop {
         let common = left.tail().next_sequence - 1;
-        let (a, b) = (left.next_batch()?, right.next_batch()?);
-        let (a, b) = (a.map(Compared::of), b.map(Compared::of));
+        let a = left.next_batch()?;
+        let b = right.next_batch()?;
+        let a = a.map(Compared::of);
+        let b = b.map(Compared::of);
         if let (Some(a), Some(b)) = (&a, &b)
             && a.header.header_checksum == b.header.header_checksum
         {
@@ -322,7 +326,8 @@ impl<W: Write> Lost<'_, W> {
             return None;
         }
         let by = record.parts().find(PartTag::OPERATOR).filter(|by| by.value != timeline::IDENTITY.as_bytes())?;
-        let (by, kind) = (String::from_utf8_lossy(by.value), fields::kind_name(kind));
+        let by = String::from_utf8_lossy(by.value);
+        let kind = fields::kind_name(kind);
         let scale = scale_of_record(record, &self.tracker);
         let signature = [PartTag::OPERATOR, PartTag::OPERATOR_REQUEST, PartTag::IDEMPOTENCY_KEY];
         if self.json {

@@ -1,4 +1,5 @@
-//! Identifies the cluster and the partition of an archive, so that a restore refuses the wrong backup before it changes anything.
+//! Identifies the cluster and the partition of an archive, so that a restore refuses the wrong backup before it changes
+//! anything.
 
 use super::arguments::Directory;
 use super::journal_dir;
@@ -17,10 +18,12 @@ use std::path::Path;
 /// Suffix of the continuous backup of the open segment.
 const OPEN_SUFFIX: &str = ".open";
 
-/// Refuses an archive of another cluster than the journal in `directory`. If there is no journal yet, refuses an archive of another
-/// partition than the configured one. An archive of unknown origin passes: the restore reports its damage, and `serve` its partition.
+/// Refuses an archive of another cluster than the journal in `directory`. If there is no journal yet, refuses an
+/// archive of another partition than the configured one. An archive of unknown origin passes: the restore reports its
+/// damage, and `serve` its partition.
 pub fn check(arguments: &Directory, directory: &Path, archive: &Archive<DirectStorage>) -> Result<(), Failure> {
-    let (from, to) = (archive.storage().describe(), directory.display());
+    let from = archive.storage().describe();
+    let to = directory.display();
     let message = if let Ok(opened) = journal_dir::open(directory, None) {
         let ours = opened.meta.cluster_id;
         let Some(theirs) = cluster_of(archive).filter(|theirs| *theirs != ours) else {

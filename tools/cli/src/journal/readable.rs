@@ -59,7 +59,8 @@ fn scaled(name: &str, value: &Value, scale: Option<Scale>) -> Option<String> {
     };
     if name == "tick_band" {
         let (from_price, tick_size) = value.as_str()?.split_once(':')?;
-        let (from_price, tick_size) = (from_price.parse().ok()?, tick_size.parse().ok()?);
+        let from_price = from_price.parse().ok()?;
+        let tick_size = tick_size.parse().ok()?;
         return Some(format!("{}:{}", price(from_price), price(tick_size)));
     }
     let units = value.as_number()?.as_i128()?;
@@ -145,7 +146,8 @@ mod tests {
 
     #[test]
     fn prices_and_quantities_follow_the_scale() {
-        let (coin, shib) = (Scale::new(2, -5), Scale::new(8, 3));
+        let coin = Scale::new(2, -5);
+        let shib = Scale::new(8, 3);
         for (name, units, scale, wanted) in [
             ("price", 25_000_001, coin, "price=250000.01"),
             ("price", -525, coin, "price=-5.25"),

@@ -119,7 +119,8 @@ pub fn fields_text(record: &Record<'_>, scale: Option<Scale>, without: &[PartTag
         }
     }
     for part in record.parts().filter(|part| !without.contains(&part.tag)) {
-        let (name, value) = (fields::part_name(part.tag), fields::part_value(&part));
+        let name = fields::part_name(part.tag);
+        let value = fields::part_value(&part);
         words.push(format!("+{}", field(&name, &value, scale)));
     }
     words.join(" ")

@@ -31,8 +31,8 @@ use std::path::{Path, PathBuf};
 pub struct RepairArguments {
     #[command(flatten)]
     journal: JournalArguments,
-    /// First sequence number to discard, acknowledged or not; it must begin a batch. A last resort: a plain start repairs from the
-    /// archive and from peers without loss
+    /// First sequence number to discard, acknowledged or not; it must begin a batch. A last resort: a plain start
+    /// repairs from the archive and from peers without loss
     #[arg(long, value_name = "SEQ", required_unless_present = "take_log_buffer")]
     cut_at: Option<u64>,
     /// Let the next start recover the last run's log buffer, after a crashed journal was moved to another file system
@@ -86,7 +86,8 @@ fn take(arguments: &RepairArguments, directory: &Path, out: &mut impl Write) -> 
     let taken = take_log_buffer(&held, arguments.journal.log_buffer.as_deref());
     let taken = taken.map_err(|error| Failure::new(ExitCode::CheckFailed, error.to_string()))?;
     if arguments.json {
-        let (journal, log_buffer) = (path.display().to_string(), taken.display().to_string());
+        let journal = path.display().to_string();
+        let log_buffer = taken.display().to_string();
         writeln!(out, "{}", json!({"journal": journal, "log_buffer": log_buffer}))?;
         return Ok(());
     }
@@ -312,7 +313,8 @@ impl Report {
             writeln!(out, "{}", self.to_json(opened))?;
             return Ok(());
         }
-        let (tail, discarded) = (&self.tail, &self.discarded);
+        let tail = &self.tail;
+        let discarded = &self.discarded;
         let data_length = opened.meta.segment_data_length;
         row(out, "journal", opened.directory.display())?;
         let end = format!(

@@ -162,7 +162,8 @@ pub fn replay<S: LogSink>(opened: &OpenedJournal, extent: &Extent, sink: S) -> R
         sink.begin(&begin.replayer.machine)?;
         sink.resume(&begin.replayer.machine, begin.checkpoint);
     }
-    let (from, first_sequence) = (begin.tail, begin.tail.next_sequence);
+    let from = begin.tail;
+    let first_sequence = begin.tail.next_sequence;
     let committed_index = log_end::committed_index(opened)?;
     let mut run = Run {
         replayer: begin.replayer,
@@ -283,7 +284,8 @@ impl<S: LogSink> Run<S> {
             return Ok(());
         }
         if header.index > self.last_index {
-            (self.done, self.is_at_uncommitted) = (true, true);
+            self.done = true;
+            self.is_at_uncommitted = true;
             return Ok(());
         }
         self.sink.before_batch(batch, &self.replayer.machine);

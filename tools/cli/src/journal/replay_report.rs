@@ -65,7 +65,8 @@ impl Report<'_> {
     }
 
     fn print_state(&self, out: &mut impl Write) -> Result<(), Failure> {
-        let (replayed, machine) = (self.replayed, self.machine());
+        let replayed = self.replayed;
+        let machine = self.machine();
         row(out, "journal", self.opened.directory.display())?;
         let counts = format!("{} batches, {} records", replayed.batches, replayed.records);
         row(out, "applied", counts)?;
@@ -153,9 +154,11 @@ impl Report<'_> {
             let header = ["orders", "quantity", "bid", "ask", "quantity", "orders"];
             let mut table = Table::new(header).align_numbers();
             let side = |side| self.machine().depth(instrument.instrument, side);
-            let (mut bids, mut asks) = (side(Side::Buy), side(Side::Sell));
+            let mut bids = side(Side::Buy);
+            let mut asks = side(Side::Sell);
             loop {
-                let (bid, ask) = (bids.next(), asks.next());
+                let bid = bids.next();
+                let ask = asks.next();
                 if bid.is_none() && ask.is_none() {
                     break;
                 }
@@ -167,7 +170,8 @@ impl Report<'_> {
                     ),
                     None => Default::default(),
                 };
-                let (bid, ask) = (cell(bid), cell(ask));
+                let bid = cell(bid);
+                let ask = cell(ask);
                 table.row([bid.0, bid.1, bid.2, ask.2, ask.1, ask.0]);
             }
             write!(out, "{table}")?;
@@ -232,7 +236,8 @@ impl Report<'_> {
     }
 
     fn to_json(&self) -> Value {
-        let (replayed, machine) = (self.replayed, self.machine());
+        let replayed = self.replayed;
+        let machine = self.machine();
         let day = machine.day();
         let counters = machine.counters();
         let mut object = json!({

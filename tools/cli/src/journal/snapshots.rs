@@ -97,7 +97,8 @@ pub fn run(command: &SnapshotCommand) -> Result<(), Fatal> {
 }
 
 fn header_json(header: &SnapshotHeader) -> Value {
-    let (info, tail) = (&header.info, &header.info.tail);
+    let info = &header.info;
+    let tail = &header.info.tail;
     json!({
         "index": tail.index,
         "sequence": tail.next_sequence - 1,
@@ -162,7 +163,8 @@ fn verify(arguments: &VerifyArguments, out: &mut impl Write) -> Result<(), Failu
     if let (Some(wanted), true) = (arguments.snapshot, indices.is_empty()) {
         return Err(not_found(wanted));
     }
-    let (mut rows, mut bad) = (Vec::new(), 0u64);
+    let mut rows = Vec::new();
+    let mut bad = 0u64;
     for index in indices {
         let problem = match load_one(&opened, index) {
             Err(unusable) => Some(unusable.to_string()),
@@ -228,7 +230,8 @@ fn show(arguments: &ShowArguments, out: &mut impl Write) -> Result<(), Failure> 
     }
     let loaded =
         load_one(&opened, index).map_err(|unusable| Failure::new(ExitCode::CheckFailed, unusable.to_string()))?;
-    let (header, machine) = (&loaded.header, &loaded.machine);
+    let header = &loaded.header;
+    let machine = &loaded.machine;
     let sections = header
         .sections
         .iter()
@@ -320,7 +323,8 @@ fn take_on_node(opened: &OpenedJournal, arguments: &TakeArguments) -> Result<Opt
 /// Polls the node until the snapshot that `view` describes is taken. Returns its index.
 pub fn await_snapshot(client: &mut AdminClient, mut view: SnapshotView, timeout: Duration) -> Result<u64, Failure> {
     let refused = |error: ClientError| Failure::new(ExitCode::CheckFailed, error.to_string());
-    let (ticket, begun) = (view.ticket, Instant::now());
+    let ticket = view.ticket;
+    let begun = Instant::now();
     loop {
         match view.state {
             SnapshotState::Taken => return Ok(view.index),

@@ -205,7 +205,8 @@ impl<S: Storage> Walk<'_, S> {
         data: &[u8],
         visitor: &mut impl Visitor,
     ) -> Result<usize, Failure> {
-        let (mut at, mut used) = (0, 0);
+        let mut at = 0;
+        let mut used = 0;
         while at < data.len() && first.plus(at as u64) < self.until && visitor.wants_more() {
             let position = first.plus(at as u64);
             let rest = &data[at..];

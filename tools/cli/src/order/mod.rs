@@ -204,7 +204,9 @@ fn prepare_order(side: u8, order: &NewOrder, link: &mut Link) -> Result<Prepared
 
 /// Finds the order among the session's open ones, because only its instrument gives the scale of the replies.
 fn prepare_cancel(user_ref: u32, link: &mut Link) -> Result<Prepared, Fatal> {
-    let (mut symbol, mut has_begun, mut is_limited) = (None, false, false);
+    let mut symbol = None;
+    let mut has_begun = false;
+    let mut is_limited = false;
     link.exchange(&[encoded(encode_open_orders_query)], |response| {
         if let Outbound::OpenOrder(order) = response
             && (order.user_ref_num(), response.appendage().user_ref_idx()) == (user_ref, 0)
@@ -245,7 +247,8 @@ fn ask_terms(name: &str, link: &mut Link) -> Result<(Terms, u32), Fatal> {
         return Err(missing());
     }
     let padded = format!("{name:32}").into_bytes();
-    let (mut terms, mut next) = (None, 0);
+    let mut terms = None;
+    let mut next = 0;
     link.exchange(&[query(OptionTag::INSTRUMENT, &padded)], |response| {
         match response {
             Outbound::TradingTerms(message) => terms = Terms::new(message.values()),

@@ -80,7 +80,8 @@ impl Reply {
             Outbound::Canceled(it) => (it.user_ref_num(), canceled(it.quantity(), it.reason())),
             Outbound::SelfMatchCanceled(it) => (it.user_ref_num(), canceled(it.decrement(), it.reason())),
             Outbound::Rejected(it) => {
-                let (code, reason) = (it.reason(), reject_reason(it.reason()));
+                let code = it.reason();
+                let reason = reject_reason(it.reason());
                 (it.user_ref_num(), Self::Rejected { code, reason })
             }
             _ => return None,

@@ -1,5 +1,5 @@
-//! An open binary. It is executed through its descriptor, so the file that runs is the file that was checked, whatever happens to
-//! its path.
+//! An open binary. It is executed through its descriptor, so the file that runs is the file that was checked, whatever
+//! happens to its path.
 
 use lockstep_runtime::notation::escaped;
 use rustix::process::{Pid, Signal, geteuid, kill_process_group};
@@ -55,7 +55,9 @@ impl Binary {
 
     /// Its SHA-256 in hexadecimal, which must be `expected` if that is given.
     pub fn verify(&self, expected: Option<&str>) -> Result<String, String> {
-        let (mut hash, mut buffer, mut offset) = (Sha256::new(), vec![0; 1 << 16], 0);
+        let mut hash = Sha256::new();
+        let mut buffer = vec![0; 1 << 16];
+        let mut offset = 0;
         loop {
             match self.file.read_at(&mut buffer, offset) {
                 Ok(0) => break,
@@ -108,8 +110,9 @@ pub fn shown(path: &Path) -> String {
     escaped(&path.to_string_lossy()).into_owned()
 }
 
-/// Checks that only root and `user` can change what `path` resolves to. The check goes from the root down, so nothing that it has
-/// passed can change afterwards. An access control list that grants write access shows in the bits of the group.
+/// Checks that only root and `user` can change what `path` resolves to. The check goes from the root down, so nothing
+/// that it has passed can change afterwards. An access control list that grants write access shows in the bits of the
+/// group.
 fn check_path(path: &Path, user: u32, links_left: &mut u32) -> Result<(), String> {
     const WRITABLE_BY_OTHERS: u32 = 0o022;
     const STICKY: u32 = 0o1000;
@@ -138,7 +141,7 @@ fn check_path(path: &Path, user: u32, links_left: &mut u32) -> Result<(), String
         }
         if found.is_symlink() {
             *links_left =
-                (links_left.checked_sub(1)).ok_or_else(|| format!("{name}: too many levels of symbolic links"))?;
+                links_left.checked_sub(1).ok_or_else(|| format!("{name}: too many levels of symbolic links"))?;
             let target = step.with_file_name(fs::read_link(step).map_err(failed)?);
             check_path(&target, user, links_left)?;
         }
@@ -155,14 +158,17 @@ fn check_path(path: &Path, user: u32, links_left: &mut u32) -> Result<(), String
 fn output(mut command: Command, is_stdout: bool, timeout: Duration) -> io::Result<(ExitStatus, String)> {
     let (mut reader, writer) = UnixStream::pair()?;
     reader.set_nonblocking(true)?;
-    let (kept, ignored) = (Stdio::from(OwnedFd::from(writer)), Stdio::null());
+    let kept = Stdio::from(OwnedFd::from(writer));
+    let ignored = Stdio::null();
     if is_stdout {
         command.stdout(kept).stderr(ignored);
     } else {
         command.stdout(ignored).stderr(kept);
     }
     let mut child = command.process_group(0).spawn()?;
-    let (until, mut bytes, mut buffer) = (Instant::now() + timeout, Vec::new(), [0; 1 << 14]);
+    let until = Instant::now() + timeout;
+    let mut bytes = Vec::new();
+    let mut buffer = [0; 1 << 14];
     loop {
         let status = child.try_wait()?;
         let length = reader.read(&mut buffer).unwrap_or(0);

@@ -5,8 +5,8 @@
 //! supervisor  starts the new binary as its child; if that fails, executes its own binary as the node again     supervisor.rs
 //! new binary  in an upgrade, leads on probation before it is ready, and exits if clients fare worse            probation.rs
 //! ```
-//! The process id never changes, so a restart works under every service manager. What a supervisor and a node of different
-//! releases expect of each other is frozen: docs/reference/compatibility.md, "Restart".
+//! The process id never changes, so a restart works under every service manager. What a supervisor and a node of
+//! different releases expect of each other is frozen: docs/reference/compatibility.md, "Restart".
 
 mod binary;
 pub mod probation;
@@ -39,7 +39,8 @@ const SUPERVISOR_VARIABLE: &str = "LOCKSTEP_SUPERVISOR";
 const PRIVILEGED: &str = "privileged";
 /// Set for the new binary, whose restart the supervisor concludes.
 const CANDIDATE_VARIABLE: &str = "LOCKSTEP_CANDIDATE";
-/// The exit code by which a node that has stopped cleanly requests the restart from its supervisor. No other process sees it.
+/// The exit code by which a node that has stopped cleanly requests the restart from its supervisor. No other process
+/// sees it.
 const RESTART_EXIT_CODE: i32 = 100;
 /// The prefix of the notification in which a node passes its fatal error to its supervisor.
 const FAILURE_PREFIX: &str = "X_LOCKSTEP_FAILURE=";

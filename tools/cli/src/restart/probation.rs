@@ -1,8 +1,11 @@
-//! The new binary of an upgrade takes the leadership, and judges itself while the previous binary can take over (decision 0128).
+//! The new binary of an upgrade takes the leadership, and judges itself while the previous binary can take over
+//! (decision 0128).
 //!
-//! The supervisor may be of any release. It rolls back a candidate that exits, and concludes nothing until that is ready.
+//! The supervisor may be of any release. It rolls back a candidate that exits, and concludes nothing until that is
+//! ready.
 //!
-//! **Invariant:** the node is not ready until it has passed or needs no probation, so its turn excludes every other restart.
+//! **Invariant:** the node is not ready until it has passed or needs no probation, so its turn excludes every other
+//! restart.
 
 use super::verdict::{Baseline, EXTENSION, Observed, Verdict};
 use crate::config_file::ConfigFile;
@@ -33,7 +36,8 @@ const HANG_TIMEOUT: Duration = Duration::from_secs(10);
 const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(30);
 /// The transfers that may begin in that time. Each one that fails pauses trading.
 const TRANSFERS_MAX: u32 = 3;
-/// A running node of an earlier release refuses an unknown field in `restart_node`, but passes its note on in [`RestartView::by`].
+/// A running node of an earlier release refuses an unknown field in `restart_node`, but passes its note on in
+/// [`RestartView::by`].
 const NOTE_PREFIX: &str = "upgrade, leader probation in ms: ";
 
 /// The note with which a restart requests a probation as the leader.
@@ -120,7 +124,8 @@ impl Probation<'_> {
 
     /// Whether this binary has yet to lead, and another voter could take over. `None` until the node has rejoined.
     ///
-    /// Only the leader's binary counts: a follower may have got this one without a probation, and must not vouch for it.
+    /// Only the leader's binary counts: a follower may have got this one without a probation, and must not vouch for
+    /// it.
     fn is_needed(&self) -> Option<bool> {
         self.ask::<RestartStatus>(Command::ShowRestart).ok().filter(|status| status.rejoined)?;
         let view: ClusterView = self.ask(Command::ShowCluster).ok()?;
@@ -138,7 +143,8 @@ impl Probation<'_> {
 
     /// Counts the orders under the previous leader, for half of the duration or until this node wins an election.
     fn follow(&self) -> Result<Baseline, String> {
-        let (until, mut samples) = (Instant::now() + self.duration / 2, VecDeque::new());
+        let until = Instant::now() + self.duration / 2;
+        let mut samples = VecDeque::new();
         let mut baseline = Baseline::default();
         loop {
             if let Ok(status) = self.ask::<StatusView>(Command::ShowStatus) {
@@ -163,7 +169,8 @@ impl Probation<'_> {
 
     /// Returns the term in which this node serves. It does not ask again for a leadership that it has had.
     fn take_over(&self, timer: &KillTimer) -> Result<u64, String> {
-        let (until, mut transfers) = (Instant::now() + TAKEOVER_TIMEOUT, 0);
+        let until = Instant::now() + TAKEOVER_TIMEOUT;
+        let mut transfers = 0;
         let mut why = "it did not begin to serve".to_owned();
         while Instant::now() < until {
             self.pause(timer)?;

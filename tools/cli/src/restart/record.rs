@@ -1,6 +1,8 @@
-//! The file `restart.json` in the data directory, through which the processes of a restart pass on its request and its outcome.
+//! The file `restart.json` in the data directory, through which the processes of a restart pass on its request and its
+//! outcome.
 //!
-//! It has one writer at a time: the node until it stops, then the supervisor, then a node that is not the supervisor's candidate.
+//! It has one writer at a time: the node until it stops, then the supervisor, then a node that is not the supervisor's
+//! candidate.
 
 use lockstep_api::admin::protocol::RestartView;
 use lockstep_service::state_file;

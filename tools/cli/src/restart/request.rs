@@ -1,6 +1,7 @@
 //! The node's side of a restart: everything before it stops, and the conclusion after it has started again.
 //!
-//! Both run on a thread of their own, as clients of the node's admin socket, so the control worker never waits for them.
+//! Both run on a thread of their own, as clients of the node's admin socket, so the control worker never waits for
+//! them.
 
 use super::binary::{Binary, shown};
 use super::probation;
@@ -71,7 +72,8 @@ impl Restarter for NodeRestarter {
             start_timeout_ms: request.start_timeout_ms,
             probation_ms: request.probation_ms,
         };
-        let (request, begun) = (request.clone(), restart.clone());
+        let request = request.clone();
+        let begun = restart.clone();
         self.spawn(move |this| this.run(&request, begun)).map_err(|error| format!("cannot start a thread: {error}"))?;
         Ok(last.insert(restart).clone())
     }
@@ -182,7 +184,8 @@ impl NodeRestarter {
             restart.state = RestartState::Checked;
             return Ok(());
         }
-        // The restart may be the remedy for failing snapshots. If the new binary needed this one, the previous one runs again.
+        // The restart may be the remedy for failing snapshots. If the new binary needed this one, the previous one runs
+        // again.
         if let Err(why) = self.take_snapshot() {
             event_log::print(&format!("warning: restart: continuing without a new snapshot: {why}"));
         }
@@ -194,8 +197,9 @@ impl NodeRestarter {
         self.send_until_accepted(&Command::TakeRestartTurn(turn))
     }
 
-    /// An older binary stops at the activation of a feature that it lacks, even if a revert follows. It can only start from a
-    /// snapshot after the revert. A binary that matches differently must not replay what this one has answered either.
+    /// An older binary stops at the activation of a feature that it lacks, even if a revert follows. It can only start
+    /// from a snapshot after the revert. A binary that matches differently must not replay what this one has answered
+    /// either.
     fn take_snapshot(&self) -> Result<(), String> {
         if !self.has_snapshot_agent {
             let journal = DirectStorage::open(&self.data.join(JOURNAL_DIRECTORY)).map_err(|error| error.to_string())?;

@@ -6,7 +6,8 @@ use lockstep_runtime::notation::escaped;
 /// The state of a restart, on one line.
 pub fn restart(restart: &RestartView) -> String {
     let text = |it: &Option<String>| escaped(it.as_deref().unwrap_or("unknown")).into_owned();
-    let (new, previous) = (text(&restart.version), text(&restart.previous_version));
+    let new = text(&restart.version);
+    let previous = text(&restart.previous_version);
     // The node has escaped it.
     let reason = restart.reason.as_deref().unwrap_or("unknown");
     let binary = escaped(&restart.binary);

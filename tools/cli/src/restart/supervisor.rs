@@ -1,9 +1,10 @@
 //! The supervisor: runs a node as its child, and stands in for it towards the service manager.
 //!
-//! It has no engine and no network socket. It forwards signals to the node, and notifications and the exit code from it.
+//! It has no engine and no network socket. It forwards signals to the node, and notifications and the exit code from
+//! it.
 //!
-//! **Invariant:** until the new binary has passed its probation, nothing that it does or omits ends or blocks this process, and no
-//! notification of it reaches the service manager but its status line.
+//! **Invariant:** until the new binary has passed its probation, nothing that it does or omits ends or blocks this
+//! process, and no notification of it reaches the service manager but its status line.
 
 use super::binary::Binary;
 use super::request::{POLL_INTERVAL, is_ready};
@@ -66,7 +67,8 @@ pub fn start(launch: &Launch, admin_socket: &Path) -> Result<(), Fatal> {
     child.map_err(setup_fatal("cannot start the node's process"))?.supervise(launch)
 }
 
-/// Starts the binary in the record, and supervises it if it passes its probation. Otherwise this process becomes the node again.
+/// Starts the binary in the record, and supervises it if it passes its probation. Otherwise this process becomes the
+/// node again.
 pub fn restart(launch: &Launch, data: &Path, admin_socket: &Path) -> Result<(), Fatal> {
     let mut restart = match record::read(data) {
         Ok(restart) => restart,
@@ -95,8 +97,8 @@ pub fn restart(launch: &Launch, data: &Path, admin_socket: &Path) -> Result<(), 
     Err(launch.execute(Binary::running(), false))
 }
 
-/// A killed process holds the journal's lock until its memory is freed, and the previous binary would refuse to start beside it.
-/// Only a child can be awaited with `wait`.
+/// A killed process holds the journal's lock until its memory is freed, and the previous binary would refuse to start
+/// beside it. Only a child can be awaited with `wait`.
 fn await_journal_lock(launch: &Launch) {
     // The node reports an invalid configuration, and a lock that is not released.
     let Ok(config) = Config::load(&launch.config) else { return };
@@ -199,7 +201,8 @@ impl Child {
         })
     }
 
-    /// Waits until the child has been ready for the time of its probation, and records that. The error is the reason why it failed.
+    /// Waits until the child has been ready for the time of its probation, and records that. The error is the reason
+    /// why it failed.
     fn await_probation(&mut self, restart: &RestartView, data: &Path, admin_socket: &Path) -> Result<(), String> {
         let [timeout, probation] =
             [restart.start_timeout_ms, restart.probation_ms].map(|ms| Duration::from_millis(ms.into()));
@@ -253,7 +256,8 @@ impl Child {
         std::process::exit(code)
     }
 
-    /// Sleeps for at most `timeout`, and forwards signals and notifications. Returns the child's status once it has exited.
+    /// Sleeps for at most `timeout`, and forwards signals and notifications. Returns the child's status once it has
+    /// exited.
     fn wait(&mut self, timeout: Duration) -> Option<ExitStatus> {
         if self.status.is_none() {
             let mut ready = vec![PollFd::new(&self.notifications.socket, PollFlags::IN)];
@@ -306,10 +310,12 @@ impl Child {
     }
 }
 
-/// Returns a flag that is set once the node has been ready for `probation`. A thread polls it, because it may never respond.
+/// Returns a flag that is set once the node has been ready for `probation`. A thread polls it, because it may never
+/// respond.
 fn probe(admin_socket: &Path, probation: Duration) -> io::Result<Arc<AtomicBool>> {
     let has_passed = Arc::new(AtomicBool::new(false));
-    let (flag, socket) = (Arc::clone(&has_passed), admin_socket.to_owned());
+    let flag = Arc::clone(&has_passed);
+    let socket = admin_socket.to_owned();
     std::thread::Builder::new().spawn(move || {
         while !is_ready(&socket) {
             std::thread::sleep(POLL_INTERVAL);

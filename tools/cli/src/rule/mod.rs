@@ -44,8 +44,8 @@ pub fn shown(path: &Path) -> String {
     escaped(&path.display().to_string()).into_owned()
 }
 
-/// Builds the canonical form, because the source of a stored rule cannot be checked again once the rule that it upgrades is
-/// evicted.
+/// Builds the canonical form, because the source of a stored rule cannot be checked again once the rule that it
+/// upgrades is evicted.
 fn schema_of(fields: &[RuleField]) -> Option<Schema> {
     let mut bytes = Vec::new();
     for RuleField { name, value_type } in fields {

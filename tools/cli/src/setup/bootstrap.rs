@@ -24,10 +24,11 @@ pub struct ClusterArguments {
     /// Hosts of the standbys, which replicate the log but do not vote
     #[arg(long, value_name = "HOST", value_delimiter = ',', requires = "hosts")]
     standbys: Vec<Host>,
-    /// Write a gateway for each of these hosts, as the directories gateway-1, gateway-2 and so on [default: one, on the first node's host]
+    /// Write a gateway for each of these hosts, as the directories gateway-1, gateway-2 and so on [default: one, on the
+    /// first node's host]
     ///
-    /// A host is `HOST[:PORT]`, the address for clients (port 9002, or the next free one). Without --hosts, this only adds
-    /// gateways to the venue of an existing configuration.
+    /// A host is `HOST[:PORT]`, the address for clients (port 9002, or the next free one). Without --hosts, this only
+    /// adds gateways to the venue of an existing configuration.
     #[arg(long, value_name = "HOST", value_delimiter = ',')]
     pub gateways: Vec<Endpoint>,
     /// Take the venue and all settings from this file instead of the sample

@@ -8,8 +8,8 @@ use std::net::{Ipv4Addr, SocketAddr};
 
 pub const CONFIG_NAME: &str = "fix.toml";
 
-/// The address from which the translator connects to a gateway on `listen`, which trusts PROXY headers from it. Other local
-/// clients get 127.0.0.1. IPv6 has no second loopback address.
+/// The address from which the translator connects to a gateway on `listen`, which trusts PROXY headers from it. Other
+/// local clients get 127.0.0.1. IPv6 has no second loopback address.
 pub fn proxy_source(listen: SocketAddr) -> Option<Ipv4Addr> {
     listen.is_ipv4().then_some(Ipv4Addr::new(127, 70, 73, 88))
 }
@@ -24,7 +24,9 @@ pub fn text(
 ) -> Result<String, Fatal> {
     let listen = Endpoint::of(gateway).first_free(FIX_PORT, taken).map_err(refused)?;
     taken.push(listen.clone());
-    let (listen, gateway, metrics_port) = (bound(&listen), local(bound(gateway)), FIX_METRICS_PORT + index);
+    let listen = bound(&listen);
+    let gateway = local(bound(gateway));
+    let metrics_port = FIX_METRICS_PORT + index;
     let proxy = proxy_source(gateway).map_or(String::new(), |source| {
         format!("# It is in the gateway's `network.proxies`, so that the venue sees each client's address.\nproxy_source = \"{source}\"\n")
     });

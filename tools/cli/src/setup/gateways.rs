@@ -1,5 +1,5 @@
-//! Writes the files of gateways: a configuration, a new key and a FIX translator's configuration for each, and the nodes' copies
-//! of those keys.
+//! Writes the files of gateways: a configuration, a new key and a FIX translator's configuration for each, and the
+//! nodes' copies of those keys.
 
 use super::host::{Endpoint, GATEWAY_MONITOR_PORT, bound, local};
 use super::{fix, io_fatal, random_key, refused, system, write_private};
@@ -122,7 +122,8 @@ fn nodes_of(config: &Config) -> Vec<HostPort> {
 }
 
 fn plan_for(config: &Config, hosts: &[Endpoint], parent: &Path) -> Result<Vec<Planned>, Fatal> {
-    let (nodes, keys) = (nodes_of(config), keys_of(config));
+    let nodes = nodes_of(config);
+    let keys = keys_of(config);
     let is_used = |name: &str| exists(&key_path(&keys, name)) || exists(&parent.join(name));
     plan(hosts, &nodes, config.cluster.partition, system::is_service(config), nodes.clone(), is_used)
 }
@@ -131,8 +132,8 @@ pub fn keys_of(config: &Config) -> PathBuf {
     config.logins.gateway_keys.clone()
 }
 
-/// Writes the gateway of a new single node, whose configuration is `node_file`: beside that file, or for the packaged service.
-/// Returns the path of its configuration; `None` if a gateway's file is already there, which is kept.
+/// Writes the gateway of a new single node, whose configuration is `node_file`: beside that file, or for the packaged
+/// service. Returns the path of its configuration; `None` if a gateway's file is already there, which is kept.
 pub fn write_first(node_file: &Path) -> Result<Option<PathBuf>, Fatal> {
     let config = Config::load(node_file)?;
     let is_service = node_file == Path::new(system::CONFIG);
@@ -160,7 +161,8 @@ pub fn add(config: &Config, hosts: &[Endpoint], parent: &Path) -> Result<String,
     for gateway in plan_for(config, hosts, parent)? {
         gateway.write(&parent.join(&gateway.name))?;
         let copy = gateway.authorize(&keys_of(config))?;
-        let (listen, copy) = (gateway.listen.to_string(), copy.display().to_string());
+        let listen = gateway.listen.to_string();
+        let copy = copy.display().to_string();
         table.row([gateway.name, listen, copy]);
     }
     let mut next = format!("{table}\nnext: ");
@@ -200,7 +202,8 @@ mod tests {
 
     #[test]
     fn the_translator_gets_the_partition() {
-        let (hosts, nodes) = (["10.0.0.8".parse().unwrap()], ["10.0.0.1:9001".parse().unwrap()]);
+        let hosts = ["10.0.0.8".parse().unwrap()];
+        let nodes = ["10.0.0.1:9001".parse().unwrap()];
         let planned = plan(&hosts, &nodes, 3, false, Vec::new(), |_| false).unwrap();
         assert_eq!(lockstep_fix::Config::parse(&planned[0].fix_text).unwrap().partition, 3);
     }

@@ -53,7 +53,8 @@ impl Host {
             let short = text.strip_suffix(&format!(":{port}"));
             short.unwrap_or(text).to_owned()
         };
-        let (short, clients) = (without(peer, PEER_PORT), without(clients, CLIENT_PORT));
+        let short = without(peer, PEER_PORT);
+        let clients = without(clients, CLIENT_PORT);
         if peer.rsplit_once(':').unzip().0 == Some(clients.as_str()) { short } else { format!("{short}/{clients}") }
     }
 

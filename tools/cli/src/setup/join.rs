@@ -119,7 +119,8 @@ fn prepare(
     path: &Path,
     before_step: &mut dyn FnMut() -> Result<(), Fatal>,
 ) -> Result<String, Fatal> {
-    let (node, shown) = (arguments.node, path.display());
+    let node = arguments.node;
+    let shown = path.display();
     let old = path.exists().then(|| Config::load(path)).transpose()?;
     let old_node = old.as_ref().map(|old| old.cluster.node);
     if old_node == Some(node) {
@@ -146,7 +147,7 @@ fn prepare(
     if let Some(previous) = previous {
         if let Some(archive) = &relative.archive.directory {
             // The old archive ends with the old log, which the new one may not continue.
-            let next = set_aside::next_archive(archive, (previous, node));
+            let next = set_aside::next_archive(archive, previous, node);
             file.set("archive", "directory", &*next.to_string_lossy());
             let _ = writeln!(summary, "the archive of node {node} is {}", next.display());
         }
@@ -185,7 +186,8 @@ fn prepare(
 
 /// The existing file or the default one, with the identity and the addresses of the new node.
 fn new_file(arguments: &JoinArguments, path: &Path, old: Option<&Config>) -> Result<NodeFile, Fatal> {
-    let (node, peers) = (arguments.node, &arguments.peers);
+    let node = arguments.node;
+    let peers = &arguments.peers;
     let mut file = match old {
         Some(_) => NodeFile::read(path)?,
         None => NodeFile::parse(DEFAULT_FILE).map_err(refused)?,

@@ -1,5 +1,5 @@
-//! Writes the files of a cluster's nodes: `lockstep init --hosts` for a new cluster, and `lockstep join` for one more node
-//! (decision 0073).
+//! Writes the files of a cluster's nodes: `lockstep init --hosts` for a new cluster, and `lockstep join` for one more
+//! node (decision 0073).
 
 pub mod bootstrap;
 pub mod first_start;
@@ -27,8 +27,8 @@ fn random_key() -> Result<Zeroizing<[[u8; 16]; 2]>, Fatal> {
     Ok(Zeroizing::new([random()?, random()?]))
 }
 
-/// Writes a file that only its owner may read, and syncs it and its directory. It replaces whatever has that name, and never
-/// follows a link: root may run this in a directory of the node's user.
+/// Writes a file that only its owner may read, and syncs it and its directory. It replaces whatever has that name, and
+/// never follows a link: root may run this in a directory of the node's user.
 fn write_private(path: &Path, content: &[u8]) -> Result<File, Fatal> {
     let write = || {
         // If this fails, so does the creation.

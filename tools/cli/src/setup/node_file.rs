@@ -125,7 +125,8 @@ impl NodeFile {
         }
     }
 
-    /// Keeps the feeds of nodes on one host apart. The ports depend on the node's id, because the peers' are not known here.
+    /// Keeps the feeds of nodes on one host apart. The ports depend on the node's id, because the peers' are not known
+    /// here.
     fn place_feed(&mut self, this: &ClusterNode, nodes: &[ClusterNode]) {
         let is_neighbour = |it: &ClusterNode| it.node != this.node && it.clients.host() == this.clients.host();
         let clients = bound(&this.clients).ip();
@@ -179,8 +180,8 @@ pub fn integer(node: u64) -> Value {
     node.cast_signed().into()
 }
 
-/// The port of `node` on a shared host: `port`, plus an offset that depends on its id and is less than the number of `ports`.
-/// `has_default`: the setting's default is the first of `ports`.
+/// The port of `node` on a shared host: `port`, plus an offset that depends on its id and is less than the number of
+/// `ports`. `has_default`: the setting's default is the first of `ports`.
 fn port_of(node: &ClusterNode, port: u16, ports: &Range<u16>, has_default: bool) -> u16 {
     // The file may be a copy of a neighbour's.
     let first = if has_default && ports.contains(&port) { ports.start } else { port };

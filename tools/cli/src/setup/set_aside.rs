@@ -1,6 +1,7 @@
 //! Sets the data of a machine's previous node aside, so that the machine can join under a new id.
 //!
-//! That node's log may have diverged, so it cannot be continued. Nothing is deleted: `cluster loss` and auditors read it.
+//! That node's log may have diverged, so it cannot be continued. Nothing is deleted: `cluster loss` and auditors read
+//! it.
 
 use lockstep_api::config::{
     ClusterIds, Config, default_archive_directory, feed_directory, journal_directory, stream_directory,
@@ -13,8 +14,8 @@ use std::path::{Path, PathBuf};
 /// Comes between the name of what was set aside and the id of its node.
 pub const ASIDE: &str = ".aside-";
 
-/// An unused name under which `path` is kept after node `node` was succeeded. The first one is in use if that node has run again after
-/// an interrupted `join`.
+/// An unused name under which `path` is kept after node `node` was succeeded. The first one is in use if that node has
+/// run again after an interrupted `join`.
 pub fn aside(path: &Path, node: u64) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(format!("{ASIDE}{node}"));
@@ -55,7 +56,7 @@ pub fn objection(config: &Config, ids: ClusterIds, timeline_id: u64) -> Option<&
 }
 
 /// An empty archive for node `node`, on the file system of `archive`.
-pub fn next_archive(archive: &Path, (previous, node): (u64, u64)) -> PathBuf {
+pub fn next_archive(archive: &Path, previous: u64, node: u64) -> PathBuf {
     let mut next = archive.to_owned();
     if next.ends_with(format!("node-{previous}")) {
         next.pop();

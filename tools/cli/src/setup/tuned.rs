@@ -46,8 +46,8 @@ pub fn tune(host: &Host, text: &str, interface: Option<&str>) -> Result<Tuned, F
     Ok(Tuned { text, report })
 }
 
-/// Tunes an existing file, and returns a summary. The change is atomic, and keeps the file's owner and mode, because the
-/// node may run as another user.
+/// Tunes an existing file, and returns a summary. The change is atomic, and keeps the file's owner and mode, because
+/// the node may run as another user.
 pub fn tune_file(host: &Host, path: &Path, interface: Option<&str>) -> Result<String, Fatal> {
     let old = fs::read_to_string(path).map_err(io_fatal("read", path))?;
     let Tuned { text, report } = tune(host, &old, interface)?;
@@ -83,8 +83,10 @@ fn without_layout(text: &str) -> Result<String, toml_edit::TomlError> {
             None => Vec::from_iter(key.span().zip(item.span()).map(|(a, b)| a.start..b.end)),
         },
     };
-    let (mut kept, mut start) = (String::new(), 0);
-    let (mut is_generated, mut follows_removed) = (false, false);
+    let mut kept = String::new();
+    let mut start = 0;
+    let mut is_generated = false;
+    let mut follows_removed = false;
     for line in text.split_inclusive('\n') {
         let end = start + line.len();
         is_generated = line.starts_with(MARKER) || is_generated && line.starts_with('#');

@@ -1,7 +1,7 @@
 //! Applies the log in step with the checksums that the node has published.
 //!
-//! The node's rings hold only recent batches, advance independently, and omit some batches. So samples are queued until the replay
-//! reaches them, and the replay never passes the slowest ring. Every batch in a ring is committed.
+//! The node's rings hold only recent batches, advance independently, and omit some batches. So samples are queued until
+//! the replay reaches them, and the replay never passes the slowest ring. Every batch in a ring is committed.
 
 use super::days::PastDays;
 use super::report::{Compared, Coverage, Report, title};
@@ -91,7 +91,8 @@ impl Comparison {
     pub fn step(&mut self, is_ending: bool) -> Result<Step, Fatal> {
         let sets_goal = is_ending && self.goal.is_none();
         self.read_node(sets_goal).map_err(|e| Fatal::new(ExitCode::Io, format!("the node's metrics file: {e}")))?;
-        let (before, frontier) = (self.index(), self.frontier());
+        let before = self.index();
+        let frontier = self.frontier();
         // A node that is recovering has published nothing yet.
         if sets_goal && self.node_index() >= before.max(1) {
             self.goal = Some(self.node_index());
@@ -182,7 +183,8 @@ impl Comparison {
         let index = self.index();
         let gauge = |id| self.node.find(id).map_or(0, |offset| self.node.value(offset));
         for kind in ChecksumKind::ALL {
-            // A publisher that has resumed from a snapshot has no sample until the next batch. Its index is read before its ring.
+            // A publisher that has resumed from a snapshot has no sample until the next batch. Its index is read before
+            // its ring.
             let frontier = match kind {
                 ChecksumKind::Feed if gauge(CounterId::FeedEnabled) == 0 => self.node_index(),
                 ChecksumKind::Feed => {
@@ -258,7 +260,8 @@ impl Comparison {
                 ChecksumKind::Feed => check.types |= self.shadow.sink().itch_types(),
             }
             check.orders += std::mem::take(&mut check.pending_orders);
-            (check.samples, check.last_index) = (check.samples + 1, index);
+            check.samples = check.samples + 1;
+            check.last_index = index;
         }
         Ok(())
     }

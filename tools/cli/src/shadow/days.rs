@@ -19,7 +19,8 @@ const DAMAGED: &str = "the node's stream files are damaged, incomplete or unread
 pub struct PastDays {
     /// The node's directory of stream directories.
     root: PathBuf,
-    /// The messages of the first day that precede the replay. Their checksum comes from a snapshot, not from this binary.
+    /// The messages of the first day that precede the replay. Their checksum comes from a snapshot, not from this
+    /// binary.
     skipped: u64,
     /// Oldest first. Consecutive days with the same outcome share an entry, because the report must fit into a pipe.
     days: Vec<Days>,

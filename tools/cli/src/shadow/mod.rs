@@ -1,6 +1,8 @@
-//! `lockstep shadow`: compares this binary's replay of a node's log with the checksums of the running node (decision 0114).
+//! `lockstep shadow`: compares this binary's replay of a node's log with the checksums of the running node (decision
+//! 0114).
 //!
-//! It only reads the segments, the stream files and the metrics file. It sends the node no request, and holds nothing that the node waits for.
+//! It only reads the segments, the stream files and the metrics file. It sends the node no request, and holds nothing
+//! that the node waits for.
 
 mod comparison;
 mod days;
@@ -84,9 +86,12 @@ fn shadow(arguments: &ShadowArguments) -> Result<Report, Fatal> {
         node,
         since.as_nanos() as u64,
     )?;
-    let (mut progressed, mut reported, mut is_following) = (Instant::now(), Instant::now(), false);
+    let mut progressed = Instant::now();
+    let mut reported = Instant::now();
+    let mut is_following = false;
     loop {
-        let (now, is_stopped) = (Instant::now(), signals::stop_requested());
+        let now = Instant::now();
+        let is_stopped = signals::stop_requested();
         if is_stopped && !is_following {
             return Err(Fatal::new(ExitCode::CheckFailed, "interrupted during the replay, before any comparison"));
         }
@@ -124,7 +129,8 @@ fn shadow(arguments: &ShadowArguments) -> Result<Report, Fatal> {
     }
 }
 
-/// The metrics file of the node that runs in `data`. That of a stopped node could describe a log that was restored since.
+/// The metrics file of the node that runs in `data`. That of a stopped node could describe a log that was restored
+/// since.
 pub fn open_metrics(data: &Path, metrics: &Path) -> Result<CountersView, Fatal> {
     let not_running = |why: &str| {
         let what = format!(
@@ -142,7 +148,8 @@ pub fn open_metrics(data: &Path, metrics: &Path) -> Result<CountersView, Fatal> 
     }
 }
 
-/// Leaves the cores to the node, and makes this process the first that the kernel kills for memory. Each step is optional.
+/// Leaves the cores to the node, and makes this process the first that the kernel kills for memory. Each step is
+/// optional.
 fn yield_to_node(config: &Config) {
     let _ = affinity::keep_off(&config.pinned_cores());
     let _ = rustix::process::nice(NICE);

@@ -49,7 +49,8 @@ pub struct Compared {
     /// The number of batches after which it was compared, and the last of them.
     pub samples: u64,
     pub last_index: u64,
-    /// The accepted orders that those samples cover. For the stream checksum, those of the compared past days count too.
+    /// The accepted orders that those samples cover. For the stream checksum, those of the compared past days count
+    /// too.
     pub orders: u64,
     /// Why there is no sample.
     pub not_compared: Option<String>,
@@ -134,7 +135,9 @@ impl fmt::Display for Report {
             Some(coverage) => coverage.fmt(f)?,
             None => writeln!(f, "past OUCH        NOT COMPARED: this binary's shadow compares only the current day")?,
         }
-        let (from, to, releases) = (self.from_index, self.to_index, self.releases.join(", "));
+        let from = self.from_index;
+        let to = self.to_index;
+        let releases = self.releases.join(", ");
         write!(f, "passed: no difference from release {releases} between batches {from} and {to}")?;
         let days = self.coverage.iter().flat_map(|it| &it.past_days);
         let missed: u64 = days.filter(|it| it.not_compared.is_some()).map(|it| it.count).sum();

@@ -121,7 +121,8 @@ fn a_checksum_covers_only_the_orders_since_it_began_again() {
         Vec::from_iter(comparison.report().checksums.iter().map(|it| it.orders))
     };
     // The log has a closed day, and then two days of one session with a roll between them.
-    let (of_last, of_all) = (orders(|last| vec![last]), orders(|last| (1..=last).collect()));
+    let of_last = orders(|last| vec![last]);
+    let of_all = orders(|last| (1..=last).collect());
     assert!(of_last[1] < of_last[2] && of_last[2] < of_last[0], "{of_last:?}");
     assert_eq!(of_all, [of_last[0]; 3]);
 }

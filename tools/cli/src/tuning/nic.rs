@@ -32,7 +32,8 @@ impl Nic {
     /// # Errors
     /// If there is no such interface, or if none is named and the choice would matter.
     pub fn read(host: &Host, interface: Option<&str>) -> Result<Self, String> {
-        let (all, mut names) = (host.names(NET), BTreeSet::new());
+        let all = host.names(NET);
+        let mut names = BTreeSet::new();
         match interface {
             Some(name) if all.iter().any(|it| it == name) => {
                 add_physical(host, name, DEPTH_MAX, &mut names);

@@ -103,7 +103,9 @@ impl<'a> Tuning<'a> {
     }
 
     fn core_reasons(&self) -> Vec<String> {
-        let (topology, home, cores) = (self.topology, self.home(), self.layout.cores());
+        let topology = self.topology;
+        let home = self.home();
+        let cores = self.layout.cores();
         let mut reasons = vec![self.nic_reason()];
         if self.nic.is_assumed && !self.nic.devices.is_empty() {
             let names = self.nic.names();
@@ -148,7 +150,8 @@ impl<'a> Tuning<'a> {
     }
 
     fn nic_reason(&self) -> String {
-        let (names, home) = (self.nic.names(), self.home().node);
+        let names = self.nic.names();
+        let home = self.home().node;
         let irqs = list(&self.settings.nic_cores);
         let place = match self.nic.node() {
             _ if names.is_empty() => {

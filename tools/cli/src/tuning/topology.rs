@@ -9,7 +9,8 @@ use std::path::Path;
 pub const CPU: &str = "/sys/devices/system/cpu";
 const NODE: &str = "/sys/devices/system/node";
 
-/// A core below this share of the highest `cpu_capacity` is an efficiency core. Performance cores differ by a few percent.
+/// A core below this share of the highest `cpu_capacity` is an efficiency core. Performance cores differ by a few
+/// percent.
 const CAPACITY_PERCENT_MIN: u64 = 80;
 
 pub type Cores = BTreeSet<u32>;
@@ -44,7 +45,8 @@ impl Topology {
     /// `None` if the list of online cores cannot be read.
     pub fn read(host: &Host) -> Option<Self> {
         let online = read_cores(host, &format!("{CPU}/online")).filter(|it| !it.is_empty())?;
-        let (nodes, efficiency) = (numa_nodes(host), efficiency_cores(host, &online));
+        let nodes = numa_nodes(host);
+        let efficiency = efficiency_cores(host, &online);
         let mut physical = Vec::new();
         let mut left = online.clone();
         while let Some(&core) = left.first() {

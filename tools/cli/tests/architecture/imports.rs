@@ -1,7 +1,7 @@
 //! Finds import cycles among the modules of a crate.
 //!
-//! Sibling modules, each taken with its descendants, must form an acyclic graph. A module and its own descendants may import each
-//! other: that is how the methods of one type are spread over files.
+//! Sibling modules, each taken with its descendants, must form an acyclic graph. A module and its own descendants may
+//! import each other: that is how the methods of one type are spread over files.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +10,9 @@ pub type ModulePath = Vec<String>;
 
 /// Flattens a use tree: `a::{b, c::d}` gives `a::b` and `a::c::d`.
 fn flatten(tree: &str) -> Vec<ModulePath> {
-    let (mut paths, mut path, mut prefixes) = (Vec::new(), Vec::new(), vec![0]);
+    let mut paths = Vec::new();
+    let mut path = Vec::new();
+    let mut prefixes = vec![0];
     for piece in format!("{tree},").split_inclusive(['{', '}', ',']) {
         let (names, delimiter) = piece.split_at(piece.len() - 1);
         let names = names.split("::").filter_map(|name| name.split_whitespace().next());
@@ -69,7 +71,8 @@ pub fn of(module: &[String], code: &str) -> Vec<ModulePath> {
     paths_in(code).iter().map(|path| absolute(module, path)).collect()
 }
 
-/// Returns each import `a -> b` that is part of a cycle. `modules` has the code of each module, without comments and tests.
+/// Returns each import `a -> b` that is part of a cycle. `modules` has the code of each module, without comments and
+/// tests.
 pub fn cyclic(modules: &BTreeMap<ModulePath, String>) -> Vec<String> {
     let imports: BTreeMap<&ModulePath, Vec<ModulePath>> =
         modules.iter().map(|(module, code)| (module, of(module, code))).collect();

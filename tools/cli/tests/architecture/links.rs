@@ -1,4 +1,5 @@
-//! Checks the documents: their links, indexes and lengths, and the pages that code names. External URLs are not fetched.
+//! Checks the documents: their links, indexes and lengths, and the pages that code names. External URLs are not
+//! fetched.
 
 use super::root;
 use pulldown_cmark::{Event, Options, Parser, Tag, TagEnd};
@@ -14,7 +15,8 @@ struct Page {
 
 impl Page {
     fn parse(text: &str) -> Self {
-        let (mut page, mut heading) = (Self::default(), String::new());
+        let mut page = Self::default();
+        let mut heading = String::new();
         for event in Parser::new_ext(text, Options::ENABLE_TABLES) {
             match event {
                 Event::Start(Tag::Link { dest_url, .. } | Tag::Image { dest_url, .. }) => {
@@ -34,7 +36,8 @@ impl Page {
         let mut slug = heading.to_lowercase().replace(' ', "-");
         slug.retain(|c| c.is_alphanumeric() || matches!(c, '-' | '_'));
         // A repeated heading gets a number.
-        let (mut anchor, mut repeats) = (slug.clone(), 0);
+        let mut anchor = slug.clone();
+        let mut repeats = 0;
         while !self.anchors.insert(anchor) {
             repeats += 1;
             anchor = format!("{slug}-{repeats}");
@@ -81,7 +84,8 @@ fn resolve(pages: &BTreeMap<PathBuf, Page>, from: &Path, link: &str) -> Option<P
 #[test]
 fn links_lead_to_existing_files_and_headings() {
     let pages = pages(&files());
-    let (mut broken, mut count) = (Vec::new(), 0);
+    let mut broken = Vec::new();
+    let mut count = 0;
     for (path, page) in &pages {
         for link in &page.links {
             if resolve(&pages, path, link).is_none() {
@@ -98,8 +102,10 @@ fn links_lead_to_existing_files_and_headings() {
 #[test]
 fn pages_named_in_text_exist() {
     let files = files();
-    let (pages, top) = (pages(&files), root().join("README.md"));
-    let (mut broken, mut count) = (Vec::new(), 0);
+    let pages = pages(&files);
+    let top = root().join("README.md");
+    let mut broken = Vec::new();
+    let mut count = 0;
     for (path, text) in &files {
         let words = text.split(|c: char| !c.is_alphanumeric() && !"/#-_.".contains(c));
         for word in words.map(|word| word.trim_end_matches('.')) {

@@ -16,7 +16,8 @@ fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).unwrap().to_path_buf()
 }
 
-/// A crate's directory, its name, and the crates of this workspace that it may depend on (without the prefix `lockstep-`).
+/// A crate's directory, its name, and the crates of this workspace that it may depend on (without the prefix
+/// `lockstep-`).
 type Crate = (&'static str, &'static str, &'static str);
 
 /// From the bottom up. `*` allows every crate in an earlier row.
@@ -61,7 +62,8 @@ const CRATES: &[Crate] = &[
     ("engine/core/future",    "lockstep-core-future",   "prefetch rule random record core testkit-core"),
 ];
 
-/// The tests of the `Driver` interface also run on the drivers with kernel bypass, and the core's tests use their support crate.
+/// The tests of the `Driver` interface also run on the drivers with kernel bypass, and the core's tests use their
+/// support crate.
 const UPWARD_IN_TESTS: [(&str, &str); 2] =
     [("lockstep-net", "lockstep-xdp"), ("lockstep-core", "lockstep-testkit-core")];
 
@@ -146,7 +148,8 @@ const CORE_LAYERS: &[&str] = &["image", "view", "apply", "matching", "state", "b
 fn core_modules_import_only_lower_layers() {
     const SOURCE: &str = "engine/core/src";
     let layer = |name: &String| CORE_LAYERS.iter().position(|layer| layer == name);
-    let (mut upward, mut count) = (Vec::new(), 0);
+    let mut upward = Vec::new();
+    let mut count = 0;
     for (path, text) in sources(SOURCE) {
         let module = module_of(SOURCE, &path);
         if module.is_empty() || is_test(&path) {
@@ -167,7 +170,8 @@ fn core_modules_import_only_lower_layers() {
 
 #[test]
 fn no_crate_has_an_import_cycle() {
-    let (mut cycles, mut files) = (Vec::new(), 0);
+    let mut cycles = Vec::new();
+    let mut files = 0;
     for (directory, ..) in members() {
         if TEST_ONLY.contains(directory) {
             continue;
@@ -181,6 +185,23 @@ fn no_crate_has_an_import_cycle() {
     }
     assert!(files > 200, "only {files} files were read");
     assert!(cycles.is_empty(), "import cycles: {cycles:#?}");
+}
+
+/// rustfmt does not wrap comments. Tables and code blocks cannot be wrapped.
+#[test]
+fn comments_fit_the_line_width() {
+    let mut too_long = Vec::new();
+    for (path, text) in TOP_LEVEL.into_iter().flat_map(sources) {
+        let mut is_in_block = false;
+        for (number, line) in (1..).zip(text.lines()).filter(|(_, line)| line.trim_start().starts_with("//")) {
+            let comment = line.trim_start_matches([' ', '/', '!']);
+            is_in_block ^= comment.starts_with("```");
+            if line.chars().count() > 120 && !is_in_block && !comment.starts_with('|') {
+                too_long.push(format!("{}:{number}", path.display()));
+            }
+        }
+    }
+    assert!(too_long.is_empty(), "longer than 120 columns: {too_long:#?}");
 }
 
 /// The module that the file `path` defines in the crate whose sources are in `source`.
@@ -264,7 +285,8 @@ fn no_manifest_hides_a_test() {
 
 /// Whether a doc comment has a code block that is not marked as `text`, or the documentation comes from another file.
 fn has_doctest(text: &str) -> bool {
-    let (mut is_in_block, mut follows_blank) = (false, false);
+    let mut is_in_block = false;
+    let mut follows_blank = false;
     for line in text.lines().map(str::trim_start) {
         let comment = line.strip_prefix("///").or_else(|| line.strip_prefix("//!"));
         let Some(comment) = comment else {
@@ -336,7 +358,8 @@ fn is_test(path: &Path) -> bool {
 /// Returns the file without comment lines and inline test modules. Relies on rustfmt: a top-level module ends with the
 /// first unindented `}`.
 fn shipped(text: &str) -> String {
-    let (mut code, mut previous) = (Vec::new(), "");
+    let mut code = Vec::new();
+    let mut previous = "";
     let mut lines = text.lines();
     while let Some(line) = lines.next() {
         if previous == "#[cfg(test)]" && line.contains("mod ") && line.ends_with('{') {
@@ -388,8 +411,9 @@ fn the_core_is_pure() {
 
 /// The simulator must test the same code that ships. So no crate may be compiled differently for the simulator.
 ///
-/// `cfg(feature = "future")` is allowed in the state machine: lockstep-core has no such feature, so it is never on there. Only
-/// lockstep-core-future has it, the same source as a later release, on which nothing but its own tests depends.
+/// `cfg(feature = "future")` is allowed in the state machine: lockstep-core has no such feature, so it is never on
+/// there. Only lockstep-core-future has it, the same source as a later release, on which nothing but its own tests
+/// depends.
 #[test]
 fn no_crate_is_built_differently_for_the_simulator() {
     let mut read = 0;
@@ -413,7 +437,8 @@ fn no_crate_is_built_differently_for_the_simulator() {
     assert!(read > 300, "only {read} files were read");
 }
 
-/// The modules, other than tests, that have unsafe code. Look for a safe call in `rustix` before you add one (decision 0066).
+/// The modules, other than tests, that have unsafe code. Look for a safe call in `rustix` before you add one (decision
+/// 0066).
 const UNSAFE_MODULES: &[&str] = &[
     "bench/dev/src/ticks.rs",
     "bench/suite/src/measure/system_calls.rs",
@@ -483,7 +508,9 @@ fn the_binary_is_static() {
     let u16_at = |at: usize| u16::from_le_bytes(bytes[at..at + 2].try_into().unwrap());
     let u32_at = |at: usize| u32::from_le_bytes(bytes[at..at + 4].try_into().unwrap());
     let u64_at = |at: usize| u64::from_le_bytes(bytes[at..at + 8].try_into().unwrap()) as usize;
-    let (table, size, count) = (u64_at(32), usize::from(u16_at(54)), usize::from(u16_at(56)));
+    let table = u64_at(32);
+    let size = usize::from(u16_at(54));
+    let count = usize::from(u16_at(56));
     assert!(count > 0);
     const PT_DYNAMIC: u32 = 2;
     const PT_INTERP: u32 = 3;
@@ -492,7 +519,8 @@ fn the_binary_is_static() {
         let header = table + i * size;
         assert_ne!(u32_at(header), PT_INTERP, "the binary needs a dynamic loader");
         if u32_at(header) == PT_DYNAMIC {
-            let (offset, length) = (u64_at(header + 8), u64_at(header + 32));
+            let offset = u64_at(header + 8);
+            let length = u64_at(header + 32);
             for entry in (offset..offset + length).step_by(16) {
                 assert_ne!(u64_at(entry), DT_NEEDED, "the binary needs a shared library");
             }

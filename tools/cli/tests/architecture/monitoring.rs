@@ -1,5 +1,5 @@
-//! The alert rules, their unit tests, the runbook and the dashboard agree with each other and with the table of metrics.
-//! `cargo xtask ci monitoring` runs them in Prometheus.
+//! The alert rules, their unit tests, the runbook and the dashboard agree with each other and with the table of
+//! metrics. `cargo xtask ci monitoring` runs them in Prometheus.
 
 use lockstep_runtime::counters::{COUNTERS, MetricType};
 use std::collections::BTreeSet;

@@ -231,7 +231,8 @@ fn malformed_records_are_found_despite_valid_checksums() {
 fn a_batch_out_of_order_breaks_the_log() {
     let fixture = stopped();
     let batches = fixture.batches();
-    let (bad, next) = (batches[30], batches[31]);
+    let bad = batches[30];
+    let next = batches[31];
     fixture.patch(bad.segment, |file| forge(file, bad, |header, _| header.timestamp += 1));
     // The forged batch is complete and in order, but the next batch contains the checksum of the original one.
     let (code, finding, report) = found(&fixture, "broken");

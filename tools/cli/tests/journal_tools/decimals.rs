@@ -89,7 +89,8 @@ fn parquet(directory: &Path, table: &str, columns: &[&str]) -> Vec<String> {
 
 #[test]
 fn tables_have_exact_decimals_in_every_scale() {
-    let (fixture, out) = (many_scales(), TempDir::new().unwrap());
+    let fixture = many_scales();
+    let out = TempDir::new().unwrap();
     let out = out.path();
     export(&fixture, out, &["--format", "csv"]);
     export(&fixture, out, &["--format", "parquet"]);
@@ -188,7 +189,8 @@ fn a_contract_is_exported_from_its_listing_to_its_settlement() {
     batches.push(vec![settle(0), settle(100)]);
     let next = contract(100_001, b"SNOW    ", 1_000);
     batches.push([vec![roll_day(20_250_102), next], trade(3, b"SNOW    ", 1, 50)].concat());
-    let (fixture, out) = (venue(Vec::new(), &batches), TempDir::new().unwrap());
+    let fixture = venue(Vec::new(), &batches);
+    let out = TempDir::new().unwrap();
     let out = out.path();
     export(&fixture, out, &["--format", "parquet", "--day", "20250101"]);
     let columns = ["instrument", "symbol", "settlement_price", "firm", "quantity"];

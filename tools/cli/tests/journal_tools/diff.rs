@@ -95,7 +95,8 @@ fn a_longer_journal_is_reported() {
 /// Two venues with the same requests have different ids and checksums, but they apply the same commands.
 #[test]
 fn two_clusters_may_have_the_same_commands() {
-    let (a, b) = (stopped(), stopped());
+    let a = stopped();
+    let b = stopped();
     assert_eq!(diff(&a, &b, &["--applied"]), (0, Value::Null));
     let (code, found) = diff(&a, &b, &[]);
     assert_eq!((code, &found["field"]), (1, &"cluster_id".into()));

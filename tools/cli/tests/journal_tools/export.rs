@@ -115,7 +115,8 @@ fn reopened_day_is_exported_completely() {
     assert_eq!(names(&["--day", "20260102"]), ["20260102.itch"]);
 }
 
-/// Regression: the file of the session after a recovery added the live orders by client session, so they were not in priority order.
+/// Regression: the file of the session after a recovery added the live orders by client session, so they were not in
+/// priority order.
 #[test]
 fn the_session_after_a_fork_has_a_file_that_begins_with_the_whole_book() {
     let mut open_journal = begin(&mut NullSink);

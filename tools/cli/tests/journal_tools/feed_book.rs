@@ -73,8 +73,10 @@ fn play(steps: &[Step], sizes: &[usize], mix: Mix) -> (ClosedJournal, Vec<Moment
         ring_length: 1 << 20,
     };
     let mut builder = JournalBuilder::create(&options).unwrap();
-    let (mut oracle, mut volumes) = (Oracle::new(Fault::None), Volumes::default());
-    let (mut records, mut moments) = (Records::default(), Vec::new());
+    let mut oracle = Oracle::new(Fault::None);
+    let mut volumes = Volumes::default();
+    let mut records = Records::default();
+    let mut moments = Vec::new();
     let mut batch = |builder: &mut JournalBuilder, commands: &mut dyn FnMut(&Oracle) -> Option<Command>| {
         oracle.begin_batch(builder.next_timestamp() - BEGIN_NS);
         records.clear();
@@ -97,7 +99,8 @@ fn play(steps: &[Step], sizes: &[usize], mix: Mix) -> (ClosedJournal, Vec<Moment
     };
     let mut begin = small_venue().into_iter();
     batch(&mut builder, &mut |_| begin.next());
-    let (mut rest, mut sizes) = (steps, sizes.iter().cycle());
+    let mut rest = steps;
+    let mut sizes = sizes.iter().cycle();
     while !rest.is_empty() {
         let (now, later) = rest.split_at((*sizes.next().unwrap()).min(rest.len()));
         rest = later;
@@ -113,7 +116,8 @@ fn play(steps: &[Step], sizes: &[usize], mix: Mix) -> (ClosedJournal, Vec<Moment
 
 /// Reads a day's file message by message and compares at the end of each batch. Returns the levels compared.
 fn compare(messages: &[Message], moments: &[&Moment], reader: &mut Reader) -> usize {
-    let (mut rest, mut levels) = (messages.iter().peekable(), 0);
+    let mut rest = messages.iter().peekable();
+    let mut levels = 0;
     for moment in moments {
         let mut kinds_read = Vec::new();
         while let Some(message) = rest.next_if(|message| message.number(5, 6) <= moment.time_ns) {
@@ -140,13 +144,15 @@ fn check(mix: Mix, seed: &[u8; 32]) {
     let mut runner = TestRunner::new_with_rng(config, TestRng::from_seed(RngAlgorithm::ChaCha, seed));
     let sizes = prop_oneof![3 => 1..3usize, 1 => 1..30usize];
     let streams = (proptest::collection::vec(step(), STREAM_LENGTH), proptest::collection::vec(sizes, 8));
-    let (mut levels, mut kinds) = (0, BTreeMap::new());
+    let mut levels = 0;
+    let mut kinds = BTreeMap::new();
     for _ in 0..STREAMS {
         let (steps, sizes) = streams.new_tree(&mut runner).unwrap().current();
         let (fixture, moments, volumes) = play(&steps, &sizes, mix);
         let dates: std::collections::BTreeSet<u32> = moments.iter().map(|m| m.date).collect();
         for date in dates {
-            let (directory, day) = (TempDir::new().unwrap(), date.to_string());
+            let directory = TempDir::new().unwrap();
+            let day = date.to_string();
             let out = directory.path().to_str().unwrap();
             let output = fixture.run(&["export", "{dir}", "--format", "itch", "--day", &day, "--out", out]);
             assert_eq!(output.code, 0, "{}", output.err);

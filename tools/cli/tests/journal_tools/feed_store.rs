@@ -44,7 +44,8 @@ impl Node {
 
     /// A node that has published the whole log.
     fn filled(fixture: &ClosedJournal) -> Self {
-        let (mut node, whole) = (Self::new(), copy(fixture));
+        let mut node = Self::new();
+        let whole = copy(fixture);
         for index in snapshots(&whole) {
             fs::remove_file(whole.journal().join(snapshot::snapshot_name(index))).unwrap();
         }
@@ -55,7 +56,8 @@ impl Node {
     /// Resumes, and publishes the rest of the log. Returns the index of the snapshot that it resumed from.
     fn publish(&mut self, fixture: &ClosedJournal) -> u64 {
         self.writer = None;
-        let (journal, meta) = (DirectStorage::open(&fixture.journal()).unwrap(), fixture.meta());
+        let journal = DirectStorage::open(&fixture.journal()).unwrap();
+        let meta = fixture.meta();
         let resumed = self.store.resume(&journal, &meta, Capacity::default()).unwrap();
         let mut feed = Feed::resume(&resumed.machine, resumed.checkpoint, resumed.writer);
         let mut replayer = Replayer::after_snapshot(resumed.machine);
@@ -105,7 +107,8 @@ fn snapshots(fixture: &ClosedJournal) -> Vec<u64> {
 fn exported(fixture: &ClosedJournal, session: &str, selection: &[&str]) -> (Stream, String) {
     let out = TempDir::new().unwrap();
     let report = export(fixture, out.path(), &[&["--format", "itch"], selection].concat());
-    let (mut stream, mut checksum) = (Stream::new(), String::new());
+    let mut stream = Stream::new();
+    let mut checksum = String::new();
     let sessions = report["sessions"].as_array().unwrap().iter().enumerate();
     for (at, _) in sessions.filter(|(_, name)| *name == session) {
         let path = PathBuf::from(report["files"][at]["path"].as_str().unwrap());
@@ -172,7 +175,8 @@ fn store_and_export_agree_from_any_snapshot_and_in_a_trimmed_log() {
 #[test]
 fn what_a_power_loss_has_taken_is_derived_again() {
     let (fixture, _) = rolled_days();
-    let (all, snapshots) = (whole(&fixture, SESSION), snapshots(&fixture));
+    let all = whole(&fixture, SESSION);
+    let snapshots = snapshots(&fixture);
     type Loss = fn(&mut Vec<u8>);
     let cases: [(u32, Loss, u64); 4] = [
         (3, |bytes| bytes.truncate(bytes.len() - 9), snapshots[3]),
@@ -217,7 +221,8 @@ fn take_snapshot(open_journal: &mut OpenJournal) {
 
 /// A log whose first 20 batches depend only on `seed`.
 fn log(seed: u64, rest: impl FnOnce(&mut Busy, &mut OpenJournal)) -> ClosedJournal {
-    let (mut open_journal, mut busy) = (begin(&mut NullSink), Busy::new(seed));
+    let mut open_journal = begin(&mut NullSink);
+    let mut busy = Busy::new(seed);
     busy.batches(&mut open_journal, 20, &mut NullSink);
     rest(&mut busy, &mut open_journal);
     open_journal.stop()
@@ -264,8 +269,8 @@ fn snapshot_verify_finds_a_wrong_checkpoint() {
     let loaded = load(&file.unwrap(), Capacity::default()).unwrap();
     let verify = |checkpoint: &Checkpoint| {
         let info = &loaded.header.info;
-        let (marks, ids) = ((&loaded.streams, checkpoint), (info.cluster_id, info.timeline_id));
-        save(&journal, &loaded.machine, marks, &info.tail, ids).unwrap();
+        let ids = (info.cluster_id, info.timeline_id);
+        save(&journal, &loaded.machine, &loaded.streams, checkpoint, &info.tail, ids).unwrap();
         let output = run_tool(fixture.directory.path(), &["snapshot", "verify", "{dir}", "--replay"]);
         (output.code, output.out)
     };

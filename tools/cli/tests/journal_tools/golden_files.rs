@@ -1,5 +1,6 @@
-//! The golden files of a node besides its log: every later build must write the same bytes, read them, and refuse a newer
-//! format by name. `golden.rs` has the journal from which most of them are derived, and the command that creates them.
+//! The golden files of a node besides its log: every later build must write the same bytes, read them, and refuse a
+//! newer format by name. `golden.rs` has the journal from which most of them are derived, and the command that creates
+//! them.
 
 use crate::support::fixture::{killed, patch};
 use crate::support::golden_files::{
@@ -38,7 +39,8 @@ fn tree(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let mut files = BTreeMap::new();
     for entry in fs::read_dir(directory).unwrap() {
         let entry = entry.unwrap();
-        let (path, name) = (entry.path(), PathBuf::from(entry.file_name()));
+        let path = entry.path();
+        let name = PathBuf::from(entry.file_name());
         if path.is_dir() {
             let below = tree(&path).into_iter();
             files.extend(below.map(|(below, bytes)| (name.join(below), bytes)));
@@ -79,7 +81,8 @@ fn without_comments(bytes: &[u8]) -> &[u8] {
 fn this_build_writes_the_golden_bytes() {
     let target = TempDir::new().unwrap();
     write_all(&target.path().join("data"));
-    let (own, golden) = (tree(&target.path().join("data")), tree(&written()));
+    let own = tree(&target.path().join("data"));
+    let golden = tree(&written());
     assert_eq!(Vec::from_iter(own.keys()), Vec::from_iter(golden.keys()));
     for (name, bytes) in &own {
         let is_same = without_comments(bytes) == without_comments(&golden[name]);
@@ -90,8 +93,8 @@ fn this_build_writes_the_golden_bytes() {
     assert!(length(format!("feed/{LAST_DAY}/5.stream")) > 1_000);
 }
 
-/// This includes the stream marks and the feed's checkpoint. Regression: the header had the writer's version, so a snapshot that
-/// another release had repaired no longer matched its seal.
+/// This includes the stream marks and the feed's checkpoint. Regression: the header had the writer's version, so a
+/// snapshot that another release had repaired no longer matched its seal.
 #[test]
 fn this_build_writes_the_golden_snapshot() {
     let source = Source::new();
@@ -111,7 +114,8 @@ fn this_build_writes_the_golden_snapshot() {
 
 #[test]
 fn this_build_reads_the_golden_files() {
-    let (source, copy) = (Source::new(), copy_of_written());
+    let source = Source::new();
+    let copy = copy_of_written();
     let data = open(copy.path());
     let storage = MemoryStorage::new();
     storage.put(HARD_STATE_NAME, &data.map(HARD_STATE_NAME).unwrap());
@@ -154,7 +158,8 @@ fn this_build_reads_the_golden_files() {
 /// A later compressor may produce other bytes, so the lengths and hashes of the copies are not compared.
 #[test]
 fn this_build_reads_and_writes_the_golden_archive() {
-    let (source, directory) = (Source::new(), golden(FORMAT_VERSION).join("archive"));
+    let source = Source::new();
+    let directory = golden(FORMAT_VERSION).join("archive");
     let archive = Archive::open(open(&directory)).unwrap();
     for (kind, number) in source.archived() {
         let content = archive.content(kind, number).unwrap();
@@ -186,8 +191,10 @@ fn crc(bytes: &[u8]) -> [u8; 4] {
 /// Regression: `ended` and `begun` of a newer format counted as missing, and the other files had no version.
 #[test]
 fn a_newer_format_of_each_file_is_refused_by_name() {
-    let (source, copy) = (Source::new(), copy_of_written());
-    let (data, path) = (open(copy.path()), |name: &str| copy.path().join(name));
+    let source = Source::new();
+    let copy = copy_of_written();
+    let data = open(copy.path());
+    let path = |name: &str| copy.path().join(name);
     for name in [format!("{SEALED_DAY}/ended"), format!("feed/{LAST_DAY}/begun")] {
         patch(&path(&name), |bytes| {
             bytes[8..10].copy_from_slice(&NEWER.to_le_bytes());

@@ -1,4 +1,5 @@
-//! The golden metrics files of a node and of a gateway. A later build may add metrics, so its file has other offsets; but both files must read the same.
+//! The golden metrics files of a node and of a gateway. A later build may add metrics, so its file has other offsets;
+//! but both files must read the same.
 
 use crate::support::golden_journal::golden;
 use crate::support::golden_metrics::{GATEWAY_NAME, NAME, checksums, write, write_for_gateway};
@@ -33,7 +34,8 @@ fn this_build_reads_and_writes_the_golden_metrics_file() {
     for kind in ChecksumKind::ALL {
         assert_eq!(view.checksums(kind).unwrap(), checksums(kind));
     }
-    let (old, own) = (view.sample().unwrap(), Sample::parse(&own).unwrap());
+    let old = view.sample().unwrap();
+    let own = Sample::parse(&own).unwrap();
     assert_eq!(old.value(CounterId::ReplicationLag), Some(34 + 35));
     assert_eq!(old.warnings[0].text, "an error");
     assert_keeps_metrics(&old, &own);

@@ -110,7 +110,8 @@ fn about(all: &[Value], symbol: &str) -> HashSet<u64> {
     let mut orders = HashSet::new();
     let mut sequences = HashSet::new();
     for record in all {
-        let (fields, session) = (&record["fields"], record["session"].clone());
+        let fields = &record["fields"];
+        let session = record["session"].clone();
         let number = |name: &str| (session.to_string(), fields[name].as_u64().unwrap());
         let is_about = match record["kind"].as_str().unwrap() {
             "enter_order" if fields["symbol"] == symbol => orders.insert(number("user_ref_num")),

@@ -46,8 +46,11 @@ fn append(open_journal: &mut OpenJournal, commands: &[Command]) -> Result<(), Bu
 
 /// The same requests after any `changes`, across logins, gateway resumes, a failover, a day roll and a new timeline.
 fn eventful(changes: &[Command]) -> (ClosedJournal, Vec<Output>) {
-    let (mut open_journal, mut busy, mut recorder) = (begin(&mut NullSink), Busy::new(11), Recorder::default());
-    let (open, sink) = (&mut open_journal, &mut recorder);
+    let mut open_journal = begin(&mut NullSink);
+    let mut busy = Busy::new(11);
+    let mut recorder = Recorder::default();
+    let open = &mut open_journal;
+    let sink = &mut recorder;
     append(open, changes).unwrap();
     // An activation that migrates orders has a lead time.
     open.builder.pause(SECOND_NS);
@@ -253,7 +256,8 @@ fn a_log_of_a_newer_release_is_refused() {
 
 #[test]
 fn a_trimmed_range_needs_the_archive_of_its_own_cluster() {
-    let ((fixture, days), other) = (rolled_days(), stopped());
+    let (fixture, days) = rolled_days();
+    let other = stopped();
     let from = (days[0].snapshot.time + 1).to_string();
     let wanted = ["quantity_max=500", "--from-time", &from];
     let whole = report(&fixture, &wanted);

@@ -24,8 +24,8 @@ fn damaged() -> (ClosedJournal, BatchLocation) {
     (fixture, bad)
 }
 
-/// Regression: `verify` said that the node would not start and advised a truncation, although a start restored every order from the
-/// backup. The truncation then discarded acknowledged orders without a prompt.
+/// Regression: `verify` said that the node would not start and advised a truncation, although a start restored every
+/// order from the backup. The truncation then discarded acknowledged orders without a prompt.
 #[test]
 fn a_start_is_advised_first_and_a_truncation_needs_confirmation() {
     let (fixture, bad) = damaged();

@@ -76,7 +76,8 @@ fn days_and_times_are_exported_from_the_nearest_snapshot() {
     }
 }
 
-/// Checks the snapshot beside an ITCH file against the venue's book at `start`, and the book after the file against `end`.
+/// Checks the snapshot beside an ITCH file against the venue's book at `start`, and the book after the file against
+/// `end`.
 fn check_slice(path: &Path, first_number: &Value, start: &Point, end: &Point) {
     let (snapshot, _) = messages(&path.with_extension("glimpse"));
     assert!(!start.queues.is_empty());

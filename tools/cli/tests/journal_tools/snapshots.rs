@@ -106,7 +106,8 @@ fn itch_of_the_second_day(fixture: &ClosedJournal) -> Vec<u8> {
 fn trimmed_log_gives_same_results_and_restores_completely() {
     let fixture = two_snapshots();
     let before = segments(&fixture);
-    let (hash, feed) = (hex::encode(fixture.machine.state_hash()), itch_of_the_second_day(&fixture));
+    let hash = hex::encode(fixture.machine.state_hash());
+    let feed = itch_of_the_second_day(&fixture);
     let archive = TempDir::new().unwrap();
     let to = archive.path().to_str().unwrap();
     let arguments = ["archive", "{dir}", "--out", to, "--trim", "--retain-snapshots", "1", "--json"];
@@ -186,8 +187,8 @@ fn result_without_trimmed_records_is_marked_incomplete() {
     let logins = [&logins[..], &["--no-archive"]].concat();
     assert_eq!(fixture.run(&logins).code, INCOMPLETE);
     assert_eq!(fixture.run(&["verify", "{dir}", "--replay", "--no-archive"]).code, INCOMPLETE);
-    // The archive was moved, as often happens. The message names the old directory, and the command succeeds with the new
-    // one.
+    // The archive was moved, as often happens. The message names the old directory, and the command succeeds with the
+    // new one.
     let moved = TempDir::new().unwrap();
     let new_path = moved.path().join("archive");
     fs::rename(archive.path(), &new_path).unwrap();
@@ -240,7 +241,8 @@ fn rebuilds_missing_meta_and_hard_state() {
     let to = archive.path().to_str().unwrap();
     assert_eq!(fixture.run(&["archive", "{dir}", "--out", to]).code, 0);
     let before = segments(&fixture);
-    let (meta, hard_state) = (fixture.journal().join("journal.meta"), fixture.journal().join("hard.state"));
+    let meta = fixture.journal().join("journal.meta");
+    let hard_state = fixture.journal().join("hard.state");
     for file in [&meta, &hard_state, &fixture.segment(1)] {
         fs::remove_file(file).unwrap();
     }
@@ -298,14 +300,16 @@ fn rebuilds_missing_meta_and_hard_state() {
     assert!(back.clone().count() + 1 >= before.values().filter(is_used).count(), "all but the one that was in use");
     assert!(back.clone().all(|(name, bytes)| before[name] == *bytes));
     let until = ["journal", "replay", "{dir}", "--until", "500", "--json"];
-    let (there, here) = (tool(fixture.directory.path(), &until), tool(other.path(), &until));
+    let there = tool(fixture.directory.path(), &until);
+    let here = tool(other.path(), &until);
     assert_eq!((there.0, &there.1["state_hash"]), (here.0, &here.1["state_hash"]));
 }
 
 /// Regression: a restore from another cluster's backup copied its snapshots into a healthy journal, and succeeded.
 #[test]
 fn restore_refuses_the_backup_of_another_cluster() {
-    let (fixture, foreign) = (stopped(), two_snapshots());
+    let fixture = stopped();
+    let foreign = two_snapshots();
     // The archive of a log that is still in its first segment has only snapshots.
     let young = begin(&mut NullSink).stop();
     assert_eq!(run_tool(young.directory.path(), &["snapshot", "take", "{dir}"]).code, 0);
@@ -329,7 +333,8 @@ fn restore_refuses_the_backup_of_another_cluster() {
 /// Regression: a new host was restored from another partition's backup, and only `serve` refused the result.
 #[test]
 fn restore_refuses_the_backup_of_another_partition() {
-    let (fixture, host) = (stopped(), TempDir::new().unwrap());
+    let fixture = stopped();
+    let host = TempDir::new().unwrap();
     let [archive, config, data, elsewhere] =
         ["copy", "venue.toml", "data", "elsewhere"].map(|name| format!("{}/{name}", host.path().display()));
     assert_eq!(fixture.run(&["archive", "{dir}", "--out", &archive]).code, 0);

@@ -109,7 +109,9 @@ fn an_order_has_the_same_history_under_each_identifier() {
     assert_eq!(history[2]["order"]["open"], 300);
     assert!(history.windows(2).all(|two| two[0]["time_ns"].as_u64() <= two[1]["time_ns"].as_u64()));
     let reference = |line: &Value| line["order"]["reference"].as_str().unwrap().to_owned();
-    let (first, middle, last) = (reference(&history[1]), reference(&history[4]), reference(&history[9]));
+    let first = reference(&history[1]);
+    let middle = reference(&history[4]);
+    let last = reference(&history[9]);
     assert!(first != middle && middle != last);
     let by_match = format!("match:{}", history[2]["fields"]["match_number"].as_str().unwrap());
     for name in [&first, &middle, &last, "1:2", "1:0:3", "FLOW01:1", "flow01:0:3", "id:CHAIN-A", "id:CHAIN-B"] {

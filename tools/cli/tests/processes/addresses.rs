@@ -44,7 +44,8 @@ fn node_moves_to_a_host_name_and_no_other_file_changes() {
 
     let port = std::net::TcpListener::bind("127.0.0.1:0").and_then(|free| free.local_addr());
     let port = port.expect("a free port").port();
-    let (name, clients) = (format!("localhost:{port}"), "[2001:db8:1111:2222:3333:4444:5555:6666]:9001");
+    let name = format!("localhost:{port}");
+    let clients = "[2001:db8:1111:2222:3333:4444:5555:6666]:9001";
     advertise(&mut cluster, Some(&name), clients, &format!("listen = \"127.0.0.1:{port}\"\n"));
     cluster.start(0).expect("it listens");
     for at in 1..NODES {
@@ -103,7 +104,8 @@ fn check_handover(listen: &str, network: &str, fail: impl FnOnce(&VirtualWire)) 
 
 #[test]
 fn leader_with_a_wildcard_bind_hands_over_when_its_address_is_removed() {
-    let (address, nic) = (VirtualWire::VENUE, VirtualWire::NIC);
+    let address = VirtualWire::VENUE;
+    let nic = VirtualWire::NIC;
     check_handover("0.0.0.0", "", |_| ip(&format!("address del {address}/24 dev {nic}")));
 }
 

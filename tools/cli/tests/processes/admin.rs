@@ -272,8 +272,8 @@ fn roles_come_from_peer_credentials() {
     let open = tempfile::tempdir().expect("directory");
     let mode: std::fs::Permissions = std::os::unix::fs::PermissionsExt::from_mode(0o755);
     std::fs::set_permissions(open.path(), mode.clone()).expect("permissions");
-    // Another user may have no access to the build directory. A child process copies the binary, because a descriptor for
-    // writing would leak into the forks of other tests, and executing the copy would fail with ETXTBSY.
+    // Another user may have no access to the build directory. A child process copies the binary, because a descriptor
+    // for writing would leak into the forks of other tests, and executing the copy would fail with ETXTBSY.
     let copy = open.path().join("lockstep");
     let mut cp = std::process::Command::new("cp");
     crate::support::process::succeed(cp.arg(binary()).arg(&copy));

@@ -58,9 +58,9 @@ fn venue_restores_from_backup() {
     assert!(later >= sequence, "{later} of {sequence}");
 }
 
-/// Regression: the runbook started the restored venue as a single node, and then as the first node of a
-/// cluster. It waited forever for the members in its log. Later the runbook worked only for a
-/// cluster whose membership or policy had changed, and then only if no node had been added: the backup lacked its address.
+/// Regression: the runbook started the restored venue as a single node, and then as the first node of a cluster. It
+/// waited forever for the members in its log. Later the runbook worked only for a cluster whose membership or policy
+/// had changed, and then only if no node had been added: the backup lacked its address.
 #[test]
 fn cluster_restores_from_backup_of_one_node() {
     restore_cluster(false);
@@ -202,8 +202,8 @@ fn restore_cluster(has_snapshot: bool) {
     assert!(!add.has_ended().expect("a child"), "it waits for the node");
 }
 
-/// Regression: after the only voter was restored and recovered, its standby had the only copy of later orders. It exited as if it
-/// had a bug, and `cluster loss` refused its journal because no node was promoted.
+/// Regression: after the only voter was restored and recovered, its standby had the only copy of later orders. It
+/// exited as if it had a bug, and `cluster loss` refused its journal because no node was promoted.
 #[test]
 fn loss_lists_the_orders_of_a_standby_that_is_ahead_of_a_restored_voter() {
     let temporary = tempfile::tempdir().expect("temporary directory");

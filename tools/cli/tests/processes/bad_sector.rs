@@ -94,7 +94,8 @@ fn an_unreadable_sector_is_reported_and_repaired() {
     let device = Arc::new(Mutex::new(Device { bytes: vec![0; DISK_LENGTH], bad_sector: None }));
     let served = (fuse.try_clone().expect("a descriptor"), Arc::clone(&device));
     std::thread::spawn(move || serve(served.0, &served.1));
-    let (image, point) = (directory.path.join("disk.image"), directory.data());
+    let image = directory.path.join("disk.image");
+    let point = directory.data();
     let script = format!(
         "touch {image:?} && mount -i -t fuse -o fd=0,rootmode=100600,user_id=0,group_id=0 disk {image:?} && \
          exec < /dev/null && mkfs.ext4 -q -F -b 4096 -O ^has_journal -E nodiscard {image:?} && \

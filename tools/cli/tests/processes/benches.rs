@@ -26,7 +26,8 @@ fn bench(arguments: &[&str]) -> Value {
     report
 }
 
-/// Like [`bench`], for `lockstep-dev`. It runs in this process, because Cargo builds only this package's binaries for a test.
+/// Like [`bench`], for `lockstep-dev`. It runs in this process, because Cargo builds only this package's binaries for a
+/// test.
 fn dev_bench(arguments: &[&str]) -> Value {
     const DEADLINE: Duration = Duration::from_secs(600);
     let temporary = tempfile::tempdir().expect("temporary directory");
@@ -47,8 +48,8 @@ fn dev_bench(arguments: &[&str]) -> Value {
     report
 }
 
-/// Regression: this bench printed `MISSED` and exited with 0. Here it misses on every machine: a round counts only if the standby needs
-/// longer than the load's 100 ms, and then so few records are far below 3 million a second.
+/// Regression: this bench printed `MISSED` and exited with 0. Here it misses on every machine: a round counts only if
+/// the standby needs longer than the load's 100 ms, and then so few records are far below 3 million a second.
 #[test]
 fn catch_up_bench_runs_and_exits_with_its_verdict() {
     let few = ["--records", "5000", "--rounds", "1"];

@@ -29,7 +29,8 @@ fn check_capture(fixture: &Fixture, flow: &mut Flow) {
     let file = std::fs::read(path).expect("the file");
     let (header, mut rest) = file.split_at(24);
     assert_eq!(header[..4], 0xa1b2_c3d4u32.to_le_bytes());
-    let (mut to_venue, mut to_client) = (0, 0);
+    let mut to_venue = 0;
+    let mut to_client = 0;
     while let Some((record, after)) = rest.split_first_chunk::<16>() {
         let length = u32::from_le_bytes([record[8], record[9], record[10], record[11]]);
         let (packet, after) = after.split_at(length as usize);
@@ -111,8 +112,8 @@ fn sessions_trade_bypassed_until_operator_disables_it() {
     stop_cleanly(venue);
 }
 
-/// Regression: every fallback failed, and nothing showed it. `admin bypass off` reported success without effect, and the
-/// orders of a client that had disconnected stayed in the book until its heartbeat timeout.
+/// Regression: every fallback failed, and nothing showed it. `admin bypass off` reported success without effect, and
+/// the orders of a client that had disconnected stayed in the book until its heartbeat timeout.
 #[test]
 fn a_failed_fallback_is_reported_and_does_not_delay_cancel_on_disconnect() {
     let Some(wire) = wire() else { return };

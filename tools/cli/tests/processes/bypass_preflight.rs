@@ -140,8 +140,8 @@ fn trade_and_fall_back(wire: &VirtualWire, fixture: &Fixture, venue: &VenueProce
     wire.as_client(trade).expect("the client namespace");
 }
 
-/// Regression: on Linux 6.1 and 6.12 the verifier rejected the XDP program without `CAP_PERFMON`, while `doctor` passed. And
-/// every thread kept all capabilities for the life of the process.
+/// Regression: on Linux 6.1 and 6.12 the verifier rejected the XDP program without `CAP_PERFMON`, while `doctor`
+/// passed. And every thread kept all capabilities for the life of the process.
 #[test]
 fn the_documented_capabilities_suffice_and_are_dropped_after_start_up() {
     let Some(wire) = wire() else { return };
@@ -167,7 +167,8 @@ fn the_documented_capabilities_suffice_and_are_dropped_after_start_up() {
     stop_cleanly(venue);
 }
 
-/// The node has dropped what the next binary needs. Root regains it by `execve`, and an ordinary user from its supervisor.
+/// The node has dropped what the next binary needs. Root regains it by `execve`, and an ordinary user from its
+/// supervisor.
 #[test]
 fn bypass_locked_memory_and_pinning_survive_a_restart_and_a_rollback() {
     let Some(wire) = wire() else { return };
@@ -176,8 +177,10 @@ fn bypass_locked_memory_and_pinning_survive_a_restart_and_a_rollback() {
         let mut plan = plan("required");
         plan.more = plan.more.replacen("[[thread]]", &format!("[[thread]]\ncore = {core}"), 1);
         plan.more += "\n[memory]\nlock = true";
-        let (fixture, binaries) = (Fixture::formatted(plan), Binaries::new());
-        let (directory, release) = (&fixture.directory, binaries.good_release());
+        let fixture = Fixture::formatted(plan);
+        let binaries = Binaries::new();
+        let directory = &fixture.directory;
+        let release = binaries.good_release();
         let venue = if is_root {
             start(as_root(), &fixture)
         } else {
@@ -233,7 +236,8 @@ fn a_missing_capability_is_named() {
     assert_refused(user, "XDP program", "lacks CAP_NET_RAW");
 }
 
-/// Regression: on Linux 7.3 no connection could fall back. Start-up and `doctor` passed, because they only read settings.
+/// Regression: on Linux 7.3 no connection could fall back. Start-up and `doctor` passed, because they only read
+/// settings.
 #[test]
 fn a_host_on_which_the_fallback_fails_gets_no_bypass() {
     let Some(_wire) = wire() else { return };
@@ -246,8 +250,8 @@ fn a_host_on_which_the_fallback_fails_gets_no_bypass() {
     assert_refused(|_| as_root(), "kernel fallback", "pass a segment");
 }
 
-/// Regression: behind an ordinary stateful firewall, a session hung for 15 s after its first fallback and then ended. The
-/// preflight check rated this as "slow", so `required` started.
+/// Regression: behind an ordinary stateful firewall, a session hung for 15 s after its first fallback and then ended.
+/// The preflight check rated this as "slow", so `required` started.
 #[test]
 fn a_stateful_firewall_prevents_bypass_until_conntrack_is_liberal() {
     let Some(wire) = wire() else { return };

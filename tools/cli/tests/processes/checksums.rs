@@ -22,7 +22,8 @@ fn replayed(directory: &VenueDir) -> Vec<[u64; 3]> {
     let mut all = Vec::new();
     while let Some(batch) = reader.next_batch().expect("an intact log") {
         sink.apply(&mut replayer, &batch).expect("a valid batch");
-        let (streams, feed) = (&sink.streams.marks, sink.checkpoint());
+        let streams = &sink.streams.marks;
+        let feed = sink.checkpoint();
         all.push([replayer.machine.digest(), streams.checksum().into(), feed.checksum()]);
     }
     all

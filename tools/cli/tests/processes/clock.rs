@@ -70,8 +70,8 @@ fn clock_behind_log_is_refused_unless_accepted() {
     stop_cleanly(venue);
 }
 
-/// Regression: a venue was started once with the clock a year ahead, and wrote batches with next year's time. Every later
-/// start was refused because its clock was before the log's last batch.
+/// Regression: a venue was started once with the clock a year ahead, and wrote batches with next year's time. Every
+/// later start was refused because its clock was before the log's last batch.
 #[test]
 fn clock_far_ahead_of_log_is_refused_before_writing() {
     let fixture = Fixture::formatted(plan());

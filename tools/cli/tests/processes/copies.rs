@@ -116,8 +116,8 @@ fn trades_of_copy_never_appear_in_original() {
     assert_eq!(log_buffers(&fixture.directory.path), [] as [std::path::PathBuf; 0]);
 }
 
-/// Regression: `journal verify BACKUP` read the log buffer of the running production venue, and reported batches that the
-/// backup did not have.
+/// Regression: `journal verify BACKUP` read the log buffer of the running production venue, and reported batches that
+/// the backup did not have.
 #[test]
 fn tools_on_backup_ignore_production_log_buffer() {
     let (fixture, production) = Fixture::serving(by_default("local"));
@@ -144,8 +144,8 @@ fn tools_on_backup_ignore_production_log_buffer() {
     assert!(listed.contains(directory.to_str().expect("UTF-8")), "{listed}");
 }
 
-/// Regression: Docker gives a container 64 MiB of shared memory. The default log buffer with its header did not fit, so the
-/// default configuration did not start.
+/// Regression: Docker gives a container 64 MiB of shared memory. The default log buffer with its header did not fit, so
+/// the default configuration did not start.
 #[test]
 fn the_default_configuration_starts_with_64_mib_of_shared_memory() {
     let fixture = Fixture::formatted(VenueOptions {

@@ -166,8 +166,8 @@ fn the_last_batch_before_a_clean_stop_is_not_a_torn_tail() {
     stop_cleanly(fixture.start());
 }
 
-/// Regression: a follower's last batches were damaged after a clean stop. Its start advised `journal repair --cut-at`, which refused
-/// because of the clean stop. The node had to be replaced. It now fetches them.
+/// Regression: a follower's last batches were damaged after a clean stop. Its start advised `journal repair --cut-at`,
+/// which refused because of the clean stop. The node had to be replaced. It now fetches them.
 #[test]
 fn follower_with_damaged_tail_repairs_it() {
     let temporary = tempfile::tempdir().expect("temporary directory");

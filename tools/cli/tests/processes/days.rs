@@ -18,8 +18,9 @@ fn replace(directory: &VenueDir, old: &str, new: &str) {
     std::fs::write(directory.config(), text.replace(old, new)).expect("write");
 }
 
-/// Regression: at the end of summer time, the operator corrected the offset in the configuration and restarted the venue.
-/// The day was closed in the middle of trading, its orders were cancelled, and no other day opened until tomorrow.
+/// Regression: at the end of summer time, the operator corrected the offset in the configuration and restarted the
+/// venue. The day was closed in the middle of trading, its orders were cancelled, and no other day opened until
+/// tomorrow.
 #[test]
 fn time_zone_change_keeps_day_open() {
     let [first, second] = zones_at_noon();
@@ -100,7 +101,8 @@ fn after_outage_setting_controls_overdue_auctions() {
     let state = |directory: &VenueDir| json(directory, &["show", "instrument", "AAPL"])["state"].clone();
 
     let fixture = killed_in_a_call("");
-    let (venue, directory) = (fixture.start(), &fixture.directory);
+    let venue = fixture.start();
+    let directory = &fixture.directory;
     wait_until("the term's first batch", || state(directory) == "halted");
     assert_eq!(trades(directory), 0);
     wait_until("the log names what is halted", || {
@@ -116,14 +118,15 @@ fn after_outage_setting_controls_overdue_auctions() {
     stop_cleanly(venue);
 
     let fixture = killed_in_a_call("after_outage = \"trade\"");
-    let (venue, directory) = (fixture.start(), &fixture.directory);
+    let venue = fixture.start();
+    let directory = &fixture.directory;
     wait_until("the term's first batch", || state(directory) == "trading");
     assert_eq!(trades(directory), 1);
     stop_cleanly(venue);
 }
 
-/// Regression: an operator closed the day by mistake and lost a day of trading: `close-day` took effect immediately, and the
-/// same date could not be opened again.
+/// Regression: an operator closed the day by mistake and lost a day of trading: `close-day` took effect immediately,
+/// and the same date could not be opened again.
 #[test]
 fn close_can_be_cancelled_and_date_can_be_reopened() {
     let (fixture, venue) = Fixture::serving(plan());
@@ -173,8 +176,8 @@ fn close_can_be_cancelled_and_date_can_be_reopened() {
     stop_cleanly(venue);
 }
 
-/// Regression: an operator opened a day after its usual closing time. The command reported success, but the schedule closed
-/// the day again within a tenth of a second.
+/// Regression: an operator opened a day after its usual closing time. The command reported success, but the schedule
+/// closed the day again within a tenth of a second.
 #[test]
 fn open_day_after_closing_time_is_rejected() {
     let [zone, _] = zones_at_noon();

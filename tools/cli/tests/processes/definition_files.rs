@@ -1,4 +1,5 @@
-//! A file seeds a venue once. Afterwards its definition is only in the log, and no tool prints a password hash from there.
+//! A file seeds a venue once. Afterwards its definition is only in the log, and no tool prints a password hash from
+//! there.
 
 use crate::cluster::Cluster;
 use crate::support::admin::{admin, bad, good, json};
@@ -66,15 +67,16 @@ fn definition(directory: &VenueDir) -> Vec<Value> {
     ]
 }
 
-/// Regressions: a restart listed the instruments of its file again, a failover revived a revoked password and changed the calendar,
-/// and a promotion applied the standby's stale file.
+/// Regressions: a restart listed the instruments of its file again, a failover revived a revoked password and changed
+/// the calendar, and a promotion applied the standby's stale file.
 #[test]
 fn definition_survives_restart_failover_and_promotion_with_other_files() {
     let temporary = tempfile::tempdir().expect("temporary directory");
     let (mut cluster, first) = three_nodes(temporary.path());
     let standby = add_standby(&mut cluster, first, 4);
     let directories: Vec<_> = cluster.nodes.iter().map(|n| n.directory.clone()).collect();
-    let (leading, old) = (&directories[first], directories[0].password.clone());
+    let leading = &directories[first];
+    let old = directories[0].password.clone();
     cluster.await_converged(TIMEOUT).expect("equal states");
     for directory in &directories {
         // A node compares its file with the seeded venue before it serves the next request.
@@ -200,7 +202,8 @@ fn no_tool_prints_a_password_hash() {
     assert!(!reveals((exported + &applied).as_bytes(), &hashes));
 
     let text = |path: PathBuf| path.to_str().expect("UTF-8").to_owned();
-    let (data, out) = (text(directory.data()), text(directory.path.join("export")));
+    let data = text(directory.data());
+    let out = text(directory.path.join("export"));
     let file = text(directory.config());
     assert!(run(&["snapshot", "take", &data]).status.success());
     let log = stop_cleanly(venue).log;

@@ -1,4 +1,5 @@
-//! `lockstep fix upgrade` and the operator's commands. Both services share the mechanism; `json_feed.rs` has the feed's part.
+//! `lockstep fix upgrade` and the operator's commands. Both services share the mechanism; `json_feed.rs` has the feed's
+//! part.
 
 use crate::support::fix::{Setup, assert_logout, buy, tls_client, tls_settings};
 use crate::support::process::binary;

@@ -25,7 +25,8 @@ fn every_command_of_the_guide_works_as_written() {
         eprintln!("SKIP: the guide's client needs python3");
         return;
     }
-    let (directory, port) = (tempfile::tempdir().expect("temporary directory"), free_port());
+    let directory = tempfile::tempdir().expect("temporary directory");
+    let port = free_port();
     let ([client], [output]) = (&blocks(GUIDE, "python")[..], &blocks(GUIDE, "text")[..]) else {
         panic!("one client and one output are expected");
     };

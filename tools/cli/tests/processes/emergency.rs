@@ -17,8 +17,8 @@ fn stdout_and_stderr(output: &Output) -> (String, String) {
     (text(&output.stdout), text(&output.stderr))
 }
 
-/// Regression: a halt was needed while the configuration file was half edited. The command refused to run, because it could
-/// not read the file.
+/// Regression: a halt was needed while the configuration file was half edited. The command refused to run, because it
+/// could not read the file.
 #[test]
 fn a_halt_works_with_a_broken_configuration_file() {
     let (fixture, venue) = Fixture::serving(plan());
@@ -55,8 +55,8 @@ fn idle_connections_do_not_block_operators() {
     stop_cleanly(venue);
 }
 
-/// Regression: a node did not respond. The halt command waited without a message, so the operator interrupted it, halted
-/// trading by other means, and later resumed. Then the node responded again and executed the old halt.
+/// Regression: a node did not respond. The halt command waited without a message, so the operator interrupted it,
+/// halted trading by other means, and later resumed. Then the node responded again and executed the old halt.
 #[test]
 fn timed_out_command_is_reported_and_never_executed_later() {
     let (fixture, venue) = Fixture::serving(plan());
@@ -216,8 +216,8 @@ fn capacity_error_names_key_value_and_remedy() {
     stop_cleanly(venue);
 }
 
-/// Regression: `halt --all` halted 20,000 instruments and ended with the exit code for "nothing was done", because its response was too
-/// long. Halting one of them fetched all.
+/// Regression: `halt --all` halted 20,000 instruments and ended with the exit code for "nothing was done", because its
+/// response was too long. Halting one of them fetched all.
 #[test]
 fn commands_on_20_000_instruments_report_success() {
     let (fixture, venue) = Fixture::serving(VenueOptions {
@@ -279,7 +279,8 @@ fn against(responses: &[&str], arguments: &[&str]) -> (Option<i32>, String, Vec<
 fn failure_after_sending_reports_unknown_outcome() {
     let changing = r#""ok":{"node":3,"state":"reconfiguring"}"#;
     let error = |code: &str| format!(r#""error":{{"code":"{code}","message":"no; nothing was done"}}"#);
-    let (halt, remove) = (["admin", "halt", "AAPL"], ["cluster", "remove", "3"]);
+    let halt = ["admin", "halt", "AAPL"];
+    let remove = ["cluster", "remove", "3"];
     for (responses, arguments) in [
         (&[r#""ok":7"#][..], halt),
         (&["not JSON"], halt),

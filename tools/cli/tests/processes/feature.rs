@@ -327,9 +327,11 @@ fn forge(directory: &VenueDir, text: &[u8], change: impl Fn(&mut [u8])) {
     let meta = read_meta(&storage).expect("meta");
     let mut reader = JournalReader::new(storage, &meta, ReadOptions::ALL);
     let length = meta.segment_data_length;
-    let (mut forged, mut previous) = (Vec::new(), None);
+    let mut forged = Vec::new();
+    let mut previous = None;
     while let Some(batch) = reader.next_batch().expect("an intact journal") {
-        let (mut header, mut body) = (batch.header, batch.body().to_vec());
+        let mut header = batch.header;
+        let mut body = batch.body().to_vec();
         let has_text = body.windows(text.len()).any(|part| part == text);
         if has_text && previous.is_none() {
             change(&mut body);

@@ -255,7 +255,8 @@ fn every_receiver_ends_with_the_book_of_the_engine() {
 
     assert_eq!(scenario.receivers.len(), 4, "no kill or no late joiner");
     for Receiver { name, paths, feed, book } in &scenario.receivers {
-        let (stats, book) = (feed.handler().stats(), book.find("AMZN").expect("a book"));
+        let stats = feed.handler().stats();
+        let book = book.find("AMZN").expect("a book");
         let dropped = Vec::from_iter(paths.iter().map(|path| path.dropped));
         println!("{name}: dropped {dropped:?}, {stats:?}");
         for side in [Side::Buy, Side::Sell] {

@@ -141,7 +141,8 @@ fn translator_without_state_requires_a_reset_and_repeats_the_fills_of_earlier_se
 fn session_follows_the_stream_through_a_close_another_login_and_data_loss() {
     let setup = Setup::new("");
     let directory = &setup.fixture.directory;
-    let (mut present, mut absent) = (setup.log_on("T1"), setup.log_on("T2"));
+    let mut present = setup.log_on("T1");
+    let mut absent = setup.log_on("T2");
     buy(&mut absent, "a");
     absent.log_out();
     setup.sell();
@@ -167,7 +168,8 @@ fn session_follows_the_stream_through_a_close_another_login_and_data_loss() {
     assert_eq!(setup.translator.metric("states_discarded_total"), 0);
 }
 
-/// The fills of a trading session in which the client never logged on were not delivered, and its order was reported as cancelled.
+/// The fills of a trading session in which the client never logged on were not delivered, and its order was reported as
+/// cancelled.
 #[test]
 fn missed_trading_session_is_replayed() {
     let setup = Setup::new("");
@@ -241,7 +243,8 @@ fn gateway_of_another_partition_is_refused_at_logon() {
 fn gateway_gets_the_clients_address_and_its_crash_is_a_pause() {
     let more = format!("{LAYOUT}\n[logins]\naddress_failures_max = 2\nfailure_period = \"1h\"\n");
     let (fixture, _venue) = Fixture::serving(fixed_address(VenueOptions { more, ..plan() }));
-    let (directory, password) = (&fixture.directory, &fixture.directory.password);
+    let directory = &fixture.directory;
+    let password = &fixture.directory.password;
     let gateway = GatewayDir::for_venue(&directory.path.join("gateway"), directory, TIMEOUTS);
     let gateway = gateway.expect("its files");
     let text = fs::read_to_string(gateway.config()).expect("its configuration");

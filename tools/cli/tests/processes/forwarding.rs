@@ -32,7 +32,8 @@ fn relay(client: &mut UnixStream, node: &VenueDir) -> Vec<u8> {
     read_frame(&mut node).expect("a frame")
 }
 
-/// The response to a halt is lost, the leader dies, and another operator resumes. The command's own retry must not halt again.
+/// The response to a halt is lost, the leader dies, and another operator resumes. The command's own retry must not halt
+/// again.
 #[test]
 fn follower_forwards_commands_and_a_retry_takes_effect_once() {
     let temporary = tempfile::tempdir().expect("temporary directory");
@@ -76,7 +77,8 @@ fn follower_forwards_commands_and_a_retry_takes_effect_once() {
     });
 }
 
-/// Regression: `cluster status` on a follower had no lag and no health of the other nodes, and no node showed its backup.
+/// Regression: `cluster status` on a follower had no lag and no health of the other nodes, and no node showed its
+/// backup.
 #[test]
 fn cluster_status_is_complete_on_every_node() {
     let temporary = tempfile::tempdir().expect("temporary directory");

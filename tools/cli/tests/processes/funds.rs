@@ -74,7 +74,8 @@ fn funded_plan() -> VenueOptions {
     };
     let instrument = "[[instrument]]\nsymbol = 'BTC-USD'\nbase_currency = 'BTC'\nquote_currency = 'USD'\n\
         price_decimals = 2\nquantity_decimals = 5\nfunded = true\nmaker_fee = '0.0075%'\ntaker_fee = '0.2%'";
-    let (buyer, seller) = (session("BUYER", "DEMO"), session("SELLER", "BETA"));
+    let buyer = session("BUYER", "DEMO");
+    let seller = session("SELLER", "BETA");
     let more = format!("{}\n[[firm]]\ncode = 'BETA'\n{buyer}{seller}{instrument}", plan().more);
     VenueOptions { more, sessions: 0, symbols: Vec::new(), ..plan() }
 }

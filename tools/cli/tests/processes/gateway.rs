@@ -7,7 +7,7 @@ use crate::support::cluster::{NODES, await_leader, cluster_command};
 use crate::support::fixture::{Fixture, assert_exit, plan, stop_cleanly};
 use crate::support::gateway::{LONG_GRACE, Plain, cancel_on_disconnect, cluster_with_client};
 use crate::support::process::binary;
-use crate::support::raw::{Raw, bid, cancel};
+use crate::support::raw::{Raw, bid, cancel, gtc};
 use crate::support::wait::{TIMEOUT, wait_until};
 use crate::venue::{VenueDir, VenueOptions, VenueProcess};
 use lockstep_record::ResumeRefusal;
@@ -44,7 +44,8 @@ fn add_standby(cluster: &mut Cluster, gateway: &GatewayDir, leader: usize) -> us
     at
 }
 
-/// Runs `fault`, and waits until the gateway has resumed its client. Returns the index of the node that it follows then.
+/// Runs `fault`, and waits until the gateway has resumed its client. Returns the index of the node that it follows
+/// then.
 fn resumed_after(gateway: &GatewayDir, fault: impl FnOnce()) -> usize {
     let counters = || [CounterId::GatewayTerm, CounterId::GatewayResumes].map(|id| gateway.counter(id));
     gateway.await_leader().expect("a leader");

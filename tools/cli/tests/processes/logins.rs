@@ -178,7 +178,9 @@ fn closing_in(seconds: u64) -> String {
     let is_late = second_of_day >= 18 * 3600;
     let (zone, at) =
         if is_late { ("Etc/GMT+12", second_of_day + seconds - 43_200) } else { ("UTC", second_of_day + seconds) };
-    let (hour, minute, second) = (at / 3600, at / 60 % 60, at % 60);
+    let hour = at / 3600;
+    let minute = at / 60 % 60;
+    let second = at % 60;
     format!("\n[day]\ntime_zone = \"{zone}\"\nclose_at = \"{hour:02}:{minute:02}:{second:02}\"\n")
 }
 

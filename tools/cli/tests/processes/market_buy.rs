@@ -35,7 +35,8 @@ fn assert_has(printed: &str, expected: &str) {
 fn every_client_buys_at_the_market_within_its_budget() {
     let (fixture, [alfa, beta]) = Fixture::initialized_with(&["--preset", "continuous"]);
     let venue = fixture.start();
-    let (directory, address) = (&fixture.directory, venue.address);
+    let directory = &fixture.directory;
+    let address = venue.address;
     let order = |(user, password): &(&str, String), request: &str| {
         let line = format!("LOCKSTEP_PASSWORD={password} lockstep order --address {address} --user {user} {request}");
         succeed(&mut shell(&line, &directory.path))

@@ -47,7 +47,8 @@ impl Customer {
 fn rust_example_follows_the_market_and_keeps_its_position_limit() {
     let (fixture, [maker, customer]) = Fixture::initialized();
     let venue = fixture.start();
-    let (orders, feed) = (venue.address, venue.feed().expect("init enables the feed"));
+    let orders = venue.address;
+    let feed = venue.feed().expect("init enables the feed");
     let example =
         std::thread::spawn(move || example::run(maker, "AAPL", orders, feed).map_err(|error| error.to_string()));
     let subscribe = || Subscriber::open(Subscription::tcp(&[feed])).expect("a driver");
@@ -107,7 +108,8 @@ fn refused_quote_is_repeated_only_after_a_pause() {
 fn rust_example_joins_a_market_at_its_price() {
     let (fixture, [maker, customer]) = Fixture::initialized();
     let venue = fixture.start();
-    let (orders, feed) = (venue.address, venue.feed().expect("init enables the feed"));
+    let orders = venue.address;
+    let feed = venue.feed().expect("init enables the feed");
     let mut customer = Customer {
         orders: Traders::open(&[orders], customer).expect("a driver"),
         feed: Subscriber::open(Subscription::tcp(&[feed])).expect("a driver"),

@@ -34,8 +34,8 @@ fn command(directory: &VenueDir, arguments: &[&str]) -> String {
     succeed(command.args(arguments).arg("--config").arg(directory.config()))
 }
 
-/// Regression: the counters were a shared mapping of a file in the data directory. Each write-back cost the order thread
-/// a page fault, and a frozen file system stopped it.
+/// Regression: the counters were a shared mapping of a file in the data directory. Each write-back cost the order
+/// thread a page fault, and a frozen file system stopped it.
 #[test]
 fn nothing_in_the_data_directory_is_mapped_for_writing() {
     let (fixture, venue) = Fixture::serving(plan());
@@ -67,8 +67,8 @@ fn the_file_survives_a_second_start_and_a_crash_and_replay_counts_nothing() {
     );
     let first = view(directory);
     assert_exit(&fixture.serve_until_exit(), 12, &["already running"]);
-    // With another lock file in the journal, only the lock of the metrics file stops the second start. A missing one would stop
-    // the node.
+    // With another lock file in the journal, only the lock of the metrics file stops the second start. A missing one
+    // would stop the node.
     let unlocked = directory.data().join("unlocked");
     std::fs::write(&unlocked, "").expect("a file");
     std::fs::rename(unlocked, directory.journal().join(lockstep_journal::directory::LOCK_NAME)).expect("the lock file");

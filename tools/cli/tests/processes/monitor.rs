@@ -1,7 +1,7 @@
 //! `lockstep monitor` beside real nodes.
 
 use crate::cluster::Cluster;
-use crate::support::cluster::{CLUSTER, NODES};
+use crate::support::cluster::{CLUSTER, NODES, await_leader};
 use crate::support::fixture::{Fixture, plan, stop_cleanly, with_feed};
 use crate::support::monitor::{Monitor, Response, await_message};
 use crate::support::process::{binary, run};
@@ -54,7 +54,8 @@ fn monitor_follows_a_node_that_is_absent_frozen_killed_and_restarted() {
     monitor.expect("running", true);
     monitor.await_marker(&["restart"]);
     monitor.await_state("the new process", |it| it["status"]["data"]["pid"] == venue.id() && it["feed"] == "live");
-    let (mut client, mut user_ref) = (Raw::logged_in(venue.address, &fixture.directory, 1, 0), 0);
+    let mut client = Raw::logged_in(venue.address, &fixture.directory, 1, 0);
+    let mut user_ref = 0;
     wait_until("a latency sample", || {
         user_ref += 1;
         client.message(&bid(user_ref));
@@ -241,7 +242,8 @@ fn counting_proxy(path: &Path, node: PathBuf) -> Arc<[AtomicU64; 2]> {
             thread::spawn(move || std::io::copy(&mut from, &mut to));
             let counts = Arc::clone(&counts);
             thread::spawn(move || {
-                let (mut frames, mut bytes) = (FrameReader::new(1 << 16), [0; 4096]);
+                let mut frames = FrameReader::new(1 << 16);
+                let mut bytes = [0; 4096];
                 while let Ok(length @ 1..) = client.read(&mut bytes) {
                     frames.push(&bytes[..length]);
                     while let Ok(Some(_)) = frames.next_frame() {
@@ -272,13 +274,15 @@ fn ten_consoles_cause_no_more_work_in_the_node_than_one() {
     let mut consoles = vec![monitor.subscribe()];
     wait_until("one feed connection", || feed_connections() == 1);
     consoles.extend((1..10).map(|_| monitor.subscribe()));
-    let (began, before) = (Instant::now(), count(1));
+    let began = Instant::now();
+    let before = count(1);
     wait_until("three rounds", || {
         consoles.iter().for_each(|_| drop(monitor.json("/api/state")));
         count(1) >= before + 9
     });
     // One console causes a round of at most four requests a second, however fast the host is.
-    let (requests, rounds_max) = (count(1) - before, began.elapsed().as_secs() + 2);
+    let requests = count(1) - before;
+    let rounds_max = began.elapsed().as_secs() + 2;
     assert!(requests <= 4 * rounds_max, "{requests} requests in {rounds_max} rounds");
 
     for (session, side) in [(1, Side::Buy), (2, Side::Sell)] {

@@ -43,7 +43,8 @@ fn a_receiver_on_another_host_gets_the_whole_session() {
     assert!(status.contains(&format!("on {}, multicast {GROUP}", venue.feed().expect("a feed"))), "{status}");
     admin(&["--yes", "close-day"]);
 
-    let (mut kinds, mut buffer) = (Vec::new(), [0; PACKET_LENGTH_MAX + 1]);
+    let mut kinds = Vec::new();
+    let mut buffer = [0; PACKET_LENGTH_MAX + 1];
     wait_until("End of Session", || {
         while let Some((length, _)) = socket.receive(&mut buffer).expect("receive") {
             let packet = Packet::parse(&buffer[..length]).expect("a packet");
@@ -73,7 +74,7 @@ fn the_rust_subscriber_joins_late_by_snapshot_and_by_retransmission() {
     let networks = format!("\nretransmit_networks = [\"{}/32\"]", VirtualWire::CLIENT);
     options.feed = options.feed.map(|lines| lines + &networks);
     let (fixture, venue) = Fixture::serving(options);
-    (venue.wait_feed_live(&fixture.directory)).expect("a live feed");
+    venue.wait_feed_live(&fixture.directory).expect("a live feed");
     let nodes = [venue.feed().expect("a feed")];
     let subscribe = |start| {
         let groups = [GROUP.parse().expect("a group")];
@@ -93,7 +94,7 @@ fn the_rust_subscriber_joins_late_by_snapshot_and_by_retransmission() {
             }
             (both.iter()).all(|(feed, _)| feed.handler().status() == status)
         };
-        (wire.as_client(|| wait_until(&format!("{status:?}"), &mut poll))).expect("the namespace");
+        wire.as_client(|| wait_until(&format!("{status:?}"), &mut poll)).expect("the namespace");
     };
     reach(Status::InSync);
     crate::support::admin::good(&fixture.directory, &["--yes", "close-day"]);

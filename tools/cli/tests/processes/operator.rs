@@ -91,7 +91,8 @@ fn in_the_journal(directory: &VenueDir) {
         let kind = |line| record(line)["kind"].as_str().expect("a kind").to_owned();
         shown.lines().map(kind).collect()
     };
-    let (about, other) = (kinds("AAPL"), kinds("MSFT"));
+    let about = kinds("AAPL");
+    let other = kinds("MSFT");
     for (kind, count) in [
         ("start_auction", 2),
         ("set_schedule", 1),

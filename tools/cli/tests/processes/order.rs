@@ -62,8 +62,8 @@ exits 24 alfa cancel 1
 lockstep journal export --format parquet --out export
 "#;
 
-/// Regression: `bench order --price 95000` assumed four decimals, and traded BTC-USD at 9,500,000.00. And `serve` printed its address
-/// in line 196, after the whole configuration.
+/// Regression: `bench order --price 95000` assumed four decimals, and traded BTC-USD at 9,500,000.00. And `serve`
+/// printed its address in line 196, after the whole configuration.
 #[test]
 fn preset_shows_its_address_and_backup_and_takes_a_load_in_its_scale() {
     // Whether the measurement is valid depends on the host.
@@ -90,7 +90,8 @@ kill %1 && wait %1";
     }
 }
 
-/// Regression: on the preset, a market sell gave 9.995 BTC away at a cent each, and no command said that corrections were off.
+/// Regression: on the preset, a market sell gave 9.995 BTC away at a cent each, and no command said that corrections
+/// were off.
 #[test]
 fn preset_stops_a_market_sell_and_names_a_correction_that_is_off() {
     let script = r#"lockstep init --preset continuous
@@ -121,7 +122,8 @@ fn rows(path: &Path, columns: &[&str]) -> Vec<String> {
         Field::Str(text) => text.clone(),
         Field::Decimal(decimal) => {
             let value = i128::from_be_bytes(decimal.data().try_into().expect("16 bytes"));
-            let (sign, places) = (if value < 0 { "-" } else { "" }, decimal.scale() as usize);
+            let sign = if value < 0 { "-" } else { "" };
+            let places = decimal.scale() as usize;
             let one = 10i128.pow(places as u32);
             let text = format!("{sign}{}.{:0places$}", value.abs() / one, value.abs() % one);
             text.trim_end_matches('0').trim_end_matches('.').to_owned()
@@ -177,8 +179,8 @@ fn every_scale_and_sign_trades_with_exact_decimals() {
     assert_eq!(positions, ["RAIN 1 ALFA 40", "RAIN 1 BETA -40"]);
 }
 
-/// Two of the three directories are those of followers. The standby never starts, which must not keep the seed from activating
-/// the features of the preset.
+/// Two of the three directories are those of followers. The standby never starts, which must not keep the seed from
+/// activating the features of the preset.
 #[test]
 fn orders_reach_the_leader_from_the_files_of_any_node() {
     let directory = tempfile::tempdir().expect("temporary directory");

@@ -22,7 +22,8 @@ fn poison(user_ref: u32) -> Vec<u8> {
 }
 
 fn skip(directory: &VenueDir, record: u64) -> std::process::Output {
-    let (record, config) = (record.to_string(), directory.config());
+    let record = record.to_string();
+    let config = directory.config();
     let config = config.to_str().expect("UTF-8");
     run(&["cluster", "skip", &record, "--yes", "--config", config])
 }

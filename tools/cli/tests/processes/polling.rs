@@ -1,4 +1,5 @@
-//! Cluster commands poll the leader until their change is complete. Whatever happens between two requests, they cause one change.
+//! Cluster commands poll the leader until their change is complete. Whatever happens between two requests, they cause
+//! one change.
 
 use crate::support::admin::read_frame;
 use crate::support::cluster::{NODES, cluster_command, status, three_nodes};
@@ -11,8 +12,8 @@ use std::io::Write;
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::process::{Command, Output};
 
-/// Runs `lockstep cluster ARGUMENTS` through a proxy for the leader's admin socket. `between` is called after each request has been
-/// carried out, before the command gets the response.
+/// Runs `lockstep cluster ARGUMENTS` through a proxy for the leader's admin socket. `between` is called after each
+/// request has been carried out, before the command gets the response.
 fn run_stepped(leader: &VenueDir, arguments: &[&str], mut between: impl FnMut()) -> Output {
     let path = leader.path.join("proxy.sock");
     let listener = UnixListener::bind(&path).expect("a socket");
@@ -44,8 +45,8 @@ fn nodes(leader: &VenueDir) -> Vec<u64> {
     members.iter().map(|member| member.node).collect()
 }
 
-/// Regression: the standby caught up before `cluster add --standby` polled for the first time. That request added a second standby,
-/// and the command waited for it for ever.
+/// Regression: the standby caught up before `cluster add --standby` polled for the first time. That request added a
+/// second standby, and the command waited for it for ever.
 #[test]
 fn add_adds_one_node_even_if_it_catches_up_between_two_requests() {
     for add in [&["add", "--standby"][..], &["add"]] {
@@ -66,7 +67,8 @@ fn add_adds_one_node_even_if_it_catches_up_between_two_requests() {
     }
 }
 
-/// Regression: an operator removed a node that had been added by mistake. The `cluster add` that still waited for it added it again.
+/// Regression: an operator removed a node that had been added by mistake. The `cluster add` that still waited for it
+/// added it again.
 #[test]
 fn add_does_not_undo_the_removal_of_its_node() {
     let temporary = tempfile::tempdir().expect("temporary directory");

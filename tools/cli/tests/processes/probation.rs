@@ -1,4 +1,5 @@
-//! `lockstep upgrade`: the first upgraded voter leads on probation, and a wrong release is rolled back without an operator.
+//! `lockstep upgrade`: the first upgraded voter leads on probation, and a wrong release is rolled back without an
+//! operator.
 //!
 //! Regression: a release that misread prices passed on all three nodes, because it first led when no old node was left.
 
@@ -145,7 +146,8 @@ fn a_frozen_leader_is_rolled_back() {
 #[test]
 fn the_next_upgrade_waits_for_the_verdict_and_the_leader_changes_once() {
     let mut venue = Venue::start();
-    let ([previous, first, second], new) = (venue.order, venue.binaries.next_release());
+    let [previous, first, second] = venue.order;
+    let new = venue.binaries.next_release();
     let mut command = venue.upgrade(first, &new, "4s");
     venue.await_takeover();
     // The probation does not depend on the command.
@@ -179,7 +181,8 @@ fn rejects_that_were_going_on_and_the_loss_of_the_old_leader_cause_no_rollback()
 #[test]
 fn an_idle_venue_passes_and_admin_restart_does_not_lead() {
     let mut venue = Venue::start();
-    let ([previous, first, second], new) = (venue.order, venue.binaries.next_release());
+    let [previous, first, second] = venue.order;
+    let new = venue.binaries.next_release();
     venue.flow.log_out(TIMEOUT).expect("logout");
     crate::support::admin::good(&venue.cluster.nodes[second].directory, &["restart", &new, "--probation", "0s"]);
     assert_eq!(await_leader(&venue.cluster), previous);

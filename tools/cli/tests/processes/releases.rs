@@ -63,7 +63,8 @@ fn takes_trial_section(node: &VenueDir) -> bool {
 #[ignore = "needs the build of a release commit: cargo xtask nightly upgrade"]
 fn a_release_accepts_the_command_lines_of_the_units() {
     let binaries = Binaries::new();
-    let (old, mut checked) = (other_build(&binaries), 0);
+    let old = other_build(&binaries);
+    let mut checked = 0;
     for unit in std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../dist/systemd")).expect("the units") {
         let text = std::fs::read_to_string(unit.expect("a unit").path()).expect("its text");
         for (_, line) in text.lines().filter_map(|line| line.split_once("=/usr/bin/lockstep ")) {
@@ -86,7 +87,8 @@ fn a_release_accepts_the_command_lines_of_the_units() {
 #[ignore = "needs the build of a release commit: cargo xtask nightly upgrade"]
 fn a_release_is_upgraded_to_this_build_and_back() {
     let binaries = Binaries::new();
-    let (old, new) = (other_build(&binaries), binaries.install("this", binary()));
+    let old = other_build(&binaries);
+    let new = binaries.install("this", binary());
     let mut trading = Trading::start(old.as_ref());
     let [first, second, last] = trading.order();
     roll(&mut trading, &[first, second], &new);
@@ -124,8 +126,10 @@ fn a_release_is_upgraded_to_this_build_and_back() {
 #[test]
 #[ignore = "needs the build of a release commit: cargo xtask nightly upgrade"]
 fn a_release_is_upgraded_downgraded_and_gets_a_rule_and_funds_behind_a_gateway_without_a_disconnect() {
-    let (binaries, temporary) = (Binaries::new(), tempfile::tempdir().expect("temporary directory"));
-    let (old, new) = (other_build(&binaries), binaries.install("this", binary()));
+    let binaries = Binaries::new();
+    let temporary = tempfile::tempdir().expect("temporary directory");
+    let old = other_build(&binaries);
+    let new = binaries.install("this", binary());
     let plan = VenueOptions { feed: Some(String::new()), ..plan() };
     let (cluster, gateway, _process, mut client) = cluster_with_client(old.as_ref(), temporary.path(), NODES, &plan);
     // The gateway of 0.1.0 exits after a handover, so its successors are not children of the test.
@@ -133,7 +137,8 @@ fn a_release_is_upgraded_downgraded_and_gets_a_rule_and_funds_behind_a_gateway_w
     let downgrade = format!("admin restart {old} --probation 100ms");
     let upgrade = "upgrade --duration 1s --probation 100ms --leader-probation 1s";
     for (binary, command) in [(&new, upgrade), (&old, &downgrade), (&new, upgrade)] {
-        let (mut pending, mut has_led) = (Vec::from_iter(0..NODES), false);
+        let mut pending = Vec::from_iter(0..NODES);
+        let mut has_led = false;
         while !pending.is_empty() {
             // The order is decided anew for each attempt, because an unplanned election can refuse one.
             wait_until(command, || {
@@ -180,7 +185,8 @@ fn the_trial_build_can_be_rolled_back_until_its_feature_is_active() {
     const ACTIVATE: &str = "feature activate orders_max=1000000000 --yes";
     const NEW_RECORD: &str = "admin reset-order-count";
     let binaries = Binaries::new();
-    let (old, new) = (binaries.install("this", binary()), other_build(&binaries));
+    let old = binaries.install("this", binary());
+    let new = other_build(&binaries);
     let mut trading = Trading::start(old.as_ref());
 
     // The new record is refused, but is in the log that the old binary must replay.
@@ -192,7 +198,8 @@ fn the_trial_build_can_be_rolled_back_until_its_feature_is_active() {
     let nodes = trading.order();
     roll(&mut trading, &nodes, &old);
 
-    // An old node forwards a command that it does not know, applies its record like the others, and blocks the activation.
+    // An old node forwards a command that it does not know, applies its record like the others, and blocks the
+    // activation.
     let [first, second, last] = trading.order();
     roll(&mut trading, &[first, second], &new);
     succeed(&mut cluster_command(trading.node(last), &["transfer"]));

@@ -56,7 +56,8 @@ struct Damaged {
 impl Damaged {
     fn flipped(path: PathBuf) -> Self {
         let intact = fs::read(&path).expect("a file");
-        let (file, at) = (fs::File::options().write(true).open(&path), intact.len() / 2);
+        let file = fs::File::options().write(true).open(&path);
+        let at = intact.len() / 2;
         let flipped = file.and_then(|file| file.write_all_at(&[intact[at] ^ 0x10], at as u64));
         flipped.expect("a write");
         Self { path, intact }
@@ -193,7 +194,8 @@ fn a_node_without_a_source_names_the_missing_range_and_remedies_that_work() {
         cluster.stop(at).expect("an exit");
         line
     };
-    let (copy, cut) = (advice(0), advice(1));
+    let copy = advice(0);
+    let cut = advice(1);
     assert!(copy.contains("put an intact 0000000000000001.segment of any node into"), "{copy}");
     let [own, peers] = [0, 2].map(|at| segment(&cluster.nodes[at].directory, 1));
     fs::copy(peers, own).expect("a copy");
@@ -231,7 +233,8 @@ fn an_unreadable_segment_counts_as_damaged() {
     trade(venue.address, &fixture.directory);
     wait_until("the backup", || fixture.counter(CounterId::BackupSequence) >= 2 * u64::from(ORDERS));
     // A link to itself cannot be opened, and unlike a directory it can replace the file in one step.
-    let (path, link) = (segment(&fixture.directory, 0), fixture.directory.path.join("link"));
+    let path = segment(&fixture.directory, 0);
+    let link = fixture.directory.path.join("link");
     std::os::unix::fs::symlink(path.file_name().expect("a name"), &link).expect("a link");
     fs::rename(link, &path).expect("a rename");
     let damaged_files = || fixture.counter(CounterId::DamagedFiles);
@@ -267,14 +270,15 @@ fn the_remedy_for_deleted_last_segments_works() {
     assert_nothing_lost(cluster);
 }
 
-/// Regression: a peer that waited for a repair kept a promotion pending for 12 s, but the command gave up after 10 s. When the
-/// operator then stopped that peer, the promotion took effect.
+/// Regression: a peer that waited for a repair kept a promotion pending for 12 s, but the command gave up after 10 s.
+/// When the operator then stopped that peer, the promotion took effect.
 #[test]
 fn a_promotion_beside_a_waiting_peer_is_refused_before_the_command_ends() {
     let temporary = tempfile::tempdir().expect("temporary directory");
     let mut cluster = start_cluster(temporary.path(), &scrubbing(""));
     let damaged = await_leader(&cluster);
-    let (stale, intact) = ((damaged + 1) % NODES, (damaged + 2) % NODES);
+    let stale = (damaged + 1) % NODES;
+    let intact = (damaged + 2) % NODES;
     cluster.await_converged(TIMEOUT).expect("equal states");
     cluster.stop(stale).expect("an exit");
     let node = &cluster.nodes[damaged];

@@ -64,7 +64,8 @@ fn check_quiet_client_is_reset(driver: &str) {
     let Some(wire) = wire() else { return };
     let mut plan = bypass_plan("required");
     plan.network += &format!("\ndriver = \"{driver}\"");
-    // On a loaded host, a session can fall back just before the kill. The kernel then sends a FIN, which proves nothing.
+    // On a loaded host, a session can fall back just before the kill. The kernel then sends a FIN, which proves
+    // nothing.
     wait_until("a kill while the session is bypassed", || {
         let (fixture, venue) = Fixture::serving(plan.clone());
         assert_eq!(venue.driver, driver);
@@ -84,8 +85,8 @@ fn is_reset_by_kill(wire: &VirtualWire, directory: &VenueDir, venue: VenueProces
     client.was_reset()
 }
 
-/// A node of a cluster has a second child process, which closes its sockets. It must neither pre-empt the watcher nor keep
-/// capabilities.
+/// A node of a cluster has a second child process, which closes its sockets. It must neither pre-empt the watcher nor
+/// keep capabilities.
 #[test]
 fn a_quiet_bypassed_client_of_a_killed_leader_is_reset() {
     let Some(wire) = wire() else { return };
@@ -95,8 +96,10 @@ fn a_quiet_bypassed_client_of_a_killed_leader_is_reset() {
         let cluster = Cluster::create(binary(), temporary.path(), NODES, &plan, CLUSTER);
         let mut cluster = cluster.expect("three nodes");
         // Only one process can use the NIC.
-        let (directory, bypass) = (&mut cluster.nodes[0].directory, bypass_plan("required"));
-        (directory.plan.listen, directory.plan.network) = (bypass.listen, bypass.network);
+        let directory = &mut cluster.nodes[0].directory;
+        let bypass = bypass_plan("required");
+        directory.plan.listen = bypass.listen;
+        directory.plan.network = bypass.network;
         directory.write_config().expect("write");
         (0..NODES).for_each(|at| cluster.start(at).expect("a node listens"));
         wait_until("node 1 is the leader", || {

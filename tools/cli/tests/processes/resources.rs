@@ -28,7 +28,8 @@ fn no_thread_of_serve_allocates_per_order() {
     trade(&fixture, &mut flow, 20_000);
     wait_until("the next segment", || segments(&fixture.directory).len() >= 2);
     fixture.wait_for_process_counters();
-    let (before, records) = (fixture.counter(CounterId::Allocations), fixture.counter(CounterId::Records));
+    let before = fixture.counter(CounterId::Allocations);
+    let records = fixture.counter(CounterId::Records);
     assert!(before > 0, "allocations are not counted");
     let begun = Instant::now();
     trade(&fixture, &mut flow, 20_000);
@@ -36,8 +37,8 @@ fn no_thread_of_serve_allocates_per_order() {
     let allocations = fixture.counter(CounterId::Allocations) - before;
     println!("{allocations} allocations over {records} records");
     assert!(records >= 20_000);
-    // Worker threads check files and list directories, which takes about six allocations per second, however few orders a slow
-    // host handles in it. Nothing else may allocate.
+    // Worker threads check files and list directories, which takes about six allocations per second, however few orders
+    // a slow host handles in it. Nothing else may allocate.
     let seconds = begun.elapsed().as_secs();
     assert!(allocations <= (records / 200).max(10 * seconds), "{allocations} over {records} records in {seconds} s");
     // Shows that the counter works: verifying a password allocates.

@@ -39,7 +39,8 @@ fn append_to_config(directory: &VenueDir, text: &str) {
 
 #[test]
 fn a_single_node_changes_its_binary_twice_and_does_not_apply_its_file() {
-    let (binaries, (fixture, venue, _client)) = (Binaries::new(), venue_with_order(binary()));
+    let binaries = Binaries::new();
+    let (fixture, venue, _client) = venue_with_order(binary());
     let directory = &fixture.directory;
     let new = binaries.install("new", binary());
     append_to_config(directory, "[[instrument]]\nid = 9\nsymbol = \"EDIT\"\n");
@@ -55,8 +56,8 @@ fn a_single_node_changes_its_binary_twice_and_does_not_apply_its_file() {
     assert!(shown.contains("completed with") && shown.contains("requested") && !shown.contains("node runs"), "{shown}");
     let after = json(directory, &["status"]);
     assert_eq!([&after["open_orders"], &after["instruments"]], [1, 3]);
-    // A start writes no record but the node's report, which it repeats if the binary or the host's memory has changed, or if the
-    // engine was too slow to say whether the log has it.
+    // A start writes no record but the node's report, which it repeats if the binary or the host's memory has changed,
+    // or if the engine was too slow to say whether the log has it.
     let config = directory.config().display().to_string();
     let nodes = run(&["feature", "nodes", "--json", "--config", &config]);
     let nodes: serde_json::Value = serde_json::from_slice(&nodes.stdout).expect("JSON");
@@ -80,7 +81,8 @@ fn a_single_node_changes_its_binary_twice_and_does_not_apply_its_file() {
 fn the_next_binary_starts_from_a_snapshot_after_a_revert() {
     let mut plan = plan();
     plan.more += &format!("\n{SNAPSHOTS}");
-    let (binaries, (fixture, venue)) = (Binaries::new(), Fixture::serving(plan));
+    let binaries = Binaries::new();
+    let (fixture, venue) = Fixture::serving(plan);
     let directory = &fixture.directory;
     let feature = |arguments: &[&str]| {
         let mut command = Command::new(binary());
@@ -100,7 +102,8 @@ fn the_next_binary_starts_from_a_snapshot_after_a_revert() {
 
 #[test]
 fn a_binary_that_cannot_work_is_refused_while_the_node_keeps_trading() {
-    let (binaries, (fixture, venue, mut client)) = (Binaries::new(), venue_with_order(binary()));
+    let binaries = Binaries::new();
+    let (fixture, venue, mut client) = venue_with_order(binary());
     let directory = &fixture.directory;
     let refused = |binary: &str, flags: &[&str], why| bad(directory, &restart(binary, flags), 1, why);
     let release = binaries.good_release();
@@ -135,12 +138,14 @@ fn the_previous_binary_runs_again_although_its_file_was_replaced() {
     let (fixture, venue, _client) = venue_with_order(previous.as_ref());
     let directory = &fixture.directory;
     binaries.script("lockstep", "exit 1");
-    let (config, socket) = (directory.config(), directory.admin_socket());
+    let config = directory.config();
+    let socket = directory.admin_socket();
     let leaves_the_lock = format!(
         "$REAL serve --config {config:?} &\nuntil [ -S {socket:?} ]; do sleep 0.01; done; kill -STOP $!; exit 7"
     );
     // Regression: a killed descendant had not exited yet, so the previous binary ended with "already running".
-    let (lock, locked) = (directory.journal().join("journal.lock"), binaries.path("locked"));
+    let lock = directory.journal().join("journal.lock");
+    let locked = binaries.path("locked");
     let exits_slowly = format!(
         "setsid sh -c 'exec 9>{lock:?}; flock 9; echo $$ >&9; touch {locked}; exec sleep 1' &\n\
          until [ -e {locked} ]; do sleep 0.01; done; exit 8"
@@ -188,17 +193,20 @@ fn the_previous_binary_runs_again_although_its_file_was_replaced() {
 /// Regression: neither binary could start, and the command waited for 13 minutes without a word.
 #[test]
 fn the_command_ends_when_neither_binary_starts() {
-    let (binaries, (fixture, venue, _client)) = (Binaries::new(), venue_with_order(binary()));
+    let binaries = Binaries::new();
+    let (fixture, venue, _client) = venue_with_order(binary());
     let directory = &fixture.directory;
     let release = binaries.release("faulty", &format!("echo '[later]' >> {:?}; exit 1", directory.config()));
     bad(directory, &restart(&release, &AT_ONCE), 26, "the node's process has exited");
     assert_exit(&venue.ended(TIMEOUT).expect("an exit"), 10, &["later"]);
 }
 
-/// Regression: if a supervisor was killed while its child was loading, that node ran on, and never concluded its restart.
+/// Regression: if a supervisor was killed while its child was loading, that node ran on, and never concluded its
+/// restart.
 #[test]
 fn a_node_whose_supervisor_has_died_does_not_start() {
-    let (binaries, fixture) = (Binaries::new(), Fixture::formatted(plan()));
+    let binaries = Binaries::new();
+    let fixture = Fixture::formatted(plan());
     let socket = binaries.path("admin.sup");
     drop(UnixDatagram::bind(&socket).expect("a socket"));
     let mut command = Command::new(binary());
@@ -209,11 +217,14 @@ fn a_node_whose_supervisor_has_died_does_not_start() {
 
 #[test]
 fn a_cluster_restarts_one_node_at_a_time_and_its_leader_hands_over() {
-    let (binaries, mut trading) = (Binaries::new(), Trading::start(binary()));
+    let binaries = Binaries::new();
+    let mut trading = Trading::start(binary());
     let [first, second, leader] = trading.order();
-    let (reached, gate) = (binaries.path("reached"), binaries.path("gate"));
+    let reached = binaries.path("reached");
+    let gate = binaries.path("gate");
     let waits = format!("touch {reached}; until [ -e {gate} ]; do sleep 0.01; done; exec $REAL \"$@\"");
-    let (slow, release) = (binaries.release("slow", &waits), binaries.good_release());
+    let slow = binaries.release("slow", &waits);
+    let release = binaries.good_release();
     let command = begin(trading.node(first), &restart(&slow, &AT_ONCE));
     wait_until("the first node has stopped", || Path::new(&reached).exists());
     for other in [second, leader] {
@@ -232,10 +243,12 @@ fn a_cluster_restarts_one_node_at_a_time_and_its_leader_hands_over() {
     trading.verify();
 }
 
-/// Regression: a new leader granted a second turn while a node that had rejoined was on probation, and could still be rolled back.
+/// Regression: a new leader granted a second turn while a node that had rejoined was on probation, and could still be
+/// rolled back.
 #[test]
 fn a_turn_outlasts_a_change_of_leader() {
-    let (binaries, mut trading) = (Binaries::new(), Trading::start(binary()));
+    let binaries = Binaries::new();
+    let mut trading = Trading::start(binary());
     let [first, second, third] = trading.order();
     let release = binaries.good_release();
     let previous = node_process(trading.node(first));
@@ -265,7 +278,8 @@ fn a_turn_outlasts_a_change_of_leader() {
 
 #[test]
 fn a_turn_needs_a_quorum_and_does_not_outlive_its_lease() {
-    let (binaries, mut trading) = (Binaries::new(), Trading::start(binary()));
+    let binaries = Binaries::new();
+    let mut trading = Trading::start(binary());
     let [first, second, _] = trading.order();
     let release = binaries.good_release();
     let take = |directory: &VenueDir, lease_ms| {

@@ -35,7 +35,9 @@ fn json_of(script: &str, directory: &Path) -> Value {
 #[test]
 fn every_example_of_the_guide_works_as_written() {
     let (fixture, venue) = Fixture::serving(plan());
-    let (path, password, address) = (fixture.directory.path.as_path(), &fixture.directory.password, venue.address);
+    let path = fixture.directory.path.as_path();
+    let password = &fixture.directory.password;
+    let address = venue.address;
     let order = |code: i32, arguments: &str| {
         let command = format!("lockstep order --address {address} --timeout 60s {arguments}");
         exits(code, &format!("LOCKSTEP_PASSWORD='{password}' {command}"), path)

@@ -1,5 +1,5 @@
-//! Runs the pages on set-up, replacement and fail-back as they are written, with no edit of any file.
-//! Each test has loopback addresses of its own, and a bootstrapped cluster is small and tolerates a stalled host. All other settings
+//! Runs the pages on set-up, replacement and fail-back as they are written, with no edit of any file. Each test has
+//! loopback addresses of its own, and a bootstrapped cluster is small and tolerates a stalled host. All other settings
 //! are the defaults.
 
 use crate::cluster::free_addresses;
@@ -30,7 +30,7 @@ struct Machines {
     /// The first three bytes of all addresses.
     network: String,
     running: BTreeMap<&'static str, Running>,
-    /// Those of ALFA01 and BETA01.
+    /// The password of ALFA01 and BETA01.
     password: String,
     beta_password: String,
     orders: u32,
@@ -70,7 +70,8 @@ impl Machines {
     }
 
     fn page(&self, heading: &'static str) -> Page {
-        // By default, a disk that stalls for 300 ms makes its nodes unhealthy for 10 s, and a site switch to them is refused.
+        // By default, a disk that stalls for 300 ms makes its nodes unhealthy for 10 s, and a site switch to them is
+        // refused.
         let timeout = sized("--set cluster.election_timeout=1s", "");
         Page::open(heading)
             .replacing("init --hosts 10.0.0.1,", &format!("init {} {timeout} --hosts 10.0.0.1,", init_settings()))
@@ -115,7 +116,8 @@ impl Machines {
     }
 
     fn status(&self, name: &str) -> ClusterView {
-        // A new leader responds only after it has seeded the venue, which is slow in a debug build with default capacities.
+        // A new leader responds only after it has seeded the venue, which is slow in a debug build with default
+        // capacities.
         let line = format!("lockstep cluster status --json --timeout {}s", TIMEOUT.as_secs());
         let mut command = shell(&line, &self.at(name));
         let output = command.output_in_time().expect("bash");
@@ -202,7 +204,8 @@ impl Drop for Machines {
 
 #[test]
 fn the_blue_green_steps_upgrade_both_sites() {
-    let (binaries, mut machines) = (Binaries::new(), Machines::bootstrap());
+    let binaries = Binaries::new();
+    let mut machines = Machines::bootstrap();
     let new = binaries.next_release();
     let mut page = machines.page("Blue-green upgrade").replacing("/opt/lockstep/new", &new);
     let runs_new = |machines: &Machines, name: &str| {
@@ -219,7 +222,8 @@ fn the_blue_green_steps_upgrade_both_sites() {
     };
     step(&machines, "node-4", &page.next_text("each green node"));
     assert!(runs_new(&machines, "node-4") && !runs_new(&machines, "node-1"));
-    let (switch, back) = (page.next_text("any node"), page.next_text("any node"));
+    let switch = page.next_text("any node");
+    let back = page.next_text("any node");
     for (text, voters) in [(&switch, vec![4]), (&back, vec![1, 2, 3]), (&switch, vec![4])] {
         step(&machines, "node-4", text);
         wait_until("the other site's voters", || machines.roles("node-4", 4)[0] == voters);
@@ -242,7 +246,8 @@ fn the_clients_of_one_partition_notice_nothing_of_the_other() {
     const ONE: [&str; 3] = ["partition-1/node-1", "partition-1/node-2", "partition-1/node-3"];
     const TWO: [&str; 3] = ["partition-2/node-1", "partition-2/node-2", "partition-2/node-3"];
     const GATEWAYS: [&str; 2] = ["partition-1/gateway-1", "partition-2/gateway-1"];
-    let (binaries, mut machines) = (Binaries::new(), Machines::new());
+    let binaries = Binaries::new();
+    let mut machines = Machines::new();
     let root = machines.at("");
     machines.read_password(&succeed(&mut shell("lockstep init --config common.toml", &root)));
     let sample = fs::read_to_string(machines.at("common.toml")).expect("the sample");
@@ -254,7 +259,8 @@ fn the_clients_of_one_partition_notice_nothing_of_the_other() {
     let page = machines.page("Create two partitions").replacing("--template", &options);
     let mut page = page.replacing("/opt/lockstep/new", &binaries.next_release());
     succeed(&mut page.next_in("any machine", &root));
-    let (serve, gateway) = (page.next_text("each node"), page.next_text("each gateway"));
+    let serve = page.next_text("each node");
+    let gateway = page.next_text("each gateway");
     ONE.iter().chain(&TWO).for_each(|name| machines.start(name, &serve));
     GATEWAYS.iter().for_each(|name| machines.start(name, &gateway));
     wait_until("a status", || machines.output(TWO[1], "lockstep cluster status").starts_with("partition 2: "));
@@ -293,7 +299,8 @@ fn the_clients_of_one_partition_notice_nothing_of_the_other() {
     });
     assert!(!is_on(&machines, TWO[0]));
 
-    let (network, [one, two]) = (&machines.network, [ONE[0], TWO[0]]);
+    let network = &machines.network;
+    let [one, two] = [ONE[0], TWO[0]];
     // Regression: the loop worked only if the login directory was the node's, and its status was 0 when it failed.
     let kill = |ssh: &str| shell(&format!("ssh() ({ssh})\n{kill_switch}"), &root).output_in_time().expect("bash");
     let failed = kill("false");
@@ -382,7 +389,8 @@ fn a_failed_voter_and_a_failed_standby_are_replaced() {
 #[test]
 fn a_lost_site_takes_over_again() {
     let mut machines = Machines::bootstrap();
-    let (site_a, site_b) = (&BOOTSTRAPPED[..3], machines.at("node-4"));
+    let site_a = &BOOTSTRAPPED[..3];
+    let site_b = machines.at("node-4");
     // `cluster loss` needs a journal that is at least as long as the standby's.
     let ends = || BOOTSTRAPPED.map(|name| machines.status(name).applied);
     wait_until("equal logs", || ends().windows(2).all(|pair| pair[0] == pair[1]));

@@ -1,4 +1,5 @@
-//! `lockstep shadow` and `lockstep upgrade` beside running nodes. `setup.rs` runs the guide, and `releases.rs` a real release.
+//! `lockstep shadow` and `lockstep upgrade` beside running nodes. `setup.rs` runs the guide, and `releases.rs` a real
+//! release.
 
 use crate::support::admin::{admin, good};
 use crate::support::calendar::{continuous, roll};
@@ -82,9 +83,10 @@ fn flip_checksum(node: &VenueDir, kind: ChecksumKind, index: u64) {
 
 #[test]
 fn an_upgrade_is_refused_until_all_three_checksums_are_equal_for_some_orders() {
-    let (binaries, (fixture, venue)) =
-        (Binaries::new(), Fixture::serving(VenueOptions { feed: Some(String::new()), ..plan() }));
-    let (node, new) = (&fixture.directory, binaries.next_release());
+    let binaries = Binaries::new();
+    let (fixture, venue) = Fixture::serving(VenueOptions { feed: Some(String::new()), ..plan() });
+    let node = &fixture.directory;
+    let new = binaries.next_release();
     refused(&mut lockstep(&new, node, UPGRADE), 1, "no order was compared for the digest, stream checksum, feed");
     let idle = succeed(&mut lockstep(&new, node, "shadow --duration 0s --allow-idle"));
     assert!(idle.contains("but no order was compared"), "{idle}");
@@ -109,8 +111,9 @@ fn an_upgrade_is_refused_until_all_three_checksums_are_equal_for_some_orders() {
     stop_cleanly(venue);
 }
 
-/// Rewrites a stream of a past day as a release would have written it whose messages of one type differ in their last bit
-/// (docs/reference/journal-format.md, "Stream files"). The shadow cannot tell which of two releases is the wrong one.
+/// Rewrites a stream of a past day as a release would have written it whose messages of one type differ in their last
+/// bit (docs/reference/journal-format.md, "Stream files"). The shadow cannot tell which of two releases is the wrong
+/// one.
 fn encode_differently(day: &Path, session: u32, message_type: u8) {
     let path = day.join(stream_name(session));
     let mut bytes = fs::read(&path).expect("the stream file");
@@ -176,7 +179,8 @@ fn a_release_that_encodes_a_message_of_yesterday_differently_is_refused() {
 
 #[test]
 fn bad_input_is_refused_by_name() {
-    let (binaries, (fixture, venue)) = (Binaries::new(), Fixture::serving(plan()));
+    let binaries = Binaries::new();
+    let (fixture, venue) = Fixture::serving(plan());
     let node = &fixture.directory;
     let upgrade = |node, file: &str| lockstep(binary(), node, &format!("{UPGRADE} --binary {file}"));
     refused(&mut upgrade(node, &binaries.script("other", "echo other 1.0")), 1, "not a Lockstep binary");
@@ -203,7 +207,8 @@ fn bad_input_is_refused_by_name() {
 /// Regression: SIGTERM left the shadow running, and Ctrl-C did not say whether the node would restart.
 #[test]
 fn an_interrupted_upgrade_ends_its_shadow_and_reports_the_state_of_the_node() {
-    let (binaries, (fixture, venue)) = (Binaries::new(), Fixture::serving(plan()));
+    let binaries = Binaries::new();
+    let (fixture, venue) = Fixture::serving(plan());
     let node = &fixture.directory;
     let upgrade = |duration: &str, file: &str| {
         let options = "--probation 30m --allow-downtime --allow-idle";
@@ -232,7 +237,8 @@ fn an_interrupted_upgrade_ends_its_shadow_and_reports_the_state_of_the_node() {
 fn a_shadow_follows_a_day_roll_and_a_restart_and_says_that_the_node_has_no_feed() {
     let (fixture, venue) = Fixture::serving(continuous(plan()));
     let node = &fixture.directory;
-    let (shadow, cut_short) = (follow(node), follow(node));
+    let shadow = follow(node);
+    let cut_short = follow(node);
     // The node does not wait for a shadow that lags.
     signals::freeze(shadow.id()).expect("SIGSTOP");
     enter_order(&venue, node, 1);
@@ -252,7 +258,8 @@ fn a_shadow_follows_a_day_roll_and_a_restart_and_says_that_the_node_has_no_feed(
 
 #[test]
 fn a_shadow_follows_a_change_of_leader_and_the_leader_is_upgraded_last() {
-    let (binaries, mut trading) = (Binaries::new(), Trading::start(binary()));
+    let binaries = Binaries::new();
+    let mut trading = Trading::start(binary());
     let new = binaries.next_release();
     let [first, _, leader] = trading.order();
     let shadows = [first, leader].map(|at| follow(trading.node(at)));

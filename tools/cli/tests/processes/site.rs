@@ -171,7 +171,8 @@ fn two_site_runbooks_work_as_written() {
     assert!(lost > 0);
 
     let mut page = Page::open("Site A is lost");
-    let (promoted, old) = (sites.directory(STANDBY), sites.directory(sites.leader));
+    let promoted = sites.directory(STANDBY);
+    let old = sites.directory(sites.leader);
     wait_until("the standby loses its leader", || status(&promoted).leader.is_none());
     let printed = succeed(&mut page.next("node 4", &promoted));
     assert!(printed.contains("node 4 is promoted") && printed.contains("admin enable --venue"), "{printed}");

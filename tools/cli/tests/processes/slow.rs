@@ -73,7 +73,8 @@ fn flood_gets_backpressure_and_every_order_gets_a_response() {
         open_orders_max: 4 * FLOOD * FLOODS_MAX,
         ..plan()
     });
-    let (address, directory) = (venue.address, &fixture.directory);
+    let address = venue.address;
+    let directory = &fixture.directory;
     let ring_was_full = || fixture.counter(CounterId::IngressFull) > 0;
     let flood = |session| {
         let mut client = Raw::logged_in(address, directory, session, 1);

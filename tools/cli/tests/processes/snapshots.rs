@@ -158,7 +158,8 @@ fn sealed() -> Sealed {
         ..plan()
     });
     let directory = fixture.directory.path.clone();
-    let (key, wrong_key) = (directory.join("seal.key"), directory.join("wrong.key"));
+    let key = directory.join("seal.key");
+    let wrong_key = directory.join("wrong.key");
     fs::write(&key, b"sixteen bytes and a few more").expect("key");
     fs::write(&wrong_key, b"another key of sixteen bytes").expect("key");
     crate::venue::format(binary(), &fixture.directory).expect("format");
@@ -215,7 +216,8 @@ fn seals_verify_with_key_and_anchors() {
 #[test]
 fn removed_seals_are_detected() {
     let sealed = sealed();
-    let (path, journal) = (sealed.seal_files(), sealed.fixture.directory.journal());
+    let path = sealed.seal_files();
+    let journal = sealed.fixture.directory.journal();
     let good = fs::read(&path).expect("seals");
     let printed = run(&["journal", "verify", journal.to_str().expect("UTF-8")]).stdout;
     let printed = String::from_utf8_lossy(&printed);

@@ -47,7 +47,8 @@ fn the_orders_of_the_standby_that_was_promoted_later_are_listed() {
     let process = cluster.nodes[later].process.take().expect("a running process");
     let ended = process.ended(TIMEOUT).expect("an exit");
     assert_exit(&ended, 29, &["node 5 is fenced", "cluster loss"]);
-    let (old, new) = (&cluster.nodes[later].directory, &cluster.nodes[earlier].directory);
+    let old = &cluster.nodes[later].directory;
+    let new = &cluster.nodes[earlier].directory;
     let listed = succeed(loss(&old.data()).arg("--new").arg(new.data()));
     // Its session began by restating the first order.
     let total = "\n6 messages to 1 sessions are lost: 5 accepted orders";

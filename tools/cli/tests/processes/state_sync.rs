@@ -143,8 +143,10 @@ fn recording_proxy(to: SocketAddr, recorded: &Arc<Mutex<Vec<u8>>>) -> SocketAddr
     let address = listener.local_addr().expect("an address");
     let recorded = Arc::clone(recorded);
     let serve = move |mut near: TcpStream| {
-        let (mut far, recorded) = (TcpStream::connect(to)?, Arc::clone(&recorded));
-        let (near_too, far_too) = (near.try_clone()?, far.try_clone()?);
+        let mut far = TcpStream::connect(to)?;
+        let recorded = Arc::clone(&recorded);
+        let near_too = near.try_clone()?;
+        let far_too = far.try_clone()?;
         std::thread::spawn(move || std::io::copy(&mut &near_too, &mut &far_too));
         std::thread::spawn(move || {
             let mut bytes = [0; 1 << 16];
@@ -169,7 +171,8 @@ fn state_sync_is_encrypted() {
     let new = cluster.create_additional(4).expect("a new node");
     let directory = cluster.nodes[new].directory.clone();
     let right = fs::read_to_string(directory.config()).expect("its file");
-    let (recorded, mut tapped) = (Arc::default(), right.clone());
+    let recorded = Arc::default();
+    let mut tapped = right.clone();
     let members = right.lines().filter(|line| line.trim().starts_with("{ node = "));
     for member in members.filter(|member| !member.contains("node = 4,")) {
         let address = member.split('"').nth(1).expect("an address");
@@ -213,8 +216,8 @@ fn new_node_may_start_before_it_is_added() {
     cluster.await_converged(TIMEOUT).expect("equal states");
 }
 
-/// Regression: a new node's network came up two seconds after the node. It gave up the state sync, started with an empty journal, and
-/// needed batches that the leader no longer had.
+/// Regression: a new node's network came up two seconds after the node. It gave up the state sync, started with an
+/// empty journal, and needed batches that the leader no longer had.
 #[test]
 fn joining_node_waits_for_its_peers() {
     let temporary = tempfile::tempdir().expect("temporary directory");

@@ -121,7 +121,8 @@ fn late_client_replays_whole_day_while_others_trade() {
             }
             all
         });
-        let (mut served, mut most) = (0, 0);
+        let mut served = 0;
+        let mut most = 0;
         while !late.is_finished() || served < 10 {
             witness.is_served();
             served += 1;
@@ -221,8 +222,8 @@ fn ask(address: SocketAddr, login: &Login) -> Vec<Packet> {
     client.receive_until_closed()
 }
 
-/// Regression: a client lost its connection a minute before midnight. When it reconnected, the next day had opened, and the
-/// venue refused the login to the earlier day. The client had no way to learn what had happened to its orders.
+/// Regression: a client lost its connection a minute before midnight. When it reconnected, the next day had opened, and
+/// the venue refused the login to the earlier day. The client had no way to learn what had happened to its orders.
 #[test]
 fn stream_of_earlier_day_can_be_fetched() {
     let (fixture, venue) = Fixture::serving(VenueOptions {
@@ -305,8 +306,8 @@ fn stream_of_earlier_day_can_be_fetched() {
     let venue = fixture.start();
     assert_eq!(all(venue.address), complete);
 
-    // If the file is damaged on disk, the request is refused until it is rebuilt. The client never receives a part of the
-    // stream or wrong messages.
+    // If the file is damaged on disk, the request is refused until it is rebuilt. The client never receives a part of
+    // the stream or wrong messages.
     let file = directory.data().join("streams/20260105/1.stream");
     wait_until("the day is sealed", || {
         let end = std::fs::read(directory.data().join("streams/20260105/ended"));

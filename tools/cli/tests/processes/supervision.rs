@@ -1,6 +1,9 @@
-//! What a node reports to systemd and in its metrics file: state, readiness and the watchdog. The test is the service manager.
+//! What a node reports to systemd and in its metrics file: state, readiness and the watchdog. The test is the service
+//! manager.
+#![allow(unsafe_code)]
 
 use crate::cluster::Cluster;
+use crate::support::admin::good;
 use crate::support::cluster::{CLUSTER, NODES};
 use crate::support::fixture::{Fixture, plan, stop_cleanly};
 use crate::support::process::binary;
@@ -67,7 +70,8 @@ fn a_stuck_order_thread_starves_the_watchdog_and_ends_readiness() {
         [[thread]]\nidle = \"park\"\nagents = [\"engine\"]\n\
         [[thread]]\nidle = \"park\"\nagents = [\"snapshot\"]";
     let fixture = Fixture::formatted(VenueOptions { more: layout.to_owned(), ..plan() });
-    let (manager, directory) = (Manager::new(), &fixture.directory);
+    let manager = Manager::new();
+    let directory = &fixture.directory;
     let mut venue = manager.serve(directory);
     let start = manager.expect("READY=1");
     assert!(start.iter().any(|line| line == "STATUS=recovering"), "{start:?}");
@@ -117,7 +121,8 @@ fn a_node_without_peers_completes_its_start_and_feeds_the_watchdog() {
     let temporary = tempfile::tempdir().expect("temporary directory");
     let cluster = Cluster::create(binary(), temporary.path(), NODES, &plan(), CLUSTER);
     let cluster = cluster.expect("three nodes");
-    let (first, joining) = (&cluster.nodes[0].directory, &cluster.nodes[1].directory);
+    let first = &cluster.nodes[0].directory;
+    let joining = &cluster.nodes[1].directory;
 
     let manager = Manager::new();
     let venue = manager.serve(first);
@@ -164,7 +169,9 @@ fn the_json_feed_is_ready_without_its_upstream() {
 /// After `STOPPING=1` systemd kills the service, and it ignores every process but the one that it has started.
 #[test]
 fn a_restart_is_no_shutdown_and_keeps_feeding_the_watchdog() {
-    let (fixture, manager, binaries) = (Fixture::formatted(plan()), Manager::new(), Binaries::new());
+    let fixture = Fixture::formatted(plan());
+    let manager = Manager::new();
+    let binaries = Binaries::new();
     let directory = &fixture.directory;
     let mut command = Command::new("sh");
     command.args(["-c", r#"WATCHDOG_PID=$$ exec "$0" "$@""#]).arg(binary());

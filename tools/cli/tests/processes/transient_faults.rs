@@ -33,8 +33,8 @@ fn port_in_use_is_detected_before_any_write() {
     stop_cleanly(venue);
 }
 
-/// Regression: the disk was full for a minute when the hourly snapshot was due. The next attempt was an hour later, so a
-/// start in between had to replay two hours.
+/// Regression: the disk was full for a minute when the hourly snapshot was due. The next attempt was an hour later, so
+/// a start in between had to replay two hours.
 #[test]
 fn failed_snapshot_is_retried_soon() {
     let (fixture, venue) =

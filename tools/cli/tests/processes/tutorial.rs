@@ -8,7 +8,8 @@ const TUTORIAL: &str = include_str!("../../../../docs/tutorial/first-venue.md");
 #[test]
 fn every_command_of_the_tutorial_works_as_written() {
     let directory = tempfile::tempdir().expect("temporary directory");
-    let (commands, outputs) = (blocks(TUTORIAL, "sh"), blocks(TUTORIAL, "text"));
+    let commands = blocks(TUTORIAL, "sh");
+    let outputs = blocks(TUTORIAL, "text");
     assert!(commands.len() >= 7 && outputs.len() >= 2);
     let printed = run_as_written(&commands, directory.path(), &free_port());
     for expected in outputs.into_iter().chain(["BTC-USD is halted", "stopped cleanly"]) {

@@ -37,9 +37,11 @@ fn sleeps(process: u32) -> BTreeMap<(u32, String), u64> {
 /// last that long.
 #[track_caller]
 fn assert_workers_sleep(process: u32, what: &str, meanwhile: impl FnOnce()) {
-    let (before, begun) = (sleeps(process), Instant::now());
+    let before = sleeps(process);
+    let begun = Instant::now();
     meanwhile();
-    let (after, seconds) = (sleeps(process), begun.elapsed().as_secs_f64());
+    let after = sleeps(process);
+    let seconds = begun.elapsed().as_secs_f64();
     for name in ["segments", "operator", "housekeeping", "archiver", "write_back", "log"] {
         let is_there = after.keys().any(|(_, thread)| thread == name);
         assert!(is_there, "no thread {name} in {after:?}");

@@ -44,7 +44,7 @@ pub struct Venue {
     pub next_number: u64,
     /// `None` without Session Terms.
     pub session_id: Option<u32>,
-    /// That of the requested symbol, if it exists.
+    /// The scale of the requested symbol, if it exists.
     pub scale: Option<[u8; 2]>,
 }
 

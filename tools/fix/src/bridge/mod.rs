@@ -1,5 +1,5 @@
-//! One FIX connection and its OUCH stream, without I/O: it connects the session to the orders, and follows the stream across
-//! OUCH connections and trading sessions.
+//! One FIX connection and its OUCH stream, without I/O: it connects the session to the orders, and follows the stream
+//! across OUCH connections and trading sessions.
 
 mod login;
 #[cfg(test)]
@@ -92,7 +92,8 @@ impl Bridge {
         self.handle_event(Event::Disconnect, now);
     }
 
-    /// Handles all complete packets, and returns how many bytes it has consumed. Do not call it while the client is congested.
+    /// Handles all complete packets, and returns how many bytes it has consumed. Do not call it while the client is
+    /// congested.
     pub fn handle_venue_bytes(&mut self, bytes: &[u8], now: Now) -> usize {
         let mut consumed = 0;
         while self.session.sender.ending().is_none()

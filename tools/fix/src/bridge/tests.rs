@@ -115,7 +115,8 @@ fn request_is_stale_if_both_the_backlog_and_its_sending_time_say_so() {
     }
 }
 
-/// Regression: after a failover to a gateway of another partition, the session continued there and nothing named the cause.
+/// Regression: after a failover to a gateway of another partition, the session continued there and nothing named the
+/// cause.
 #[test]
 fn message_of_another_partition_ends_the_session() {
     let match_number = MatchNumber((2 << PARTITION_SHIFT) + 1);

@@ -1,7 +1,7 @@
 //! One client's connection: authentication, the relay, and an orderly close.
 //!
-//! **Invariant:** until the venue has accepted the password, a peer holds only fixed buffers and changes no state. So it can
-//! neither lock a user out nor learn its sequence numbers.
+//! **Invariant:** until the venue has accepted the password, a peer holds only fixed buffers and changes no state. So
+//! it can neither lock a user out nor learn its sequence numbers.
 
 mod admission;
 mod relay;

@@ -309,7 +309,8 @@ impl Relay {
         } else {
             self.shared.metrics.reconnects.inc();
             self.retire_upstream();
-            let (shared, client) = (Arc::clone(&self.shared), self.client);
+            let shared = Arc::clone(&self.shared);
+            let client = self.client;
             self.venue = Venue::LoggingIn(Box::pin(async move {
                 sleep(RECONNECT_DELAY).await;
                 upstream::log_in(shared, client, target).await

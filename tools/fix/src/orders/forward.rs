@@ -175,7 +175,8 @@ impl Orders {
     fn cancel(&mut self, original: &ClientId, id: &ClientId, out: &mut Output) -> Result<(), Stop> {
         let key = self.find_changeable(original, id)?;
         let order = &self.table[key];
-        let (channel, number) = ((order.user_ref >> 32) as u8, order.user_ref as u32);
+        let channel = (order.user_ref >> 32) as u8;
+        let number = order.user_ref as u32;
         if channel == 0 {
             send(out, |bytes| encode_cancel(number, 0, bytes));
         } else {
@@ -265,7 +266,8 @@ impl Orders {
         match request {
             Request::New(request) => {
                 let stamp = self.stamps.next_local(out);
-                // A duplicate's reject has the state of the first order, so that the client does not take that for rejected.
+                // A duplicate's reject has the state of the first order, so that the client does not take that for
+                // rejected.
                 let is_first = |first: &&Order| refusal.is_duplicate() && first.id.wire == request.id.wire;
                 if let Some(first) = find(&request.id).filter(is_first) {
                     return report::execution(out, first, ExecType::Rejected, stamp, |fields, _| refusal.write(fields));
@@ -297,9 +299,9 @@ impl Orders {
         }
     }
 
-    /// Runs `convert` on an instrument's terms. Terms can change at any time, so only those that arrived after the request can
-    /// refuse it. Older ones can accept it if the name cannot move to another instrument and the scale is fixed: the
-    /// venue checks the rest again.
+    /// Runs `convert` on an instrument's terms. Terms can change at any time, so only those that arrived after the
+    /// request can refuse it. Older ones can accept it if the name cannot move to another instrument and the scale is
+    /// fixed: the venue checks the rest again.
     fn with_terms<T>(
         &self,
         held: &Held,
@@ -387,7 +389,8 @@ fn check_first_attempt(held: &Held) -> Result<(), Stop> {
     Ok(())
 }
 
-/// The gateway rejects an order that it has held for too long. It cannot know how long one waited here, or at the client.
+/// The gateway rejects an order that it has held for too long. It cannot know how long one waited here, or at the
+/// client.
 fn check_age(held: &Held, out: &Output) -> Result<(), Stop> {
     let age_ns = out.now.unix_ns.saturating_sub(held.since_ns);
     if age_ns <= out.stale_after_ns {

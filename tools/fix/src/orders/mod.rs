@@ -9,9 +9,9 @@
 //! ```
 //! This file has the queue of requests, and the Account Queries for which they wait.
 //!
-//! **Invariant:** every request gets exactly one answer. OUCH is silent only about a request that was lost with its connection,
-//! and about a cancel or replace of an order that has ended. The first is rejected at the barrier after the next login, the second
-//! when the order ends.
+//! **Invariant:** every request gets exactly one answer. OUCH is silent only about a request that was lost with its
+//! connection, and about a cancel or replace of an order that has ended. The first is rejected at the barrier after the
+//! next login, the second when the order ends.
 //!
 //! **Invariant:** the state and the reports depend only on the calls and their UTC times, because the journal replays
 //! them.
@@ -112,7 +112,8 @@ pub struct Orders {
     barrier: u8,
     /// The number of Trading Terms received for requests.
     terms_count: u64,
-    /// By the client's name of the instrument. Emptied at each login and day roll, after which a name may mean another one.
+    /// By the client's name of the instrument. Emptied at each login and day roll, after which a name may mean another
+    /// one.
     terms: HashMap<String, Terms>,
     /// The next UserRefNum; 0 if the day has none left.
     next_number: u32,
@@ -124,8 +125,8 @@ pub struct Orders {
 enum Phase {
     #[default]
     Login,
-    /// The responses to two queries, which follow everything that earlier connections caused. A single UserRefIdx could be
-    /// mistaken for that of another OUCH client of this user, whose responses are replayed too.
+    /// The responses to two queries, which follow everything that earlier connections caused. A single UserRefIdx could
+    /// be mistaken for that of another OUCH client of this user, whose responses are replayed too.
     Barrier { has_first: bool },
     /// The next UserRefNum, and the start of a restatement if one is needed.
     Number,
@@ -205,7 +206,8 @@ impl Orders {
         };
         out.client.record(Kind::Request, out.now, out.waited_ns, message.frame());
         let since_ns = out.now.unix_ns.saturating_sub(out.waited_ns.saturating_add(request::resend_delay_ns(message)));
-        let (terms_count, may_be_repeated) = (self.terms_count, out.client.may_be_repeated(message));
+        let terms_count = self.terms_count;
+        let may_be_repeated = out.client.may_be_repeated(message);
         self.held.push_back(Held { request, since_ns, terms_count, has_unknown_symbol: false, may_be_repeated });
         self.forward_held(out);
         Ok(())
@@ -308,7 +310,8 @@ impl Orders {
     fn handle_query_response(&mut self, message: &AccountQueryResponseView, out: &mut Output) {
         let mark = message.appendage().value::<u8>(OptionTag::OPEN_ORDERS);
         let is = |expected: RestatementMark| mark == Some(expected as u8);
-        let (channel, [first, second]) = (message.appendage().user_ref_idx(), self.barrier_channels());
+        let channel = message.appendage().user_ref_idx();
+        let [first, second] = self.barrier_channels();
         self.phase = match std::mem::take(&mut self.phase) {
             Phase::Restatement if is(RestatementMark::End) => {
                 for key in self.table.select(|order| order.is_unconfirmed) {

@@ -1,4 +1,5 @@
-//! Writes the application messages to the client. `docs/reference/fix/FIX44-lockstep.xml` must list every field and value.
+//! Writes the application messages to the client. `docs/reference/fix/FIX44-lockstep.xml` must list every field and
+//! value.
 
 use super::digits::Digits;
 use super::echo::{Echo, Part};
@@ -91,10 +92,12 @@ impl Stamps {
     }
 }
 
-/// Sends an ExecutionReport with the state of an order, unless its scale is unknown. `more` adds the fields of the event.
+/// Sends an ExecutionReport with the state of an order, unless its scale is unknown. `more` adds the fields of the
+/// event.
 pub fn execution(out: &mut Output, order: &Order, kind: ExecType, stamp: Stamp, more: impl FnOnce(&mut Fields, Scale)) {
     let Some(scale) = order.scale.and_then(Scale::from_bytes) else { return };
-    let (instructions, partition) = (&order.instructions, out.partition);
+    let instructions = &order.instructions;
+    let partition = out.partition;
     out.send_fix("8", |fields| {
         order.id.echo.write(fields, &ALL_PARTS);
         order_id(fields, Some(order));
@@ -228,7 +231,8 @@ pub fn unsupported_message(out: &mut Output, message: &Message) {
 /// Rounds half away from zero. 0 if it is not known.
 fn average_price(order: &Order, scale: Scale) -> Digits {
     let Some(notional) = order.notional.filter(|_| order.executed != 0) else { return Digits::new(0, 0) };
-    let (scaled, executed) = (i128::from(notional) * 10_i128.pow(AVERAGE_DECIMALS.into()), i128::from(order.executed));
+    let scaled = i128::from(notional) * 10_i128.pow(AVERAGE_DECIMALS.into());
+    let executed = i128::from(order.executed);
     let units = (2 * scaled + scaled.signum() * executed) / (2 * executed);
     // A price has at most 32 bits.
     Digits::new(units as i64, scale.price_exponent() - AVERAGE_DECIMALS as i8)

@@ -78,8 +78,8 @@ pub struct MassRequest {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ClientId {
     pub text: String,
-    /// Its form in OUCH, and its identity: the text itself if that fits, else `#` and 78 bits of its hash. The venue keeps this
-    /// form, so a request finds its order by either form after the translator has lost its state.
+    /// Its form in OUCH, and its identity: the text itself if that fits, else `#` and 78 bits of its hash. The venue
+    /// keeps this form, so a request finds its order by either form after the translator has lost its state.
     pub wire: [u8; 14],
     #[serde(default, skip_serializing_if = "Echo::is_empty")]
     pub echo: Echo,

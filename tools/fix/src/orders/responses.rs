@@ -1,7 +1,7 @@
 //! Applies the venue's stream to the table, and reports each change.
 //!
-//! The stream also has the orders of other OUCH clients of the same user, and after a gap it has messages about unknown orders.
-//! Neither is an error.
+//! The stream also has the orders of other OUCH clients of the same user, and after a gap it has messages about unknown
+//! orders. Neither is an error.
 
 use super::digits::Digits;
 use super::exec_id::{ExecId, ExecIdText};
@@ -91,7 +91,8 @@ struct OrderFields {
 
 macro_rules! order_fields {
     ($message:expr, $executed:expr) => {{
-        let (fields, options) = ($message.values(), $message.appendage());
+        let fields = $message.values();
+        let options = $message.appendage();
         let user_ref = user_ref(options, fields.user_ref_num);
         OrderFields {
             user_ref,
@@ -168,7 +169,8 @@ impl Orders {
             Outbound::OpenOrder(it) if matches!(self.phase, Phase::Restatement) => {
                 self.handle_open_order(it, stamp, out)
             }
-            // Restated changes no field of FIX. The orders of a new trading session are reported from its Open Orders instead.
+            // Restated changes no field of FIX. The orders of a new trading session are reported from its Open Orders
+            // instead.
             _ => {}
         }
     }
@@ -257,7 +259,8 @@ impl Orders {
     }
 
     fn handle_replaced(&mut self, message: &ReplacedView, stamp: Stamp, out: &mut Output) {
-        let (fields, options) = (message.values(), message.appendage());
+        let fields = message.values();
+        let options = message.appendage();
         let Some(key) = self.table.find_live(user_ref(options, fields.original_user_ref_num)) else { return };
         let user_ref = user_ref(options, fields.user_ref_num);
         let is_ours = self.table[key].replace.as_ref().is_some_and(|(_, id)| id.wire == fields.client_order_id);
@@ -330,8 +333,8 @@ impl Orders {
     }
 
     fn handle_rejected(&mut self, message: &RejectedView, stamp: Stamp, out: &mut Output) {
-        let (user_ref, refusal) =
-            (user_ref(message.appendage(), message.user_ref_num()), Refusal::of_venue(message.reason()));
+        let user_ref = user_ref(message.appendage(), message.user_ref_num());
+        let refusal = Refusal::of_venue(message.reason());
         if let Some(key) = self.table.find_live(user_ref).filter(|key| self.table[*key].status == Status::PendingNew) {
             self.reject_order(key, &refusal, stamp, out);
         } else if let Some(key) = u32::try_from(user_ref).ok().and_then(|number| self.table.find_replace(number)) {
@@ -359,7 +362,8 @@ impl Orders {
         let has_expired = is(CancelReason::Closed) || is(CancelReason::Timeout);
         let (kind, status) =
             if has_expired { (ExecType::Expired, Status::Expired) } else { (ExecType::Canceled, Status::Canceled) };
-        (order.open, order.status) = (0, status);
+        order.open = 0;
+        order.status = status;
         let requested = order.cancel.take_if(|_| is(CancelReason::User));
         let original = requested.map(|id| self.table.rename(key, id));
         report::execution(out, &self.table[key], kind, stamp, |fields, _| {
@@ -400,8 +404,8 @@ impl Orders {
     /// As at the venue, the order's quantities do not change.
     fn handle_broken(&mut self, message: &BrokenTradeView, stamp: Stamp, out: &mut Output) {
         const TEXT: &str = "the operator has broken the trade";
-        let (user_ref, match_number) =
-            (user_ref(message.appendage(), message.user_ref_num()), message.match_number().0);
+        let user_ref = user_ref(message.appendage(), message.user_ref_num());
+        let match_number = message.match_number().0;
         let trade = self.trades.iter().find(|it| (it.match_number, it.user_ref) == (match_number, user_ref));
         if let Some(trade) = trade.filter(|trade| self.table.get(trade.key).is_some()) {
             return self.cancel_trade(trade, stamp, TEXT, out);
@@ -441,7 +445,8 @@ impl Orders {
         self.mass_cancels.drain(..).for_each(|(_, request)| report::mass_cancel(out, &request, Err(&refusal)));
     }
 
-    /// The venue has given this number to another order. So the one that has it in the table was lost, or its end was missed.
+    /// The venue has given this number to another order. So the one that has it in the table was lost, or its end was
+    /// missed.
     fn vacate(&mut self, user_ref: u64, out: &mut Output) {
         let Some(key) = self.table.find_live(user_ref) else { return };
         if self.table[key].status == Status::PendingNew {
@@ -454,7 +459,8 @@ impl Orders {
 
     fn reject_order(&mut self, key: Key, refusal: &Refusal, stamp: Stamp, out: &mut Output) {
         let order = &mut self.table[key];
-        (order.open, order.status) = (0, Status::Rejected);
+        order.open = 0;
+        order.status = Status::Rejected;
         report::execution(out, order, ExecType::Rejected, stamp, |fields, _| refusal.write(fields));
         self.end(key, "the order was rejected", out);
     }

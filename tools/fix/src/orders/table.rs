@@ -41,7 +41,8 @@ pub struct Order {
     /// The instrument as the client names it.
     pub name: String,
     pub symbol: [u8; 8],
-    /// `None` for an order that was learned from the venue, until its Trading Terms arrive. It cannot be reported until then.
+    /// `None` for an order that was learned from the venue, until its Trading Terms arrive. It cannot be reported until
+    /// then.
     pub scale: Option<[u8; 2]>,
     /// The OUCH letter.
     pub side: u8,
@@ -226,7 +227,8 @@ impl Table {
     pub fn end(&mut self, key: Key) {
         let order = &self[key];
         debug_assert!(!order.is_live() && order.cancel.is_none() && order.replace.is_none());
-        let (user_ref, id) = (order.user_ref, index_of(&order.id));
+        let user_ref = order.user_ref;
+        let id = index_of(&order.id);
         self.by_user_ref.remove(&user_ref);
         self.push_retired(Retired { id, key, is_last: true });
     }

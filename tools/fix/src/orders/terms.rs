@@ -1,7 +1,7 @@
 //! Converts an order to its instrument's units, without rounding, and checks it.
 //!
-//! The venue repeats these checks. They are made here too because an invalid OUCH replace cancels its original, and so that a
-//! reject can name the limit.
+//! The venue repeats these checks. They are made here too because an invalid OUCH replace cancels its original, and so
+//! that a reject can name the limit.
 
 use super::refusal::{Reason, Refusal};
 use super::request::OrderRequest;
@@ -93,8 +93,10 @@ pub fn check_combination(order: &OrderRequest, now_ns: u64) -> Result<(), Refusa
     if let Some(field) = &order.unsupported {
         return Err(Refusal::new(Reason::Unsupported, format!("{field} is not supported")));
     }
-    let (kind, lifetime) = (order.order_type, order.time_in_force);
-    let (has_limit, is_stop) = (matches!(kind, LIMIT | STOP_LIMIT), matches!(kind, STOP | STOP_LIMIT));
+    let kind = order.order_type;
+    let lifetime = order.time_in_force;
+    let has_limit = matches!(kind, LIMIT | STOP_LIMIT);
+    let is_stop = matches!(kind, STOP | STOP_LIMIT);
     let is_immediate = matches!(lifetime, tif::IOC | tif::FOK);
     let may_rest = has_limit && !is_immediate;
     let rules = [
@@ -240,7 +242,8 @@ impl Instructions {
         if self.time_in_force == tif::FOK { tif::IOC } else { self.time_in_force }
     }
 
-    /// A FIX replace states the whole order, but an OUCH replace inherits the options that it omits. So it omits none of those.
+    /// A FIX replace states the whole order, but an OUCH replace inherits the options that it omits. So it omits none
+    /// of those.
     pub fn options(&self, is_replace: bool) -> AppendageBuffer {
         let mut options = AppendageBuffer::new();
         if self.min_quantity != 0 {

@@ -1,7 +1,7 @@
 //! The acceptor's side of a FIX 4.4 session, without I/O. docs/reference/fix-session.md has the rules.
 //!
-//! **Invariant:** the application gets each inbound sequence number at most once, and in order. A message that it is not
-//! ready for stays unconsumed, so the client resends it if the connection ends first.
+//! **Invariant:** the application gets each inbound sequence number at most once, and in order. A message that it is
+//! not ready for stays unconsumed, so the client resends it if the connection ends first.
 
 mod logon;
 mod resend;
@@ -162,8 +162,8 @@ impl Session {
         consumed
     }
 
-    /// Handles messages from the front of `bytes`, and returns how many bytes it has consumed. Call it also without new bytes
-    /// when the application may have become ready, or congestion has ended.
+    /// Handles messages from the front of `bytes`, and returns how many bytes it has consumed. Call it also without new
+    /// bytes when the application may have become ready, or congestion has ended.
     pub fn handle_bytes(&mut self, bytes: &[u8], application: &mut impl Application, now: Now) -> usize {
         let mut consumed = 0;
         while self.sender.ending().is_none() {
@@ -194,7 +194,8 @@ impl Session {
                 step
             };
             // While input is held, the client's heartbeats are held too, so it must not time out.
-            (self.received_ns, self.test_request_ns) = (now.monotonic_ns, None);
+            self.received_ns = now.monotonic_ns;
+            self.test_request_ns = None;
             if step == Step::Held {
                 break;
             }

@@ -155,8 +155,8 @@ impl Sender {
         self.unwritten.len() >= CONGESTED_BYTES
     }
 
-    /// Whether a request may have been handled before, although its number is new: it has PossResend, or it is a possible duplicate
-    /// from before the numbers were reset.
+    /// Whether a request may have been handled before, although its number is new: it has PossResend, or it is a
+    /// possible duplicate from before the numbers were reset.
     pub fn may_be_repeated(&self, message: &Message) -> bool {
         let is_older = || message.required_timestamp(tag::ORIG_SENDING_TIME).is_ok_and(|ns| ns <= self.sent.began_ns);
         message.flag(tag::POSS_RESEND) || (message.flag(tag::POSS_DUP_FLAG) && is_older())
@@ -228,7 +228,8 @@ impl Sender {
     /// Resends until the output is congested. So nothing else is sent before the resend is complete.
     fn continue_resend(&mut self, now: Now) {
         while !self.resend.is_empty() && !self.is_congested() {
-            let (seq_num, evicted) = (self.resend.start, self.sent.evicted);
+            let seq_num = self.resend.start;
+            let evicted = self.sent.evicted;
             if seq_num <= evicted {
                 let text = format!(
                     "cannot resend message {seq_num}: those up to {evicted} have left the resend buffer. Log on with \

@@ -249,7 +249,8 @@ fn resend_repeats_reports_and_rejects_and_fills_the_rest() {
 
 #[test]
 fn long_resend_is_paced_and_an_evicted_report_is_never_gap_filled() {
-    let (mut rig, order) = (Rig::new(), format!("35=D|11={}", "x".repeat(1000)));
+    let mut rig = Rig::new();
+    let order = format!("35=D|11={}", "x".repeat(1000));
     for seq_num in 2..=1201 {
         rig.send(seq_num, &order);
     }

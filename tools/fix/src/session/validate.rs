@@ -27,9 +27,11 @@ pub fn is_recent(unix_ns: u64, now: Now) -> bool {
 
 /// A failure here rejects the message.
 pub fn structure(message: &Message) -> Result<(), Reject> {
-    let (mut seen, mut is_in_body) = ([0_u64; STANDARD_TAGS_END / 64], false);
+    let mut seen = [0_u64; STANDARD_TAGS_END / 64];
+    let mut is_in_body = false;
     for &(tag, value) in message.fields() {
-        let (word, bit) = (seen.get_mut(tag as usize / 64), 1 << (tag % 64));
+        let word = seen.get_mut(tag as usize / 64);
+        let bit = 1 << (tag % 64);
         let is_repeated = word.is_some_and(|word| std::mem::replace(word, *word | bit) & bit != 0);
         let reason = if tag == tag::INVALID {
             return Err(Reject { reason: RejectReason::InvalidTag, tag: None });

@@ -101,9 +101,13 @@ fn hidden_trades_and_auctions_count_once_and_a_bust_is_reported() {
     assert_eq!(client.read()[0]["side"], Value::Null);
     assert_eq!(client.view.book(), ["buy 101.00 3.000", "sell 99.00 3.000"]);
 
-    let (header, stock, match_number, price) = (venue.header(), venue.stock(), venue.match_number(), 10_000);
+    let header = venue.header();
+    let stock = venue.stock();
+    let match_number = venue.match_number();
+    let price = 10_000;
     for order_reference in orders {
-        let (shares, printable) = (3_000, b'N');
+        let shares = 3_000;
+        let printable = b'N';
         venue.send(&encode!(itch::OrderExecutedWithPrice {
             header,
             order_reference,
@@ -149,7 +153,8 @@ fn breaking_the_last_trade_corrects_the_ticker() {
     venue.trade_hidden(100, 1);
     venue.tick();
     assert_eq!(client.read().last().unwrap()["price"], "1.00");
-    let (header, match_number) = (venue.header(), lockstep_record::MatchNumber(2));
+    let header = venue.header();
+    let match_number = lockstep_record::MatchNumber(2);
     venue.send(&encode!(itch::BrokenTrade { header, match_number }));
     venue.tick();
     let [ticker] = &client.read()[..] else { panic!("one ticker") };
@@ -216,7 +221,9 @@ fn the_status_channel_reports_halts_cancel_only_periods_and_the_tick_size() {
     };
     venue.send(&venue.action(b'H'));
     check(&mut venue, &["true false 0.01"]);
-    let (header, stock, reason) = (venue.header(), venue.stock(), itch::TradingAction::CANCEL_ONLY);
+    let header = venue.header();
+    let stock = venue.stock();
+    let reason = itch::TradingAction::CANCEL_ONLY;
     venue.send(&encode!(itch::TradingAction { header, stock, state: b'P', reserved: b' ', reason }));
     check(&mut venue, &["false true 0.01"]);
     venue.send(&venue.action(b'T'));
@@ -270,7 +277,8 @@ fn repeated_subscriptions_cannot_keep_the_hub_building_snapshots() {
     for price in 1..=10_000 {
         venue.add(b'B', price, 1);
     }
-    let (mut greedy, mut other) = (venue.connect(), venue.connect());
+    let mut greedy = venue.connect();
+    let mut other = venue.connect();
     venue.request(&other, &subscribe("ETH-USD", &["level2"]));
     let mut snapshot_count = 0;
     for _ in 0..20 {
@@ -304,7 +312,8 @@ fn a_trade_id_has_no_partition() {
     let mut client = venue.connect();
     venue.request(&client, &subscribe(BTC, &["matches"]));
     client.read();
-    let (header, match_number) = (venue.header(), lockstep_record::MatchNumber((127 << 56) + 9));
+    let header = venue.header();
+    let match_number = lockstep_record::MatchNumber((127 << 56) + 9);
     venue.send(&encode!(itch::OrderExecuted { header, order_reference, shares: 1_000, match_number }));
     venue.send(&encode!(itch::BrokenTrade { header, match_number }));
     let messages = client.read();

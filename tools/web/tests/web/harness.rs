@@ -127,7 +127,8 @@ impl Venue {
 
     pub fn reference_data(&mut self) {
         for instrument in &mut self.instruments {
-            (instrument.midnight, instrument.header.time_ns) = (self.midnight, self.time_ns);
+            instrument.midnight = self.midnight;
+            instrument.header.time_ns = self.time_ns;
         }
         self.event(FeedEvent::ReferenceData { next_number: self.next_number, instruments: &self.instruments });
     }
@@ -174,14 +175,16 @@ impl Venue {
     }
 
     pub fn action(&self, state: u8) -> Vec<u8> {
-        let (header, stock) = (self.header(), self.stock());
+        let header = self.header();
+        let stock = self.stock();
         encode!(itch::TradingAction { header, stock, state, reserved: b' ', reason: *b"    " })
     }
 
     fn add_order(&mut self, side: u8, price: i32, shares: u32) -> Vec<u8> {
         let order_reference = OrderReference(self.next_order);
         self.next_order += 1;
-        let (header, stock) = (self.header(), self.stock());
+        let header = self.header();
+        let stock = self.stock();
         encode!(itch::AddOrder { header, order_reference, side, shares, stock, price })
     }
 
@@ -196,7 +199,8 @@ impl Venue {
     }
 
     pub fn replace(&mut self, original_reference: OrderReference, price: i32, shares: u32) -> OrderReference {
-        let (header, order_reference) = (self.header(), OrderReference(self.next_order));
+        let header = self.header();
+        let order_reference = OrderReference(self.next_order);
         self.next_order += 1;
         self.send(&encode!(itch::OrderReplace { header, original_reference, order_reference, shares, price }));
         order_reference
@@ -208,12 +212,15 @@ impl Venue {
     }
 
     pub fn execute(&mut self, order_reference: OrderReference, shares: u32) {
-        let (header, match_number) = (self.header(), self.match_number());
+        let header = self.header();
+        let match_number = self.match_number();
         self.send(&encode!(itch::OrderExecuted { header, order_reference, shares, match_number }));
     }
 
     pub fn trade_hidden(&mut self, price: i32, shares: u32) {
-        let (header, stock, match_number) = (self.header(), self.stock(), self.match_number());
+        let header = self.header();
+        let stock = self.stock();
+        let match_number = self.match_number();
         let order_reference = OrderReference(0);
         self.send(&encode!(itch::Trade { header, order_reference, side: b'B', shares, stock, price, match_number }));
     }
@@ -263,7 +270,8 @@ pub struct Client {
 impl Client {
     /// Takes all queued messages, and applies them to the view.
     pub fn read(&mut self) -> Vec<Value> {
-        let (mut messages, mut frames) = (Vec::new(), Vec::new());
+        let mut messages = Vec::new();
+        let mut frames = Vec::new();
         loop {
             self.outbox.take(&mut frames);
             if frames.is_empty() {
@@ -334,7 +342,8 @@ impl View {
             }
         }
         for change in message["changes"].as_array().into_iter().flatten() {
-            let (key, size) = ((text(&change[0]), text(&change[1])), text(&change[2]));
+            let key = (text(&change[0]), text(&change[1]));
+            let size = text(&change[2]);
             if size.bytes().all(|byte| b"0.".contains(&byte)) {
                 assert!(self.levels.remove(&key).is_some(), "an unknown level is removed: {message}");
             } else {

@@ -28,7 +28,8 @@ fn an_aggressor_never_shows_as_a_crossed_book() {
 fn a_slow_reader_never_gets_a_silent_gap() {
     let limits = Limits { backlog_bytes_max: 10_000, ..Limits::default() };
     let mut venue = Venue::live_with(limits, vec![instrument(1, BTC)]);
-    let (mut slow, mut fast) = (venue.subscriber(&["matches"]), venue.subscriber(&["matches"]));
+    let mut slow = venue.subscriber(&["matches"]);
+    let mut fast = venue.subscriber(&["matches"]);
     for count in 1..=300 {
         venue.trade_hidden(100, 1);
         fast.read();
@@ -46,7 +47,9 @@ fn a_slow_reader_never_gets_a_silent_gap() {
 #[test]
 fn joining_under_load_leaves_no_hole() {
     let mut venue = Venue::live();
-    let (mut clients, mut orders, mut sizes) = (Vec::new(), Vec::new(), BTreeMap::new());
+    let mut clients = Vec::new();
+    let mut orders = Vec::new();
+    let mut sizes = BTreeMap::new();
     for step in 0..600usize {
         if step % 3 == 2 {
             let (order, price) = orders.swap_remove(step * 31 % orders.len());
@@ -104,7 +107,8 @@ fn snapshot_and_update_spell_a_price_alike() {
 #[test]
 fn a_small_price_never_gets_an_exponent() {
     let mut shib = instrument(1, "SHIB-USD");
-    (shib.price_decimals, shib.quantity_exponent) = (8, 3);
+    shib.price_decimals = 8;
+    shib.quantity_exponent = 3;
     let mut venue = Venue::live_with(Limits::default(), vec![shib]);
     let mut client = venue.subscriber(&["level2", "matches", "ticker"]);
     let order = venue.add(b'B', 17, 2_000_000_000);

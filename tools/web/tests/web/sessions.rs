@@ -25,7 +25,8 @@ fn times_are_right_across_a_roll() {
     venue.time_ns = 24 * HOUR - SECOND;
     venue.execute(order, 1);
     // The next day's midnight is not 24 hours later, as at a change to summer time.
-    (venue.midnight, venue.time_ns) = (venue.midnight + 23 * HOUR, HOUR);
+    venue.midnight = venue.midnight + 23 * HOUR;
+    venue.time_ns = HOUR;
     venue.send(&encode!(itch::SystemEvent { header: venue.header(), code: b'S' }));
     venue.list(0);
     venue.execute(order, 1);
@@ -50,7 +51,8 @@ fn a_join_just_before_a_roll_dates_nothing_a_day_ahead() {
     venue.time_ns = 24 * HOUR - 1_000;
     venue.reset(SESSION, venue.next_number, &[]);
     venue.trade_hidden(100, 1);
-    (venue.midnight, venue.time_ns) = (venue.midnight + 24 * HOUR, 0);
+    venue.midnight = venue.midnight + 24 * HOUR;
+    venue.time_ns = 0;
     venue.send(&encode!(itch::SystemEvent { header: venue.header(), code: b'S' }));
     venue.reference_data();
     assert_eq!(client.read()[0]["time"], "2026-01-03T00:00:00.000000Z");
@@ -237,7 +239,8 @@ fn a_restored_hub_continues_the_stream_across_a_roll() {
     venue.trade_hidden(300, 1_000);
     assert_eq!(restart(&mut venue, HOUR), Start::Resume { session: SESSION, number: venue.next_number });
     venue.execute(order, 1_000);
-    (venue.midnight, venue.time_ns) = (venue.midnight + 24 * HOUR, HOUR);
+    venue.midnight = venue.midnight + 24 * HOUR;
+    venue.time_ns = HOUR;
     venue.send(&encode!(itch::SystemEvent { header: venue.header(), code: b'S' }));
     venue.execute(order, 1_000);
     assert!(venue.hub.lock().checkpoint(venue.now()).is_none(), "the data is not live");
@@ -253,7 +256,8 @@ fn a_restored_hub_continues_the_stream_across_a_roll() {
     assert_eq!(client.view.book(), ["buy -0.25 3.000"]);
 }
 
-/// A process that was stopped while its nodes were down saved nothing. The next one lacked the trades since the last checkpoint.
+/// A process that was stopped while its nodes were down saved nothing. The next one lacked the trades since the last
+/// checkpoint.
 #[test]
 fn a_stale_hub_has_a_checkpoint_unless_its_snapshot_is_incomplete() {
     let mut venue = Venue::live();

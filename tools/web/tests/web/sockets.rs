@@ -153,7 +153,8 @@ fn rest_serves_candles_statistics_and_cursors() {
     }
     let body = |path: &str| get(&server, &format!("/products/{path}")).1;
     let ten = 4_102_480_800_u64;
-    let (first, second) = (json!([ten, 1.0, 2.0, 2.0, 1.0, 1.0]), json!([ten + 60, 4.0, 4.0, 4.0, 4.0, 0.5]));
+    let first = json!([ten, 1.0, 2.0, 2.0, 1.0, 1.0]);
+    let second = json!([ten + 60, 4.0, 4.0, 4.0, 4.0, 0.5]);
     for range in [
         "start=2100-01-01T10:00:00.000Z&end=2100-01-01T10:04:59Z",
         "start=2100-01-01T10:00:00&end=2100-01-01T10:01:00",
@@ -172,7 +173,8 @@ fn rest_serves_candles_statistics_and_cursors() {
     }
 
     let head = |query: &str| {
-        let (mut stream, mut text) = (connect(&server), String::new());
+        let mut stream = connect(&server);
+        let mut text = String::new();
         write!(stream, "GET /products/BTC-USD/trades?{query} HTTP/1.0\r\n\r\n").unwrap();
         stream.read_to_string(&mut text).unwrap();
         text.lines().filter(|line| line.starts_with("cb-")).collect::<Vec<_>>().join(", ")
@@ -243,7 +245,8 @@ fn stalled_subscribers_are_closed_and_the_others_miss_nothing() {
     let (mut venue, server) = start(Limits { backlog_bytes_max: BACKLOG_BYTES, ..Limits::default() });
     venue.join(SESSION, 100, &[]);
     let subscriber = |_| Socket::subscribed(&server, &["matches"]);
-    let (mut healthy, stalled): ([_; 3], [_; 2]) = (std::array::from_fn(subscriber), std::array::from_fn(subscriber));
+    let mut healthy: [_; 3] = std::array::from_fn(subscriber);
+    let stalled: [_; 2] = std::array::from_fn(subscriber);
     while healthy[0].view.match_count < TRADES {
         (0..100).for_each(|_| venue.trade_hidden(100, 1));
         assert!(venue.hub.lock().unsent_bytes() < 8 * BACKLOG_BYTES);

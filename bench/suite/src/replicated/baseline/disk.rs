@@ -1,4 +1,5 @@
-//! The writes of a baseline replica: the journal's sizes, flags and timing, but to one zero-filled file that is overwritten in a circle.
+//! The writes of a baseline replica: the journal's sizes, flags and timing, but to one zero-filled file that is
+//! overwritten in a circle.
 
 use crate::journal::{append, create_journal};
 use crate::replicated::Policy;
@@ -37,7 +38,8 @@ impl Disk {
     pub fn create(dir: &Path, policy: Policy, file_length: u64) -> Result<Self> {
         let (journal, memory) = create_journal(dir, file_length, RING_LENGTH)?;
         std::fs::remove_file(memory.path())?;
-        let (mut appender, body) = (memory.appender(journal.meta().timeline_id)?, vec![FILLER; 64 << 10]);
+        let mut appender = memory.appender(journal.meta().timeline_id)?;
+        let body = vec![FILLER; 64 << 10];
         while append(&mut appender, &body, body.len()) {}
         let storage = DirectStorage::at(dir);
         Ok(Self {

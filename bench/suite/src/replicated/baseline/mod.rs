@@ -1,7 +1,8 @@
-//! The baseline of a cluster: a leader, two followers and a relay with the hops, message sizes and writes of the real ones.
+//! The baseline of a cluster: a leader, two followers and a relay with the hops, message sizes and writes of the real
+//! ones.
 //!
-//! Each is a thread that parks as a default node does, on the same network driver. They must never do more: no encryption,
-//! checksums, consensus, matching, stream files or feed.
+//! Each is a thread that parks as a default node does, on the same network driver. They must never do more: no
+//! encryption, checksums, consensus, matching, stream files or feed.
 
 mod disk;
 mod relay;
@@ -52,7 +53,8 @@ impl Baseline {
             let disk = disk(node);
             threads.spawn(move |_| Ok(Follower::new(disk()?)))
         };
-        let (followers, disk) = ([follower(2)?, follower(3)?], disk(1));
+        let followers = [follower(2)?, follower(3)?];
+        let disk = disk(1);
         let leader = threads.spawn(move |driver| Leader::connect(driver, followers, disk()?))?;
         let relay = threads.spawn(move |_| Ok(Relay::new(leader)))?;
         Ok(Self { leader, relay, threads })
@@ -84,7 +86,8 @@ impl Threads {
         &mut self,
         create: impl FnOnce(&mut AnyDriver) -> Result<R> + Send + 'static,
     ) -> Result<SocketAddr> {
-        let (stop, (ready, address)) = (Arc::clone(&self.stop), mpsc::channel());
+        let stop = Arc::clone(&self.stop);
+        let (ready, address) = mpsc::channel();
         self.handles.push(std::thread::Builder::new().name("baseline".to_owned()).spawn(move || {
             let mut driver = AnyDriver::new(DriverKind::Auto, &limits())?;
             let (_, address) = driver.listen(([127, 0, 0, 1], 0).into(), CONNECTIONS_MAX)?;
@@ -148,16 +151,20 @@ mod tests {
 
     #[test]
     fn the_leader_responds_only_after_a_follower_has_replied() {
-        let (dir, mut threads) = (tempfile::tempdir().unwrap(), Threads::default());
+        let dir = tempfile::tempdir().unwrap();
+        let mut threads = Threads::default();
         let listeners = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
-        let (followers, path) = (listeners.each_ref().map(|it| it.local_addr().unwrap()), dir.path().to_owned());
+        let followers = listeners.each_ref().map(|it| it.local_addr().unwrap());
+        let path = dir.path().to_owned();
         let disk = move || Disk::create(&path, Policy::Replicated, 1 << 20);
         let leader = threads.spawn(move |driver| Leader::connect(driver, followers, disk()?)).unwrap();
-        let (mut client, (mut follower, _)) = (TcpStream::connect(leader).unwrap(), listeners[0].accept().unwrap());
+        let mut client = TcpStream::connect(leader).unwrap();
+        let (mut follower, _) = listeners[0].accept().unwrap();
         follower.set_read_timeout(Some(START_MAX)).unwrap();
         client.write_all(b"\0\x01R").unwrap();
         // A frame with a batch of one small record.
-        let (mut append, mut response) = ([0; 98 + 256], [0; 3]);
+        let mut append = [0; 98 + 256];
+        let mut response = [0; 3];
         follower.read_exact(&mut append).unwrap();
         client.set_read_timeout(Some(Duration::from_millis(20))).unwrap();
         assert!(client.read(&mut response).is_err());

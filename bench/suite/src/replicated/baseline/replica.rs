@@ -1,7 +1,8 @@
-//! The baseline's leader and followers. The leader holds the echo server's responses until two of the three have a position.
+//! The baseline's leader and followers. The leader holds the echo server's responses until two of the three have a
+//! position.
 //!
-//! An append and its reply have the sizes of the cluster protocol. Only their first 8 bytes have a meaning: the log position
-//! at the end of the append, and the acknowledged position.
+//! An append and its reply have the sizes of the cluster protocol. Only their first 8 bytes have a meaning: the log
+//! position at the end of the append, and the acknowledged position.
 
 use super::Role;
 use super::disk::Disk;
@@ -186,7 +187,8 @@ impl Handler for Follower {
         while rest.len() >= FRAME_LENGTH {
             let end = position_in(rest);
             let Some(next) = rest[FRAME_LENGTH..].get(end.wrapping_sub(self.disk.appended) as usize..) else { break };
-            (self.disk.appended, rest) = (end, next);
+            self.disk.appended = end;
+            rest = next;
         }
         bytes.len() - rest.len()
     }

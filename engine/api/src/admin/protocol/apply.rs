@@ -58,7 +58,8 @@ impl ApplyDefinition {
             dry_run: false,
             revision: None,
         };
-        let (mut uploads, mut offset) = (Vec::new(), 0);
+        let mut uploads = Vec::new();
+        let mut offset = 0;
         while let Some(sha256) = request.upload.clone().filter(|_| offset < text.len()) {
             let end = text.floor_char_boundary(offset + TEXT_LENGTH_MAX);
             uploads.push(UploadDefinition { sha256, offset: offset as u32, text: text[offset..end].to_owned().into() });

@@ -13,7 +13,8 @@ pub struct TransferLeadership {
     #[arg(value_name = "NODE")]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub to: Option<u64>,
-    /// Proceed although the next leader lacks a gateway key that the leader has. That gateway then disconnects its clients.
+    /// Proceed although the next leader lacks a gateway key that the leader has. That gateway then disconnects its
+    /// clients.
     #[arg(long)]
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub force: bool,
@@ -412,7 +413,8 @@ pub struct MemberView {
     /// The fingerprint of the cluster key that has authenticated that connection.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key: Option<String>,
-    /// The fingerprints of the cluster keys that it accepts, the new one first: the first 16 digits of each file's SHA-256.
+    /// The fingerprints of the cluster keys that it accepts, the new one first: the first 16 digits of each file's
+    /// SHA-256.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub accepted_keys: Vec<String>,
     /// The index of its last batch in memory.
@@ -439,10 +441,10 @@ pub struct MemberView {
     /// The time since the leader last received a message from it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_contact_ms: Option<u64>,
-    /// Failed health checks, such as `engine lagging`, `disk stalled`, `disk nearly full`, `client interface down`, `no progress`,
-    /// `control thread stalled`, `clock skew`, `no cluster time`, `catching up`, `waiting for peers`,
-    /// `bootstrapping`, `possible data loss`, `log tail truncated`, `damaged files`, `repairing`, `feed differs`, `behind the leader's oldest batch`,
-    /// or `lacks gateway key` with the fingerprints.
+    /// Failed health checks, such as `engine lagging`, `disk stalled`, `disk nearly full`, `client interface down`,
+    /// `no progress`, `control thread stalled`, `clock skew`, `no cluster time`, `catching up`, `waiting for peers`,
+    /// `bootstrapping`, `possible data loss`, `log tail truncated`, `damaged files`, `repairing`, `feed differs`,
+    /// `behind the leader's oldest batch`, or `lacks gateway key` with the fingerprints.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub problems: Vec<String>,
     /// The files that it has repaired since its start.

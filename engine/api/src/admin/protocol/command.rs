@@ -1,7 +1,7 @@
 //! The list of admin commands, and the arguments of those that change trading.
 //!
-//! A doc comment here is both `--help` text and the entry in docs/reference/admin-protocol.md. It names no unit for an argument,
-//! because the command line takes `30s` where JSON takes an integer.
+//! A doc comment here is both `--help` text and the entry in docs/reference/admin-protocol.md. It names no unit for an
+//! argument, because the command line takes `30s` where JSON takes an integer.
 
 use super::declare::{OPERATE, VIEW, commands};
 use super::*;
@@ -158,7 +158,8 @@ commands! {
         #[command(name = "transfer")]
         TransferBetween(TransferBetween) -> CommandResult, OPERATE.verify("admin show balances");
 
-        /// Execute a program's transfers in the order of their numbers. Each number takes effect once, so it is safe to repeat.
+        /// Execute a program's transfers in the order of their numbers. Each number takes effect once, so it is safe to
+        /// repeat.
         ///
         /// Book and pay out only what drop copy reports (docs/how-to/wallet.md).
         #[command(skip)]
@@ -168,7 +169,8 @@ commands! {
         #[command(name = "set-precision")]
         SetPrecision(SetPrecision) -> CommandResult, OPERATE.verify("admin export");
 
-        /// Set how long a session may stay disconnected after a failover or a day's start before its orders are cancelled.
+        /// Set how long a session may stay disconnected after a failover or a day's start before its orders are
+        /// cancelled.
         #[command(name = "set-grace")]
         SetGrace(SetGrace) -> CommandResult, OPERATE;
 
@@ -214,9 +216,9 @@ commands! {
 
         /// Restart this node with another binary; if that fails to start, the previous one runs again.
         ///
-        /// Only root and the node's own user may run it. One node of a cluster restarts at a time, never if the quorum would be
-        /// lost, and a leader first transfers leadership. The node responds at once: poll `show_restart` for the outcome, as the
-        /// command line does.
+        /// Only root and the node's own user may run it. One node of a cluster restarts at a time, never if the quorum
+        /// would be lost, and a leader first transfers leadership. The node responds at once: poll `show_restart` for
+        /// the outcome, as the command line does.
         #[command(name = "restart")]
         RestartNode(RestartNode) -> RestartView, OPERATE.on_this_node().verify("admin show restart");
 
@@ -241,7 +243,8 @@ commands! {
         #[command(name = "day")]
         ShowDay -> DayView, VIEW;
 
-        /// The capacities (orders, instruments, sessions and so on), the memory that they need, and what each node can hold.
+        /// The capacities (orders, instruments, sessions and so on), the memory that they need, and what each node can
+        /// hold.
         #[command(name = "capacity")]
         ShowCapacity -> CapacityView, VIEW;
 
@@ -291,8 +294,8 @@ commands! {
 
         /// Succeed only if a manual withdrawal with exactly these terms is safe to pay out.
         ///
-        /// Run it on a standby: it proves that the withdrawal is applied, and on that node's disk. If the venue has no standby, it
-        /// proves only that it is on a disk at this site, and says so.
+        /// Run it on a standby: it proves that the withdrawal is applied, and on that node's disk. If the venue has no
+        /// standby, it proves only that it is on a disk at this site, and says so.
         #[command(name = "withdrawal")]
         ShowWithdrawal(TransferFunds) -> StoredTransferView, VIEW;
 
@@ -341,8 +344,8 @@ commands! {
 
         /// Add an empty node while the cluster trades.
         ///
-        /// Each request advances the change by one step, until `state` is `done`. To resume after an interruption, repeat
-        /// the command with the node's id.
+        /// Each request advances the change by one step, until `state` is `done`. To resume after an interruption,
+        /// repeat the command with the node's id.
         #[command(name = "add")]
         AddNode(AddNode) -> MembershipChange, OPERATE;
 
@@ -375,17 +378,17 @@ commands! {
 
         /// Force-promote this node after quorum is lost and the other nodes are fenced.
         ///
-        /// The node first probes its peers for at most 5 s. It refuses if it reaches a leader, a node that has a leader,
-        /// or a quorum; if a peer is alive but does not accept its connection; if a connected peer has a longer log; or
-        /// if the data loss exceeds the accepted one. Clients can log in once the cluster status has `serving`. The venue
-        /// is then cancel-only until it is enabled.
+        /// The node first probes its peers for at most 5 s. It refuses if it reaches a leader, a node that has a
+        /// leader, or a quorum; if a peer is alive but does not accept its connection; if a connected peer has a longer
+        /// log; or if the data loss exceeds the accepted one. Clients can log in once the cluster status has `serving`.
+        /// The venue is then cancel-only until it is enabled.
         #[command(name = "promote")]
         PromoteNode(PromoteNode) -> PromotionView, OPERATE.on_this_node();
 
         /// Resume from the longest available log after a quorum may have lost acknowledged records.
         ///
-        /// Run it on the node with the longest log, and only if no absent node can be started. The venue is then cancel-only
-        /// until it is enabled.
+        /// Run it on the node with the longest log, and only if no absent node can be started. The venue is then
+        /// cancel-only until it is enabled.
         #[command(name = "recover")]
         AcceptLoss(AcceptLoss) -> (), OPERATE.on_this_node().confirm("acknowledged records may be lost");
 
@@ -442,7 +445,8 @@ commands! {
 
         /// Type-check and store an order rule; requires the feature `rules`.
         ///
-        /// The reply has its number in `rule`. It has no effect until the feature `order_rule` is activated with that value.
+        /// The reply has its number in `rule`. It has no effect until the feature `order_rule` is activated with that
+        /// value.
         #[command(skip)]
         DefineRule(DefineRule) -> CommandResult, OPERATE.verify("rule show");
 
@@ -467,8 +471,8 @@ impl Command {
         self.attributes().role == VIEW.role
     }
 
-    /// Returns whether the request may be repeated, with the same idempotency key, after an unknown outcome. Membership commands name
-    /// their target state. A transfer without a successor would move the leadership again.
+    /// Returns whether the request may be repeated, with the same idempotency key, after an unknown outcome. Membership
+    /// commands name their target state. A transfer without a successor would move the leadership again.
     pub fn is_safe_to_retry(&self) -> bool {
         let has_no_target = matches!(self, Self::TransferLeadership(TransferLeadership { to: None, .. }));
         self.attributes().is_forwarded && !has_no_target
@@ -496,8 +500,8 @@ pub struct OpenDay {
     #[arg(long, value_parser = parse::date)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub date: Option<u32>,
-    /// For tests: allow a date more than one day after the calendar's in a venue that never closes. The day does not roll
-    /// until that date ends, and ITCH timestamps wrap after 78 hours.
+    /// For tests: allow a date more than one day after the calendar's in a venue that never closes. The day does not
+    /// roll until that date ends, and ITCH timestamps wrap after 78 hours.
     #[arg(long, requires = "date")]
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub far_ahead: bool,
@@ -808,7 +812,8 @@ pub struct SetLimits {
     #[arg(long, value_name = "AMOUNT", value_parser = parse_price)]
     #[serde(default, with = "Price", skip_serializing_if = "Option::is_none")]
     pub open_notional_max: Option<u64>,
-    /// The maximum long position, the same in every instrument; only for a firm. For one instrument, define its `position_max`.
+    /// The maximum long position, the same in every instrument; only for a firm. For one instrument, define its
+    /// `position_max`.
     #[arg(long, value_name = "QUANTITY")]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub long_max: Option<Decimal>,

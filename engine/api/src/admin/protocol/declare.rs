@@ -96,7 +96,8 @@ macro_rules! commands {
             pub const ALL: &[Declaration] =
                 &[$($(Declaration::new::<$reply>(stringify!($variant), $attributes),)*)*];
 
-            /// Whether it has an effect and its reply is a [`CommandResult`]. Only such a command has an idempotency key.
+            /// Whether it has an effect and its reply is a [`CommandResult`]. Only such a command has an idempotency
+            /// key.
             pub fn appends_records(&self) -> bool {
                 let reply = match self {
                     $($(Self::$variant { .. } => std::any::TypeId::of::<$reply>(),)*)*

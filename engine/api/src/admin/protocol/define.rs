@@ -49,8 +49,8 @@ pub struct DefineSession {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long, value_name = "HASH")]
     pub password_argon2id: Option<Secret>,
-    /// Codes or ids of up to 16 other firms for which the session may enter orders, or receives drop copy. An empty list
-    /// (`none` on the command line) removes them.
+    /// Codes or ids of up to 16 other firms for which the session may enter orders, or receives drop copy. An empty
+    /// list (`none` on the command line) removes them.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long, value_name = "FIRM,...", value_parser = parse_list::<IdOrName>)]
     pub permitted_firms: Option<List<IdOrName>>,

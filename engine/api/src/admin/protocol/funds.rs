@@ -33,7 +33,8 @@ pub struct TransferFunds {
     pub amount: String,
     /// The base or quote currency of a funded instrument, such as USD.
     pub asset: String,
-    /// Identifies the transfer among the firm's manual ones. Use increasing numbers from 1, and the same one in a retry.
+    /// Identifies the transfer among the firm's manual ones. Use increasing numbers from 1, and the same one in a
+    /// retry.
     #[arg(long, value_name = "ID")]
     #[serde(with = "super::id")]
     #[schemars(with = "String")]
@@ -65,8 +66,8 @@ pub struct ShowBalances {
     /// The firm's code or id, or `fee-account`. Default: all that have a balance or have had a transfer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub firm: Option<IdOrName>,
-    /// Also show the firm's manual transfer with this id, and fail unless it is applied and stored as `show withdrawal` requires.
-    /// It compares no terms, so it is no check before a payout.
+    /// Also show the firm's manual transfer with this id, and fail unless it is applied and stored as `show withdrawal`
+    /// requires. It compares no terms, so it is no check before a payout.
     #[arg(long, value_name = "ID", requires = "firm")]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub transfer: Option<TransferId>,

@@ -39,7 +39,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 pub use view::*;
 
-/// The newest protocol version. A later release also serves all earlier ones, and responds in the version of the request.
+/// The newest protocol version. A later release also serves all earlier ones, and responds in the version of the
+/// request.
 pub const VERSION: u32 = 0;
 /// The maximum length of a request's note, in bytes.
 pub const NOTE_LENGTH_MAX: usize = 120;
@@ -224,7 +225,8 @@ impl Problem {
 pub enum ProblemCode {
     /// The request is not valid JSON, or a field is missing, unknown or out of range.
     Malformed,
-    /// The request has a later protocol version. Repeat it in the `version` of this response, which is the node's newest.
+    /// The request has a later protocol version. Repeat it in the `version` of this response, which is the node's
+    /// newest.
     Version,
     /// The user does not have the required role.
     NotPermitted,
@@ -232,7 +234,8 @@ pub enum ProblemCode {
     NotFound,
     /// The configuration file is unreadable or invalid.
     Configuration,
-    /// The engine did not respond within two seconds, no successor took over, or the leader's response was lost. The command may still take effect.
+    /// The engine did not respond within two seconds, no successor took over, or the leader's response was lost. The
+    /// command may still take effect.
     TimedOut,
     /// The request was executed, but its response cannot be sent.
     Unreported,

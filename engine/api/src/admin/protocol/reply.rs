@@ -143,7 +143,8 @@ pub struct CommandResult {
     /// as applied, and follows the earlier one in the log.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub repeated: bool,
-    /// For a manual transfer: the first firm's balance shortly after the transfer, unless the query timed out or the request was a retry.
+    /// For a manual transfer: the first firm's balance shortly after the transfer, unless the query timed out or the
+    /// request was a retry.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub balance: Option<BalanceView>,
 }
@@ -194,11 +195,12 @@ pub struct Applied {
     /// For a change of trading state: the instrument.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub symbol: Option<String>,
-    /// For a record with a price or a quantity of an instrument that it does not define: the price decimals and the quantity
-    /// exponent of that instrument.
+    /// For a record with a price or a quantity of an instrument that it does not define: the price decimals and the
+    /// quantity exponent of that instrument.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub scale: Option<Vec<i8>>,
-    /// For `kill`, `mass_cancel` and `close_day`: how many orders the record cancelled. Absent in the reply to a repeated command.
+    /// For `kill`, `mass_cancel` and `close_day`: how many orders the record cancelled. Absent in the reply to a
+    /// repeated command.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub orders_canceled: Option<u64>,
     /// The record's bytes in hexadecimal (journal-format.md).

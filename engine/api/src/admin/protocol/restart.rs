@@ -11,7 +11,8 @@ pub const RESTART_WAIT_MS_MAX: u32 = 3_600_000;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
 #[serde(deny_unknown_fields)]
 pub struct RestartNode {
-    /// The binary to start. Only root and the node's user may be able to change it, or any directory or link on its path.
+    /// The binary to start. Only root and the node's user may be able to change it, or any directory or link on its
+    /// path.
     #[arg(value_name = "BINARY")]
     pub binary: String,
     /// Refuse unless the binary has this SHA-256.
@@ -35,7 +36,8 @@ pub struct RestartNode {
 }
 
 impl RestartNode {
-    /// The time after which the cluster no longer waits for this restart: a stop, a failed start and that of the previous binary.
+    /// The time after which the cluster no longer waits for this restart: a stop, a failed start and that of the
+    /// previous binary.
     pub fn lease_ms(&self) -> u32 {
         const STOP_MS: u32 = 60_000;
         let starts_ms = self.start_timeout_ms.saturating_mul(2);
@@ -68,8 +70,8 @@ pub struct ReturnRestartTurn {
 /// Whether a node has completed its start, and its last restart.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RestartStatus {
-    /// The node has recovered and listens. In a cluster it has also caught up with the leader, and a quorum has the same digest.
-    /// During an upgrade it has also passed its probation as the leader, or needs none.
+    /// The node has recovered and listens. In a cluster it has also caught up with the leader, and a quorum has the
+    /// same digest. During an upgrade it has also passed its probation as the leader, or needs none.
     pub ready: bool,
     /// The same, but regardless of a probation. Absent before release 0.3.0.
     #[serde(default)]
@@ -95,7 +97,8 @@ pub struct ProbationView {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct OrderTally {
     pub orders: u64,
-    /// Those that were rejected. On the leader, a session that it has disconnected for a fault counts as one more failed order.
+    /// Those that were rejected. On the leader, a session that it has disconnected for a fault counts as one more
+    /// failed order.
     pub failed: u64,
 }
 

@@ -37,8 +37,8 @@ pub struct RuleView {
     pub fields: Vec<RuleField>,
 }
 
-/// How a rule is used. A revert restores the `previous` one, the activation of a `planned` one is scheduled, and that of a
-/// `pending` one awaits a second operator. Only a rule that is merely `defined` can be evicted.
+/// How a rule is used. A revert restores the `previous` one, the activation of a `planned` one is scheduled, and that
+/// of a `pending` one awaits a second operator. Only a rule that is merely `defined` can be evicted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum RuleStatus {

@@ -267,7 +267,8 @@ pub struct SessionView {
     pub drop_copy: Option<String>,
 }
 
-/// The state of kernel bypass. Counters run from the start of the node. Without kernel bypass, the response is `not_found`.
+/// The state of kernel bypass. Counters run from the start of the node. Without kernel bypass, the response is
+/// `not_found`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema, PartialEq, Eq)]
 pub struct BypassStatus {
     /// The network interface.

@@ -79,7 +79,7 @@ impl DayConfig {
             },
             closed_weekdays: closed.map(|(day, _)| day).collect(),
             holidays: calendar.holidays().map(date).collect::<Result<_, _>>()?,
-            half_days: (calendar.half_days().map(half_day)).collect::<Result<_, DayError>>()?,
+            half_days: calendar.half_days().map(half_day).collect::<Result<_, DayError>>()?,
             after_outage: match body.after_outage {
                 b'T' => AfterOutage::Trade,
                 _ => AfterOutage::Halt,

@@ -1,7 +1,7 @@
 //! The features that a definition requires. A new venue starts with them, and on any other an operator activates them.
 //!
-//! **Invariant:** a record that requires an inactive feature is never logged, because a node of an earlier release could
-//! stop at it.
+//! **Invariant:** a record that requires an inactive feature is never logged, because a node of an earlier release
+//! could stop at it.
 
 use super::record::record;
 use crate::config::error::DefinitionError;
@@ -43,7 +43,9 @@ impl Requirement {
         if self.is_met(features) {
             return Ok(());
         }
-        let (key, name, value) = (self.key, self.feature.name, feature_value(self.feature, self.value));
+        let key = self.key;
+        let name = self.feature.name;
+        let value = feature_value(self.feature, self.value);
         Err(DefinitionError::InactiveFeature { key, name, value })
     }
 }

@@ -54,7 +54,8 @@ impl InstrumentDefinition {
         let Some(funding) = self.funding else {
             return Ok(());
         };
-        let (base, quote) = (self.entry.data.base_currency, self.entry.data.quote_currency);
+        let base = self.entry.data.base_currency;
+        let quote = self.entry.data.quote_currency;
         let places = -i32::from(self.scale().notional_exponent());
         Err(if base == Currency::NONE || quote == Currency::NONE {
             InstrumentError::FundedWithoutCurrencies

@@ -120,7 +120,8 @@ impl InstrumentDefinition {
 
     /// If the scale changes, an omitted field keeps its real value, unless that was the old scale's default.
     fn set_prices(&mut self, fields: &InstrumentFields, before: &Self) -> Result<(), InstrumentError> {
-        let (scale, kept) = (self.scale(), before.fields());
+        let scale = self.scale();
+        let kept = before.fields();
         let exponent = scale.price_exponent();
         let is_chosen = before.tick_size != default_tick_size(before.scale());
         self.tick_size = match fields.tick_size.or(kept.tick_size.filter(|_| is_chosen)) {
@@ -146,7 +147,8 @@ impl InstrumentDefinition {
 
     /// Like [`Self::set_prices`].
     fn set_quantities(&mut self, fields: &InstrumentFields, before: &Self) -> Result<(), InstrumentError> {
-        let (exponent, kept) = (self.scale().quantity_exponent(), before.fields());
+        let exponent = self.scale().quantity_exponent();
+        let kept = before.fields();
         let convert = |key, value: Option<Decimal>, default: u32| {
             let converted = value.map_or(Ok(default), |value| units(key, value, exponent));
             converted.map_err(|why| InstrumentError::QuantityUnits { why })
@@ -180,7 +182,8 @@ impl InstrumentDefinition {
         let mut price = ceiling.min(limits.price_max(self.scale()).cast_signed());
         let mut step = tick_size;
         for band in self.tick_bands.iter().rev().flatten() {
-            let (from_price, size) = (i64::from(band.from_price), i64::from(band.tick_size.max(1)));
+            let from_price = i64::from(band.from_price);
+            let size = i64::from(band.tick_size.max(1));
             if price - price % size >= from_price {
                 step = size;
                 break;
@@ -192,7 +195,8 @@ impl InstrumentDefinition {
     }
 
     /// Checks a settlement price, in units. It may be 0, between two ticks, or above the feature `price_max`, which
-    /// limits only orders. The `price_max` in the definition limits it, and also rules out `force`, which lifts the floor.
+    /// limits only orders. The `price_max` in the definition limits it, and also rules out `force`, which lifts the
+    /// floor.
     pub fn check_settlement_price(&self, price: i64, force: bool) -> Result<(), InstrumentError> {
         let is_bounded = self.entry.limits.price_max != 0;
         let min = if force && !is_bounded { -PRICE_CEILING.cast_signed() } else { self.price_min.map_or(0, i64::from) };
@@ -210,7 +214,8 @@ impl InstrumentDefinition {
         if price.unsigned_abs().is_multiple_of(self.tick_size.into()) {
             return Ok(());
         }
-        let (price, tick_size) = (self.price(price), self.price(self.tick_size));
+        let price = self.price(price);
+        let tick_size = self.price(self.tick_size);
         Err(InstrumentError::OffTick { price, tick_size })
     }
 
@@ -218,7 +223,8 @@ impl InstrumentDefinition {
     pub fn range_text(&self, limits: FeatureLimits) -> String {
         let (price_max, quantity_max) = self.range(limits);
         let price_min = self.price(self.price_min.map_or(i64::from(self.tick_size), i64::from));
-        let (symbol, lot_size) = (trimmed(&self.symbol), self.quantity(self.lot_size));
+        let symbol = trimmed(&self.symbol);
+        let lot_size = self.quantity(self.lot_size);
         let name = self.entry.data.name.get().map_or_else(String::new, |name| format!(" ({name})"));
         format!(
             "{}{name} can carry prices from {price_min} to {price_max} and quantities from {lot_size} to {quantity_max}",
@@ -253,10 +259,12 @@ impl InstrumentDefinition {
 
     /// Checks the values as the state machine will. The error begins with the key, and names its value and its limit.
     pub fn check(&self, limits: FeatureLimits) -> Result<(), InstrumentError> {
-        let (tick_size, unit) = (self.tick_size, self.price(1));
+        let tick_size = self.tick_size;
+        let unit = self.price(1);
         let tick_size_max = limits.tick_size_max(self.scale());
         if !(1..=tick_size_max).contains(&tick_size) {
-            let (value, max) = (self.price(tick_size), self.price(tick_size_max));
+            let value = self.price(tick_size);
+            let max = self.price(tick_size_max);
             return Err(InstrumentError::TickSize { value, min: unit, max });
         }
         for (key, value, max, limit) in [

@@ -1,8 +1,8 @@
 //! The one declaration of an instrument's fields (decision 0064).
 //!
-//! The TOML key, the command-line option, the admin JSON, the difference of `admin apply`, `show instrument`, the journal tools
-//! and the configuration reference are derived from [`InstrumentFields`]. To add a field, declare it there and add its
-//! row to `InstrumentFields::parts`.
+//! The TOML key, the command-line option, the admin JSON, the difference of `admin apply`, `show instrument`, the
+//! journal tools and the configuration reference are derived from [`InstrumentFields`]. To add a field, declare it
+//! there and add its row to `InstrumentFields::parts`.
 
 use super::expiry::Expiry;
 use super::text::{List, entries, parse_list};
@@ -74,12 +74,13 @@ pub struct InstrumentFields {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long, value_name = "QUANTITY")]
     pub order_quantity_max: Option<Decimal>,
-    /// Minimum price times quantity of an order, in the quote currency, or `none`. Requires the feature `instrument_limits`.
+    /// Minimum price times quantity of an order, in the quote currency, or `none`. Requires the feature
+    /// `instrument_limits`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long, value_name = "AMOUNT")]
     pub order_notional_min: Option<OrNone>,
-    /// Maximum net position of each firm in this instrument, long or short, including its open orders, or `none`. A firm's
-    /// own limits apply too. Requires the feature `instrument_limits`.
+    /// Maximum net position of each firm in this instrument, long or short, including its open orders, or `none`. A
+    /// firm's own limits apply too. Requires the feature `instrument_limits`.
     #[serde(default, deserialize_with = "real::quantity_or_none", skip_serializing_if = "Option::is_none")]
     #[arg(long, value_name = "QUANTITY")]
     pub position_max: Option<OrNone>,
@@ -141,12 +142,13 @@ pub struct InstrumentFields {
     #[arg(long, value_name = "TIME|never")]
     pub expires_at: Option<Expiry>,
     /// An order holds what it could cost of its firm's balance, and a trade exchanges the two currencies
-    /// (docs/how-to/funds.md). It requires the feature `funds`, and cannot be undone once the instrument has had an order.
+    /// (docs/how-to/funds.md). It requires the feature `funds`, and cannot be undone once the instrument has had an
+    /// order.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     pub funded: Option<bool>,
-    /// On a funded instrument, the fee of the resting order and of both sides in an auction, such as 0.1%: at most 10%, with
-    /// up to 4 decimal places. The default is 0%.
+    /// On a funded instrument, the fee of the resting order and of both sides in an auction, such as 0.1%: at most 10%,
+    /// with up to 4 decimal places. The default is 0%.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long, value_name = "PERCENT")]
     pub maker_fee: Option<Value<FeeRate>>,
@@ -154,9 +156,10 @@ pub struct InstrumentFields {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long, value_name = "PERCENT")]
     pub taker_fee: Option<Value<FeeRate>>,
-    /// Makes a buyer pay its fee in the quote currency, on top of the price, so that it receives the whole quantity. A buy
-    /// holds a fee at this rate, and neither fee may exceed it. It requires the feature `corrections_0_3`, and cannot change
-    /// while the instrument has live orders. With the default, 0%, each side pays out of what it receives.
+    /// Makes a buyer pay its fee in the quote currency, on top of the price, so that it receives the whole quantity. A
+    /// buy holds a fee at this rate, and neither fee may exceed it. It requires the feature `corrections_0_3`, and
+    /// cannot change while the instrument has live orders. With the default, 0%, each side pays out of what it
+    /// receives.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long, value_name = "PERCENT")]
     pub quote_fee_max: Option<Value<FeeRate>>,

@@ -12,7 +12,8 @@ use lockstep_runtime::notation::Decimal;
 impl InstrumentDefinition {
     /// If the scale changes, an omitted limit keeps its real value.
     pub(super) fn set_limits(&mut self, fields: &InstrumentFields, before: &Self) -> Result<(), InstrumentError> {
-        let (scale, kept) = (self.scale(), before.limit_fields(InstrumentFields::default()));
+        let scale = self.scale();
+        let kept = before.limit_fields(InstrumentFields::default());
         self.entry.limits = InstrumentLimits {
             price_max: limit("price_max", fields.price_max.or(kept.price_max), scale.price_exponent())?,
             position_max: limit("position_max", fields.position_max.or(kept.position_max), scale.quantity_exponent())?,
@@ -63,13 +64,17 @@ impl InstrumentDefinition {
     /// Checks the limits as the state machine will, and that they leave a valid order. The tick size must be valid.
     pub(super) fn check_limits(&self) -> Result<(), InstrumentError> {
         let InstrumentLimits { price_max, position_max, order_notional_min } = self.entry.limits;
-        let (tick_size, ceiling) = (self.tick_size, self.price_ceiling());
+        let tick_size = self.tick_size;
+        let ceiling = self.price_ceiling();
         if price_max != 0 && (i64::from(price_max) > ceiling || !price_max.is_multiple_of(tick_size)) {
-            let (value, step, ceiling) = (self.price(price_max), self.price(tick_size), self.price(ceiling));
+            let value = self.price(price_max);
+            let step = self.price(tick_size);
+            let ceiling = self.price(ceiling);
             return Err(InstrumentError::PriceMax { value, step, ceiling });
         }
         if (1..self.lot_size.into()).contains(&position_max) {
-            let (value, lot_size) = (self.quantity(position_max), self.quantity(self.lot_size));
+            let value = self.quantity(position_max);
+            let lot_size = self.quantity(self.lot_size);
             return Err(InstrumentError::PositionMax { value, lot_size });
         }
         if order_notional_min == 0 {

@@ -14,7 +14,8 @@ impl InstrumentFields {
         let name = "1 to 32 upper-case letters, digits and -./_:+, beginning with a letter or digit";
         let currency = "1 to 8 upper-case letters or digits";
         let isin = "2 upper-case letters, 9 letters or digits, and the correct check digit (ISO 6166)";
-        let (base, quote) = (self.base_currency.as_deref(), self.quote_currency.as_deref());
+        let base = self.base_currency.as_deref();
+        let quote = self.quote_currency.as_deref();
         Ok(ReferenceData {
             scale: self.scale(current.scale)?,
             name: code("name", self.name.as_deref(), InstrumentName::new, name)?.unwrap_or(current.name),

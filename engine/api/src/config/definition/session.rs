@@ -29,8 +29,8 @@ pub struct SessionFields {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long)]
     pub self_trade_mode: Option<SelfTradeMode>,
-    /// Makes a new session a drop copy session, and sets whose orders it receives (docs/how-to/drop-copy.md). A session never
-    /// changes between order entry and drop copy.
+    /// Makes a new session a drop copy session, and sets whose orders it receives (docs/how-to/drop-copy.md). A session
+    /// never changes between order entry and drop copy.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long)]
     pub drop_copy: Option<DropCopyScope>,
@@ -146,8 +146,8 @@ impl SessionDefinition {
         })
     }
 
-    /// Checks the firm that a command or a file gives this session (decision 0112). The state machine accepts another one,
-    /// because release 0.1.0 has written such records.
+    /// Checks the firm that a command or a file gives this session (decision 0112). The state machine accepts another
+    /// one, because release 0.1.0 has written such records.
     pub fn check_firm(&self, firm: u32) -> Result<(), DefinitionError> {
         if firm == self.firm {
             return Ok(());

@@ -41,7 +41,8 @@ impl CommandContext {
         };
         self.check_request(command, &before, checked.as_ref())?;
         let mut applied = self.log(command, identity).await?;
-        let (mut notes, mut waits) = (Vec::new(), false);
+        let mut notes = Vec::new();
+        let mut waits = false;
         // Even if this query times out, the results of the records are known.
         if let Ok(after) = FeatureSnapshot::now(&self.queries).await {
             let explainer = self.explainer();
@@ -79,8 +80,9 @@ impl CommandContext {
     /// required, also refuses a change that would fail anyway, before the second operator is
     /// called, and a confirmation of a change other than the one displayed.
     ///
-    /// An invalid activation of a newer feature is never logged: after a rollback, the older release would stop at the record.
-    /// Whether a node lacks the feature is left to the state machine, because its report may still be on its way to the log.
+    /// An invalid activation of a newer feature is never logged: after a rollback, the older release would stop at the
+    /// record. Whether a node lacks the feature is left to the state machine, because its report may still be on its
+    /// way to the log.
     fn check_request(
         &self,
         command: &Command,

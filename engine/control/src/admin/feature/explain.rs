@@ -47,7 +47,8 @@ fn command_of(pending: &PendingChange) -> String {
 impl Explainer<'_> {
     /// Formats when a value took effect, and its operator if known.
     fn since(&self, feature: &Feature, since: Since) -> String {
-        let (record, at) = (since.sequence, clock_text(self.day, since.timestamp.0));
+        let record = since.sequence;
+        let at = clock_text(self.day, since.timestamp.0);
         // A planned change takes effect after any record, also after one that changed another feature.
         let is_this = |known: &&FeatureChanged| (known.record, known.feature) == (record.0, feature.number);
         let who = self.by.iter().find(is_this);
@@ -107,7 +108,8 @@ impl Explainer<'_> {
         let Some((feature, symbol)) = target(command) else {
             return general.to_owned();
         };
-        let (name, text) = (feature.name, |value| feature_value(feature, value));
+        let name = feature.name;
+        let text = |value| feature_value(feature, value);
         let active = current.state(feature).active;
         let needed = Feature::of_number(feature.needs).map_or("", |needed| needed.name);
         match (why, command) {
@@ -131,7 +133,8 @@ impl Explainer<'_> {
                 format!("{general}, so a guard of {name} would have nothing to revert")
             }
             (Refusal::FeatureRestored, _) if symbol.is_some() => {
-                let (value, venue) = (current.value(feature, symbol), current.value(feature, None));
+                let value = current.value(feature, symbol);
+                let venue = current.value(feature, None);
                 let symbol = symbol.unwrap_or_default();
                 format!(
                     "{general}: {name} is {value} for {symbol}; `lockstep feature revert {name} --symbol {symbol} --default` gives it the \
@@ -238,7 +241,8 @@ impl Explainer<'_> {
         let scope = symbol.map_or_else(String::new, |symbol| format!(" for {symbol}"));
         let name = format!("{}{scope}", feature.name);
         let [old, new] = [before, after].map(|current| current.value(feature, symbol));
-        let (was, is) = (before.state(feature), after.state(feature));
+        let was = before.state(feature);
+        let is = after.state(feature);
         let is_revert = matches!(command, Command::RevertFeature(_));
         let mut lines = Vec::new();
         match is.planned {
@@ -293,7 +297,8 @@ impl Explainer<'_> {
         // Changing only the guards of the current value keeps a planned change.
         let planned = was.planned.filter(|_| was.planned != is.planned);
         if let Some(planned) = planned.filter(|_| symbol.is_none()) {
-            let (plan, since) = (self.plan(feature, &planned), self.since(feature, planned.since));
+            let plan = self.plan(feature, &planned);
+            let since = self.since(feature, planned.since);
             lines.push(match is.planned {
                 Some(_) => format!("it replaces a change to {plan}, scheduled {since}"),
                 None => {
@@ -328,7 +333,8 @@ fn dependent_remedy(feature: &Feature, current: &FeatureSnapshot) -> Option<Stri
             Some(_) => String::new(),
             None => format!(" --symbol {}", current.overrides(other).first()?.symbol),
         };
-        let (name, other) = (feature.name, other.name);
+        let name = feature.name;
+        let other = other.name;
         Some(format!(
             "{other} is active, and needs {name}: first run `lockstep feature revert {other}{scope} --default`"
         ))

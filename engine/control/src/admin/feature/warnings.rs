@@ -34,7 +34,8 @@ pub(super) fn of_value(
     let effect = match (feature.name, value) {
         ("price_max", _) => first(&|it| {
             let limits = FeatureLimits { price: value, ..FeatureLimits::NONE };
-            let (most, tick) = (limits.price_max(it.scale), u64::from(it.tick_size));
+            let most = limits.price_max(it.scale);
+            let tick = u64::from(it.tick_size);
             let price = |units: i128| Decimal::price(units, it.scale).short();
             match machine.market_price(it.instrument) {
                 Some(market) if market.0 > most.cast_signed() => {
@@ -65,8 +66,8 @@ pub(super) fn of_value(
     Some(format!("warning: {}={} {effect}", feature.name, text(value)))
 }
 
-/// The effect of a `quantity_max` on the instrument whose largest order it divides most. Those with the default scale are
-/// exempt, because the feature's range is theirs.
+/// The effect of a `quantity_max` on the instrument whose largest order it divides most. Those with the default scale
+/// are exempt, because the feature's range is theirs.
 fn deepest_cut(machine: &StateMachine, value: u64, affected: impl Iterator<Item = InstrumentView>) -> Option<String> {
     let limits = FeatureLimits { quantity: value, ..FeatureLimits::NONE };
     let cuts = affected.filter(|it| it.scale != Scale::DEFAULT).filter_map(|it| {

@@ -73,7 +73,8 @@ pub async fn book(queries: &EngineQueries, request: &ShowBook) -> Result<BookVie
         let behind = behind.map_err(|why| Problem::new(ProblemCode::Malformed, why.to_string()))?;
         Ok(Want { behind: behind.map(Price), levels: request.levels as usize })
     };
-    let (mut bids, mut asks) = (want(request.bids_below)?, want(request.asks_above)?);
+    let mut bids = want(request.bids_below)?;
+    let mut asks = want(request.asks_above)?;
     let mut whole = Page::default();
     loop {
         let page = page_of(queries, id, bids, asks).await?;

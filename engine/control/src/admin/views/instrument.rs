@@ -115,7 +115,8 @@ pub async fn instrument(queries: &EngineQueries, symbol: &str) -> Result<Instrum
     let result = queries.ask(None, move |machine, result| *result = details(machine, id)).await;
     let result = result.ok_or_else(timed_out)?;
     let details = result.ok_or_else(|| not_found(format!("no instrument {symbol:?}")))?;
-    let (scale, (price_max, quantity_max)) = (details.definition.scale(), details.definition.range(details.limits));
+    let scale = details.definition.scale();
+    let (price_max, quantity_max) = details.definition.range(details.limits);
     Ok(InstrumentDetail {
         price_max,
         quantity_max,

@@ -75,7 +75,8 @@ pub async fn by_id<R: Send + Copy + 'static>(
     read: impl Fn(&StateMachine, u32) -> Option<R> + Send + Copy + 'static,
 ) -> Result<Page<R>, Problem> {
     let page_end = after.saturating_add(PAGE_IDS_MAX).min(last);
-    let (mut found, mut done) = (Vec::new(), after);
+    let mut found = Vec::new();
+    let mut done = after;
     while done < page_end && found.len() < ENTRIES_MAX {
         let most = PAGE_ENTRIES.min(ENTRIES_MAX - found.len());
         let end = done.saturating_add(PAGE_SCAN).min(page_end);
@@ -94,8 +95,8 @@ pub async fn by_id<R: Send + Copy + 'static>(
     Ok(Page { entries: found, next: (done < last).then_some(done) })
 }
 
-/// Visits these ids in the engine, [`PAGE_SCAN`] in each query. For counts and searches, which copy next to nothing. `visit` must
-/// not allocate.
+/// Visits these ids in the engine, [`PAGE_SCAN`] in each query. For counts and searches, which copy next to nothing.
+/// `visit` must not allocate.
 pub async fn scan<S: Send + 'static>(
     queries: &EngineQueries,
     mut ids: impl Iterator<Item = u32>,

@@ -6,15 +6,16 @@ use crate::table::{NONE, Progress};
 use core::mem::replace;
 
 impl OrderPool {
-    /// Moves each level to the tick that `convert` returns, which must preserve their order. Market orders stay. Orders keep
-    /// their slots and their priority. Visits each order once, and works in a full pool.
+    /// Moves each level to the tick that `convert` returns, which must preserve their order. Market orders stay. Orders
+    /// keep their slots and their priority. Visits each order once, and works in a full pool.
     pub fn retick(&mut self, book: &mut Book, convert: impl Fn(u32) -> u32, progress: Progress<'_>) {
         for lane in 0..LANES {
             let side = side_of(lane);
             let mut old_best = replace(&mut book.best[lane], Best::NONE);
             let mut old_ladder = replace(&mut book.ladders[lane], Ladder::EMPTY);
             while !old_best.is_none() {
-                let (from, tick) = (old_best.level, old_best.key.tick(side));
+                let from = old_best.level;
+                let tick = old_best.key.tick(side);
                 let key = Key::of(side, if tick == market_tick(side) { tick } else { convert(tick) });
                 // Vacating first frees the level that the new ladder needs.
                 let level = replace(self.levels.level_mut(from), EMPTY_LEVEL);

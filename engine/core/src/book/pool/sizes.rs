@@ -36,7 +36,8 @@ impl Sizes {
     }
 
     pub fn grow(&mut self, orders_max: u32, seed: u64, progress: Progress<'_>) {
-        (self.orders_max, self.seed) = (orders_max, seed);
+        self.orders_max = orders_max;
+        self.seed = seed;
         if self.any {
             self.rankings.grow(orders_max, seed, progress);
         }

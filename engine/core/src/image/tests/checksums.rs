@@ -4,7 +4,8 @@ use super::*;
 
 /// The checksums of all pages, in order.
 fn pages(machine: &StateMachine) -> Vec<u64> {
-    let (mut cursor, mut sums) = (PageCursor::default(), Vec::new());
+    let mut cursor = PageCursor::default();
+    let mut sums = Vec::new();
     loop {
         let page = machine.page(cursor);
         sums.push(page.sum);

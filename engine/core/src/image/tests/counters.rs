@@ -18,7 +18,8 @@ fn ids_continue_and_daily_statistics_saturate() {
     let mut machine = empty();
     guard(&mut machine);
     let last = (1 << PARTITION_SHIFT) - 1;
-    (machine.last.reference, machine.last.match_number) = (last, last);
+    machine.last.reference = last;
+    machine.last.match_number = last;
     machine.sessions.get_mut(SessionId(1)).next_outbound = u32::MAX.into();
     let trade = |machine: &mut StateMachine, number| {
         apply(machine, 1, &order(number, b'B', 5, 100), &[]);
@@ -26,7 +27,8 @@ fn ids_continue_and_daily_statistics_saturate() {
     };
     trade(&mut machine, 1);
     let statistics = &mut machine.instruments.get_mut(Locate(1)).statistics;
-    (statistics.trade_count, statistics.volume) = (u32::MAX, u64::MAX - 1);
+    statistics.trade_count = u32::MAX;
+    statistics.volume = u64::MAX - 1;
     trade(&mut machine, 3);
     assert_eq!((machine.last.reference, machine.last.match_number), (last + 4, last + 2));
     assert!(machine.risk.trades.get(last + 1).is_some());
@@ -44,7 +46,8 @@ fn daily_quantities_of_a_position_wrap_and_its_net_stays_exact() {
     apply(&mut machine, 1, &order(1, b'B', 5, 100), &[]);
     let positions = &mut machine.risk.positions;
     let position = positions.find_mut(FirmId(1), Locate(1)).unwrap();
-    (position.bought, position.sold) = (u64::MAX, u64::MAX);
+    position.bought = u64::MAX;
+    position.sold = u64::MAX;
     let mut position = *position;
     let loaded = Captured::of(&machine).load().unwrap();
     assert_eq!(loaded.risk.positions.sorted()[0].bought, u64::MAX);

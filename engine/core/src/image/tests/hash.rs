@@ -25,7 +25,8 @@ fn extension(machine: &mut StateMachine) -> &mut Extension {
 }
 
 fn with_deadline(machine: &mut StateMachine, deadline: u64, expire_time: u32) {
-    let (slot, order) = (first(machine), detail(machine));
+    let slot = first(machine);
+    let order = detail(machine);
     order.time_in_force = b'6';
     order.options = PackedOptions::new(order.options.codes(), expire_time).unwrap();
     let deadlines = &mut machine.extensions.deadlines;

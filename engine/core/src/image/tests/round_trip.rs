@@ -147,7 +147,8 @@ fn optional_fields_are_validated() {
 }
 
 fn damage(image: &Captured) {
-    let (mut refused, mut other) = (0, 0);
+    let mut refused = 0;
+    let mut other = 0;
     for section in 0..image.sections.len() {
         for at in 0..image.sections[section].len() {
             for change in [1u8, 0x80, 0xFF] {

@@ -1,8 +1,8 @@
 //! Compares quantities and notionals with limits exactly, whatever the scale and the currency of their instrument
 //! (decision 0079).
 //!
-//! An instrument is *plain* if its price times its quantity is in 1/10,000 of the limit currency, like a notional limit.
-//! Open orders in plain instruments are summed in [`Exposure`](super::Exposure). All others are summed here, by
+//! An instrument is *plain* if its price times its quantity is in 1/10,000 of the limit currency, like a notional
+//! limit. Open orders in plain instruments are summed in [`Exposure`](super::Exposure). All others are summed here, by
 //! currency, and converted only when they are compared. A new rate therefore visits no order.
 //!
 //! A price and a quantity have at most 32 bits each, the shift to `QUOTE_DECIMALS` 100, a rate 60 and the number of

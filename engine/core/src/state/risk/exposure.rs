@@ -1,8 +1,8 @@
 //! The only interface through which orders and trades change limit totals, positions and balances.
 //!
 //! Matching calls [`Risk::reserve`] when an order becomes live, [`Risk::resize`] when it loses quantity,
-//! [`Risk::release`] when it ends, and [`Risk::fill`] for each trade. It does so unconditionally: what is kept is decided
-//! here. An aggressor that never rests reserves nothing, because it executes within the step that checked it.
+//! [`Risk::release`] when it ends, and [`Risk::fill`] for each trade. It does so unconditionally: what is kept is
+//! decided here. An aggressor that never rests reserves nothing, because it executes within the step that checked it.
 
 use super::ledger::Sale;
 use super::order_risk::OrderRisk;
@@ -12,8 +12,8 @@ use super::{Exposure, Risk, notional};
 use lockstep_record::event::{Refusal, Settlement};
 use lockstep_record::{FirmId, Locate, MatchNumber, Quantity, SessionId, Side};
 
-/// Whether the totals of live orders are kept. It cannot influence an outcome, because it is on whenever something reads
-/// them.
+/// Whether the totals of live orders are kept. It cannot influence an outcome, because it is on whenever something
+/// reads them.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Tracking(bool);
 
@@ -94,7 +94,8 @@ impl Risk {
         if !self.ledger.is_funded(trade.instrument) {
             return None;
         }
-        let (aggressor, resting) = (trade.aggressor.firm, trade.resting.firm);
+        let aggressor = trade.aggressor.firm;
+        let resting = trade.resting.firm;
         let (buyer, seller) = if trade.side == Side::Buy { (aggressor, resting) } else { (resting, aggressor) };
         self.ledger.settle(&Sale {
             instrument: trade.instrument,
@@ -171,7 +172,7 @@ impl Risk {
     #[inline(always)]
     fn count(&mut self, order: &OrderRisk, quantity: Quantity, change: fn(U256, U256) -> U256) -> u128 {
         let notional = notional(order.price, quantity);
-        if self.converts && self.count_converted((order.session, order.firm, order.instrument), notional, change) {
+        if self.converts && self.count_converted(order.session, order.firm, order.instrument, notional, change) {
             return 0;
         }
         notional
@@ -182,7 +183,9 @@ impl Risk {
     #[inline(never)]
     fn count_converted(
         &mut self,
-        (session, firm, instrument): (SessionId, FirmId, Locate),
+        session: SessionId,
+        firm: FirmId,
+        instrument: Locate,
         notional: u128,
         change: fn(U256, U256) -> U256,
     ) -> bool {

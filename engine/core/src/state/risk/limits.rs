@@ -46,7 +46,8 @@ impl Limits {
         self.order_notional_max != 0 || self.open_notional_max != 0
     }
 
-    /// Returns whether `quantity` units, each worth `unit` (see [`quantity_unit`]), exceed `limit`, which is one of these.
+    /// Returns whether `quantity` units, each worth `unit` (see [`quantity_unit`]), exceed `limit`, which is one of
+    /// these.
     pub(crate) fn is_exceeded(&self, limit: u64, quantity: i128, unit: u64) -> bool {
         let most = || i128::from(limit) * i128::from(quantity_unit(self.quantity_exponent));
         limit != 0 && quantity.saturating_mul(unit.into()) > most()

@@ -1,7 +1,7 @@
 //! Limits, positions and protections of sessions, firms and the venue, and the totals that are checked against them.
 //!
-//! The totals of live orders are kept only while a limit, a position or a balance needs them (`tracking`), and change only
-//! through `exposure.rs`. They must always equal the sum over the live orders; `check_invariants` verifies this.
+//! The totals of live orders are kept only while a limit, a position or a balance needs them (`tracking`), and change
+//! only through `exposure.rs`. They must always equal the sum over the live orders; `check_invariants` verifies this.
 
 pub(crate) mod bounds;
 pub(crate) mod conversion;
@@ -260,7 +260,8 @@ impl Risk {
         &mut self,
         first: u32,
         group_id: u16,
-        (instrument, quantity): (Locate, Quantity),
+        instrument: Locate,
+        quantity: Quantity,
         now: Timestamp,
     ) {
         let unit = if self.converts {
@@ -295,7 +296,8 @@ impl Risk {
 
     #[cold]
     fn converted_price_cap(&self, order: &OrderRisk, open: Quantity, executed: Quantity) -> u64 {
-        let (conversion, id) = (&self.conversion, order.instrument);
+        let conversion = &self.conversion;
+        let id = order.instrument;
         let own = conversion.value(id, notional(order.price, open));
         let mut cap = u64::MAX;
         for (LimitUsage { exposure, limits }, totals) in self.usages(order.session, order.firm) {

@@ -9,7 +9,7 @@ pub(crate) struct OrderRisk {
     pub firm: FirmId,
     pub instrument: Locate,
     pub side: Side,
-    /// An absolute price: its limit, or the valuation of a waiting stop or a pegged order. A market order that waits for an
-    /// auction counts at 0 until the uncrossing. For a buy in a funded instrument it is always the limit.
+    /// An absolute price: its limit, or the valuation of a waiting stop or a pegged order. A market order that waits
+    /// for an auction counts at 0 until the uncrossing. For a buy in a funded instrument it is always the limit.
     pub price: u64,
 }

@@ -56,7 +56,9 @@ impl Position {
     #[cold]
     fn carry(&mut self, day: u32) {
         self.carried = self.net();
-        (self.bought, self.sold, self.day) = (0, 0, day);
+        self.bought = 0;
+        self.sold = 0;
+        self.day = day;
     }
 
     /// Adds open quantity.
@@ -92,7 +94,8 @@ impl Position {
     /// `carried`, so that the net position stays exact.
     #[inline(always)]
     fn update_daily(&mut self, bought: (u64, bool), sold: (u64, bool), lost: i128) {
-        (self.bought, self.sold) = (bought.0, sold.0);
+        self.bought = bought.0;
+        self.sold = sold.0;
         if bought.1 {
             self.add_carried(lost);
         }
@@ -398,7 +401,8 @@ mod tests {
             positions.grow(positions_max, &mut || ());
             let mut wanted: BTreeMap<(u32, u32), u64> = BTreeMap::new();
             for (count, (firm, instrument, what)) in (1..).zip(steps) {
-                let (id, other) = (FirmId(firm), Locate(instrument));
+                let id = FirmId(firm);
+                let other = Locate(instrument);
                 if what == 0 {
                     // Each slice removes exactly the entries with these home slots, wherever they are stored.
                     positions.purge_from = Some(0);

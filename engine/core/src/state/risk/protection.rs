@@ -12,8 +12,8 @@ use lockstep_record::{SessionId, Timestamp};
 pub(crate) struct Protection {
     /// Length of the window in ns.
     pub window: u64,
-    /// Maximum executed quantity per window; 0 = no limit. Quantities are real ones, in 10^-9, so that those of different
-    /// scales add up.
+    /// Maximum executed quantity per window; 0 = no limit. Quantities are real ones, in 10^-9, so that those of
+    /// different scales add up.
     pub quantity_max: u128,
     /// Highest number of executions in a window; 0 = no limit.
     pub executions_max: u32,
@@ -153,9 +153,11 @@ impl Protections {
             return None;
         }
         self.free = self.table[index as usize].next;
-        let (mut before, mut at) = (NONE, *first);
+        let mut before = NONE;
+        let mut at = *first;
         while at != NONE && self.table[at as usize].group_key < new.group_key {
-            (before, at) = (at, self.table[at as usize].next);
+            before = at;
+            at = self.table[at as usize].next;
         }
         self.table[index as usize] = Protection { next: at, ..*new };
         if before == NONE {
@@ -177,9 +179,11 @@ impl Protections {
 
     /// Removes a session's protection for these orders, if there is one.
     pub fn end(&mut self, first: &mut u32, group_key: u32) {
-        let (mut before, mut at) = (NONE, *first);
+        let mut before = NONE;
+        let mut at = *first;
         while at != NONE && self.table[at as usize].group_key != group_key {
-            (before, at) = (at, self.table[at as usize].next);
+            before = at;
+            at = self.table[at as usize].next;
         }
         if at == NONE {
             return;

@@ -55,10 +55,11 @@ pub(crate) struct Trades {
     pub today: u64,
     /// Lower match numbers cannot be broken. After a roll it is the first one of the previous day, otherwise `today`.
     pub first_breakable: u64,
-    /// The first match number since the feature `live_prices` is active. Only these trades have their price in an image.
+    /// The first match number since the feature `live_prices` is active. Only these trades have their price in an
+    /// image.
     pub first_priced: Option<u64>,
-    /// Bitmap of the locates that were free when the day began. The instrument of an earlier trade with such a locate no
-    /// longer exists. An image omits those trades, so it does not store the bitmap.
+    /// Bitmap of the locates that were free when the day began. The instrument of an earlier trade with such a locate
+    /// no longer exists. An image omits those trades, so it does not store the bitmap.
     freed: Vec<u64>,
 }
 
@@ -171,8 +172,8 @@ impl Trades {
         if self.is_priced(trade) { trade.price } else { OptionalPrice::NONE }
     }
 
-    /// The unbroken trades in the instrument of a stored trade. The search begins behind it, where later trades are, and
-    /// covers the whole ring.
+    /// The unbroken trades in the instrument of a stored trade. The search begins behind it, where later trades are,
+    /// and covers the whole ring.
     pub fn valid_beside(&self, trade: &Trade, progress: Progress<'_>) -> impl Iterator<Item = &Trade> {
         let (before, behind) = self.ring.split_at(self.slot_of(trade.match_number));
         let instrument = trade.instrument;

@@ -97,13 +97,15 @@ mod tests {
             let sum = u128::from(a) * u128::from(b) + u128::from(c);
             let amount = U256::new(a.into()).times(b).plus(U256::new(c.into()));
             assert_eq!(amount, U256::new(sum));
-            let (quotient, rest) = (sum / u128::from(b), (sum % u128::from(b)) as u64);
+            let quotient = sum / u128::from(b);
+            let rest = (sum % u128::from(b)) as u64;
             assert_eq!(amount.divided(b), (U256::new(quotient), rest));
         }
 
         #[test]
         fn wide_operations_have_inverses(a: u128, b: u128, factor in 1u64.., digits in 0u32..=38) {
-            let (a, b) = (U256::new(a), U256::new(b));
+            let a = U256::new(a);
+            let b = U256::new(b);
             let wide = a.shifted_left(digits);
             assert_eq!(wide.shifted_right(digits), a);
             assert_eq!(wide.plus(b).minus(wide), b);

@@ -70,7 +70,8 @@ proptest! {
     fn triggers_match_linear_scan(steps in proptest::collection::vec(step(), 1..300)) {
         let mut stops = Stops::new();
         stops.grow(400, 2, 77, &mut || ());
-        let (mut list, mut last) = (Vec::new(), 1_100u32);
+        let mut list = Vec::new();
+        let mut last = 1_100u32;
         for (reference, step) in (1..).zip(steps) {
             let index = reference as u32;
             match step {
@@ -83,7 +84,8 @@ proptest! {
                     let slot = index;
                     let waiting = Waiting { slot, reference, side, price: 0 };
                     stops.add(index, 1, trigger, waiting);
-                    let (price, offset) = (i64::from(price), i64::from(offset));
+                    let price = i64::from(price);
+                    let offset = i64::from(offset);
                     let mut plain = Plain { index, side, price, offset, reference };
                     plain.follow(i64::from(last));
                     list.push(plain);

@@ -7,8 +7,8 @@ use alloc::collections::BTreeMap;
 use lockstep_record::{Amount, Currency, FirmId, Price, Side};
 
 impl StateMachine {
-    /// Checks that each asset's balances add up to its supply, and that the holds are those of the live orders. It reads all
-    /// balances and orders. The error says what is wrong.
+    /// Checks that each asset's balances add up to its supply, and that the holds are those of the live orders. It
+    /// reads all balances and orders. The error says what is wrong.
     pub fn check_ledger(&self) -> Result<(), &'static str> {
         if !self.risk.ledger.is_used() {
             return Ok(());

@@ -59,7 +59,8 @@ impl StateMachine {
     }
 
     fn check_books(&self) -> PartTotals {
-        let (mut orders, mut levels) = (0, 0);
+        let mut orders = 0;
+        let mut levels = 0;
         for id in self.instruments.defined() {
             let (in_book, on_levels) = self.check_book(id)?;
             orders += in_book;
@@ -251,7 +252,8 @@ impl StateMachine {
         let mut ends = alloc::vec![(NONE, 0u64, 0u32); self.sessions.id_end() as usize];
         let mut extended = 0;
         for &(_, slot) in listed {
-            let (order, detail) = (self.pool.order(slot), &self.details[slot as usize]);
+            let order = self.pool.order(slot);
+            let detail = &self.details[slot as usize];
             let id = owner_session(order.owner);
             let session = self.sessions.find(id).filter(|_| !order.open.is_zero());
             let Some(session) = session else {
@@ -271,7 +273,8 @@ impl StateMachine {
             *end = (slot, detail.reference, end.2 + 1);
         }
         for id in self.sessions.defined() {
-            let (session, (last, _, count)) = (self.sessions.get(id), ends[id.0 as usize]);
+            let session = self.sessions.get(id);
+            let (last, _, count) = ends[id.0 as usize];
             let ends_there = match last {
                 NONE => session.first_order == NONE,
                 last => self.details[last as usize].next == NONE,
@@ -288,7 +291,9 @@ impl StateMachine {
     fn check_session(&self, id: SessionId) -> Result<(u32, u32), InvariantError> {
         let mut extended = 0;
         let session = self.sessions.get(id);
-        let (mut count, mut last, mut last_reference) = (0, NONE, 0);
+        let mut count = 0;
+        let mut last = NONE;
+        let mut last_reference = 0;
         let mut slot = session.first_order;
         while slot != NONE {
             let detail = &self.details[slot as usize];
@@ -306,7 +311,9 @@ impl StateMachine {
             if count > session.open_orders {
                 return Err(state("a session's list is longer than its count"));
             }
-            (last, last_reference, slot) = (slot, detail.reference, detail.next);
+            last = slot;
+            last_reference = detail.reference;
+            slot = detail.next;
         }
         if session.last_order != last || session.open_orders != count {
             return Err(state("a session's list and its count disagree"));

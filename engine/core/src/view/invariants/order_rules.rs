@@ -7,7 +7,8 @@ use lockstep_rule::State;
 
 impl StateMachine {
     pub(super) fn check_order_rules(&self) -> Result<(), &'static str> {
-        let (rules, feature) = (&self.order_rules, Feature::get(ORDER_RULE));
+        let rules = &self.order_rules;
+        let feature = Feature::get(ORDER_RULE);
         if !self.features.rules && !rules.stored.is_empty() {
             return Err("a rule is stored without the feature `rules`");
         }

@@ -26,8 +26,10 @@ impl StateMachine {
             let mut own = (Exposure::default(), NO_TOTALS);
             let mut slot = self.sessions.get(id).first_order;
             while slot != NONE {
-                let (order, quantity) = (self.order_risk(slot), self.open_of(slot));
-                let (units, notional) = (conversion.units(order.instrument), notional(order.price, quantity));
+                let order = self.order_risk(slot);
+                let quantity = self.open_of(slot);
+                let units = conversion.units(order.instrument);
+                let notional = notional(order.price, quantity);
                 for (sum, totals) in [&mut own, &mut firms[order.firm.0 as usize]] {
                     sum.open_orders += 1;
                     if units.is_plain() {
@@ -71,7 +73,8 @@ impl StateMachine {
             }
         }
         let there = |pair: &(u32, u32)| {
-            let (firm, instrument) = (FirmId(pair.0), Locate(pair.1));
+            let firm = FirmId(pair.0);
+            let instrument = Locate(pair.1);
             positions.find(firm, instrument).is_some()
         };
         if !open.keys().all(there) {

@@ -15,7 +15,8 @@ pub(super) fn allocation(parts: &[(u16, Policy, Vec<u8>)]) -> Option<(u8, u32, u
         Some([letter]) => *letter,
         Some(_) => return None,
     };
-    let (minimum, percent) = (integer(261)?, integer(262)?);
+    let minimum = integer(261)?;
+    let percent = integer(262)?;
     let right = match letter {
         b'F' => minimum == 0 && percent == 0,
         b'P' => percent == 0,

@@ -96,7 +96,8 @@ impl Oracle {
             let least = tried.iter().map(|(_, b, a)| b.abs_diff(*a)).min()?;
             tried.retain(|(_, b, a)| b.abs_diff(*a) == least);
         }
-        let (low, high) = (tried[0], *tried.last()?);
+        let low = tried[0];
+        let high = *tried.last()?;
         let pressure = self.fault != Fault::AuctionIgnoresPressure;
         let (price, bids, asks) = if pressure && tried.iter().all(|(_, b, a)| b > a) {
             high
@@ -203,7 +204,8 @@ impl Oracle {
         prices.trade_count += 1;
         prices.volume += shares;
         prices.last_price = OptionalPrice::some(price);
-        let (high, low) = (prices.high_price.get(), prices.low_price.get());
+        let high = prices.high_price.get();
+        let low = prices.low_price.get();
         prices.high_price = OptionalPrice::some(high.map_or(price, |high| high.max(price)));
         prices.low_price = OptionalPrice::some(low.map_or(price, |low| low.min(price)));
     }
@@ -264,7 +266,8 @@ impl Oracle {
     /// Returns the worst price at which an order of a side may trade; `None`: any.
     pub(super) fn collar(&self, id: u32, buy: bool) -> Option<i64> {
         let instrument = &self.instruments[&id];
-        let (parameters, reference) = (instrument.parameters, instrument.reference);
+        let parameters = instrument.parameters;
+        let reference = instrument.reference;
         let last = instrument.prices.last_price.get().filter(|_| !instrument.is_recentred).or(reference);
         let reference = reference.or(last.filter(|_| self.is_corrected()));
         let mut bounds = Vec::new();
@@ -302,7 +305,8 @@ impl Oracle {
         }
     }
 
-    /// An order that cannot rest, or an auction, would have traded beyond `collar`. Returns whether the collar has moved.
+    /// An order that cannot rest, or an auction, would have traded beyond `collar`. Returns whether the collar has
+    /// moved.
     pub(super) fn follow_breach(&mut self, id: u32, buy: bool, collar: i64) -> bool {
         let is_corrected = self.is_corrected();
         let instrument = self.instruments.get_mut(&id).unwrap();
@@ -310,7 +314,8 @@ impl Oracle {
         let price = if buy { collar - collar.rem_euclid(tick) } else { collar + (-collar).rem_euclid(tick) };
         let moves = is_corrected && instrument.has_price(price);
         if moves {
-            (instrument.reference, instrument.is_recentred) = (Some(price), true);
+            instrument.reference = Some(price);
+            instrument.is_recentred = true;
             self.corrected[0].update(|count| count + 1);
         }
         moves

@@ -140,7 +140,8 @@ impl Oracle {
     /// Returns an order's expiry time, or 0 if it does not expire. `None`: time in force and
     /// options conflict.
     pub(super) fn deadline(&self, terms: &Terms, options: &Read, inherited: Option<u64>) -> Option<u64> {
-        let (seconds, date) = (options.integer(15), options.integer(204));
+        let seconds = options.integer(15);
+        let date = options.integer(204);
         match terms.time_in_force {
             b'0' | b'1' | b'3' if seconds == 0 && date == 0 => Some(0),
             b'6' if inherited.is_some() => inherited,
@@ -217,7 +218,8 @@ impl Oracle {
         fail(cross && !may_cross, RejectReason::InvalidCrossOrder)?;
         fail(!b"YAN".contains(&terms.display), RejectReason::InvalidDisplay)?;
         let is_market = [instrument.market(), 0x7FFF_FFFF].contains(&terms.price);
-        let (floor, random) = (options.integer(5), options.integer(13));
+        let floor = options.integer(5);
+        let random = options.integer(13);
         let bad = terms.time_in_force == b'3'
             || hidden(terms)
             || cross

@@ -219,16 +219,18 @@ impl Oracle {
         if order.deadline != 0 && order.peg.is_none() {
             self.remove_timed_out(&mut 1);
         }
-        let (id, mut budget) = (order.terms.instrument, self.feature("work_max"));
+        let id = order.terms.instrument;
+        let mut budget = self.feature("work_max");
         let is_peg = |order: &Order| order.terms.instrument == id && order.peg.is_some();
         let has_pegs = is_peg(order) || self.orders.iter().any(is_peg);
         (!has_pegs || self.clear_quote(id, &mut budget)) && self.clear_reach(order, &mut budget, 0)
     }
 
-    /// Removes a crossing pegged order if it has expired, or else the expired orders that it depends on. Returns whether
-    /// it removed any.
+    /// Removes a crossing pegged order if it has expired, or else the expired orders that it depends on. Returns
+    /// whether it removed any.
     pub(super) fn clear_for_crossing(&mut self, at: usize) -> bool {
-        let (order, before) = (self.orders[at].clone(), self.orders.len());
+        let order = self.orders[at].clone();
+        let before = self.orders.len();
         let mut budget = self.feature("work_max");
         if self.is_expired(&order) {
             return self.clear_one(at, &mut budget, 2);
@@ -268,7 +270,8 @@ impl Oracle {
         }
         let post_only = order.terms.options.contains(&(12, b"P".to_vec()));
         let visits_max = if post_only { 1 } else { self.feature("work_max") + 1 };
-        let (mut found, mut visits) = (0, 0);
+        let mut found = 0;
+        let mut visits = 0;
         for bucket in self.buckets(&order, None) {
             for (position, contra) in bucket.orders.iter().enumerate() {
                 let goes_on = position != 0 && bucket.is_shared && !post_only;

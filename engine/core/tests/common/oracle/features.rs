@@ -61,7 +61,8 @@ fn is_no_later(planned: u64, at: Option<u64>) -> bool {
 
 /// Whether an order of one lot at one tick is within a limit.
 fn can_trade(feature: &Feature, value: u64, instrument: &Instrument) -> bool {
-    let (lot_size, tick_size) = (instrument.lot_size, instrument.tick_size);
+    let lot_size = instrument.lot_size;
+    let tick_size = instrument.tick_size;
     let value = instrument.feature(feature.name, value);
     match feature.name {
         "quantity_max" => u64::from(lot_size) <= value,
@@ -139,7 +140,8 @@ impl Oracle {
         value: Option<u64>,
         parts: &[(u16, Policy, Vec<u8>)],
     ) {
-        let (feature, key) = (named(number), (number, instrument));
+        let feature = named(number);
+        let key = (number, instrument);
         let before = self.real_feature_for(feature.name, instrument);
         let own = self.features.own.get(&key).copied();
         if self.is_final(number) {

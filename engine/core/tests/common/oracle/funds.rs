@@ -110,7 +110,8 @@ impl Oracle {
             return if is_fixed { Err(Refusal::FundingFixed) } else { Ok(None) };
         };
         let fees = u64::from_le_bytes(fees.try_into().map_err(|_| Refusal::Value)?);
-        let (maker_fee, taker_fee) = (i128::from(fees as u32), i128::from(fees >> 32));
+        let maker_fee = i128::from(fees as u32);
+        let taker_fee = i128::from(fees >> 32);
         let quote_fee_max = part(421).filter(|_| self.has_feature("corrections_0_3")).unwrap_or(&[0; 4]);
         let quote_fee_max = i128::from(u32::from_le_bytes(quote_fee_max.try_into().map_err(|_| Refusal::Value)?));
         let highest = maker_fee.max(taker_fee);
@@ -118,7 +119,8 @@ impl Oracle {
             return Err(Refusal::Value);
         }
         let currency = |tag| part(tag).and_then(Currency::new).ok_or(Refusal::FundingInvalid);
-        let (base, quote) = (currency(337)?, currency(338)?);
+        let base = currency(337)?;
+        let quote = currency(338)?;
         let scale = part(335).unwrap_or(&[4, 0]);
         let base_digits = 18 + i32::from(scale[1] as i8);
         let quote_digits = base_digits - i32::from(scale[0]);
@@ -261,7 +263,8 @@ impl Oracle {
     }
 
     fn check_transfer_terms(&self, terms: &TransferTerms) -> Result<(), Refusal> {
-        let (firm, asset) = (terms.firm.0, terms.asset);
+        let firm = terms.firm.0;
+        let asset = terms.asset;
         refuse(terms.amount.0 == 0, Refusal::TransferVoid)?;
         refuse(
             ![terms.firm].into_iter().chain(terms.payee).all(|it| self.is_account(it)),

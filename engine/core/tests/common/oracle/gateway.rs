@@ -34,7 +34,8 @@ impl Oracle {
     }
 
     pub(super) fn resume(&mut self, id: u32, body: &Resume) {
-        let (gateway, connection) = (Gateway(GATEWAY), body.connection);
+        let gateway = Gateway(GATEWAY);
+        let connection = body.connection;
         let session = &self.sessions[&id];
         let through = session.through.filter(|it| it.token == body.token);
         let number = body.requested_number;
@@ -42,7 +43,7 @@ impl Oracle {
         let refusal = match through {
             None if self.day_open => Some(ResumeRefusal::NewerLogin),
             None => Some(ResumeRefusal::DayClosed),
-            Some(through) => (through.void).or((!is_readable).then_some(ResumeRefusal::SequenceNumber)),
+            Some(through) => through.void.or((!is_readable).then_some(ResumeRefusal::SequenceNumber)),
         };
         if let Some(reason) = refusal {
             return self.output.push(Output::Control(Control::ResumeRefused { gateway, connection, reason }));
@@ -53,7 +54,8 @@ impl Oracle {
         self.protection.risk.disconnected.remove(&id);
         let session = self.sessions.get_mut(&id).unwrap();
         session.epoch += 1;
-        (session.connected, session.connection) = (true, connection);
+        session.connected = true;
+        session.connection = connection;
         self.output.push(Output::Control(Control::Resumed {
             gateway,
             connection,

@@ -80,7 +80,8 @@ impl Oracle {
         let Some(most) = instrument.limits.position_max else {
             return Ok(());
         };
-        let (pair, buy) = ((firm, terms.instrument), is_buy(terms.side));
+        let pair = (firm, terms.instrument);
+        let buy = is_buy(terms.side);
         let net = self.positions().iter().find(|(other, _)| *other == pair).map_or(0, |(_, [net, ..])| *net);
         let mut reached = i128::from(terms.quantity) + if buy { net } else { -net };
         for (at, order) in self.orders.iter().enumerate() {

@@ -30,7 +30,8 @@ impl Oracle {
         fits
     }
 
-    /// The last trade of an instrument was broken. `previous`: the match number of the one before it, and whether it is today's.
+    /// The last trade of an instrument was broken. `previous`: the match number of the one before it, and whether it is
+    /// today's.
     pub(super) fn restore_last_price(&mut self, id: u32, previous: Option<(u64, bool)>) {
         let price = previous.and_then(|(number, _)| self.live_prices.by_match.get(&number).copied());
         let instrument = self.instruments.get_mut(&id).unwrap();

@@ -87,7 +87,8 @@ impl Oracle {
         while self.executions_left > 0
             && let Some(at) = self.best_within(order, collar)
         {
-            let (price, left) = (self.orders[at].price(), self.budget.unwrap().left);
+            let price = self.orders[at].price();
+            let left = self.budget.unwrap().left;
             let slice = self.affordable(order.terms.instrument, price, left).min(order.open);
             if slice == 0 {
                 return;

@@ -29,9 +29,11 @@ impl Oracle {
                 continue;
             }
             let better = best.is_none_or(|best| {
-                let (now, then) = (order.price(), self.orders[best].price());
+                let now = order.price();
+                let then = self.orders[best].price();
                 if now == then && self.fault != Fault::HiddenWithDisplayed {
-                    let (now, then) = (hidden(&order.terms), hidden(&self.orders[best].terms));
+                    let now = hidden(&order.terms);
+                    let then = hidden(&self.orders[best].terms);
                     if now != then {
                         return !now;
                     }
@@ -253,7 +255,8 @@ impl Oracle {
         let contra = self.best_against(order).map(|at| self.orders[at].price());
         self.unprice_pegs(id);
         let tick = self.instruments[&id].tick_size;
-        let (mut other, mut price) = (order.terms.clone(), contra?);
+        let mut other = order.terms.clone();
+        let mut price = contra?;
         loop {
             price += if is_buy(order.terms.side) { -tick } else { tick };
             if !self.instruments[&id].has_price(price) || self.instruments[&id].is_above_price_max(price) {
@@ -301,7 +304,8 @@ impl Oracle {
     }
 
     pub(super) fn cancel_entering(&mut self, order: &Order, reason: CancelReason) {
-        let (user_ref, quantity) = (order.terms.user_ref, order.open);
+        let user_ref = order.terms.user_ref;
+        let quantity = order.open;
         self.emit(order.session, Message::Canceled(Canceled { user_ref, quantity, reason }));
     }
 
@@ -339,7 +343,9 @@ impl Oracle {
         order.open -= own_loss;
         order.first = order.first.saturating_sub(own_loss);
         let price = Price(resting.price());
-        let (session, resting_ref, left) = (resting.session, resting.terms.user_ref, resting.open);
+        let session = resting.session;
+        let resting_ref = resting.terms.user_ref;
+        let left = resting.open;
         let sides = [(session, resting_ref, resting_loss, b'A'), (order.session, order.terms.user_ref, own_loss, b'R')];
         for (session, user_ref, decrement, liquidity) in sides {
             if decrement != 0 {
@@ -424,8 +430,10 @@ impl Oracle {
             liquidity: if hidden(&resting.terms) { b'J' } else { b'A' },
             match_number: MatchNumber(self.matches),
         };
-        let (session, left) = (resting.session, resting.open);
-        let (instrument, price) = (resting.terms.instrument, resting.price());
+        let session = resting.session;
+        let left = resting.open;
+        let instrument = resting.terms.instrument;
+        let price = resting.price();
         self.prices.push(price);
         self.traded(instrument, price, u64::from(quantity));
         let other = self.orders[at].clone();

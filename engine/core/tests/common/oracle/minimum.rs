@@ -50,7 +50,8 @@ impl Oracle {
             ..Self::new(self.fault)
         };
         copy.price_pegs(id);
-        let (mut buckets, mut last) = (Vec::<Bucket>::new(), None);
+        let mut buckets = Vec::<Bucket>::new();
+        let mut last = None;
         while let Some(at) = copy.best_against(order) {
             let mut contra = copy.orders.remove(at);
             let price = contra.price();
@@ -85,10 +86,11 @@ impl Oracle {
     ) -> bool {
         let mode = self.self_trade_mode(order);
         let is_own = |other: &Order| mode != 0 && self.same_party(order.session, other.session);
-        let (mut open, mut found) = (order.open, 0);
+        let mut open = order.open;
+        let mut found = 0;
         for bucket in buckets {
             if bucket.is_shared && by_round {
-                self.scan_rounds(bucket, (&mut open, &mut found, &mut budget));
+                self.scan_rounds(bucket, &mut open, &mut found, &mut budget);
             } else if bucket.is_shared {
                 let seen = bucket.orders.len().min(budget);
                 let own = bucket.orders[..seen].iter().any(is_own);
@@ -100,7 +102,7 @@ impl Oracle {
                 found += all.min(open);
                 open -= all.min(open);
             } else {
-                self.scan_orders(bucket, is_own, mode, (&mut open, &mut found, &mut budget));
+                self.scan_orders(bucket, is_own, mode, &mut open, &mut found, &mut budget);
             }
             if found >= minimum {
                 return true;
@@ -113,7 +115,7 @@ impl Oracle {
     }
 
     /// Counts the rounds for which the scan budget covers all orders of the bucket.
-    fn scan_rounds(&self, bucket: &Bucket, (open, found, budget): (&mut u32, &mut u32, &mut usize)) {
+    fn scan_rounds(&self, bucket: &Bucket, open: &mut u32, found: &mut u32, budget: &mut usize) {
         let mut rest: Vec<u32> = bucket.orders.iter().map(|other| other.open).collect();
         for round in 0.. {
             if *budget < rest.len() {
@@ -149,12 +151,15 @@ impl Oracle {
         bucket: &Bucket,
         is_own: impl Fn(&Order) -> bool,
         mode: u8,
-        (open, found, budget): (&mut u32, &mut u32, &mut usize),
+        open: &mut u32,
+        found: &mut u32,
+        budget: &mut usize,
     ) {
         // The remaining quantity of each order.
         let mut rest: Vec<u32> = bucket.orders.iter().map(|other| other.open).collect();
         for round in 0.. {
-            let (before, mut any) = ((*open, *found), false);
+            let before = (*open, *found);
+            let mut any = false;
             for (other, rest) in bucket.orders.iter().zip(&mut rest) {
                 let shown = self.next_display(other, round, rest);
                 any |= shown != 0;

@@ -215,11 +215,12 @@ pub struct Oracle {
     pub pegged: usize,
     protection: Protection,
     ledger: funds::Ledger,
-    /// That of the market buy which is executing.
+    /// The budget of the market buy which is executing.
     budget: Option<market_buy::Budget>,
     pub expiry: expiry::Expiry,
     pub live_prices: live_prices::LivePrices,
-    /// Moves of a collar, market orders kept out of an auction, reductions that cancelled an order, and extended auctions.
+    /// Moves of a collar, market orders kept out of an auction, reductions that cancelled an order, and extended
+    /// auctions.
     pub corrected: [std::cell::Cell<usize>; 4],
     /// Prices at which the current order has traded.
     prices: Vec<i64>,
@@ -335,8 +336,10 @@ impl Oracle {
 
     /// Begins a batch. Everything that is due by the batch's time happens before its first record.
     pub fn begin_batch(&mut self, now: u64) -> Vec<Output> {
-        (self.now, self.has_record) = (now, false);
-        (self.work, self.triggers) = (0, 0);
+        self.now = now;
+        self.has_record = false;
+        self.work = 0;
+        self.triggers = 0;
         self.end_due_window();
         self.change_due_features(false);
         self.expire();
@@ -351,7 +354,8 @@ impl Oracle {
             self.finish();
         }
         self.protection.risk.over_rate = false;
-        (self.work, self.triggers) = (0, 0);
+        self.work = 0;
+        self.triggers = 0;
         let options = read(&command.parts, self.feature("attribution") == 1, self.has_feature("corrections_0_3"));
         if command.session == 0 {
             self.operate(command);
@@ -395,7 +399,8 @@ impl Oracle {
     /// Begins a term with a new leader.
     pub fn term_start(&mut self, now: u64, after_outage: bool) -> Vec<Output> {
         self.now = now;
-        (self.work, self.triggers) = (0, 0);
+        self.work = 0;
+        self.triggers = 0;
         self.begin_grace();
         self.end_due_window();
         self.change_due_features(false);

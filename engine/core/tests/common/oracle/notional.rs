@@ -16,7 +16,8 @@ impl Order {
 
 impl Oracle {
     pub(super) fn valuation(&self, terms: &Terms, options: &Read) -> u64 {
-        let (buy, instrument) = (is_buy(terms.side), &self.instruments[&terms.instrument]);
+        let buy = is_buy(terms.side);
+        let instrument = &self.instruments[&terms.instrument];
         let mut prices = vec![options.integer(200).cast_signed()];
         let continuous = instrument.state == b'T' && terms.cross_type == b'N';
         if continuous {
@@ -33,7 +34,8 @@ impl Oracle {
         prices.into_iter().map(i64::unsigned_abs).max().unwrap()
     }
 
-    /// The highest absolute price at which an order may execute. `revalued`: order references that count at another price.
+    /// The highest absolute price at which an order may execute. `revalued`: order references that count at another
+    /// price.
     pub(super) fn cap(&self, order: &Order, revalued: &[(u64, u64)]) -> u64 {
         let risk = &self.protection.risk;
         let mut cap = u64::MAX;
@@ -69,7 +71,8 @@ impl Oracle {
     /// minimum was available.
     pub(super) fn take_within_cap(&mut self, order: &mut Order, collar: Option<i64>, minimum: u32) -> bool {
         self.limited = false;
-        let (cap, buy) = (self.cap(order, &[]), is_buy(order.terms.side));
+        let cap = self.cap(order, &[]);
+        let buy = is_buy(order.terms.side);
         let highest = cap.min(1 << 40).cast_signed();
         let lowest = if self.fault == Fault::NegativeNotionalIgnored { -(1 << 40) } else { -highest };
         let is_too_good = |price| if buy { price < lowest } else { price > highest };

@@ -109,7 +109,8 @@ impl Oracle {
             permitted.push(firm);
         }
         let part = |tag: u16| parts.iter().find(|part| part.0 == tag).map(|part| &part.2[..]);
-        let (group, mode) = (part(258), part(259));
+        let group = part(258);
+        let mode = part(259);
         if group.is_some_and(|group| group.len() != 4)
             || mode.is_some_and(|mode| mode.len() != 1 || !b"NOBD".contains(&mode[0]))
         {
@@ -267,7 +268,8 @@ impl Oracle {
             let before = self.instruments.get(&id).map(|now| now.symbol).filter(|symbol| *symbol != body.symbol);
             self.reserved_symbols.extend(before.map(|symbol| (symbol, id)));
         }
-        // A change of the tick size or the lowest price clears the last trade price, with `live_prices` only if it is off the grid.
+        // A change of the tick size or the lowest price clears the last trade price, with `live_prices` only if it is
+        // off the grid.
         self.live_prices.applied += usize::from(is_regrid);
         let last = match self.instruments.get(&id) {
             Some(now) if is_same_grid(now) || self.feature("live_prices") == 1 => now.last,
@@ -308,9 +310,11 @@ impl Oracle {
         instrument.price_min = price_min;
         instrument.lot_size = body.lot_size;
         if instrument.units != units {
-            (instrument.reference, instrument.is_recentred) = (None, false);
+            instrument.reference = None;
+            instrument.is_recentred = false;
         }
-        (instrument.units, instrument.quantity_max) = (units, quantity_max);
+        instrument.units = units;
+        instrument.quantity_max = quantity_max;
         instrument.limits = limits;
         instrument.parameters = parameters;
         instrument.last = last.filter(|price| instrument.has_price(*price));

@@ -90,7 +90,8 @@ impl Oracle {
         let instrument = order.terms.instrument;
         let buy = is_buy(order.terms.side);
         let tick = self.instruments[&instrument].tick_size;
-        let (own, other) = (self.quote(instrument, buy), self.quote(instrument, !buy));
+        let own = self.quote(instrument, buy);
+        let other = self.quote(instrument, !buy);
         let follows = match peg.kind {
             b'R' => own?,
             b'P' => other?,
@@ -114,7 +115,8 @@ impl Oracle {
             wanted = if buy { wanted.min(limit) } else { wanted.max(limit) };
         }
         let listing = &self.instruments[&instrument];
-        let (lowest, highest) = (listing.lowest(), listing.highest_traded());
+        let lowest = listing.lowest();
+        let highest = listing.highest_traded();
         let mut price = if buy { wanted.min(highest) } else { wanted.max(lowest) };
         if let Some(other) = other.filter(|_| self.fault != Fault::PegLocksQuote) {
             price = if buy { price.min(other - tick) } else { price.max(other + tick) };

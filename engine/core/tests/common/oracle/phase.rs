@@ -177,7 +177,8 @@ impl Oracle {
             if from == b'H' {
                 return;
             }
-            (uncrosses, to) = (false, b'H');
+            uncrosses = false;
+            to = b'H';
         }
         if (uncrosses || accumulates(to)) && self.fault != Fault::AuctionWithoutReserves {
             self.unfold(id);

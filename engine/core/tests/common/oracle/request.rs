@@ -64,7 +64,8 @@ impl Oracle {
         if let Some(reason) = reason {
             return self.reject(session, user_ref, reason, [b' '; 14]);
         }
-        let (firm_code, symbol) = (body.firm, body.symbol);
+        let firm_code = body.firm;
+        let symbol = body.symbol;
         let response = MassCancelResponse { user_ref, firm: firm_code, symbol };
         self.emit(session, Message::MassCancelResponse(response));
         let group_of = |order: &Order| {
@@ -207,14 +208,16 @@ impl Oracle {
         }
         let order = &mut self.orders[at];
         order.terms.side = body.side;
-        let (user_ref, quantity) = (order.terms.user_ref, order.open);
+        let user_ref = order.terms.user_ref;
+        let quantity = order.open;
         self.emit(session, Message::Modified(Modified { user_ref, side: body.side, quantity }));
     }
 
     pub(super) fn cancel_at(&mut self, at: usize, reason: CancelReason) {
         let order = self.orders.remove(at);
         let reason = self.expiry_reason(&order).unwrap_or(reason);
-        let (user_ref, quantity) = (order.terms.user_ref, order.open);
+        let user_ref = order.terms.user_ref;
+        let quantity = order.open;
         self.emit(order.session, Message::Canceled(Canceled { user_ref, quantity, reason }));
     }
 }

@@ -154,7 +154,8 @@ impl Oracle {
             }
             risk.positions = pairs.into_iter().map(|pair| (pair, Position::default())).collect();
         }
-        let (newest, kept) = (self.matches, u64::from(risk.trades_max));
+        let newest = self.matches;
+        let kept = u64::from(risk.trades_max);
         risk.trades.retain(|trade| trade.number + kept > newest);
         risk.positions_max = body.positions_max;
         risk.trades_max = body.trades_max;
@@ -278,7 +279,8 @@ impl Oracle {
             orders.map(|(_, order)| i128::from(order.open)).sum::<i128>()
         };
         let buy = is_buy(terms.side);
-        let (bids, asks) = (open_on(true), open_on(false));
+        let bids = open_on(true);
+        let asks = open_on(false);
         let (bids, asks) = if buy { (bids + open, asks) } else { (bids, asks + open) };
         let unit = self.instruments[&terms.instrument].units.quantity_unit();
         let over = |limit: u64, value: i128| limit != 0 && value.saturating_mul(unit) > i128::from(limit) * limits.1;
@@ -348,7 +350,9 @@ impl Oracle {
     pub(super) fn reset_protections(&mut self, session: u32, group_key: Option<u32>) {
         for ((of, key_group), guard) in &mut self.protection.risk.guards {
             if *of == session && group_key.is_none_or(|group_key| group_key == *key_group) {
-                (guard.start, guard.executions, guard.quantity) = (0, 0, 0);
+                guard.start = 0;
+                guard.executions = 0;
+                guard.quantity = 0;
                 guard.tripped = false;
             }
         }
@@ -365,7 +369,8 @@ impl Oracle {
     /// Stores everything that a trade changes, apart from its events: positions, protections and the trade itself.
     pub(super) fn remember(&mut self, at: usize, aggressor: &Order, quantity: u32) {
         let resting = self.orders[at].clone();
-        let (instrument, number) = (aggressor.terms.instrument, self.matches);
+        let instrument = aggressor.terms.instrument;
+        let number = self.matches;
         let sides = [&resting, aggressor].map(|order| Side {
             session: order.session,
             user_ref: order.terms.user_ref,
@@ -373,7 +378,8 @@ impl Oracle {
             buy: is_buy(order.terms.side),
             id: order.terms.client_order_id,
         });
-        let (now, unit) = (self.now, self.instruments[&instrument].units.quantity_unit());
+        let now = self.now;
+        let unit = self.instruments[&instrument].units.quantity_unit();
         let risk = &mut self.protection.risk;
         let counted = risk.positions_max != 0;
         for side in sides.iter().filter(|_| counted) {
@@ -395,7 +401,9 @@ impl Oracle {
                     continue;
                 }
                 if now - guard.start >= guard.body.window {
-                    (guard.start, guard.executions, guard.quantity) = (now, 0, 0);
+                    guard.start = now;
+                    guard.executions = 0;
+                    guard.quantity = 0;
                 }
                 guard.executions += 1;
                 guard.quantity += i128::from(quantity) * unit;
@@ -537,11 +545,14 @@ impl Oracle {
         risk.trades.retain(|trade| keeps && trade.number > previous && there.contains_key(&trade.instrument));
         for position in risk.positions.values_mut() {
             position.carried += position.bought - position.sold;
-            (position.bought, position.sold) = (0, 0);
+            position.bought = 0;
+            position.sold = 0;
         }
         risk.positions.retain(|pair, position| position.carried != 0 || with_orders.contains(pair));
         for guard in risk.guards.values_mut().filter(|_| !self.has_rolled) {
-            (guard.start, guard.executions, guard.quantity) = (0, 0, 0);
+            guard.start = 0;
+            guard.executions = 0;
+            guard.quantity = 0;
             guard.tripped = false;
         }
     }
@@ -606,7 +617,8 @@ impl Oracle {
         positions
             .map(|(pair, p)| {
                 let net = p.carried + p.bought - p.sold;
-                let (bids, asks) = (open(*pair, true), open(*pair, false));
+                let bids = open(*pair, true);
+                let asks = open(*pair, false);
                 (*pair, [net, p.bought, p.sold, bids, asks])
             })
             .collect()
@@ -625,7 +637,8 @@ struct GuardLimits {
 
 impl Guard {
     fn limits(&self) -> GuardLimits {
-        let (most, quantity) = (u64::from(self.body.executions_max), self.body.quantity_max);
+        let most = u64::from(self.body.executions_max);
+        let quantity = self.body.quantity_max;
         GuardLimits {
             many: most != 0 && self.executions >= most,
             much: quantity != 0 && self.quantity >= i128::from(quantity) * self.unit,

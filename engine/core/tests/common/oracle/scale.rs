@@ -99,7 +99,8 @@ impl Oracle {
         let units = &self.instruments[&instrument].units;
         let rate = self.protection.risk.rates.of(units);
         // Without a rate there is no limit to compare it with.
-        let (rate, digits) = (rate.unwrap_or(0), NOTIONAL_DECIMALS + units.quantity_exponent - units.price_decimals);
+        let rate = rate.unwrap_or(0);
+        let digits = NOTIONAL_DECIMALS + units.quantity_exponent - units.price_decimals;
         // The flow gives finer scales only to currencies with a whole rate, so the division is exact.
         if digits < 0 { rate / power(-digits) } else { rate * power(digits) }
     }

@@ -28,7 +28,8 @@ impl Stop {
         }
     }
 
-    /// Returns whether the stop is valid on a grid. A trailing stop's trigger may be beyond the range, away from the market.
+    /// Returns whether the stop is valid on a grid. A trailing stop's trigger may be beyond the range, away from the
+    /// market.
     pub(super) fn fits(&self, buy: bool, grid: &Instrument) -> bool {
         let followed = self.followed(buy);
         let is_on_tick = self.price % grid.tick_size == 0 && followed % grid.tick_size == 0;
@@ -77,7 +78,8 @@ pub(super) fn kind(options: &Read) -> u8 {
 impl Oracle {
     pub(super) fn stop_is_right(&self, terms: &Terms, options: &Read) -> bool {
         let instrument = &self.instruments[&terms.instrument];
-        let (price, offset) = (trigger(instrument, options), offset(options));
+        let price = trigger(instrument, options);
+        let offset = offset(options);
         let tick = instrument.tick_size;
         let price_max = self.feature_for("price_max", terms.instrument).cast_signed();
         let legal = price.is_some_and(|price| instrument.has_price(price) && price <= price_max);
@@ -169,7 +171,8 @@ impl Oracle {
         let mut reached = Vec::new();
         for (at, order) in self.orders.iter().enumerate() {
             if order.terms.instrument == instrument && self.is_due(order) {
-                let (buy, price) = (is_buy(order.terms.side), order.stop.unwrap().price);
+                let buy = is_buy(order.terms.side);
+                let price = order.stop.unwrap().price;
                 let distance = if buy { price } else { -price };
                 reached.push((!buy, distance, order.terms.order_reference, at));
             }

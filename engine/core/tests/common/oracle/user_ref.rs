@@ -22,7 +22,8 @@ impl Oracle {
 
     /// What `last` becomes if the number is new.
     fn unwrapped(&self, session: u32, channel: u8, number: u32) -> Option<u64> {
-        let (last, number) = (self.last(session, channel), u64::from(number));
+        let last = self.last(session, channel);
+        let number = u64::from(number);
         if last < LAP && number > last {
             return Some(number);
         }

@@ -116,7 +116,8 @@ fn the_public_cannot_lock_out_the_venues_own_subscribers() {
 #[test]
 fn silent_clients_time_out() {
     let mut node = Harness::new();
-    let (mut no_login, mut idle) = (node.connect(2, PUBLIC), node.login("ANY", "", 1));
+    let mut no_login = node.connect(2, PUBLIC);
+    let mut idle = node.login("ANY", "", 1);
     node.run_ms(4_000);
     no_login.send(&soup::CLIENT_HEARTBEAT);
     node.run_ms(1_100);

@@ -98,7 +98,8 @@ impl Harness {
     }
 
     fn before_first_session(configure: impl FnOnce(&mut FeedConfig)) -> Self {
-        let (journal, data) = (MemoryStorage::new(), MemoryStorage::new());
+        let journal = MemoryStorage::new();
+        let data = MemoryStorage::new();
         let meta = format(&journal, &FormatOptions::new_cluster(0).unwrap()).unwrap();
         let store = FeedStore::new(&data, BootId([1; 16]));
         let resumed = store.resume(&journal, &meta, Capacity::default()).unwrap();
@@ -106,7 +107,8 @@ impl Harness {
         config.drop_copy_listen = Some(DROP_COPY);
         config.retransmit_networks = vec!["10.0.0.0/28".parse().unwrap()];
         configure(&mut config);
-        let (network, shared) = (MemoryNetwork::new(1), Arc::<Shared>::default());
+        let network = MemoryNetwork::new(1);
+        let shared = Arc::<Shared>::default();
         let logins = Arc::<Mutex<Logins>>::default();
         shared.set_live_until(u64::MAX);
         let setup = FeedServerSetup {
@@ -270,7 +272,8 @@ impl Client {
     /// Reads, and removes the complete packets.
     fn take(&mut self) -> Vec<Seen> {
         self.read();
-        let (mut seen, mut at) = (Vec::new(), 0);
+        let mut seen = Vec::new();
+        let mut at = 0;
         while let Some(frame) = soup::split_server(&self.bytes[at..]).unwrap() {
             at += frame.length();
             let next = decode(&frame);

@@ -7,7 +7,7 @@ use lockstep_wire::mold::{self, Packet, Request};
 impl Harness {
     fn bind(&self, at: u8, port: u16) -> DatagramSocket {
         let endpoint = Endpoint::Unicast(SocketAddr::new(host(at), port));
-        (self.network.bind_datagram(host(at), endpoint, 16 << 20)).unwrap()
+        self.network.bind_datagram(host(at), endpoint, 16 << 20).unwrap()
     }
 
     fn ask(&mut self, socket: &DatagramSocket, datagram: &[u8]) -> Vec<Vec<u8>> {
@@ -52,7 +52,8 @@ fn a_request_gets_one_datagram_with_what_fits() {
 fn other_datagrams_get_no_response() {
     let mut node = Harness::new();
     node.publish(ITCH, 100);
-    let (socket, valid) = (node.bind(2, 0), request(FIRST, 1, 1));
+    let socket = node.bind(2, 0);
+    let valid = request(FIRST, 1, 1);
     let own_response = node.ask(&socket, &valid).remove(0);
     for datagram in [
         own_response,
@@ -84,7 +85,8 @@ fn without_networks_no_port_is_bound() {
 fn a_flood_is_rate_limited_and_others_are_still_answered() {
     let mut node = Harness::with(|config| config.retransmits_per_second_max = 100);
     node.publish(ITCH, 100);
-    let (flooder, valid) = (node.bind(2, 0), request(FIRST, 1, 100));
+    let flooder = node.bind(2, 0);
+    let valid = request(FIRST, 1, 100);
     (0..1_000).for_each(|_| flooder.send_to(&valid, PUBLIC).unwrap());
     assert_eq!(node.ask(&node.bind(3, 0), &valid).len(), 1);
     assert_eq!(responses(&flooder).len(), 11);
@@ -120,7 +122,8 @@ fn the_default_limits_cover_one_percent_loss_at_a_high_rate() {
 fn a_node_that_is_not_live_stops_retransmitting() {
     let mut node = Harness::new();
     node.publish(ITCH, 1);
-    let (socket, valid) = (node.bind(2, 0), request(FIRST, 1, 1));
+    let socket = node.bind(2, 0);
+    let valid = request(FIRST, 1, 1);
     node.run_until_idle();
     for (live_until_ns, ms, count) in [(0, 2_500, 1), (0, 600, 0), (u64::MAX, 0, 1)] {
         node.shared.set_live_until(live_until_ns);

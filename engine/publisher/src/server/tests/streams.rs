@@ -9,7 +9,8 @@ use lockstep_journal::stream::stream_name;
 fn a_stream_begins_at_the_requested_number_and_continues_over_a_roll() {
     let mut node = Harness::new();
     node.publish(ITCH, 10);
-    let (mut past, mut new) = (node.login("ANY", "", 4), node.login("", FIRST, 0));
+    let mut past = node.login("ANY", "", 4);
+    let mut new = node.login("", FIRST, 0);
     assert_eq!(node.drain(&mut past), [accepted(FIRST, 4), itch(4..11)]);
     assert_eq!(node.drain(&mut new), [accepted(FIRST, 11)]);
     node.begin_day(FIRST, 20_261_218, true);
@@ -59,7 +60,8 @@ fn a_login_ahead_of_the_node_waits_for_its_position() {
     assert_eq!((near.take(), far.take(), unknown.take()), (vec![], vec![], vec![]));
     node.publish(ITCH, 5);
     assert_eq!(node.drain(&mut near), [accepted(FIRST, 8), itch(8..11)]);
-    // Regression: the refusal came after 3 s, when the client had already timed out, so it asked for a lost session for ever.
+    // Regression: the refusal came after 3 s, when the client had already timed out, so it asked for a lost session for
+    // ever.
     node.run_ms(900);
     assert_refused(&far.take(), "sequence number 18446744073709551615 is ahead of this node");
     assert_refused(&unknown.take(), "unknown session 20991231");
@@ -125,7 +127,8 @@ fn damage_ends_the_connection_before_the_damaged_message() {
 
 #[test]
 fn drop_copy_sends_only_the_granted_stream_until_it_is_revoked() {
-    let (mut node, own) = (Harness::new(), StreamId(7));
+    let mut node = Harness::new();
+    let own = StreamId(7);
     for stream in [ITCH, own, StreamId(8)] {
         node.publish(stream, 3);
     }
@@ -151,7 +154,8 @@ fn drop_copy_sends_only_the_granted_stream_until_it_is_revoked() {
 
 #[test]
 fn drop_copy_names_the_session_after_a_past_one() {
-    let (mut node, own) = (Harness::new(), StreamId(7));
+    let mut node = Harness::new();
+    let own = StreamId(7);
     node.publish(own, 1);
     node.begin_day(FIRST, 20_261_218, true);
     for (session, date) in [(SECOND, 20_261_218), ("20261219", 20_261_219)] {

@@ -48,12 +48,15 @@ impl Injection {
 
 impl World {
     pub(super) fn plan_injection(&self, operator: &mut ClusterOperator, operation: &Operation) -> Option<Injection> {
-        let (random, faults) = (&mut operator.random, &operator.faults);
-        let (command, steps) = (operation.kind, operation.kind.steps());
+        let random = &mut operator.random;
+        let faults = &operator.faults;
+        let command = operation.kind;
+        let steps = operation.kind.steps();
         // Half of the faults hit the end of the command, where the quorums change.
         let first = if random.happens(50) { steps.len().saturating_sub(3) } else { 0 };
         let at = first + random.below((steps.len() - first) as u64) as usize;
-        let (step, fault) = (steps[at], *random.pick(&AIMED_FAULTS));
+        let step = steps[at];
+        let fault = *random.pick(&AIMED_FAULTS);
         let onset = Some(command.onset()).filter(|onset| steps[..=at].contains(onset));
         let onset = onset.unwrap_or(CommandStep::Requested);
         let mut side = self.choose_side(operation, random);
@@ -94,7 +97,8 @@ impl World {
     }
 
     fn choose_side(&self, operation: &Operation, random: &mut Random) -> Vec<usize> {
-        let (leader, voters) = (operation.leader, &operation.voters);
+        let leader = operation.leader;
+        let voters = &operation.voters;
         let joining = operation.joining.map(|(at, _)| at);
         let nodes = voters.iter().chain(&operation.standbys).copied();
         let nodes: Vec<_> = nodes.chain(joining).collect();
@@ -125,7 +129,8 @@ impl World {
         }
         let [stalls, partitions, crashes] = [injection.stall, injection.partition, injection.crash]
             .map(|step| step.is_some_and(|step| self.has_reached(step, operation, injection)));
-        let (aim, side) = (injection.aim, &injection.side);
+        let aim = injection.aim;
+        let side = &injection.side;
         if stalls {
             injection.stall = None;
             self.trace.note(format_args!("hard-state writes of hosts {side:?} stall"));
@@ -158,7 +163,8 @@ impl World {
             }
             self.trace.note("the aimed fault heals");
             self.network.heal_all();
-            (operator.injection, operator.since_ns) = (None, self.now_ns);
+            operator.injection = None;
+            operator.since_ns = self.now_ns;
         }
         Ok(())
     }
@@ -177,7 +183,7 @@ impl World {
             CommandStep::Committed(number) => {
                 batch(number).is_some_and(|index| statuses.any(|s| s.commit_index().0 >= index))
             }
-            CommandStep::CatchUp => (operation.joining).is_some_and(|(at, _)| self.machines[at].node.is_some()),
+            CommandStep::CatchUp => operation.joining.is_some_and(|(at, _)| self.machines[at].node.is_some()),
             CommandStep::Leaderless => statuses.all(|status| status.leading().is_none()),
             CommandStep::Elected => statuses.any(|status| status.leading().is_some_and(|t| t.0 > injection.term)),
         }

@@ -11,8 +11,8 @@ use lockstep_journal::storage::{Storage, StorageFile, WriteMode};
 use lockstep_net::{Link, MemoryNetwork};
 use std::net::IpAddr;
 
-/// A node that is cut off is not live after this time: two election timeouts, the publisher's lease of a second, and one
-/// stall of the disk.
+/// A node that is cut off is not live after this time: two election timeouts, the publisher's lease of a second, and
+/// one stall of the disk.
 const LIVE_NS_MAX: u64 = 2_500_000_000;
 /// After this time without a heartbeat, the subscriber of an isolated node reports a stale feed.
 const STALE_NS: u64 = 1_200_000_000;
@@ -48,7 +48,8 @@ fn set_links(network: &MemoryNetwork, subscriber: &SimSubscriber, nodes: &[IpAdd
 }
 
 impl World {
-    /// Changes the rate of one datagram fault for a multicast subscriber. It also affects retransmissions and their requests.
+    /// Changes the rate of one datagram fault for a multicast subscriber. It also affects retransmissions and their
+    /// requests.
     pub(in crate::world) fn change_datagram_rate(&mut self, kind: FaultKind, random: &mut Random) {
         let hosts = self.node_hosts();
         let subscribers = self.feed.iter_mut().flat_map(|it| &mut it.subscribers);
@@ -64,8 +65,9 @@ impl World {
             _ => &mut link.datagram_delays_per_million,
         } = percent * 10_000;
         set_links(&self.network, subscriber, &hosts);
-        let (host, name) = (subscriber.host, kind.name());
-        (self.trace).note(format_args!("subscriber {host} has {percent} % {name}"));
+        let host = subscriber.host;
+        let name = kind.name();
+        self.trace.note(format_args!("subscriber {host} has {percent} % {name}"));
     }
 
     /// Restarts a subscriber, or breaks its path to node `at`.
@@ -76,7 +78,8 @@ impl World {
             return;
         };
         let which = random.below(feed.subscribers.len() as u64) as usize;
-        let (subscriber, network) = (&mut feed.subscribers[which], &self.network);
+        let subscriber = &mut feed.subscribers[which];
+        let network = &self.network;
         let host = subscriber.host.into();
         hosts.iter().for_each(|node| network.heal(*node, host));
         if subscriber.is_in_sync() {
@@ -120,7 +123,7 @@ impl World {
             file.write_at(offset, &[flipped]).ok()?;
             "has a flipped bit"
         };
-        (self.trace).note(format_args!("feed/{day}/{name} of host {at} {what}"));
+        self.trace.note(format_args!("feed/{day}/{name} of host {at} {what}"));
         self.trace.count_fault(FaultKind::DamagedFeed);
         Some(())
     }
@@ -139,10 +142,11 @@ impl World {
             until_ns: self.now_ns + LIVE_NS_MAX + STALE_NS + random.below(2 * SECOND_NS),
             subscriber,
         });
-        (self.trace).note(format_args!("node {at} is cut off from its peers"));
+        self.trace.note(format_args!("node {at} is cut off from its peers"));
     }
 
-    /// Keeps the isolated node cut off, although other faults heal the network. Returns the work count of its subscriber.
+    /// Keeps the isolated node cut off, although other faults heal the network. Returns the work count of its
+    /// subscriber.
     pub(super) fn continue_isolation(&mut self) -> Result<usize, Violation> {
         let Some(feed) = &mut self.feed else {
             return Ok(0);
@@ -151,7 +155,8 @@ impl World {
             return Ok(0);
         };
         let work = isolation.subscriber.poll(&mut feed.facts, &self.trace)?;
-        let (at, host) = (isolation.at, self.machines[isolation.at].host);
+        let at = isolation.at;
+        let host = self.machines[isolation.at].host;
         if isolation.subscriber.is_in_sync() {
             isolation.check_heartbeat(at, isolation.since_ns.max(self.now_ns.saturating_sub(STALE_NS)))?;
         }
@@ -170,7 +175,7 @@ impl World {
             self.trace.count_fault(FaultKind::Isolation);
         }
         feed.isolation = None;
-        (self.trace).note(format_args!("node {at} reaches its peers again"));
+        self.trace.note(format_args!("node {at} reaches its peers again"));
         Ok(work)
     }
 

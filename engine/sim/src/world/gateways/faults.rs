@@ -26,7 +26,8 @@ fn some_time_ns(random: &mut Random) -> u64 {
 
 impl World {
     pub(in crate::world) fn disturb_gateways(&mut self, kind: FaultKind, random: &mut Random) {
-        let (now_ns, leader) = (self.gateway_ns(), self.leader());
+        let now_ns = self.gateway_ns();
+        let leader = self.leader();
         let gateways = self.gateways.as_mut().expect("the scenario has gateways");
         let number = random.below(gateways.hosts.len() as u64) as usize;
         let mut clients = gateways.clients.iter().filter_map(|it| it.logged_in());
@@ -82,7 +83,8 @@ impl World {
     fn break_path(&mut self, number: usize, at: usize, random: &mut Random) -> &'static str {
         let mut until_ns = self.gateway_ns() + some_time_ns(random);
         let gateways = self.gateways.as_mut().expect("the scenario has gateways");
-        let (gateway, node) = (gateways.hosts[number].host(), self.machines[at].host);
+        let gateway = gateways.hosts[number].host();
+        let node = self.machines[at].host;
         let mut link = Link::default();
         let what = match random.below(6) {
             0 => {
@@ -129,7 +131,8 @@ impl World {
         };
         for healed in gateways.broken.extract_if(.., |it| it.until_ns <= now_ns) {
             let (number, at) = healed.path;
-            let (gateway, node) = (gateways.hosts[number].host(), self.machines[at].host);
+            let gateway = gateways.hosts[number].host();
+            let node = self.machines[at].host;
             for (from, to) in [(gateway, node), (node, gateway)] {
                 self.network.heal(from, to);
                 self.network.set_link(from, to, Link::default());
@@ -148,7 +151,8 @@ impl World {
         if let Some(client) = clients.find(|it| it.logged_in().is_some_and(is_held))
             && gateways.random.happens(20)
         {
-            let (session, mut random) = (client.session, gateways.random.clone());
+            let session = client.session;
+            let mut random = gateways.random.clone();
             gateways.has_departure_due = false;
             self.depart(session, &mut random);
         }
@@ -180,12 +184,13 @@ impl World {
     /// Stops a client's reading. It sends a burst meanwhile, whose responses exceed all buffers on their way.
     fn stall_reader(&mut self, random: &mut Random) {
         let session = 1 + random.below(venue::GATEWAY_CLIENTS.into()) as u32;
-        let (for_ns, burst) = (2 * some_time_ns(random), *random.pick(&[0, 200, 500]));
+        let for_ns = 2 * some_time_ns(random);
+        let burst = *random.pick(&[0, 200, 500]);
         self.with_plain_clients(|client, cx| {
             if client.session == session && client.logged_in().is_some() {
                 client.stalled_until_ns = cx.now_ns + for_ns;
                 let ms = for_ns / 1_000_000;
-                (cx.trace).note(format_args!("session {session} stops reading for {ms} ms"));
+                cx.trace.note(format_args!("session {session} stops reading for {ms} ms"));
                 (0..burst).for_each(|_| client.act(cx));
                 cx.trace.count_fault(FaultKind::StalledReaders);
             }
@@ -205,7 +210,7 @@ impl World {
             let for_ns = some_time_ns(random);
             self.machines[at].freeze(for_ns);
             let ms = for_ns / 1_000_000;
-            (self.trace).note(format_args!("node {at} is frozen for {ms} ms"));
+            self.trace.note(format_args!("node {at} is frozen for {ms} ms"));
             self.trace.count_fault(FaultKind::FrozenLeader);
         }
     }

@@ -1,7 +1,8 @@
-//! A state sync while the day rolls: a spare host copies the leader's files, one chunk in each step, and recovers from them.
+//! A state sync while the day rolls: a spare host copies the leader's files, one chunk in each step, and recovers from
+//! them.
 //!
-//! The transport of a state sync has its own threads, so the simulator connects sender and receiver itself. The spare host
-//! never joins the cluster.
+//! The transport of a state sync has its own threads, so the simulator connects sender and receiver itself. The spare
+//! host never joins the cluster.
 
 use super::World;
 use crate::fault::FaultKind;
@@ -46,7 +47,8 @@ fn failed(why: impl std::fmt::Display) -> Violation {
 }
 
 impl World {
-    /// Whether a snapshot may still lie in the first segment. Until a day begins beyond it, a state sync copies nothing.
+    /// Whether a snapshot may still lie in the first segment. Until a day begins beyond it, a state sync copies
+    /// nothing.
     pub(super) fn is_log_short(&self) -> bool {
         let mut logs = self.machines.iter().filter_map(|it| it.log.as_ref());
         logs.all(|log| log.last().position.0 < SEGMENT_BYTES * 3 / 2)
@@ -59,11 +61,13 @@ impl World {
     fn connect_spare(&self, source: &Machine, seed: u64) -> Result<StateSync, Box<dyn Error>> {
         let disk = source.disk.inner();
         let journal = disk.open_directory(JOURNAL_DIRECTORY)?;
-        let (meta, streams) = (read_meta(&journal)?, disk.open_directory(STREAM_DIRECTORY)?);
+        let meta = read_meta(&journal)?;
+        let streams = disk.open_directory(STREAM_DIRECTORY)?;
         let buffer = source.log.as_ref().ok_or("the leader is down")?.buffer();
         let sender = StateSyncSender::new(journal, Some(streams), meta, buffer);
 
-        let (nodes, policy) = (self.machines.len() as u8, source.config.acknowledge.policy);
+        let nodes = self.machines.len() as u8;
+        let policy = source.config.acknowledge.policy;
         let mut config = crate::venue::on_host(SPARE, nodes, policy, &source.config);
         config.cluster.node = 0;
         let member = crate::venue::member(SPARE.into(), SPARE);
@@ -79,7 +83,8 @@ impl World {
         Ok(StateSync { spare, sender, receiver, swap: Swap::None })
     }
 
-    /// Copies one chunk. After the last one, compares the recovered state with the log. Returns the transfer if it continues.
+    /// Copies one chunk. After the last one, compares the recovered state with the log. Returns the transfer if it
+    /// continues.
     pub(super) fn continue_state_sync(
         &mut self,
         mut sync: Box<StateSync>,

@@ -218,7 +218,8 @@ fn assert_same_files(leader: &MemoryStorage, follower: &MemoryStorage, end: LogP
     }
     for number in 0..=end.segment(SEGMENT_LENGTH) {
         let name = segment_name(number);
-        let (ours, theirs) = (leader.get(&name).unwrap(), follower.get(&name).unwrap());
+        let ours = leader.get(&name).unwrap();
+        let theirs = follower.get(&name).unwrap();
         let header = SegmentHeader::decode(&theirs).unwrap();
         assert_eq!(header.journal_id, journal_id(follower));
         let renamed = SegmentHeader { journal_id: journal_id(leader), ..header };

@@ -114,7 +114,8 @@ fn trade(node: &mut NodeRun<FaultyStorage>, known: &mut Known, disk: &FaultyStor
 /// Takes a snapshot of the acknowledged batches and removes obsolete files, as far as the faults
 /// allow.
 fn tidy(node: &NodeRun<FaultyStorage>, known: &Known, disk: &FaultyStorage) {
-    let (storage, meta) = (&node.recovered.log.storage, &node.recovered.log.meta);
+    let storage = &node.recovered.log.storage;
+    let meta = &node.recovered.log.meta;
     let snapshot = || {
         let mut shadow = Shadow::start(storage, meta, Capacity::default(), &mut |_| ())?;
         while shadow.follow(known.acknowledged, 1000)? > 0 {}
@@ -132,7 +133,8 @@ fn tidy(node: &NodeRun<FaultyStorage>, known: &Known, disk: &FaultyStorage) {
 
 /// A cleanly stopped venue with an open day, on a disk with planned faults, and its expected log.
 fn venue(plan: FaultPlan) -> (Machine<FaultyStorage>, Known) {
-    let (healthy, mut known) = (formatted(), Known::default());
+    let healthy = formatted();
+    let mut known = Known::default();
     let mut node = Machine::new(healthy.clone()).start();
     node.open_day(1);
     node.stop();
@@ -154,7 +156,9 @@ fn boot(machine: &mut Machine<FaultyStorage>, anyway: bool) {
 #[test]
 fn node_survives_reported_disk_faults() {
     let _guard = ONE_AT_A_TIME.lock().unwrap_or_else(|e| e.into_inner());
-    let (mut hits, mut refused, mut archived) = (0, 0, 0);
+    let mut hits = 0;
+    let mut refused = 0;
+    let mut archived = 0;
     for seed in 0..5 * SEEDS {
         // Few seeds get as far as the archive, and each new file operation changes which ones do.
         if seed >= SEEDS && archived > 0 {
@@ -200,7 +204,8 @@ fn node_survives_reported_disk_faults() {
 #[test]
 fn node_never_serves_silently_corrupted_state() {
     let _guard = ONE_AT_A_TIME.lock().unwrap_or_else(|e| e.into_inner());
-    let (mut hits, mut refused) = (0, 0);
+    let mut hits = 0;
+    let mut refused = 0;
     for seed in 0..SEEDS {
         let (mut machine, mut known) = venue(plan(seed, SILENT_FAULTS));
         let mut random = Random(seed);

@@ -167,7 +167,8 @@ fn a_reader_reports_a_damaged_stream_file_and_waits_for_its_repair() {
     let day = streams.open_directory("DAY0000001").unwrap();
     day.put("1.stream", &damaged);
 
-    let (node, repairs) = (machine.start(), Arc::<Repairs>::default());
+    let node = machine.start();
+    let repairs = Arc::<Repairs>::default();
     let streams = &node.recovered.streams;
     let mut reader = streams.readers().reporting_to(Arc::clone(&repairs));
     let mut read = || reader.read(SessionId(1), 1, &mut [0; 8192]).unwrap().1;

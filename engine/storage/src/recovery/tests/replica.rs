@@ -18,7 +18,8 @@ fn killed_with_an_uncommitted_end<S: Storage>(disk: S, is_on_disk: bool) -> (Mac
     if is_on_disk {
         node.drain();
     }
-    let (term, tail) = (node.recovered.log.term, *node.recovered.log.appender.tail());
+    let term = node.recovered.log.term;
+    let tail = *node.recovered.log.appender.tail();
     node.kill();
     machine.commit_mode = CommitMode::Cluster;
     let end = End { committed, hash, tail, term };

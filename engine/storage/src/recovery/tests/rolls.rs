@@ -33,7 +33,8 @@ fn trade(run: &mut Run, node: &mut NodeRun<FaultyStorage>) -> Result<(), Fatal> 
 /// Trades until the fault stops the process. Operation 0 means no fault.
 fn crashed(fault: Fault, operation: u64) -> (Machine<FaultyStorage>, Run) {
     let disk = FaultyStorage::new(formatted_with(128 << 10), fault, operation);
-    let (mut machine, mut run) = (Machine::new(disk), Run::default());
+    let mut machine = Machine::new(disk);
+    let mut run = Run::default();
     let traded = trade(&mut run, &mut machine.try_start(true).unwrap());
     assert_eq!(traded.is_ok(), operation == 0, "{fault:?} at {operation}");
     (machine, run)
@@ -113,7 +114,8 @@ fn the_open_day_is_rebuilt_without_any_stream_files() {
     assert_reported(&reported(), "20261121.20261122 are not complete");
     assert!(files(&disk) == [None, None, open_day]);
     let session = node.recovered.machine.session(SessionId(1)).unwrap();
-    let (reader, last) = (&mut node.recovered.reader, session.next_outbound.0 - 1);
+    let reader = &mut node.recovered.reader;
+    let last = session.next_outbound.0 - 1;
     assert_eq!(reader.read(SessionId(1), last, &mut [0; 4096]).unwrap().1, 1);
     assert!(reader.rolled_past(SessionId(1), 1).is_some());
 }

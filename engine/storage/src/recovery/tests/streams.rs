@@ -1,4 +1,5 @@
-//! A crash at every operation of the stream store. The log has every message, so the next start must have complete stream files.
+//! A crash at every operation of the stream store. The log has every message, so the next start must have complete
+//! stream files.
 
 use super::memory::{Machine, formatted_with};
 use super::*;
@@ -35,7 +36,8 @@ impl Run {
     }
 
     pub fn snapshot(&mut self, node: &NodeRun<FaultyStorage>) {
-        let (storage, meta) = (node.recovered.log.storage.inner(), &node.recovered.log.meta);
+        let storage = node.recovered.log.storage.inner();
+        let meta = &node.recovered.log.meta;
         let mut shadow = Shadow::start(storage, meta, Capacity::default(), &mut |_| ()).unwrap();
         while shadow.follow(u64::MAX, 1000).unwrap() > 0 {}
         self.newest_snapshot = shadow.save().unwrap().info.tail.index;
@@ -65,7 +67,8 @@ impl Run {
 /// Trades until the fault stops the process. Operation 0 means no fault.
 fn crashed(fault: Fault, operation: u64) -> (Machine<FaultyStorage>, Run) {
     let disk = FaultyStorage::new(formatted_with(128 << 10), fault, operation);
-    let (mut machine, mut run) = (Machine::new(disk), Run::default());
+    let mut machine = Machine::new(disk);
+    let mut run = Run::default();
     let traded = run.trade(&mut machine.try_start(true).unwrap());
     assert_eq!(traded.is_ok(), operation == 0, "{fault:?} at {operation}");
     (machine, run)
@@ -174,11 +177,14 @@ fn unsynced_past_day_is_verified_or_rebuilt_after_reboot() {
 /// The archiver of a node after two days, with the default retention except that it keeps only one snapshot.
 fn archiver(node: &NodeRun<FaultyStorage>, journal: &FaultyStorage) -> ArchiverWorker<FaultyStorage> {
     let mut config = node.config.clone();
-    (config.snapshot.keep, config.snapshot.keep_seconds) = (1, 0);
+    config.snapshot.keep = 1;
+    config.snapshot.keep_seconds = 0;
     config.seal.enabled = true;
-    let (log, root) = (&node.recovered.log, node.recovered.streams.root());
+    let log = &node.recovered.log;
+    let root = node.recovered.streams.root();
     let parts = ArchiverParts { key: None, archive: None, default_parent: None };
-    let (buffer, platform) = (Arc::clone(&log.buffer), ThisMachine::shared());
+    let buffer = Arc::clone(&log.buffer);
+    let platform = ThisMachine::shared();
     let streams = (root.clone(), FIRST_BOOT);
     ArchiverWorker::new(&config, parts, journal, &log.meta, buffer, platform, streams).unwrap()
 }
@@ -228,12 +234,13 @@ fn sealing_and_trimming_resume_after_a_transient_error() {
     }
 }
 
-/// Regression: the files were continued, so they kept a message of the poison record under the number of its reject. Clients
-/// could replay it, and a replica halted because its stream checksum differed.
+/// Regression: the files were continued, so they kept a message of the poison record under the number of its reject.
+/// Clients could replay it, and a replica halted because its stream checksum differed.
 #[test]
 fn messages_of_a_skipped_record_leave_the_stream_files() {
     let fixture = Fixture::new();
-    let (venue, sequence) = (&fixture.venue, fixture.sequence);
+    let venue = &fixture.venue;
+    let sequence = fixture.sequence;
     let poison = Poison { sequence, binary_hash: [0; 16], boot: FIRST_BOOT, why: "a panic".to_owned() };
     write_poison(&venue.storage(), &poison).unwrap();
     skip_while_stopped(&venue.storage(), sequence, "anna").unwrap();

@@ -1,5 +1,5 @@
-//! Restores the old batches that a lagging peer needs from this leader, segment by segment from the newest backwards. Each fetched
-//! segment is then chained to the one after it.
+//! Restores the old batches that a lagging peer needs from this leader, segment by segment from the newest backwards.
+//! Each fetched segment is then chained to the one after it.
 
 use super::inventory::Inventory;
 use crate::repair::job::Job;
@@ -9,7 +9,8 @@ use lockstep_journal::segment::{segment_file_length, segment_name};
 use lockstep_journal::storage::{Storage, StorageError, exists};
 use lockstep_journal::{BLOCK_LENGTH, BatchHeader};
 
-/// A segment is fetched only if the disk has space for this many. It is twice the default threshold of the disk space warning.
+/// A segment is fetched only if the disk has space for this many. It is twice the default threshold of the disk space
+/// warning.
 const FREE_SEGMENTS_MIN: u64 = 32;
 
 #[derive(Clone, Copy, Debug)]
@@ -59,9 +60,11 @@ impl History {
         header.ok().flatten().map_or(u64::MAX, |header| header.index)
     }
 
-    /// Moves on from the current segment, which is intact and begins with batch `first_index`. Returns false at the end.
+    /// Moves on from the current segment, which is intact and begins with batch `first_index`. Returns false at the
+    /// end.
     ///
-    /// If the peer's last batches were never committed, it needs older ones than it has reported. So something must have changed.
+    /// If the peer's last batches were never committed, it needs older ones than it has reported. So something must
+    /// have changed.
     pub fn advance(&mut self, first_index: u64) -> bool {
         if self.segment == 0 || self.has_repaired && first_index <= self.index {
             return false;

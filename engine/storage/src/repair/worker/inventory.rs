@@ -19,7 +19,8 @@ pub(super) struct Inventory<S: Storage> {
     buffer: Arc<LogBuffer>,
     /// The end of a batch that is committed and durable.
     end: LogPosition,
-    /// The end of a committed batch, which becomes `end` when it is durable. The durable position itself may be inside a batch.
+    /// The end of a committed batch, which becomes `end` when it is durable. The durable position itself may be inside
+    /// a batch.
     next_end: LogPosition,
     /// The lowest segment that the journal has had in this run, and that is not archived.
     first_segment: u64,
@@ -51,9 +52,11 @@ impl<S: Storage> Inventory<S> {
         let committed = self.buffer.commit_position();
         let durable = self.buffer.durable_position();
         if committed <= durable {
-            (self.end, self.next_end) = (committed, committed);
+            self.end = committed;
+            self.next_end = committed;
         } else if self.next_end <= durable {
-            (self.end, self.next_end) = (self.next_end, committed);
+            self.end = self.next_end;
+            self.next_end = committed;
         }
     }
 
@@ -149,7 +152,8 @@ impl<S: Storage> Inventory<S> {
         }
     }
 
-    /// Begins the check of a file. `None`: this node need not have it. `is_needed`: a reader wants it, even if it is archived.
+    /// Begins the check of a file. `None`: this node need not have it. `is_needed`: a reader wants it, even if it is
+    /// archived.
     pub fn begin(
         &mut self,
         file: FileName,
@@ -178,7 +182,8 @@ impl<S: Storage> Inventory<S> {
                             return Ok(None);
                         };
                         let mark = end.of(session);
-                        let (count, bytes) = (mark.packets, mark.stored_length());
+                        let count = mark.packets;
+                        let bytes = mark.stored_length();
                         (directory, Written { count, bytes }, end.is_sealed())
                     }
                 };
@@ -192,7 +197,8 @@ impl<S: Storage> Inventory<S> {
 
     /// Begins the check of a segment up to [`Self::last_segment`], whether or not this node has ever had it.
     pub fn begin_segment(&self, number: u64, window: &mut Window<S::File>) -> Result<Job<S>, StorageError> {
-        let (parts, end) = (&self.parts, LogEnd::Running(self.end));
+        let parts = &self.parts;
+        let end = LogEnd::Running(self.end);
         let check = SegmentCheck::new(&parts.journal, &parts.meta, number, end, window)?;
         Ok(Job::new(parts, FileName::Segment(number), check, 0))
     }
@@ -204,7 +210,8 @@ impl<S: Storage> Inventory<S> {
         if exists(&self.parts.journal, &segment_name(number))? {
             return Ok(true);
         }
-        // Retention removes the snapshots first, and archives a segment before it removes it. So both are read after the absence.
+        // Retention removes the snapshots first, and archives a segment before it removes it. So both are read after
+        // the absence.
         self.update_files()?;
         if number >= self.first_retained {
             return Ok(true);
@@ -217,7 +224,8 @@ impl<S: Storage> Inventory<S> {
         })
     }
 
-    /// Whether neither a start nor a rebuild of the day's streams can need this snapshot, because a later one precedes the day.
+    /// Whether neither a start nor a rebuild of the day's streams can need this snapshot, because a later one precedes
+    /// the day.
     pub fn is_superseded(&self, index: u64) -> bool {
         let indices = snapshot::list(&self.parts.journal).unwrap_or_default();
         let later = indices.into_iter().filter(|other| *other > index);

@@ -1,8 +1,8 @@
-//! The repair worker of a running node. It works on one file at a time: first those that a reader has reported or whose repair is due
-//! again, then old segments that a peer needs, and otherwise the next file of the scrub.
+//! The repair worker of a running node. It works on one file at a time: first those that a reader has reported or whose
+//! repair is due again, then old segments that a peer needs, and otherwise the next file of the scrub.
 //!
-//! The scrub reads at a fixed rate. Everything else takes up to a tenth of the disk's time. No failure here stops the node, but a
-//! deleted open segment does, and so does a deleted file that only a restart restores.
+//! The scrub reads at a fixed rate. Everything else takes up to a tenth of the disk's time. No failure here stops the
+//! node, but a deleted open segment does, and so does a deleted file that only a restart restores.
 
 mod history;
 mod inventory;
@@ -33,7 +33,8 @@ use std::time::Duration;
 
 const SECOND_NS: u64 = 1_000_000_000;
 
-/// How often the open segments, the [`RunFiles`] and the open day's directory are looked for, even if the scrub is disabled.
+/// How often the open segments, the [`RunFiles`] and the open day's directory are looked for, even if the scrub is
+/// disabled.
 const WATCH_PERIOD: Duration = Duration::from_secs(1);
 
 /// Why a file is being checked.
@@ -87,7 +88,8 @@ impl<S: Storage> RepairWorker<S> {
     /// `repaired_files`: how many were repaired before the node started.
     pub fn new(
         parts: RepairParts<S>,
-        (streams, buffer): (LiveStreams<S>, Arc<LogBuffer>),
+        streams: LiveStreams<S>,
+        buffer: Arc<LogBuffer>,
         run_files: RunFiles,
         config: &JournalConfig,
         repaired_files: u64,
@@ -128,7 +130,7 @@ impl<S: Storage> RepairWorker<S> {
         };
         let damage = self.damaged.iter().map(line).collect();
         self.damaged_files.set(self.damaged.len() as u64);
-        (self.files.parts.repairs).publish(damage, self.repaired_files.get());
+        self.files.parts.repairs.publish(damage, self.repaired_files.get());
     }
 
     fn watch_open_files(&mut self, now_ns: u64) {
@@ -157,12 +159,13 @@ impl<S: Storage> RepairWorker<S> {
         if let (Some(index), Some(last)) = (reports.needed_index, self.files.last_segment()) {
             let history =
                 self.history.get_or_insert(History { index, segment: last, has_repaired: false, has_failed: false });
-            (history.index, history.has_failed) = (index, false);
+            history.index = index;
+            history.has_failed = false;
         }
     }
 
-    /// The next file that must be checked at once. Retries come first: while a segment is damaged, its reader keeps reporting the
-    /// intact one next to it.
+    /// The next file that must be checked at once. Retries come first: while a segment is damaged, its reader keeps
+    /// reporting the intact one next to it.
     fn next_suspect(&mut self, now_ns: u64) -> Option<FileName> {
         let mut damaged = self.damaged.iter();
         let due = damaged.find(|(_, damaged)| damaged.backoff.is_due(now_ns));
@@ -232,7 +235,8 @@ impl<S: Storage> RepairWorker<S> {
     }
 
     fn step(&mut self, mut job: Job<S>, mut reason: Reason, now_ns: u64) -> Wake {
-        let (outcome, file) = (job.step(&self.files.parts, &mut self.window), job.file);
+        let outcome = job.step(&self.files.parts, &mut self.window);
+        let file = job.file;
         self.read_bytes.set(self.window.read_bytes());
         self.delay_scrub(now_ns);
         if job.is_damaged() && reason != Reason::History {
@@ -341,7 +345,8 @@ impl<S: Storage> RepairWorker<S> {
             return;
         };
         history.has_failed = true;
-        let (index, name) = (history.index, segment_name(history.segment));
+        let index = history.index;
+        let name = segment_name(history.segment);
         let repairs = &self.files.parts.repairs;
         repairs.set_history_missing(true);
         if std::mem::take(&mut history.has_repaired) {
@@ -354,7 +359,8 @@ impl<S: Storage> RepairWorker<S> {
         self.warnings.warn(now_ns, warning);
     }
 
-    /// Reports wake the worker earlier, so the pause is not returned as [`Wake::After`], which a stepped node would wait out.
+    /// Reports wake the worker earlier, so the pause is not returned as [`Wake::After`], which a stepped node would
+    /// wait out.
     fn sleep_until_due(&mut self, now_ns: u64) -> Wake {
         let retries = self.damaged.values().filter_map(|d| d.backoff.due_ns());
         let suspects = self.suspects.first().map(|_| now_ns);

@@ -1,7 +1,8 @@
 //! Watches the files whose identity belongs to one run of the node, so that they cannot be replaced while it lasts.
 //!
-//! If one is deleted, the node stops cleanly, which restores the hard state and the meta file and makes the log buffer unnecessary.
-//! It then exits with a code after which it is restarted, and that start creates the others (decision 0110).
+//! If one is deleted, the node stops cleanly, which restores the hard state and the meta file and makes the log buffer
+//! unnecessary. It then exits with a code after which it is restarted, and that start creates the others (decision
+//! 0110).
 
 use lockstep_journal::directory::{HARD_STATE_NAME, LOCK_NAME, META_NAME};
 use lockstep_journal::storage::{Storage, exists};

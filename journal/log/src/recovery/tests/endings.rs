@@ -201,7 +201,7 @@ fn r08_stale_remains_of_a_truncated_suffix_are_ignored() {
         let name = segment_name(number);
         let mut bytes = old.storage.get(&name).unwrap();
         let new = harness.storage.get(&name).unwrap_or_default();
-        let kept = (end.0.saturating_sub(number * DATA)).min(DATA);
+        let kept = end.0.saturating_sub(number * DATA).min(DATA);
         let kept = (BLOCK_LENGTH + kept) as usize;
         bytes[..kept].copy_from_slice(&new[..kept]);
         harness.storage.put(&name, &bytes);
@@ -223,7 +223,8 @@ fn r08_reports_stale_batch() {
     let crashed = Crashed::new(9, 0, 6, false);
     // A valid batch 8 is at the position of batch 7, as after a truncation that ended between two
     // batches.
-    let (seven, eight) = (crashed.position(7), crashed.position(8));
+    let seven = crashed.position(7);
+    let eight = crashed.position(8);
     let name = segment_name(eight.segment(DATA));
     let bytes = crashed.storage.get(&name).unwrap();
     let at = (BLOCK_LENGTH + eight.offset_in_segment(DATA)) as usize;
@@ -296,7 +297,8 @@ fn recovered_tail_survives_power_cut() {
 fn explicit_truncation_restricts_replica() {
     for (voters, owed_index) in [(0, 0), (3, OWED_UNKNOWN)] {
         let crashed = crashed_with_voters(voters);
-        let (storage, end) = (&crashed.storage, crashed.appended[5].0.end());
+        let storage = &crashed.storage;
+        let end = crashed.appended[5].0.end();
         cut_at(storage, &crashed.meta, &LogTail::EMPTY, end, 0).unwrap();
         let after = HardStateFile::open(storage, &crashed.meta).unwrap();
         assert_eq!(after.state().owed_index, owed_index);
@@ -319,7 +321,8 @@ fn crashed_with_voters(voters: u64) -> Crashed {
 #[test]
 fn interrupted_truncation_restricts_replica() {
     let crashed = crashed_with_voters(3);
-    let (meta, end) = (&crashed.meta, crashed.appended[5].0.end());
+    let meta = &crashed.meta;
+    let end = crashed.appended[5].0.end();
     let mut interrupted_after_zeroing = 0;
     for operation in 1.. {
         let storage = FaultyStorage::new(crashed.storage.copy(), Fault::PowerCut, operation);
@@ -342,7 +345,8 @@ fn interrupted_truncation_restricts_replica() {
 /// with the shorter log. A node with peers did the same in its last segment.
 #[test]
 fn r07_a_cluster_node_refuses_to_truncate_committed_batches() {
-    // Batch 11 is in the last segment, where a write may be torn. Batch 6 is not. A node without members has acknowledged nothing.
+    // Batch 11 is in the last segment, where a write may be torn. Batch 6 is not. A node without members has
+    // acknowledged nothing.
     for (voters, index, is_refused) in [(1, 11, true), (3, 11, true), (3, 6, true), (0, 11, false)] {
         let crashed = crashed_with_voters(voters);
         crashed.damage(crashed.position(index), |byte| !byte);

@@ -36,7 +36,8 @@ fn script(harness: &mut Harness<FaultyStorage>) -> Result<(), JournalError> {
 /// Like [`script`] with fewer and longer batches, so that up to four writes are in flight and end in any order. All
 /// batches fit into the log buffer.
 fn deep_script(harness: &mut Harness<FaultyStorage>) -> Result<usize, JournalError> {
-    let (mut random, mut most) = (Random(3), 0);
+    let mut random = Random(3);
+    let mut most = 0;
     for _ in 0..12u64 {
         let durable = harness.buffer.durable_position();
         let done = harness.appended.iter().filter(|(p, _)| p.end() <= durable);

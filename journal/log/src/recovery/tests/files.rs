@@ -16,7 +16,8 @@ fn r09_rejects_newer_batch_format() {
     // Its checksum may be longer.
     bytes[at + 164..at + 176].fill(7);
     crashed.storage.put(&name, &bytes);
-    let (segment, offset) = (victim.segment(DATA), at as u64);
+    let segment = victim.segment(DATA);
+    let offset = at as u64;
     let refused = RecoveryError::OtherFormat { segment, offset, version: 7 };
     assert_eq!(crashed.recover(None), Err(refused));
 }
@@ -147,8 +148,8 @@ fn r16_one_damaged_hard_state_slot_is_reported() {
     assert!(matches!(recovery.findings[0], Finding::HardStateSlotDamaged { .. }));
 }
 
-/// Regression: if the newer slot was damaged, the older one named no log buffer or that of an earlier run. So the batches
-/// that only the present log buffer held were dropped.
+/// Regression: if the newer slot was damaged, the older one named no log buffer or that of an earlier run. So the
+/// batches that only the present log buffer held were dropped.
 #[test]
 fn r16_damaged_slot_keeps_log_buffer_batches() {
     for slot in [0, 4096] {
@@ -224,7 +225,8 @@ fn r19_padding_is_zeroed_on_disk_and_in_batches_from_the_log_buffer() {
 #[test]
 fn r20_a_misdirected_header_is_rewritten_but_another_segment_is_refused() {
     let crashed = Crashed::new(12, 0, 1, false);
-    let (name, meta) = (segment_name(1), &crashed.meta);
+    let name = segment_name(1);
+    let meta = &crashed.meta;
     let good = crashed.storage.get(&name).unwrap();
     let with = |header: SegmentHeader, data: &[u8]| [&header.encode(), data].concat();
     for found in [0, 7] {

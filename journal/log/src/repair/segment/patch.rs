@@ -10,7 +10,8 @@ use crate::segment::segment_file_length;
 use crate::storage::{Storage, StorageError, StorageFile, WriteMode, remove_file, unreadable_error};
 use sha2::{Digest, Sha256};
 
-/// Bytes with their offsets in the file, ascending and without overlap. They are in memory until the whole segment has verified.
+/// Bytes with their offsets in the file, ascending and without overlap. They are in memory until the whole segment has
+/// verified.
 #[derive(Debug, Default)]
 pub(super) struct Patches(Vec<(u64, Vec<u8>)>);
 
@@ -43,7 +44,8 @@ impl Patches {
         let first = self.0.partition_point(|patch| end_of(patch) <= offset);
         let mut covered = 0;
         for patch in self.0[first..].iter().take_while(|patch| patch.0 < end) {
-            let (from, to) = (patch.0.max(offset), end_of(patch).min(end));
+            let from = patch.0.max(offset);
+            let to = end_of(patch).min(end);
             let bytes = &patch.1[(from - patch.0) as usize..(to - patch.0) as usize];
             target[(from - offset) as usize..(to - offset) as usize].copy_from_slice(bytes);
             covered += to - from;
@@ -69,7 +71,8 @@ impl Patches {
         ranges
     }
 
-    /// Whether the segment has a seal that the patched content would not match. A seal that was made after the damage does not count.
+    /// Whether the segment has a seal that the patched content would not match. A seal that was made after the damage
+    /// does not count.
     pub fn breaks_seal<S: Storage>(
         &self,
         journal: &S,
@@ -86,7 +89,8 @@ impl Patches {
             return Ok(false);
         };
         let length = segment_file_length(meta.segment_data_length);
-        let (mut found, mut patched) = (Sha256::new(), Sha256::new());
+        let mut found = Sha256::new();
+        let mut patched = Sha256::new();
         let mut buffer = vec![0; CHUNK_LENGTH];
         for offset in (BLOCK_LENGTH..length).step_by(CHUNK_LENGTH) {
             let chunk = &mut buffer[..CHUNK_LENGTH.min((length - offset) as usize)];
@@ -99,14 +103,16 @@ impl Patches {
         Ok(!hashes.contains(&seal.content))
     }
 
-    /// Patches the file in place, below the offset `writable`, and gives it its `length`. A torn write does no harm, because the intact
-    /// bytes of each block are written unchanged. The unpatched rest of an unreadable block gets its pattern, which the next recovery
-    /// finds invalid. No recovery follows if the journal `is_running`, so such a block is refused then.
+    /// Patches the file in place, below the offset `writable`, and gives it its `length`. A torn write does no harm,
+    /// because the intact bytes of each block are written unchanged. The unpatched rest of an unreadable block gets its
+    /// pattern, which the next recovery finds invalid. No recovery follows if the journal `is_running`, so such a block
+    /// is refused then.
     pub fn apply<S: Storage>(
         &self,
         journal: &S,
         name: &str,
-        (writable, length): (u64, u64),
+        writable: u64,
+        length: u64,
         is_running: bool,
         window: &mut Window<S::File>,
     ) -> Result<(), RepairError> {
@@ -155,10 +161,12 @@ impl Patches {
         is_running: bool,
         window: &mut Window<S::File>,
     ) -> Result<(), RepairError> {
-        let (mut buffer, mut found) = (AlignedBuffer::new(CHUNK_LENGTH), vec![0; CHUNK_LENGTH]);
+        let mut buffer = AlignedBuffer::new(CHUNK_LENGTH);
+        let mut found = vec![0; CHUNK_LENGTH];
         for (begin, end) in self.ranges() {
             let length = (end - begin) as usize;
-            let (chunk, found) = (&mut buffer.get_mut()[..length], &mut found[..length]);
+            let chunk = &mut buffer.get_mut()[..length];
+            let found = &mut found[..length];
             read(window, begin, found)?;
             chunk.copy_from_slice(found);
             let offsets = (begin..).step_by(BLOCK_LENGTH as usize);

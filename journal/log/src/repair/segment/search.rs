@@ -10,7 +10,8 @@ use crate::storage::{Storage, StorageError};
 use crate::{BatchView, LogPosition, LogTail};
 
 impl<S: Storage> SegmentCheck<S> {
-    /// The first intact batch of this file that begins in the `length` bytes at the cursor, and for which `is_wanted` holds.
+    /// The first intact batch of this file that begins in the `length` bytes at the cursor, and for which `is_wanted`
+    /// holds.
     fn find_local(
         &self,
         length: u64,
@@ -31,8 +32,8 @@ impl<S: Storage> SegmentCheck<S> {
         Ok(None)
     }
 
-    /// Whether the `length` bytes at the cursor hold an intact batch that a log with the batch `fetched` may not replace. As in Raft, only
-    /// a later term of the same timeline may.
+    /// Whether the `length` bytes at the cursor hold an intact batch that a log with the batch `fetched` may not
+    /// replace. As in Raft, only a later term of the same timeline may.
     pub(super) fn would_overwrite(
         &self,
         fetched: &BatchHeader,
@@ -50,7 +51,8 @@ impl<S: Storage> SegmentCheck<S> {
         };
         let data_length = self.meta.segment_data_length;
         let mut source = SegmentSource::concurrent(self.journal.clone(), data_length);
-        let (mut position, mut tail) = (LogPosition(number * data_length), None);
+        let mut position = LogPosition(number * data_length);
+        let mut tail = None;
         while position < self.first_position()
             && let Ok(header) = check(source.log(position).ok()?, position, true)
         {

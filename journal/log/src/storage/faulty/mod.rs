@@ -1,8 +1,8 @@
 //! Storage with fault injection, for tests and the simulator.
 //!
-//! Operations are counted over all directories and files of the disk, including reads and syncs. A [`FaultPlan`] names the
-//! ones that fail, or derives them from a seed. After [`Fault::PowerCut`] and [`Fault::Torn`] all operations fail, as
-//! on a machine without power, until [`FaultyStorage::after_power_cut`].
+//! Operations are counted over all directories and files of the disk, including reads and syncs. A [`FaultPlan`] names
+//! the ones that fail, or derives them from a seed. After [`Fault::PowerCut`] and [`Fault::Torn`] all operations fail,
+//! as on a machine without power, until [`FaultyStorage::after_power_cut`].
 
 mod lane;
 mod plan;
@@ -292,7 +292,8 @@ impl FaultyFile {
     fn write_half(&self, offset: u64, bytes: &[u8]) -> Result<(), StorageError> {
         let half = bytes.len() / 2 / 4096 * 4096;
         self.inner.write_at(offset, &bytes[..half])?;
-        let (expected, written) = (bytes.len() as u64, half as u64);
+        let expected = bytes.len() as u64;
+        let written = half as u64;
         Err(StorageError::ShortWrite { path: self.path.clone(), offset, expected, written })
     }
 

@@ -161,7 +161,8 @@ impl Faults {
 
     /// Returns a function that decides, after a power cut, whether an unsynced change had reached the disk.
     pub fn keeps(&self) -> impl FnMut() -> bool + use<> {
-        let (seed, mut draws) = (mixed(self.plan.seed, self.operation_count()), 0);
+        let seed = mixed(self.plan.seed, self.operation_count());
+        let mut draws = 0;
         move || {
             draws += 1;
             mixed(seed, draws) & 1 == 0

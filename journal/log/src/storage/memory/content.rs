@@ -172,7 +172,8 @@ impl Content {
     fn note_old(&mut self, range: Range<usize>) {
         for sector in sectors(&range) {
             let begin = sector * SECTOR;
-            let (bytes, synced_length) = (&self.bytes, self.synced_length);
+            let bytes = &self.bytes;
+            let synced_length = self.synced_length;
             self.unsynced.entry(sector).or_insert_with(|| {
                 let old = bytes.get(begin..bytes.len().min(begin + SECTOR))?;
                 (begin < synced_length).then(|| {

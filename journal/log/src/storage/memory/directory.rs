@@ -158,7 +158,8 @@ impl Directory {
         certain
     }
 
-    /// Returns this directory on `disk` after a power cut. `keep` decides for each change whether it had reached the disk.
+    /// Returns this directory on `disk` after a power cut. `keep` decides for each change whether it had reached the
+    /// disk.
     pub fn after_power_cut(&self, disk: &Arc<Disk>, keep: &mut dyn FnMut() -> bool) -> Self {
         let mut entries = self.synced.clone();
         for change in &self.changes {

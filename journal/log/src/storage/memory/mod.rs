@@ -113,8 +113,8 @@ impl MemoryStorage {
     }
 
     /// Turns the block at `offset` into a bad sector, which survives a power cut. Reads and partial writes of it fail
-    /// with `EIO`, a mapping shows [`super::UNREADABLE_BLOCK`], and a write of the whole block heals it. Returns false if
-    /// there is no such block.
+    /// with `EIO`, a mapping shows [`super::UNREADABLE_BLOCK`], and a write of the whole block heals it. Returns false
+    /// if there is no such block.
     pub fn make_unreadable(&self, name: &str, offset: u64) -> bool {
         self.content(name).is_ok_and(|content| guard(&content).make_unreadable(offset as usize))
     }
@@ -126,8 +126,8 @@ impl MemoryStorage {
         Some(bytes)
     }
 
-    /// Returns the directory after a power cut. `keep` decides for each unsynced change whether it had reached the disk:
-    /// changes of a directory's entries, of a file's length, and of each sector.
+    /// Returns the directory after a power cut. `keep` decides for each unsynced change whether it had reached the
+    /// disk: changes of a directory's entries, of a file's length, and of each sector.
     pub fn power_cut(&self, mut keep: impl FnMut() -> bool) -> Self {
         Self::on(self.disk.another(), |disk| guard(&self.directory).after_power_cut(disk, &mut keep))
     }
@@ -327,7 +327,8 @@ impl MemoryFile {
 
     /// The kernel must read a block before it can change a part of it.
     fn refuse_partial_write(&self, content: &Content, offset: u64, bytes: &[u8]) -> Result<(), StorageError> {
-        let (begin, end) = (offset as usize, offset as usize + bytes.len());
+        let begin = offset as usize;
+        let end = offset as usize + bytes.len();
         if content.unreadable_in(begin..end).any(|block| block.start < begin || end < block.start + 4096) {
             return Err(refused("write", &self.name, libc::EIO));
         }

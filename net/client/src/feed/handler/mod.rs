@@ -189,7 +189,8 @@ impl FeedHandler {
         self.skip_gone(emit);
         self.update_status(now_ns, emit);
         if let Some(job) = self.main_job() {
-            let (service, position) = (self.subscription.service, (self.session, self.next_number));
+            let service = self.subscription.service;
+            let position = (self.session, self.next_number);
             self.main.open(job, || login(service, job, position), now_ns);
         }
         if self.needs_reference_data() {
@@ -202,14 +203,15 @@ impl FeedHandler {
     /// When [`Self::handle_timers`] must be called next, unless input arrives before.
     pub fn deadline_ns(&self, now_ns: u64) -> u64 {
         let main = self.main_job().and(self.main.retry_ns());
-        let reference = (self.reference.retry_ns()).filter(|_| self.needs_reference_data());
+        let reference = self.reference.retry_ns().filter(|_| self.needs_reference_data());
         let deadlines = [main, reference, self.reorder.request_ns()];
-        (deadlines.into_iter().flatten()).fold(now_ns + TICK_NS, u64::min)
+        deadlines.into_iter().flatten().fold(now_ns + TICK_NS, u64::min)
     }
 
     /// The next I/O to perform.
     pub fn poll_action(&mut self) -> Option<Action> {
-        (self.requests.pop_front())
+        self.requests
+            .pop_front()
             .or_else(|| self.main.actions.pop_front())
             .or_else(|| self.reference.actions.pop_front())
     }
@@ -251,7 +253,8 @@ impl FeedHandler {
         }
         self.reorder.clear();
         self.requests.clear();
-        (self.wants_probe, self.gone) = (false, None);
+        self.wants_probe = false;
+        self.gone = None;
     }
 
     /// Whether `session` began before the current one, as on a node that lags.
@@ -271,7 +274,8 @@ impl FeedHandler {
 
     /// Replaces the application's state, and continues after the snapshot.
     fn join(&mut self, snapshot: &Snapshot, now_ns: u64, emit: &mut impl FnMut(FeedEvent<'_>)) {
-        let (session, next_number) = (snapshot.session, snapshot.next_number);
+        let session = snapshot.session;
+        let next_number = snapshot.next_number;
         if let Some(previous) = self.session().filter(|previous| *previous != session) {
             self.past_sessions.truncate(PAST_SESSIONS_MAX - 1);
             self.past_sessions.push_front(previous);
@@ -281,12 +285,17 @@ impl FeedHandler {
             }
         }
         self.enter(Phase::Following);
-        (self.session, self.next_number, self.known_number) = (session, next_number, next_number);
-        (self.status, self.fresh_ns, self.is_confirmed) = (Status::Syncing, now_ns, false);
-        (self.reference_number, self.reference_number_min) = (0, next_number);
+        self.session = session;
+        self.next_number = next_number;
+        self.known_number = next_number;
+        self.status = Status::Syncing;
+        self.fresh_ns = now_ns;
+        self.is_confirmed = false;
+        self.reference_number = 0;
+        self.reference_number_min = next_number;
         self.has_reread_end = false;
         emit(FeedEvent::Reset { session, next_number });
-        (snapshot.messages()).for_each(|message| emit(FeedEvent::Snapshot(message)));
+        snapshot.messages().for_each(|message| emit(FeedEvent::Snapshot(message)));
         emit(FeedEvent::SnapshotEnd);
         for datagram in std::mem::take(&mut self.backlog).datagrams {
             self.apply_datagram(&datagram, now_ns, emit);
@@ -310,7 +319,8 @@ impl FeedHandler {
     }
 
     fn confirm(&mut self, now_ns: u64) {
-        (self.fresh_ns, self.is_confirmed) = (now_ns, true);
+        self.fresh_ns = now_ns;
+        self.is_confirmed = true;
     }
 
     fn end_session(&mut self, next_number: u64, emit: &mut impl FnMut(FeedEvent<'_>)) {
@@ -336,7 +346,8 @@ impl FeedHandler {
             Status::Syncing | Status::Stale if is_current && !is_silent => (Status::InSync, FeedEvent::InSync),
             _ => return,
         };
-        (self.status, self.is_confirmed) = (status, status == Status::InSync);
+        self.status = status;
+        self.is_confirmed = status == Status::InSync;
         emit(event);
     }
 }

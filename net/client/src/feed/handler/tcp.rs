@@ -174,7 +174,8 @@ impl FeedHandler {
         emit: &mut impl FnMut(FeedEvent<'_>),
     ) -> Result<(), String> {
         self.check_session(&snapshot.session)?;
-        let (theirs, ours) = (snapshot.next_number, self.next_number);
+        let theirs = snapshot.next_number;
+        let ours = self.next_number;
         if snapshot.session == self.session && theirs < ours {
             return Err(format!("snapshot ends at message {theirs}, before {ours}"));
         }
@@ -199,7 +200,8 @@ impl FeedHandler {
         if next_number <= self.reference_number {
             return Err(format!("reference data ends at message {next_number}"));
         }
-        let instruments = (snapshot.messages())
+        let instruments = snapshot
+            .messages()
             .filter(|message| message.first() == Some(&InstrumentReference::TYPE))
             .map(InstrumentReference::parse)
             .collect::<Result<Vec<_>, _>>()
@@ -225,7 +227,8 @@ impl FeedHandler {
 
     fn check_session(&self, session: &[u8; 10]) -> Result<(), String> {
         if *session == CURRENT_SESSION || self.is_past(session) {
-            let (theirs, ours) = (name(session), name(&self.session));
+            let theirs = name(session);
+            let ours = name(&self.session);
             return Err(format!("its session `{theirs}` is older than `{ours}`"));
         }
         Ok(())

@@ -142,12 +142,16 @@ impl World {
             return;
         };
         let source = SocketAddr::new(sender.host, sender.address.port());
-        let receivers: Vec<(u64, IpAddr)> = (self.datagrams.sockets.iter())
+        let receivers: Vec<(u64, IpAddr)> = self
+            .datagrams
+            .sockets
+            .iter()
             .filter(|(_, receiver)| receiver.address == to)
             .map(|(id, receiver)| (*id, receiver.host))
             .collect();
         for (socket, host) in receivers {
-            let (link, now) = (self.link(source.ip(), host), self.now());
+            let link = self.link(source.ip(), host);
+            let now = self.now();
             let state = &mut self.datagrams;
             if happens(&mut state.random, link.datagram_losses_per_million) {
                 state.stats.lost += 1;

@@ -316,7 +316,8 @@ impl World {
 
     /// The hosts of the peer and of `end`, while the connection exists.
     pub(super) fn path_to(&self, end: EndId) -> Option<(IpAddr, IpAddr)> {
-        let (here, there) = (self.ends.get(&end)?, self.ends.get(&end.other())?);
+        let here = self.ends.get(&end)?;
+        let there = self.ends.get(&end.other())?;
         Some((there.address.ip(), here.address.ip()))
     }
 

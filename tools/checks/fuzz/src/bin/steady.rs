@@ -55,7 +55,9 @@ fn drive(target: &Target, seconds: u64, seed: u64) {
         let hex: String = input.iter().map(|byte| format!("{byte:02x}")).collect();
         eprintln!("input: {hex}");
     }));
-    let (began, mut random, mut count) = (Instant::now(), Random(seed), 0u64);
+    let began = Instant::now();
+    let mut random = Random(seed);
+    let mut count = 0u64;
     let mut corpus = (target.seeds)();
     for input in corpus.clone() {
         attempt(target, input);

@@ -57,7 +57,8 @@ fn partitions(view: &ClusterView, fullest: &ClusterView) -> String {
 fn repairs(view: &ClusterView) -> String {
     let repaired = view.members.iter().filter(|member| member.repaired_files != 0);
     let repaired = repaired.map(|member| {
-        let (node, count) = (member.node, member.repaired_files);
+        let node = member.node;
+        let count = member.repaired_files;
         format!("files repaired on node {node} since its start: {count}. Check its disk\n")
     });
     let damaged = view.damage.iter();
@@ -98,7 +99,8 @@ fn headline(view: &ClusterView) -> String {
     )
 }
 
-/// One line for the cluster key, or one for each node while their keys differ. Also names the connections without encryption.
+/// One line for the cluster key, or one for each node while their keys differ. Also names the connections without
+/// encryption.
 fn keys(view: &ClusterView) -> String {
     let known = || view.members.iter().filter(|m| !m.accepted_keys.is_empty());
     let Some(first) = known().next().map(|member| &member.accepted_keys) else {
@@ -108,7 +110,8 @@ fn keys(view: &ClusterView) -> String {
         |member: &MemberView| member.accepted_keys == *first && member.key.iter().all(|key| *key == first[0]);
     let line = |member: &MemberView| {
         let used = member.key.as_ref().map(|key| format!("; its connection uses {key}"));
-        let (node, accepted) = (member.node, member.accepted_keys.join(" and "));
+        let node = member.node;
+        let accepted = member.accepted_keys.join(" and ");
         format!("node {node} accepts key {accepted}{}\n", used.unwrap_or_default())
     };
     let mut text = match &first[..] {
@@ -129,7 +132,8 @@ fn gateway_keys(view: &ClusterView) -> String {
     let lines = members.filter_map(|member| {
         let mut problems = member.problems.iter();
         let problem = problems.find(|it| it.starts_with(MemberView::LACKS_GATEWAY_KEY))?;
-        let (node, remedy) = (member.node, site::remedy(problem));
+        let node = member.node;
+        let remedy = site::remedy(problem);
         Some(format!("NODE {node} {problem}: if it leads, that gateway disconnects its clients. {remedy}.\n"))
     });
     lines.collect()
@@ -416,7 +420,8 @@ mod tests {
     #[test]
     fn status_shows_quorum_impact_and_hints() {
         let mut dead = member(3, true);
-        (dead.connected, dead.last_contact_ms) = (false, None);
+        dead.connected = false;
+        dead.last_contact_ms = None;
         dead.error = Some("it has another cluster key".to_owned());
         let view = ClusterView {
             partition: 0,
@@ -479,10 +484,12 @@ mod tests {
         // October 2020).
         let mut with_standby = view.clone();
         let standby = &mut with_standby.members[1];
-        (standby.voter, standby.standby) = (false, true);
+        standby.voter = false;
+        standby.standby = true;
         (standby.lag_records, standby.lag_ms) = (Some(7), Some(4));
         let mut on_standby = with_standby.clone();
-        (on_standby.node, on_standby.role) = (2, NodeRole::Learner);
+        on_standby.node = 2;
+        on_standby.role = NodeRole::Learner;
         assert!(headline(&on_standby).contains("this is node 2, standby\n"));
         let text = status(&with_standby, None);
         assert!(text.contains("7 records of the last 4 ms would be lost"), "{text}");
@@ -559,7 +566,8 @@ mod tests {
         assert!(!text.contains("recover"), "{text}");
     }
 
-    /// Regression: on a follower the table had dashes and sent the operator to the leader, and no node showed gateways or the backup.
+    /// Regression: on a follower the table had dashes and sent the operator to the leader, and no node showed gateways
+    /// or the backup.
     #[test]
     fn standby_shows_the_leaders_view_and_its_own_faults() {
         let view = |node: u64, backup: serde_json::Value| -> ClusterView {

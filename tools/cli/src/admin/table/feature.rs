@@ -140,7 +140,8 @@ pub fn members(members: &[NodeCapabilities]) -> String {
 
 /// Formats a pending change with its requester and expiry.
 pub fn pending_change(change: &PendingChange) -> String {
-    let (by, until) = (escaped(&change.by), Utc(change.until));
+    let by = escaped(&change.by);
+    let until = Utc(change.until);
     let what = match (&change.feature, change.action) {
         (Some(feature), PendingAction::Finalise) => {
             format!("finalise {}", escaped(&feature.value))
@@ -155,14 +156,16 @@ pub fn pending_change(change: &PendingChange) -> String {
 /// Describes a pending change to the operator who is about to confirm it.
 pub fn request(change: &PendingChange) -> String {
     let what = change.feature.as_ref().map_or("return to a single operator".to_owned(), |feature| {
-        let (name, value) = (escaped(&feature.name), wanted(feature));
+        let name = escaped(&feature.name);
+        let value = wanted(feature);
         match change.action {
             PendingAction::Finalise => format!("finalise {name} at {value}"),
             PendingAction::Revert => format!("revert {name} to {value}"),
             _ => format!("set {name} to {value}"),
         }
     });
-    let (by, until) = (escaped(&change.by), Utc(change.until));
+    let by = escaped(&change.by);
+    let until = Utc(change.until);
     format!("{by} has requested to {what}\nthe request is record {}, and expires at {until}", change.record)
 }
 

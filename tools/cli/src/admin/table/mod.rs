@@ -83,7 +83,8 @@ pub fn trade_text(trade: &TradeView) -> String {
 /// Like [`summary::restart`], but an outcome does not claim what runs now: the service may have started another binary
 /// since.
 fn past_restart(last: &RestartView) -> String {
-    let (binary, reason) = (escaped(&last.binary), last.reason.as_deref().unwrap_or("unknown"));
+    let binary = escaped(&last.binary);
+    let reason = last.reason.as_deref().unwrap_or("unknown");
     let outcome = match last.state {
         RestartState::Checking | RestartState::Starting | RestartState::RollingBack => return summary::restart(last),
         RestartState::Checked => return format!("a dry run with {binary} passed"),
@@ -171,7 +172,8 @@ fn clock_line(ahead_ns: u64) -> String {
 }
 
 fn sessions_line(s: &StatusView) -> String {
-    let (all, connected) = (s.sessions, s.sessions_connected);
+    let all = s.sessions;
+    let connected = s.sessions_connected;
     match s.sessions_through_gateway {
         0 => format!("{all} ({connected} connected)"),
         through => format!("{all} ({connected} connected, {through} through a gateway)"),

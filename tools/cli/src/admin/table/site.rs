@@ -267,7 +267,8 @@ mod tests {
         let warns = |leader| promotion_preview(&promotion, leader).contains("MAY BE TRADING");
         assert_eq!([Some(2), Some(1), None].map(warns), [false, true, true]);
 
-        // Regression: a standby that had restarted after its voters were lost said "no known record would be lost". 104 were.
+        // Regression: a standby that had restarted after its voters were lost said "no known record would be lost". 104
+        // were.
         let text = promotion_preview(&PromotionView { loss_known: false, ..promotion }, None);
         assert!(text.contains("THE LOSS IS UNKNOWN") && !text.contains("would be lost"), "{text}");
     }

@@ -1,6 +1,7 @@
 //! Runs an operator's commands as child processes of the new binary, and keeps the clients trading meanwhile.
 //!
-//! The clients share this thread, so nothing here may wait without trading: the wait would count as a pause of the venue.
+//! The clients share this thread, so nothing here may wait without trading: the wait would count as a pause of the
+//! venue.
 
 use crate::demo::cluster::ClusterDemo;
 use crate::demo::{DemoError, print_line};
@@ -24,8 +25,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The limit of one wait, which is that of a node's start during an upgrade.
 const WAIT_MAX: Duration = Duration::from_secs(300);
 
-/// A copy of a binary in a private temporary directory, which is removed on drop. A node refuses a binary on a path that other
-/// users can change, as that of a source checkout often is.
+/// A copy of a binary in a private temporary directory, which is removed on drop. A node refuses a binary on a path
+/// that other users can change, as that of a source checkout often is.
 pub struct NewBinary(TempDir);
 
 impl NewBinary {
@@ -70,7 +71,8 @@ pub struct Operator {
 
 impl Operator {
     pub fn new(mut demo: ClusterDemo, binary: NewBinary) -> Self {
-        let (responses, disconnects_before) = (demo.flow.take_responses(), demo.flow.totals().disconnects);
+        let responses = demo.flow.take_responses();
+        let disconnects_before = demo.flow.totals().disconnects;
         Self { demo, binary, responses, pause: Duration::ZERO, disconnects_before }
     }
 

@@ -81,8 +81,8 @@ pub struct Files {
 }
 
 impl Files {
-    /// A file is named after its session if that begins with the date. Otherwise it is named by date, with a number if the
-    /// name is taken.
+    /// A file is named after its session if that begins with the date. Otherwise it is named by date, with a number if
+    /// the name is taken.
     fn file_stem(&self, day: u32, name: &str) -> String {
         let date = day.to_string();
         let is_plain = name.bytes().all(|byte| byte.is_ascii_alphanumeric());

@@ -1,6 +1,7 @@
 //! Selects the trading days and times of an export, and finds the snapshot from which to replay them.
 //!
-//! A trading day lasts from its opening or roll to the next one, so the exports of consecutive days have every row once.
+//! A trading day lasts from its opening or roll to the next one, so the exports of consecutive days have every row
+//! once.
 
 use super::super::extent::Extent;
 use super::super::journal_dir::OpenedJournal;
@@ -69,7 +70,8 @@ impl Selection {
             let message = "no trading day is in the log";
             return Err(Failure::new(ExitCode::CheckFailed, message));
         }
-        let (first, last) = (date, date);
+        let first = date;
+        let last = date;
         Ok(Self { days: Some(Days::Dates { first, last }), from_time: None })
     }
 
@@ -154,7 +156,8 @@ fn parse_days(text: &str) -> Result<Days, String> {
     let date = |digits: &str| {
         let is_date = digits.len() == 8 && digits.bytes().all(|byte| byte.is_ascii_digit());
         let date: u32 = digits.parse().ok().filter(|_| is_date)?;
-        let (month, day) = (date / 100 % 100, date % 100);
+        let month = date / 100 % 100;
+        let day = date % 100;
         ((1..=12).contains(&month) && (1..=31).contains(&day)).then_some(date)
     };
     let end = |digits: &str, open| {

@@ -72,7 +72,8 @@ fn guard(guard: &Guard) -> String {
         (Guarded::VolatilityAuctions, _) => "volatility-auctions".to_owned(),
         (Guarded::TradesThrough, _) => "trades-through".to_owned(),
     };
-    let (most, firms) = (guard.most, guard.firms);
+    let most = guard.most;
+    let firms = guard.firms;
     let [window, lifetime] = [guard.window, guard.lifetime].map(duration);
     let warn = if guard.warn_only { ",warn" } else { "" };
     format!("{event}={most}/{window},firms={firms},for={lifetime}{warn}")
@@ -140,7 +141,8 @@ impl Row {
             Self::Change(change) => change.to_text(),
             Self::Request(request) => {
                 let name = request.feature.map_or("operators", |feature| feature.name);
-                let (at, sequence) = (Utc(request.timestamp), request.sequence);
+                let at = Utc(request.timestamp);
+                let sequence = request.sequence;
                 let line = format!("{at}  record {sequence}  {name}: {}", request.event);
                 by(line, &request.operator)
             }
@@ -203,8 +205,10 @@ impl Change {
             Some(before) => format!("{} -> {}", text(before), text(self.after)),
             None => format!("{}, set before the available log", text(self.after)),
         };
-        let (at, name) = (Utc(self.timestamp), self.feature.name);
-        let (planned, guards) = (planned(self.planned_for), guarded(&self.guards));
+        let at = Utc(self.timestamp);
+        let name = self.feature.name;
+        let planned = planned(self.planned_for);
+        let guards = guarded(&self.guards);
         let scope = scope(self.instrument, self.symbol.as_deref());
         let line = format!("{at}  record {}  {name}{scope} {}: {change}{planned}{guards}", self.sequence, self.event);
         by(line, &self.operator)

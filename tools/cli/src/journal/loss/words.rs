@@ -67,8 +67,9 @@ impl Names {
         self.find(noun, id).cloned().unwrap_or_else(|| id.to_string())
     }
 
-    /// A transfer, or a change of a trading state or of order entry, as the `lockstep admin` command that repeats it, and a mass cancel or a
-    /// change of a feature in words. Any other record as its kind and its fields, omitting the parts in `without`.
+    /// A transfer, or a change of a trading state or of order entry, as the `lockstep admin` command that repeats it,
+    /// and a mass cancel or a change of a feature in words. Any other record as its kind and its fields, omitting the
+    /// parts in `without`.
     pub fn command(&self, record: &Record<'_>, scale: Option<Scale>, without: &[PartTag]) -> String {
         let words =
             self.emergency_command(record).or_else(|| self.transfer(record)).or_else(|| self.mass_cancel(record));
@@ -129,7 +130,8 @@ impl Names {
             (format!("revert {}", Feature::of_number(it.feature.to_native())?.name), it.instrument)
         } else {
             let it = record.body::<ActivateFeature>()?;
-            let (feature, value) = (Feature::of_number(it.feature.to_native())?, it.value.to_native());
+            let feature = Feature::of_number(it.feature.to_native())?;
+            let value = it.value.to_native();
             let own = feature.activation_parts().map(|(tag, _)| tag);
             if record.parts().any(|part| !own.contains(&part.tag) && !without.contains(&part.tag)) {
                 return None;
@@ -241,7 +243,8 @@ mod tests {
         }
         let length = writer.finish();
         let (record, _) = Record::parse(&buffer.0[..length]).unwrap();
-        let (firms, symbols) = ([(1, "ALFA".to_owned())].into(), [(2, "BTC-USD".to_owned())].into());
+        let firms = [(1, "ALFA".to_owned())].into();
+        let symbols = [(2, "BTC-USD".to_owned())].into();
         Names { firms, symbols, ..Names::default() }.command(&record, None, &[])
     }
 
@@ -260,7 +263,8 @@ mod tests {
 
     #[test]
     fn a_lost_transfer_is_the_command_that_repeats_it() {
-        let (asset, amount) = (Currency::new(b"BTC").unwrap(), "0.25".parse().unwrap());
+        let asset = Currency::new(b"BTC").unwrap();
+        let amount = "0.25".parse().unwrap();
         let deposit = TransferTerms::manual(FirmId(1), 7, asset, Direction::Deposit, amount);
         assert_eq!(words(&deposit.body(), &[]), "deposit ALFA 0.25 BTC --id 7");
         let withdrawal = TransferTerms { firm: FirmId::FEES, direction: Direction::Withdrawal, ..deposit };

@@ -69,7 +69,8 @@ impl<'a> Wanted<'a> {
             text: stored.rule.source().to_owned(),
             defined_at: if file.is_some() { u64::MAX } else { stored.since.sequence.0 },
         });
-        let (symbol, after) = (symbol_of(end, instrument), file.unwrap_or(checked.after));
+        let symbol = symbol_of(end, instrument);
+        let after = file.unwrap_or(checked.after);
         Ok(Change { feature, instrument, symbol, value, rule, before: checked.before, after })
     }
 }

@@ -120,9 +120,11 @@ impl<'a> Rehearsal<'a> {
 
 impl LogSink for Rehearsal<'_> {
     fn before_batch(&mut self, batch: &BatchView<'_>, recorded: &StateMachine) {
-        let (header, second) = (&batch.header, &mut self.second.machine);
+        let header = &batch.header;
+        let second = &mut self.second.machine;
         let is_due = header.index > self.after_index && self.from_time.is_none_or(|from| from <= Utc(header.timestamp));
-        // It is repeated for each batch, because a revert that the venue refused undoes the change in the second machine.
+        // It is repeated for each batch, because a revert that the venue refused undoes the change in the second
+        // machine.
         if is_due && recorded.day().open && self.change.rehearse(second) && self.comparison.is_none() {
             let first = Point { sequence: header.first_sequence, time_ns: header.timestamp };
             let findings = Findings { first, ..Findings::default() };

@@ -1,8 +1,8 @@
 //! `lockstep feature rehearse`: replays recorded orders with and without a change, and compares the responses
 //! (docs/decisions/0115). It only reads.
 //!
-//! The first replay finds the end of the range and the feature's last change. The second compares from that change on, so
-//! that the baseline is one value.
+//! The first replay finds the end of the range and the feature's last change. The second compares from that change on,
+//! so that the baseline is one value.
 
 mod change;
 mod comparison;

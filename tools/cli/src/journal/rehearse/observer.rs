@@ -106,9 +106,11 @@ pub struct Response {
 }
 
 impl Response {
-    /// The code of the firm for which it counts. A rejected order may name any firm, so that counts only if it is permitted.
+    /// The code of the firm for which it counts. A rejected order may name any firm, so that counts only if it is
+    /// permitted.
     pub fn firm(&self, machine: &StateMachine) -> [u8; 4] {
-        let (session, named) = (SessionId(self.order.key.session), self.order.firm);
+        let session = SessionId(self.order.key.session);
+        let named = self.order.firm;
         let code = |firm: u32| machine.firm_of(firm).map(|firm| firm.code);
         let is_permitted = || machine.session_permitted_firms(session).iter().any(|firm| code(firm.0) == Some(named));
         if named != [b' '; 4] && (!matches!(self.outcome, Outcome::Rejected(_)) || is_permitted()) {

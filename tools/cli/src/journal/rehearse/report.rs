@@ -131,7 +131,8 @@ impl Report<'_> {
     }
 
     fn warning(&self) -> Option<String> {
-        let (count, first) = (self.findings.unreliable.len(), self.findings.unreliable.first()?);
+        let count = self.findings.unreliable.len();
+        let first = self.findings.unreliable.first()?;
         Some(format!(
             "{count} operator command(s) or login(s) had another result, or name a trade or order whose number may have \
              shifted. The first is record {first}; to exclude them, add --until {}",

@@ -139,8 +139,8 @@ fn interrupted_join_resumes() {
     }
 }
 
-/// Regression: the old node ran again after an interrupted command. The next one overwrote the log buffer that was set aside, and then
-/// failed for ever on the streams.
+/// Regression: the old node ran again after an interrupted command. The next one overwrote the log buffer that was set
+/// aside, and then failed for ever on the streams.
 #[test]
 fn nothing_that_was_set_aside_is_overwritten() {
     let machine = Machine::new();

@@ -15,7 +15,8 @@ pub type Book = BTreeMap<(u64, u8, u64), u64>;
 fn displayed_orders(machine: &StateMachine) -> Vec<((u64, u8, u64), OrderView)> {
     let mut orders = Vec::new();
     for instrument in machine.instruments() {
-        let (id, locate) = (instrument.instrument, u64::from(instrument.locate.0));
+        let id = instrument.instrument;
+        let locate = u64::from(instrument.locate.0);
         for (side, letter) in [(Side::Buy, b'B'), (Side::Sell, b'S')] {
             let shown = machine.book_orders(id, side).filter(|o| o.displayed != 0);
             orders.extend(shown.map(|o| ((locate, letter, u64::from(o.price.0 as u32)), o)));
@@ -55,7 +56,7 @@ pub fn put(command: &Command, records: &mut Records) {
         if *tag == PartTag::EXPIRE_DATE_TIME.0
             && let Ok(time) = value[..].try_into()
         {
-            *value = (u64::from_le_bytes(time).saturating_add(BEGIN_NS)).to_le_bytes().to_vec();
+            *value = u64::from_le_bytes(time).saturating_add(BEGIN_NS).to_le_bytes().to_vec();
         }
     }
     command.with_bytes(|bytes| {

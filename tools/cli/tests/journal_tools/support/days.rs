@@ -50,7 +50,8 @@ pub fn rolled_days() -> (ClosedJournal, Vec<Day>) {
             busy.batches(open_journal, batches, &mut NullSink);
             Point::at(open_journal)
         };
-        let (start, snapshot) = (trade(&mut open_journal, 0), trade(&mut open_journal, 40));
+        let start = trade(&mut open_journal, 0);
+        let snapshot = trade(&mut open_journal, 40);
         open_journal.builder.drain().unwrap();
         let take = ["snapshot", "take", "{dir}", "--log-buffer", "{log}"];
         assert_eq!(run_tool(open_journal.directory.path(), &take).code, 0);

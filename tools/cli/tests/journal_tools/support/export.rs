@@ -23,7 +23,9 @@ pub fn csv(path: &Path) -> Vec<Vec<String>> {
 }
 
 fn csv_line(line: &str) -> Vec<String> {
-    let (mut cells, mut cell, mut quoted) = (Vec::new(), String::new(), false);
+    let mut cells = Vec::new();
+    let mut cell = String::new();
+    let mut quoted = false;
     let mut letters = line.chars().peekable();
     while let Some(letter) = letters.next() {
         match letter {
@@ -41,7 +43,8 @@ fn trim_zeros(decimal: &str) -> &str {
     if decimal.contains('.') { decimal.trim_end_matches('0').trim_end_matches('.') } else { decimal }
 }
 
-/// Formats a Parquet value as the CSV file does, but a decimal without trailing zeros. It uses none of the venue's code.
+/// Formats a Parquet value as the CSV file does, but a decimal without trailing zeros. It uses none of the venue's
+/// code.
 pub fn printed(field: &Field) -> String {
     match field {
         Field::Null => String::new(),
@@ -49,9 +52,11 @@ pub fn printed(field: &Field) -> String {
         Field::Str(text) => text.clone(),
         Field::Decimal(decimal) => {
             let value = i128::from_be_bytes(decimal.data().try_into().unwrap());
-            let (sign, places) = (if value < 0 { "-" } else { "" }, decimal.scale() as usize);
+            let sign = if value < 0 { "-" } else { "" };
+            let places = decimal.scale() as usize;
             let one = 10i128.pow(places as u32);
-            let (whole, fraction) = (value.abs() / one, value.abs() % one);
+            let whole = value.abs() / one;
+            let fraction = value.abs() % one;
             trim_zeros(&format!("{sign}{whole}.{fraction:0places$}")).to_owned()
         }
         other => panic!("{other:?}"),

@@ -116,7 +116,8 @@ impl ClosedJournal {
     /// that the journal is in use.
     fn released(directory: TempDir, machine: StateMachine) -> Self {
         let lock = fs::metadata(directory.path().join("journal/journal.lock")).unwrap();
-        let (process, inode) = (std::process::id().to_string(), format!(":{}", lock.ino()));
+        let process = std::process::id().to_string();
+        let inode = format!(":{}", lock.ino());
         let is_held = |line: &str| {
             let mut words = line.split_whitespace();
             words.any(|word| word == process) && words.any(|word| word.ends_with(&inode))

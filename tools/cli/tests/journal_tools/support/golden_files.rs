@@ -101,7 +101,8 @@ pub fn bless(target: &Path) {
 
 /// Writes each kind of file whose bytes depend on nothing but the golden journal and the constants here.
 pub fn write_all(target: &Path) {
-    let (source, data) = (Source::new(), DirectStorage::create(target).unwrap());
+    let source = Source::new();
+    let data = DirectStorage::create(target).unwrap();
     let end = *each_batch(&source.journal, |_| ()).last().unwrap();
     let mut sealer = Sealer::new(&source.journal, &source.meta, Some(key()));
     while sealer.do_work(end.position).unwrap() > 0 {}
@@ -148,17 +149,19 @@ pub fn skip() -> Skip {
 fn write_streams(source: &Source, data: &DirectStorage, last_index: u64) {
     let root = data.create_directory("streams").unwrap();
     let mut streams = DayStreams::new(root, BOOT).unwrap();
-    let (mut sink, mut replayer) = (StreamSink::new(&mut streams), replayer());
+    let mut sink = StreamSink::new(&mut streams);
+    let mut replayer = replayer();
     each_batch(&source.journal, |batch| {
         replayer.apply(batch, &mut sink).unwrap();
     });
     sink.flush().unwrap();
     assert!(sink.failure.is_none());
     let day = open(&data.directory().join(SEALED_DAY));
-    let (mut end, mut progress) = (DayEnd::read(&day).unwrap().unwrap(), SealProgress::default());
+    let mut end = DayEnd::read(&day).unwrap().unwrap();
+    let mut progress = SealProgress::default();
     while !end.seal(&day, &mut progress, &mut [0; 4096]).unwrap() {}
     let owner = StreamOwner::new(data.clone(), BOOT);
-    (owner.end(&source.journal, &source.meta, last_index)).unwrap();
+    owner.end(&source.journal, &source.meta, last_index).unwrap();
 }
 
 fn write_feed(source: &Source, data: &DirectStorage) {
@@ -182,9 +185,11 @@ pub fn hard_state() -> HardState {
     let mut members = PeerJournals::default();
     for node in [2, 3] {
         assert!(members.insert(node, JournalId([node as u8; 16])));
-        let (generation, id) = (100 + node, 110 + node);
+        let generation = 100 + node;
+        let id = 110 + node;
         members.set_start(node, NodeStart { generation, id });
-        let (term, index) = (120 + node, 130 + node);
+        let term = 120 + node;
+        let index = 130 + node;
         members.set_acknowledged(node, Acknowledged { term, index });
     }
     HardState {
@@ -225,10 +230,11 @@ fn write_hard_state(source: &Source) -> Vec<u8> {
     storage.get(HARD_STATE_NAME).unwrap()
 }
 
-/// The batches of the first segment, of which all but the last are committed. The process id is replaced, and the zeros at
-/// the end are removed.
+/// The batches of the first segment, of which all but the last are committed. The process id is replaced, and the zeros
+/// at the end are removed.
 fn write_log_buffer(source: &Source) -> Vec<u8> {
-    let (memory, meta) = (memory_directory(), &source.meta);
+    let memory = memory_directory();
+    let meta = &source.meta;
     let options = LogBufferOptions {
         path: memory.path().join(LOG_BUFFER),
         log_buffer_id: LogBufferId([14; 16]),

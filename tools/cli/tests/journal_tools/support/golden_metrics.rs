@@ -24,8 +24,8 @@ pub fn write(path: &Path) {
     counters.state().set(NodeState::Running as u64);
     counters.heartbeat().set(31);
     counters.counter(CounterId::Records).set(32);
-    (counters.labelled(CounterId::OrdersRejected, "halted")).set(33);
-    (counters.peers(CounterId::ReplicationLag)).set([(2, 34), (3, 35)].into_iter());
+    counters.labelled(CounterId::OrdersRejected, "halted").set(33);
+    counters.peers(CounterId::ReplicationLag).set([(2, 34), (3, 35)].into_iter());
     for duration_ns in [36, 37_000, 38_000_000] {
         record(counters.histogram("total").cells(), duration_ns, 2);
     }

@@ -43,7 +43,8 @@ const SIZES: &[(u8, usize)] = &[
 /// Returns the messages, and whether the file marks its end.
 pub fn messages(path: &Path) -> (Vec<Message>, bool) {
     let bytes = fs::read(path).unwrap();
-    let (mut rest, mut found) = (&bytes[..], Vec::new());
+    let mut rest = &bytes[..];
+    let mut found = Vec::new();
     while !rest.is_empty() {
         let length = usize::from(u16::from_be_bytes([rest[0], rest[1]]));
         if length == 0 {
@@ -110,14 +111,16 @@ impl Reader {
             let (mut snapshot, is_complete) = messages(&path);
             assert!(is_complete && snapshot.pop().unwrap().kind() == b'G');
             let read = Self::read(&snapshot);
-            (reader.orders, reader.states) = (read.orders, read.states);
+            reader.orders = read.orders;
+            reader.states = read.states;
         }
         reader
     }
 
     pub fn take(&mut self, m: &Message) {
         *self.kinds.entry(char::from(m.kind())).or_default() += 1;
-        let (locate, time) = (m.number(1, 2), m.number(5, 6));
+        let locate = m.number(1, 2);
+        let time = m.number(5, 6);
         assert!(time >= self.last_ns, "time goes back");
         self.last_ns = time;
         let update = self.orders.apply(&m.bytes).unwrap();
@@ -154,7 +157,8 @@ impl Reader {
 
     pub fn side(&self, locate: u64, wanted: u8) -> Side {
         let levels = self.book().into_iter();
-        (levels.filter(|((of, letter, _), _)| (*of, *letter) == (locate, wanted)))
+        levels
+            .filter(|((of, letter, _), _)| (*of, *letter) == (locate, wanted))
             .map(|((.., price), quantity)| (price, quantity))
             .collect()
     }

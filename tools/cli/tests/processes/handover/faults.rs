@@ -54,7 +54,8 @@ fn check_kills(victim: Side, steps: &[(Side, &str)], survives: bool) {
     let rig = Rig::new(2 * steps.len() as u32);
     for (round, &(side, step)) in (0..).zip(steps) {
         let mut stopped = stop_at(&rig, side, step, [2 * round + 1, 2 * round + 2], survives);
-        let (old, new) = (stopped.old.id(), stopped.new);
+        let old = stopped.old.id();
+        let new = stopped.new;
         let (dead, other) = if victim == Old { (old, new) } else { (new, old) };
         signals::kill(dead).expect("SIGKILL");
         let _ = signals::thaw(other);

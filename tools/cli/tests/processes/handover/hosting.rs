@@ -29,8 +29,8 @@ fn start_container(rig: &Rig, script: &str) -> Option<Running> {
 /// Waits for its one child, as `docker run --init` does.
 const INIT: &str = r#""$0" "$@"; exit"#;
 
-/// Regression: the old process exited after the handover. The container ended with it, with exit code 0, and all clients
-/// were disconnected although the command had reported success.
+/// Regression: the old process exited after the handover. The container ended with it, with exit code 0, and all
+/// clients were disconnected although the command had reported success.
 #[test]
 fn a_container_survives_upgrades_and_ends_as_its_last_gateway_does() {
     let rig = Rig::new(2);
@@ -62,11 +62,13 @@ fn a_successor_refuses_if_the_container_would_end_with_the_old_process() {
     trade(&mut clients, 1);
 }
 
-/// Regression: after a link got a new target, `gateway upgrade` said that no gateway runs, and `counters` found no file.
+/// Regression: after a link got a new target, `gateway upgrade` said that no gateway runs, and `counters` found no
+/// file.
 #[test]
 fn commands_find_the_gateway_after_a_link_has_changed() {
     let rig = Rig::new(1);
-    let (home, config) = (&rig.gateway.path, rig.gateway.config());
+    let home = &rig.gateway.path;
+    let config = rig.gateway.config();
     let text = fs::read_to_string(&config).expect("read");
     let deploy = |release: &str, link: &str, target: &str| {
         fs::create_dir(home.join(release)).expect("mkdir");

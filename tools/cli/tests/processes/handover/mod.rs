@@ -112,14 +112,17 @@ fn an_upgrade_replaces_the_key() {
     trade(&mut [rig.log_in(2)], 1);
 }
 
-/// Regression: an upgrade with a wrong key or address succeeded. With the key, all clients were disconnected after the grace period.
+/// Regression: an upgrade with a wrong key or address succeeded. With the key, all clients were disconnected after the
+/// grace period.
 #[test]
 fn an_upgrade_is_refused_unless_the_nodes_accept_the_new_settings() {
     let mut rig = Rig::new(1);
     let _first = rig.start(Command::new(binary()));
     let load = Load::start(vec![rig.log_in(1)]);
-    let (key_file, config) = (rig.gateway.path.join("gateway.key"), rig.gateway.config());
-    let (key, text) = (fs::read(&key_file).expect("read"), fs::read_to_string(&config).expect("read"));
+    let key_file = rig.gateway.path.join("gateway.key");
+    let config = rig.gateway.config();
+    let key = fs::read(&key_file).expect("read");
+    let text = fs::read_to_string(&config).expect("read");
     let node = rig.fixture.directory.plan.listen.clone();
     let wrong_key = Vec::from_iter(key.iter().map(|byte| !byte));
     let wrong_address = text.replace(&format!("\"{node}\""), "\"127.0.0.1:1\"");
@@ -162,7 +165,8 @@ fn another_user_may_not_name_a_binary() {
 
 #[test]
 fn the_service_manager_follows_the_new_process() {
-    let (rig, manager) = (Rig::new(1), Manager::new());
+    let rig = Rig::new(1);
+    let manager = Manager::new();
     let mut command = Command::new("sh");
     command.envs(manager.command().get_envs().filter_map(|(name, value)| Some((name, value?))));
     command.args(["-c", "WATCHDOG_PID=$$ exec \"$0\" \"$@\""]).arg(binary());

@@ -55,7 +55,8 @@ impl KillLoop {
         compare_hashes(ended.state(), &replayed).expect("equal states");
         let fast = compare_sessions(&self.flow, &replayed.machine).expect("matching client records");
         let slow = compare_traders(TRADERS + 1, self.slow.traders(), &replayed.machine);
-        let (slow, totals) = (slow.expect("matching records of slow consumers"), self.flow.totals());
+        let slow = slow.expect("matching records of slow consumers");
+        let totals = self.flow.totals();
         assert!(fast.messages >= totals.acknowledgements && fast.open_orders > 0, "{fast:?}");
         println!("{totals:?}, {fast:?}, slow consumers: {slow:?}");
         ended

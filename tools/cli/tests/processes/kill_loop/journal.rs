@@ -17,7 +17,8 @@ pub struct JournalReport {
 }
 
 fn tool(directory: &VenueDir, command: &str, more: &[&str]) -> Result<Value, String> {
-    let (data, log_buffer) = (directory.data(), directory.log_buffer());
+    let data = directory.data();
+    let log_buffer = directory.log_buffer();
     let mut arguments = vec!["journal", command, data.to_str().expect("UTF-8"), "--json"];
     // A clean stop removes the log buffer.
     if log_buffer.exists() {

@@ -190,7 +190,8 @@ impl KillLoop {
             // In 2020, before the time of any system clock. The log only requires that dates increase.
             let date = format!("2020{:02}{:02}", 1 + self.days / 28, 1 + self.days % 28);
             self.admin(&["open-day", "--date", &date]);
-            (self.days, self.is_day_open) = (self.days + 1, true);
+            self.days = self.days + 1;
+            self.is_day_open = true;
         }
         venue
     }
@@ -201,14 +202,15 @@ impl KillLoop {
         );
     }
 
-    /// Starts the venue, and lets the clients trade for a random time. If the venue takes snapshots, they continue until
-    /// it has written one: on a busy host, all runs once ended before the first.
+    /// Starts the venue, and lets the clients trade for a random time. If the venue takes snapshots, they continue
+    /// until it has written one: on a busy host, all runs once ended before the first.
     pub fn trading(&mut self) -> VenueProcess {
         let mut venue = self.start();
         self.flow.connect(venue.address, TIMEOUT).expect("sessions resume: nothing missing, nothing twice");
         self.slow.connect(venue.address, TIMEOUT);
         let duration = Duration::from_millis(20 + self.random.below(400));
-        let (begun, before) = (Instant::now(), self.flow.totals().acknowledgements);
+        let begun = Instant::now();
+        let before = self.flow.totals().acknowledgements;
         for slice in 0.. {
             self.slow.send(&mut self.random);
             let length = Duration::from_millis(20 + self.random.below(80));

@@ -170,8 +170,10 @@ impl SlowReaders {
 
     fn described(&self) -> String {
         let one = |trader: &Trader| {
-            let (phase, end) = (trader.phase(), trader.last_end());
-            let (unanswered, received) = (trader.outbox().len(), trader.history().count());
+            let phase = trader.phase();
+            let end = trader.last_end();
+            let unanswered = trader.outbox().len();
+            let received = trader.history().count();
             format!("{phase:?}, {unanswered} outstanding, {received} received, last disconnect {end:?}; ")
         };
         self.traders().iter().map(one).collect()

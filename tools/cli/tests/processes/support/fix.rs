@@ -58,7 +58,8 @@ impl Translator {
 
     /// `name` has no prefix. A metric without a sample is 0.
     pub fn metric(&self, name: &str) -> u64 {
-        let (mut stream, mut text) = (connect(self.metrics), String::new());
+        let mut stream = connect(self.metrics);
+        let mut text = String::new();
         stream.write_all(b"GET /metrics HTTP/1.1\r\n\r\n").expect("a request");
         stream.read_to_string(&mut text).expect("a response");
         let value = text.lines().find_map(|line| line.strip_prefix(&format!("lockstep_fix_{name} ")));

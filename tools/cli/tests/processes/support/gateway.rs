@@ -56,11 +56,12 @@ impl Plain {
         self.raw = log_in(address, login);
     }
 
-    /// Sends one round of requests. If one of them were lost, repeated or reordered, the responses would differ: the first
-    /// cancel is silent only before the order, and each query has a response.
+    /// Sends one round of requests. If one of them were lost, repeated or reordered, the responses would differ: the
+    /// first cancel is silent only before the order, and each query has a response.
     pub fn send_round(&mut self) {
         self.sent += 1;
-        let (order, cancel) = ((self.order)(self.sent), cancel(self.sent));
+        let order = (self.order)(self.sent);
+        let cancel = cancel(self.sent);
         for request in [&cancel, &order, ACCOUNT_QUERY, &cancel] {
             self.raw.message(request);
         }
@@ -117,8 +118,8 @@ impl Plain {
         });
     }
 
-    /// Sends rounds without waiting for responses while `fault` runs, then checks them all and trades. Returns the number of
-    /// stale orders.
+    /// Sends rounds without waiting for responses while `fault` runs, then checks them all and trades. Returns the
+    /// number of stale orders.
     pub fn through(&mut self, fault: impl FnOnce()) -> u32 {
         struct SetOnDrop<'a>(&'a AtomicBool);
         impl Drop for SetOnDrop<'_> {

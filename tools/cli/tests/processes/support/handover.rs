@@ -41,7 +41,8 @@ impl Rig {
         rig
     }
 
-    /// Replaces the further lines of `[network]`. Clients send no heartbeats, and the first is idle until all have logged in.
+    /// Replaces the further lines of `[network]`. Clients send no heartbeats, and the first is idle until all have
+    /// logged in.
     pub fn configure(&self, network: &str) {
         let text = fs::read_to_string(self.gateway.config()).expect("read");
         let (_, rest) = text.split_once("[gateway]").expect("the section");
@@ -106,9 +107,11 @@ impl Rig {
 
     /// An executable shell script.
     pub fn script(&self, name: &str, body: &str) -> String {
-        let (source, path) = (self.gateway.path.join("script"), self.gateway.path.join(name));
+        let source = self.gateway.path.join("script");
+        let path = self.gateway.path.join(name);
         fs::write(&source, format!("#!/bin/sh\n{body}\n")).expect("write");
-        // A file that this process has written may still be open in a child of another test, and then cannot be executed.
+        // A file that this process has written may still be open in a child of another test, and then cannot be
+        // executed.
         crate::support::process::succeed(Command::new("cp").arg(source).arg(&path));
         fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).expect("chmod");
         path.display().to_string()
@@ -198,8 +201,10 @@ pub struct Load {
 
 impl Load {
     pub fn start(mut clients: Vec<Raw>) -> Self {
-        let (rounds, stop) = (Arc::<AtomicU32>::default(), Arc::<AtomicBool>::default());
-        let (done, must_stop) = (Arc::clone(&rounds), Arc::clone(&stop));
+        let rounds = Arc::<AtomicU32>::default();
+        let stop = Arc::<AtomicBool>::default();
+        let done = Arc::clone(&rounds);
+        let must_stop = Arc::clone(&stop);
         let thread = std::thread::spawn(move || {
             while !must_stop.load(Ordering::Relaxed) {
                 trade(&mut clients, done.load(Ordering::Relaxed) + 1);

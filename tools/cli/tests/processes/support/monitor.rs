@@ -51,7 +51,8 @@ impl Monitor {
 
     /// `line` is the method and the path. Each of `headers` ends with CRLF.
     pub fn request(&self, line: &str, headers: &str) -> Response {
-        let (mut stream, mut text) = (self.connect(), String::new());
+        let mut stream = self.connect();
+        let mut text = String::new();
         let request = format!("{line} HTTP/1.0\r\n{headers}\r\n");
         stream.write_all(request.as_bytes()).expect("a request");
         stream.read_to_string(&mut text).expect("a response");
@@ -61,7 +62,8 @@ impl Monitor {
 
     /// Tries to open the WebSocket. Returns the status and the connection.
     pub fn upgrade(&self, headers: &str) -> (u16, TcpStream) {
-        let (mut stream, mut line) = (self.connect(), [0; 12]);
+        let mut stream = self.connect();
+        let mut line = [0; 12];
         let request = format!("GET /feed/ HTTP/1.1\r\n{UPGRADE}{headers}\r\n");
         stream.write_all(request.as_bytes()).expect("a request");
         stream.read_exact(&mut line).expect("a response");
@@ -89,14 +91,16 @@ impl Monitor {
     #[track_caller]
     pub fn expect(&self, state: &str, is_up: bool) -> Vec<String> {
         wait_until(state, || self.get("/ready").body.trim() == state);
-        let (samples, is_ready) = (self.scrape_until(is_up), state == "running");
+        let samples = self.scrape_until(is_up);
+        let is_ready = state == "running";
         assert_eq!(self.get("/ready").status, if is_ready { 200 } else { 503 });
         assert!(is_ready || self.get("/leader").status == 503);
         samples
     }
 
     fn scrape_until(&self, is_up: bool) -> Vec<String> {
-        let (mut samples, up) = (Vec::new(), format!("lockstep_up {}", u8::from(is_up)));
+        let mut samples = Vec::new();
+        let up = format!("lockstep_up {}", u8::from(is_up));
         wait_until(&up, || {
             samples = self.scrape();
             samples.contains(&up)

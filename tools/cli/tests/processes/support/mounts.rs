@@ -18,8 +18,8 @@ pub struct SmallDisk {
 }
 
 impl SmallDisk {
-    /// Mounts the disk at `point`, with a file of `ballast_mib` in it. If this machine does not permit it, prints the reason
-    /// and returns `None`.
+    /// Mounts the disk at `point`, with a file of `ballast_mib` in it. If this machine does not permit it, prints the
+    /// reason and returns `None`.
     pub fn mount(directory: &Path, point: &Path, ballast_mib: u32) -> Option<Self> {
         let image = directory.join("disk.image");
         let script = format!(
@@ -108,7 +108,7 @@ impl SmallDisk {
 }
 
 /// Runs `script` in a new mount namespace, and then the binary in it.
-fn in_namespace(fixture: &Fixture, script: &str) -> std::path::PathBuf {
+fn in_namespace(fixture: &Fixture, script: &str) -> PathBuf {
     let wrapper = fixture.directory.path.join("in-namespace.sh");
     let text = format!(
         "exec unshare --mount --propagation private -- /bin/sh -c '{script} && exec \"$0\" \"$@\"' \
@@ -121,7 +121,7 @@ fn in_namespace(fixture: &Fixture, script: &str) -> std::path::PathBuf {
 
 /// Creates a wrapper script that runs the binary in such a namespace. Returns `None` if this host
 /// does not allow namespaces.
-pub fn namespace(fixture: &Fixture, script: &str) -> Option<std::path::PathBuf> {
+pub fn namespace(fixture: &Fixture, script: &str) -> Option<PathBuf> {
     let can = Command::new("unshare")
         .args(["--mount", "--propagation", "private"])
         .args(["--", "/bin/sh", "-c", script])

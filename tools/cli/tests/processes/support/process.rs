@@ -8,8 +8,8 @@ pub fn binary() -> &'static Path {
     Path::new(env!("CARGO_BIN_EXE_lockstep"))
 }
 
-/// Creates an executable shell script. A child process writes it: a descriptor of this process would leak into the forks of
-/// other tests, and until they call `execve`, executing the script would fail with ETXTBSY.
+/// Creates an executable shell script. A child process writes it: a descriptor of this process would leak into the
+/// forks of other tests, and until they call `execve`, executing the script would fail with ETXTBSY.
 #[track_caller]
 pub fn write_script(path: &Path, body: &str) {
     let write = r#"printf '#!/bin/sh\n%s\n' "$1" > "$0" && chmod 755 "$0""#;

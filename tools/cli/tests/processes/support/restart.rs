@@ -161,7 +161,8 @@ impl Trading {
     /// Checks that the clients have received what the leader has now, and that all nodes have its state.
     pub fn verify(&mut self) {
         let leader = self.trade();
-        let (flow, address) = (&mut self.flow, self.cluster.nodes[leader].clients);
+        let flow = &mut self.flow;
+        let address = self.cluster.nodes[leader].clients;
         flow.drain(TIMEOUT).expect("responses");
         assert!(flow.reread_streams(address, TIMEOUT).expect("the same messages") > 0);
         flow.check_trades().expect("two sides of each trade");

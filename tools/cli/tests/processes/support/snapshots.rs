@@ -18,7 +18,8 @@ pub fn data(directory: &VenueDir) -> String {
 
 /// Runs `snapshot take`. Returns its exit code, its JSON output and its standard error.
 pub fn take(directory: &VenueDir, more: &[&str]) -> (i32, Value, String) {
-    let (data, log_buffer) = (data(directory), directory.log_buffer());
+    let data = data(directory);
+    let log_buffer = directory.log_buffer();
     let log_buffer = log_buffer.to_str().expect("UTF-8");
     let mut arguments = vec!["snapshot", "take", &data, "--json", "--log-buffer", log_buffer];
     arguments.extend(more);

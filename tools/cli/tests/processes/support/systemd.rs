@@ -53,7 +53,8 @@ impl Manager {
     /// Waits for a notification, and returns those before it.
     #[track_caller]
     pub fn expect(&self, wanted: &str) -> Vec<String> {
-        let (mut before, until) = (Vec::new(), Instant::now() + TIMEOUT);
+        let mut before = Vec::new();
+        let until = Instant::now() + TIMEOUT;
         loop {
             match self.lines.recv_timeout(until.saturating_duration_since(Instant::now())) {
                 Ok(line) if line == wanted => return before,

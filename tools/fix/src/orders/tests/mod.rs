@@ -51,7 +51,8 @@ fn a_fee_is_reported_in_its_own_asset() {
     rig.rest("a", 1, 5, "1");
     let mut options = AppendageBuffer::new();
     options.push(OptionTag::FEE, Amount(1_500)).unwrap().push(OptionTag::FEE_ASSET, *b"BTC     ").unwrap();
-    let (price, match_number) = (Price(10_000), MatchNumber(1));
+    let price = Price(10_000);
+    let match_number = MatchNumber(1);
     let executed = Executed { timestamp: 0, user_ref_num: 1, quantity: 5, price, liquidity: b'A', match_number };
     let mut bytes = [0; OUTBOUND_LENGTH_MAX];
     let length = executed.encode(options.appendage(), &mut bytes);
@@ -162,7 +163,8 @@ fn changed_terms_apply_to_the_next_order() {
     let mut rig = Rig::new();
     rig.send(&format!("{BUY}|11=a|38=1|40=1")).expect(&["150=0", "150=4"]);
     rig.script("operator instrument 1 AAAA 10 1").rest("b", 1, 1, "1.005");
-    // Until an instrument's first order, its scale can change. With the old one, this order would have a hundredth of its price.
+    // Until an instrument's first order, its scale can change. With the old one, this order would have a hundredth of
+    // its price.
     rig.send("35=D|11=c|55=XBT|54=1|38=0|40=1").expect(&["150=8"]);
     rig.apply(&define_instrument(3, b"XBT     ", 1, 1).option(PartTag::SCALE, [4, 0]));
     rig.send("35=D|11=d|55=XBT|54=2|38=2|40=2|44=3").expect(&["150=0"]);

@@ -1,4 +1,5 @@
-//! Random requests, delays, lost connections and operator commands. The model is what a client derives from the reports alone.
+//! Random requests, delays, lost connections and operator commands. The model is what a client derives from the reports
+//! alone.
 
 use super::rig::{Report, Rig};
 use lockstep_random::Random;
@@ -69,7 +70,9 @@ fn every_request_gets_one_answer_and_the_quantities_equal_the_venues() {
     let mut kinds = BTreeSet::new();
     for seed in 0..20 {
         println!("seed {seed}");
-        let (mut rig, mut client, mut random) = (Rig::new(), Client::default(), Random(seed));
+        let mut rig = Rig::new();
+        let mut client = Client::default();
+        let mut random = Random(seed);
         for step in 1..=2_000 {
             match random.below(200) {
                 0 => _ = rig.disconnect().log_in(),

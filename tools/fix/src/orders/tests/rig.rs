@@ -190,8 +190,8 @@ impl Rig {
         self.harness.take_fix().iter().map(|received| Report(received.to_string())).collect()
     }
 
-    /// Delivers everything, and compares the reports. A pattern lists some fields: `tag=value`, `tag=` if it must be absent, or
-    /// `tag=~part` for a part of the value.
+    /// Delivers everything, and compares the reports. A pattern lists some fields: `tag=value`, `tag=` if it must be
+    /// absent, or `tag=~part` for a part of the value.
     #[track_caller]
     pub fn expect(&mut self, patterns: &[&str]) -> Vec<Report> {
         let reports = self.run_until_idle();

@@ -6,7 +6,8 @@ use lockstep_record::{Amount, Currency, Funding, InstrumentId, Quantity, Referen
 /// Returns whether an instrument has two assets, of which each of its trades moves an exact amount. A fee that
 /// a buy holds must be exact too.
 pub(crate) fn is_fundable(data: &ReferenceData, funding: &Funding) -> bool {
-    let (base, quote) = (data.base_currency, data.quote_currency);
+    let base = data.base_currency;
+    let quote = data.quote_currency;
     let decimals_max = if funding.quote_fee_max == 0 { Amount::DECIMALS } else { Funding::QUOTE_FEE_DECIMALS_MAX };
     let is_exact = decimals_max.checked_add_signed(data.scale.notional_exponent().into()).is_some();
     base != Currency::NONE && quote != Currency::NONE && base != quote && is_exact
@@ -27,7 +28,8 @@ pub(super) struct Market {
 
 impl Market {
     pub fn new(instrument: InstrumentId, [base, quote]: [usize; 2], scale: Scale, funding: Funding) -> Self {
-        let (base, quote) = (Leg::new(base, scale.quantity_exponent()), Leg::new(quote, scale.notional_exponent()));
+        let base = Leg::new(base, scale.quantity_exponent());
+        let quote = Leg::new(quote, scale.notional_exponent());
         Self { instrument, funding, base, quote, held: quote.with_fee(funding.quote_fee_max) }
     }
 
@@ -79,7 +81,8 @@ impl Leg {
     #[inline(always)]
     pub fn fee(&self, units: u64, rate: u32) -> u128 {
         let rated = u128::from(units) * u128::from(rate);
-        // A large amount times the rate would overflow. Dividing first is exact for such units, and needs no division here.
+        // A large amount times the rate would overflow. Dividing first is exact for such units, and needs no division
+        // here.
         if self.millionth != 0 {
             rated * self.millionth
         } else {

@@ -1,8 +1,8 @@
 //! The balances of all accounts, and the holds on them (`docs/reference/funds.md`, decision 0120).
 //!
 //! **Invariant:** the balances of an asset add up to its supply, which is at most [`Amount::MAX`]. Every amount that
-//! moves is part of a balance, so no settlement can overflow. The arithmetic is checked all the same: after a bug, the node
-//! aborts instead of wrapping to unlimited funds.
+//! moves is part of a balance, so no settlement can overflow. The arithmetic is checked all the same: after a bug, the
+//! node aborts instead of wrapping to unlimited funds.
 //!
 //! The ledger knows nothing of orders or books. Holds and settlements are reachable only through `exposure.rs`. It
 //! allocates only for an operator's record.
@@ -34,7 +34,8 @@ pub(crate) struct Ledger {
     assets: Vec<Asset>,
     /// Indices into `assets`.
     indices: BTreeMap<Currency, usize>,
-    /// By locate, up to the highest that was funded. The entry of a deleted instrument stays until its locate is reused.
+    /// By locate, up to the highest that was funded. The entry of a deleted instrument stays until its locate is
+    /// reused.
     markets: Vec<Option<Market>>,
     pub transfers: Transfers,
     /// The highest firm id plus one.
@@ -87,11 +88,12 @@ impl Ledger {
         }
     }
 
-    /// Funds an instrument, changes its fees, or ends its funding. Its reference data must be [fundable](is_fundable), and
-    /// only the maker and taker fee may change while it has live orders.
+    /// Funds an instrument, changes its fees, or ends its funding. Its reference data must be [fundable](is_fundable),
+    /// and only the maker and taker fee may change while it has live orders.
     pub fn set_funding(
         &mut self,
-        (locate, instrument): (Locate, InstrumentId),
+        locate: Locate,
+        instrument: InstrumentId,
         data: &ReferenceData,
         funding: Option<Funding>,
         progress: Progress<'_>,
@@ -205,7 +207,9 @@ impl Ledger {
     pub(super) fn settle(&mut self, sale: &Sale) -> Option<Settlement> {
         let Market { instrument, funding, base, quote, .. } = self.markets.get(sale.instrument.0 as usize)?.as_ref()?;
         let rate = |side| if sale.taker == Some(side) { funding.taker_fee } else { funding.maker_fee };
-        let (buyer, seller, quantity) = (sale.buyer, sale.seller, u64::from(sale.quantity));
+        let buyer = sale.buyer;
+        let seller = sale.seller;
+        let quantity = u64::from(sale.quantity);
         let notional = sale.price * quantity;
         let pays_in_quote = funding.quote_fee_max != 0;
         let base_rate = if pays_in_quote { 0 } else { rate(Side::Buy) };
@@ -270,11 +274,14 @@ impl Asset {
     /// Pays `units` of a leg, less the payee's fee at `rate`, which goes to the fee account.
     #[inline(always)]
     fn pay(&mut self, [payer, payee]: [FirmId; 2], leg: &Leg, units: u64, rate: u32) -> Payment {
-        let (amount, fee) = (leg.amount(units), leg.fee(units, rate));
+        let amount = leg.amount(units);
+        let fee = leg.fee(units, rate);
         let payer_total = self.debit(payer, amount);
         let payee_total = self.credit(payee, amount.strict_sub(fee));
         let fees_total = self.credit(FirmId::FEES, fee);
-        let (asset, amount, fee) = (self.code, Amount(amount), Amount(fee));
+        let asset = self.code;
+        let amount = Amount(amount);
+        let fee = Amount(fee);
         Payment { asset, payer, payee, amount, fee, payer_total, payee_total, fees_total }
     }
 

@@ -34,9 +34,10 @@ fn pair(price_decimals: u8, quantity_exponent: i8) -> ReferenceData {
 
 /// Two firms and one market, with a maker fee of 0.1 % and a taker fee of 0.25 %.
 fn ledger(data: &ReferenceData) -> Ledger {
-    let (mut ledger, funding) = (Ledger::default(), Funding { maker_fee: 1_000, taker_fee: 2_500, quote_fee_max: 0 });
+    let mut ledger = Ledger::default();
+    let funding = Funding { maker_fee: 1_000, taker_fee: 2_500, quote_fee_max: 0 };
     ledger.grow(3, &mut || ());
-    ledger.set_funding((MARKET, InstrumentId(7)), data, Some(funding), &mut || ());
+    ledger.set_funding(MARKET, InstrumentId(7), data, Some(funding), &mut || ());
     ledger
 }
 
@@ -77,7 +78,8 @@ fn each_side_pays_its_fee_out_of_what_it_receives() {
         ledger.decide(&deposit(BUYER, 1, "USD", "30000")).unwrap();
         ledger.decide(&deposit(SELLER, 1, "BTC", "0.5")).unwrap();
         ledger.settle(&sale(6_000_000, 50_000, taker)).unwrap();
-        let (base_fee, quote_fee) = (amount(base_fee), amount(quote_fee));
+        let base_fee = amount(base_fee);
+        let quote_fee = amount(quote_fee);
         assert_eq!(totals(&ledger, BUYER), [Amount(amount("0.5").0 - base_fee.0)]);
         assert_eq!(totals(&ledger, SELLER), [Amount(amount("30000").0 - quote_fee.0)]);
         assert_eq!(totals(&ledger, FirmId::FEES), [base_fee, quote_fee]);

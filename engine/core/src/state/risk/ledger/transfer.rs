@@ -1,8 +1,8 @@
 //! Transfers, each decided at most once.
 //!
-//! A series stores only its last number, because its numbers have no gaps. For manual transfers, an account stores those
-//! with the highest ids. An id that was evicted is below all of them, and such ids are refused. Above that, ids may arrive
-//! in any order.
+//! A series stores only its last number, because its numbers have no gaps. For manual transfers, an account stores
+//! those with the highest ids. An id that was evicted is below all of them, and such ids are refused. Above that, ids
+//! may arrive in any order.
 
 use super::Ledger;
 use alloc::collections::BTreeMap;
@@ -10,8 +10,8 @@ use alloc::vec::Vec;
 use lockstep_record::event::{Refusal, Transferred};
 use lockstep_record::{Amount, Currency, Direction, FirmId, SERIES_MAX, TransferTerms};
 
-/// The number of manual transfers that each account stores without the feature `corrections_0_3`. An account with so many
-/// may have evicted some.
+/// The number of manual transfers that each account stores without the feature `corrections_0_3`. An account with so
+/// many may have evicted some.
 pub const TRANSFERS_KEPT: usize = 64;
 /// The same with the feature.
 pub const TRANSFERS_KEPT_MAX: usize = 10_000;
@@ -138,8 +138,8 @@ impl Ledger {
         Transferred { terms: *terms, refusal: None, total, payee_total }
     }
 
-    /// Keeps only what a release without the feature `corrections_0_3` can store. An id that it cannot describe gets terms
-    /// that no transfer can have, so that a retry is refused as a conflict and never pays.
+    /// Keeps only what a release without the feature `corrections_0_3` can store. An id that it cannot describe gets
+    /// terms that no transfer can have, so that a retry is refused as a conflict and never pays.
     pub fn remove_corrections_state(&mut self) {
         self.transfers.precisions.clear();
         self.transfers.unreported.clear();

@@ -142,7 +142,8 @@ impl AuditTrail {
                 ("reads_earlier_day", Some("the stream of an earlier trading day"))
             }
         };
-        let (firm, peer) = (definitions.owner(session).firm, address(peer));
+        let firm = definitions.owner(session).firm;
+        let peer = address(peer);
         let cells = [
             event.into(),
             session.into(),
@@ -168,7 +169,8 @@ impl AuditTrail {
             return;
         };
         let session = location.session.unwrap_or(0);
-        let (owner, peer) = (definitions.owner(session), address(peer));
+        let owner = definitions.owner(session);
+        let peer = address(peer);
         let cells = [
             refusal.map_or("resumed", |_| "resume_refused").into(),
             session.into(),

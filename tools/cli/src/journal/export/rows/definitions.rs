@@ -61,7 +61,8 @@ impl Definitions {
         self.all_at = Some(location);
     }
 
-    /// Must be called for every definition that takes effect, because a new session can act in the batch that defines it.
+    /// Must be called for every definition that takes effect, because a new session can act in the batch that defines
+    /// it.
     pub fn define(&mut self, record: &Record<'_>, location: &Location) {
         if let Some(firm) = record.body::<DefineFirm>() {
             self.changed = true;
@@ -70,7 +71,8 @@ impl Definitions {
             self.changed = true;
             let id = session.session.to_native();
             let firm = self.firms.get(&session.firm.to_native());
-            let (firm, user) = (firm.copied().unwrap_or(UNKNOWN_OWNER.firm), session.user);
+            let firm = firm.copied().unwrap_or(UNKNOWN_OWNER.firm);
+            let user = session.user;
             self.owners.insert(id, Owner { firm, user });
             self.defined.push((*location, Defined::Session(SessionId(id))));
         } else if let Some(instrument) = record.body::<DefineInstrument>() {

@@ -250,7 +250,8 @@ impl Rows {
     /// Writes the last settlement, or a firm's final position in it.
     fn settlement_row(&mut self, id: InstrumentId, position: Option<(FirmId, i128)>) {
         let scales = self.tracker.scales();
-        let (symbol, scale) = (scales.symbol(id).unwrap_or([b' '; 8]), scales.of(id).unwrap_or_default());
+        let symbol = scales.symbol(id).unwrap_or([b' '; 8]);
+        let scale = scales.of(id).unwrap_or_default();
         let price = Decimal::price(self.settlement_price.0, scale);
         let settlement: [Cell<'_>; 3] = [id.0.into(), (&symbol).into(), price.into()];
         let Some((firm, net)) = position else {
@@ -281,7 +282,8 @@ impl Rows {
         let (buy, sell) = if bought { (&this_side, &other) } else { (&other, &this_side) };
         let firm = |this_side: &MatchSide| self.definitions.firm(this_side.session, this_side.order.firm);
         let user = |this_side: &MatchSide| self.definitions.owner(this_side.session).user;
-        let (buyer, seller) = ((firm(buy), user(buy)), (firm(sell), user(sell)));
+        let buyer = (firm(buy), user(buy));
+        let seller = (firm(sell), user(sell));
         let cells = [
             executed.match_number.0.into(),
             order.instrument.0.into(),

@@ -20,7 +20,8 @@ pub struct Cause {
 
 #[derive(Debug, Default)]
 pub struct Postings {
-    /// The balances by firm id and asset, until the selection begins. It can begin inside a batch, where no state is at hand.
+    /// The balances by firm id and asset, until the selection begins. It can begin inside a batch, where no state is at
+    /// hand.
     opening: BTreeMap<(u32, Currency), Amount>,
 }
 
@@ -33,7 +34,8 @@ impl Postings {
     /// Writes the opening balances, where the selection begins.
     pub fn open(&mut self, location: &Location, definitions: &Definitions, out: &mut Out) {
         for ((firm, asset), total) in std::mem::take(&mut self.opening) {
-            let (firm, change) = (FirmId(firm), total.0.cast_signed());
+            let firm = FirmId(firm);
+            let change = total.0.cast_signed();
             if change != 0 {
                 let posting = Posting { firm, asset, kind: PostingKind::Deposit, change, total };
                 row("opening", &posting, &Cause::default(), location, definitions, out);

@@ -19,7 +19,7 @@ const COMMANDS: &[&[&str]] = &[
     &["snapshot", "list", "{dir}"],
     &["doctor"],
     &["doctor", "--json"],
-    &["bench", "codec", "--help"],
+    &["bench", "replay", "--help"],
 ];
 
 fn run(directory: &str, arguments: &[&str], stdout: Stdio) -> Output {

@@ -56,9 +56,9 @@ pub struct EngineArgs {
     /// Also define risk limits and throttles, which are checked for every order but never reached.
     #[arg(long)]
     pub protections: bool,
-    /// Also deploy an order rule of 12 operations, which is evaluated for every order but rejects none.
-    #[arg(long = "with-rule")]
-    pub rule: bool,
+    /// Also deploy an order rule that rejects no order: 1, a price band; 2, a throttle and an order-to-trade ratio.
+    #[arg(long = "with-rule", value_name = "VERSION", value_parser = clap::value_parser!(u16).range(1..=2))]
+    pub rule: Option<u16>,
     /// Fund all instruments: each order holds funds, and each trade is settled with fees.
     #[arg(long, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     #[arg(action = clap::ArgAction::Set, default_value_t = false)]
@@ -255,7 +255,7 @@ mod tests {
             rounds: 2,
             seed: 1,
             protections,
-            rule: protections,
+            rule: protections.then_some(2),
             funded: false,
             core: None,
         }
@@ -281,8 +281,11 @@ mod tests {
 
     #[test]
     fn the_rule_is_in_force() {
-        let ready = Ready::new(&make(&arguments(true)).expect("makes")).expect("applies");
-        assert!(ready.machine.rule_in_force().is_some());
+        for version in [1, 2] {
+            let arguments = EngineArgs { rule: Some(version), ..arguments(true) };
+            let ready = Ready::new(&make(&arguments).expect("makes")).expect("applies");
+            assert_eq!(ready.machine.rule_in_force().map(|stored| stored.rule.version() as u16), Some(version));
+        }
     }
 
     /// Balances must not change the outcome of any order, or the two streams could not be compared.

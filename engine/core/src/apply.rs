@@ -94,6 +94,9 @@ impl StateMachine {
         if self.is_migrating() {
             self.migrate_some();
         }
+        if self.order_rules.firms.is_converting() {
+            self.order_rules.firms.convert_slice(&self.order_rules.stored);
+        }
         if self.is_purging_positions() {
             self.purge_positions(PURGE_SLICE);
         }

@@ -126,7 +126,12 @@ fn only_a_new_sell_type_advances_the_rule_state() {
             driver.send(&[line(text)]);
             let stored = driver.machine.rule_in_force();
             let state = driver.machine.rule_state(InstrumentId(1));
-            stored.unwrap().rule.schema().values(state.unwrap()).next().unwrap().1.to_string()
+            stored.unwrap().rule.schemas()[lockstep_rule::Scope::Instrument]
+                .values(state.unwrap())
+                .next()
+                .unwrap()
+                .1
+                .to_string()
         });
     assert_eq!(counts, ["1", "1", "1", "2"]);
 }

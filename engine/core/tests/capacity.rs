@@ -6,7 +6,7 @@ use lockstep_record::command::{SetBounds, SetRiskBounds};
 use lockstep_testkit_base::thread_bytes;
 
 /// The estimate and the real allocation for the eight limits, in the order of their records.
-fn estimated_and_allocated(limits: [u32; 8]) -> (i64, i64) {
+fn estimated_and_allocated(limits: [u32; 8], has_rule: bool) -> (i64, i64) {
     let [orders, instruments, sessions, firms, levels, positions, trades, protections] = limits;
     let mut driver = Driver::default();
     let before = thread_bytes();
@@ -26,6 +26,11 @@ fn estimated_and_allocated(limits: [u32; 8]) -> (i64, i64) {
             _reserved: [0; 4],
         }),
     ]);
+    if has_rule {
+        let rule = define_rule(1, example_rule("firm-throttle"));
+        driver.send(&[activate("rules", 1), activate("rules_2", 1), rule, activate("order_rule", 1)]);
+        assert!(driver.machine.rule_in_force().is_some());
+    }
     let machine = &driver.machine;
     let estimated = state_bytes(&machine.bounds(), &machine.risk_bounds());
     (estimated as i64, thread_bytes() - before)
@@ -34,7 +39,7 @@ fn estimated_and_allocated(limits: [u32; 8]) -> (i64, i64) {
 /// Every order of the capacity can be a day, GTC or GTD order, and a quarter of them can be icebergs, stops or pegged.
 #[test]
 fn an_order_of_the_capacity_takes_160_bytes() {
-    let allocated = |orders| estimated_and_allocated([orders, 1, 1, 1, 1, 1, 1, 1]).1;
+    let allocated = |orders| estimated_and_allocated([orders, 1, 1, 1, 1, 1, 1, 1], false).1;
     assert_eq!(allocated(1 << 15) - allocated(1 << 14), 160 << 14);
 }
 
@@ -43,11 +48,11 @@ fn an_order_of_the_capacity_takes_160_bytes() {
 #[test]
 fn the_estimate_covers_each_table_and_is_close() {
     const MORE: u32 = 1 << 14;
-    let base = estimated_and_allocated([1_024; 8]);
+    let base = estimated_and_allocated([1_024; 8], true);
     let growth = (0..8).map(|limit| {
         let mut limits = [1_024; 8];
         limits[limit] += MORE;
-        let (estimated, allocated) = estimated_and_allocated(limits);
+        let (estimated, allocated) = estimated_and_allocated(limits, true);
         [estimated - base.0, allocated - base.1]
     });
     let growth: Vec<_> = growth.collect();

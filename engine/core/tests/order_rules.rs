@@ -2,13 +2,14 @@
 
 use crate::common::scaled::with_scale;
 use crate::common::*;
-use lockstep_core::image::Section;
+use lockstep_core::image::{Section, StatePage};
 use lockstep_core::{Capacity, Feature, Guard, Guarded, RULES_MAX, RuleRefusal, RuleStatus, StateMachine};
+use lockstep_record::FirmId;
 use lockstep_record::batch::BatchKind;
 use lockstep_record::command::{ConfirmFeature, EnterOrder, RetireInstrument, SetBounds, SetFeatureOperators};
 use lockstep_record::event::{Control, NullSink, Refusal};
 use lockstep_record::{Idempotency, InstrumentId, PartTag, Policy, Price};
-use lockstep_rule::RejectCode;
+use lockstep_rule::{RejectCode, Scope};
 use lockstep_testkit_base::thread_allocations;
 
 const COUNTER: &str = "state count: number = 0
@@ -41,6 +42,9 @@ impl Venue {
     fn on(driver: Driver, source: &str) -> Self {
         let mut venue = Self { driver, number: 0 };
         venue.apply(activate("rules", 1));
+        if source.starts_with("version 2") {
+            venue.apply(activate("rules_2", 1));
+        }
         venue.deploy(source);
         venue
     }
@@ -96,8 +100,17 @@ impl Venue {
         let machine = &self.driver.machine;
         let stored = machine.rule_in_force().unwrap();
         let state = machine.rule_state(InstrumentId(instrument)).unwrap();
-        let values = stored.rule.schema().values(state).map(|(name, value)| format!(" {name}={value}"));
+        let values =
+            stored.rule.schemas()[Scope::Instrument].values(state).map(|(name, value)| format!(" {name}={value}"));
         format!("{}:{}", stored.number, String::from_iter(values))
+    }
+
+    /// A firm's state, as in `orders=2 trades=1`.
+    fn firm_state(&self, firm: u32) -> String {
+        let machine = &self.driver.machine;
+        let (_, state) = machine.firm_rule_state(FirmId(firm)).unwrap();
+        let values = machine.rule_in_force().unwrap().rule.schemas()[Scope::Firm].values(&state);
+        Vec::from_iter(values.map(|(name, value)| format!("{name}={value}"))).join(" ")
     }
 
     fn state(&self) -> String {
@@ -373,14 +386,23 @@ fn reverting_the_feature_leaves_nothing_that_an_older_release_cannot_load() {
     assert_eq!(venue.refusal(define_rule(1, COUNTER)), Some(Refusal::UnknownKind));
 }
 
+fn page_sums(machine: &StateMachine) -> Vec<u64> {
+    let next = |page: &StatePage| (page.next != Default::default()).then(|| machine.page(page.next));
+    std::iter::successors(Some(machine.page(Default::default())), next).map(|page| page.sum).collect()
+}
+
 #[test]
 fn a_different_state_changes_the_digest_the_hash_and_the_page_checksum() {
     let sums = |source: &str, orders| {
         let mut venue = Venue::with(source);
         venue.count(orders);
         let machine = &venue.driver.machine;
-        (machine.digest(), machine.state_hash(), machine.page(Default::default()).sum)
+        (machine.digest(), machine.state_hash(), page_sums(machine))
     };
+    let per_firm = format!("version 2 {}", COUNTER.replace("= 0", "= 0 per firm"));
+    let one = sums(&per_firm, 1);
+    let other = sums(&per_firm.replace("+ 1", "+ 2"), 1);
+    assert!(one.0 != other.0 && one.1 != other.1 && one.2 != other.2);
     // The events are the same: the states differ from the swap on, or from the first order on.
     for (from, to, orders) in [("= 0", "= 1", 0), ("+ 1", "+ 2", 1)] {
         let one = sums(COUNTER, orders);
@@ -394,6 +416,9 @@ fn a_damaged_section_is_refused_or_loads_as_a_valid_state() {
     let mut venue = Venue::with(COUNTER);
     venue.count(3);
     venue.deploy(&halves(1));
+    venue.apply(activate("rules_2", 1));
+    venue.deploy("version 2 upgrades 2 state halves: number = 0 state a: bool = true per firm");
+    venue.deploy("version 2 upgrades 3 state halves: number = 0 state a: bool = true per firm");
     let mut image = SavedImage::of(&venue.driver.machine);
     let mut refused = 0;
     let length = image.0.last().unwrap().1.len();
@@ -439,4 +464,163 @@ fn a_supposed_rule_needs_no_record() {
         venue.count(2);
     }
     assert_eq!(venue.state(), "2: halves=2");
+}
+
+/// Counts for each firm and each instrument.
+const TALLY: &str = "version 2
+state prints: number = 0
+state volume: number = 0
+state days: number = 0
+state orders: number = 0 per firm
+state bought: number = 0 per firm
+reject restricted if quantity > 100
+next orders = orders + 1
+on trade prints = prints + 1
+on trade volume = volume + quantity
+on trade bought = if is_buy then bought + quantity else bought - quantity
+on day days = days + 1
+on day orders = orders * 0.5";
+
+/// Upgrades [`TALLY`] to a rule with a lower limit, in which a firm's `orders` count tenfold.
+fn tenfold(upgrades: u32) -> String {
+    format!(
+        "version 2 upgrades {upgrades}
+        state tens: number = 1 per firm
+        reject restricted if quantity > 50
+        next tens = tens + 10
+        on day tens = tens + 1000
+        migrate tens = old.orders * 10
+        revert orders = tens * 0.1
+        revert bought = 0 revert prints = 0 revert volume = 0 revert days = 0"
+    )
+}
+
+/// The market data show an auction as one trade. Its executions would tell how many orders took part, hidden ones too.
+#[test]
+fn an_auction_is_one_trade_for_an_instrument_and_a_firm_gets_its_own_executions() {
+    let mut venue = Venue::with(TALLY);
+    let hidden =
+        |number, quantity| command(2, 1, EnterOrder { display: b'N', ..enter(number, b'S', quantity, 10_000) });
+    venue.driver.send(&[hidden(1, 3), hidden(2, 4), command(1, 1, enter(1, b'B', 7, 10_000))]);
+    assert_eq!(venue.state(), "1: prints=2 volume=7 days=0");
+    venue.apply(set_state(1, b'V'));
+    venue.driver.send(&[hidden(3, 5), hidden(4, 6), command(1, 1, enter(2, b'B', 11, 10_000))]);
+    venue.apply(set_state(1, b'T'));
+    assert_eq!(venue.state(), "1: prints=3 volume=18 days=0");
+    assert_eq!([1, 2].map(|firm| venue.firm_state(firm)), ["orders=2 bought=18", "orders=4 bought=-18"]);
+}
+
+#[test]
+fn the_day_update_runs_at_a_roll_and_an_opening_but_not_when_a_date_is_reopened() {
+    let mut venue = Venue::with(TALLY);
+    venue.count(8);
+    let mut reopening = open_day(20_250_103);
+    if let Request::DayOpen(body) = &mut reopening.request {
+        body.session_name = *b" 20250103B";
+    }
+    for command in [roll_day(20_250_102), close_day(), open_day(20_250_103), close_day(), reopening] {
+        venue.apply(command);
+    }
+    assert_eq!([venue.state(), venue.firm_state(1)], ["1: prints=0 volume=0 days=2", "orders=2 bought=0"]);
+}
+
+#[test]
+fn a_firm_keeps_its_state_under_a_new_code_and_a_new_firm_begins_with_the_initial_one() {
+    let mut venue = Venue::with(TALLY);
+    venue.count(2);
+    let number = venue.define(&tenfold(1));
+    // In one batch, so that the migration is still pending.
+    venue.driver.send(&[activate("order_rule", number), define_firm(1, b"NEW "), define_firm(3, b"LATE")]);
+    assert_eq!([1, 2, 3].map(|firm| venue.firm_state(firm)), ["tens=20", "tens=0", "tens=1"]);
+}
+
+/// One node has converted few firms, and the other has just loaded a snapshot, in which all are converted.
+#[test]
+fn the_progress_of_a_conversion_over_all_firms_shows_nowhere() {
+    let mut venue = Venue::with(TALLY);
+    let all_firms = SetBounds {
+        open_orders_max: 64,
+        instruments_max: 100,
+        sessions_max: 8,
+        firms_max: 65_535,
+        price_levels_max: 32,
+        _reserved: [0; 12],
+    };
+    for command in [operator(all_firms), define_firm(65_535, b"LAST"), define_session(4, 65_535, b"FOURTH")] {
+        venue.apply(command);
+    }
+    venue.driver.send(&[login(4, b"FOURTH", 1)]);
+    venue.define(&tenfold(1));
+    let mut lazy = venue.driver.copy();
+    let order = |number| command(4, 1, EnterOrder { time_in_force: b'3', ..enter(number, b'B', 1, 10_000) });
+    let mut commands = vec![order(1), order(2)];
+    // More conversions than can be pending, and definitions that evict a rule meanwhile.
+    for round in 0..6 {
+        commands.extend([activate("order_rule", 2), roll_day(20_250_102 + round), order(3 + round), undo()]);
+    }
+    commands.extend((3..20).map(|number| define_rule(number, COUNTER)));
+    commands.push(activate("order_rule", 19));
+    for (step, command) in commands.into_iter().enumerate() {
+        assert_eq!(lines(&lazy.send(std::slice::from_ref(&command))), lines(&venue.driver.send(&[command])));
+        venue.driver.reload().unwrap();
+        let sums = |machine: &StateMachine| (machine.digest(), machine.state_hash(), page_sums(machine));
+        assert_eq!(sums(&lazy.machine), sums(&venue.driver.machine), "step {step}");
+        if step == 25 {
+            assert_eq!(venue.firm_state(65_535), "orders=608 bought=0");
+        }
+    }
+}
+
+#[test]
+fn a_guard_restores_the_states_of_firms_without_allocating() {
+    let mut venue = Venue::with(TALLY);
+    let number = venue.define(&tenfold(1));
+    venue.count(1);
+    venue.apply(guarded(activate("order_rule", number)));
+    let mut records = Records::default();
+    // The previous rule rejects the second order too, so only the third trips the guard. The last one trades.
+    for (number, side, quantity) in [(2, b'B', 1), (3, b'B', 101), (4, b'B', 51), (5, b'S', 1)] {
+        command(1, 1, enter(number, side, quantity, 10_000)).write(&mut records);
+    }
+    let batch = venue.driver.batch(BatchKind::Commands, records.count);
+    let allocations = records.with(|bytes| {
+        let before = thread_allocations();
+        venue.driver.machine.apply(&batch, bytes, &mut NullSink).unwrap();
+        thread_allocations() - before
+    });
+    assert_eq!(allocations, 0);
+    assert_eq!([venue.state(), venue.firm_state(1)], ["1: prints=1 volume=1 days=0", "orders=3 bought=0"]);
+}
+
+#[test]
+fn version_2_needs_its_feature_whose_revert_leaves_only_what_release_0_2_can_load() {
+    let upgrade = "version 2 upgrades 1 state count: number = 0 state sent: number = 0 per firm next sent = sent + 1";
+    let mut venue = Venue::with(COUNTER);
+    venue.count(3);
+    assert_eq!(venue.refusal(define_rule(2, upgrade)), Some(Refusal::RuleInvalid));
+    venue.apply(activate("rules_2", 1));
+    let mut mislabelled = define_rule(2, upgrade);
+    if let Request::DefineRule(body) = &mut mislabelled.request {
+        body.language = 1;
+    }
+    assert_eq!(venue.refusal(mislabelled), Some(Refusal::RuleInvalid));
+    let section = |venue: &Venue| SavedImage::of(&venue.driver.machine).0.pop().unwrap();
+    let before = section(&venue);
+    venue.deploy(upgrade);
+    venue.count(2);
+    assert_eq!([venue.state(), venue.firm_state(1)], ["2: count=3", "sent=2"]);
+    assert_eq!(venue.refusal(revert("rules_2")), Some(Refusal::FeatureNeeded));
+    venue.apply(undo());
+    venue.apply(revert("rules_2"));
+    assert!(before.0 == Section::Rules && section(&venue) == before);
+}
+
+#[test]
+fn a_rule_of_version_2_is_rehearsed_without_its_features() {
+    let mut venue = Venue { driver: venue(), number: 0 };
+    let machine = &mut venue.driver.machine;
+    let number = machine.rehearse_rule(TALLY.as_bytes()).unwrap();
+    machine.rehearse(Feature::of_name("order_rule").unwrap(), InstrumentId(0), number.into()).unwrap();
+    venue.count(2);
+    assert_eq!(venue.firm_state(1), "orders=2 bought=0");
 }

@@ -3,7 +3,7 @@
 
 use crate::number::{Exact, Narrow};
 use crate::wide::Wide;
-use alloc::vec::Vec;
+
 use core::cmp::Ordering;
 
 /// An index into a [`Bank`].
@@ -62,7 +62,7 @@ impl Bank for NarrowBank {
     }
 }
 
-impl Bank for Vec<Wide> {
+impl Bank for [Wide; REGISTERS] {
     type Number = Wide;
 
     fn get(&self, register: Register) -> Wide {

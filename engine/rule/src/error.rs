@@ -1,9 +1,10 @@
 //! Why a source is refused. That it is refused is part of the language; the wording is not.
 
-use crate::input::INPUTS;
+use crate::input::{INPUTS, INPUTS_OF_VERSION_1};
 use crate::{DEPTH_MAX, FIELDS_MAX, NAME_BYTES_MAX, Number, RejectCode, SIZE_MAX, SOURCE_BYTES_MAX, Type};
 use alloc::format;
 use alloc::string::String;
+use alloc::vec::Vec;
 use core::fmt;
 use core::ops::Range;
 
@@ -84,7 +85,7 @@ pub enum Problem {
     UnknownOldField(String),
     /// A declaration repeats a name, or uses a keyword or an input's name.
     NameTaken(String),
-    /// A second `next`, `migrate` or `revert` for one field.
+    /// A second statement of one kind for one field.
     AssignedTwice(String),
     /// The expected type, and the actual one.
     Mismatch(Type, Type),
@@ -104,6 +105,12 @@ pub enum Problem {
     NoUpgrade,
     /// This kind of statement cannot read the name.
     OutOfScope(String),
+    /// A statement for a field of instruments reads this field of firms, or the reverse.
+    OtherScope(String),
+    /// An `on` statement cannot read this name. The bits are the inputs that it can read.
+    NotInUpdate(String, u32),
+    /// A rule of version 1 upgrades this rule, which has state for each firm.
+    UpgradesFirmState(u32),
     /// A field has another type than in the upgraded rule, and no `migrate`.
     MissingMigration(String),
     /// A field of the upgraded rule is dropped or has another type, and has no `revert`.
@@ -135,10 +142,13 @@ impl fmt::Display for Problem {
             Self::TooWide => write!(f, "the exact result can exceed 512 bits"),
             Self::TooLarge => write!(f, "the rule has more than {SIZE_MAX} operations and literals"),
             Self::TooDeep => write!(f, "the expression is nested more than {DEPTH_MAX} levels deep"),
-            Self::TooManyFields => write!(f, "the state has more than {FIELDS_MAX} fields"),
+            Self::TooManyFields => write!(f, "an instrument's or a firm's state has more than {FIELDS_MAX} fields"),
             Self::UnknownRule(number) => write!(f, "rule {number} is not defined"),
             Self::NoUpgrade => write!(f, "`migrate` and `revert` need a rule to upgrade"),
-            Self::OutOfScope(name) => write!(f, "this statement cannot read `{name}`"),
+            Self::OutOfScope(name) | Self::OtherScope(name) | Self::NotInUpdate(name, _) => {
+                write!(f, "this statement cannot read `{name}`")
+            }
+            Self::UpgradesFirmState(number) => write!(f, "rule {number} has state for each firm"),
             Self::MissingMigration(name) => write!(f, "the field `{name}` has another type in the upgraded rule"),
             Self::MissingRevert(name) => write!(f, "a revert cannot restore the field `{name}` of the upgraded rule"),
         }
@@ -148,6 +158,7 @@ impl fmt::Display for Problem {
 impl Problem {
     /// The remedy; empty if the message says it all.
     pub fn help(&self) -> String {
+        const VERSION_2: &str = "that needs version 2 of the language: begin with `version 2`";
         match self {
             Self::TooLong => "shorten its comments or names".into(),
             Self::Empty => "to remove the rule in force, run `lockstep feature revert order_rule --default`".into(),
@@ -160,7 +171,25 @@ impl Problem {
             ),
             Self::InvalidText => "write 1 to 8 printable ASCII characters in double quotes, like \"AAPL\"".into(),
             Self::Expected(_, found) if found == "=" => "to compare, write `==`".into(),
-            Self::Expected(_, found) if found == "upgrades" => "`upgrades` must be the first statement".into(),
+            Self::Expected(_, found) if found == "upgrades" => "only `version` can precede `upgrades`".into(),
+            Self::Expected(_, found) if found == "version" => "`version` must be the first statement".into(),
+            Self::Expected(what, found)
+                if !what.contains("`on`") && what.contains("`let`") && (found == "on" || found == "per") =>
+            {
+                VERSION_2.into()
+            }
+            Self::UnknownName(name) if INPUTS[INPUTS_OF_VERSION_1..].iter().any(|input| input.0 == name) => {
+                VERSION_2.into()
+            }
+            Self::UpgradesFirmState(_) => VERSION_2.into(),
+            Self::OtherScope(_) => {
+                "only `let`, `reject` and `next` read both an instrument's and a firm's state".into()
+            }
+            Self::NotInUpdate(_, readable) => {
+                let inputs = (0..).zip(INPUTS).filter(|(bit, _)| readable & 1 << bit != 0);
+                let names: Vec<_> = inputs.map(|(_, input)| input.0).collect();
+                format!("it can read state fields, no `let`, and these inputs: {}", names.join(", "))
+            }
             Self::UnknownCode(_) => format!("the codes are {}", RejectCode::ALL.map(RejectCode::name).join(", ")),
             Self::UnknownName(_) => {
                 format!("declare a name before its use. The inputs are {}", INPUTS.map(|input| input.0).join(", "))

@@ -5,11 +5,14 @@
 
 use crate::bank::Register;
 use crate::error::{Fault, Span};
-use crate::input::{INPUTS, Input, InputSet, PriceSet};
+use crate::input::{FIRM, INPUTS, INPUTS_OF_VERSION_1, Input, PriceSet, SYMBOL};
 use crate::lexer::{Kind, Lexer, Token};
 use crate::number::Bound;
-use crate::program::{FIRST_FIELD, Operation, Operator, Program, Registers};
-use crate::{DEPTH_MAX, Number, Problem, Schema, Type};
+use crate::program::{Operation, Operator, Program, Registers};
+use crate::routine::Routine;
+use crate::state::Field;
+use crate::{DEPTH_MAX, Number, Problem, Schemas, Scope, Type, Version};
+use alloc::string::String;
 use alloc::vec::Vec;
 
 const KEYWORDS: [&str; 21] = [
@@ -53,42 +56,50 @@ impl Term {
     }
 }
 
-/// The program that a statement belongs to. It decides which names the statement can read.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Scope {
-    Order,
-    Migration,
-    Reversion,
-}
-
 /// The state of the pass over one source.
 pub(crate) struct Checker<'a> {
     pub tokens: Lexer<'a>,
-    pub schema: Schema,
-    /// The schema of the upgraded rule.
-    pub old_schema: Schema,
+    pub version: Version,
+    pub schemas: Schemas,
+    /// The schemas of the upgraded rule.
+    pub old_schemas: Schemas,
     pub lets: Vec<(&'a str, Term)>,
-    pub scope: Scope,
-    /// By [`Scope`].
-    pub programs: [Program; 3],
+    /// The program of the current statement.
+    pub routine: Routine,
+    /// By [`Routine::index`].
+    pub programs: [Program; Routine::COUNT],
     pub registers: Registers,
-    pub inputs_read: InputSet,
+    /// The text literals, without their quotes.
+    texts: Vec<(Register, &'a str)>,
+    /// The texts that are compared with `symbol` or `firm`.
+    pub names: Vec<(Scope, String)>,
     depth: usize,
 }
 
 impl<'a> Checker<'a> {
-    pub fn new(tokens: Lexer<'a>, old_schema: Schema) -> Self {
+    pub fn new(tokens: Lexer<'a>, version: Version, old_schemas: Schemas) -> Self {
         Self {
             tokens,
-            schema: Schema::default(),
-            old_schema,
+            version,
+            schemas: Schemas::default(),
+            old_schemas,
             lets: Vec::new(),
-            scope: Scope::Order,
+            routine: Routine::Order,
             programs: Default::default(),
             registers: Registers::new(),
-            inputs_read: 0,
+            texts: Vec::new(),
+            names: Vec::new(),
             depth: 0,
         }
+    }
+
+    pub fn program(&mut self) -> &mut Program {
+        &mut self.programs[self.routine.index()]
+    }
+
+    /// The inputs of this version. The name of a later one is free for a declaration.
+    fn inputs(&self) -> &'static [(&'static str, Input)] {
+        if self.version == Version::One { &INPUTS[..INPUTS_OF_VERSION_1] } else { &INPUTS }
     }
 
     pub fn expression(&mut self) -> Result<Term, Fault> {
@@ -115,7 +126,11 @@ impl<'a> Checker<'a> {
         let token = self.tokens.take()?;
         match (token.kind, token.text) {
             (Kind::Number(number), _) => self.literal(number, Type::Number, token.span),
-            (Kind::Text(bytes), _) => self.literal(Number::trimmed(bytes.into(), 0), Type::Text, token.span),
+            (Kind::Text(bytes), quoted) => {
+                let term = self.literal(Number::trimmed(bytes.into(), 0), Type::Text, token.span)?;
+                self.texts.push((term.register, &quoted[1..quoted.len() - 1]));
+                Ok(term)
+            }
             (_, "true" | "false") => self.literal((token.text == "true").into(), Type::Bool, token.span),
             (_, "(") => {
                 let inner = self.expression()?;
@@ -166,27 +181,50 @@ impl<'a> Checker<'a> {
     }
 
     fn old_field(&mut self, old: Token<'_>) -> Result<Term, Fault> {
-        if self.scope != Scope::Migration {
+        let Routine::Migration(scope) = self.routine else {
             return Err(old.fault(Problem::OutOfScope));
-        }
+        };
         self.tokens.expect(".")?;
         let name = self.tokens.word("a state field")?;
-        field(&self.old_schema, name.text, old.span.to(name.span)).ok_or_else(|| name.fault(Problem::UnknownOldField))
+        let field = self.old_schemas.find(name.text).ok_or_else(|| name.fault(Problem::UnknownOldField))?;
+        if field.scope != scope {
+            return Err(name.fault(Problem::OtherScope));
+        }
+        Ok(self.read(field, old.span.to(name.span)))
+    }
+
+    /// Makes the current program read a field.
+    pub fn read(&mut self, field: Field, span: Span) -> Term {
+        if !self.program().reads.contains(&field) {
+            self.program().reads.push(field);
+        }
+        let bound = if field.kind == Type::Number { Bound::STATE } else { Bound::NONE };
+        Term::new(field.register(), field.kind, bound, span)
     }
 
     fn name(&mut self, name: Token<'_>) -> Result<Term, Fault> {
-        match (self.scope, field(&self.schema, name.text, name.span)) {
-            (Scope::Order | Scope::Reversion, Some(field)) => return Ok(field),
-            (Scope::Migration | Scope::Reversion, _) => return Err(name.fault(Problem::OutOfScope)),
-            (Scope::Order, None) => {}
+        match (self.routine, self.schemas.find(name.text)) {
+            (routine, Some(field)) if routine.reads_fields(field.scope) => return Ok(self.read(field, name.span)),
+            (Routine::Migration(_), _) | (Routine::Reversion(_), None) => return Err(name.fault(Problem::OutOfScope)),
+            (_, Some(_)) => return Err(name.fault(Problem::OtherScope)),
+            (_, None) => {}
         }
+        let readable = self.routine.inputs();
+        let unreadable = || (name.span, Problem::NotInUpdate(name.text.into(), readable));
         if let Some(&(_, term)) = self.lets.iter().find(|(text, _)| *text == name.text) {
-            return Ok(Term { span: name.span, ..term });
+            return if self.routine == Routine::Order {
+                Ok(Term { span: name.span, ..term })
+            } else {
+                Err(unreadable())
+            };
         }
-        let index = INPUTS.iter().position(|input| input.0 == name.text);
+        let index = self.inputs().iter().position(|input| input.0 == name.text);
         let index = index.ok_or_else(|| name.fault(Problem::UnknownName))?;
+        if readable & 1 << index == 0 {
+            return Err(unreadable());
+        }
         let term = |kind, bound| Term::new(index as Register, kind, bound, name.span);
-        self.inputs_read |= 1 << index;
+        self.program().inputs |= 1 << index;
         Ok(match INPUTS[index].1 {
             Input::Price(needs) => Term { needs, ..term(Type::Number, Bound::PRICE) },
             Input::Present(if_true) => Term { if_true, ..term(Type::Bool, Bound::NONE) },
@@ -199,9 +237,9 @@ impl<'a> Checker<'a> {
     /// Takes the name of a declaration. Names are never shadowed.
     pub fn new_name(&mut self) -> Result<Token<'a>, Fault> {
         let name = self.tokens.word("a name")?;
-        let declared = self.schema.fields().map(|field| field.0).chain(self.lets.iter().map(|named| named.0));
-        let mut taken = declared.chain(KEYWORDS).chain(INPUTS.map(|input| input.0));
-        if taken.any(|text| text == name.text) { Err(name.fault(Problem::NameTaken)) } else { Ok(name) }
+        let declared = self.lets.iter().map(|named| named.0).chain(self.inputs().iter().map(|input| input.0));
+        let is_taken = declared.chain(KEYWORDS).any(|text| text == name.text) || self.schemas.find(name.text).is_some();
+        if is_taken { Err(name.fault(Problem::NameTaken)) } else { Ok(name) }
     }
 
     pub fn literal(&mut self, value: Number, kind: Type, span: Span) -> Result<Term, Fault> {
@@ -227,6 +265,8 @@ impl<'a> Checker<'a> {
         let span = left.of_type(operands)?.span.to(right.of_type(operands)?.span);
         let (first, second) = if is_mirrored { (right, left) } else { (left, right) };
         let register = self.emit(operator, first.register, second.register, span)?;
+        self.note_name(left.register, right.register);
+        self.note_name(right.register, left.register);
         // The right operand of `and` matters only if the left one is true, and that of `or` only if it is false.
         let (tested, if_true, if_false) = match operator {
             Operator::And => (left.if_true, left.if_true | right.if_true, left.if_false & right.if_false),
@@ -238,9 +278,19 @@ impl<'a> Checker<'a> {
         Ok(if kind == Type::Bool { Term { bound: Bound::NONE, ..term } } else { term })
     }
 
+    fn note_name(&mut self, input: Register, other: Register) {
+        let scope = match input {
+            SYMBOL => Scope::Instrument,
+            FIRM => Scope::Firm,
+            _ => return,
+        };
+        let name = self.texts.iter().find(|text| text.0 == other).map(|text| (scope, text.1.into()));
+        self.names.extend(name.filter(|name| !self.names.contains(name)));
+    }
+
     fn emit(&mut self, operator: Operator, left: Register, right: Register, span: Span) -> Result<Register, Fault> {
         let target = self.registers.push(false.into()).ok_or((span, Problem::TooLarge))?;
-        self.programs[self.scope as usize].operations.push(Operation { operator, target, left, right });
+        self.program().operations.push(Operation { operator, target, left, right });
         Ok(target)
     }
 }
@@ -258,13 +308,6 @@ fn infix(text: &str) -> Option<(Operator, Precedence)> {
         "*" => (Operator::Multiply, Precedence::Product),
         _ => return None,
     })
-}
-
-/// A field of the state that the program reads.
-pub(crate) fn field(schema: &Schema, name: &str, span: Span) -> Option<Term> {
-    let (index, kind) = schema.find(name)?;
-    let bound = if kind == Type::Number { Bound::STATE } else { Bound::NONE };
-    Some(Term::new((FIRST_FIELD + index) as Register, kind, bound, span))
 }
 
 fn fitting(term: Term) -> Result<Term, Fault> {

@@ -1,11 +1,11 @@
 //! What a rule can read of an order and its instrument.
 
 use crate::Type;
-use crate::bank::{Bank, NarrowBank};
+use crate::bank::{Bank, NarrowBank, Register};
 use crate::number::{Bound, Narrow, POWERS_OF_TEN};
 
-/// An order and the public prices of its instrument. Prices and the quantity are in the instrument's units; the rule
-/// sees their real values.
+/// An order or a trade, and the public prices of its instrument. Prices and the quantity are in the instrument's units;
+/// the rule sees their real values.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Inputs {
     /// One unit of a price is 10^-`price_decimals`. At most 12.
@@ -38,10 +38,20 @@ pub struct Inputs {
     pub last: Option<i64>,
     /// The reference price.
     pub reference: Option<i64>,
+    /// The official close of the last day that had one.
+    pub previous_close: Option<i64>,
+    /// The order waits for its stop price.
+    pub is_stop: bool,
+    /// The side is `E`, a short sale that is marked exempt.
+    pub is_exempt: bool,
+    /// The instrument is in continuous trading. For a trade: it is not that of an auction.
+    pub is_continuous: bool,
+    /// The order can trade only in an auction.
+    pub is_auction_only: bool,
 }
 
-/// The prices that can be absent, in the order of their registers.
-pub(crate) const PRICES: [&str; 5] = ["price", "bid", "ask", "last", "reference"];
+/// The prices that can be absent.
+pub(crate) const PRICES: [&str; 6] = ["price", "bid", "ask", "last", "reference", "previous_close"];
 
 /// A set of [`PRICES`], one bit for each.
 pub(crate) type PriceSet = u8;
@@ -49,13 +59,27 @@ pub(crate) type PriceSet = u8;
 /// A set of [`INPUTS`], one bit for each.
 pub(crate) type InputSet = u32;
 
-/// One of [`PRICES`] and its `has_` flag.
+/// One of the first five [`PRICES`] and its `has_` flag.
 const fn with_flags(price: u8) -> InputSet {
     (1 << price) | (1 << (5 + price))
 }
 
 /// All about `bid` and `ask`.
 pub(crate) const QUOTES: InputSet = with_flags(1) | with_flags(2);
+
+/// Version 1 has this many of the first [`INPUTS`].
+pub(crate) const INPUTS_OF_VERSION_1: usize = 19;
+
+pub(crate) const SYMBOL: Register = 15;
+pub(crate) const FIRM: Register = 16;
+pub(crate) const DAY_OF_FIRM: InputSet = 1 << 17;
+/// Adds `symbol` and the previous close.
+pub(crate) const DAY_OF_INSTRUMENT: InputSet = DAY_OF_FIRM | 1 << SYMBOL | 0b11 << 19;
+/// Adds `price`, `quantity` and `is_continuous`, which the market data show for every trade. They do not show the sides
+/// or the firms of a trade with a hidden order.
+pub(crate) const TRADE_OF_INSTRUMENT: InputSet = DAY_OF_INSTRUMENT | 1 | 1 << 18 | 1 << 23;
+/// Adds `firm` and `is_buy`, which the firm's own report of the trade shows.
+pub(crate) const TRADE_OF_FIRM: InputSet = TRADE_OF_INSTRUMENT | 1 << FIRM | 1 << 11;
 
 /// What the checker knows about an input.
 #[derive(Clone, Copy)]
@@ -71,7 +95,7 @@ pub(crate) enum Input {
 }
 
 /// The position is the input's register.
-pub(crate) const INPUTS: [(&str, Input); 19] = [
+pub(crate) const INPUTS: [(&str, Input); 25] = [
     (PRICES[0], Input::Price(1)),
     (PRICES[1], Input::Price(1 << 1)),
     (PRICES[2], Input::Price(1 << 2)),
@@ -91,6 +115,12 @@ pub(crate) const INPUTS: [(&str, Input); 19] = [
     ("firm", Input::Other(Type::Text)),
     ("time", Input::Number(Bound::TIME)),
     ("quantity", Input::Number(Bound::QUANTITY)),
+    (PRICES[5], Input::Price(1 << 5)),
+    ("has_previous_close", Input::Present(1 << 5)),
+    ("is_stop", Input::Other(Type::Bool)),
+    ("is_exempt", Input::Other(Type::Bool)),
+    ("is_continuous", Input::Other(Type::Bool)),
+    ("is_auction_only", Input::Other(Type::Bool)),
 ];
 
 impl Inputs {
@@ -117,6 +147,14 @@ impl Inputs {
             bank.set(15, Narrow { units: i64::from_le_bytes(self.symbol), places: 0 });
             bank.set(16, Narrow { units: i64::from_le_bytes([a, b, c, d, b' ', b' ', b' ', b' ']), places: 0 });
             bank.set(17, Narrow { units: self.time_ns.try_into().unwrap_or(i64::MAX), places: Bound::TIME.places });
+        }
+        if read >> INPUTS_OF_VERSION_1 != 0 {
+            bank.set(19, Narrow { units: self.previous_close.unwrap_or(0), places: self.price_decimals.into() });
+            let flags =
+                [self.previous_close.is_some(), self.is_stop, self.is_exempt, self.is_continuous, self.is_auction_only];
+            for (register, flag) in (20..).zip(flags) {
+                bank.set_bool(register, flag);
+            }
         }
         let units = i64::from(self.quantity);
         let exponent = self.quantity_exponent.unsigned_abs();

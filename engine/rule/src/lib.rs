@@ -3,8 +3,8 @@
 //! A rule is a state machine, `input → state → (verdict, state)`. [`Rule::check`] refuses any source that could fail,
 //! overflow or read an absent price, so evaluation and migration are total. They never allocate.
 //!
-//! Every node checks and evaluates a rule from the log. So what a released [`LANGUAGE_VERSION`] accepts, refuses and
-//! computes must never change; `tests/golden` freezes it.
+//! Every node checks and evaluates a rule from the log. So what a released [`Version`] accepts, refuses and computes
+//! must never change; `tests/golden` freezes it.
 
 #![no_std]
 #![forbid(unsafe_code)]
@@ -18,6 +18,7 @@ mod input;
 mod lexer;
 mod number;
 mod program;
+mod routine;
 mod state;
 mod statement;
 mod wide;
@@ -25,48 +26,55 @@ mod wide;
 pub use error::{Error, Problem};
 pub use input::Inputs;
 pub use number::Number;
-pub use state::{Schema, State, Type, Value};
+pub use state::{Schema, Schemas, Scope, State, Type, Value};
 
 use alloc::string::String;
-use input::{InputSet, QUOTES};
-use program::{Operator, Program, Registers};
+use alloc::vec::Vec;
 
-/// The version of the language, which the log records with each rule.
-pub const LANGUAGE_VERSION: u16 = 1;
+use input::QUOTES;
+use program::{Operator, Program, Registers, States};
+use routine::Routine;
+
+/// The version of the language, which the log records with each rule. A source without `version` has the first.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[repr(u16)]
+pub enum Version {
+    /// State for each instrument, which only orders change.
+    One = 1,
+    /// Adds inputs, state for each firm, and updates at a trade and at a new day (decision 0137).
+    Two = 2,
+}
 /// The longest source, in bytes.
 pub const SOURCE_BYTES_MAX: usize = 3584;
 /// The most operations and literals of a rule, including its migrations. Each `reject` is an operation.
 pub const SIZE_MAX: usize = 200;
 /// The deepest nesting of an expression. It bounds the checker's recursion.
 pub const DEPTH_MAX: usize = 32;
-/// The most state fields of a rule.
+/// The most state fields of a rule in each [`Scope`].
 pub const FIELDS_MAX: usize = 4;
 /// The longest name, in bytes.
 pub const NAME_BYTES_MAX: usize = 32;
 
-/// A checked rule.
-///
-/// Evaluation and migration take `&mut self` only for scratch registers: no result depends on an earlier call.
+/// A checked rule. Methods take `&mut self` only for scratch registers: no result depends on an earlier call.
 #[derive(Clone, Debug)]
 pub struct Rule {
     source: String,
-    schema: Schema,
-    initial_state: State,
-    upgrades: Option<(u32, Schema)>,
-    inputs_read: InputSet,
+    version: Version,
+    schemas: Schemas,
+    initial_states: [State; 2],
+    upgrades: Option<(u32, Schemas)>,
+    names: Vec<(Scope, String)>,
     registers: Registers,
-    order: Program,
-    migration: Program,
-    reversion: Program,
+    programs: [Program; Routine::COUNT],
 }
 
 impl Rule {
-    /// Checks any bytes as a rule of [`LANGUAGE_VERSION`], and returns the first error.
+    /// Checks any bytes as a rule, and returns the first error.
     ///
-    /// If the source begins with `upgrades N`, `schema_of(N)` must return the schema of that rule, or `None` if there
-    /// is no such rule.
-    pub fn check(source: &[u8], schema_of: impl FnOnce(u32) -> Option<Schema>) -> Result<Self, Error> {
-        statement::check(source, schema_of).map_err(|fault| Error::locate(fault, source))
+    /// If the source has `upgrades N`, `schemas_of(N)` must return the schemas of that rule, or `None` if there is no
+    /// such rule.
+    pub fn check(source: &[u8], schemas_of: impl FnOnce(u32) -> Option<Schemas>) -> Result<Self, Error> {
+        statement::check(source, schemas_of).map_err(|fault| Error::locate(fault, source))
     }
 
     /// The text that was checked.
@@ -74,14 +82,20 @@ impl Rule {
         &self.source
     }
 
-    /// The names and types of the state fields.
-    pub fn schema(&self) -> &Schema {
-        &self.schema
+    /// The version that the source declares.
+    pub fn version(&self) -> Version {
+        self.version
     }
 
-    /// The state of an instrument for which nothing is migrated.
-    pub fn initial_state(&self) -> State {
-        self.initial_state
+    /// The names and types of the state fields.
+    #[inline]
+    pub fn schemas(&self) -> &Schemas {
+        &self.schemas
+    }
+
+    /// The state of an instrument or firm for which nothing is migrated.
+    pub fn initial_state(&self, scope: Scope) -> State {
+        self.initial_states[scope as usize]
     }
 
     /// The number in `upgrades N`.
@@ -89,43 +103,94 @@ impl Rule {
         self.upgrades.map(|(number, _)| number)
     }
 
-    /// The schema that the migrations were checked against. A snapshot stores it with the source, so that the rule can
-    /// be checked again after the upgraded rule is gone.
-    pub fn upgraded_schema(&self) -> Option<&Schema> {
-        self.upgrades.as_ref().map(|(_, schema)| schema)
+    /// The schemas that the migrations were checked against. A snapshot stores them with the source, so that the rule
+    /// can be checked again after the upgraded rule is gone.
+    pub fn upgraded_schemas(&self) -> Option<&Schemas> {
+        self.upgrades.as_ref().map(|(_, schemas)| schemas)
+    }
+
+    /// The texts that it compares with `symbol`, or with `firm`.
+    pub fn names(&self, scope: Scope) -> impl Iterator<Item = &str> {
+        self.names.iter().filter(move |name| name.0 == scope).map(|name| name.1.as_str())
     }
 
     /// If false, [`Inputs::bid`] and [`Inputs::ask`] have no effect, and the caller need not look them up.
     #[inline]
     pub fn reads_quotes(&self) -> bool {
-        self.inputs_read & QUOTES != 0
+        self.program(Routine::Order).inputs & QUOTES != 0
+    }
+
+    /// Whether it has an `on trade` statement for this scope.
+    #[inline]
+    pub fn updates_at_trade(&self, scope: Scope) -> bool {
+        !self.program(Routine::Trade(scope)).writes.is_empty()
+    }
+
+    /// Whether it has an `on day` statement for this scope.
+    pub fn updates_at_day(&self, scope: Scope) -> bool {
+        !self.program(Routine::Day(scope)).writes.is_empty()
     }
 
     /// Whether a `reject` statement has this code.
     pub fn can_reject(&self, code: RejectCode) -> bool {
-        self.order.operations.iter().any(|operation| matches!(operation.operator, Operator::Reject(it) if it == code))
+        let mut operations = self.program(Routine::Order).operations.iter();
+        operations.any(|operation| matches!(operation.operator, Operator::Reject(it) if it == code))
     }
 
-    /// Decides on an order. `state` is that of the order's instrument; it advances only if the order is accepted. So
-    /// call this after every other check, or pass a copy.
+    /// Decides on an order. The states of its instrument and its firm advance only if it is accepted. So call this
+    /// after every other check, or pass copies.
     #[inline(always)]
-    pub fn evaluate(&mut self, inputs: &Inputs, state: &mut State) -> Verdict {
-        self.registers.load(inputs, self.inputs_read);
-        self.order.run(&mut self.registers, state)
+    pub fn evaluate(&mut self, inputs: &Inputs, instrument: &mut State, firm: &mut State) -> Verdict {
+        let Registers { narrow, wide } = &mut self.registers;
+        self.programs[Routine::Order.index()].run(narrow, wide, inputs, &mut [instrument, firm])
+    }
+
+    /// Runs the `on trade` statements of one scope. [`Inputs::price`] must be present.
+    #[inline]
+    pub fn update_at_trade(&mut self, scope: Scope, inputs: &Inputs, state: &mut State) {
+        let Registers { narrow, wide } = &mut self.registers;
+        self.programs[Routine::Trade(scope).index()].run(
+            narrow,
+            wide,
+            inputs,
+            &mut only(scope, state, &mut State::default()),
+        );
+    }
+
+    /// Runs the `on day` statements of one scope.
+    pub fn update_at_day(&self, scope: Scope, inputs: &Inputs, state: &mut State) {
+        self.run(Routine::Day(scope), scope, inputs, state);
     }
 
     /// Converts a state of the upgraded rule into one of this rule. Without `upgrades`, the result is the initial
     /// state.
-    pub fn migrate(&mut self, mut state: State) -> State {
-        self.migration.run(&mut self.registers, &mut state);
-        state.truncated(self.schema.len())
+    pub fn migrate(&self, scope: Scope, mut state: State) -> State {
+        self.run(Routine::Migration(scope), scope, &Inputs::default(), &mut state);
+        state.truncated(self.schemas[scope].len())
     }
 
     /// Converts a state of this rule into one of the upgraded rule. Without `upgrades`, the result is [`State::EMPTY`].
-    pub fn revert(&mut self, mut state: State) -> State {
-        self.reversion.run(&mut self.registers, &mut state);
-        state.truncated(self.upgraded_schema().map_or(0, Schema::len))
+    pub fn revert(&self, scope: Scope, mut state: State) -> State {
+        self.run(Routine::Reversion(scope), scope, &Inputs::default(), &mut state);
+        state.truncated(self.upgraded_schemas().map_or(0, |schemas| schemas[scope].len()))
     }
+
+    #[inline(always)]
+    fn program(&self, routine: Routine) -> &Program {
+        &self.programs[routine.index()]
+    }
+
+    /// Works on a copy of the registers, because a snapshot converts states through a shared reference.
+    fn run(&self, routine: Routine, scope: Scope, inputs: &Inputs, state: &mut State) {
+        let narrow = &mut (*self.registers.narrow).clone();
+        self.program(routine).run(narrow, &self.registers.wide, inputs, &mut only(scope, state, &mut State::default()));
+    }
+}
+
+/// The states for a program of one scope.
+#[inline(always)]
+fn only<'a>(scope: Scope, state: &'a mut State, unused: &'a mut State) -> States<'a> {
+    if scope == Scope::Instrument { [state, unused] } else { [unused, state] }
 }
 
 /// Everything else follows from these two, or is scratch space.

@@ -6,6 +6,7 @@
 use crate::bank::{Bank, NarrowBank, REGISTERS, Register};
 use crate::input::{INPUTS, InputSet};
 use crate::number::{Exact, Narrow};
+use crate::state::Field;
 use crate::wide::Wide;
 use crate::{FIELDS_MAX, Inputs, Number, RejectCode, SIZE_MAX, State, Verdict};
 use alloc::boxed::Box;
@@ -13,10 +14,26 @@ use alloc::vec;
 use alloc::vec::Vec;
 use core::fmt;
 
-/// The register of the first field of the state that a program reads.
-pub(crate) const FIRST_FIELD: usize = INPUTS.len();
-const FIRST_FREE: usize = FIRST_FIELD + FIELDS_MAX;
+/// The register of the first field of the states that a program reads.
+const FIRST_FIELD: usize = INPUTS.len();
+const FIRST_FREE: usize = FIRST_FIELD + 2 * FIELDS_MAX;
 const _: () = assert!(FIRST_FREE + SIZE_MAX <= REGISTERS);
+
+/// An instrument's state and a firm's, by `Scope`.
+pub(crate) type States<'a> = [&'a mut State; 2];
+
+impl Field {
+    #[inline(always)]
+    pub fn register(self) -> Register {
+        (FIRST_FIELD + self.scope as usize * FIELDS_MAX) as Register + self.index
+    }
+
+    /// The remainder changes nothing, but saves a bounds check.
+    #[inline(always)]
+    fn position(self) -> usize {
+        usize::from(self.index) % FIELDS_MAX
+    }
+}
 
 #[derive(Clone, Copy, Debug)]
 #[repr(u8)]
@@ -53,35 +70,36 @@ pub(crate) struct Operation {
 /// A rule's literals, and scratch space. A program writes every other register before it reads it.
 #[derive(Clone)]
 pub(crate) struct Registers {
-    narrow: Box<NarrowBank>,
-    /// Only those in use.
-    wide: Vec<Wide>,
-    has_wide_literal: bool,
+    pub narrow: Box<NarrowBank>,
+    pub wide: WideLiterals,
+}
+
+/// The first values of the 512-bit registers that are in use.
+#[derive(Clone)]
+pub(crate) struct WideLiterals {
+    values: Vec<Wide>,
+    /// Whether a literal does not fit 64 bits.
+    are_needed: bool,
 }
 
 impl Registers {
     pub fn new() -> Self {
         let narrow = Box::new(NarrowBank::ZEROS);
-        Self { narrow, wide: vec![Wide::default(); FIRST_FREE], has_wide_literal: false }
+        Self { narrow, wide: WideLiterals { values: vec![Wide::default(); FIRST_FREE], are_needed: false } }
     }
 
     /// Adds a register with this value; `None` if the rule has reached [`SIZE_MAX`].
     pub fn push(&mut self, value: Number) -> Option<Register> {
-        let index = self.wide.len();
+        let index = self.wide.values.len();
         if index == FIRST_FREE + SIZE_MAX {
             return None;
         }
-        self.wide.push(Wide::new(value.units(), value.places().into()));
+        self.wide.values.push(Wide::new(value.units(), value.places().into()));
         match Narrow::new(value.units(), value.places()) {
             Some(narrow) => self.narrow.set(index as Register, narrow),
-            None => self.has_wide_literal = true,
+            None => self.wide.are_needed = true,
         }
         Some(index as Register)
-    }
-
-    #[inline(always)]
-    pub fn load(&mut self, inputs: &Inputs, read: InputSet) {
-        inputs.write(&mut self.narrow, read);
     }
 }
 
@@ -91,45 +109,58 @@ impl fmt::Debug for Registers {
     }
 }
 
-/// A function from a state, and the inputs in the registers, to a verdict and a state.
+/// A function from inputs and states to a verdict and states.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Program {
+    pub inputs: InputSet,
+    pub reads: Vec<Field>,
     pub operations: Vec<Operation>,
-    /// The number of fields of the state that it reads.
-    pub field_count: usize,
-    /// The register of each field of the resulting state.
-    pub results: Vec<Register>,
+    /// The fields that it changes, each with the register of its new value.
+    pub writes: Vec<(Field, Register)>,
     /// Whether a result can have more places than the state holds.
     pub can_round: bool,
 }
 
 impl Program {
-    /// Replaces the state if the verdict is to accept.
+    /// Changes the states if the verdict is to accept.
     #[inline(never)]
-    pub fn run(&self, registers: &mut Registers, state: &mut State) -> Verdict {
-        if !registers.has_wide_literal
-            && let Some(verdict) = self.run_narrow(&mut registers.narrow, state)
+    pub fn run(
+        &self,
+        narrow: &mut NarrowBank,
+        wide: &WideLiterals,
+        inputs: &Inputs,
+        states: &mut States<'_>,
+    ) -> Verdict {
+        if self.inputs != 0 {
+            inputs.write(narrow, self.inputs);
+        }
+        if !wide.are_needed
+            && let Some(verdict) = self.run_narrow(narrow, states)
         {
             return verdict;
         }
-        self.run_wide(registers, state)
+        self.run_wide(narrow, wide, states)
     }
 
-    /// `None`, with the state unchanged, if a number does not fit 64 bits or must be rounded to be stored.
+    /// `None`, with the states unchanged, if a number does not fit 64 bits or must be rounded to be stored.
     #[inline(always)]
-    fn run_narrow(&self, registers: &mut NarrowBank, state: &mut State) -> Option<Verdict> {
-        for index in 0..self.field_count.min(FIELDS_MAX) {
-            registers.set((FIRST_FIELD + index) as Register, Narrow::new(state.units[index], state.places[index])?);
+    fn run_narrow(&self, registers: &mut NarrowBank, states: &mut States<'_>) -> Option<Verdict> {
+        for field in &self.reads {
+            let state = &states[field.scope as usize];
+            registers
+                .set(field.register(), Narrow::new(state.units[field.position()], state.places[field.position()])?);
         }
         let verdict = self.execute(registers)?;
         if verdict == Verdict::Accept {
-            let results = self.results.iter().map(|&register| registers.get(register));
-            if self.can_round && results.clone().any(|result| result.places > Number::PLACES_MAX.into()) {
+            let needs_rounding = |&(_, register): &_| registers.get(register).places > Number::PLACES_MAX.into();
+            if self.can_round && self.writes.iter().any(needs_rounding) {
                 return None;
             }
-            for (index, result) in (0..FIELDS_MAX).zip(results) {
-                state.units[index] = result.units.into();
-                state.places[index] = result.places as u8;
+            for &(field, register) in &self.writes {
+                let result = registers.get(register);
+                let state = &mut states[field.scope as usize];
+                state.units[field.position()] = result.units.into();
+                state.places[field.position()] = result.places as u8;
             }
         }
         Some(verdict)
@@ -137,18 +168,21 @@ impl Program {
 
     #[cold]
     #[inline(never)]
-    fn run_wide(&self, Registers { narrow, wide, .. }: &mut Registers, state: &mut State) -> Verdict {
+    fn run_wide(&self, narrow: &NarrowBank, literals: &WideLiterals, states: &mut States<'_>) -> Verdict {
+        let wide = &mut [Wide::default(); REGISTERS];
+        wide[..literals.values.len()].copy_from_slice(&literals.values);
         for register in 0..FIRST_FIELD as Register {
             let input = narrow.get(register);
             wide.set(register, Wide::new(input.units.into(), input.places));
         }
-        for index in 0..self.field_count {
-            wide[FIRST_FIELD + index] = Wide::new(state.units[index], state.places[index].into());
+        for field in &self.reads {
+            let state = &states[field.scope as usize];
+            wide.set(field.register(), Wide::new(state.units[field.position()], state.places[field.position()].into()));
         }
         let verdict = self.execute(wide).expect("no operation on wide numbers fails");
         if verdict == Verdict::Accept {
-            for (index, &register) in self.results.iter().enumerate() {
-                state.set(index, Bank::get(wide, register).to_number());
+            for &(field, register) in &self.writes {
+                states[field.scope as usize].set(field.position(), Bank::get(wide, register).to_number());
             }
         }
         verdict

@@ -1,7 +1,62 @@
-//! The state that a rule keeps for each instrument, its schema, and their bytes in snapshots.
+//! The state that a rule keeps for each instrument and each firm, its schema, and their bytes in snapshots.
 
 use crate::{FIELDS_MAX, NAME_BYTES_MAX, Number};
 use core::fmt;
+use core::ops::{Index, IndexMut};
+
+/// What has its own value of a state field.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Scope {
+    /// Each instrument.
+    Instrument,
+    /// Each firm. Needs version 2.
+    Firm,
+}
+
+impl Scope {
+    /// Both scopes.
+    pub const ALL: [Self; 2] = [Self::Instrument, Self::Firm];
+}
+
+/// The [`Schema`] of each [`Scope`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Schemas(pub [Schema; 2]);
+
+impl Schemas {
+    pub(crate) fn find(&self, name: &str) -> Option<Field> {
+        Scope::ALL.into_iter().find_map(|scope| self.find_in(scope, name))
+    }
+
+    pub(crate) fn find_in(&self, scope: Scope, name: &str) -> Option<Field> {
+        self.fields(scope).find(|field| field.0 == name).map(|field| field.1)
+    }
+
+    pub(crate) fn fields(&self, scope: Scope) -> impl Iterator<Item = (&str, Field)> {
+        (0..).zip(self[scope].fields()).map(move |(index, (name, kind))| (name, Field { scope, index, kind }))
+    }
+}
+
+impl Index<Scope> for Schemas {
+    type Output = Schema;
+
+    fn index(&self, scope: Scope) -> &Schema {
+        &self.0[scope as usize]
+    }
+}
+
+impl IndexMut<Scope> for Schemas {
+    fn index_mut(&mut self, scope: Scope) -> &mut Schema {
+        &mut self.0[scope as usize]
+    }
+}
+
+/// A field's position in the state of its scope, and its type.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Field {
+    pub scope: Scope,
+    pub index: u8,
+    pub kind: Type,
+}
 
 /// The type of an expression. A state field is a number or a boolean; the value is its byte in a [`Schema`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -43,8 +98,8 @@ impl fmt::Display for Value {
     }
 }
 
-/// The values of a rule's fields for one instrument. Equality and the bytes depend only on the values, not on how many
-/// trailing zeros a calculation left.
+/// The values of a rule's fields for one instrument or firm. Equality and the bytes depend only on the values, not on
+/// how many trailing zeros a calculation left.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct State {
     /// A boolean is 0 or 1, and an unused field 0.
@@ -162,8 +217,10 @@ impl Schema {
         self.fields.iter().flatten().count()
     }
 
-    pub(crate) fn find(&self, name: &str) -> Option<(usize, Type)> {
-        self.fields().enumerate().find_map(|(index, field)| (field.0 == name).then_some((index, field.1)))
+    /// Whether there is no field.
+    #[inline]
+    pub fn is_empty(&self) -> bool {
+        self.fields[0].is_none()
     }
 
     /// There must be a free field, and the name must fit.

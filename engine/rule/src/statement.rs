@@ -1,15 +1,16 @@
-//! Checks the statements of a rule, and completes its three programs: for an order, a migration and a revert.
+//! Checks the statements of a rule, and completes its programs.
 
-use crate::bank::Register;
 use crate::error::{Fault, Span};
-use crate::expression::{Checker, Scope, Term, field};
+use crate::expression::{Checker, Term};
 use crate::input::{PRICES, PriceSet};
-use crate::lexer::{Kind, Lexer};
+use crate::lexer::{Kind, Lexer, Token};
 use crate::program::Operator;
-use crate::{FIELDS_MAX, Number, Problem, RejectCode, Rule, SOURCE_BYTES_MAX, Schema, State, Type};
+use crate::routine::Routine;
+use crate::state::Field;
+use crate::{FIELDS_MAX, Number, Problem, RejectCode, Rule, SOURCE_BYTES_MAX, Schemas, Scope, State, Type, Version};
 use alloc::vec::Vec;
 
-pub(crate) fn check(source: &[u8], schema_of: impl FnOnce(u32) -> Option<Schema>) -> Result<Rule, Fault> {
+pub(crate) fn check(source: &[u8], schema_of: impl FnOnce(u32) -> Option<Schemas>) -> Result<Rule, Fault> {
     let byte_at = |start| Span { start, end: start + 1 };
     if source.len() > SOURCE_BYTES_MAX {
         return Err((byte_at(SOURCE_BYTES_MAX), Problem::TooLong));
@@ -20,18 +21,29 @@ pub(crate) fn check(source: &[u8], schema_of: impl FnOnce(u32) -> Option<Schema>
     if tokens.next.kind == Kind::End {
         return Err((first, Problem::Empty));
     }
+    let mut version = Version::One;
+    if tokens.take_if("version")?.is_some() {
+        tokens.expect("2")?;
+        version = Version::Two;
+        if tokens.next.kind == Kind::End {
+            return Err((first, Problem::Empty));
+        }
+    }
     let mut upgrades = None;
     if tokens.take_if("upgrades")?.is_some() {
         let token = tokens.take()?;
         let number = token.text.parse().map_err(|_| token.instead_of("the number of a rule"))?;
-        upgrades = Some((number, schema_of(number).ok_or((token.span, Problem::UnknownRule(number)))?));
+        let schemas = schema_of(number).ok_or((token.span, Problem::UnknownRule(number)))?;
+        if version == Version::One && !schemas[Scope::Firm].is_empty() {
+            return Err((token.span, Problem::UpgradesFirmState(number)));
+        }
+        upgrades = Some((number, schemas));
     }
     let mut statements = Statements {
-        checker: Checker::new(tokens, upgrades.map(|(_, schema)| schema).unwrap_or_default()),
+        checker: Checker::new(tokens, version, upgrades.map(|(_, schemas)| schemas).unwrap_or_default()),
         upgrades,
-        declarations: Vec::new(),
-        initial_state: State::EMPTY,
-        assigned: Default::default(),
+        declarations: Default::default(),
+        initial_states: [State::EMPTY; 2],
         present: 0,
     };
     while statements.checker.tokens.next.kind != Kind::End {
@@ -42,40 +54,48 @@ pub(crate) fn check(source: &[u8], schema_of: impl FnOnce(u32) -> Option<Schema>
 
 struct Statements<'a> {
     checker: Checker<'a>,
-    upgrades: Option<(u32, Schema)>,
-    /// Each field's initial value, with the span of its name.
-    declarations: Vec<Term>,
-    initial_state: State,
-    /// By [`Scope`] and field: the result of its `next`, `migrate` or `revert`.
-    assigned: [[Option<Register>; FIELDS_MAX]; 3],
+    upgrades: Option<(u32, Schemas)>,
+    /// By [`Scope`]: each field's initial value, with the span of its name.
+    declarations: [Vec<Term>; 2],
+    initial_states: [State; 2],
     /// An order without these prices has been rejected by an earlier statement.
     present: PriceSet,
 }
 
-impl Statements<'_> {
+impl<'a> Statements<'a> {
     fn statement(&mut self) -> Result<(), Fault> {
         let keyword = self.checker.tokens.take()?;
-        self.checker.scope = match keyword.text {
-            "migrate" | "revert" if self.upgrades.is_none() => return Err((keyword.span, Problem::NoUpgrade)),
-            "migrate" => Scope::Migration,
-            "revert" => Scope::Reversion,
-            _ => Scope::Order,
-        };
+        let is_version_2 = self.checker.version == Version::Two;
+        self.checker.routine = Routine::Order;
         match keyword.text {
             "state" => self.state(),
             "let" => self.binding(),
             "reject" => self.reject(),
-            "next" | "migrate" | "revert" => self.assignment(),
+            "next" => self.assignment(|_| Routine::Order),
+            "migrate" | "revert" if self.upgrades.is_none() => Err((keyword.span, Problem::NoUpgrade)),
+            "migrate" => self.assignment(Routine::Migration),
+            "revert" => {
+                let name = self.checker.tokens.word("a state field")?;
+                let field =
+                    self.checker.old_schemas.find(name.text).ok_or_else(|| name.fault(Problem::UnknownOldField))?;
+                self.assign(name, field, Routine::Reversion(field.scope))
+            }
+            "on" if is_version_2 => match self.checker.tokens.take()? {
+                event if event.text == "trade" => self.assignment(Routine::Trade),
+                event if event.text == "day" => self.assignment(Routine::Day),
+                event => Err(event.instead_of("`trade` or `day`")),
+            },
+            _ if is_version_2 => {
+                Err(keyword.instead_of("`state`, `let`, `reject`, `next`, `on`, `migrate` or `revert`"))
+            }
             _ => Err(keyword.instead_of("`state`, `let`, `reject`, `next`, `migrate` or `revert`")),
         }
     }
 
-    /// `state NAME: TYPE = LITERAL`
+    /// `state NAME: TYPE = LITERAL`, and in version 2 an optional `per firm` or `per instrument`.
     fn state(&mut self) -> Result<(), Fault> {
         let name = self.checker.new_name()?;
-        if self.declarations.len() == FIELDS_MAX {
-            return Err((name.span, Problem::TooManyFields));
-        }
+        let is_version_2 = self.checker.version == Version::Two;
         let tokens = &mut self.checker.tokens;
         tokens.expect(":")?;
         let kind = match tokens.take()? {
@@ -91,9 +111,21 @@ impl Statements<'_> {
             (Type::Bool, _, "true" | "false") => (token.text == "true").into(),
             _ => return Err(token.instead_of(if kind == Type::Bool { "`true` or `false`" } else { "a number" })),
         };
-        self.initial_state.set(self.declarations.len(), value);
-        self.declarations.push(self.checker.literal(value, kind, name.span)?);
-        self.checker.schema.push(name.text, kind);
+        let mut scope = Scope::Instrument;
+        if is_version_2 && tokens.take_if("per")?.is_some() {
+            scope = match tokens.take()? {
+                token if token.text == "instrument" => Scope::Instrument,
+                token if token.text == "firm" => Scope::Firm,
+                token => return Err(token.instead_of("`instrument` or `firm`")),
+            };
+        }
+        let declarations = &mut self.declarations[scope as usize];
+        if declarations.len() == FIELDS_MAX {
+            return Err((name.span, Problem::TooManyFields));
+        }
+        self.initial_states[scope as usize].set(declarations.len(), value);
+        declarations.push(self.checker.literal(value, kind, name.span)?);
+        self.checker.schemas[scope].push(name.text, kind);
         Ok(())
     }
 
@@ -118,63 +150,86 @@ impl Statements<'_> {
         Ok(())
     }
 
-    /// `FIELD = EXPRESSION`, after `next`, `migrate` or `revert`.
-    fn assignment(&mut self) -> Result<(), Fault> {
-        let scope = self.checker.scope;
+    /// `FIELD = EXPRESSION` for a field of this rule. `routine` gets the field's scope.
+    fn assignment(&mut self, routine: fn(Scope) -> Routine) -> Result<(), Fault> {
         let name = self.checker.tokens.word("a state field")?;
-        let (index, kind) = if scope == Scope::Reversion {
-            self.checker.old_schema.find(name.text).ok_or_else(|| name.fault(Problem::UnknownOldField))?
-        } else {
-            self.checker.schema.find(name.text).ok_or_else(|| name.fault(Problem::UnknownField))?
-        };
-        if self.assigned[scope as usize][index].is_some() {
+        let field = self.checker.schemas.find(name.text).ok_or_else(|| name.fault(Problem::UnknownField))?;
+        self.assign(name, field, routine(field.scope))
+    }
+
+    /// `= EXPRESSION`
+    fn assign(&mut self, name: Token<'a>, field: Field, routine: Routine) -> Result<(), Fault> {
+        self.checker.routine = routine;
+        if self.is_assigned(field) {
             return Err(name.fault(Problem::AssignedTwice));
         }
         self.checker.tokens.expect("=")?;
-        let term = self.value(kind)?;
-        self.assigned[scope as usize][index] = Some(term.register);
-        self.checker.programs[scope as usize].can_round |= term.bound.places > Number::PLACES_MAX.into();
+        let term = self.value(field.kind)?;
+        let program = self.checker.program();
+        program.writes.push((field, term.register));
+        program.can_round |= term.bound.places > Number::PLACES_MAX.into();
         Ok(())
+    }
+
+    fn is_assigned(&mut self, field: Field) -> bool {
+        self.checker.program().writes.iter().any(|write| write.0 == field)
     }
 
     /// An expression that has an effect, and so must not depend on an absent price.
     fn value(&mut self, kind: Type) -> Result<Term, Fault> {
         let term = self.checker.expression()?.of_type(kind)?;
-        match term.needs & !self.present {
+        let present = match self.checker.routine {
+            Routine::Order => self.present,
+            // A trade always has its price.
+            Routine::Trade(_) => 1,
+            _ => 0,
+        };
+        match term.needs & !present {
             0 => Ok(term),
             untested => Err((term.span, Problem::Absent(PRICES[untested.trailing_zeros() as usize]))),
         }
     }
 
-    /// Gives a result to each field that has no statement: the field of the same name and type, or, for a new field in
-    /// a migration, its initial value.
-    fn finish(self, source: &str, first: Span) -> Result<Rule, Fault> {
-        let Checker { schema, old_schema, programs, registers, inputs_read, .. } = self.checker;
-        let [mut order, mut migration, mut reversion] = programs;
-        let [next, migrate, revert] = self.assigned;
-        (order.field_count, migration.field_count, reversion.field_count) =
-            (schema.len(), old_schema.len(), schema.len());
-        let same = |from, (name, kind)| field(from, name, first).filter(|it| it.kind == kind).map(|it| it.register);
-        for (index, (new, initial)) in schema.fields().zip(&self.declarations).enumerate() {
-            order.results.extend(next[index].or(same(&schema, new)));
-            let fresh = old_schema.find(new.0).is_none().then_some(initial.register);
-            let result = migrate[index].or(same(&old_schema, new)).or(fresh);
-            migration.results.push(result.ok_or_else(|| (initial.span, Problem::MissingMigration(new.0.into())))?);
+    /// Gives a result to each field that has no `migrate` or `revert`: the field of the same name, scope and type, or,
+    /// for a new field, its initial value.
+    fn carry_over(&mut self, scope: Scope, first: Span) -> Result<(), Fault> {
+        let new = self.checker.schemas;
+        let old = self.checker.old_schemas;
+        self.checker.routine = Routine::Migration(scope);
+        for (name, field) in new.fields(scope) {
+            let initial = self.declarations[scope as usize][usize::from(field.index)];
+            let term = match old.find_in(scope, name) {
+                _ if self.is_assigned(field) => continue,
+                None => initial,
+                Some(same) if same.kind == field.kind => self.checker.read(same, first),
+                Some(_) => return Err((initial.span, Problem::MissingMigration(name.into()))),
+            };
+            self.checker.program().writes.push((field, term.register));
         }
-        for (index, old) in old_schema.fields().enumerate() {
-            let result = revert[index].or(same(&schema, old));
-            reversion.results.push(result.ok_or_else(|| (first, Problem::MissingRevert(old.0.into())))?);
+        self.checker.routine = Routine::Reversion(scope);
+        for (name, field) in old.fields(scope) {
+            let term = match new.find_in(scope, name) {
+                _ if self.is_assigned(field) => continue,
+                Some(same) if same.kind == field.kind => self.checker.read(same, first),
+                _ => return Err((first, Problem::MissingRevert(name.into()))),
+            };
+            self.checker.program().writes.push((field, term.register));
         }
+        Ok(())
+    }
+
+    fn finish(mut self, source: &str, first: Span) -> Result<Rule, Fault> {
+        Scope::ALL.into_iter().try_for_each(|scope| self.carry_over(scope, first))?;
+        let Checker { version, schemas, programs, registers, names, .. } = self.checker;
         Ok(Rule {
             source: source.into(),
-            schema,
-            initial_state: self.initial_state,
+            version,
+            schemas,
+            initial_states: self.initial_states,
             upgrades: self.upgrades,
-            inputs_read,
+            names,
             registers,
-            order,
-            migration,
-            reversion,
+            programs,
         })
     }
 }

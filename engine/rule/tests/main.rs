@@ -6,7 +6,7 @@ mod reference;
 mod released;
 
 use lockstep_random::Random;
-use lockstep_rule::{DEPTH_MAX, Problem, Rule, SIZE_MAX, SOURCE_BYTES_MAX, Schema, State};
+use lockstep_rule::{DEPTH_MAX, Problem, Rule, SIZE_MAX, SOURCE_BYTES_MAX, Schema, Scope, State};
 use lockstep_testkit_base::sized;
 
 fn problem(source: impl AsRef<[u8]>) -> Option<Problem> {
@@ -56,21 +56,38 @@ fn a_comment_cannot_hide_code_or_control_a_terminal() {
 #[test]
 fn a_state_and_a_schema_have_one_byte_form() {
     let rule = Rule::check(b"state on: bool = true state x: number = -2.50", |_| None).unwrap();
+    let initial_state = rule.initial_state(Scope::Instrument);
+    let fields = &rule.schemas()[Scope::Instrument];
     let state = [&1i128.to_le_bytes()[..], &[0], &(-25i128).to_le_bytes(), &[1], &[0; 34]].concat();
-    assert_eq!(rule.initial_state().to_bytes()[..], state);
+    assert_eq!(initial_state.to_bytes()[..], state);
     // A boolean of 2, a boolean with places, -30 with a trailing zero, over 38 digits, 25 places, an unused field.
     for (offset, byte) in [(0, 2), (16, 1), (17, 0xE2), (32, 0x80), (33, 25), (34, 1)] {
-        let mut bytes = rule.initial_state().to_bytes();
+        let mut bytes = initial_state.to_bytes();
         bytes[offset] = byte;
-        assert_eq!(State::from_bytes(&bytes, rule.schema()), None, "byte {offset}");
+        assert_eq!(State::from_bytes(&bytes, fields), None, "byte {offset}");
     }
     let schema = [format!("{:32}\x02{:32}\x01", "on", "x").as_bytes(), &[0; 66]].concat();
-    assert_eq!(rule.schema().to_bytes()[..], schema);
+    assert_eq!(fields.to_bytes()[..], schema);
     // Invalid names, a text field, a gap, an unused field.
     for (offset, byte) in [(0, b'1'), (5, 0x1B), (33, b' '), (32, 3), (32, 0), (66, b'y')] {
-        let mut bytes = rule.schema().to_bytes();
+        let mut bytes = fields.to_bytes();
         bytes[offset] = byte;
         assert_eq!(Schema::from_bytes(&bytes), None, "byte {offset}");
+    }
+}
+
+#[test]
+fn texts_that_are_compared_with_a_firm_or_symbol_are_listed() {
+    let source = br#"let who = firm let vip = "ALFA01" reject restricted if who == vip or "X" != symbol or "A" == "B""#;
+    let rule = Rule::check(source, |_| None).unwrap();
+    assert_eq!(Scope::ALL.map(|scope| Vec::from_iter(rule.names(scope))), [["X"], ["ALFA01"]]);
+}
+
+#[test]
+fn a_rule_of_version_1_is_told_what_needs_version_2() {
+    for source in ["reject restricted if is_stop", "state a: number = 0 per firm", "state a: number = 0 on day a = 0"] {
+        assert!(problem(source).unwrap().help().contains("`version 2`"), "{source}");
+        assert_eq!(problem(format!("version 2 {source}")), None);
     }
 }
 

@@ -4,13 +4,15 @@
 //! the checker refuses every such rule.
 
 use lockstep_random::Random;
-use lockstep_rule::{Inputs, Problem, RejectCode, Rule, Value, Verdict};
+use lockstep_rule::{Inputs, Problem, RejectCode, Rule, Scope, Value, Verdict};
 use lockstep_testkit_base::sized;
 use lockstep_testkit_base::thread_allocations;
 use num_bigint::BigInt;
 use std::collections::BTreeMap;
 
-const PRICES: [&str; 5] = ["price", "bid", "ask", "last", "reference"];
+const PRICES: [&str; 6] = ["price", "bid", "ask", "last", "reference", "previous_close"];
+const FLAGS: [&str; 5] = ["is_buy", "is_stop", "is_exempt", "is_continuous", "is_auction_only"];
+/// In version 2, `b` is a firm's field.
 const FIELDS: [&str; 3] = ["a", "b", "flag"];
 
 /// Every value is a multiple of 10^-`PLACES`, and is held as that multiple. True is 1.
@@ -63,8 +65,9 @@ impl Expression {
         let value = Self::Name(price.into());
         let is_present = Self::Name(format!("has_{price}"));
         match (is_bool, random.below(8)) {
-            (true, 0..5) => is_present,
-            (true, _) => Self::Name(random.pick(&["flag", "is_buy", "is_market"]).to_string()),
+            (true, 0..4) => is_present,
+            (true, 4..6) => Self::Name(random.pick(&FLAGS).to_string()),
+            (true, _) => Self::Name(random.pick(&["flag", "is_market"]).to_string()),
             (false, 0) => value,
             (false, 1..3) => Self::Apply("if", vec![is_present, value, Self::leaf(random, false)]),
             (false, 3..6) => Self::Name(random.pick(&["a", "b", "quantity", "time"]).to_string()),
@@ -146,14 +149,20 @@ fn random_order(random: &mut Random, names: &mut BTreeMap<String, BigInt>) -> In
         _ => random.next().cast_signed() >> random.below(64),
     };
     let prices = PRICES.map(|_| (random.below(4) != 0).then(|| integer(random)));
-    let [price, bid, ask, last, reference] = prices;
+    let [price, bid, ask, last, reference, previous_close] = prices;
+    let flags = FLAGS.map(|_| random.below(2) == 0);
+    let [is_buy, is_stop, is_exempt, is_continuous, is_auction_only] = flags;
     let inputs = Inputs {
         price_decimals: random.below(13) as u8,
         quantity_exponent: random.below(19) as i8 - 9,
         quantity: integer(random) as u32,
         time_ns: integer(random).unsigned_abs(),
-        is_buy: random.below(2) == 0,
-        ..Inputs { price, bid, ask, last, reference, ..Inputs::default() }
+        is_buy,
+        is_stop,
+        is_exempt,
+        is_continuous,
+        is_auction_only,
+        ..Inputs { price, bid, ask, last, reference, previous_close, ..Inputs::default() }
     };
     for (name, price) in PRICES.into_iter().zip(prices) {
         names.remove(name);
@@ -162,7 +171,8 @@ fn random_order(random: &mut Random, names: &mut BTreeMap<String, BigInt>) -> In
     }
     names.insert("quantity".into(), decimal(inputs.quantity, (-inputs.quantity_exponent).into()));
     names.insert("time".into(), decimal(inputs.time_ns.min(u64::MAX >> 1), 9));
-    names.extend([("is_buy".into(), truth(inputs.is_buy)), ("is_market".into(), truth(price.is_none()))]);
+    names.extend(FLAGS.map(String::from).into_iter().zip(flags.map(truth)));
+    names.insert("is_market".into(), truth(price.is_none()));
     inputs
 }
 
@@ -177,7 +187,14 @@ fn append(source: &mut String, start: &str, is_bool: bool, random: &mut Random) 
                 *source = longer;
                 return expression;
             }
-            Err(Problem::Absent(_) | Problem::TooWide | Problem::TooLarge) => {}
+            Err(
+                Problem::Absent(_)
+                | Problem::TooWide
+                | Problem::TooLarge
+                | Problem::OtherScope(_)
+                | Problem::NotInUpdate(..),
+            ) => {}
+            Err(Problem::UnknownName(_)) if !source.starts_with("version 2") => {}
             Err(problem) => panic!("{problem}\n{longer}"),
         }
     }
@@ -189,38 +206,63 @@ fn the_evaluator_equals_big_integers_and_does_not_allocate() {
     let seeds = sized(2_000, 200_000);
     let mut accepted = 0;
     let mut rejected = 0;
+    let mut changed_by_updates = 0;
     for seed in 0..seeds {
         let random = &mut Random(seed);
-        let mut source = String::from("state a: number = 0 state b: number = 0 state flag: bool = false");
-        let statements =
-            [("reject restricted if", true), ("next a =", false), ("next b =", false), ("next flag =", true)];
-        let expressions = statements.map(|(start, is_bool)| append(&mut source, start, is_bool, random));
+        let is_version_2 = seed % 2 == 0;
+        let (header, scope, events) = if is_version_2 {
+            ("version 2", "per firm", &["next", "on trade", "on day"][..])
+        } else {
+            ("", "", &["next"][..])
+        };
+        let mut source = format!("{header} state a: number = 0 state b: number = 0 {scope} state flag: bool = false");
+        let condition = append(&mut source, "reject restricted if", true, random);
+        let mut assign =
+            |event| FIELDS.map(|name| append(&mut source, &format!("{event} {name} ="), name == "flag", random));
+        let assignments = Vec::from_iter(events.iter().map(&mut assign));
         let mut rule = Rule::check(source.as_bytes(), |_| None).unwrap();
-        let mut state = rule.initial_state();
+        let mut states = Scope::ALL.map(|scope| rule.initial_state(scope));
         let mut names = BTreeMap::from(FIELDS.map(|name| (name.to_owned(), BigInt::ZERO)));
-        for _ in 0..6 {
+        for (&event, assignments) in events.iter().zip(&assignments).cycle().take(6 * events.len()) {
             let inputs = random_order(random, &mut names);
-            let expected = if expressions[0].value(&names) == BigInt::ZERO {
-                let next = [1, 2, 3].map(|index| stored(&expressions[index].value(&names)));
+            if event == "on trade" && inputs.price.is_none() {
+                continue;
+            }
+            let is_rejected = event == "next" && condition.value(&names) != BigInt::ZERO;
+            if !is_rejected {
+                let next = assignments.each_ref().map(|expression| stored(&expression.value(&names)));
                 names.extend(FIELDS.map(String::from).into_iter().zip(next));
-                accepted += 1;
-                Verdict::Accept
-            } else {
-                rejected += 1;
-                Verdict::Reject(RejectCode::Restricted)
-            };
+            }
+            let before = states;
+            let [instrument, firm] = &mut states;
             let allocations = thread_allocations();
-            assert_eq!(rule.evaluate(&inputs, &mut state), expected, "{source}\n{inputs:?}");
-            assert_eq!(rule.migrate(state), rule.initial_state());
+            if event == "next" {
+                let expected = if is_rejected { Verdict::Reject(RejectCode::Restricted) } else { Verdict::Accept };
+                assert_eq!(rule.evaluate(&inputs, instrument, firm), expected, "{source}\n{inputs:?}");
+                *(if is_rejected { &mut rejected } else { &mut accepted }) += 1;
+            } else {
+                for (scope, state) in [(Scope::Instrument, instrument), (Scope::Firm, firm)] {
+                    if event == "on day" {
+                        rule.update_at_day(scope, &inputs, state)
+                    } else {
+                        rule.update_at_trade(scope, &inputs, state)
+                    }
+                }
+                changed_by_updates += u64::from(states != before);
+            }
+            for (scope, state) in Scope::ALL.into_iter().zip(states) {
+                assert_eq!(rule.migrate(scope, state), rule.initial_state(scope));
+            }
             assert_eq!(thread_allocations(), allocations);
-            for (name, value) in rule.schema().values(&state) {
+            for (name, value) in rule.schemas().0.iter().zip(&states).flat_map(|(schema, state)| schema.values(state)) {
                 let actual = match value {
                     Value::Number(number) => decimal(number.units(), number.places().into()),
                     Value::Bool(value) => truth(value),
                 };
-                assert_eq!(actual, names[name], "{name}\n{source}\n{inputs:?}");
+                assert_eq!(actual, names[name], "{name} after {event}\n{source}\n{inputs:?}");
             }
         }
     }
-    assert!(accepted > seeds && rejected > seeds, "only {accepted} accepted and {rejected} rejected orders");
+    let counts = [accepted, rejected, changed_by_updates];
+    assert!(counts.iter().all(|count| *count > seeds), "too few accepted, rejected or updated: {counts:?}");
 }

@@ -1,16 +1,25 @@
-//! Runs `golden/version-1.txt`, whose header describes its format.
+//! Runs the files in `golden`, whose headers describe their format.
 
-use lockstep_rule::{Inputs, Rule, Schema, State, Verdict};
+use lockstep_rule::{Inputs, Rule, Schemas, Scope, State, Verdict};
 
 /// Price decimals and quantity exponent. A rule means the same at each.
 const SCALES: [(u8, i8); 3] = [(4, 0), (6, 1), (12, -5)];
 
 #[test]
 fn version_1_accepts_refuses_and_decides_as_released() {
-    let cases: Vec<_> = include_str!("golden/version-1.txt").split("\n=== ").skip(1).collect();
-    assert!(cases.len() >= 50);
+    assert!(run(include_str!("golden/version-1.txt")) >= 50);
+}
+
+#[test]
+fn version_2_accepts_refuses_and_decides_as_released() {
+    assert!(run(include_str!("golden/version-2.txt")) >= 20);
+}
+
+/// Returns the number of cases.
+fn run(file: &str) -> usize {
+    let cases: Vec<_> = file.split("\n=== ").skip(1).collect();
     for scale in SCALES {
-        let mut last = (Schema::default(), State::EMPTY);
+        let mut last = (Schemas::default(), [State::EMPTY; 2]);
         for case in &cases {
             let (title, body) = case.split_once('\n').unwrap();
             let mut parts = body.trim_end().split("\n> ");
@@ -23,26 +32,40 @@ fn version_1_accepts_refuses_and_decides_as_released() {
                     continue;
                 }
             };
-            let mut state = rule.migrate(last.1);
+            let mut states = Scope::ALL.map(|scope| rule.migrate(scope, last.1[scope as usize]));
             for step in parts {
                 let (action, expected) = step.split_once(" => ").unwrap_or_else(|| panic!("{title}: accepted"));
-                let actual = match action {
-                    "state" => values(rule.schema(), &state),
-                    "revert" => values(&last.0, &rule.revert(state)),
-                    order => match rule.evaluate(&inputs(order, scale), &mut state) {
-                        Verdict::Accept => format!("accept {}", values(rule.schema(), &state)),
+                let inputs = inputs(action, scale);
+                let [instrument, firm] = &mut states;
+                let actual = match action.split(' ').next().unwrap() {
+                    "state" => values(rule.schemas(), &states),
+                    "revert" => values(&last.0, &Scope::ALL.map(|scope| rule.revert(scope, states[scope as usize]))),
+                    event @ ("trade" | "day") => {
+                        for (scope, state) in [(Scope::Instrument, instrument), (Scope::Firm, firm)] {
+                            if event == "day" {
+                                rule.update_at_day(scope, &inputs, state)
+                            } else {
+                                rule.update_at_trade(scope, &inputs, state)
+                            }
+                        }
+                        values(rule.schemas(), &states)
+                    }
+                    _ => match rule.evaluate(&inputs, instrument, firm) {
+                        Verdict::Accept => format!("accept {}", values(rule.schemas(), &states)),
                         Verdict::Reject(code) => format!("reject {:#04x}", code as u8),
                     },
                 };
                 assert_eq!(actual.trim_end(), expected, "{title}: {action} at {scale:?}");
             }
-            last = (*rule.schema(), state);
+            last = (*rule.schemas(), states);
         }
     }
+    cases.len()
 }
 
-fn values(schema: &Schema, state: &State) -> String {
-    schema.values(state).map(|(name, value)| format!("{name}={value} ")).collect()
+fn values(schemas: &Schemas, states: &[State; 2]) -> String {
+    let values = schemas.0.iter().zip(states).flat_map(|(schema, state)| schema.values(state));
+    values.map(|(name, value)| format!("{name}={value} ")).collect()
 }
 
 fn inputs(order: &str, (price_decimals, quantity_exponent): (u8, i8)) -> Inputs {
@@ -62,6 +85,11 @@ fn inputs(order: &str, (price_decimals, quantity_exponent): (u8, i8)) -> Inputs 
             "time" => inputs.time_ns = units(value, 9).try_into().unwrap(),
             "symbol" => inputs.symbol.copy_from_slice(format!("{value:8}").as_bytes()),
             "firm" => inputs.firm.copy_from_slice(format!("{value:4}").as_bytes()),
+            "previous_close" => inputs.previous_close = price(),
+            "is_stop" => inputs.is_stop = true,
+            "is_exempt" => inputs.is_exempt = true,
+            "is_continuous" => inputs.is_continuous = true,
+            "is_auction_only" => inputs.is_auction_only = true,
             "is_buy" => inputs.is_buy = true,
             "is_short" => inputs.is_short = true,
             "is_ioc" => inputs.is_ioc = true,

@@ -66,7 +66,7 @@ impl EngineReport {
             live_orders: arguments.live_orders,
             batch: arguments.batch,
             protections: arguments.protections,
-            rule: arguments.rule,
+            rule: arguments.rule.is_some(),
             funded: arguments.funded,
             events: stream.counts,
             messages: measured.messages,

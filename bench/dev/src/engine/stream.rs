@@ -276,8 +276,8 @@ impl StreamBuilder {
         if arguments.protections {
             self.protect(arguments)?;
         }
-        if arguments.rule {
-            self.deploy_rule()?;
+        if let Some(version) = arguments.rule {
+            self.deploy_rule(version)?;
         }
         let day = DayOpen { midnight: MIDNIGHT, date: 20_260_102, session_name: *b"    ENGINE", _reserved: [0; 10] };
         self.put(system, &day, &[])?;
@@ -358,17 +358,24 @@ impl StreamBuilder {
         Ok(())
     }
 
-    /// Deploys a rule of 12 operations, including its two `reject` statements, whose conditions are never true.
-    fn deploy_rule(&mut self) -> Result<(), ApplyError> {
-        const SOURCE: &[u8] = b"state count: number = 0
+    /// Deploys a rule whose `reject` statements never apply.
+    fn deploy_rule(&mut self, language: u16) -> Result<(), ApplyError> {
+        const BAND: &str = "state count: number = 0
             reject fat_finger if has_price and has_last and abs(price - last) > last * 0.9
             reject restricted if quantity > 1000000 or quantity < 1
             next count = count + 1";
-        let [rules, order_rule] = ["rules", "order_rule"].map(|name| Feature::of_name(name).expect("a feature"));
+        let throttle =
+            include_str!("../../../../engine/rule/examples/firm-throttle.rule").replace("0.95", "9999999.95");
+        let ratio = include_str!("../../../../engine/rule/examples/order-to-trade-ratio.rule")
+            .replace("1_000", "1_000_000_000");
+        let source = if language == 1 { BAND.to_owned() } else { throttle + &ratio.replace("version 2", "") };
+        let [rules, rules_2, order_rule] =
+            ["rules", "rules_2", "order_rule"].map(|name| Feature::of_name(name).expect("a feature"));
         let system = Source::default();
-        let definition = DefineRule { rule: 1, language: 1, _reserved: [0; 2] };
+        let definition = DefineRule { rule: 1, language, _reserved: [0; 2] };
         self.put(system, &rules.activation(1), &rules.activation_parts())?;
-        self.put(system, &definition, &[(PartTag::RULE_SOURCE, SOURCE)])?;
+        self.put(system, &rules_2.activation(1), &rules_2.activation_parts())?;
+        self.put(system, &definition, &[(PartTag::RULE_SOURCE, source.as_bytes())])?;
         self.put(system, &order_rule.activation(1), &order_rule.activation_parts())
     }
 

@@ -60,7 +60,7 @@ pub use members::members_in;
 pub use monitor::ClusterMonitor;
 pub use os::own_uid;
 pub use restart_state::{ProbationState, Restarter, Restarts};
-pub use rule::{rule_state_in, rules_in};
+pub use rule::{rule_fields, rule_state_in, rules_in};
 pub use server::AdminServer;
 pub use uploads::Uploads;
 

@@ -9,14 +9,15 @@ use lockstep_api::admin::protocol::{
 use lockstep_core::{StateMachine, StoredRule};
 use lockstep_pipeline::queries::EngineQueries;
 use lockstep_record::command as body;
-use lockstep_record::{InstrumentId, Locate, PartTag, Policy, RECORD_LENGTH_MAX, RecordWriter, Source};
-use lockstep_rule::{LANGUAGE_VERSION, Rule, Schema, State};
+use lockstep_record::{FirmId, InstrumentId, Locate, PartTag, Policy, RECORD_LENGTH_MAX, RecordWriter, Source};
+use lockstep_rule::{Rule, Schema, Schemas, Scope, State, Version};
 
 /// What the check of a new rule needs from the state.
 struct Defined {
     is_enabled: bool,
+    has_version_2: bool,
     next_number: Option<u32>,
-    schemas: Vec<(u32, Schema)>,
+    schemas: Vec<(u32, Schemas)>,
 }
 
 impl CommandContext {
@@ -25,13 +26,14 @@ impl CommandContext {
         let read = |machine: &StateMachine, result: &mut Option<Defined>| {
             *result = Some(Defined {
                 is_enabled: machine.features().rules,
+                has_version_2: machine.features().rules_2,
                 next_number: machine.next_rule_number(),
-                schemas: machine.rules().iter().map(|stored| (stored.number, *stored.rule.schema())).collect(),
+                schemas: machine.rules().iter().map(|stored| (stored.number, *stored.rule.schemas())).collect(),
             });
         };
         let defined = self.queries.ask(None, read).await.flatten().ok_or_else(views::timed_out)?;
-        let number = defined.check(&define.source).map_err(|why| Problem::new(ProblemCode::Refused, why))?;
-        let mut result = CommandResult::from(self.apply(&[record(number, &define.source)], identity).await);
+        let (number, rule) = defined.check(&define.source).map_err(|why| Problem::new(ProblemCode::Refused, why))?;
+        let mut result = CommandResult::from(self.apply(&[record(number, &rule)], identity).await);
         if result.count(RecordOutcome::Applied) != 0 {
             result.rule = Some(number);
         }
@@ -40,25 +42,27 @@ impl CommandContext {
 }
 
 impl Defined {
-    /// Returns the number of the new rule, or why it is refused.
-    fn check(&self, source: &str) -> Result<u32, String> {
+    /// Returns the new rule with its number, or why it is refused.
+    fn check(&self, source: &str) -> Result<(u32, Rule), String> {
         if !self.is_enabled {
             return Err("the feature `rules` is not active: run `lockstep feature activate rules=on`".to_owned());
         }
         let schema_of = |wanted| self.schemas.iter().find(|(number, _)| *number == wanted).map(|(_, schema)| *schema);
-        Rule::check(source.as_bytes(), schema_of).map_err(|error| error.to_string())?;
+        let rule = Rule::check(source.as_bytes(), schema_of).map_err(|error| error.to_string())?;
+        if rule.version() == Version::Two && !self.has_version_2 {
+            return Err("version 2 needs the feature `rules_2`: run `lockstep feature activate rules_2=on`".to_owned());
+        }
         let restart = "all rule numbers are used: revert the feature `rules` and activate it again";
-        self.next_number.ok_or_else(|| restart.to_owned())
+        Ok((self.next_number.ok_or_else(|| restart.to_owned())?, rule))
     }
 }
 
-/// The source must have passed the check, which limits its length.
-fn record(number: u32, source: &str) -> Vec<u8> {
+fn record(number: u32, rule: &Rule) -> Vec<u8> {
     let mut out = vec![0; RECORD_LENGTH_MAX];
-    let body = body::DefineRule { rule: number, language: LANGUAGE_VERSION, _reserved: [0; 2] };
+    let body = body::DefineRule { rule: number, language: rule.version() as u16, _reserved: [0; 2] };
     let mut writer = RecordWriter::new(&mut out, Source::default(), &body);
     // If `rules` is reverted meanwhile, the record is unknown, and a part with the policy `Halt` would stop every node.
-    let length = writer.part(PartTag::RULE_SOURCE, Policy::Reject, source.as_bytes()).finish();
+    let length = writer.part(PartTag::RULE_SOURCE, Policy::Reject, rule.source().as_bytes()).finish();
     out.truncate(length);
     out
 }
@@ -79,39 +83,52 @@ pub fn rules_in(machine: &StateMachine) -> Vec<RuleView> {
             lockstep_core::RuleStatus::Pending => RuleStatus::Pending,
             lockstep_core::RuleStatus::Unused => RuleStatus::Defined,
         },
-        language: LANGUAGE_VERSION.into(),
+        language: rule.version() as u32,
         upgrades: rule.upgrades(),
         since: SinceView { sequence: since.sequence.0, timestamp: since.timestamp.0 },
         source: rule.source().to_owned(),
-        fields: rule
-            .schema()
-            .fields()
-            .map(|(name, kind)| RuleField { name: name.to_owned(), value_type: kind.to_string() })
-            .collect(),
+        fields: rule_fields(rule, Scope::Instrument),
+        firm_fields: rule_fields(rule, Scope::Firm),
     };
     machine.rules().iter().map(view).collect()
 }
 
-/// A copy of an instrument's state, which the engine makes without allocating.
+/// The names and types of a rule's state fields in one scope.
+pub fn rule_fields(rule: &Rule, scope: Scope) -> Vec<RuleField> {
+    let fields = rule.schemas()[scope].fields();
+    fields.map(|(name, kind)| RuleField { name: name.to_owned(), value_type: kind.to_string() }).collect()
+}
+
+/// A copy of an instrument's or a firm's state, which the engine makes without allocating.
 #[derive(Clone, Copy)]
-struct InstrumentState {
+struct StateCopy {
     symbol: [u8; 8],
+    firm: Option<[u8; 4]>,
     rule: u32,
     schema: Schema,
     state: State,
 }
 
-impl InstrumentState {
-    fn of(machine: &StateMachine, id: InstrumentId) -> Option<Self> {
+impl StateCopy {
+    fn of_instrument(machine: &StateMachine, id: InstrumentId) -> Option<Self> {
         let stored = machine.rule_in_force()?;
+        let schema = stored.rule.schemas()[Scope::Instrument];
         let state = *machine.rule_state(id)?;
-        Some(Self { symbol: machine.instrument(id)?.symbol, rule: stored.number, schema: *stored.rule.schema(), state })
+        Some(Self { symbol: machine.instrument(id)?.symbol, firm: None, rule: stored.number, schema, state })
+    }
+
+    fn of_firm(machine: &StateMachine, id: u32) -> Option<Self> {
+        let stored = machine.rule_in_force()?;
+        let schema = stored.rule.schemas()[Scope::Firm];
+        let (code, state) = machine.firm_rule_state(FirmId(id))?;
+        Some(Self { symbol: [b' '; 8], firm: Some(code), rule: stored.number, schema, state })
     }
 
     fn view(&self) -> RuleStateView {
         let values = self.schema.values(&self.state);
         let values = values.map(|(name, value)| RuleValue { name: name.to_owned(), value: value.to_string() });
-        RuleStateView { symbol: views::text(&self.symbol), rule: self.rule, values: values.collect() }
+        let firm = self.firm.map(|code| views::text(&code));
+        RuleStateView { symbol: views::text(&self.symbol), firm, rule: self.rule, values: values.collect() }
     }
 }
 
@@ -120,18 +137,23 @@ pub(super) async fn state(
     request: &ShowRuleState,
     after: u32,
 ) -> Result<Page<RuleStateView>, Problem> {
+    if request.firms {
+        let ids = (after, views::capacity(queries).await?.firms_max);
+        return Ok(views::by_id(queries, ids, StateCopy::of_firm).await?.map(StateCopy::view));
+    }
     let (only, locates) = match &request.symbol {
         Some(symbol) => (Some(views::find_instrument(queries, symbol).await?), (0, 1)),
         None => (None, (after, views::capacity(queries).await?.instruments_max)),
     };
     let read = move |machine: &StateMachine, locate| {
-        InstrumentState::of(machine, only.or_else(|| machine.instrument_at(Locate(locate)))?)
+        StateCopy::of_instrument(machine, only.or_else(|| machine.instrument_at(Locate(locate)))?)
     };
-    Ok(views::by_id(queries, locates, read).await?.map(InstrumentState::view))
+    Ok(views::by_id(queries, locates, read).await?.map(StateCopy::view))
 }
 
-/// The state of every instrument, in a state machine that a tool has replayed from the log.
+/// The state of every instrument and firm, in a state machine that a tool has replayed from the log.
 pub fn rule_state_in(machine: &StateMachine) -> Vec<RuleStateView> {
-    let states = machine.instruments().filter_map(|instrument| InstrumentState::of(machine, instrument.instrument));
-    states.map(|state| state.view()).collect()
+    let instruments = machine.instruments().filter_map(|it| StateCopy::of_instrument(machine, it.instrument));
+    let firms = machine.firms().filter_map(|it| StateCopy::of_firm(machine, it.firm.0));
+    instruments.chain(firms).map(|state| state.view()).collect()
 }

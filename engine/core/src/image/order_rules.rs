@@ -1,4 +1,4 @@
-//! The section `Rules`: the stored order rules, and each instrument's state under the one in force.
+//! The section `Rules`: the stored order rules, and the state of each instrument and firm under the one in force.
 //!
 //! A rule is stored as its source, and checked again when it is read.
 
@@ -9,8 +9,8 @@ use super::{LoadError, StateMachine};
 use crate::state::active::Since;
 use crate::state::order_rule::{OrderRules, RULES_MAX, StoredRule};
 use alloc::vec::Vec;
-use lockstep_record::Locate;
-use lockstep_rule::{LANGUAGE_VERSION, Rule, SOURCE_BYTES_MAX, Schema, State};
+use lockstep_record::{FirmId, Locate};
+use lockstep_rule::{Rule, SOURCE_BYTES_MAX, Schema, Schemas, Scope, State, Version};
 
 /// What is needed to check a rule again.
 #[derive(Default)]
@@ -19,8 +19,8 @@ struct Definition {
     since: Since,
     language: u16,
     source: Vec<u8>,
-    /// The schema of the rule that it upgrades, which may have been evicted.
-    upgraded: Option<Schema>,
+    /// The schemas of the rule that it upgrades, which may have been evicted.
+    upgraded: Option<Schemas>,
 }
 
 impl StateMachine {
@@ -28,15 +28,27 @@ impl StateMachine {
         let OrderRules {
             stored,
             in_force: _, // follows from the feature `order_rule`
-            states: _,   // written instrument by instrument
+            updates_at_trades: _,
+            trade: _,  // scratch space
+            states: _, // written instrument by instrument
+            firms: _,  // written firm by firm
         } = &self.order_rules;
         writer.put(stored.len() as u32);
         for &StoredRule { number, since, ref rule } in stored {
             let source = rule.source().into();
-            let upgraded = rule.upgraded_schema().copied();
-            walk_definition(writer, &mut Definition { number, since, language: LANGUAGE_VERSION, source, upgraded });
+            let upgraded = rule.upgraded_schemas().copied();
+            let language = rule.version() as u16;
+            walk_definition(writer, &mut Definition { number, since, language, source, upgraded });
         }
         self.instruments.defined().for_each(|id| self.write_rule_state(id, writer));
+        self.firms.defined().for_each(|(firm, _)| self.write_firm_rule_state(firm, writer));
+    }
+
+    /// Writes nothing unless the rule in force has fields for firms.
+    pub(super) fn write_firm_rule_state(&self, firm: FirmId, writer: &mut Writer<'_>) {
+        if let Some(state) = self.order_rules.firm_state(firm) {
+            writer.bytes(&mut state.to_bytes());
+        }
     }
 
     /// Writes nothing unless a rule is in force.
@@ -46,7 +58,7 @@ impl StateMachine {
         }
     }
 
-    /// The instruments must have been read. `check_invariants` compares the rules with each other and with the
+    /// Firms and instruments must have been read. `check_invariants` compares the rules with each other and with the
     /// features.
     pub(super) fn read_rules(&mut self, reader: &mut Reader<'_>) -> Loaded {
         let count = reader.get()? as usize;
@@ -55,20 +67,32 @@ impl StateMachine {
         }
         let rules = &mut self.order_rules;
         rules.stored = (0..count).map(|_| read_rule(reader)).collect::<Result<_, _>>()?;
-        rules.in_force = rules.index_of(self.features.order_rule);
+        rules.set_in_force(self.features.order_rule);
+        if self.features.rules_2 {
+            rules.firms.grow(self.bounds.firms_max, &mut || ());
+        }
         let Some(index) = rules.in_force else {
             return Ok(());
         };
         rules.grow_states(self.instruments.id_end(), &mut || ());
+        let schemas = *rules.stored[index].rule.schemas();
         for id in self.instruments.defined() {
-            let mut bytes = [0; State::BYTES];
-            reader.bytes(&mut bytes);
-            reader.check()?;
-            let state = State::from_bytes(&bytes, rules.stored[index].rule.schema());
-            rules.states[id.0 as usize] = state.ok_or_else(|| reader.invalid("a state does not fit its rule"))?;
+            rules.states[id.0 as usize] = read_state(reader, &schemas[Scope::Instrument])?;
+        }
+        for (firm, _) in self.firms.defined().filter(|_| !schemas[Scope::Firm].is_empty()) {
+            let state = rules.firms.get_mut(&rules.stored, firm);
+            let state = state.ok_or_else(|| reader.invalid("a firm has a state without the feature `rules_2`"))?;
+            *state = read_state(reader, &schemas[Scope::Firm])?;
         }
         Ok(())
     }
+}
+
+fn read_state(reader: &mut Reader<'_>, schema: &Schema) -> Result<State, LoadError> {
+    let mut bytes = [0; State::BYTES];
+    reader.bytes(&mut bytes);
+    reader.check()?;
+    State::from_bytes(&bytes, schema).ok_or_else(|| reader.invalid("a state does not fit its rule"))
 }
 
 fn read_rule(reader: &mut Reader<'_>) -> Result<StoredRule, LoadError> {
@@ -77,7 +101,7 @@ fn read_rule(reader: &mut Reader<'_>) -> Result<StoredRule, LoadError> {
     reader.check()?;
     let Definition { number, since, language, source, upgraded } = definition;
     match Rule::check(&source, |_| upgraded) {
-        Ok(rule) if language == LANGUAGE_VERSION && rule.upgraded_schema() == upgraded.as_ref() => {
+        Ok(rule) if language == rule.version() as u16 && rule.upgraded_schemas() == upgraded.as_ref() => {
             Ok(StoredRule { number, since, rule })
         }
         _ => Err(reader.invalid("a rule has an unknown language version or fails the type check")),
@@ -99,11 +123,14 @@ fn walk_definition(walk: &mut impl Walk, definition: &mut Definition) {
     let mut upgrades = upgraded.is_some();
     walk.flag(&mut upgrades);
     if upgrades {
-        let mut bytes = upgraded.unwrap_or_default().to_bytes();
-        walk.bytes(&mut bytes);
-        *upgraded = Schema::from_bytes(&bytes);
-        if upgraded.is_none() {
-            walk.refuse("the schema of an upgraded rule is not valid");
+        let scopes = if *language == Version::One as u16 { 1 } else { 2 };
+        for schema in &mut upgraded.get_or_insert_default().0[..scopes] {
+            let mut bytes = schema.to_bytes();
+            walk.bytes(&mut bytes);
+            match Schema::from_bytes(&bytes) {
+                Some(walked) => *schema = walked,
+                None => walk.refuse("the schema of an upgraded rule is not valid"),
+            }
         }
     }
 }

@@ -116,6 +116,7 @@ impl StateMachine {
             self.write_numbers(id, writer);
             self.write_session_risk(id, writer);
             self.write_balances(session.firm, writer);
+            self.write_firm_rule_state(session.firm, writer);
         }
         // Resume at the last order of the previous page, if it is still live.
         let mut slot = match self.pool.find(cursor.key.0, cursor.key.1) {

@@ -70,6 +70,12 @@ pub(crate) struct Admitted {
 }
 
 impl Admitted {
+    /// The side, if it is a stop order.
+    #[inline(always)]
+    pub fn stop_side(&self) -> Option<Side> {
+        self.stop.then_some(self.side)
+    }
+
     /// Returns whether the order needs an extension or a deadline when it rests.
     #[inline(always)]
     pub fn is_extended(&self) -> bool {

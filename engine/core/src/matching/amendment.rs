@@ -4,6 +4,7 @@
 //! terms. `docs/reference/matching.md`, "Checks of a changed order", has the table that `tests/amendments.rs` runs.
 
 use crate::matching::admission::OrderRequest;
+use crate::matching::order_rule::RuleSubject;
 use crate::matching::outbox::Outbox;
 use crate::state::machine::StateMachine;
 use crate::state::ouch::flag;
@@ -26,10 +27,10 @@ impl StateMachine {
         }
         // A rule that rejects the order at its present size too, such as a price band or a rate limit, must not stop a
         // client from reducing its risk and keeping its priority.
-        let whose = (self.details[slot as usize].firm(), id);
+        let subject = self.live_subject(slot);
         let present = self.as_replacement(slot);
-        !self.would_rule_accept(whose, &OrderRequest { quantity: total, ..present })
-            && self.would_rule_accept(whose, &present)
+        !self.would_rule_accept(subject, &OrderRequest { quantity: total, ..present })
+            && self.would_rule_accept(subject, &present)
     }
 
     /// Applies the order rule to a live order that gets another sell type and the open quantity `open`, as to a
@@ -37,14 +38,14 @@ impl StateMachine {
     #[cold]
     pub(crate) fn admit_sell_type<S>(&mut self, slot: u32, side: u8, open: Quantity, out: &mut Outbox<'_, S>) -> bool {
         let order = *self.pool.order(slot);
-        let whose = (self.details[slot as usize].firm(), order.instrument());
+        let subject = self.live_subject(slot);
         let request = OrderRequest { side, quantity: order.executed + open, ..self.as_replacement(slot) };
-        let Err(reason) = self.apply_order_rule(whose, &request, &mut out.digest) else {
+        let Err(reason) = self.apply_order_rule(subject, &request, &mut out.digest) else {
             return true;
         };
         if self.active.is_guarded {
             let session = owner_session(order.owner);
-            self.count_reject(session, reason, |machine| machine.would_rule_accept(whose, &request));
+            self.count_reject(session, reason, |machine| machine.would_rule_accept(subject, &request));
         }
         false
     }
@@ -70,6 +71,12 @@ impl StateMachine {
             0 => known.get().map_or(0, i64::unsigned_abs),
             valuation => valuation,
         }
+    }
+
+    fn live_subject(&self, slot: u32) -> RuleSubject {
+        let detail = &self.details[slot as usize];
+        let is_stop = detail.extension != NONE && self.stops.holds(detail.extension);
+        RuleSubject { firm: detail.firm(), instrument: self.pool.order(slot).instrument(), is_stop }
     }
 
     /// A replacement that has the terms of a live order.

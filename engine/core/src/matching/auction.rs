@@ -93,6 +93,14 @@ impl StateMachine {
         let price = Price(self.instruments.get(id).grid().price(equilibrium.tick));
         self.publish_auction(id, state, &equilibrium, out);
         let first_match = self.last.match_number;
+        if self.order_rules.updates_at_trades {
+            self.prepare_rule_for_trades(id, false);
+            // A rule's `quantity` has 32 bits. No execution is larger, so there are no more parts than executions.
+            for done in (0..equilibrium.quantity).step_by(u32::MAX as usize) {
+                let part = u32::try_from(equilibrium.quantity - done).unwrap_or(u32::MAX);
+                self.order_rules.update_instrument_at_trade(id, price, Quantity(part));
+            }
+        }
         let mut left = equilibrium.quantity;
         while left != 0 {
             left -= u64::from(self.cross_one(id, state, price, left, out));
@@ -132,6 +140,9 @@ impl StateMachine {
         }
         // Copy the details now, because the loop may remove the bid before it reports the ask.
         let [bid, ask] = slots.map(|slot| self.details[slot as usize]);
+        if self.order_rules.updates_at_trades {
+            self.order_rules.update_firms_at_trade(&self.firms, bid.firm(), ask.firm(), price, quantity);
+        }
         for (slot, other) in [(slots[0], ask), (slots[1], bid)] {
             let order = *self.pool.order(slot);
             let executed = Executed {

@@ -153,6 +153,7 @@ impl StateMachine {
         self.end_retired_values(out);
         if is_next {
             self.change_due_features(true, out);
+            self.begin_rule_day();
         }
         self.broadcast_system_event(SystemEventCode::StartOfDay, out);
         self.begin_grace_of_day(out.timestamp);

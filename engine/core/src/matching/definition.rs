@@ -33,6 +33,9 @@ impl StateMachine {
         self.check_firm(body, &self.nothing_pending())?;
         let firm = FirmId(body.firm.to_native());
         self.reserve_code(firm, body.code);
+        if !self.firms.is_defined(firm) {
+            self.order_rules.reset_firm_state(firm);
+        }
         *self.firms.code_mut(firm) = body.code;
         Ok(())
     }

@@ -9,13 +9,13 @@
 use crate::matching::outbox::Outbox;
 use crate::state::active::{PreviousValue, Since};
 use crate::state::machine::StateMachine;
-use crate::state::order_rule::{OrderRules, RULES_MAX, RuleStatus, StoredRule};
-use crate::state::registry::{Feature, ORDER_RULE, RULES};
+use crate::state::order_rule::{FirmStates, OrderRules, RULES_MAX, RuleStatus, StoredRule};
+use crate::state::registry::{Feature, ORDER_RULE, RULES, RULES_2};
 use crate::table::in_steps;
 use lockstep_record::command::{ActivateFeature, ArchivedDefineRule};
 use lockstep_record::event::{EventSink, Refusal};
 use lockstep_record::{PartTag, Record};
-use lockstep_rule::{LANGUAGE_VERSION, Rule};
+use lockstep_rule::{Rule, Scope, Version};
 
 impl StateMachine {
     /// The number that the next definition must have. `None` if all numbers are used.
@@ -57,23 +57,25 @@ impl StateMachine {
         if self.next_rule_number() != Some(number) {
             return Err(Refusal::RuleNumber);
         }
-        let source = record.parts().find(PartTag::RULE_SOURCE).filter(|_| body.language == LANGUAGE_VERSION);
-        let rule = source.and_then(|source| self.check_rule(source.value).ok()).ok_or(Refusal::RuleInvalid)?;
+        let rule = record.parts().find(PartTag::RULE_SOURCE).and_then(|source| self.check_rule(source.value).ok());
+        // Without `rules_2`, a rule of version 2 gets the same refusal as from a release that lacks that feature.
+        let is_known = |version| body.language == version as u16 && (version == Version::One || self.features.rules_2);
+        let rule = rule.filter(|rule| is_known(rule.version())).ok_or(Refusal::RuleInvalid)?;
         self.store_rule(number, self.since(out.timestamp), rule);
         Ok(())
     }
 
     /// Type-checks a source, and its migrations against the stored rule that it upgrades.
     pub(super) fn check_rule(&self, source: &[u8]) -> Result<Rule, lockstep_rule::Error> {
-        Rule::check(source, |number| self.order_rules.find(number).map(|rule| *rule.schema()))
+        Rule::check(source, |number| self.order_rules.find(number).map(|rule| *rule.schemas()))
     }
 
     pub(super) fn store_rule(&mut self, number: u32, since: Since, rule: Rule) {
         if self.order_rules.stored.len() == RULES_MAX {
-            let is_unused = |stored: &StoredRule| self.rule_status(stored.number) == RuleStatus::Unused;
-            let oldest = self.order_rules.stored.iter().position(is_unused);
-            self.order_rules.stored.remove(oldest.expect("at most four rules are in use"));
-            self.order_rules.in_force = self.order_rules.index_of(self.features.order_rule);
+            let mut numbers = self.order_rules.stored.iter().map(|stored| stored.number);
+            let oldest = numbers.find(|number| self.rule_status(*number) == RuleStatus::Unused);
+            let oldest = oldest.expect("at most four rules are in use");
+            self.order_rules.remove(|stored| stored.number == oldest);
         }
         self.order_rules.stored.push(StoredRule { number, since, rule });
     }
@@ -91,32 +93,47 @@ impl StateMachine {
         if is_back || upgrades.is_none_or(|old| old == in_force) { Ok(()) } else { Err(Refusal::RuleUpgrade) }
     }
 
+    /// Whether a rule that needs the feature `rules_2` is in force, or could be put in force without an activation.
+    pub(super) fn uses_rule_of_version_2(&self) -> bool {
+        let mut rules = self.order_rules.stored.iter().filter(|stored| stored.rule.version() == Version::Two);
+        rules.any(|stored| self.rule_status(stored.number) != RuleStatus::Unused)
+    }
+
     /// Completes a change of a feature's value, if it concerns order rules.
     pub(super) fn follow_rule_feature<S: EventSink>(&mut self, feature: &Feature, out: &mut Outbox<'_, S>) {
         match feature.number {
             ORDER_RULE => self.swap_rule(out),
             RULES if !self.features.rules => self.delete_rules(out),
+            // The table is allocated now, so that no swap has to.
+            RULES_2 if self.features.rules_2 => {
+                self.order_rules.firms.grow(self.bounds.firms_max, &mut || out.sink.progress())
+            }
+            RULES_2 => {
+                self.order_rules.firms = FirmStates::default();
+                self.order_rules.remove(|stored| stored.rule.version() == Version::Two);
+            }
             _ => {}
         }
     }
 
-    /// Converts the state of every instrument for the rule that `Features::order_rule` now names.
+    /// Converts the state of every instrument and firm for the rule that `Features::order_rule` now names.
     fn swap_rule<S: EventSink>(&mut self, out: &mut Outbox<'_, S>) {
         let rules = &mut self.order_rules;
         let to = rules.index_of(self.features.order_rule);
         assert_eq!(to.is_some(), self.features.order_rule != 0, "an activated rule is stored");
-        if let Some(to) = to {
+        if to.is_none() {
+            rules.states = alloc::vec::Vec::new();
+        } else if let Some(conversion) = to.and_then(|to| rules.conversion_to(to)) {
             let progress = &mut || out.sink.progress();
             rules.grow_states(self.instruments.id_end(), progress);
             for id in in_steps(self.instruments.defined(), progress) {
-                let state = rules.converted_state(id, to);
-                out.digest.rule_state(&state);
-                rules.states[id.0 as usize] = state;
+                let state = &mut rules.states[id.0 as usize];
+                *state = conversion.apply(&rules.stored, Scope::Instrument, *state);
+                out.digest.rule_state(state);
             }
-        } else {
-            rules.states = alloc::vec::Vec::new();
+            rules.firms.defer(&rules.stored, conversion);
         }
-        rules.in_force = to;
+        rules.set_in_force(self.features.order_rule);
     }
 
     /// Removes every trace of rules from the state, so that a release without them can load its image.

@@ -62,7 +62,8 @@ impl StateMachine {
         match self.check_entry(session, body.symbol, &request, options) {
             Ok((instrument, firm, admitted)) => {
                 if self.features.order_rule != 0
-                    && let Err(reason) = self.apply_order_rule((firm, instrument), &request_of(body), &mut out.digest)
+                    && let subject = self.rule_subject(firm, instrument, admitted.stop_side(), options)
+                    && let Err(reason) = self.apply_order_rule(subject, &request_of(body), &mut out.digest)
                 {
                     return self.reject_order(session, body, options, reason, out);
                 }
@@ -102,7 +103,10 @@ impl StateMachine {
         let request = request_of(body);
         self.count_reject(session, reason, |machine| {
             let checked = machine.check_entry(session, body.symbol, &request, options);
-            checked.is_ok_and(|(instrument, firm, _)| machine.would_rule_accept((firm, instrument), &request))
+            checked.is_ok_and(|(instrument, firm, admitted)| {
+                let subject = machine.rule_subject(firm, instrument, admitted.stop_side(), options);
+                machine.would_rule_accept(subject, &request)
+            })
         });
     }
 
@@ -234,7 +238,7 @@ impl StateMachine {
         options: &Options,
         out: &mut Outbox<'_, S>,
     ) {
-        if order.admitted.stop && !self.is_reached(order, options) {
+        if order.admitted.stop && !self.is_reached(order.instrument, order.admitted.side, options) {
             return self.hold_stop(order, price, detail, options);
         }
         if order.admitted.peg {

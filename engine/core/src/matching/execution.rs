@@ -18,6 +18,7 @@ use crate::state::firm::Firms;
 use crate::state::guard::Guarded;
 use crate::state::machine::{LastNumbers, StateMachine};
 use crate::state::order::Detail;
+use crate::state::order_rule::OrderRules;
 use crate::state::ouch::self_trade;
 use crate::state::peg::{PegInputs, Pegs, PricedPeg};
 use crate::state::price::{Grid, OptionalPrice};
@@ -114,6 +115,7 @@ struct Executions<'a, 'b, S> {
     last: &'a mut LastNumbers,
     pegs: &'a mut Pegs,
     risk: &'a mut Risk,
+    order_rules: &'a mut OrderRules,
     out: &'a mut Outbox<'b, S>,
     instrument: Locate,
     grid: Grid,
@@ -376,6 +378,9 @@ impl<S: EventSink> Executions<'_, '_, S> {
     fn trade(&mut self, fill: &Fill) {
         self.last.match_number += 1;
         let settlement = self.account(fill);
+        if self.order_rules.updates_at_trades {
+            self.update_rule_states(fill.slot, self.price(fill), fill.quantity);
+        }
         if self.traded.is_zero() {
             self.first_tick = fill.tick;
         }
@@ -400,6 +405,16 @@ impl<S: EventSink> Executions<'_, '_, S> {
         executed.liquidity = REMOVED;
         let aggressor = owner_session(self.owner);
         self.out.deliver(self.sessions, aggressor, Event::Executed(&executed));
+    }
+
+    #[cold]
+    #[inline(never)]
+    fn update_rule_states(&mut self, resting_slot: u32, price: Price, quantity: Quantity) {
+        let own = self.detail.firm();
+        let resting = self.details[resting_slot as usize].firm();
+        let (buyer, seller) = if self.side == Side::Buy { (own, resting) } else { (resting, own) };
+        self.order_rules.update_instrument_at_trade(self.instrument, price, quantity);
+        self.order_rules.update_firms_at_trade(self.firms, buyer, seller, price, quantity);
     }
 
     /// Reports a trade in a funded instrument.
@@ -519,10 +534,13 @@ impl StateMachine {
         let Admitted { side, limit, .. } = order.admitted;
         let pegged = self.pegs.any() && self.pegs.any_of(order.instrument.0);
         let peg_inputs = pegged.then(|| self.peg_inputs(order.instrument, side.opposite()));
-        let instrument = self.instruments.get_mut(order.instrument);
-        if !pegged && !instrument.book.would_match(side, limit) {
+        if !pegged && !self.instruments.get(order.instrument).book.would_match(side, limit) {
             return Outcome::untraded(order);
         }
+        if self.order_rules.updates_at_trades {
+            self.prepare_rule_for_trades(order.instrument, true);
+        }
+        let instrument = self.instruments.get_mut(order.instrument);
         let first_match = self.last.match_number;
         let mut executions = Executions {
             sessions: &mut self.sessions,
@@ -532,6 +550,7 @@ impl StateMachine {
             last: &mut self.last,
             pegs: &mut self.pegs,
             risk: &mut self.risk,
+            order_rules: &mut self.order_rules,
             out,
             instrument: order.instrument,
             grid: instrument.grid(),

@@ -1,28 +1,55 @@
-//! Applies the order rule in force to a new or changed order. `deployment.rs` puts a rule in force.
+//! Applies the order rule in force to a new or changed order, a trade and a new day. `deployment.rs` puts a rule in
+//! force.
 //!
-//! **Invariant:** the rule is the last check, so it can only tighten the others, and its state advances only for an
-//! order that is accepted. It reads no hidden order, because a reject would reveal it.
+//! **Invariant:** the rule is the last check, so it can only tighten the others, and a rejected order changes no state.
+//! It reads no hidden order, because a reject would reveal it. An instrument's update at a trade gets only what the
+//! market data show, so an auction is one trade for it.
 
 use crate::matching::admission::OrderRequest;
+use crate::matching::options::Options;
 use crate::state::digest::Digest;
+use crate::state::firm::Firms;
 use crate::state::machine::StateMachine;
-use crate::state::ouch::{side, tif};
+use crate::state::order_rule::{Conversion, OrderRules};
+use crate::state::ouch::{cross, side, tif};
+use crate::state::trading_state::TradingState;
 use lockstep_record::event::RejectReason;
-use lockstep_record::{FirmId, Locate, Price, Side};
-use lockstep_rule::{Inputs, RejectCode, Verdict};
+use lockstep_record::{FirmId, Locate, Price, Quantity, Side};
+use lockstep_rule::{Inputs, RejectCode, Scope, State, Verdict};
 
-/// One accepted order in this many adds its instrument's state to the digest. The canonical form of a state costs about
-/// as much as a short rule, and a state that differs between nodes usually keeps differing.
+/// One accepted order in this many adds its states to the digest. The canonical form of a state costs about as much as
+/// a short rule, and a state that differs between nodes usually keeps differing.
 const DIGEST_INTERVAL: u64 = 64;
 
+/// What a rule reads of an order, besides its request.
+#[derive(Clone, Copy)]
+pub(crate) struct RuleSubject {
+    pub firm: FirmId,
+    pub instrument: Locate,
+    pub is_stop: bool,
+}
+
 impl StateMachine {
-    /// Evaluates the rule in force, and advances the instrument's state if it accepts. The caller must then accept the
-    /// order.
+    /// `stop` has the side of a stop order. One whose stop price has been reached trades at once, so it does not count
+    /// as a stop: it would evade a price band that exempts them.
+    #[inline(always)]
+    pub(crate) fn rule_subject(
+        &self,
+        firm: FirmId,
+        instrument: Locate,
+        stop: Option<Side>,
+        options: &Options,
+    ) -> RuleSubject {
+        let is_stop = stop.is_some_and(|side| !self.is_reached(instrument, side, options));
+        RuleSubject { firm, instrument, is_stop }
+    }
+
+    /// Evaluates the rule in force, and advances the states if it accepts. The caller must then accept the order.
     #[cold]
     #[inline(never)]
     pub(crate) fn apply_order_rule(
         &mut self,
-        (firm, id): (FirmId, Locate),
+        subject: RuleSubject,
         request: &OrderRequest,
         digest: &mut Digest,
     ) -> Result<(), RejectReason> {
@@ -30,51 +57,148 @@ impl StateMachine {
         let Some(index) = self.order_rules.in_force.filter(|_| !is_ignored) else {
             return Ok(());
         };
-        let inputs = self.rule_inputs(index, firm, id, request);
-        let state = &mut self.order_rules.states[id.0 as usize];
-        if let Verdict::Reject(code) = self.order_rules.stored[index].rule.evaluate(&inputs, state) {
+        let inputs = self.order_inputs(index, subject, request);
+        let OrderRules { stored, states, firms, .. } = &mut self.order_rules;
+        let instrument = &mut states[subject.instrument.0 as usize];
+        let mut unused;
+        let firm = match firms.get_mut(stored, subject.firm) {
+            Some(firm) => firm,
+            None => {
+                unused = State::EMPTY;
+                &mut unused
+            }
+        };
+        let rule = &mut stored[index].rule;
+        if let Verdict::Reject(code) = rule.evaluate(&inputs, instrument, firm) {
             return Err(reason_of(code));
         }
         if self.last.reference.is_multiple_of(DIGEST_INTERVAL) {
-            digest.rule_state(state);
+            digest.rule_state(instrument);
+            if !rule.schemas()[Scope::Firm].is_empty() {
+                digest.rule_state(firm);
+            }
         }
         Ok(())
     }
 
     /// Returns whether the rule that `Features::order_rule` names would accept an order, and changes no state. A guard
-    /// sets that to the previous rule, which then sees the state that a revert would give it.
-    pub(crate) fn would_rule_accept(&mut self, (firm, id): (FirmId, Locate), request: &OrderRequest) -> bool {
+    /// sets that to the previous rule, which then sees the states that a revert would give it.
+    pub(crate) fn would_rule_accept(&mut self, subject: RuleSubject, request: &OrderRequest) -> bool {
         let Some(index) = self.order_rules.index_of(self.features.order_rule) else {
             return true;
         };
-        let inputs = self.rule_inputs(index, firm, id, request);
-        let mut state = self.order_rules.converted_state(id, index);
-        self.order_rules.stored[index].rule.evaluate(&inputs, &mut state) == Verdict::Accept
+        let inputs = self.order_inputs(index, subject, request);
+        let rules = &mut self.order_rules;
+        let conversion = rules.conversion_to(index);
+        let converted = |scope, state| conversion.map_or(state, |it| it.apply(&rules.stored, scope, state));
+        let mut instrument = converted(Scope::Instrument, rules.states[subject.instrument.0 as usize]);
+        let mut firm = converted(Scope::Firm, rules.firm_state(subject.firm).unwrap_or_default());
+        rules.stored[index].rule.evaluate(&inputs, &mut instrument, &mut firm) == Verdict::Accept
+    }
+
+    /// Call it before the trades of an order or an auction, if the rule in force has an update at trades.
+    #[cold]
+    #[inline(never)]
+    pub(crate) fn prepare_rule_for_trades(&mut self, id: Locate, is_continuous: bool) {
+        self.order_rules.trade = Inputs { is_continuous, ..self.instrument_inputs(id) };
+    }
+
+    /// Runs the `on day` statements of the rule in force.
+    pub(super) fn begin_rule_day(&mut self) {
+        let Some(index) = self.order_rules.in_force else {
+            return;
+        };
+        if self.order_rules.stored[index].rule.updates_at_day(Scope::Instrument) {
+            for id in self.instruments.defined() {
+                let inputs = self.instrument_inputs(id);
+                let OrderRules { stored, states, .. } = &mut self.order_rules;
+                stored[index].rule.update_at_day(Scope::Instrument, &inputs, &mut states[id.0 as usize]);
+            }
+        }
+        let OrderRules { stored, firms, .. } = &mut self.order_rules;
+        if stored[index].rule.updates_at_day(Scope::Firm) {
+            firms.defer(stored, Conversion::Day(index, self.position.timestamp.0));
+        }
     }
 
     #[inline(always)]
-    fn rule_inputs(&self, index: usize, firm: FirmId, id: Locate, request: &OrderRequest) -> Inputs {
+    fn instrument_inputs(&self, id: Locate) -> Inputs {
+        let instrument = self.instruments.get(id);
+        let scale = self.directory.get(id).data.scale;
+        Inputs {
+            price_decimals: scale.price_decimals(),
+            quantity_exponent: scale.quantity_exponent(),
+            symbol: instrument.symbol,
+            time_ns: self.position.timestamp.0,
+            previous_close: instrument.statistics.previous_close_price.get(),
+            ..Inputs::default()
+        }
+    }
+
+    #[inline(always)]
+    fn order_inputs(&self, index: usize, subject: RuleSubject, request: &OrderRequest) -> Inputs {
+        let id = subject.instrument;
         let instrument = self.instruments.get(id);
         let scale = self.directory.get(id).data.scale;
         let quote = |side| instrument.book.best(side).map(|tick| instrument.grid().price(tick));
         let reads_quotes = self.order_rules.stored[index].rule.reads_quotes();
         let (bid, ask) = if reads_quotes { (quote(Side::Buy), quote(Side::Sell)) } else { (None, None) };
         Inputs {
-            price_decimals: scale.price_decimals(),
-            quantity_exponent: scale.quantity_exponent(),
             price: (!Price(request.price).means_market(scale)).then_some(request.price),
             quantity: request.quantity.0,
             is_buy: request.side == side::BUY,
             is_short: matches!(request.side, side::SELL_SHORT | side::SELL_SHORT_EXEMPT),
             is_ioc: request.time_in_force == tif::IOC,
             is_replace: request.replaces,
-            symbol: instrument.symbol,
-            firm: self.firms.code(firm),
-            time_ns: self.position.timestamp.0,
+            firm: self.firms.code(subject.firm),
             bid,
             ask,
             last: instrument.last_price.get(),
             reference: self.instruments.phase(id).reference_price.get(),
+            is_stop: subject.is_stop,
+            is_exempt: request.side == side::SELL_SHORT_EXEMPT,
+            is_continuous: instrument.state == TradingState::Trading,
+            is_auction_only: request.cross_type != cross::CONTINUOUS,
+            ..self.instrument_inputs(id)
+        }
+    }
+}
+
+/// These follow [`StateMachine::prepare_rule_for_trades`].
+impl OrderRules {
+    /// Runs the `on trade` statements of an instrument.
+    #[cold]
+    #[inline(never)]
+    pub(super) fn update_instrument_at_trade(&mut self, id: Locate, price: Price, quantity: Quantity) {
+        let rule = &mut self.stored[self.in_force.expect("a rule has the update")].rule;
+        if rule.updates_at_trade(Scope::Instrument) {
+            self.trade.price = Some(price.0);
+            self.trade.quantity = quantity.0;
+            rule.update_at_trade(Scope::Instrument, &self.trade, &mut self.states[id.0 as usize]);
+        }
+    }
+
+    /// Runs the `on trade` statements of the buyer, and then of the seller.
+    #[cold]
+    #[inline(never)]
+    pub(super) fn update_firms_at_trade(
+        &mut self,
+        codes: &Firms,
+        buyer: FirmId,
+        seller: FirmId,
+        price: Price,
+        quantity: Quantity,
+    ) {
+        let index = self.in_force.expect("a rule has the update");
+        if self.stored[index].rule.updates_at_trade(Scope::Firm) {
+            self.trade.price = Some(price.0);
+            self.trade.quantity = quantity.0;
+            for (firm, is_buy) in [(buyer, true), (seller, false)] {
+                self.trade.firm = codes.code(firm);
+                self.trade.is_buy = is_buy;
+                let state = self.firms.get_mut(&self.stored, firm).expect("state for firms needs `rules_2`");
+                self.stored[index].rule.update_at_trade(Scope::Firm, &self.trade, state);
+            }
         }
     }
 }

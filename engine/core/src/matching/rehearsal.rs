@@ -5,9 +5,10 @@
 use crate::matching::outbox::Outbox;
 use crate::state::guard::Guards;
 use crate::state::machine::StateMachine;
-use crate::state::registry::{Feature, RULES};
+use crate::state::registry::{Feature, RULES, RULES_2};
 use lockstep_record::event::{EventSink, FeatureChange, NullSink, Refusal};
 use lockstep_record::{InstrumentId, SessionId};
+use lockstep_rule::Version;
 use thiserror::Error;
 
 /// Why [`StateMachine::rehearse_rule`] failed.
@@ -45,13 +46,16 @@ impl StateMachine {
         Ok(())
     }
 
-    /// Stores an order rule that was never sent, and activates the feature `rules` if necessary. Returns the value of
+    /// Stores an order rule that was never sent, and activates the features that it needs. Returns the value of
     /// the feature `order_rule` that puts it in force.
     pub fn rehearse_rule(&mut self, source: &[u8]) -> Result<u32, RuleRefusal> {
         let rule = self.check_rule(source).map_err(RuleRefusal::Invalid)?;
         let number = self.next_rule_number().ok_or(RuleRefusal::Refused(Refusal::RuleNumber))?;
         if !self.features.rules {
             self.rehearse(Feature::get(RULES), InstrumentId(0), 1).map_err(RuleRefusal::Refused)?;
+        }
+        if rule.version() == Version::Two && !self.features.rules_2 {
+            self.rehearse(Feature::get(RULES_2), InstrumentId(0), 1).map_err(RuleRefusal::Refused)?;
         }
         self.store_rule(number, self.since(self.position.timestamp), rule);
         Ok(number)

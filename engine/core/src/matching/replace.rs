@@ -74,13 +74,13 @@ impl StateMachine {
             self.reject(owner, number, reason, body.client_order_id, out);
             return;
         }
-        let whose = (original.firm(), instrument);
         if self.features.order_rule != 0
-            && let Err(reason) = self.apply_order_rule(whose, &request, &mut out.digest)
+            && let subject = self.rule_subject(original.firm(), instrument, admitted.stop_side(), &options)
+            && let Err(reason) = self.apply_order_rule(subject, &request, &mut out.digest)
         {
             self.reject(owner, number, reason, body.client_order_id, out);
             if self.active.is_guarded {
-                self.count_reject(session, reason, |machine| machine.would_rule_accept(whose, &request));
+                self.count_reject(session, reason, |machine| machine.would_rule_accept(subject, &request));
             }
             return;
         }

@@ -9,7 +9,7 @@ use crate::state::active::{FeatureState, Override, PreviousValue};
 use crate::state::day::ClockChange;
 use crate::state::guard::Guards;
 use crate::state::machine::StateMachine;
-use crate::state::registry::{CORRECTIONS_0_3, FUNDS, Feature};
+use crate::state::registry::{CORRECTIONS_0_3, FUNDS, Feature, RULES_2};
 use crate::state::reserved::Reserved;
 use lockstep_record::command::ArchivedRevertFeature;
 use lockstep_record::event::{EventSink, FeatureChange, Refusal};
@@ -148,7 +148,7 @@ impl StateMachine {
 
     /// Checks that nothing depends on an active feature that would be reverted now, or at `at`.
     pub(super) fn check_unneeded(&self, feature: &Feature, at: Option<Timestamp>) -> Result<(), Refusal> {
-        if self.active.is_needed(feature, at) {
+        if self.active.is_needed(feature, at) || feature.number == RULES_2 && self.uses_rule_of_version_2() {
             Err(Refusal::FeatureNeeded)
         } else if feature.number == FUNDS && self.risk.ledger.is_used() {
             Err(Refusal::FundsInUse)

@@ -20,7 +20,7 @@ use crate::state::session::{owner_ref, owner_session};
 use crate::state::stop::{Trigger, Waiting};
 use crate::table::NONE;
 use lockstep_record::event::{Event, EventSink, PriorityUpdate, RejectReason};
-use lockstep_record::{Locate, OrderReference, PartTag, Price, Quantity, Timestamp};
+use lockstep_record::{Locate, OrderReference, PartTag, Price, Quantity, Side, Timestamp};
 
 impl Instrument {
     /// A trigger or trade price as the stop trees store it; 0 = none.
@@ -62,26 +62,24 @@ impl StateMachine {
     }
 
     /// The trigger of a stop order. Its options must have been checked.
-    fn trigger_of(&self, order: &Aggressor, options: &Options) -> Trigger {
-        let instrument = self.instruments.get(order.instrument);
+    fn trigger_of(&self, id: Locate, side: Side, options: &Options) -> Trigger {
+        let instrument = self.instruments.get(id);
         let last = instrument.last_height();
         let price = instrument.stop_height(options.trigger_price(instrument.grid()));
-        let side = order.admitted.side;
         match options.stop_kind() {
             Some(StopKind::Trailing) => Trigger::trailing(side, options.trail_offset.unsigned_abs(), price, last),
             _ => Trigger::fixed(side, price),
         }
     }
 
-    pub(crate) fn is_reached(&self, order: &Aggressor, options: &Options) -> bool {
-        let last = self.instruments.get(order.instrument).last_height();
-        self.trigger_of(order, options).is_reached(order.admitted.side, last)
+    pub(crate) fn is_reached(&self, id: Locate, side: Side, options: &Options) -> bool {
+        self.trigger_of(id, side, options).is_reached(side, self.instruments.get(id).last_height())
     }
 
     #[cold]
     pub(crate) fn hold_stop(&mut self, order: &Aggressor, price: i64, detail: &Detail, options: &Options) {
         let Admitted { side, hidden, deadline, max_floor, random_reserves, .. } = order.admitted;
-        let trigger = self.trigger_of(order, options);
+        let trigger = self.trigger_of(order.instrument, side, options);
         let new =
             NewOrder { owner: order.owner, number: order.number, open: order.open, executed: order.executed, hidden };
         let book = &self.instruments.get(order.instrument).book;

@@ -74,6 +74,8 @@ pub struct Features {
     pub partition: u8,
     /// All changes of matching in release 0.3.0 (decision 0129).
     pub corrections_0_3: bool,
+    /// Order rules can have version 2 of the language (decision 0137).
+    pub rules_2: bool,
     #[cfg(feature = "future")]
     pub orders_max: u32,
     /// Derived fast-path limits: at most the limit of any instrument, in its units. An order
@@ -119,6 +121,7 @@ impl Default for Features {
             live_prices: false,
             partition: 0,
             corrections_0_3: false,
+            rules_2: false,
             #[cfg(feature = "future")]
             orders_max: u32::MAX,
             fast_quantity_max: OUCH_QUANTITY_MAX,

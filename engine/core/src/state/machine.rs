@@ -52,6 +52,9 @@ impl StateMachine {
         if self.order_rules.in_force.is_some() {
             self.order_rules.grow_states(self.instruments.id_end(), progress);
         }
+        if self.features.rules_2 {
+            self.order_rules.firms.grow(firms_max, progress);
+        }
         self.risk.grow(instruments_max, sessions_max, firms_max, progress);
         // The hash seed is the same on every node, and a client can neither know nor choose it.
         let seed = self.position.timestamp.0;

@@ -77,13 +77,14 @@ pub(crate) const INSTRUMENT_LIMITS: u32 = 17;
 pub(crate) const LIVE_PRICES: u32 = 18;
 pub(crate) const PARTITION: u32 = 19;
 pub(crate) const CORRECTIONS_0_3: u32 = 20;
+pub(crate) const RULES_2: u32 = 21;
 
 /// Features up to this number have a fixed field in every image. Later ones appear only in the list
 /// of active features.
 pub(crate) const LAST_FIXED_FIELD: u32 = SCAN_LIMIT;
 
 /// All features, by number.
-pub const REGISTRY: [Feature; 20 + cfg!(feature = "future") as usize] = [
+pub const REGISTRY: [Feature; 21 + cfg!(feature = "future") as usize] = [
     Feature {
         number: QUANTITY_MAX,
         name: "quantity_max",
@@ -252,10 +253,18 @@ pub const REGISTRY: [Feature; 20 + cfg!(feature = "future") as usize] = [
         release: "0.3.0",
         ..PLAIN
     },
+    Feature {
+        number: RULES_2,
+        name: "rules_2",
+        text: "order rules can have version 2 of the language, with state for each firm; a revert deletes such rules",
+        release: "0.3.0",
+        needs: RULES,
+        ..PLAIN
+    },
     // No release has it: see `engine/core/future`.
     #[cfg(feature = "future")]
     Feature {
-        number: 21,
+        number: 22,
         name: "orders_max",
         text: "most orders that the venue takes after the activation",
         value_type: FeatureType::Number,
@@ -384,8 +393,9 @@ impl Features {
             LIVE_PRICES => u64::from(self.live_prices),
             PARTITION => u64::from(self.partition),
             CORRECTIONS_0_3 => u64::from(self.corrections_0_3),
+            RULES_2 => u64::from(self.rules_2),
             #[cfg(feature = "future")]
-            21 => u64::from(self.orders_max),
+            22 => u64::from(self.orders_max),
             _ => unreachable!("the registry has no other feature"),
         }
     }
@@ -416,8 +426,9 @@ impl Features {
             LIVE_PRICES => self.live_prices = value == 1,
             PARTITION => self.partition = value as u8,
             CORRECTIONS_0_3 => self.corrections_0_3 = value == 1,
+            RULES_2 => self.rules_2 = value == 1,
             #[cfg(feature = "future")]
-            21 => self.orders_max = small,
+            22 => self.orders_max = small,
             _ => unreachable!("the registry has no other feature"),
         }
     }

@@ -96,6 +96,13 @@ impl StateMachine {
         self.order_rules.state(id).filter(|_| self.instruments.is_defined(id))
     }
 
+    /// A firm's code and its state under the rule in force. `None` if there is no such firm, or no rule with fields for
+    /// firms.
+    pub fn firm_rule_state(&self, firm: FirmId) -> Option<([u8; 4], lockstep_rule::State)> {
+        let code = self.firms.is_defined(firm).then(|| self.firms.code(firm))?;
+        Some((code, self.order_rules.firm_state(firm)?))
+    }
+
     /// The per-instrument overrides, sorted by feature and instrument.
     pub fn overrides(&self) -> &[Override] {
         self.active.overrides()

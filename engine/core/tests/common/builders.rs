@@ -110,7 +110,13 @@ pub fn revert(name: &str) -> Command {
 }
 
 pub fn define_rule(rule: u32, source: impl AsRef<[u8]>) -> Command {
-    operator(DefineRule { rule, language: 1, _reserved: [0; 2] }).option(PartTag::RULE_SOURCE, source)
+    let language = 1 + u16::from(source.as_ref().starts_with(b"version 2"));
+    operator(DefineRule { rule, language, _reserved: [0; 2] }).option(PartTag::RULE_SOURCE, source)
+}
+
+/// The source of `engine/rule/examples/NAME.rule`.
+pub fn example_rule(name: &str) -> String {
+    std::fs::read_to_string(format!("{}/../../../rule/examples/{name}.rule", env!("CARGO_MANIFEST_DIR"))).expect(name)
 }
 
 pub fn set_protocol_level(session: u32, level: u8) -> Command {

@@ -197,6 +197,13 @@ fn parse_operator(words: &[&str]) -> Parsed<Command> {
         ["roll-day", date] => Ok(roll_day(number(date)?)),
         ["reference", instrument, at] => Ok(set_reference(number(instrument)?, price(at)?)),
         ["break", match_number] => Ok(break_trade(number(match_number)?)),
+        ["rule", name, replacements @ ..] => {
+            let replace = |source: String, word: &&str| match word.split_once('=') {
+                Some((old, new)) if source.contains(old) => Ok(source.replace(old, new)),
+                _ => Err(format!("{word} replaces nothing in the rule")),
+            };
+            Ok(define_rule(1, replacements.iter().try_fold(example_rule(name), replace)?))
+        }
         ["activate", feature, value] => Ok(activate(feature, number(value)?)),
         ["entry", scope, id, state] => Ok(set_entry_state(letter(scope)?, number(id)?, letter(state)?)),
         ["risk", positions, trades, protections] => {

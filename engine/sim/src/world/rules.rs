@@ -13,7 +13,7 @@ use lockstep_api::admin::protocol::{
 use lockstep_core::{StateMachine, StoredRule};
 use std::time::Duration;
 
-// The verdicts of both rules depend on their state, so a wrong state also shows in the clients' streams.
+// The verdicts of all rules depend on their state, so a wrong state also shows in the clients' streams.
 const COUNTER: &str = "
 state count: number = 0
 state is_odd: bool = false
@@ -36,6 +36,39 @@ migrate count = old.turnover + 1
 revert turnover = count - 1
 ";
 
+const RATIO: &str = "
+state count: number = 0
+state orders: number = 0 per firm
+state trades: number = 0 per firm
+reject message_rate if orders > trades * 2 and quantity > 800
+next orders = orders + 1
+on trade count = count + 1
+on trade trades = trades + 1
+on day orders = orders * 0.5
+";
+const VOLUME: &str = "
+state average: number = 0
+state net: number = 0 per firm
+reject restricted if is_buy == (net > 0) and has_price and price > average and quantity > 700
+on trade average = average * 0.9 + price * 0.1
+on trade net = if is_buy then net + quantity else net - quantity
+on day net = -net
+";
+const COUNTER_TO_RATIO: &str = "
+revert is_odd = count > 5
+";
+const TO_VOLUME: &str = "
+migrate net = old.orders - old.trades
+revert count = 0
+revert orders = abs(net)
+revert trades = 1
+";
+const VOLUME_TO_RATIO: &str = "
+migrate orders = abs(old.net) * 0.01
+revert average = count
+revert net = trades - orders
+";
+
 #[derive(Debug, Default)]
 pub(super) struct RuleSwaps {
     /// The swaps in the log that were counted as faults.
@@ -51,16 +84,17 @@ impl World {
         let machine = self.auditor.machine();
         let command = match machine.rules().last() {
             _ if !machine.features().rules => activate("rules", "on".to_owned()),
-            None => define(None),
+            _ if !machine.features().rules_2 => activate("rules_2", "on".to_owned()),
+            None => define(None, random),
             Some(newest) if machine.rule_in_force().is_none() => match newest.rule.upgrades() {
                 None => activate("order_rule", newest.number.to_string()),
-                Some(_) => define(None),
+                Some(_) => define(None, random),
             },
             Some(_) => match (random.below(20), swap(machine)) {
                 (0, _) => revert(true),
                 (1..=3, _) => revert(false),
                 (4..=12, Some(swap)) => with_conditions(swap, self.true_ns(), random),
-                _ => define(machine.rule_in_force()),
+                _ => define(machine.rule_in_force(), random),
             },
         };
         command_node(self, at, command, None);
@@ -141,12 +175,15 @@ fn with_conditions(mut swap: FeatureValue, now_ns: u64, random: &mut Random) -> 
     Command::ActivateFeature(swap)
 }
 
-/// Each upgrade changes to the other of the two schemas.
-fn define(upgraded: Option<&StoredRule>) -> Command {
-    let source = match upgraded {
+/// Each upgrade changes the schema. Most lead to version 2, which only a revert leaves again.
+fn define(upgraded: Option<&StoredRule>, random: &mut Random) -> Command {
+    let source = match upgraded.map(|old| (old.number, old.rule.source())) {
         None => COUNTER.to_owned(),
-        Some(old) if old.rule.source().contains(COUNTER) => format!("upgrades {}{TURNOVER}{TO_TURNOVER}", old.number),
-        Some(old) => format!("upgrades {}{COUNTER}{TO_COUNTER}", old.number),
+        Some((old, source)) if source.contains(RATIO) => format!("version 2 upgrades {old}{VOLUME}{TO_VOLUME}"),
+        Some((old, source)) if source.contains(VOLUME) => format!("version 2 upgrades {old}{RATIO}{VOLUME_TO_RATIO}"),
+        Some((old, source)) if source.contains(TURNOVER) => format!("upgrades {old}{COUNTER}{TO_COUNTER}"),
+        Some((old, _)) if random.happens(25) => format!("upgrades {old}{TURNOVER}{TO_TURNOVER}"),
+        Some((old, _)) => format!("version 2 upgrades {old}{RATIO}{COUNTER_TO_RATIO}"),
     };
     Command::DefineRule(DefineRule { source })
 }

@@ -3,14 +3,18 @@
 //! The tests of `engine/rule` include this file, so it uses no other module.
 
 pub mod rule_source {
-    use lockstep_rule::{Inputs, Rule, Schema, State};
+    use lockstep_rule::{Inputs, Rule, Schema, Scope, State};
 
-    /// What `upgrades` refers to.
+    /// What `upgrades 1` refers to. Any other number also has [`OLD_FIRM`].
     const OLD: &str = "state count: number = -99999999999999.999999999999999999999999 state busy: bool = true";
 
+    const OLD_FIRM: &str = "state sent: number = 99999999999999999999999999999999999999 per firm";
+
     pub fn run(data: &[u8]) {
-        let old = Rule::check(OLD.as_bytes(), |_| None).unwrap();
-        let mut rule = match Rule::check(data, |_| Some(*old.schema())) {
+        let olds = [OLD.to_owned(), format!("version 2 {OLD} {OLD_FIRM}")]
+            .map(|it| Rule::check(it.as_bytes(), |_| None).unwrap());
+        let upgraded = |number| &olds[usize::from(number != 1)];
+        let mut rule = match Rule::check(data, |number| Some(*upgraded(number).schemas())) {
             Ok(rule) => rule,
             Err(error) => {
                 assert!(data.get(error.span.clone()).is_some() && error.line > 0 && error.column > 0);
@@ -18,28 +22,53 @@ pub mod rule_source {
                 return assert!(text.bytes().all(|byte| matches!(byte, b' '..=b'~')), "{text:?}");
             }
         };
-        assert_eq!(Schema::from_bytes(&rule.schema().to_bytes()).as_ref(), Some(rule.schema()));
-        let mut state = rule.migrate(old.initial_state());
+        let old = upgraded(rule.upgrades().unwrap_or(1));
+        let schemas = *rule.schemas();
+        assert_eq!(schemas.0.map(|schema| Schema::from_bytes(&schema.to_bytes())), schemas.0.map(Some));
+        let mut states = Scope::ALL.map(|scope| rule.migrate(scope, old.initial_state(scope)));
         for (price, quantity, price_decimals, quantity_exponent) in [
             (Some(1_012_500), 100, 4, 0),
             (None, 1, 0, 0),
             (Some(i64::MIN), u32::MAX, 12, -9),
             (Some(i64::MAX), u32::MAX, 0, 9),
         ] {
-            let prices = Inputs { price, bid: price, ask: price, last: price, reference: price, ..Inputs::default() };
+            let prices = Inputs {
+                price,
+                bid: price,
+                ask: price,
+                last: price,
+                reference: price,
+                previous_close: price,
+                ..Inputs::default()
+            };
             let inputs = Inputs { quantity, price_decimals, quantity_exponent, time_ns: u64::MAX, ..prices };
             // A node that has just loaded a snapshot must decide alike.
-            let mut restored = Rule::check(data, |_| rule.upgraded_schema().copied()).unwrap();
-            let mut restored_state = State::from_bytes(&state.to_bytes(), rule.schema()).unwrap();
-            assert_eq!(rule.evaluate(&inputs, &mut state), restored.evaluate(&inputs, &mut restored_state));
-            assert_eq!(state, restored_state);
-            assert!(State::from_bytes(&rule.revert(state).to_bytes(), old.schema()).is_some());
+            let mut restored = Rule::check(data, |_| rule.upgraded_schemas().copied()).unwrap();
+            let reload = |scope| State::from_bytes(&states[scope as usize].to_bytes(), &schemas[scope]).unwrap();
+            let mut restored_states = Scope::ALL.map(reload);
+            let step = |rule: &mut Rule, [instrument, firm]: &mut [State; 2]| {
+                let verdict = rule.evaluate(&inputs, instrument, firm);
+                for (scope, state) in [(Scope::Instrument, instrument), (Scope::Firm, firm)] {
+                    rule.update_at_trade(scope, &Inputs { price: price.or(Some(0)), ..inputs }, state);
+                    rule.update_at_day(scope, &inputs, state);
+                }
+                verdict
+            };
+            assert_eq!(step(&mut rule, &mut states), step(&mut restored, &mut restored_states));
+            assert_eq!(states, restored_states);
+            for (scope, state) in Scope::ALL.into_iter().zip(states) {
+                assert!(State::from_bytes(&rule.revert(scope, state).to_bytes(), &old.schemas()[scope]).is_some());
+            }
         }
     }
 
     /// The sources of the golden rules.
     pub fn seeds() -> Vec<Vec<u8>> {
-        let cases = include_str!("../../../../engine/rule/tests/golden/version-1.txt").split("\n=== ").skip(1);
+        let files = [
+            include_str!("../../../../engine/rule/tests/golden/version-1.txt"),
+            include_str!("../../../../engine/rule/tests/golden/version-2.txt"),
+        ];
+        let cases = files.into_iter().flat_map(|file| file.split("\n=== ").skip(1));
         cases.filter_map(|case| Some(case.split_once('\n')?.1.split("\n> ").next()?.into())).collect()
     }
 }

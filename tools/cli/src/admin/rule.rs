@@ -3,13 +3,15 @@
 use super::connection::NodeConnection;
 use super::feature::{Source, report, warn_if_stale};
 use super::{ClientOptions, print, table, with_verification_hint};
+use crate::output::print_error;
 use crate::rule::{check, shown};
 use clap::{Args, Subcommand};
 use lockstep_api::admin::protocol::{
-    Command, CommandResult, DefineRule, FeatureValue, RecordOutcome, RuleField, RuleStateView, RuleView, ShowRuleState,
+    Command, CommandResult, DefineRule, FeatureValue, FirmView, InstrumentView, RecordOutcome, RuleStateView, RuleView,
+    ShowRuleState,
 };
-use lockstep_control::admin::{rule_state_in, rules_in};
-use lockstep_rule::Rule;
+use lockstep_control::admin::{rule_fields, rule_state_in, rules_in};
+use lockstep_rule::{Rule, Scope};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use serde_json::json;
 use std::path::{Path, PathBuf};
@@ -29,8 +31,8 @@ pub struct RuleArguments {
 enum Subcommands {
     /// Type-check a rule; changes nothing
     ///
-    /// It needs no node, unless the rule begins with `upgrades N`: its migrations are checked against the stored rule
-    /// N. The exit code is 1 if the rule is invalid.
+    /// It needs no node, unless the rule has `upgrades N`: its migrations are checked against the stored rule N. With a
+    /// node, it warns about firms and symbols that the venue does not have. The exit code is 1 if the rule is invalid.
     Check {
         /// The rule's source (docs/reference/rule-language.md)
         file: PathBuf,
@@ -40,7 +42,7 @@ enum Subcommands {
     /// It requires the feature `rules`. The last step is `feature activate order_rule=NUMBER`, so
     /// `feature revert order_rule` undoes it (docs/how-to/rules.md).
     Deploy(Deployment),
-    /// List the stored rules, and show the source and each instrument's state of the one in force
+    /// List the stored rules, and show the source and the state of the one in force
     Show {
         /// Show only this rule, with its source
         number: Option<u32>,
@@ -60,8 +62,11 @@ pub fn rule(arguments: &RuleArguments) -> Result<(), Fatal> {
     let options = &arguments.options;
     let mut source = Source::new(options, arguments.dir.as_deref())?;
     match &arguments.command {
-        Subcommands::Check { file } => print_checked(options, file, &check(file, || stored_rules(&mut source))?),
-        Subcommands::Deploy(deployment) => deploy(options, deployment, source.node()?),
+        Subcommands::Check { file } => {
+            let rule = check(file, || stored_rules(&mut source))?;
+            print_checked(options, file, &rule, &warn_of_unknown_names(&rule, &mut source))
+        }
+        Subcommands::Deploy(deployment) => deploy(options, deployment, &mut source),
         Subcommands::Show { number } => show(options, *number, &mut source),
     }
 }
@@ -76,23 +81,66 @@ fn stored_rules(source: &mut Source<'_>) -> Result<Vec<RuleView>, Fatal> {
     }
 }
 
-fn print_checked(options: &ClientOptions, file: &Path, rule: &Rule) -> Result<(), Fatal> {
-    let fields = rule.schema().fields();
-    let fields: Vec<_> =
-        fields.map(|(name, kind)| RuleField { name: name.to_owned(), value_type: kind.to_string() }).collect();
-    print(options, &json!({"upgrades": rule.upgrades(), "fields": fields}), || {
-        let upgrades = rule.upgrades().map_or_else(String::new, |old| format!(", and can upgrade rule {old}"));
-        format!("{} is valid{upgrades}; state per instrument: {}\n", shown(file), table::rule::fields(&fields))
+/// Prints and returns a warning for each firm or symbol in the rule that can never match. It may be defined later, so
+/// that is no error.
+fn warn_of_unknown_names(rule: &Rule, source: &mut Source<'_>) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for (scope, noun) in [(Scope::Instrument, "symbol"), (Scope::Firm, "firm")] {
+        if rule.names(scope).next().is_none() {
+            continue;
+        }
+        match known_names(source, scope) {
+            Ok(known) => {
+                let unknown = rule.names(scope).filter(|name| !known.iter().any(|it| it == name));
+                let warning = |name| {
+                    format!(
+                        "the venue has no {noun} \"{name}\"; `lockstep admin show {}s` lists them",
+                        if scope == Scope::Firm { "firm" } else { "instrument" }
+                    )
+                };
+                warnings.extend(unknown.map(warning));
+            }
+            Err(why) => warnings.push(format!("the rule's {noun}s were not compared with the venue's: {why}")),
+        }
+    }
+    warnings.iter().for_each(|warning| print_error(format!("warning: {warning}")));
+    warnings
+}
+
+fn known_names(source: &mut Source<'_>, scope: Scope) -> Result<Vec<String>, Fatal> {
+    let text = |padded: &[u8]| String::from_utf8_lossy(padded.trim_ascii_end()).into_owned();
+    Ok(match (source, scope) {
+        (Source::Log(machine), Scope::Instrument) => machine.instruments().map(|it| text(&it.symbol)).collect(),
+        (Source::Log(machine), Scope::Firm) => machine.firms().map(|it| text(&it.code)).collect(),
+        (Source::Node(node), Scope::Instrument) => {
+            node.view::<Vec<InstrumentView>>(Command::ShowInstruments)?.into_iter().map(|it| it.symbol).collect()
+        }
+        (Source::Node(node), Scope::Firm) => {
+            node.view::<Vec<FirmView>>(Command::ShowFirms)?.into_iter().map(|it| it.code).collect()
+        }
     })
 }
 
-fn deploy(options: &ClientOptions, deployment: &Deployment, node: &mut NodeConnection<'_>) -> Result<(), Fatal> {
+fn print_checked(options: &ClientOptions, file: &Path, rule: &Rule, warnings: &[String]) -> Result<(), Fatal> {
+    let [fields, firm_fields] = Scope::ALL.map(|scope| rule_fields(rule, scope));
+    let checked =
+        json!({"upgrades": rule.upgrades(), "fields": fields, "firm_fields": firm_fields, "warnings": warnings});
+    print(options, &checked, || {
+        let upgrades = rule.upgrades().map_or_else(String::new, |old| format!(", and can upgrade rule {old}"));
+        format!("{} is valid{upgrades}; state: {}\n", shown(file), table::rule::fields(&fields, &firm_fields))
+    })
+}
+
+fn deploy(options: &ClientOptions, deployment: &Deployment, source: &mut Source<'_>) -> Result<(), Fatal> {
     let Deployment { file, activation } = deployment;
     if activation.symbol.is_some() {
         let what = "a rule applies to the whole venue: omit `--symbol`, and test `symbol` in the rule";
         return Err(Fatal::new(ExitCode::Usage, what));
     }
+    let node = source.node()?;
     let rule = check(file, || node.view(Command::ShowRules))?;
+    warn_of_unknown_names(&rule, source);
+    let node = source.node()?;
     let number = define(options, &rule, node)?;
     let wanted = FeatureValue { name: "order_rule".to_owned(), value: number.to_string(), ..activation.clone() };
     let command = Command::ActivateFeature(wanted);
@@ -144,9 +192,16 @@ fn show(options: &ClientOptions, number: Option<u32>, source: &mut Source<'_>) -
         }
     }
     let mut state: Vec<RuleStateView> = match source {
-        Source::Node(node) => node.view(Command::ShowRuleState(ShowRuleState::default()))?,
+        Source::Node(node) => {
+            let mut state: Vec<_> = node.view(Command::ShowRuleState(ShowRuleState::default()))?;
+            if rules.iter().any(|rule| !rule.firm_fields.is_empty()) {
+                let firms = ShowRuleState { symbol: None, firms: true };
+                state.extend(node.view::<Vec<RuleStateView>>(Command::ShowRuleState(firms))?);
+            }
+            state
+        }
         Source::Log(machine) => rule_state_in(machine),
     };
-    state.retain(|instrument| number.is_none_or(|number| number == instrument.rule));
+    state.retain(|entry| number.is_none_or(|number| number == entry.rule));
     print(options, &json!({"rules": rules, "state": state}), || table::rule::show(&rules, number, &state))
 }

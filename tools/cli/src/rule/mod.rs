@@ -4,7 +4,7 @@ pub mod diagnostic;
 
 use crate::output::print_error;
 use lockstep_api::admin::protocol::{RuleField, RuleView};
-use lockstep_rule::{NAME_BYTES_MAX, Rule, SOURCE_BYTES_MAX, Schema, Type};
+use lockstep_rule::{NAME_BYTES_MAX, Rule, SOURCE_BYTES_MAX, Schema, Schemas, Type};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::notation::escaped;
 use std::fs::File;
@@ -24,7 +24,10 @@ pub fn check(path: &Path, stored: impl FnOnce() -> Result<Vec<RuleView>, Fatal>)
     let source = read(path)?;
     let mut failure = None;
     let checked = Rule::check(&source, |number| match stored() {
-        Ok(rules) => rules.iter().find(|rule| rule.number == number).and_then(|rule| schema_of(&rule.fields)),
+        Ok(rules) => rules
+            .iter()
+            .find(|rule| rule.number == number)
+            .and_then(|rule| Some(Schemas([schema_of(&rule.fields)?, schema_of(&rule.firm_fields)?]))),
         Err(why) => {
             let message = format!("cannot look up rule {number}, which {} upgrades: {why}", shown(path));
             failure = Some(Fatal::new(why.code, message));

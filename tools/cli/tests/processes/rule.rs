@@ -77,6 +77,45 @@ fn every_example_of_the_guide_works_as_written() {
 }
 
 #[test]
+fn the_guide_to_version_2_works_as_written() {
+    let (fixture, venue) = Fixture::serving(plan());
+    let path = fixture.directory.path.as_path();
+    let order = |code: i32, arguments: &str| {
+        let command = format!("lockstep order --address {} --timeout 60s {arguments}", venue.address);
+        exits(code, &format!("LOCKSTEP_PASSWORD='{}' {command}", fixture.directory.password), path)
+    };
+    let printed = run_page("Limit what a firm buys in a day", path);
+    assert_contains(&printed, &["bought: number per firm", "stored as rule 1", "firm bought"]);
+    order(0, "--user T1 buy 9000 AAPL 100");
+    assert_contains(&order(0, "--user T2 sell 9000 AAPL 100"), &["executed"]);
+    assert_contains(&order(1, "--user T1 buy 1001 AAPL 100"), &["(0x22)"]);
+    order(0, "--user T1 buy 1000 AAPL 100");
+    let shown = json_of("lockstep rule show --json", path);
+    let is_buyer = |entry: &Value| entry["firm"].is_string() && entry["values"][0]["value"] == "900000";
+    assert!(shown["state"].as_array().expect("a list").iter().any(is_buyer), "{shown}");
+    assert_contains(&exits(1, "lockstep feature revert rules_2 --timeout 60s", path), &["revert order_rule --default"]);
+
+    // Regression: a revert dropped the firms' state without a word, and the guide's way back to 0.2.0 was refused.
+    std::fs::write(path.join("old.rule"), "reject restricted if quantity > 5000").expect("write");
+    std::fs::write(path.join("new.rule"), "version 2\nupgrades 2\nstate n: number = 0 per firm").expect("write");
+    exits(0, "lockstep rule deploy old.rule --timeout 60s && lockstep rule deploy new.rule --timeout 60s", path);
+    let reverted = exits(0, "lockstep feature revert order_rule --timeout 60s", path);
+    assert_contains(&reverted, &["the firms' state of rule 3 is discarded"]);
+    run_page("Return to release 0.2.0", path);
+
+    let source = r#"reject restricted if firm == "ALFA01" or symbol == "AAPL" or symbol == "APPL""#;
+    std::fs::write(path.join("names.rule"), source).expect("write");
+    let warnings = |options: &str| {
+        json_of(&format!("lockstep rule check names.rule --json {options}"), path)["warnings"].to_string()
+    };
+    let online = warnings("");
+    assert!(online.contains("ALFA01") && online.contains("APPL") && !online.contains("AAPL"), "{online}");
+    stop_cleanly(venue);
+    assert_eq!(warnings("--dir data"), online);
+    assert_contains(&warnings(""), &["not compared"]);
+}
+
+#[test]
 fn a_refused_or_repeated_deployment_leaves_the_rule_in_force() {
     let (fixture, venue) = Fixture::serving(plan());
     let path = fixture.directory.path.as_path();

@@ -454,7 +454,8 @@ commands! {
         #[command(skip)]
         ShowRules -> Vec<RuleView>, VIEW;
 
-        /// The state of the order rule in force, for one instrument or all; empty without such a rule.
+        /// The state of the order rule in force, for one instrument, all instruments or all firms; empty without a
+        /// rule.
         #[command(skip)]
         ShowRuleState(ShowRuleState) -> Vec<RuleStateView>, VIEW;
     }

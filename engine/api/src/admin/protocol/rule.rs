@@ -17,6 +17,9 @@ pub struct ShowRuleState {
     /// The instrument's symbol or name. Default: all.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub symbol: Option<String>,
+    /// List the state of all firms instead; empty unless the rule has fields for firms.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub firms: bool,
 }
 
 /// A stored order rule.
@@ -35,6 +38,9 @@ pub struct RuleView {
     pub source: String,
     /// The state that it keeps for each instrument.
     pub fields: Vec<RuleField>,
+    /// The state that it keeps for each firm.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub firm_fields: Vec<RuleField>,
 }
 
 /// How a rule is used. A revert restores the `previous` one, the activation of a `planned` one is scheduled, and that
@@ -58,10 +64,14 @@ pub struct RuleField {
     pub value_type: String,
 }
 
-/// An instrument's state under the rule in force.
+/// An instrument's or a firm's state under the rule in force.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RuleStateView {
+    /// Empty for a firm.
     pub symbol: String,
+    /// The code, if it is a firm's state.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub firm: Option<String>,
     /// The rule's number. It differs between the entries of a list if the rule is swapped meanwhile.
     pub rule: u32,
     pub values: Vec<RuleValue>,

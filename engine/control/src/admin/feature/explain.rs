@@ -187,6 +187,10 @@ impl Explainer<'_> {
             (Refusal::FeatureNeeds, _) => {
                 format!("{name} needs {needed}: activate that first, or schedule it for the same time")
             }
+            (Refusal::FeatureNeeded, _) if name == "rules_2" => {
+                "a rule of version 2 is in force, previous, scheduled or unconfirmed: see `lockstep rule show`, and first \
+                 deploy a rule of version 1 twice, or run `lockstep feature revert order_rule --default`".to_owned()
+            }
             (Refusal::FeatureNeeded, _) => dependent_remedy(feature, current).unwrap_or_else(|| general.to_owned()),
             (Refusal::FeatureScope, _) if symbol.is_some() && !feature.per_instrument => {
                 format!("{name} applies to the whole venue: omit `--symbol`")
@@ -347,6 +351,10 @@ fn lost_rule_state(current: &FeatureSnapshot, to: u32) -> Vec<String> {
     let upgrades = |new, old| current.rule(new).is_some_and(|rule| rule.upgrades == Some(old));
     let has_state = |number| current.rule(number).is_some_and(|rule| rule.has_state);
     let mut lines = Vec::new();
+    let has_firm_state = |number| current.rule(number).is_some_and(|rule| rule.has_firm_state);
+    if upgrades(from, to) && has_firm_state(from) && !has_firm_state(to) {
+        lines.push(format!("the firms' state of rule {from} is discarded, because rule {to} has none"));
+    }
     if from == to || upgrades(from, to) || upgrades(to, from) {
         return lines;
     }

@@ -14,6 +14,7 @@ use lockstep_pipeline::queries::EngineQueries;
 use lockstep_record::command as body;
 use lockstep_record::event::Refusal;
 use lockstep_record::{InstrumentId, PartTag, Record, Timestamp};
+use lockstep_rule::Scope;
 use lockstep_runtime::notation::feature_value;
 
 /// A per-instrument override of a feature's value.
@@ -32,6 +33,7 @@ pub(super) struct RuleSummary {
     number: u32,
     pub upgrades: Option<u32>,
     pub has_state: bool,
+    pub has_firm_state: bool,
 }
 
 /// A copy of all feature state.
@@ -59,7 +61,8 @@ impl FeatureSnapshot {
         let rules = machine.rules().iter().map(|stored| RuleSummary {
             number: stored.number,
             upgrades: stored.rule.upgrades(),
-            has_state: stored.rule.schema().fields().next().is_some(),
+            has_firm_state: !stored.rule.schemas().0[Scope::Firm as usize].is_empty(),
+            has_state: stored.rule.schemas().0.iter().any(|schema| !schema.is_empty()),
         });
         Self {
             features: machine.features(),

@@ -3,7 +3,7 @@
 use crate::state::machine::StateMachine;
 use crate::state::order_rule::StoredRule;
 use crate::state::registry::{Feature, ORDER_RULE};
-use lockstep_rule::State;
+use lockstep_rule::{Scope, State, Version};
 
 impl StateMachine {
     pub(super) fn check_order_rules(&self) -> Result<(), &'static str> {
@@ -12,13 +12,19 @@ impl StateMachine {
         if !self.features.rules && !rules.stored.is_empty() {
             return Err("a rule is stored without the feature `rules`");
         }
+        if !self.features.rules_2 && rules.stored.iter().any(|stored| stored.rule.version() == Version::Two) {
+            return Err("a rule of version 2 is stored without the feature `rules_2`");
+        }
+        if rules.firms.len() != if self.features.rules_2 { self.bounds.firms_max as usize + 1 } else { 0 } {
+            return Err("the feature `rules_2` and the table of the firms' states disagree");
+        }
         let mut last = 0;
         for StoredRule { number, since, rule } in &rules.stored {
             if *number <= last || rule.upgrades() >= Some(*number) || since.sequence > self.position.sequence {
                 return Err("a rule is out of order, upgrades a later one or has an invalid sequence");
             }
             let upgraded = rule.upgrades().and_then(|number| rules.find(number));
-            if upgraded.is_some_and(|upgraded| rule.upgraded_schema() != Some(upgraded.schema())) {
+            if upgraded.is_some_and(|upgraded| rule.upgraded_schemas() != Some(upgraded.schemas())) {
                 return Err("a rule's migration was checked against another schema");
             }
             last = *number;
@@ -33,10 +39,14 @@ impl StateMachine {
         if rules.in_force != rules.index_of(self.features.order_rule) || rules.states.len() != length {
             return Err("the rule in force and the table of its states disagree");
         }
-        let fits = |id| {
-            let in_force = self.rule_in_force().zip(rules.state(id));
-            in_force.is_none_or(|(stored, state)| State::from_bytes(&state.to_bytes(), stored.rule.schema()).is_some())
-        };
-        if self.instruments.defined().all(fits) { Ok(()) } else { Err("a state does not fit its rule") }
+        let schemas = self.rule_in_force().map(|stored| *stored.rule.schemas()).unwrap_or_default();
+        let fits = |scope, state: &State| State::from_bytes(&state.to_bytes(), &schemas[scope]).is_some();
+        let mut instruments = self.instruments.defined().filter_map(|id| rules.state(id));
+        let mut firms = self.firms.defined().filter_map(|(firm, _)| rules.firm_state(firm));
+        if instruments.all(|state| fits(Scope::Instrument, state)) && firms.all(|state| fits(Scope::Firm, &state)) {
+            Ok(())
+        } else {
+            Err("a state does not fit its rule")
+        }
     }
 }

@@ -14,20 +14,30 @@ pub fn show(rules: &[RuleView], number: Option<u32>, state: &[RuleStateView]) ->
     list.extend(rules.iter().map(|rule| {
         let upgrades = rule.upgrades.map_or_else(String::new, |old| old.to_string());
         let stored = format!("{}, record {}", Utc(rule.since.timestamp), rule.since.sequence);
-        [rule.number.to_string(), status(rule.status).to_owned(), upgrades, fields(&rule.fields), stored]
+        [
+            rule.number.to_string(),
+            status(rule.status).to_owned(),
+            upgrades,
+            fields(&rule.fields, &rule.firm_fields),
+            stored,
+        ]
     }));
     let is_wanted = |rule: &&RuleView| number == Some(rule.number) || rule.status == RuleStatus::InForce;
     let Some(rule) = rules.iter().find(is_wanted) else {
         return format!("{list}\nno rule is in force\n");
     };
     let mut text = format!("{list}\n{}", source(rule));
-    // The rule may have been swapped between the two queries.
-    let state: Vec<_> = state.iter().filter(|instrument| instrument.rule == rule.number).collect();
-    if !state.is_empty() && !rule.fields.is_empty() {
-        let names = rule.fields.iter().map(|field| field.name.as_str());
-        let mut values = Table::new(["symbol"].into_iter().chain(names)).align_numbers();
-        for instrument in state {
-            values.row([&instrument.symbol].into_iter().chain(instrument.values.iter().map(|field| &field.value)));
+    for (heading, fields, is_firm) in [("symbol", &rule.fields, false), ("firm", &rule.firm_fields, true)] {
+        // The rule may have been swapped between the queries.
+        let rows: Vec<_> = state.iter().filter(|it| it.rule == rule.number && it.firm.is_some() == is_firm).collect();
+        if rows.is_empty() || fields.is_empty() {
+            continue;
+        }
+        let names = fields.iter().map(|field| field.name.as_str());
+        let mut values = Table::new([heading].into_iter().chain(names)).align_numbers();
+        for row in rows {
+            let name = row.firm.as_ref().unwrap_or(&row.symbol);
+            values.row([name].into_iter().chain(row.values.iter().map(|field| &field.value)));
         }
         text += &format!("\n{values}");
     }
@@ -42,8 +52,10 @@ pub fn source(rule: &RuleView) -> String {
 }
 
 /// The names and types of a rule's state fields.
-pub fn fields(fields: &[RuleField]) -> String {
-    let fields: Vec<_> = fields.iter().map(|field| format!("{}: {}", field.name, field.value_type)).collect();
+pub fn fields(instrument: &[RuleField], firm: &[RuleField]) -> String {
+    let text = |field: &RuleField, scope: &str| format!("{}: {}{scope}", field.name, field.value_type);
+    let fields: Vec<_> =
+        instrument.iter().map(|it| text(it, "")).chain(firm.iter().map(|it| text(it, " per firm"))).collect();
     if fields.is_empty() { "none".to_owned() } else { fields.join(", ") }
 }
 

@@ -85,7 +85,7 @@ pub(crate) fn commands(count: u32, live_orders: u32, seed: u64) -> Result<Stream
         rounds: 1,
         seed,
         protections: false,
-        rule: false,
+        rule: None,
         funded: false,
         core: None,
     })

@@ -15,8 +15,8 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// The pause between lookups while all names resolve.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The addresses of some servers. A thread resolves their names again until this is dropped.
-#[derive(Debug)]
+/// The addresses of some servers. A thread resolves their names again until the last clone is dropped.
+#[derive(Clone, Debug)]
 pub struct AddressList(Arc<Mutex<Arc<[SocketAddr]>>>);
 
 #[derive(Debug)]

@@ -4,8 +4,10 @@ Each service gets its own network, processes and root directory, its volumes, an
 Dockerfile. The host's /usr stands in for the base image. Like Docker's default seccomp profile, a filter blocks io_uring.
 """
 
+import base64
 import ctypes
 import errno
+import hmac
 import json
 import os
 import re
@@ -122,6 +124,20 @@ def console_shows(console, token, condition):
     return is_current and state["node"]["data"]["ready"] and state["feed"] == "live" and condition(state)
 
 
+def balances(address, key):
+    """Asks the trading API with a key that `issue-key --json` has printed. Returns none if it is not ready."""
+    now = str(int(time.time()))
+    signature = hmac.digest(base64.b64decode(key["secret"]), f"{now}GET/accounts".encode(), "sha256")
+    headers = {"CB-ACCESS-KEY": key["key"], "CB-ACCESS-PASSPHRASE": key["passphrase"], "CB-ACCESS-TIMESTAMP": now,
+               "CB-ACCESS-SIGN": base64.b64encode(signature).decode()}
+    request = urllib.request.Request(f"http://{address}/accounts", headers=headers)
+    try:
+        accounts = json.load(urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=10))
+    except OSError:
+        return {}
+    return {it["currency"]: float(it["balance"]) for it in accounts}
+
+
 def check(containers):
     setup = containers.pop("setup")
     result = setup.execute(setup.command)
@@ -147,6 +163,8 @@ def check(containers):
     for name, command in commands:
         # An election can interrupt a command.
         wait_for(command, lambda: containers[name].execute(shlex.split(command), password + "\n").returncode == 0)
+    key = json.loads(containers["node-1"].execute("lockstep admin issue-key CHECK --firm ALFA --json".split()).stdout)
+    wait_for("the trading API has the deposit", lambda: balances(f"{containers['feed'].address}:9181", key).get("USD") == 100000)
     for name in ["node-1", "node-2", "node-3"]:
         assert "driver epoll" in containers[name].log.read_text(), f"{name} does not report the fallback from io_uring"
         containers[name].stop()

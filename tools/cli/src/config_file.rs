@@ -22,6 +22,9 @@ pub const GATEWAY_PATHS: [&str; 2] = ["./gateway.toml", "/etc/lockstep-gateway/g
 /// As [`DEFAULT_PATHS`], for `lockstep fix`.
 pub const FIX_PATHS: [&str; 2] = ["./fix.toml", "/etc/lockstep-fix/fix.toml"];
 
+/// As [`DEFAULT_PATHS`], for the master key of `lockstep admin issue-key`.
+pub const TRADING_KEY_PATHS: [&str; 2] = ["./trading.key", "/etc/lockstep-feed/trading.key"];
+
 /// A command's access to the global `--config`, which `main.rs` declares.
 #[derive(Args, Default)]
 #[group(skip)]
@@ -148,7 +151,7 @@ fn is_gateway_file(path: &Path) -> bool {
     std::fs::read_to_string(path).is_ok_and(|text| GatewayConfig::is_in(&without_definitions(&text)))
 }
 
-fn first_existing(paths: &[&str]) -> Result<PathBuf, Fatal> {
+pub fn first_existing(paths: &[&str]) -> Result<PathBuf, Fatal> {
     let mut tried = format!("--config is not given; {VARIABLE} is not set");
     for path in paths {
         // A dangling symbolic link counts as the file, so that it is reported and not skipped.

@@ -1,4 +1,4 @@
-//! `lockstep feed`: the market data as JSON over WebSocket and REST.
+//! `lockstep feed`: the market data as JSON over WebSocket and REST, and the trading API.
 
 use crate::drain::command::{self, StatusArguments, UpgradeArguments};
 use crate::drain::{self, Directory, Handler, Listeners, Service};
@@ -10,9 +10,11 @@ use lockstep_runtime::event_log::{self, LogConfig};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::host_port::HostPort;
 use lockstep_runtime::signals;
+use lockstep_web::trading::{self, Trading};
 use lockstep_web::{Limits, Now, Server, SharedHub, StateFile, Upstream};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use std::fmt::Display;
 use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
@@ -40,6 +42,10 @@ pub struct FeedArguments {
     /// `$LOCKSTEP_FEED_STATE_FILE`
     #[arg(long, value_name = "FILE", global = true)]
     state_file: Option<PathBuf>,
+    /// Also serve the trading API, with the settings in this file (docs/how-to/trading-api.md). Default:
+    /// `$LOCKSTEP_FEED_TRADING`, if that file exists
+    #[arg(long, value_name = "FILE")]
+    trading: Option<PathBuf>,
     /// Maximum number of connections; WebSockets leave up to 32 of them for REST and health checks
     #[arg(
         long,
@@ -104,8 +110,16 @@ fn serve(arguments: &FeedArguments, state_file: Option<&Path>) -> Result<(), Fat
     signals::install().map_err(|error| setup("signal handlers", error))?;
     event_log::start(&LogConfig::default())?;
     crate::serve::abort_on_panic();
+    // The systemd unit sets the variable, for the same reason as that of the state file.
+    let default = std::env::var_os("LOCKSTEP_FEED_TRADING").map(PathBuf::from);
+    let trading_file = arguments.trading.clone().or(default.filter(|path| path.try_exists().unwrap_or(true)));
+    let invalid = |why: &dyn Display| {
+        let path = trading_file.as_deref().unwrap_or(Path::new("")).display();
+        Fatal::new(ExitCode::Configuration, format!("{path}: {why}"))
+    };
+    let mut config = trading_file.as_deref().map(trading::Config::load).transpose().map_err(|why| invalid(&why))?;
     let hub = SharedHub::new(Limits {
-        connections_max: reserve_descriptors(arguments.connections_max)?,
+        connections_max: reserve_descriptors(arguments.connections_max, config.as_mut())?,
         backlog_bytes_max: arguments.backlog_max,
         memory_bytes_max: arguments.memory_max,
     });
@@ -116,14 +130,20 @@ fn serve(arguments: &FeedArguments, state_file: Option<&Path>) -> Result<(), Fat
     let (file, start) = state_file.map(open).transpose()?.unzip();
     let nodes = AddressList::start("--upstream", &arguments.upstream)
         .map_err(|error| setup("cannot start the resolver's thread", error))?;
-    let (listeners, addresses) =
-        Listeners::open(arguments.successor, &[("--listen", arguments.listen)], lockstep_web::listen)?;
+    let mut settings = vec![("--listen", arguments.listen)];
+    if let Some(config) = &config {
+        settings.push(("the trading API's `listen`", config.listen));
+        settings.extend(config.metrics_listen.map(|address| ("the trading API's `metrics_listen`", address)));
+    }
+    let trading = config.map(|config| Trading::new(config, &hub)).transpose().map_err(|why| invalid(&why))?;
+    let (listeners, addresses) = Listeners::open(arguments.successor, &settings, lockstep_web::listen)?;
     let directory = state_file.map(Directory::create).transpose()?;
     let is_any_live = |directory: &Directory| {
         directory.query::<Status>(&status_request(), PEER_TIMEOUT).received.iter().any(|it| it.result.is_live)
     };
     let feed = Feed {
         server: Server::new(&hub).map_err(|error| setup("cannot start threads", error))?,
+        trading,
         hub,
         nodes,
         start: start.unwrap_or(Start::Snapshot),
@@ -131,7 +151,8 @@ fn serve(arguments: &FeedArguments, state_file: Option<&Path>) -> Result<(), Fat
         state_file: file,
         must_be_live: arguments.successor && directory.as_ref().is_some_and(is_any_live),
     };
-    drain::run(feed, listeners, directory.as_ref(), &format!("listening on {}", addresses[0]))
+    let trading = addresses.get(1).map_or(String::new(), |address| format!(", trading on {address}"));
+    drain::run(feed, listeners, directory.as_ref(), &format!("listening on {}{trading}", addresses[0]))
 }
 
 fn status_request() -> Value {
@@ -146,6 +167,7 @@ struct Status {
 /// The thread that polls it follows the upstream feed.
 struct Feed {
     server: Server,
+    trading: Option<Trading>,
     hub: SharedHub,
     nodes: AddressList,
     start: Start,
@@ -182,11 +204,13 @@ impl Service for Feed {
     }
 
     fn accept(&mut self, listeners: &[TcpListener]) -> io::Result<()> {
-        self.server.accept(&listeners[0])
+        self.server.accept(&listeners[0])?;
+        self.trading.as_mut().map_or(Ok(()), |trading| trading.accept(&listeners[1..]))
     }
 
     fn drain(&mut self) {
         self.server.drain();
+        self.trading.iter_mut().for_each(Trading::drain);
     }
 
     fn connections(&self) -> u64 {
@@ -198,7 +222,8 @@ impl Service for Feed {
         Arc::new(move |_, _| json!(Status { is_live: hub.lock().is_live(Now::read()) }))
     }
 
-    fn stop(self) {
+    fn stop(mut self) {
+        self.trading.iter_mut().for_each(Trading::drain);
         let state_file = self.state_file.filter(|_| self.server.is_accepting());
         self.server.stop();
         if let Some(file) = state_file {
@@ -207,17 +232,26 @@ impl Service for Feed {
     }
 }
 
-/// Raises the limit of open files. Returns how many connections it allows, so that they cannot displace the upstream's.
-fn reserve_descriptors(connections_max: u32) -> Result<u32, Fatal> {
-    let wanted = connections_max + DESCRIPTORS_RESERVED;
+/// Raises the limit of open files. If the host allows too few, all limits shrink in proportion, so that no kind of
+/// connection can displace another or the upstream's. Returns the limit of public connections.
+fn reserve_descriptors(connections_max: u32, trading: Option<&mut trading::Config>) -> Result<u32, Fatal> {
+    let needed = connections_max + trading.as_ref().map_or(0, |config| config.descriptors_max());
+    let wanted = needed + DESCRIPTORS_RESERVED;
     let limit = lockstep_node::descriptors::raise(wanted.into())
         .map_err(|error| Fatal::new(ExitCode::Setup, format!("cannot raise the open files limit: {error}")))?;
-    let allowed = (limit.min(wanted.into()) as u32).saturating_sub(DESCRIPTORS_RESERVED);
+    let usable = limit.min(wanted.into()).saturating_sub(DESCRIPTORS_RESERVED.into());
+    let share = |count: u32| (u64::from(count) * usable / u64::from(needed)) as u32;
+    let allowed = share(connections_max);
     if allowed < connections_max {
-        let what = format!(
-            "open files: the host allows {limit}, so at most {allowed} connections are served, not {connections_max}: \
-             ulimit -n {wanted} (systemd: LimitNOFILE={wanted})"
+        let mut what = format!(
+            "open files: the host allows {limit}, so at most {allowed} connections are served, not {connections_max}"
         );
+        if let Some(config) = trading {
+            config.connections_max = share(config.connections_max);
+            config.keys_max = share(config.keys_max);
+            what += &format!(", and {} keys with {} connections", config.keys_max, config.connections_max);
+        }
+        what += &format!(": ulimit -n {wanted} (systemd: LimitNOFILE={wanted})");
         if allowed == 0 {
             return Err(Fatal::new(ExitCode::Setup, what));
         }

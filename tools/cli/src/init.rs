@@ -3,14 +3,13 @@
 use crate::config_file::{ConfigFile, DEFAULT_PATHS};
 use crate::setup::bootstrap::{self, ClusterArguments};
 use crate::setup::node_file::NodeFile;
-use crate::setup::{gateways, system, tuned};
+use crate::setup::{gateways, system, trading, tuned};
 use crate::tuning::host::Host;
 use clap::{Args, ValueEnum};
-use lockstep_api::config::{Config, HashCost, hash_password};
-use lockstep_journal::random_id;
+use lockstep_api::config::Config;
 use lockstep_record::PARTITION_MAX;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
-use lockstep_wire::soup::Password;
+
 use std::fmt::Write as _;
 use std::fs::OpenOptions;
 use std::io::{ErrorKind, Write as _};
@@ -27,9 +26,6 @@ const CALENDAR_COMMENT: &str =
 /// Replaces the example's introduction.
 const CLUSTER_COMMENT: &str = "# A node of a cluster, written by `lockstep init`. Start it with `lockstep serve` in this directory.\n\
     # docs/reference/configuration.md lists all settings.\n\n";
-/// Characters that are hard to confuse. Passwords are case-insensitive.
-const LETTERS: &[u8; 32] = b"abcdefghjkmnpqrstuvwxyz23456789x";
-const PASSWORD_LENGTH: usize = 10;
 
 #[derive(Args)]
 pub struct InitArguments {
@@ -58,6 +54,10 @@ pub struct InitArguments {
 }
 
 impl InitArguments {
+    fn has_trading_api(&self) -> bool {
+        self.preset == Some(Preset::Continuous)
+    }
+
     /// Writes the options that concern a new node's file into it.
     fn configure(&self, file: &mut NodeFile) {
         file.seed_corrections();
@@ -127,8 +127,9 @@ pub fn run(arguments: &InitArguments) -> Result<(), Fatal> {
         )
     };
     let mut written = file.to_string();
-    if let Some(gateway) = gateways::write_first(&path)? {
+    if let Some(gateway) = gateways::write_first(&path, arguments.has_trading_api())? {
         let fix = gateway.with_file_name("fix.toml");
+        let trading = gateway.with_file_name(trading::CONFIG_NAME);
         let gateway = gateway.display();
         let _ = write!(written, ", {gateway} with its key, and {}", fix.display());
         next += "and for clients that stay connected through a restart, on port 9002:\n";
@@ -142,6 +143,14 @@ pub fn run(arguments: &InitArguments) -> Result<(), Fatal> {
             next += system::START_FIX;
         } else {
             let _ = writeln!(next, "  lockstep fix --config {}", fix.display());
+        }
+        if arguments.has_trading_api() {
+            next += "and for ccxt, on port 9181 (docs/how-to/trading-api.md):\n";
+            if arguments.system {
+                next += system::START_FEED;
+            } else {
+                let _ = writeln!(next, "  lockstep feed --state-file feed.state --trading {}", trading.display());
+            }
         }
     }
     let passwords = password_list(&passwords);
@@ -205,7 +214,7 @@ fn run_for_cluster(arguments: &InitArguments) -> Result<(), Fatal> {
         }
     };
     arguments.configure(&mut template);
-    let next = bootstrap::write(&arguments.cluster, &template, Path::new("."))?;
+    let next = bootstrap::write(&arguments.cluster, &template, arguments.has_trading_api(), Path::new("."))?;
     crate::output::print(&(passwords + &next))
 }
 
@@ -219,8 +228,7 @@ fn password_list(passwords: &[(String, String)]) -> String {
 
 /// Returns the example with a new password for each user, and those passwords.
 fn configuration(preset: Preset) -> Result<(String, Vec<(String, String)>), Fatal> {
-    let failed = |message: String| Fatal::new(ExitCode::Setup, message);
-    let malformed = || failed("the built-in example configuration is malformed".to_owned());
+    let malformed = || Fatal::new(ExitCode::Setup, "the built-in example configuration is malformed");
     let mut document: DocumentMut = preset.example().parse().map_err(|_| malformed())?;
     if preset == Preset::Equities {
         let day = document["day"].as_table_mut().ok_or_else(malformed)?;
@@ -236,11 +244,7 @@ fn configuration(preset: Preset) -> Result<(String, Vec<(String, String)>), Fata
         if passwords.is_empty() {
             session.decor_mut().set_prefix(PASSWORD_COMMENT);
         }
-        let random = random_id().map_err(|e| failed(format!("random numbers: {e}")))?;
-        let letter = |byte: &u8| char::from(LETTERS[usize::from(byte % 32)]);
-        let chosen: String = random.iter().take(PASSWORD_LENGTH).map(letter).collect();
-        let password = Password::new(&chosen).map_err(|e| failed(e.to_string()))?;
-        let hash = hash_password(&password, HashCost::DEFAULT).map_err(|why| failed(why.to_string()))?;
+        let (chosen, hash) = crate::password::generate()?;
         session["password_argon2id"] = toml_edit::value(hash);
         let user = session["user"].as_str().ok_or_else(malformed)?;
         passwords.push((user.to_owned(), chosen));

@@ -1,11 +1,23 @@
 //! Reads a session's password from the operator, and hashes it for `lockstep admin hash-password`.
 
 use lockstep_api::config::{HashCost, hash_password};
+use lockstep_journal::random_id;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_wire::soup::Password;
 use std::io::{BufRead, IsTerminal};
 
 const PROMPT: &str = "password (up to 10 characters, case-insensitive): ";
+/// Characters that are hard to confuse. Passwords are case-insensitive.
+const LETTERS: &[u8; 32] = b"abcdefghjkmnpqrstuvwxyz23456789x";
+const LENGTH: usize = 10;
+
+/// Returns a random password, and its hash as a PHC string.
+pub fn generate() -> Result<(String, String), Fatal> {
+    let random = random_id().map_err(|e| Fatal::new(ExitCode::Setup, format!("random numbers: {e}")))?;
+    let text: String = random.iter().take(LENGTH).map(|byte| char::from(LETTERS[usize::from(byte % 32)])).collect();
+    let hash = hash_password(&Password::new(&text).map_err(invalid)?, HashCost::DEFAULT).map_err(invalid)?;
+    Ok((text, hash))
+}
 
 pub fn print_hash() -> Result<(), Fatal> {
     crate::output::print(&format!("{}\n", read_and_hash()?))

@@ -1,4 +1,4 @@
-# Three nodes, a gateway and a console for each node, on one host (docs/how-to/containers.md).
+# Three nodes, a gateway, the JSON feed with the trading API, and a console for each node, on one host (docs/how-to/containers.md).
 name: lockstep
 
 x-lockstep: &lockstep
@@ -47,14 +47,25 @@ services:
           --set feed.listen=0.0.0.0:9100
         umask 077
         od -An -N32 -tx1 /dev/urandom | tr -d ' \n' | tee node-1/monitor.token node-2/monitor.token > node-3/monitor.token
-        cp -a node-1 node-2 node-3 gateway-1 /volumes
+        mkdir feed
+        mv gateway-1/trading.key feed
+        rm gateway-1/trading.toml
+        # The port is published only on the host's loopback address.
+        printf '%s\n' 'listen = "0.0.0.0:9181"' 'behind_proxy = true' 'gateways = ["10.203.0.20:9002"]' > feed/trading.toml
+        cp -a node-1 node-2 node-3 gateway-1 feed /volumes
         chown -R 10001:10001 /volumes/*
-    volumes: ["node-1:/volumes/node-1", "node-2:/volumes/node-2", "node-3:/volumes/node-3", "gateway-1:/volumes/gateway-1"]
+    volumes:
+      - node-1:/volumes/node-1
+      - node-2:/volumes/node-2
+      - node-3:/volumes/node-3
+      - gateway-1:/volumes/gateway-1
+      - feed:/volumes/feed
 
   node-1:
     <<: *node
     networks: { default: { ipv4_address: 10.203.0.11 } }
-    volumes: ["node-1:/venue", "shm-1:/dev/shm:nocopy"]
+    # `lockstep admin issue-key` needs the feed's master key.
+    volumes: ["node-1:/venue", "shm-1:/dev/shm:nocopy", "feed:/etc/lockstep-feed:ro,nocopy"]
   node-2:
     <<: *node
     networks: { default: { ipv4_address: 10.203.0.12 } }
@@ -70,6 +81,17 @@ services:
     networks: { default: { ipv4_address: 10.203.0.20 } }
     ports: ["127.0.0.1:9002:9002"]
     volumes: ["gateway-1:/venue"]
+
+  feed:
+    <<: *node
+    command:
+      - feed
+      - --listen=0.0.0.0:9180
+      - --upstream=10.203.0.11:9100,10.203.0.12:9100,10.203.0.13:9100
+      - --state-file=feed.state
+      - --trading=trading.toml
+    ports: ["127.0.0.1:9180:9180", "127.0.0.1:9181:9181"]
+    volumes: ["feed:/venue"]
 
   console-1:
     <<: *console
@@ -94,6 +116,7 @@ volumes:
   node-2:
   node-3:
   gateway-1:
+  feed:
   shm-1: *shm
   shm-2: *shm
   shm-3: *shm

@@ -2,6 +2,7 @@
 
 use jiff::SignedDuration;
 use lockstep_record::PARTITION_MAX;
+pub use lockstep_service::tls::TlsConfig;
 use serde::Deserialize;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -28,15 +29,6 @@ pub struct Config {
     pub stall_timeout: SignedDuration,
     pub stale_after: SignedDuration,
     pub tls: Option<TlsConfig>,
-}
-
-/// PEM files.
-#[derive(Clone, Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct TlsConfig {
-    /// The server's certificate, then any intermediate ones.
-    pub certificate: PathBuf,
-    pub key: PathBuf,
 }
 
 impl Default for Config {

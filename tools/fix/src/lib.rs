@@ -26,7 +26,6 @@ mod config;
 mod connected;
 mod connection;
 pub mod fields;
-mod input;
 mod integer;
 mod journal;
 pub mod message;

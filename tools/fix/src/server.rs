@@ -15,10 +15,11 @@ use lockstep_runtime::address_list::AddressList;
 use lockstep_service::http::HttpServer;
 use lockstep_service::listener::{self, Acceptor, Listener};
 use lockstep_service::tls::{self, TlsAcceptor, TlsError};
+use lockstep_translator::login::Gateways;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 use std::{fmt, io, thread};
 use tokio::runtime::{Builder, Runtime};
@@ -92,9 +93,8 @@ impl Server {
                 stale_after_ns: config.stale_after.as_nanos() as u64,
                 partition: config.partition,
             },
+            gateways: Gateways::new(gateways, config.proxy_source),
             config,
-            gateways,
-            last_gateway: AtomicUsize::new(0),
             searches: Searches::default(),
             tls,
             registry,
@@ -174,7 +174,7 @@ fn metrics_server(shared: Arc<Shared>, draining_metrics: DrainingMetrics) -> Htt
         ([(CONTENT_TYPE, content_type)], metrics::merge(&shared.metrics.text(), &draining))
     });
     let permits = Arc::new(Semaphore::new(SCRAPES_MAX));
-    HttpServer { router, permits, keep_alive: None, last_request_timeout: SCRAPE_TIMEOUT }
+    HttpServer { router, permits, keep_alive: None, last_request_timeout: SCRAPE_TIMEOUT, tls: None }
 }
 
 async fn serve_clients(mut listener: Listener, shared: Arc<Shared>, admissions: Arc<Admissions>) {

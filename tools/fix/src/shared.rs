@@ -7,17 +7,15 @@ use crate::registry::Registry;
 use crate::searches::Searches;
 use crate::session::Settings;
 use crate::time::{Now, SECOND_NS};
-use lockstep_runtime::address_list::AddressList;
 use lockstep_service::tls::TlsAcceptor;
+use lockstep_translator::login::Gateways;
 use std::fmt;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 pub struct Shared {
     pub config: Config,
     pub settings: Settings,
-    pub gateways: AddressList,
-    /// The index of the gateway that a login tries first.
-    pub last_gateway: AtomicUsize,
+    pub gateways: Gateways,
     pub searches: Searches,
     pub tls: Option<TlsAcceptor>,
     pub registry: Registry,

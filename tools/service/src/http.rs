@@ -3,6 +3,7 @@
 
 use crate::listener::{Acceptor, Listener};
 use crate::throttle::Throttle;
+use crate::tls::TlsAcceptor;
 use axum::Router;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
@@ -11,10 +12,12 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, Write};
-use std::net::{IpAddr, TcpListener};
+use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::runtime::Runtime;
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
@@ -27,11 +30,25 @@ const HEADER_BYTES_MAX: usize = 16 << 10;
 const OVERLOADED: &[u8] = b"HTTP/1.1 503 Service Unavailable\r\nconnection: close\r\n\
     content-type: application/json\r\n\r\n{\"message\":\"too many connections\"}";
 
-/// One of the allowed connections, as an extension of each request. A WebSocket keeps that of its HTTP connection.
-pub type ConnectionPermit = Arc<OwnedSemaphorePermit>;
+/// One of the allowed connections. Each request has it as an extension, in an `Arc`, and a WebSocket keeps it.
+#[derive(Debug)]
+pub struct Connection {
+    pub peer: SocketAddr,
+    is_authenticated: AtomicBool,
+    _permit: OwnedSemaphorePermit,
+}
 
-#[derive(Clone, Debug)]
+impl Connection {
+    /// Exempts its next request from the throttle of anonymous clients. The application then has its own limit.
+    pub fn mark_authenticated(&self) {
+        self.is_authenticated.store(true, Ordering::Relaxed);
+    }
+}
+
+#[derive(Clone)]
+#[expect(missing_debug_implementations, reason = "`TlsAcceptor` has none")]
 pub struct HttpServer {
+    pub tls: Option<TlsAcceptor>,
     pub router: Router,
     /// Has a permit for each further connection that is allowed.
     pub permits: Arc<Semaphore>,
@@ -53,9 +70,10 @@ async fn accept(mut listener: Listener, server: HttpServer) {
     loop {
         let (stream, peer) = listener.accept().await;
         if let Some(permit) = acquire(&server.permits, &mut evictable).await {
-            evictable.push_back((peer.ip(), tokio::spawn(serve(stream, server.clone(), Arc::new(permit)))));
+            let connection = Connection { peer, is_authenticated: AtomicBool::new(false), _permit: permit };
+            evictable.push_back((peer.ip(), tokio::spawn(handshake(stream, server.clone(), Arc::new(connection)))));
         } else {
-            listener.warn(&"--connections-max is reached");
+            listener.warn(&"the limit of connections is reached");
             // The socket is non-blocking, and its buffer is empty.
             let _ = stream.into_std().and_then(|mut stream| stream.write_all(OVERLOADED));
         }
@@ -88,15 +106,30 @@ fn victim<T>(connections: &VecDeque<(IpAddr, T)>) -> Option<usize> {
     connections.iter().position(|(source, _)| counts[source] == *most)
 }
 
-async fn serve(stream: TcpStream, server: HttpServer, permit: ConnectionPermit) {
+async fn handshake(stream: TcpStream, server: HttpServer, connection: Arc<Connection>) {
+    let Some(tls) = &server.tls else { return serve(stream, server, connection).await };
+    // The future is boxed so that connections without TLS do not pay for its buffers.
+    if let Ok(Ok(stream)) = Box::pin(timeout(HEADER_TIMEOUT, tls.accept(stream))).await {
+        Box::pin(serve(stream, server, connection)).await;
+    }
+}
+
+async fn serve(
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    server: HttpServer,
+    connection: Arc<Connection>,
+) {
     let throttle = Arc::new(Mutex::new(Throttle::default()));
     let router = TowerToHyperService::new(server.router);
     let service = service_fn(move |mut request: hyper::Request<Incoming>| {
-        request.extensions_mut().insert(Arc::clone(&permit));
+        request.extensions_mut().insert(Arc::clone(&connection));
+        let is_authenticated = connection.is_authenticated.swap(false, Ordering::Relaxed);
         let throttle = Arc::clone(&throttle);
         let router = router.clone();
         async move {
-            throttle.lock().await.admit().await;
+            if !is_authenticated {
+                throttle.lock().await.admit().await;
+            }
             router.call(request).await
         }
     });

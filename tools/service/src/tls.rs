@@ -7,6 +7,15 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 pub use tokio_rustls::TlsAcceptor;
 
+/// The table `[tls]` of a configuration: PEM files.
+#[derive(Clone, Debug, serde::Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct TlsConfig {
+    /// The server's certificate, then any intermediate ones.
+    pub certificate: PathBuf,
+    pub key: PathBuf,
+}
+
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
     #[error("cannot read {} (`{key}`) as PEM: {error}", path.display())]

@@ -27,6 +27,8 @@ pub(crate) struct Catalog {
     snapshots_paused_until_ns: u64,
     /// Whether trades were missed, and their history must restart with the next reference data.
     has_gap: bool,
+    /// Counts the changes of the definitions.
+    pub revision: u64,
 }
 
 impl Catalog {
@@ -99,6 +101,7 @@ impl Catalog {
             });
         }
         self.has_gap = false;
+        self.revision += 1;
         self.send_statuses(cx);
         self.list_awaiting();
         old.into_values().collect()

@@ -322,6 +322,15 @@ impl Hub {
         self.limits
     }
 
+    pub(crate) fn memory(&self) -> Memory {
+        self.market.memory.clone()
+    }
+
+    /// Changes whenever a product's definition may have. 0 before the first reference data.
+    pub(crate) fn revision(&self) -> u64 {
+        self.catalog.revision
+    }
+
     pub(crate) fn has_reference_data(&self) -> bool {
         self.has_reference_data
     }
@@ -355,6 +364,10 @@ impl SharedHub {
 
     pub(crate) fn connections_max(&self) -> u32 {
         self.lock().limits.connections_max
+    }
+
+    pub(crate) fn try_lock(&self) -> Option<MutexGuard<'_, Hub>> {
+        self.0.try_lock().ok()
     }
 
     pub fn lock(&self) -> MutexGuard<'_, Hub> {

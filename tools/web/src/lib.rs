@@ -1,5 +1,5 @@
-//! Market data as JSON over WebSocket and REST, in the shapes of the Coinbase Exchange feed
-//! (`docs/reference/json-feed.md`).
+//! Market data and trading as JSON over WebSocket and REST, in the shapes of the Coinbase Exchange API
+//! (`docs/reference/json-feed.md`, `trading-api.md`).
 //!
 //! ```text
 //! upstream      the feed handler's duty cycle, on the caller's thread
@@ -11,6 +11,7 @@
 //! checkpoint    the hub's market as bytes; with state_file, which saves it
 //! outbox        one subscriber's queue, between the hub and its connection
 //! server        serves connections on its own threads; with rest, websocket and request
+//! trading       orders, fills and balances, on a port and threads of their own
 //! ```
 //! **Invariant:** on an open connection no message of a subscription is missing, unless a `snapshot` or an `error`
 //! says so. The hub never waits for a subscriber.
@@ -34,6 +35,7 @@ mod state_file;
 mod stream;
 mod subscribers;
 mod trades;
+pub mod trading;
 mod upstream;
 mod websocket;
 

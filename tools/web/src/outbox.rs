@@ -92,6 +92,8 @@ struct Queue {
     since_ns: u64,
     /// A Ping or Close, which goes before the entries.
     control: Option<Frame>,
+    /// A Close that goes after the entries.
+    last: Option<Frame>,
     is_closed: bool,
 }
 
@@ -161,6 +163,16 @@ impl Outbox {
         }
     }
 
+    /// Like [`Self::close`], but the Close follows the messages that are queued.
+    pub(crate) fn finish(&self, code: u16, reason: String) {
+        let mut queue = self.lock();
+        if !std::mem::replace(&mut queue.is_closed, true) {
+            queue.last = Some(Frame::Close { code, reason });
+            self.filled.notify_one();
+            self.closed.notify_one();
+        }
+    }
+
     pub fn is_closed(&self) -> bool {
         self.lock().is_closed
     }
@@ -201,6 +213,7 @@ impl Outbox {
         }
         if queue.entries.is_empty() {
             queue.entries.shrink_to(64);
+            frames.extend(queue.last.take());
         }
     }
 

@@ -11,7 +11,7 @@ use crate::outbox::Memory;
 use crate::product::Product;
 use crate::request::{RequestError, echo};
 use crate::trades::TRADES_MAX;
-use crate::websocket;
+use crate::websocket::{self, PrivateChannel};
 use axum::body::{Body, Bytes};
 use axum::extract::rejection::QueryRejection;
 use axum::extract::{Path, Query, Request, State};
@@ -20,7 +20,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Extension, Router};
 use lockstep_runtime::notation::Decimal;
-use lockstep_service::http::ConnectionPermit;
+use lockstep_service::http::Connection;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -43,6 +43,7 @@ struct Api {
     memory_bytes_max: usize,
     builder: Arc<Mutex<Builder>>,
     websockets: Arc<Semaphore>,
+    private: Option<Arc<dyn PrivateChannel>>,
 }
 
 /// Builds the responses whose size has no small limit, one at a time.
@@ -60,11 +61,18 @@ enum Large {
     Book(String),
 }
 
-struct Json(Bytes);
-struct Failure(StatusCode, String);
-type Reply = Result<Json, Failure>;
+pub(crate) struct Json(Bytes);
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Failure(pub StatusCode, pub String);
+pub(crate) type Reply = Result<Json, Failure>;
 
-pub(crate) fn router(hub: &SharedHub, websockets_max: u32) -> Router {
+pub(crate) fn router(hub: &SharedHub, websockets_max: u32, private: Option<Arc<dyn PrivateChannel>>) -> Router {
+    let unknown_path = match private {
+        None => "no such path; REST begins at /products, and trading has a port of its own if the venue offers it",
+        Some(_) => {
+            "no such path; trading has /orders, /fills, /accounts and /fees, and market data begins at /products"
+        }
+    };
     let builder = Builder { next_build: Instant::now(), built: HashMap::new() };
     let api = Api {
         hub: hub.clone(),
@@ -72,6 +80,7 @@ pub(crate) fn router(hub: &SharedHub, websockets_max: u32) -> Router {
         memory_bytes_max: hub.lock().limits().memory_bytes_max / 4,
         builder: Arc::new(Mutex::new(builder)),
         websockets: Arc::new(Semaphore::new(websockets_max as usize)),
+        private,
     };
     Router::new()
         .route("/", get(upgrade))
@@ -86,13 +95,13 @@ pub(crate) fn router(hub: &SharedHub, websockets_max: u32) -> Router {
         .route("/products/{id}/book", get(book))
         .route("/products/{id}/ticker", get(ticker))
         .route("/products/{id}/trades", get(trades))
-        .fallback(async || Failure(StatusCode::NOT_FOUND, "no such path; REST begins at /products".to_owned()))
+        .fallback(async move || Failure(StatusCode::NOT_FOUND, unknown_path.to_owned()))
         .with_state(api)
 }
 
 async fn upgrade(
     State(api): State<Api>,
-    Extension(permit): Extension<ConnectionPermit>,
+    Extension(connection): Extension<Arc<Connection>>,
     mut request: Request,
 ) -> Result<Response, Failure> {
     let response = create_response_with_body(&request, Body::empty)
@@ -102,9 +111,9 @@ async fn upgrade(
     let upgrade = hyper::upgrade::on(&mut request);
     tokio::spawn(async move {
         if let Ok(upgraded) = upgrade.await {
-            websocket::serve(upgraded, &api.hub).await;
+            websocket::serve(upgraded, &api.hub, api.private, connection.peer).await;
         }
-        drop((slot, permit));
+        drop((slot, connection));
     });
     Ok(response)
 }
@@ -230,7 +239,7 @@ async fn candles(
 }
 
 /// Seconds since the Unix epoch, from that number or from ISO 8601. A time without an offset is in UTC.
-fn parse_time(text: &str) -> Result<u64, Failure> {
+pub(crate) fn parse_time(text: &str) -> Result<u64, Failure> {
     let in_utc = || jiff::tz::Offset::UTC.to_timestamp(text.parse().ok()?).ok();
     let iso = || u64::try_from(text.parse::<jiff::Timestamp>().ok().or_else(in_utc)?.as_second()).ok();
     let invalid = || bad_request(format!("{} is not a time; use ISO 8601 or seconds since 1970", echo(text)));
@@ -398,17 +407,17 @@ fn check_live(hub: &Hub) -> Result<(), Failure> {
     Ok(())
 }
 
-fn bad_request(message: String) -> Failure {
+pub(crate) fn bad_request(message: String) -> Failure {
     Failure(StatusCode::BAD_REQUEST, message)
 }
 
-fn unavailable(message: &str) -> Failure {
+pub(crate) fn unavailable(message: &str) -> Failure {
     Failure(StatusCode::SERVICE_UNAVAILABLE, message.to_owned())
 }
 
 impl Json {
     /// For small responses, whose memory is not counted.
-    fn of(value: &impl Serialize) -> Self {
+    pub(crate) fn of(value: &impl Serialize) -> Self {
         Self(Memory::default().serialise(value))
     }
 }

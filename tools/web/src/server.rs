@@ -22,7 +22,7 @@ const HTTP_RESERVED_MAX: u32 = 32;
 const STOP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The HTTP and WebSocket server, with its own threads.
-#[derive(Debug)]
+#[expect(missing_debug_implementations, reason = "`HttpServer` has none")]
 pub struct Server {
     acceptor: Option<Acceptor>,
     runtime: Runtime,
@@ -37,7 +37,7 @@ impl Server {
     /// limit the source address with the most other connections loses its oldest.
     pub fn new(hub: &SharedHub) -> io::Result<Self> {
         let connections_max = hub.connections_max();
-        let router = rest::router(hub, connections_max - HTTP_RESERVED_MAX.min(connections_max / 8));
+        let router = rest::router(hub, connections_max - HTTP_RESERVED_MAX.min(connections_max / 8), None);
         let runtime = &mut Builder::new_multi_thread();
         Self::launch(runtime, hub, router)
     }
@@ -46,7 +46,7 @@ impl Server {
     ///
     /// WebSockets get a quarter of the limit.
     pub fn for_application(hub: &SharedHub, application: impl FnOnce(Router) -> Router) -> io::Result<Self> {
-        let router = application(rest::router(hub, hub.connections_max() / 4));
+        let router = application(rest::router(hub, hub.connections_max() / 4, None));
         let mut runtime = Builder::new_multi_thread();
         Self::launch(runtime.worker_threads(2), hub, router)
     }
@@ -54,7 +54,13 @@ impl Server {
     fn launch(runtime: &mut Builder, hub: &SharedHub, router: Router) -> io::Result<Self> {
         let runtime = runtime.thread_name("web").enable_all().build()?;
         let permits = Arc::new(Semaphore::new(hub.connections_max() as usize));
-        let http = HttpServer { router, permits, keep_alive: Some(HTTP_LIFETIME), last_request_timeout: HTTP_LIFETIME };
+        let http = HttpServer {
+            router,
+            permits,
+            keep_alive: Some(HTTP_LIFETIME),
+            last_request_timeout: HTTP_LIFETIME,
+            tls: None,
+        };
         Ok(Self { acceptor: None, runtime, http, hub: hub.clone() })
     }
 

@@ -13,7 +13,10 @@ use futures_util::{SinkExt, StreamExt};
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
 use lockstep_service::throttle::{Throttle, Throttled};
+use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 use tokio_tungstenite::WebSocketStream;
 use tungstenite::error::ProtocolError;
@@ -31,10 +34,46 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The same after a framing error. Its input can no longer be read, so its own Close frame cannot be awaited.
 const ERROR_LINGER: Duration = Duration::from_secs(1);
 
-type Socket = WebSocketStream<Throttled<TokioIo<Upgraded>>>;
+type Transport = WebSocketStream<Throttled<TokioIo<Upgraded>>>;
+
+/// A connection, as a private channel sees it.
+#[derive(Clone)]
+pub(crate) struct Socket {
+    pub peer: SocketAddr,
+    pub outbox: Arc<Outbox>,
+    /// Ends the connection at once, whereas a closed queue waits for the client.
+    pub evict: Arc<Notify>,
+}
+
+/// Gets each request of one connection, and returns the part of it that is left for the hub.
+pub(crate) type Interceptor = Box<dyn FnMut(Bytes) -> Option<Bytes> + Send>;
+
+/// A channel that needs credentials.
+pub(crate) trait PrivateChannel: Send + Sync {
+    fn connect(self: Arc<Self>, socket: Socket) -> Interceptor;
+}
+
+/// Disconnects a subscriber, also if its task is aborted.
+struct Subscriber<'a> {
+    hub: &'a SharedHub,
+    id: SubscriberId,
+    outbox: Arc<Outbox>,
+}
+
+impl Drop for Subscriber<'_> {
+    fn drop(&mut self) {
+        self.outbox.close(close_code::GOING_AWAY, String::new());
+        self.hub.lock().disconnect(self.id);
+    }
+}
 
 /// Runs until the connection has ended.
-pub(crate) async fn serve(upgraded: Upgraded, hub: &SharedHub) {
+pub(crate) async fn serve(
+    upgraded: Upgraded,
+    hub: &SharedHub,
+    private: Option<Arc<dyn PrivateChannel>>,
+    peer: SocketAddr,
+) {
     let config = WebSocketConfig::default()
         .read_buffer_size(1024)
         .write_buffer_size(2 * FRAGMENT_BYTES)
@@ -42,18 +81,28 @@ pub(crate) async fn serve(upgraded: Upgraded, hub: &SharedHub) {
         .max_message_size(Some(REQUEST_BYTES_MAX))
         .max_frame_size(Some(REQUEST_BYTES_MAX));
     let socket = Throttled::new(TokioIo::new(upgraded));
-    let socket = Socket::from_raw_socket(socket, Role::Server, Some(config)).await;
+    let socket = Transport::from_raw_socket(socket, Role::Server, Some(config)).await;
     let (sink, stream) = socket.split();
     let (id, outbox) = hub.lock().connect();
+    let _subscriber = Subscriber { hub, id, outbox: Arc::clone(&outbox) };
+    let evict = Arc::new(Notify::new());
+    let socket = Socket { peer, outbox: Arc::clone(&outbox), evict: Arc::clone(&evict) };
+    let intercept = private.map_or_else(|| Box::new(Some) as Interceptor, |channel| channel.connect(socket));
     tokio::select! {
-        () = receive(stream, hub, id, &outbox) => {}
+        () = receive(stream, intercept, hub, id, &outbox) => {}
         _ = send(sink, &outbox) => {}
         () = async { outbox.closed().await; sleep(CLOSE_TIMEOUT).await } => {}
+        () = evict.notified() => {}
     }
-    hub.lock().disconnect(id);
 }
 
-async fn receive(mut stream: SplitStream<Socket>, hub: &SharedHub, id: SubscriberId, outbox: &Outbox) {
+async fn receive(
+    mut stream: SplitStream<Transport>,
+    mut intercept: Interceptor,
+    hub: &SharedHub,
+    id: SubscriberId,
+    outbox: &Outbox,
+) {
     let mut throttle = Throttle::default();
     let mut pings = 0;
     loop {
@@ -70,8 +119,10 @@ async fn receive(mut stream: SplitStream<Socket>, hub: &SharedHub, id: Subscribe
         pings = 0;
         let (code, reason) = match received {
             Some(Ok(message @ (Message::Text(_) | Message::Binary(_)))) => {
-                let request = Request::parse(&message.into_data());
-                hub.lock().handle_request(id, request, Now::read());
+                if let Some(request) = intercept(message.into_data()) {
+                    let request = Request::parse(&request);
+                    hub.lock().handle_request(id, request, Now::read());
+                }
                 continue;
             }
             // The library responds to Ping and Close.
@@ -89,7 +140,7 @@ async fn receive(mut stream: SplitStream<Socket>, hub: &SharedHub, id: Subscribe
 }
 
 /// Returns only with an error. Each batch of frames is one write.
-async fn send(mut sink: SplitSink<Socket, Message>, outbox: &Outbox) -> Result<(), Error> {
+async fn send(mut sink: SplitSink<Transport, Message>, outbox: &Outbox) -> Result<(), Error> {
     let mut frames = Vec::new();
     loop {
         outbox.take(&mut frames);

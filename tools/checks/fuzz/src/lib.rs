@@ -74,6 +74,7 @@ targets! {
     node::egress
     node::metrics_file
     admin::admin_request
+    web::trading_request
     web::web_request
     fix::fix_frame
     fix::fix_session

@@ -1,4 +1,20 @@
-//! The fuzz target for the requests of `lockstep feed`'s subscribers.
+//! The fuzz targets for the requests of `lockstep feed`'s clients.
+
+/// An order of the trading API is refused or taken exactly, never rounded.
+pub mod trading_request {
+    pub use lockstep_web::trading::fuzz_request as run;
+
+    pub fn seeds() -> Vec<Vec<u8>> {
+        [
+            r#"{"product_id":"BTC-USD","side":"buy","price":"100.05","size":"0.00002","client_oid":"a","post_only":true}"#,
+            r#"{"product_id":"BTC-USD","side":"sell","type":"market","funds":"50.5","time_in_force":"IOC"}"#,
+            r#"{"product_id":"BTC-USD","side":"sell","type":"market","size":"2000000000","stop":"loss","stop_price":"5"}"#,
+            r#"{"type":"subscribe","channels":[{"name":"user","product_ids":["A-B"]},"ticker"],"timestamp":1.5}"#,
+        ]
+        .map(Vec::from)
+        .to_vec()
+    }
+}
 
 /// Any request gets exactly one short response, and the connection stays open.
 pub mod web_request {

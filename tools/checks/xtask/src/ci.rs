@@ -192,6 +192,7 @@ fn interop(sh: &Shell) -> Result<()> {
     run_interop(sh, &python, "interop", &[])?;
     run_interop(sh, &python, "market_data", &[])?;
     run_interop(sh, &python, "public_data", &[])?;
+    run_interop(sh, &python, "trading", &[])?;
     run_interop(sh, &python, "fix", &[])?;
     run_interop(sh, &python, "gateway", &["10"])
 }

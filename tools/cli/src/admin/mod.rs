@@ -16,6 +16,7 @@ mod connection;
 mod counters;
 mod define;
 mod feature;
+mod keys;
 mod membership;
 mod outcome;
 mod pages;
@@ -126,6 +127,10 @@ enum Subcommands {
     /// Define a firm, session or instrument, or change the given fields of one
     #[command(subcommand)]
     Define(Box<Define>),
+    /// Issue a key for the trading API, and print its credentials (docs/how-to/trading-api.md)
+    IssueKey(keys::IssueKey),
+    /// Revoke a key of the trading API, and close its connections
+    RevokeKey(keys::RevokeKey),
     /// Show how a file differs from the venue's definition, and apply it entirely or not at all
     Apply(apply::ApplyArguments),
     /// Print the venue's definition as a file for `apply`, without password hashes
@@ -183,6 +188,8 @@ fn admin(arguments: &AdminArguments) -> Result<(), Fatal> {
         Subcommands::HashPassword => password::print_hash(),
         Subcommands::Capture(capture) => capture.run(&mut connection),
         Subcommands::Apply(apply) => apply.run(options, &mut connection),
+        Subcommands::IssueKey(issue) => issue.run(options, &mut connection),
+        Subcommands::RevokeKey(revoke) => revoke.run(options, &mut connection),
         Subcommands::Export => apply::export(options, &mut connection),
         Subcommands::Show(show) => show_view(options, show.clone().into(), &mut connection),
         Subcommands::Status => show_view(options, Command::ShowStatus, &mut connection),

@@ -1,9 +1,9 @@
 //! `lockstep init --hosts`: writes one directory for each node of a new cluster.
 
 use super::gateways::{self, KEYS_DIRECTORY};
-use super::host::{Endpoint, Host};
+use super::host::{Endpoint, Host, bound};
 use super::node_file::{KEY_NAME, NodeFile, Setting, integer};
-use super::{first_start, io_fatal, random_key, refused, system, write_private};
+use super::{first_start, io_fatal, random_key, refused, system, trading, write_private};
 use clap::Args;
 use lockstep_api::config::{ClusterConfig, ClusterNode, Config};
 use lockstep_runtime::fatal::Fatal;
@@ -47,7 +47,12 @@ struct Planned {
 }
 
 /// Writes the nodes' directories into `parent`. Returns the operator's next steps.
-pub fn write(arguments: &ClusterArguments, template: &NodeFile, parent: &Path) -> Result<String, Fatal> {
+pub fn write(
+    arguments: &ClusterArguments,
+    template: &NodeFile,
+    has_trading_api: bool,
+    parent: &Path,
+) -> Result<String, Fatal> {
     let nodes = plan(arguments, template, parent)?;
     let is_service = nodes.iter().all(|node| system::is_service(&node.config));
     let gateways = plan_gateways(arguments, &nodes[0].config.cluster, is_service, parent)?;
@@ -74,7 +79,7 @@ pub fn write(arguments: &ClusterArguments, template: &NodeFile, parent: &Path) -
             ]
         }));
     }
-    for gateway in gateways {
+    for gateway in &gateways {
         gateway.write(&parent.join(&gateway.name))?;
         table.row([&*gateway.name, "gateway", "", &gateway.listen.to_string()]);
     }
@@ -85,11 +90,27 @@ pub fn write(arguments: &ClusterArguments, template: &NodeFile, parent: &Path) -
     } else {
         &["  lockstep format    # once, because `data.directory` is elsewhere\n  lockstep serve\n"]
     };
-    Ok(format!(
+    let mut next = format!(
         "{table}\nnext: move each directory to its host, keep no copy, and run in a node's:\n{}and in a gateway's:\n{}",
         commands.concat(),
         gateways::start_commands(is_service)
-    ))
+    );
+    if has_trading_api {
+        let first = &gateways[0];
+        trading::write(&parent.join(&first.name), bound(&first.listen))?;
+        let upstream = "--upstream with the `feed.listen` of the nodes";
+        next += &format!("and in {}, for ccxt (docs/how-to/trading-api.md):\n", first.name);
+        next += &if is_service {
+            format!(
+                "{}  sudo systemctl edit lockstep-feed    # set OPTIONS to {upstream}\n{}",
+                system::INSTALL_TRADING,
+                system::START_FEED
+            )
+        } else {
+            format!("  lockstep feed --state-file feed.state --trading {}    # add {upstream}\n", trading::CONFIG_NAME)
+        };
+    }
+    Ok(next)
 }
 
 fn plan_gateways(
@@ -168,7 +189,7 @@ mod tests {
     fn init(line: &str, parent: &Path) -> Result<String, Fatal> {
         let template = "[data]\ndirectory = \"data\"\n[network]\nlisten = \"127.0.0.1:7000\"\n[feed]\nlisten = \"127.0.0.1:9100\"\n";
         let line = Line::parse_from(line.split(' '));
-        write(&line.cluster, &NodeFile::parse(template).unwrap(), parent)
+        write(&line.cluster, &NodeFile::parse(template).unwrap(), false, parent)
     }
 
     #[test]

@@ -14,6 +14,13 @@ pub fn proxy_source(listen: SocketAddr) -> Option<Ipv4Addr> {
     listen.is_ipv4().then_some(Ipv4Addr::new(127, 70, 73, 88))
 }
 
+/// The lines of a translator's configuration that set [`proxy_source`].
+pub fn proxy_setting(gateway: SocketAddr) -> String {
+    proxy_source(gateway).map_or(String::new(), |source| {
+        format!("# It is in the gateway's `network.proxies`, so that the venue sees each client's address.\nproxy_source = \"{source}\"\n")
+    })
+}
+
 /// The file for the host's `gateway`, which is number `index` of the venue from 0. Adds its address to `taken`.
 pub fn text(
     gateway: &HostPort,
@@ -27,9 +34,7 @@ pub fn text(
     let listen = bound(&listen);
     let gateway = local(bound(gateway));
     let metrics_port = FIX_METRICS_PORT + index;
-    let proxy = proxy_source(gateway).map_or(String::new(), |source| {
-        format!("# It is in the gateway's `network.proxies`, so that the venue sees each client's address.\nproxy_source = \"{source}\"\n")
-    });
+    let proxy = proxy_setting(gateway);
     let partition = if partition == 0 { String::new() } else { format!("partition = {partition}\n") };
     let state_file = if is_service { system::FIX_STATE } else { "fix.state" };
     let text = format!(

@@ -2,7 +2,7 @@
 //! nodes' copies of those keys.
 
 use super::host::{Endpoint, GATEWAY_MONITOR_PORT, bound, local};
-use super::{fix, io_fatal, random_key, refused, system, write_private};
+use super::{fix, io_fatal, random_key, refused, system, trading, write_private};
 use lockstep_api::config::{Config, GATEWAY_PORT, GatewayConfig, HostPort};
 use lockstep_runtime::fatal::Fatal;
 use lockstep_runtime::notation::Table;
@@ -55,7 +55,9 @@ fn text(nodes: &[HostPort], partition: u8, listen: &HostPort, monitor_port: u16)
     let nodes = Vec::from_iter(nodes.iter().map(|node| format!("\"{node}\""))).join(", ");
     let listen = bound(listen);
     let proxies = fix::proxy_source(listen).map_or(String::new(), |source| {
-        format!("# The address from which this host's FIX translator connects.\nproxies = [\"{source}\"]\n")
+        format!(
+            "# The address from which this host's FIX translator and trading API connect.\nproxies = [\"{source}\"]\n"
+        )
     });
     // Release 0.1.0 does not know this key.
     let partition = if partition == 0 { String::new() } else { format!("partition = {partition}\n") };
@@ -134,7 +136,7 @@ pub fn keys_of(config: &Config) -> PathBuf {
 
 /// Writes the gateway of a new single node, whose configuration is `node_file`: beside that file, or for the packaged
 /// service. Returns the path of its configuration; `None` if a gateway's file is already there, which is kept.
-pub fn write_first(node_file: &Path) -> Result<Option<PathBuf>, Fatal> {
+pub fn write_first(node_file: &Path, has_trading_api: bool) -> Result<Option<PathBuf>, Fatal> {
     let config = Config::load(node_file)?;
     let is_service = node_file == Path::new(system::CONFIG);
     let directory = if is_service { Path::new(system::GATEWAY_CONFIG).parent() } else { node_file.parent() };
@@ -148,6 +150,11 @@ pub fn write_first(node_file: &Path) -> Result<Option<PathBuf>, Fatal> {
     for gateway in plan_for(&config, &[host], directory)? {
         gateway.authorize(&keys_of(&config))?;
         gateway.write_split(directory, &fix_file)?;
+        if has_trading_api {
+            let feed_directory = if is_service { Path::new(system::FEED_DIRECTORY) } else { directory };
+            let written = trading::write(feed_directory, bound(&gateway.listen))?;
+            written.iter().filter(|_| is_service).try_for_each(|file| system::share(file))?;
+        }
     }
     if is_service {
         files.iter().chain([&fix_file]).try_for_each(|file| system::share(file))?;
@@ -218,12 +225,15 @@ mod tests {
         let config = Config::load(&at("venue.toml")).unwrap();
         assert!(missing_keys(&config).is_some());
 
-        let first = write_first(&at("venue.toml")).unwrap().unwrap();
+        let first = write_first(&at("venue.toml"), true).unwrap().unwrap();
+        let trading = lockstep_web::trading::Config::load(&at("trading.toml")).unwrap();
+        assert_eq!(trading.gateways, ["127.0.0.1:9002"]);
+        lockstep_web::trading::MasterKey::load(&trading.key_file).unwrap();
         let first = GatewayConfig::load(&first).unwrap();
         assert_eq!(first.gateway.nodes[0].to_string(), "127.0.0.1:9001");
         assert_eq!(first.network.listen.to_string(), "127.0.0.1:9002");
         assert_eq!(missing_keys(&config), None);
-        assert_eq!(write_first(&at("venue.toml")).unwrap(), None);
+        assert_eq!(write_first(&at("venue.toml"), true).unwrap(), None);
 
         let hosts = ["10.0.0.8", "10.0.0.8"].map(|host| host.parse().unwrap());
         add(&config, &hosts, directory.path()).unwrap();

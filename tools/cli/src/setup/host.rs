@@ -19,6 +19,8 @@ pub const GATEWAY_MONITOR_PORT: u16 = 9290;
 pub const FIX_PORT: u16 = 9878;
 /// The metrics port of the first gateway's FIX translator. Those of further gateways get the next ones.
 pub const FIX_METRICS_PORT: u16 = 9390;
+/// The port for the metrics of the trading API.
+pub const TRADING_METRICS_PORT: u16 = 9490;
 
 /// The addresses of a node, whose ports may still be open.
 #[derive(Clone, Debug, PartialEq, Eq)]

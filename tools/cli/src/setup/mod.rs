@@ -10,6 +10,7 @@ pub mod join;
 pub mod node_file;
 pub mod set_aside;
 pub mod system;
+pub mod trading;
 pub mod tuned;
 
 use lockstep_journal::random_id;

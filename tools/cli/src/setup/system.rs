@@ -19,6 +19,8 @@ pub const GATEWAY_CONFIG: &str = GATEWAY_PATHS[1];
 /// The file that the FIX translator's service reads, and the only one that it may write.
 pub const FIX_CONFIG: &str = FIX_PATHS[1];
 pub const FIX_STATE: &str = "/var/lib/lockstep-fix/fix.state";
+/// The directory of the trading API's files, which the feed's service reads if they exist.
+pub const FEED_DIRECTORY: &str = "/etc/lockstep-feed";
 /// Outside the data directory, which only the node's user may enter.
 const SOCKET: &str = "/run/lockstep/admin.sock";
 
@@ -34,6 +36,11 @@ pub const INSTALL: &str = "  sudo install -o lockstep -g lockstep -m 640 venue.t
 pub const START_GATEWAY: &str = "  sudo systemctl enable --now lockstep-gateway lockstep-gateway-monitor\n";
 /// The command that starts an installed FIX translator.
 pub const START_FIX: &str = "  sudo systemctl enable --now lockstep-fix\n";
+/// The command that starts the feed, with an installed trading API.
+pub const START_FEED: &str = "  sudo systemctl enable --now lockstep-feed\n";
+/// The commands that precede [`START_FEED`] in the first gateway's directory.
+pub const INSTALL_TRADING: &str = "  sudo install -o lockstep -g lockstep-feed -m 640 trading.toml trading.key /etc/lockstep-feed/\n  \
+    rm trading.toml trading.key\n";
 /// The commands that install a gateway from its directory, and start it.
 pub const INSTALL_GATEWAY: &str = "  sudo install -g lockstep-gateway -m 640 gateway.toml gateway.key /etc/lockstep-gateway/\n  \
     sudo install -g lockstep-fix -m 640 fix.toml /etc/lockstep-fix/\n  \

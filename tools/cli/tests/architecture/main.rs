@@ -23,7 +23,7 @@ type Crate = (&'static str, &'static str, &'static str);
 /// From the bottom up. `*` allows every crate in an earlier row.
 #[rustfmt::skip]
 const CRATES: &[Crate] = &[
-    ("journal/testkit-base", "lockstep-testkit-base", ""),
+    ("journal/testkit-base",  "lockstep-testkit-base",  ""),
     ("journal/random",        "lockstep-random",        ""),
     ("journal/record",        "lockstep-record",        ""),
     ("journal/log",           "lockstep-journal",       "random"),
@@ -53,11 +53,12 @@ const CRATES: &[Crate] = &[
     ("bench/suite",           "lockstep-bench",         "*"),
     ("bench/dev",             "lockstep-dev",           "*"),
     ("tools/service",         "lockstep-service",       "runtime"),
-    ("tools/web",             "lockstep-web",           "record wire net client runtime service"),
-    ("tools/fix",             "lockstep-fix",           "random record core testkit-core wire client runtime service"),
+    ("tools/translator",      "lockstep-translator",    "record wire runtime service"),
+    ("tools/web",             "lockstep-web",           "record wire net client runtime service translator"),
+    ("tools/fix",             "lockstep-fix",           "random record core testkit-core wire client runtime service translator"),
     ("tools/monitor",         "lockstep-monitor",       "record wire net client runtime service web api"),
     ("tools/cli",             "lockstep",               "*"),
-    ("tools/checks/xtask",           "xtask",                  ""),
+    ("tools/checks/xtask",    "xtask",                  ""),
     // Last, so that nothing may depend on it.
     ("engine/core/future",    "lockstep-core-future",   "prefetch rule random record core testkit-core"),
 ];

@@ -9,13 +9,14 @@ mod relay;
 pub use admission::{Admission, Admissions};
 
 use crate::bridge::{Bridge, LoginOutcome, LoginTarget, UserState};
-use crate::input::Input;
 use crate::message::{Frame, Message, tag};
 use crate::registry::{Attach, Store};
 use crate::session::{Logon, LogonError, Sender};
 use crate::shared::Shared;
 use crate::time::Now;
-use crate::upstream::{self, Principal, Upstream};
+use crate::upstream::{self, Upstream};
+use lockstep_translator::Input;
+use lockstep_translator::login::Principal;
 use lockstep_wire::soup::{Login, User};
 use relay::Relay;
 use std::net::SocketAddr;
@@ -125,6 +126,7 @@ async fn read_logon(socket: TcpStream, address: SocketAddr, shared: &Shared) -> 
             }
         },
     };
+    const _: () = assert!(Input::CAPACITY >= crate::message::MESSAGE_LENGTH_MAX);
     let mut input = Input::default();
     let _ = timeout(LOGON_TIMEOUT, async {
         while matches!(Frame::split(input.bytes()), Frame::Incomplete)

@@ -5,12 +5,13 @@
 use super::{Authenticated, CLOSE_TIMEOUT, Socket, close};
 use crate::bridge::{Bridge, LoginOutcome};
 use crate::connected::Connected;
-use crate::input::Input;
 use crate::message::Frame;
 use crate::registry::Store;
 use crate::shared::Shared;
 use crate::time::{Now, SECOND_NS};
-use crate::upstream::{self, Principal, Upstream};
+use crate::upstream::{self, Upstream};
+use lockstep_translator::Input;
+use lockstep_translator::login::Principal;
 use lockstep_wire::soup::CLIENT_HEARTBEAT;
 use std::future::poll_fn;
 use std::pin::Pin;

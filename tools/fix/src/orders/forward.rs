@@ -5,10 +5,11 @@ use super::refusal::{Reason, Refusal};
 use super::report::{self, Absent, Change, ExecType, Stamp};
 use super::request::{ClientId, MassRequest, OrderRequest, Request};
 use super::table::{Key, Order, RETIRED_MAX, Status};
-use super::terms::{NAME_LENGTH_MAX, Terms, check_combination, push};
+use super::terms::{self, check_combination};
 use super::{Held, Orders, send, tag};
 use crate::Output;
 use lockstep_client::request::{encode_cancel, user_ref_after};
+use lockstep_translator::terms::{NAME_LENGTH_MAX, Terms, push};
 use lockstep_wire::ouch::inbound::{CancelOrder, EnterOrder, MassCancel, ReplaceOrder};
 use lockstep_wire::ouch::{AppendageBuffer, OptionTag};
 use serde::{Deserialize, Serialize};
@@ -79,7 +80,7 @@ impl Orders {
         self.check_id(&request.id)?;
         check_age(held, out)?;
         check_combination(request, out.now.unix_ns)?;
-        let convert = |terms: &Terms| Ok((terms.convert(request, 0)?, terms.symbol, terms.scale));
+        let convert = |terms: &Terms| Ok((terms::convert(terms, request, 0)?, terms.symbol, terms.scale));
         let ((quantity, instructions), symbol, scale) = self.with_terms(held, &request.symbol, convert)?;
         let message = EnterOrder {
             user_ref_num: self.unused_number()?,
@@ -146,7 +147,7 @@ impl Orders {
             if (terms.symbol, request.side) != (order.symbol, order.side) {
                 return Err(Refusal::new(Reason::Other, "a replace cannot change Symbol or Side"));
             }
-            terms.convert(request, order.executed)
+            terms::convert(terms, request, order.executed)
         })?;
         if quantity <= order.executed {
             // It means "trade no more". A cancel has that effect also during a halt, and however late it is.

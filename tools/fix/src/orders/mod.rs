@@ -32,7 +32,7 @@ mod terms;
 mod tests;
 mod used_ids;
 
-pub use terms::encode_query;
+pub use lockstep_translator::terms::encode_query;
 
 use crate::Output;
 use crate::journal::Kind;
@@ -44,6 +44,7 @@ use lockstep_client::request::{
     REQUEST_LENGTH_MAX, encode_account_query, encode_channel_query, encode_open_orders_query,
 };
 use lockstep_record::event::RestatementMark;
+use lockstep_translator::terms::Terms;
 use lockstep_wire::ouch::OptionTag;
 use lockstep_wire::ouch::outbound::{AccountQueryResponseView, TradingTermsView};
 use report::Stamps;
@@ -52,7 +53,6 @@ use responses::{Replacement, Trade};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use table::Table;
-use terms::Terms;
 
 /// With this many requests waiting, the session stops reading.
 const HELD_MAX: usize = 4096;

@@ -6,7 +6,6 @@ use crate::message::{Message, Reject};
 use crate::time::parse_timestamp;
 use lockstep_runtime::notation::Decimal;
 use serde::{Deserialize, Serialize};
-use sha2::{Digest, Sha256};
 
 /// Fields that change what an order does, and that the venue cannot honour. To ignore one would execute another order.
 const UNSUPPORTED: [(u32, &str); 8] = [
@@ -154,16 +153,7 @@ impl MassRequest {
 
 impl ClientId {
     pub fn new(text: String) -> Self {
-        let mut wire = [b' '; 14];
-        if text.len() <= wire.len() && text.bytes().all(|byte| byte.is_ascii_graphic()) {
-            wire[..text.len()].copy_from_slice(text.as_bytes());
-        } else {
-            let mut hash = [0; 16];
-            data_encoding::BASE64URL_NOPAD.encode_mut(&Sha256::digest(&text)[..12], &mut hash);
-            wire[0] = b'#';
-            wire[1..].copy_from_slice(&hash[..13]);
-        }
-        Self { text, wire, echo: Echo::default() }
+        Self { wire: lockstep_translator::wire_client_id(&text), text, echo: Echo::default() }
     }
 
     fn parse(message: &Message) -> Result<Self, Reject> {

@@ -9,12 +9,12 @@ use super::refusal::{Reason, Refusal};
 use super::report::{self, Absent, Change, ExecType, Stamp};
 use super::request::{ClientId, MassRequest};
 use super::table::{Key, Order, Status};
-use super::terms::Instructions;
 use super::{Orders, Phase, tag};
 use crate::Output;
 use crate::fields::Fields;
 use lockstep_record::Scale;
 use lockstep_record::event::{CancelReason, SystemEventCode};
+use lockstep_translator::terms::Instructions;
 use lockstep_wire::ouch::outbound::{
     AcceptedView, BrokenTradeView, ExecutedView, OpenOrderView, PriorityUpdateView, RejectedView, ReplacedView,
 };

@@ -5,8 +5,8 @@
 
 use super::exec_id::ExecId;
 use super::request::ClientId;
-use super::terms::Instructions;
 use super::used_ids::UsedIds;
+use lockstep_translator::terms::Instructions;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::ops::{Index, IndexMut};

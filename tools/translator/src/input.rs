@@ -1,6 +1,5 @@
 //! The receive buffer of a socket. Its size is fixed: when it is full, TCP holds the sender back.
 
-use crate::message::MESSAGE_LENGTH_MAX;
 use lockstep_wire::soup::SERVER_FRAME_LENGTH_MAX;
 use std::io;
 use std::pin::Pin;
@@ -8,7 +7,7 @@ use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, ReadBuf};
 
 const CAPACITY: usize = 16 << 10;
-const _: () = assert!(CAPACITY >= MESSAGE_LENGTH_MAX && CAPACITY >= SERVER_FRAME_LENGTH_MAX);
+const _: () = assert!(CAPACITY >= SERVER_FRAME_LENGTH_MAX);
 
 pub struct Input {
     buffer: Box<[u8]>,
@@ -22,6 +21,9 @@ impl Default for Input {
 }
 
 impl Input {
+    /// The longest message that it can hold.
+    pub const CAPACITY: usize = CAPACITY;
+
     pub fn bytes(&self) -> &[u8] {
         &self.buffer[..self.length]
     }

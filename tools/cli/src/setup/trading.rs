@@ -1,0 +1,40 @@
+//! The files of the trading API that `init --preset continuous` writes for the first gateway's host.
+
+use super::gateways::exists;
+use super::host::{TRADING_METRICS_PORT, local};
+use super::{fix, random_key, write_private};
+
+use lockstep_runtime::fatal::Fatal;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+
+pub const CONFIG_NAME: &str = "trading.toml";
+const KEY_NAME: &str = "trading.key";
+
+/// Writes the configuration for a gateway that listens on `gateway`, and a master key. An existing file is kept,
+/// because the issued secrets depend on the key. Returns both paths.
+pub fn write(directory: &Path, gateway: SocketAddr) -> Result<[PathBuf; 2], Fatal> {
+    let key_file = directory.join(KEY_NAME);
+    if !exists(&key_file) {
+        write_private(&key_file, random_key()?.as_flattened())?;
+    }
+    let gateway = local(gateway);
+    let proxy = fix::proxy_setting(gateway);
+    let text = format!(
+        "# The trading API of `lockstep feed --trading`, written by `lockstep init` (docs/how-to/trading-api.md).
+# docs/reference/trading-api.md lists all settings.
+
+# Any other address than loopback needs a [tls] section.
+listen = \"127.0.0.1:9181\"
+gateways = [\"{gateway}\"]
+{proxy}# Every API secret is derived from this key. Keep a copy.
+key_file = \"{KEY_NAME}\"
+metrics_listen = \"127.0.0.1:{TRADING_METRICS_PORT}\"
+"
+    );
+    let config = directory.join(CONFIG_NAME);
+    if !exists(&config) {
+        write_private(&config, text.as_bytes())?;
+    }
+    Ok([config, key_file])
+}

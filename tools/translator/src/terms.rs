@@ -1,0 +1,196 @@
+//! An instrument's Trading Terms, and an order's instructions in its units. Nothing is rounded.
+
+use lockstep_record::{Amount, Price, Scale};
+use lockstep_runtime::notation::Decimal;
+use lockstep_wire::Field;
+use lockstep_wire::ouch::inbound::AccountQuery;
+use lockstep_wire::ouch::outbound::TradingTerms;
+use lockstep_wire::ouch::{Appendage, AppendageBuffer, OptionTag};
+use serde::{Deserialize, Serialize};
+
+/// The longest name of an instrument.
+pub const NAME_LENGTH_MAX: usize = 32;
+
+/// The values of FIX's OrdType (40).
+pub mod order_type {
+    pub const MARKET: u8 = b'1';
+    pub const LIMIT: u8 = b'2';
+    pub const STOP: u8 = b'3';
+    pub const STOP_LIMIT: u8 = b'4';
+}
+
+/// The values of FIX's TimeInForce (59). OUCH has the same ones, except FOK.
+pub mod tif {
+    pub const DAY: u8 = b'0';
+    pub const GTC: u8 = b'1';
+    pub const IOC: u8 = b'3';
+    pub const FOK: u8 = b'4';
+    pub const GTD: u8 = b'6';
+}
+
+/// An instrument's Trading Terms.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Terms {
+    pub symbol: [u8; 8],
+    pub scale: [u8; 2],
+    tick_size: u32,
+    pub lot_size: u32,
+    price_min: i64,
+    price_max: i64,
+    pub quantity_max: u32,
+    /// Counts the terms that the session has received.
+    pub number: u64,
+    /// The venue has accepted an order since, so the scale can no longer change. The other values can.
+    pub is_scale_fixed: bool,
+}
+
+/// What a replace can change, except the quantity, in the instrument's units.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct Instructions {
+    /// `None` for a market order.
+    pub price: Option<i64>,
+    pub stop_price: Option<i64>,
+    /// One of [`tif`].
+    pub time_in_force: u8,
+    pub expire_ns: Option<u64>,
+    /// 0 unless it is an iceberg order.
+    pub max_floor: u32,
+    pub min_quantity: u32,
+    pub is_post_only: bool,
+    /// CashOrderQty, in the units of [`Amount`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cash: Option<u128>,
+}
+
+/// Writes an Account Query for the Trading Terms of a symbol or name of at most [`NAME_LENGTH_MAX`] bytes, for the
+/// Session Terms, or for both. Returns its length.
+pub fn encode_query(name: Option<&[u8]>, wants_session_terms: bool, bytes: &mut [u8]) -> usize {
+    let mut options = AppendageBuffer::new();
+    if let Some(name) = name {
+        let mut padded = [b' '; NAME_LENGTH_MAX];
+        padded[..name.len()].copy_from_slice(name);
+        push(&mut options, OptionTag::INSTRUMENT, padded);
+    }
+    if wants_session_terms {
+        push(&mut options, OptionTag::SESSION_TERMS, b'Y');
+    }
+    AccountQuery {}.encode(options.appendage(), bytes)
+}
+
+pub fn push(options: &mut AppendageBuffer, tag: OptionTag, value: impl Field) {
+    options.push(tag, value).expect("an appendage has room for every option");
+}
+
+/// A price or quantity that the terms do not allow.
+#[derive(Debug, thiserror::Error)]
+#[error("{value} must be a multiple of the {step_name} size {step}, from {min} to {max}")]
+pub struct OffGrid {
+    value: Decimal,
+    step_name: &'static str,
+    step: Decimal,
+    min: Decimal,
+    max: Decimal,
+}
+
+impl Terms {
+    /// `None` if this release does not know the scale.
+    pub fn new(values: TradingTerms, number: u64) -> Option<Self> {
+        Scale::from_bytes(values.scale).map(|_| Self {
+            symbol: values.symbol,
+            scale: values.scale,
+            tick_size: values.tick_size,
+            lot_size: values.lot_size,
+            price_min: values.price_min.0,
+            price_max: values.price_max.0,
+            quantity_max: values.quantity_max,
+            number,
+            is_scale_fixed: false,
+        })
+    }
+
+    pub fn scale(&self) -> Scale {
+        Scale::from_bytes(self.scale).expect("the constructor has checked it")
+    }
+
+    /// A quantity in units, from one lot to `max`.
+    pub fn quantity(&self, value: Decimal, max: u32) -> Result<u32, Box<OffGrid>> {
+        let is_valid = |units: &u32| (1..=max).contains(units) && units.is_multiple_of(self.lot_size);
+        value.to_quantity(self.scale()).ok().filter(is_valid).ok_or_else(|| {
+            let [step, max] = [self.lot_size, max].map(|units| Decimal::quantity(units, self.scale()).trimmed());
+            OffGrid { value, step_name: "lot", step, min: step, max }.into()
+        })
+    }
+
+    /// A price in units. The range excludes the market prices, so a limit order never becomes a market order.
+    pub fn price(&self, value: Decimal) -> Result<i64, Box<OffGrid>> {
+        let [tick, min, max] = [self.tick_size.into(), self.price_min, self.price_max];
+        let is_valid = |units: &i64| (min..=max).contains(units) && units.checked_rem(tick) == Some(0);
+        value.to_price(self.scale()).ok().filter(is_valid).ok_or_else(|| {
+            let [step, min, max] = [tick, min, max].map(|units| Decimal::price(units, self.scale()).trimmed());
+            OffGrid { value, step_name: "tick", step, min, max }.into()
+        })
+    }
+}
+
+impl Instructions {
+    /// Reads an order as the venue states it.
+    pub fn from_wire(open: u32, price: Price, time_in_force: u8, options: Appendage<'_>) -> Self {
+        let min_quantity = options.value(OptionTag::MIN_QUANTITY).unwrap_or(0);
+        let is_stop = options.value::<u8>(OptionTag::STOP_KIND).is_some_and(|kind| kind != b'N');
+        Self {
+            price: (!price.is_market()).then_some(price.0),
+            stop_price: options.value::<i64>(OptionTag::STOP_PRICE).filter(|price| is_stop || *price != 0),
+            time_in_force: if time_in_force == tif::IOC && min_quantity == open { tif::FOK } else { time_in_force },
+            expire_ns: options.value(OptionTag::EXPIRE_DATE_TIME),
+            max_floor: options.value(OptionTag::MAX_FLOOR).unwrap_or(0),
+            min_quantity,
+            is_post_only: options.value(OptionTag::POST_ONLY) == Some(b'P'),
+            cash: options.value::<Amount>(OptionTag::CASH_ORDER_QUANTITY).map(|amount| amount.0),
+        }
+    }
+
+    pub fn order_type(&self) -> u8 {
+        match (self.stop_price, self.price) {
+            (None, None) => order_type::MARKET,
+            (None, Some(_)) => order_type::LIMIT,
+            (Some(_), None) => order_type::STOP,
+            (Some(_), Some(_)) => order_type::STOP_LIMIT,
+        }
+    }
+
+    pub fn wire_price(&self) -> Price {
+        self.price.map_or(Price::MARKET, Price)
+    }
+
+    pub fn wire_time_in_force(&self) -> u8 {
+        if self.time_in_force == tif::FOK { tif::IOC } else { self.time_in_force }
+    }
+
+    /// A FIX replace states the whole order, but an OUCH replace inherits the options that it omits. So it omits none
+    /// of those.
+    pub fn options(&self, is_replace: bool) -> AppendageBuffer {
+        let mut options = AppendageBuffer::new();
+        if self.min_quantity != 0 {
+            push(&mut options, OptionTag::MIN_QUANTITY, self.min_quantity);
+        }
+        if self.max_floor != 0 || is_replace {
+            push(&mut options, OptionTag::MAX_FLOOR, self.max_floor);
+        }
+        if self.is_post_only || is_replace {
+            push(&mut options, OptionTag::POST_ONLY, if self.is_post_only { b'P' } else { b'N' });
+        }
+        if let Some(price) = self.stop_price {
+            push(&mut options, OptionTag::STOP_PRICE, price);
+            push(&mut options, OptionTag::STOP_KIND, b'S');
+        } else if is_replace {
+            push(&mut options, OptionTag::STOP_KIND, b'N');
+        }
+        if let Some(units) = self.cash {
+            push(&mut options, OptionTag::CASH_ORDER_QUANTITY, Amount(units));
+        }
+        if let Some(at) = self.expire_ns {
+            push(&mut options, OptionTag::EXPIRE_DATE_TIME, at);
+        }
+        options
+    }
+}

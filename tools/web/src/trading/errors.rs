@@ -1,0 +1,82 @@
+//! The errors of the trading API. ccxt chooses its exception by the status, and with 400 and 404 by these words.
+
+use crate::definition::Time;
+use crate::rest::{Failure, bad_request, unavailable};
+use axum::http::StatusCode;
+use lockstep_record::event::RejectReason;
+use std::fmt::Display;
+
+pub fn unauthorized() -> Failure {
+    let message = "invalid signature: check the key, the secret, the passphrase, and that the clock is within 30 s";
+    Failure(StatusCode::UNAUTHORIZED, message.to_owned())
+}
+
+pub fn revoked() -> Failure {
+    Failure(StatusCode::UNAUTHORIZED, "Invalid API Key: it has been revoked, or has had too many logins".to_owned())
+}
+
+pub fn rate_limited(why: impl Display) -> Failure {
+    Failure(StatusCode::TOO_MANY_REQUESTS, format!("Private rate limit exceeded: {why}"))
+}
+
+pub fn not_sent(why: impl Display) -> Failure {
+    unavailable(&format!("nothing was sent: {why}"))
+}
+
+pub fn unknown_outcome() -> Failure {
+    let message = "the outcome is unknown: repeat the request, an order with the same client_oid";
+    Failure(StatusCode::GATEWAY_TIMEOUT, message.to_owned())
+}
+
+/// The list is complete from `time_ns` on.
+pub fn unlisted_fills(time_ns: u64) -> Failure {
+    let message = format!(
+        "some fills cannot be listed, because their orders are older than the history: get them from the operator, and \
+         set start_date to {} or later",
+        serde_json::json!(Time(time_ns))
+    );
+    Failure(StatusCode::BAD_REQUEST, message)
+}
+
+pub fn order_not_found() -> Failure {
+    Failure(StatusCode::NOT_FOUND, "NotFound".to_owned())
+}
+
+pub fn already_done() -> Failure {
+    bad_request("Order already done".to_owned())
+}
+
+pub fn product_not_found() -> Failure {
+    bad_request("Product not found".to_owned())
+}
+
+pub fn invalid_price(why: impl Display) -> Failure {
+    bad_request(format!("price too precise or out of range: {why}"))
+}
+
+pub fn invalid_size(why: impl Display) -> Failure {
+    bad_request(format!("size is too small, too large or too precise: {why}"))
+}
+
+pub fn insufficient_funds() -> Failure {
+    bad_request("Insufficient funds".to_owned())
+}
+
+/// Explains the code of an OUCH Rejected.
+pub fn rejected(code: u16) -> Failure {
+    use RejectReason::*;
+    let reason = RejectReason::from_code(code);
+    let why = format!("{} (venue code {code:#04x})", reason.map_or("rejected", RejectReason::text));
+    match reason {
+        Some(InsufficientFunds) => insufficient_funds(),
+        Some(InvalidSymbol) => product_not_found(),
+        Some(InvalidPrice | PriceAboveMax | FatFinger) => invalid_price(why),
+        Some(InvalidQuantity | InvalidMinQuantity | NotionalBelowMin | RiskMaxQuantity) => invalid_size(why),
+        Some(DestinationClosed | Halted | CancelOnly | VenueDisabled | LowDiskSpace) => {
+            bad_request(format!("Cancel only mode: {why}"))
+        }
+        Some(RiskPortMessageRate | RiskSymbolMessageRate) => rate_limited(why),
+        Some(Stale) => unavailable(&format!("nothing was executed: {why}")),
+        _ => bad_request(why),
+    }
+}

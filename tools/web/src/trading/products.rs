@@ -1,0 +1,110 @@
+//! A copy of the hub's definitions. An order reads it without the hub's lock, which public clients keep busy.
+
+use crate::hub::{Hub, SharedHub};
+use lockstep_record::Scale;
+use lockstep_runtime::notation::Decimal;
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex};
+
+#[derive(Debug)]
+pub struct Product {
+    pub id: String,
+    pub symbol: [u8; 8],
+    pub scale: Scale,
+    pub base: String,
+    pub quote: String,
+    /// The maker's and the taker's, in millionths. `None` unless it is funded.
+    pub fee_rates: Option<[u32; 2]>,
+}
+
+impl Product {
+    pub fn price(&self, units: i64) -> Decimal {
+        Decimal::price(units, self.scale)
+    }
+
+    pub fn size(&self, units: u32) -> Decimal {
+        Decimal::quantity(units, self.scale)
+    }
+
+    pub fn fee_rate(&self, is_taker: bool) -> Decimal {
+        Decimal::new(self.fee_rates.map_or(0, |rates| rates[usize::from(is_taker)]).into(), -6)
+    }
+}
+
+#[derive(Debug, Default)]
+pub struct Products {
+    /// The hub's revision; 0 before the first reference data.
+    pub revision: u64,
+    pub partition: u8,
+    by_id: HashMap<String, Arc<Product>>,
+    by_symbol: HashMap<[u8; 8], Arc<Product>>,
+}
+
+impl Products {
+    pub fn new(products: impl IntoIterator<Item = Product>) -> Self {
+        let by_symbol: HashMap<_, _> = products.into_iter().map(|it| (it.symbol, Arc::new(it))).collect();
+        let by_id = by_symbol.values().map(|it| (it.id.clone(), Arc::clone(it))).collect();
+        Self { by_id, by_symbol, ..Self::default() }
+    }
+
+    fn of(hub: &Hub) -> Self {
+        let products = hub.products().filter_map(|product| {
+            let reference = &product.definition.reference;
+            let [base, quote] = product.definition.currencies();
+            Some(Product {
+                id: product.definition.id.clone(),
+                symbol: reference.stock,
+                scale: Scale::new(reference.price_decimals, reference.quantity_exponent)?,
+                base,
+                quote,
+                fee_rates: reference.extended.funding.map(|it| [it.maker_fee, it.taker_fee]),
+            })
+        });
+        Self { revision: hub.revision(), partition: hub.partition.unwrap_or(0), ..Self::new(products) }
+    }
+
+    /// Also finds `BASE/QUOTE`, which ccxt sends with a cancel.
+    pub fn find(&self, id: &str) -> Option<&Arc<Product>> {
+        let is_pair = |it: &&Arc<Product>| id.split_once('/') == Some((&it.base, &it.quote));
+        let pair = || self.all().filter(is_pair).min_by_key(|it| it.id.len());
+        self.by_id.get(id).or_else(|| self.by_id.get(&id.replace('/', "-"))).or_else(pair)
+    }
+
+    pub fn of_symbol(&self, symbol: [u8; 8]) -> Option<&Arc<Product>> {
+        self.by_symbol.get(&symbol)
+    }
+
+    pub fn all(&self) -> impl Iterator<Item = &Arc<Product>> {
+        self.by_id.values()
+    }
+}
+
+#[derive(Debug)]
+pub struct ProductCache {
+    hub: SharedHub,
+    products: Mutex<Arc<Products>>,
+}
+
+impl ProductCache {
+    pub fn new(hub: &SharedHub) -> Self {
+        Self { hub: hub.clone(), products: Mutex::new(Arc::new(Products::of(&hub.lock()))) }
+    }
+
+    /// The hub's products, or an earlier copy while the hub is busy.
+    pub fn recent(&self) -> Arc<Products> {
+        self.refreshed(self.hub.try_lock().as_deref())
+    }
+
+    /// The hub's products.
+    pub fn current(&self) -> Arc<Products> {
+        self.refreshed(Some(&self.hub.lock()))
+    }
+
+    fn refreshed(&self, hub: Option<&Hub>) -> Arc<Products> {
+        let mut products = self.products.lock().expect("a panic ends the process");
+        if let Some(hub) = hub.filter(|hub| hub.revision() != products.revision) {
+            *products = Arc::new(Products::of(hub));
+        }
+        Arc::clone(&products)
+    }
+}

@@ -1,0 +1,134 @@
+//! The keys that are in use, and the admission of a request.
+
+use super::account::Account;
+use super::config::Config;
+use super::errors;
+use super::keys::{Credentials, MasterKey};
+use super::link::{Link, Venue};
+use super::metrics::Metrics;
+use super::products::{Product, ProductCache};
+use super::session::Session;
+use super::subscribers::Subscribers;
+use crate::hub::SharedHub;
+use crate::limits::Now;
+use crate::outbox::Memory;
+use crate::rest::Failure;
+use crate::websocket::Socket;
+use lockstep_runtime::address_list::AddressList;
+use lockstep_runtime::event_log::Bucket;
+use lockstep_translator::login::{Gateways, Principal};
+use std::collections::{HashMap, VecDeque};
+use std::net::SocketAddr;
+use std::sync::atomic::AtomicU32;
+use std::sync::{Arc, Mutex, MutexGuard};
+use tokio::time::Instant;
+
+/// By the padded user and the password. So a revoked key shares nothing with its user's new one. `None` once closed.
+type Accounts = Option<HashMap<Vec<u8>, Arc<Account>>>;
+
+pub struct Service {
+    pub config: Config,
+    pub hub: SharedHub,
+    pub memory: Memory,
+    pub metrics: Metrics,
+    /// The REST requests that have been admitted, and have no response yet.
+    pub requests: AtomicU32,
+    /// The WebSockets without a key, oldest first.
+    pub anonymous: Mutex<VecDeque<Socket>>,
+    pub venue: Venue,
+    key: MasterKey,
+    accounts: Mutex<Accounts>,
+}
+
+impl Service {
+    pub fn new(config: Config, key: MasterKey, gateways: AddressList, hub: &SharedHub) -> Self {
+        let memory = hub.lock().memory();
+        Self {
+            venue: Venue { gateways: Gateways::new(gateways, config.proxy_source), products: ProductCache::new(hub) },
+            config,
+            hub: hub.clone(),
+            memory,
+            metrics: Metrics::default(),
+            requests: AtomicU32::new(0),
+            anonymous: Mutex::default(),
+            key,
+            accounts: Mutex::new(Some(HashMap::new())),
+        }
+    }
+
+    /// Checks the signature over `parts` and the key's rate limit. Returns the key's account.
+    pub fn admit(
+        self: &Arc<Self>,
+        credentials: Credentials<'_>,
+        parts: &[&[u8]],
+        address: SocketAddr,
+    ) -> Result<Arc<Account>, Failure> {
+        let now = Now::read();
+        let login = self.key.verify(credentials, parts, now.unix_ns).ok_or_else(errors::unauthorized)?;
+        let client = Principal { login, address };
+        let name = [&login.user.padded()[..], login.password.as_bytes()].concat();
+        let rate = self.config.requests_per_second_max;
+        let mut accounts = self.accounts();
+        let accounts =
+            accounts.as_mut().ok_or_else(|| errors::not_sent("this process is being replaced or stopped"))?;
+        if !accounts.contains_key(&name) {
+            if accounts.len() >= self.config.keys_max as usize {
+                let why = format!("keys_max ({}) keys are in use; the operator can raise it", self.config.keys_max);
+                self.metrics.warn(&why);
+                return Err(errors::not_sent(why));
+            }
+            let session = Session::new(Subscribers::new(self.memory.clone()));
+            let account =
+                Arc::new(Account::new(session, client, Bucket::new(2 * rate, 1_000_000_000 / u64::from(rate))));
+            tokio::spawn(Arc::clone(self).serve(name.clone(), Arc::clone(&account)));
+            accounts.insert(name.clone(), account);
+            self.metrics.keys.inc();
+        }
+        let account = &accounts[&name];
+        let mut state = account.lock();
+        state.client = client;
+        state.last_request = Instant::now();
+        let admitted = state.requests.take(now.monotonic_ns);
+        admitted.ok_or_else(|| errors::rate_limited(format_args!("a key may send {rate} requests a second")))?;
+        Ok(Arc::clone(account))
+    }
+
+    async fn serve(self: Arc<Self>, name: Vec<u8>, account: Arc<Account>) {
+        loop {
+            Link { account: &account, venue: &self.venue, metrics: &self.metrics }.run().await;
+            // A request may have been admitted meanwhile. That needs this lock.
+            let mut accounts = self.accounts();
+            if account.lock().is_idle(Instant::now()) {
+                accounts.as_mut().map(|accounts| accounts.remove(&name));
+                self.metrics.keys.dec();
+                return;
+            }
+        }
+    }
+
+    pub fn product(&self, id: &str) -> Result<Arc<Product>, Failure> {
+        if let Some(product) = self.venue.products.recent().find(id) {
+            return Ok(Arc::clone(product));
+        }
+        let products = self.venue.products.current();
+        if products.revision == 0 {
+            return Err(errors::not_sent("no reference data has arrived from the venue yet"));
+        }
+        products.find(id).cloned().ok_or_else(errors::product_not_found)
+    }
+
+    /// Admits no further request or login, and closes the WebSockets. Requests that have been sent get their responses.
+    pub fn close(&self) {
+        let accounts = self.accounts().take();
+        for account in accounts.into_iter().flat_map(HashMap::into_values) {
+            account.update(|state| {
+                state.is_closed = true;
+                state.session.subscribers.close();
+            });
+        }
+    }
+
+    fn accounts(&self) -> MutexGuard<'_, Accounts> {
+        self.accounts.lock().expect("a panic ends the process")
+    }
+}

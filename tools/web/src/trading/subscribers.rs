@@ -1,0 +1,173 @@
+//! The WebSockets that follow one key's orders, and the messages of the channel `user`.
+//!
+//! **Invariant:** on an open connection no message of a subscription is missing.
+
+use super::history::{Change, History, Order};
+use crate::definition::Time;
+use crate::limits::Now;
+use crate::messages::{Response, side};
+use crate::outbox::{Memory, Outbox, close_code};
+use crate::websocket::Socket;
+use serde::Serialize;
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// A further connection of a key ends its oldest.
+pub const SOCKETS_PER_KEY_MAX: usize = 4;
+/// ccxt raises `AuthenticationError` for this message.
+pub const AUTHENTICATION_FAILED: &str = "Authentication Failed";
+
+struct Subscriber {
+    socket: Socket,
+    /// The products whose live orders it has been sent.
+    products: BTreeSet<String>,
+    /// The products that it has requested, while the key's login is not complete.
+    requested: Option<BTreeSet<String>>,
+}
+
+#[derive(Default)]
+pub struct Subscribers {
+    list: Vec<Subscriber>,
+    memory: Memory,
+    sequence: u64,
+}
+
+impl Subscribers {
+    pub fn new(memory: Memory) -> Self {
+        Self { memory, ..Self::default() }
+    }
+
+    /// Also removes those that have disconnected.
+    pub fn is_empty(&mut self) -> bool {
+        self.list.retain(|it| !it.socket.outbox.is_closed());
+        self.list.is_empty()
+    }
+
+    /// Changes a socket's products. That takes effect with [`Self::confirm`].
+    pub fn request(&mut self, socket: &Socket, change: impl FnOnce(&mut BTreeSet<String>)) {
+        self.list.retain(|it| !it.socket.outbox.is_closed());
+        let known = self.list.iter().position(|it| Arc::ptr_eq(&it.socket.outbox, &socket.outbox));
+        let index = known.unwrap_or_else(|| {
+            if self.list.len() == SOCKETS_PER_KEY_MAX {
+                self.list.remove(0).socket.evict.notify_one();
+            }
+            self.list.push(Subscriber { socket: socket.clone(), products: BTreeSet::new(), requested: None });
+            self.list.len() - 1
+        });
+        let subscriber = &mut self.list[index];
+        change(subscriber.requested.get_or_insert_with(|| subscriber.products.clone()));
+    }
+
+    /// Confirms the requests, and sends the live orders of each new product: ccxt ignores the id in the match of an
+    /// order that it does not know.
+    pub fn confirm(&mut self, history: &History) {
+        for subscriber in &mut self.list {
+            let Some(requested) = subscriber.requested.take() else { continue };
+            let outbox = &subscriber.socket.outbox;
+            send(
+                outbox,
+                &self.memory,
+                &json!({"type": "subscriptions", "channels": [{"name": "user", "product_ids": requested}]}),
+            );
+            let is_new = |id: &String| requested.contains(id) && !subscriber.products.contains(id);
+            for order in
+                history.orders().filter(|it| !it.is_done() && it.product.as_ref().is_some_and(|it| is_new(&it.id)))
+            {
+                self.sequence += 1;
+                send(outbox, &self.memory, &message(Change::Received(order.id), order, history, self.sequence));
+            }
+            subscriber.products = requested;
+        }
+    }
+
+    pub fn publish(&mut self, change: Change, history: &History) {
+        let (Change::Received(id) | Change::Filled(id) | Change::Reduced(id) | Change::Done(id)) = change;
+        let Some(order) = history.get(id) else { return };
+        let follows =
+            |it: &&Subscriber| order.product.as_ref().is_some_and(|product| it.products.contains(&product.id));
+        let mut text = None;
+        for subscriber in self.list.iter().filter(follows) {
+            let text = text.get_or_insert_with(|| {
+                self.sequence += 1;
+                self.memory.serialise(&message(change, order, history, self.sequence))
+            });
+            subscriber.socket.outbox.push(text, Now::read().monotonic_ns);
+        }
+    }
+
+    /// Ends the subscriptions that wait for the login, or else all, with an error.
+    pub fn fail(&mut self, only_waiting: bool, message: &'static str, reason: &str) {
+        for subscriber in self.list.extract_if(.., |it| !only_waiting || it.products.is_empty()) {
+            fail(&subscriber.socket, &self.memory, message, reason);
+        }
+    }
+
+    /// Ends the subscriptions that have been sent orders, because their stream cannot be continued.
+    pub fn interrupt(&mut self, reason: &str) {
+        for subscriber in self.list.extract_if(.., |it| !it.products.is_empty()) {
+            fail(&subscriber.socket, &self.memory, "Subscription ended", reason);
+        }
+    }
+
+    pub fn close(&mut self) {
+        for subscriber in self.list.drain(..) {
+            subscriber.socket.outbox.close(close_code::GOING_AWAY, "the server is stopping".to_owned());
+        }
+    }
+}
+
+/// Sends an error, and then closes the connection.
+pub fn fail(socket: &Socket, memory: &Memory, message: &'static str, reason: &str) {
+    send(&socket.outbox, memory, &Response::Error { message, reason: reason.to_owned() });
+    socket.outbox.finish(close_code::POLICY_VIOLATION, message.to_owned());
+}
+
+pub fn send(outbox: &Outbox, memory: &Memory, message: &impl Serialize) {
+    outbox.push(&memory.serialise(message), Now::read().monotonic_ns);
+}
+
+/// The order must have a product.
+fn message(change: Change, order: &Order, history: &History, sequence: u64) -> Value {
+    let product = order.product.as_ref().expect("only orders of a product are published");
+    let id = order.id.to_string();
+    let mut time_ns = history.time_ns;
+    let mut is_buy = order.is_buy;
+    let mut message = match (change, history.fills.back()) {
+        (Change::Received(_), _) => {
+            time_ns = order.created_ns;
+            json!({
+                "type": "received",
+                "order_id": id,
+                "client_oid": order.client_oid,
+                "order_type": order.type_name(),
+                "price": order.instructions.price.map(|units| product.price(units)),
+                "size": product.size(order.quantity),
+                "remaining_size": product.size(order.open),
+            })
+        }
+        (Change::Filled(_), Some(fill)) => {
+            // `side` is the maker's. Without both order ids, ccxt reverses it.
+            is_buy ^= fill.is_taker;
+            let [own, other] = if fill.is_taker { ["taker", "maker"] } else { ["maker", "taker"] };
+            json!({
+                "type": "match",
+                "trade_id": fill.trade_id,
+                "price": product.price(fill.price),
+                "size": product.size(fill.quantity),
+                format!("{own}_order_id"): id,
+                format!("{other}_order_id"): "0",
+                format!("{own}_fee_rate"): product.fee_rate(fill.is_taker),
+            })
+        }
+        (Change::Done(_), _) => {
+            json!({"type": "done", "order_id": id, "reason": order.done_reason(), "remaining_size": product.size(order.unfilled())})
+        }
+        _ => json!({"type": "change", "order_id": id, "new_size": product.size(order.open)}),
+    };
+    message["product_id"] = json!(product.id);
+    message["side"] = json!(side(is_buy));
+    message["time"] = json!(Time(time_ns));
+    message["sequence"] = json!(sequence);
+    message
+}

@@ -85,4 +85,9 @@ jobs:
           # The part `upgrade` builds the commits of earlier releases.
           fetch-depth: 0
       - run: git config --global --add safe.directory "$PWD"
+      - if: matrix.part == 'podman'
+        uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
+          micromamba-binary-path: /usr/local/bin/micromamba
       - run: .ci/run nightly ${{ matrix.part }}

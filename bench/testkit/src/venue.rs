@@ -346,7 +346,7 @@ impl VenueProcess {
     }
 
     /// Runs a complete command line, and appends its standard error to `log`.
-    pub(crate) fn spawn_logged(command: &mut Command, log: PathBuf) -> Result<Self, VenueError> {
+    pub fn spawn_logged(command: &mut Command, log: PathBuf) -> Result<Self, VenueError> {
         let file = OpenOptions::new().create(true).append(true).open(&log);
         let file = file.map_err(file_error(&log, "open"))?;
         let log_from = file.metadata().map_err(file_error(&log, "stat"))?.len();

@@ -26,7 +26,8 @@ async def main(user: str, name: str, first_price: str, nodes: str = "127.0.0.1:9
         def quote() -> None:
             while quotes:
                 orders.cancel(quotes.pop())
-            if terms.symbol not in feed.books or feed.books[terms.symbol].state != "T":
+            book = feed.books.get(name)
+            if not book or not book.is_current or book.state != "T":
                 return
             if position + size <= POSITION_LOTS_MAX * terms.lot_size:
                 quotes.append(orders.enter("buy", size, name, center - edge, post_only=True))

@@ -8,7 +8,7 @@ from struct import pack
 from unittest.mock import patch
 
 from lockstep_client import (REJECTED_CANCEL_ONLY, Balance, DropCopy, Feed, Instrument, MessagesLost, NotAuthorized, Orders,
-                             Position, Scale, SessionEnded, Unavailable, soup)
+                             Position, Scale, SessionEnded, StaleBook, Unavailable, soup)
 from lockstep_client.orders import _amount_units
 
 
@@ -29,6 +29,9 @@ def itch(kind, layout, *fields):
 
 
 DIRECTORY = itch(b"R", "8s15xIx", b"AAPL    ", 1)
+
+
+REFERENCE = accepted(1, itch(b"r", "4x8s32s16s12xBb218x", b"AAPL    ", b"Apple".ljust(32), b" " * 16, 4, 0), b"G%20d" % 1)
 
 
 def add(reference, price):
@@ -60,15 +63,23 @@ class Decimals(unittest.TestCase):
 
 class Streams(unittest.IsolatedAsyncioTestCase):
     async def node(self, *responses):
-        """Returns the address of a node that sends one response to each login, a byte at a time, and closes."""
+        """Returns the address of a node that sends one response to each login, a byte at a time, and closes.
+
+        It stays connected after the last one. It also serves reference data.
+        """
         responses, self.logins = list(responses), []
 
         async def serve(reader, writer):
             login = await reader.readexactly(49)
             self.logins.append((login[3:9].strip(), login[19:29].strip(), int(login[29:])))
-            for byte in responses.pop(0):
+            is_scripted = b"REFDAT" not in login
+            for byte in responses.pop(0) if is_scripted else REFERENCE:
                 writer.write(bytes([byte]))
                 await asyncio.sleep(0)
+            if is_scripted and not responses:
+                self.last = writer
+                with suppress(OSError, asyncio.CancelledError):
+                    await reader.read()
             writer.close()
 
         server = await asyncio.start_server(serve, "127.0.0.1", 0)
@@ -83,27 +94,47 @@ class Streams(unittest.IsolatedAsyncioTestCase):
             refused(b"no leader"),
             accepted(8, itch(b"X", "QI", 2, 4)),
             refused(b"first available sequence number 50 of session DAY1"),
-            accepted(1, DIRECTORY, add(9, -5), b"G%20d" % 60))
+            accepted(1, DIRECTORY, add(9, -5), b"G%20d" % 60),
+            accepted(60))
         async with Feed(node) as feed:
-            for kind, orders in [("snapshot", {1: 10}), ("book", {1: 10, 2: 10}), ("book", {1: 10, 2: 6}), ("snapshot", {9: 10})]:
-                self.assertEqual((await anext(feed)).kind, kind)
-                self.assertEqual({key: order.quantity for key, order in feed.books["AAPL"].orders.items()}, orders)
-            self.assertEqual(feed.books["AAPL"].levels("buy"), [(Decimal("-0.0005"), 10, 1)])
+            book = feed.books["AAPL"]
+            self.assertEqual([(await anext(feed)).kind for _ in range(4)], ["snapshot", "book", "book", "snapshot"])
+            self.assertEqual(book.levels("buy"), [(Decimal("-0.0005"), 10, 1)])
         resumed = [login[1:] for login in self.logins if login[0] == b"ITCH"]
-        self.assertEqual(resumed, [(b"DAY1", 7), (b"DAY1", 8), (b"DAY1", 8), (b"DAY1", 9)])
+        self.assertEqual(resumed, [(b"DAY1", 7), (b"DAY1", 8), (b"DAY1", 8), (b"DAY1", 9), (b"DAY1", 60)])
+
+    async def test_a_book_is_current_without_the_iterator_or_says_that_it_is_not(self):
+        """Regression: `books` was empty until the feed was iterated, silently stale afterwards, and knew no names."""
+        node = await self.node(accepted(1, DIRECTORY, add(1, 10_000), b"G%20d" % 7),
+                               accepted(7, add(2, 20_000), itch(b"X", "QI", 2, 4)))
+        async with asyncio.timeout(60), Feed(node) as feed:
+            book = feed.books["Apple"]
+            self.assertIs(book, feed.books["AAPL"])
+            while not book.is_current or book.best("buy") != (2, 6, 1):
+                await asyncio.sleep(0.01)
+            # As after a blocked event loop.
+            with patch.object(soup, "CURRENT_SECONDS_MAX", 0):
+                self.assertRaises(StaleBook, book.best, "buy")
+            self.last.write(packet(b"Z"))
+            with self.assertRaises(SessionEnded):
+                async for _ in feed:
+                    pass
+            self.assertRaises(StaleBook, book.levels, "buy")
 
     async def test_a_caller_with_a_short_timeout_leaves_a_silent_node(self):
         snapshot = accepted(1, DIRECTORY, b"G%20d" % 1)
 
         async def serve(reader, writer):
-            writer.write(snapshot if b"GLIMPS" in await reader.readexactly(49) else accepted(1, add(1, 10_000)))
+            user = (await reader.readexactly(49))[3:9]
+            writer.write({b"GLIMPS": snapshot, b"REFDAT": REFERENCE}.get(user, accepted(1, add(1, 10_000))))
+            await reader.read()
             writer.close()
 
         # It falls silent during a login, or afterwards.
         for response in [b"", snapshot]:
             async def hang(reader, writer):
                 login = await reader.readexactly(49)
-                writer.write(response if b"GLIMPS" in login else accepted(1))
+                writer.write({b"GLIMPS": response, b"REFDAT": REFERENCE}.get(login[3:9], accepted(1)))
                 await reader.read()
                 writer.close()
 
@@ -112,7 +143,7 @@ class Streams(unittest.IsolatedAsyncioTestCase):
             healthy = await asyncio.start_server(serve, "127.0.0.1", 0)
             self.addCleanup(healthy.close)
             nodes = [f"127.0.0.1:{server.sockets[0].getsockname()[1]}" for server in (silent, healthy)]
-            with self.subTest(response), patch.object(soup, "SILENCE_SECONDS_MAX", 0.5):
+            with self.subTest(response), patch.multiple(soup, SILENCE_SECONDS_MAX=0.5, LOGIN_SECONDS_MAX=0.5):
                 async with Feed(nodes) as feed:
                     for _ in range(100):
                         with suppress(TimeoutError):
@@ -165,6 +196,16 @@ class Resending(unittest.IsolatedAsyncioTestCase):
         await reader.readexactly(49)
         writer.write(accepted(number, *messages))
         return reader, writer
+
+    async def test_replace_takes_the_number_of_an_order_in_flight(self):
+        """Regression: it failed with an AttributeError on what `enter` returns."""
+        login = asyncio.create_task(self.login(1, query_response(208, b"B"), query_response(208, b"E")))
+        async with asyncio.timeout(60), Orders(self.address, "U", "P") as orders:
+            reader, _ = await login
+            orders.instruments["A"] = Instrument("A", Scale(0, 0), *map(Decimal, (1, 1, 1, 9, 9)))
+            orders.cancel(orders.replace(orders.replace(orders.enter("buy", 1, "A", 1, time_in_force="gtc"), 2, 3), 4, 5))
+            *_, second, cancel = [await request(reader) for _ in range(5)]
+            self.assertEqual([second[:23], cancel], [pack(">cIIIq2s", b"U", 2, 3, 4, 5, b"1Y"), pack(">cII", b"X", 3, 0)])
 
     async def test_withheld_balances_are_requested_again(self):
         login = asyncio.create_task(self.login(1, query_response(208, b"B"), query_response(208, b"E")))

@@ -102,7 +102,7 @@ def markers(browser):
 
 
 def see_new_trade(browser):
-    browser.wait_for_text("#trades tbody tr", r"^\d\d:\d\d:\d\d\s+[▲▼] \d+\.\d\d\s+\d+$")
+    browser.wait_for_text("#trades tbody tr", r"^\d\d:\d\d:\d\d\s+[▲▼] \d+\.\d+\s+[\d.]+$")
     before = browser.texts("#trades tbody tr")[0]
     wait_for("a new trade appears", lambda: browser.texts("#trades tbody tr")[0] > before)
 
@@ -111,7 +111,7 @@ def check_healthy(browser, leader):
     browser.wait_for_text("#role", rf"Leader\s+node {leader.number} leads")
     browser.wait_for_text("#orders b", r"^[1-9]")
     browser.wait_for_text("#p99 b", r"\d [µm]?s")
-    browser.wait_for_text("#sessions .note", "6 of 7 connected")
+    browser.wait_for_text("#sessions .note", "6 of 9 connected")
     see_new_trade(browser)
     wait_for("a book of several levels", lambda: min(len(browser.texts(f"#{side} tr")) for side in ("bids", "asks")) >= 5)
     ladder = browser.texts(".side td:first-child")
@@ -127,8 +127,8 @@ def check_healthy(browser, leader):
 
 
 def check_controls(browser):
-    browser.click("option[value='MSFT-USD']")
-    browser.wait_for_text("#last-price", r"^4\d\d\.\d\d$")
+    browser.click("option[value='ETH-BTC']")
+    browser.wait_for_text("#last-price", r"^0\.03\d{3}$")
     browser.click(".stages [value=commit]")
     browser.wait_for_text("#latency .note", "sequenced → committed")
     # No float has these values.
@@ -212,21 +212,6 @@ def check_planned_stop(binary, browser, node):
     browser.screenshot("planned-stop")
 
 
-def check_gateway(binary, browser, node):
-    """Adds a gateway to the node in the current window."""
-    browser.wait_for_text("#gateways", "none connected")
-    with socket.create_server(("127.0.0.1", 0)) as unused:
-        address = "{}:{}".format(*unused.getsockname())
-    subprocess.run([binary, "init", "--config", node.config, "--gateways", address],
-                   cwd=node.config.parent, check=True, stdout=subprocess.DEVNULL)
-    config = node.config.with_name("gateway-1") / "gateway.toml"
-    with subprocess.Popen([binary, "gateway", "--config", config], stdout=subprocess.DEVNULL) as gateway:
-        try:
-            browser.wait_for_text("#gateways", "1 connected")
-        finally:
-            gateway.terminate()
-
-
 def check_logs(browser, nodes):
     errors = browser.take_errors()
     assert not errors, "\n".join(errors)
@@ -271,7 +256,7 @@ def check(binary, browser, demo, nodes, linger_seconds):
     print("the page recovers from a dead node, a frozen node and a frozen monitor", flush=True)
     check_planned_stop(binary, browser, leader)
     browser.go_to(elected.url)
-    check_gateway(binary, browser, elected)
+    browser.wait_for_text("#gateways", "1 connected")
     print("a transfer and a planned stop differ from a crash, and a gateway is shown", flush=True)
     check_logs(browser, nodes)
     print("no errors, policy violations or requests to other hosts", flush=True)

@@ -15,10 +15,12 @@ import sys
 from collections import Counter
 from datetime import datetime, timedelta, timezone
 from decimal import Decimal
+from pathlib import Path
 
 import ccxt.pro as ccxt
 
-from cluster import NODES, Cluster, eventually, expect, noon_zone, run_isolated
+from cluster import NODES, Cluster, Processes, eventually, expect, noon_zone, run_isolated
+from fix import NEXT_RELEASE
 from market_data import passes
 from public_data import blocks, command
 from receivers import decimal
@@ -141,7 +143,7 @@ class Run:
         buyer = self.buyer
         order = {"product_id": "BTC-USD", "side": "buy", "size": "1", "price": "1000"}
         for error, changes in [(ccxt.InsufficientFunds, {"size": "999"}), (ccxt.InvalidOrder, {"price": "1000.001"}),
-                               (ccxt.InvalidOrder, {"size": "0.000011"}), (ccxt.BadSymbol, {"product_id": "NO-NO"})]:
+                               (ccxt.InvalidOrder, {"size": "0.000011"}), (ccxt.InvalidOrder, {"product_id": "NO-NO"})]:
             await refused(error, buyer.privatePostOrders(order | changes))
         await self.venue.admin("disable", "--venue")
         await refused(ccxt.OnMaintenance, buyer.privatePostOrders(order))
@@ -203,11 +205,31 @@ class Run:
 
         await self.during(kill)
 
-    async def ccxt_trades_through_an_upgrade_of_the_api_and_of_the_leader(self):
+    async def ccxt_trades_through_an_upgrade_of_the_api_and_of_the_nodes(self):
         venue = self.venue
-        await self.during(lambda: venue.lockstep("feed", "upgrade", "--state-file", "feed.state"))
-        assert "serving" in (status := await venue.lockstep("feed", "status", "--state-file", "feed.state")), status
-        await self.during(lambda: eventually(lambda: venue.admin("restart")))
+        NEXT_RELEASE.parent.mkdir(0o755)
+        await venue.run("install", venue.binary, NEXT_RELEASE)
+        await venue.run("truncate", "--size=+1", NEXT_RELEASE)
+
+        async def runs_next(*command):
+            status = await venue.lockstep(*command, "--json")
+            with contextlib.suppress(OSError):
+                return any(Path(f"/proc/{pid}/exe").readlink() == NEXT_RELEASE for pid in re.findall(r'"pid": ?(\d+)', status))
+
+        async def upgrade_node(node):
+            """It is refused, with nothing changed, during an election or while another node catches up."""
+            if not await runs_next("admin", "status", *venue._config(node)):
+                await venue.run(NEXT_RELEASE, "upgrade", "--duration=0s", "--probation=0s", "--leader-probation=0s",
+                                "--allow-leader", *venue._config(node))
+
+        async def upgrade():
+            await venue.run(NEXT_RELEASE, "feed", "upgrade", "--state-file", "feed.state")
+            assert await runs_next("feed", "status", "--state-file", "feed.state"), "the API was not upgraded"
+            leader = await venue.leader()
+            for node in sorted(NODES, key=lambda node: node == leader):
+                await eventually(lambda: upgrade_node(node))
+
+        await self.during(upgrade)
 
     async def an_order_whose_answer_a_crash_of_the_api_has_lost_executes_once(self):
         """The stopped gateway holds the orders, so that the venue gets them when their sender is dead."""
@@ -245,7 +267,7 @@ class Run:
                 total = sum(Decimal(row["change"]) for row in rows if row["asset"] == asset)
                 expect([decimal(balance[asset][it]) for it in ("total", "used")], [total, 0], f"{asset} of {firm}")
             paid = sorted((int(row["match_number"]), -Decimal(row["change"])) for row in rows if row["kind"] == "fee")
-            expect(sorted((int(it["id"]), decimal(it["fee"]["cost"])) for it in fills), paid, f"fees of {firm}")
+            expect(sorted((int(it["id"]), decimal(it["fee"]["cost"])) for it in fills), paid[-1000:], f"fees of {firm}")
         metrics = await self.venue.run("curl", "-f", "http://127.0.0.1:9490/metrics")
         assert "lockstep_trading_sessions 2" in metrics, metrics
         print(f"{len(self.client_oids)} orders, {self.retries} retries after errors, {len(fills)} fills")
@@ -253,20 +275,33 @@ class Run:
 
 STEPS = [Run.the_guides_commands_and_bot_work, Run.every_kind_of_order_works, Run.errors_arrive_as_the_right_exceptions,
          Run.a_key_reaches_no_other_keys_orders_and_ends_when_revoked, Run.ccxt_trades_through_a_leader_kill,
-         Run.ccxt_trades_through_an_upgrade_of_the_api_and_of_the_leader,
+         Run.ccxt_trades_through_an_upgrade_of_the_api_and_of_the_nodes,
          Run.an_order_whose_answer_a_crash_of_the_api_has_lost_executes_once, Run.ccxt_trades_through_a_roll,
          Run.the_export_agrees_with_ccxt]
 
 
+async def the_demos_commands_work_when_pasted(binary, directory):
+    with Processes(binary, directory) as venue:
+        demo = venue.start("demo", binary, "demo", "--stay", "--duration", "2s", "--dir", "demo")
+        await eventually(lambda: expect("console of node 1" in venue.log("demo"), True, venue.log("demo")))
+        script = re.search(r"# Buy.*?\nEND\n", venue.log("demo"), re.DOTALL)[0]
+        assert f"http://{API}" in script and "127.0.0.1:9002" in script, script
+        output = await venue.run("sh", "-ec", script, env=os.environ | {"PATH": f"{os.path.dirname(sys.executable)}:/bin"})
+        assert re.search(r"bought 0.01 at \d+.* and have 10.02\n", output), output
+        demo.terminate()
+        expect(await asyncio.to_thread(demo.wait), 0, "the demo's exit code")
+
+
 async def run_all(binary, directory):
     results = []
-    with Venue(binary, directory) as venue:
+    with Venue(binary, directory / "cluster") as venue:
         async with contextlib.AsyncExitStack() as stack:
             run = Run(venue, stack)
             for step in STEPS:
                 results.append(await passes(step, run))
                 if not results[0]:
                     break
+    results.append(await passes(the_demos_commands_work_when_pasted, binary, directory / "demo"))
     print(f"{sum(results)} passed, {results.count(False)} failed")
     return 0 if all(results) else 1
 

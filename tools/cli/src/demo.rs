@@ -7,6 +7,7 @@
 mod bypass;
 mod cluster;
 pub mod latency;
+mod layout;
 mod market;
 mod site;
 mod stay;
@@ -56,7 +57,8 @@ pub struct DemoArguments {
     /// Keep the working directory; otherwise it is removed at the end, unless the demo fails
     #[arg(long)]
     keep: bool,
-    /// Then run a venue with a moving market and a web console until Ctrl-C; with --cluster, three nodes
+    /// Then run the 24/7 preset with a moving market, all services and a console until Ctrl-C; with --cluster, on three
+    /// nodes
     #[arg(long)]
     stay: bool,
     /// Run a three-node cluster behind a gateway, kill its leader and fail over
@@ -143,7 +145,7 @@ pub fn run(arguments: &DemoArguments) -> Result<(), Fatal> {
         _ => Demo::new(&binary, &path, arguments).and_then(|demo| demo.run()),
     };
     let result = match result {
-        Ok(()) if arguments.stay => stay::run(&binary, &path, arguments.cluster),
+        Ok(()) if arguments.stay => stay::run(&binary, &path, if arguments.cluster { cluster::NODES } else { 1 }),
         result => result,
     };
     if arguments.keep || !matches!(result, Ok(()) | Err(DemoError::Interrupted)) {
@@ -168,7 +170,7 @@ fn print_line(text: &str) {
 struct TempLogBuffer(PathBuf, PathBuf);
 
 impl TempLogBuffer {
-    /// `path` is that of the [`VenueDir`].
+    /// `path` is the directory of the node's configuration.
     fn new(path: &Path, name: &str) -> Self {
         let memory = Path::new("/dev/shm");
         let file = format!("lockstep-demo-{}-{name}.log", std::process::id());

@@ -45,7 +45,7 @@ pub struct FeedArguments {
     /// Also serve the trading API, with the settings in this file (docs/how-to/trading-api.md). Default:
     /// `$LOCKSTEP_FEED_TRADING`, if that file exists
     #[arg(long, value_name = "FILE")]
-    trading: Option<PathBuf>,
+    trading_api: Option<PathBuf>,
     /// Maximum number of connections; WebSockets leave up to 32 of them for REST and health checks
     #[arg(
         long,
@@ -60,6 +60,9 @@ pub struct FeedArguments {
     /// Close the slowest subscribers when all together have more than this unsent
     #[arg(long, value_name = "SIZE", default_value = size(Limits::default().memory_bytes_max), value_parser = parse_size)]
     memory_max: usize,
+    /// Terminate immediately, as on SIGKILL, when the parent process exits
+    #[arg(long)]
+    end_with_parent: bool,
     /// Take the listener from the supervisor at the other end of standard input
     #[arg(long, hide = true)]
     successor: bool,
@@ -108,11 +111,14 @@ pub fn run(arguments: &FeedArguments) -> Result<(), Fatal> {
 fn serve(arguments: &FeedArguments, state_file: Option<&Path>) -> Result<(), Fatal> {
     let setup = |what: &str, error: io::Error| Fatal::new(ExitCode::Setup, format!("{what}: {error}"));
     signals::install().map_err(|error| setup("signal handlers", error))?;
+    if arguments.end_with_parent {
+        signals::end_with_parent().map_err(|error| setup("--end-with-parent", error))?;
+    }
     event_log::start(&LogConfig::default())?;
     crate::serve::abort_on_panic();
     // The systemd unit sets the variable, for the same reason as that of the state file.
     let default = std::env::var_os("LOCKSTEP_FEED_TRADING").map(PathBuf::from);
-    let trading_file = arguments.trading.clone().or(default.filter(|path| path.try_exists().unwrap_or(true)));
+    let trading_file = arguments.trading_api.clone().or(default.filter(|path| path.try_exists().unwrap_or(true)));
     let invalid = |why: &dyn Display| {
         let path = trading_file.as_deref().unwrap_or(Path::new("")).display();
         Fatal::new(ExitCode::Configuration, format!("{path}: {why}"))

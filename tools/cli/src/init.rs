@@ -149,7 +149,7 @@ pub fn run(arguments: &InitArguments) -> Result<(), Fatal> {
             if arguments.system {
                 next += system::START_FEED;
             } else {
-                let _ = writeln!(next, "  lockstep feed --state-file feed.state --trading {}", trading.display());
+                let _ = writeln!(next, "  lockstep feed --state-file feed.state --trading-api {}", trading.display());
             }
         }
     }

@@ -15,7 +15,7 @@ x-node: &node
   <<: *lockstep
   command: [serve]
   stop_grace_period: 5m
-  ulimits: { memlock: -1, nofile: 65536, core: 0 }
+  # No `ulimits`: with any, Podman raises others too, and refuses to start where the host's limits are lower.
 
 x-console: &console
   <<: *lockstep
@@ -27,8 +27,9 @@ x-console: &console
     - --console=1=http://localhost:9190/,2=http://localhost:9191/,3=http://localhost:9192/
 
 # A node shares its /dev/shm with its console, which reads the metrics there and keeps it mounted while the node restarts.
+# Podman takes `size=` for a disk quota, and refuses it.
 x-shm: &shm
-  driver_opts: { type: tmpfs, device: tmpfs, o: "size=256m,mode=1777" }
+  driver_opts: { type: tmpfs, device: tmpfs, o: "mode=1777" }
 
 services:
   # Run once. It gives each service a volume with only its own configuration and keys.
@@ -89,7 +90,7 @@ services:
       - --listen=0.0.0.0:9180
       - --upstream=10.203.0.11:9100,10.203.0.12:9100,10.203.0.13:9100
       - --state-file=feed.state
-      - --trading=trading.toml
+      - --trading-api=trading.toml
     ports: ["127.0.0.1:9180:9180", "127.0.0.1:9181:9181"]
     volumes: ["feed:/venue"]
 

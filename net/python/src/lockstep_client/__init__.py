@@ -1,6 +1,6 @@
 """Order entry, market data, drop copy and transfers for a Lockstep venue, on asyncio."""
 
-from .book import Book, Level, RestingOrder
+from .book import Book, Level, RestingOrder, StaleBook
 from .drop_copy import DropCopy, Report, Settlement, Transfer
 from .feed import Feed, Update, reference_data
 from .instrument import Fee, Instrument, Scale, Side
@@ -12,6 +12,6 @@ from .wallet import BooksDiffer, Change, TransferRequest, Wallet, balance_change
 __all__ = [
     "Balance", "Book", "DropCopy", "Event", "Fee", "Feed", "Instrument", "Level", "MessagesLost", "NotAuthorized", "Order",
     "Orders", "Position", "Report", "RestingOrder", "Scale", "SessionEnded", "Settlement", "Side", "Transfer", "Unavailable",
-    "Update", "VenueError", "BooksDiffer", "Change", "TransferRequest", "Wallet", "balance_changes",
+    "StaleBook", "Update", "VenueError", "BooksDiffer", "Change", "TransferRequest", "Wallet", "balance_changes",
     "REJECT_TEXTS", "REJECTED_CANCEL_ONLY", "REJECTED_STALE", "RULE_REJECTS", "reference_data",
 ]

@@ -1,24 +1,52 @@
 """Market data: ITCH 5.0 over SoupBinTCP, GLIMPSE snapshots and reference data (docs/reference/market-data.md)."""
 
+import asyncio
+from collections import deque
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from decimal import Decimal
 from struct import iter_unpack, unpack_from
-from typing import Literal, Self
+from typing import Any, Literal, Self, TypeVar
 
 from .book import Book, RestingOrder
 from .instrument import Instrument, Scale, text
-from .soup import Connection, Login, MessagesLost, Position, Stream
+from .soup import Connection, Login, MessagesLost, Position, Stream, VenueError
+
+T = TypeVar("T")
 
 #: The offset of a message's first field, after its type, locate, tracking number and timestamp.
 BODY = 11
+#: If more updates wait for the iterator, a `snapshot` replaces them.
+UPDATES_MAX = 100_000
+POLL_SECONDS = 0.05
+
+
+class BySymbol(dict[str, T]):
+    """Its keys are symbols. A lookup also takes an instrument's name."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        #: The symbol of each name.
+        self.symbols: dict[str, str] = {}
+
+    def __missing__(self, name: str) -> T:
+        if name not in self:
+            raise KeyError(f"no instrument has the symbol or name {name!r}")
+        return self[self.symbols[name]]
+
+    def __contains__(self, name: object) -> bool:
+        return super().__contains__(name) or super().__contains__(self.symbols.get(str(name)))
+
+    def get(self, name: str, default: Any = None) -> Any:
+        return self[name] if name in self else default
 
 
 @dataclass(frozen=True)
 class Update:
     """One ITCH message, after it was applied to the books; or a snapshot.
 
-    - `snapshot`: `Feed.books` was replaced, and trades since the previous update may have been missed.
+    - `snapshot`: any book may have changed, and trades since the previous update may have been missed.
     - `book`: an order was added, reduced, replaced or deleted.
     - `trade`: has `price`, `quantity` and `match_number`. It may have changed the book.
     - `broken`: the trade with `match_number` is void.
@@ -36,44 +64,99 @@ class Update:
 
 
 class Feed:
-    """The books of all instruments, and an iterator of their updates.
+    """The books of all instruments, as an async context manager and an iterator of their updates.
 
-    It joins with a snapshot, and after a failure resumes on any node without a gap. If that is impossible, it takes a
-    new snapshot. It raises `SessionEnded` at the end of the session, and `Unavailable` if no node serves it for
-    `retry_seconds`. The books change only while the next update is awaited; cancelling that wait loses nothing.
+    On entry it takes a snapshot. From then on a background task keeps the books current, so they may be ahead of the
+    iterator, which waits while they are stale, unless the feed has ended. After a failure it resumes on any node without
+    a gap. If that is impossible, it takes a new snapshot. The iterator raises `SessionEnded` at the end of the session,
+    and `Unavailable` if no node serves it for `retry_seconds`.
     """
 
     def __init__(self, nodes: str | Sequence[str], *, retry_seconds: float = 30) -> None:
-        #: By symbol.
-        self.books: dict[str, Book] = {}
+        #: By symbol or name. A book stays the same object while its instrument is listed.
+        self.books: BySymbol[Book] = BySymbol()
         self._by_locate: dict[int, Book] = {}
         self._glimpse = Login(nodes, "GLIMPS", "", retry_seconds)
         self._itch = Login(nodes, "ITCH", "", retry_seconds)
-        self._stream: Stream | None = None
+        self._reference = Login(nodes, "REFDAT", "", retry_seconds)
+        self._updates: deque[Update] = deque()
+        self._end: Exception | None = None
+        self._has_update, self._has_new_names = asyncio.Event(), asyncio.Event()
 
     async def __aenter__(self) -> Self:
+        self.books.symbols = (await _reference_data(self._reference)).symbols
+        await self._join()
+        self._tasks = [asyncio.create_task(self._read()), asyncio.create_task(self._read_names())]
         return self
 
     async def __aexit__(self, *_: object) -> None:
-        if self._stream:
-            self._stream.close()
+        for task in self._tasks:
+            task.cancel()
+        self._finish(StopAsyncIteration())
 
     def __aiter__(self) -> Self:
         return self
 
     async def __anext__(self) -> Update:
-        if self._stream:
-            try:
-                return self._apply(await self._stream.receive())
-            except MessagesLost:
-                self._stream = None
-        messages, position = await _snapshot(self._glimpse)
+        while not (self._updates and (self._stream.is_current or self._end)):
+            if self._end:
+                raise self._end
+            self._has_update.clear()
+            # A reconnect or a heartbeat makes the books current without an update.
+            await (asyncio.sleep(POLL_SECONDS) if self._updates else self._has_update.wait())
+        return self._updates.popleft()
+
+    async def _join(self) -> None:
+        while True:
+            messages, position = await _snapshot(self._glimpse)
+            stream = Stream(self._itch, position)
+            with suppress(MessagesLost):
+                await stream.connect()
+                break
+            await asyncio.sleep(POLL_SECONDS)
+        known = dict(self.books)
         self.books.clear()
         self._by_locate.clear()
         for message in messages:
+            if message[:1] == b"R" and (book := known.get(text(message[BODY:19]))):
+                book.clear()
+                self._by_locate[int.from_bytes(message[1:3])] = book
             self._apply(message)
-        self._stream = Stream(self._itch, position)
-        return Update("snapshot")
+        self._stream = stream
+        self._push(Update("snapshot"))
+
+    async def _read(self) -> None:
+        try:
+            while True:
+                try:
+                    update = self._apply(await self._stream.receive())
+                except MessagesLost:
+                    await self._join()
+                    self._has_new_names.set()
+                else:
+                    self._push(update)
+                    if update.kind == "directory":
+                        self._has_new_names.set()
+        except Exception as error:      # raised again in the caller's task
+            self._finish(error)
+
+    async def _read_names(self) -> None:
+        while await self._has_new_names.wait():
+            self._has_new_names.clear()
+            with suppress(VenueError):      # the iterator reports an outage
+                self.books.symbols = (await _reference_data(self._reference)).symbols
+
+    def _push(self, update: Update) -> None:
+        if len(self._updates) == UPDATES_MAX:
+            self._updates.clear()
+            update = Update("snapshot")
+        self._updates.append(update)
+        self._has_update.set()
+
+    def _finish(self, end: Exception) -> None:
+        self._stream.close()
+        self._end = end
+        self._has_update.set()
 
     def _apply(self, message: bytes) -> Update:
         kind, locate = chr(message[0]), int.from_bytes(message[1:3])
@@ -98,7 +181,8 @@ class Feed:
         # The field ETP Leverage Factor has the scale, unless that is ITCH's own.
         symbol, sign, price_decimals, quantity_exponent = unpack_from(">8s15xBBb", message, BODY)
         scale = Scale(price_decimals, quantity_exponent) if sign else Scale(4, 0)
-        book = self._by_locate.setdefault(locate, Book(text(symbol), scale))
+        new = Book(text(symbol), scale, lambda: self._stream.is_current and self.books.get(new.symbol) is new)
+        book = self._by_locate.setdefault(locate, new)
         # The instrument may have been renamed, or its locate reused.
         if self.books.get(book.symbol) is book:
             del self.books[book.symbol]
@@ -148,11 +232,19 @@ async def _snapshot(login: Login) -> tuple[list[bytes], Position]:
     return snapshot
 
 
-async def reference_data(nodes: str | Sequence[str], *, retry_seconds: float = 30) -> dict[str, Instrument]:
-    """Returns all instruments, by symbol."""
-    messages, _ = await _snapshot(Login(nodes, "REFDAT", "", retry_seconds))
-    instruments = [_instrument(message) for message in messages if message[:1] == b"r"]
-    return {instrument.symbol: instrument for instrument in instruments}
+async def reference_data(nodes: str | Sequence[str], *, retry_seconds: float = 30) -> BySymbol[Instrument]:
+    """Returns all instruments, by symbol or name."""
+    return await _reference_data(Login(nodes, "REFDAT", "", retry_seconds))
+
+
+async def _reference_data(login: Login) -> BySymbol[Instrument]:
+    messages, _ = await _snapshot(login)
+    instruments: BySymbol[Instrument] = BySymbol()
+    for instrument in (_instrument(message) for message in messages if message[:1] == b"r"):
+        instruments[instrument.symbol] = instrument
+        if instrument.name:
+            instruments.symbols[instrument.name] = instrument.symbol
+    return instruments
 
 
 def _instrument(message: bytes) -> Instrument:

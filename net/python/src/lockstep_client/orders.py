@@ -171,20 +171,24 @@ class Orders:
         options = {CASH_ORDER_QUANTITY: _amount_units(money).to_bytes(16)}
         return self._request(b"O", fields + b"PNN" + NO_CLIENT_ORDER_ID + _encode_options(options))
 
-    def replace(self, order: Order, quantity: Number, price: Number) -> int:
+    def replace(self, order: int | Order, quantity: Number, price: Number) -> int:
         """Replaces an order, which loses its priority, and returns the new UserRefNum.
 
-        `quantity` includes what the order and its predecessors have executed. If the order is no longer live, there is
-        no response. If the new values are invalid, the venue cancels it.
+        `order` is an `Order` or its UserRefNum, and need not be acknowledged yet. `quantity` includes what the order and
+        its predecessors have executed. If the order is no longer live, there is no response. If the new values are
+        invalid, the venue cancels it.
         """
-        terms = self.instruments[order.symbol]
-        fields = pack(">Iqcc", terms.quantity_units(quantity), terms.price_units(price), order.time_in_force,
-                      order.display)
-        return self._request(pack(">cI", b"U", order.ref), fields + b"N" + NO_CLIENT_ORDER_ID + _encode_options({}))
+        ref = _ref(order)
+        if (kept := self._kept_by_replacement(ref)) is None:
+            return self._take_ref()
+        symbol, letters = kept
+        terms = self.instruments[symbol]
+        fields = pack(">Iq", terms.quantity_units(quantity), terms.price_units(price)) + letters
+        return self._request(pack(">cI", b"U", ref), fields + b"N" + NO_CLIENT_ORDER_ID + _encode_options({}))
 
-    def cancel(self, ref: int) -> None:
-        """Cancels an order. If it is no longer live, there is no response."""
-        self._send(0, pack(">cII", b"X", ref, 0))
+    def cancel(self, order: int | Order) -> None:
+        """Cancels an order, given as for `replace`. If it is no longer live, there is no response."""
+        self._send(0, pack(">cII", b"X", _ref(order), 0))
 
     async def balances(self) -> dict[str, Balance]:
         """Returns the balances of the session's firm by asset, as they are after all earlier requests of the session.
@@ -221,11 +225,24 @@ class Orders:
                 query.set_result(None if options else self._balances)
             self._balances = {}
 
-    def _request(self, head: bytes, tail: bytes) -> int:
+    def _kept_by_replacement(self, ref: int) -> tuple[str, bytes] | None:
+        """Returns the symbol, and the letters of time in force and display, of an order that is live or in flight."""
+        if order := self.open.get(ref):
+            return order.symbol, order.time_in_force + order.display
+        request = next((request for sent, request in self._in_doubt if sent and sent == ref), b"")
+        if request[:1] == b"U":
+            return self._kept_by_replacement(int.from_bytes(request[1:5]))
+        return (text(request[10:18]), request[26:28]) if request else None
+
+    def _take_ref(self) -> int:
         ref = self._next_ref
         while ref in self.open:     # only after a wrap-around
             ref = ref % REF_MAX + 1
         self._next_ref = ref % REF_MAX + 1
+        return ref
+
+    def _request(self, head: bytes, tail: bytes) -> int:
+        ref = self._take_ref()
         self._send(ref, head + pack(">I", ref) + tail)
         return ref
 
@@ -353,6 +370,12 @@ class Orders:
 def limit_price(scale: Scale, units: int) -> Decimal | None:
     """Returns None for a market order. Both market prices are at least 2,000,000,000, and no limit price is."""
     return None if units >= 2_000_000_000 else scale.price(units)
+
+
+def _ref(order: int | Order) -> int:
+    if not isinstance(order, int | Order):
+        raise TypeError(f"{order!r} is neither an Order nor the number that `enter` returns")
+    return order if isinstance(order, int) else order.ref
 
 
 def _amount_units(given: Number) -> int:

@@ -4,6 +4,7 @@ Invariant: a stream never skips or repeats a message. It resumes at a number onl
 """
 
 import asyncio
+import time
 from collections.abc import Awaitable, Callable, Sequence
 from typing import NamedTuple, Self, TypeVar
 
@@ -14,6 +15,8 @@ T = TypeVar("T")
 HEARTBEAT_SECONDS = 1.0
 #: The venue sends a heartbeat each second, unless it has lost its leader.
 SILENCE_SECONDS_MAX = 5.0
+#: After a longer time without a byte, a stream does not count as current.
+CURRENT_SECONDS_MAX = 2.5
 #: A login waits in the venue's password queue.
 LOGIN_SECONDS_MAX = 15.0
 BACKOFF_SECONDS_MIN, BACKOFF_SECONDS_MAX = 0.05, 1.0
@@ -60,6 +63,8 @@ class Connection:
         self.position = position
         #: Drop copy: where the node has said that the last packet is stored. Empty if it has not.
         self.durability = ""
+        #: When the last bytes were read, by `time.monotonic`.
+        self.received_at = time.monotonic()
         self._reader, self._writer = reader, writer
         self._buffer = bytearray()
         self._debug = ""
@@ -131,6 +136,7 @@ class Connection:
                 if not received:
                     raise ConnectionError(f"closed by the venue {self._debug}".strip())
                 self._buffer += received
+                self.received_at = time.monotonic()
                 continue
             packet = bytes(self._buffer[2:end])
             del self._buffer[:end]
@@ -211,6 +217,11 @@ class Stream:
         self.position = position
         self._login, self._connection, self._on_connect = login, connection, on_connect
         self.is_closed = False
+
+    @property
+    def is_current(self) -> bool:
+        """Whether it has a connection, and has recently read from it."""
+        return self._connection is not None and time.monotonic() - self._connection.received_at < CURRENT_SECONDS_MAX
 
     async def connect(self) -> Connection:
         if not self._connection and not self.is_closed:

@@ -62,6 +62,14 @@ pub fn check_container(sh: &Shell) -> Result<()> {
         .run()?)
 }
 
+/// The nightly part: the image and the Compose file with a container engine.
+pub fn check_podman(sh: &Shell) -> Result<()> {
+    let lockstep = release_binary(sh)?;
+    let output = target_dir(sh).join("podman");
+    Ok(cmd!(sh, "timeout --signal=KILL 20m python3 -B tools/checks/packaging/check_podman.py {lockstep} {output}")
+        .run()?)
+}
+
 /// The nightly part: the units under a real systemd.
 pub fn check_systemd(sh: &Shell) -> Result<()> {
     build(sh, &release_binary(sh)?)?;

@@ -51,6 +51,7 @@ const PARTS: &[Step<Run>] = &[
     part("long-tests", "all tests, with more seeds and cycles", Once(long_tests)),
     part("upgrade", "a trading cluster is upgraded to the trial build and from each release, and back", Unbounded(upgrade::nightly)),
     part("systemd", "the packaged services under systemd: restarts, the watchdog, upgrades, a cluster", Unbounded(dist::check_systemd)),
+    part("podman", "the image is built, and the Compose file runs the guide's commands", Unbounded(dist::check_podman)),
     part("qemu-6.1", "the kernel bypass tests on Debian's Linux 6.1", Unbounded(|sh| qemu::run(sh, "linux-image-cloud-amd64", (6, 1)))),
     part("qemu-6.12", "the same on Linux 6.12", Unbounded(|sh| qemu::run(sh, "linux-image-6.12-cloud-amd64", (6, 12)))),
 ];

@@ -7,57 +7,67 @@ use lockstep_client::{NewOrder, Price, RequestError, SendError, Side, TraderLimi
 use lockstep_net::{EpollDriver, Limits};
 use lockstep_testkit::flow::FlowError;
 use lockstep_testkit::random::Random;
-use lockstep_testkit::venue::VenueDir;
+use lockstep_wire::soup::Login;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-/// Symbols and their first prices, in cents.
-const INSTRUMENTS: [(&str, i64); 4] = [("AAPL", 22_750), ("AMZN", 18_640), ("GOOG", 16_420), ("MSFT", 41_830)];
-/// The first sessions are market makers. The others take liquidity.
+/// The symbols of the 24/7 preset, their first prices in steps, and the ticks in a step.
+const INSTRUMENTS: [(&str, i64, i64); 3] = [("BTC-USD", 90_000, 100), ("ETH-BTC", 3_500, 1), ("SHIBUSDT", 2_400, 1)];
+/// The firm of the market makers, and that of the sessions that take liquidity.
+pub const FIRMS: [&str; 2] = ["MAKE", "TAKE"];
+const SESSIONS: u64 = 6;
+/// The first sessions are market makers.
 const MAKERS: u64 = 4;
 /// Price levels that a market maker quotes on each side.
 const LEVELS: i64 = 12;
-const LOT: u32 = 10;
-const ORDER_QUANTITY_MAX: u32 = 100_000;
+/// In each instrument's units of quantity.
+const LOT: u32 = 100;
+/// No instrument allows a larger order.
+const ORDER_QUANTITY_MAX: u32 = 1_000_000_000;
 /// About 200 requests a second.
 const STEP: Duration = Duration::from_millis(40);
 
-/// The instruments, as tables of the configuration.
-pub fn instruments() -> String {
-    let table = |(id, (symbol, _)): (u32, (&str, i64))| {
+fn firm(session: u64) -> &'static str {
+    FIRMS[usize::from(session >= MAKERS)]
+}
+
+fn user(session: u64) -> String {
+    format!("{}{:02}", firm(session), session + 1)
+}
+
+/// The market's firms and sessions, as tables to append to the preset.
+pub fn participants(password_hash: &str) -> String {
+    let firms = (3..).zip(FIRMS).map(|(id, code)| format!("\n[[firm]]\nid = {id}\ncode = \"{code}\"\n"));
+    let sessions = (0..SESSIONS).map(|at| {
         format!(
-            "\n[[instrument]]\nid = {id}\nsymbol = \"{symbol}\"\nquote_currency = \"USD\"\nprice_decimals = 2\n\
-             tick_size = \"0.01\"\norder_quantity_max = \"{ORDER_QUANTITY_MAX}\"\n"
+            "\n[[session]]\nid = {}\nuser = \"{}\"\nfirm = \"{}\"\npassword_argon2id = \"{password_hash}\"\n",
+            at + 3,
+            user(at),
+            firm(at)
         )
-    };
-    (1..).zip(INSTRUMENTS).map(table).collect()
+    });
+    firms.chain(sessions).collect()
 }
 
 pub struct Market {
     traders: Traders<EpollDriver>,
     random: Random,
-    /// The fair price of each instrument, in cents.
+    /// The fair price of each instrument, in its steps.
     prices: [i64; INSTRUMENTS.len()],
     steps: u64,
 }
 
 impl Market {
-    /// Creates a trader for each of the first `sessions` of `directory`. They follow the leader among `nodes`.
-    pub fn new(directory: &VenueDir, sessions: u32, nodes: &[SocketAddr], seed: u64) -> Result<Self, FlowError> {
-        assert!(u64::from(sessions) > MAKERS, "no session takes liquidity");
-        let driver = EpollDriver::new(&Limits { connections_max: sessions * 4, ..Limits::default() })?;
+    /// Creates a trader for each session of [`participants`].
+    pub fn new(password: &str, gateway: SocketAddr, seed: u64) -> Result<Self, FlowError> {
+        let driver = EpollDriver::new(&Limits { connections_max: SESSIONS as u32 * 4, ..Limits::default() })?;
         let limits = TraderLimits { messages_max: 1 << 16, ..TraderLimits::default() };
         let mut traders = Traders::new(driver, limits, false);
-        for session in 1..=sessions {
-            traders.add(directory.login(session, 1)?);
+        for session in 0..SESSIONS {
+            traders.add(Login::new(&user(session), password, 1).expect("a generated user and password"));
         }
-        traders.follow_leader(nodes);
-        Ok(Self { traders, random: Random::new(seed), prices: INSTRUMENTS.map(|(_, price)| price), steps: 0 })
-    }
-
-    /// The node at which all sessions are logged in, if there is one.
-    pub fn leader(&self) -> Option<SocketAddr> {
-        self.traders.leader().filter(|_| self.traders.are_ready())
+        traders.follow_leader(&[gateway]);
+        Ok(Self { traders, random: Random::new(seed), prices: INSTRUMENTS.map(|(_, price, _)| price), steps: 0 })
     }
 
     /// Whether every market maker has had its turn in every instrument.
@@ -65,7 +75,7 @@ impl Market {
         self.steps > MAKERS * INSTRUMENTS.len() as u64
     }
 
-    /// Sends the requests of one step, and handles responses for [`STEP`]. Without a leader it only reconnects.
+    /// Sends the requests of one step, and handles responses for [`STEP`]. Without a connection it only reconnects.
     pub fn step(&mut self) -> Result<(), FlowError> {
         if self.traders.are_ready() {
             match self.send() {
@@ -90,7 +100,7 @@ impl Market {
         let at = self.steps % count;
         let maker = self.steps / count % MAKERS;
         self.steps += 1;
-        let (name, first_price) = INSTRUMENTS[at as usize];
+        let (name, first_price, ticks) = INSTRUMENTS[at as usize];
         let symbol = symbol(name).expect("a valid symbol");
         let price = &mut self.prices[at as usize];
         // The walk reverts to the first price, so it never reaches zero.
@@ -98,18 +108,18 @@ impl Market {
         if self.random.chance(400) {
             *price += if is_up { 1 } else { -1 };
         }
-        let price = *price;
-        self.quote(maker as usize, symbol, price)?;
+        let price = *price * ticks;
+        self.quote(maker as usize, symbol, price, ticks)?;
         if self.random.chance(500) {
-            self.take(symbol, price, is_up)?;
+            self.take(symbol, price + ticks * if is_up { 3 } else { -3 }, is_up)?;
         }
         Ok(())
     }
 
-    fn quote(&mut self, maker: usize, symbol: [u8; 8], price: i64) -> Result<(), RequestError> {
+    fn quote(&mut self, maker: usize, symbol: [u8; 8], price: i64, ticks: i64) -> Result<(), RequestError> {
         let mut quotes = Vec::new();
         for level in 1..=LEVELS {
-            for (side, price) in [(Side::Buy, price - level), (Side::Sell, price + level)] {
+            for (side, price) in [(Side::Buy, price - level * ticks), (Side::Sell, price + level * ticks)] {
                 if self.random.chance(900) {
                     let lots = 1 + self.random.below(10 + 4 * level as u64) as u32;
                     quotes.push(NewOrder::day(side, lots * LOT, symbol, Price(price)));
@@ -126,7 +136,7 @@ impl Market {
             side: if is_buy { Side::Buy } else { Side::Sell },
             quantity: (1 + self.random.below(20) as u32) * LOT,
             symbol,
-            price: Price(price + if is_buy { 3 } else { -3 }),
+            price: Price(price),
             time_in_force: TimeInForce::Ioc,
         };
         // A few mistakes, so that the console has rejects to show.

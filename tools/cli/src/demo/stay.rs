@@ -1,33 +1,40 @@
-//! `lockstep demo --stay`: a new venue with a moving market, a console for each node and a FIX translator, until
-//! Ctrl-C.
+//! `lockstep demo --stay`: the 24/7 preset with a moving market and every service in front of it, until Ctrl-C.
 //!
-//! The user may kill any node. The demo restarts it after a while, as a service manager would.
+//! The user may kill any process. The demo restarts it after a while, as a service manager would.
 
+use super::layout::Layout;
 use super::market::{self, Market};
-use super::{DemoError, SEED, SESSIONS, TempLogBuffer, cluster, print_line};
-use lockstep_api::config::MONITOR_PORT;
-use lockstep_journal::storage::Volatility;
+use super::{DemoError, SEED, TIMEOUT, print_line};
+use lockstep_runtime::counters::{CounterId, read_counter};
 use lockstep_runtime::signals;
-use lockstep_testkit::child::{Running, WithDeadline};
-use lockstep_testkit::cluster::{Cluster, LAYOUT, free_addresses};
-use lockstep_testkit::venue::{self, VenueDir, VenueError, VenueOptions, VenueProcess};
-use std::net::{SocketAddr, TcpListener};
-use std::path::Path;
+use lockstep_testkit::venue::{VenueError, VenueProcess};
+use serde::Deserialize;
+use std::net::{SocketAddr, TcpStream};
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
 /// Long enough to see a dead node in the consoles.
 const RESTART_DELAY: Duration = Duration::from_secs(20);
-/// The market does not use this session, so that the user can.
-const FIX_SESSION: u32 = SESSIONS + 1;
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// What the user's firms have of each asset, and the market's firms, whose fees must never use it up.
+const USER_DEPOSITS: [(&str, &str); 5] =
+    [("USD", "1000000"), ("USDT", "1000000"), ("BTC", "10"), ("ETH", "100"), ("SHIB", "1000000000")];
+const MARKET_DEPOSIT: &str = "1000000000000000";
 
-/// The fields are dropped in this order: the processes before their files.
-struct Node {
+/// What `admin issue-key --json` prints.
+#[derive(Deserialize)]
+struct ApiKey {
+    key: String,
+    secret: String,
+    passphrase: String,
+}
+
+struct Service {
+    name: String,
+    command: Command,
+    log: PathBuf,
     state: State,
-    _monitor: Running,
-    _log_buffer: TempLogBuffer,
-    directory: VenueDir,
-    console: String,
 }
 
 enum State {
@@ -35,36 +42,32 @@ enum State {
     Down { since: Instant },
 }
 
-pub fn run(binary: &Path, path: &Path, is_cluster: bool) -> Result<(), DemoError> {
-    let mut nodes = Vec::new();
-    let directories = create(binary, &path.join("live"), is_cluster)?;
-    let feeds = Vec::from_iter(directories.iter().map(|it| &*it.plan.feed_listen)).join(",");
-    let consoles = console_addresses(directories.len())?;
-    for (id, directory) in (1..).zip(directories) {
-        nodes.push(Node::start(binary, id, directory, &feeds, &consoles)?);
-    }
-    let address = |node: &Node| node.directory.plan.listen.parse().expect("an address");
-    let addresses: Vec<SocketAddr> = nodes.iter().map(address).collect();
-    let mut market = Market::new(&nodes[0].directory, SESSIONS, &addresses, SEED)?;
-    let (_translator, fix_address) = start_translator(binary, &path.join("live/fix.toml"), &addresses)?;
+pub fn run(binary: &Path, path: &Path, node_count: usize) -> Result<(), DemoError> {
+    let layout = Layout::create(binary, &path.join("live"), node_count)?;
+    let mut services = start_services(&layout)?;
+    let key = fund_and_issue_key(&layout)?;
+    let mut market = Market::new(&layout.market_password, layout.gateway, SEED)?;
     let mut leader = None;
     while !signals::stop_requested() {
         market.step().map_err(DemoError::of_clients)?;
-        for (id, node) in (1..).zip(&mut nodes) {
-            node.supervise(binary, id)?;
-        }
-        let found = addresses.iter().position(|it| Some(*it) == market.leader());
-        let Some(at) = found.filter(|_| market.has_depth() && found != leader) else {
-            continue;
+        services.iter_mut().try_for_each(Service::supervise)?;
+        let has = |at: usize, id| {
+            services[at].pid().is_some() && read_counter(&layout.nodes[at].log_buffer.1, id).is_ok_and(|it| it == 1)
         };
-        match leader.replace(at) {
-            None => print_how_to_watch(binary, &nodes, at, &feeds, &fix_address)?,
-            Some(_) => print_line(&format!("node {} is the new leader", at + 1)),
+        let found = (0..node_count).find(|at| has(*at, CounterId::Serving));
+        let Some(at) = found.filter(|_| market.has_depth() && found != leader) else { continue };
+        if leader.is_some() {
+            print_line(&format!("node {} is the new leader", at + 1));
+        } else if (0..node_count).all(|at| has(at, CounterId::FeedLive)) && layout.services().all(is_listening) {
+            print_instructions(&layout, &services, at, &key);
+        } else {
+            continue;
         }
+        leader = found;
     }
-    for node in nodes {
+    for service in services.into_iter().rev() {
         // The id of a process that has been reaped must not get a signal.
-        if let State::Running(mut process) = node.state
+        if let State::Running(mut process) = service.state
             && process.is_running()?
         {
             process.stop()?;
@@ -74,97 +77,92 @@ pub fn run(binary: &Path, path: &Path, is_cluster: bool) -> Result<(), DemoError
     Ok(())
 }
 
-/// Creates the new directory `path`, and in it the formatted directories of the nodes.
-fn create(binary: &Path, path: &Path, is_cluster: bool) -> Result<Vec<VenueDir>, VenueError> {
-    venue::create_run_dir(Some(path), "live")?;
-    let layout = if is_cluster { LAYOUT } else { venue::ONE_THREAD };
-    let mut plan = VenueOptions {
-        sessions: FIX_SESSION,
-        symbols: Vec::new(),
-        more: format!("{layout}\n{}", market::instruments()),
-        open_orders_max: 10_000,
-        price_levels_max: 10_000,
-        feed: Some(String::new()),
-        allow_volatile: Volatility::of(path)? != Volatility::Durable,
-        segment_bytes: 16 << 20,
-        log_buffer_bytes: 8 << 20,
-        ..VenueOptions::default()
+fn is_listening(address: SocketAddr) -> bool {
+    TcpStream::connect(address).is_ok()
+}
+
+/// The nodes come first, in the order of their ids.
+fn start_services(layout: &Layout) -> Result<Vec<Service>, VenueError> {
+    let feeds = Vec::from_iter(layout.nodes.iter().map(|node| node.feed.to_string())).join(",");
+    let consoles = (1..).zip(&layout.nodes).map(|(id, node)| format!("--console={id}=http://{}/", node.console));
+    let consoles = Vec::from_iter(consoles).join(" ");
+    let start = |name: String, arguments: &str, config: Option<&Path>| {
+        let mut command = layout.command(&format!("{arguments} --end-with-parent"));
+        if let Some(config) = config {
+            command.arg("--config").arg(config);
+        }
+        let log = layout.path.join(format!("{}.log", name.replace(' ', "-")));
+        let state = State::Running(VenueProcess::spawn_logged(&mut command, log.clone())?);
+        Ok::<_, VenueError>(Service { name, command, log, state })
     };
-    if is_cluster {
-        let cluster = Cluster::create(binary, path, cluster::NODES, &plan, cluster::CLUSTER)?;
-        return Ok(Vec::from_iter(cluster.nodes.into_iter().map(|node| node.directory)));
+    let mut services = Vec::new();
+    for (id, node) in (1..).zip(&layout.nodes) {
+        services.push(start(format!("node {id}"), "serve", Some(&node.config))?);
     }
-    // Clients and the monitor must find the node again after a restart.
-    let addresses = free_addresses(2)?;
-    (plan.listen, plan.feed_listen) = (addresses[0].to_string(), addresses[1].to_string());
-    let directory = VenueDir::create(path, plan)?;
-    venue::format(binary, &directory)?;
-    Ok(vec![directory])
+    for service in &mut services {
+        if let State::Running(process) = &mut service.state {
+            process.wait_listening()?;
+        }
+    }
+    // With the feeds of all nodes, a console's market outlives its node.
+    for (id, node) in (1..).zip(&layout.nodes) {
+        let arguments = format!("monitor --upstream {feeds} --listen {} {consoles}", node.console);
+        services.push(start(format!("console {id}"), &arguments, Some(&node.config))?);
+    }
+    let feed = format!("feed --upstream {feeds} --listen {} --trading-api gateway-1/trading.toml", layout.json_feed);
+    for (name, arguments) in [
+        ("gateway", "gateway --config gateway-1/gateway.toml"),
+        ("FIX translator", "fix --config gateway-1/fix.toml"),
+        ("JSON feed", &feed),
+    ] {
+        services.push(start(name.to_owned(), arguments, None)?);
+    }
+    Ok(services)
 }
 
-/// The monitors' usual ports, or free addresses if one of those is in use.
-fn console_addresses(count: usize) -> Result<Vec<SocketAddr>, VenueError> {
-    let usual = (MONITOR_PORT..).take(count).map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
-    let usual = Vec::from_iter(usual);
-    let is_free = usual.iter().all(|address| TcpListener::bind(address).is_ok());
-    Ok(if is_free { usual } else { free_addresses(count)? })
+fn fund_and_issue_key(layout: &Layout) -> Result<ApiKey, DemoError> {
+    // An election can interrupt a command. Each can be repeated.
+    let admin = |arguments: &str| {
+        let deadline = Instant::now() + TIMEOUT;
+        loop {
+            match layout.run(&format!("admin --config node-1/venue.toml {arguments}")) {
+                Err(_) if signals::stop_requested() => return Err(DemoError::Interrupted),
+                Err(_) if Instant::now() < deadline => std::thread::sleep(POLL_INTERVAL),
+                result => return result,
+            }
+        }
+    };
+    for (id, (asset, amount)) in (1..).zip(USER_DEPOSITS) {
+        let [maker, taker] = market::FIRMS.map(|firm| (firm, MARKET_DEPOSIT));
+        for (firm, amount) in [("ALFA", amount), ("BETA", amount), maker, taker] {
+            admin(&format!("deposit {firm} {amount} {asset} --id {id}"))?;
+        }
+    }
+    let key = admin("issue-key BOT1 --firm ALFA --key-file gateway-1/trading.key --json")?;
+    Ok(serde_json::from_str(&key).expect("this binary has printed it"))
 }
 
-/// Starts `lockstep fix` directly in front of the nodes, on its usual port if that is free. Returns it and its address.
-fn start_translator(binary: &Path, config: &Path, nodes: &[SocketAddr]) -> Result<(Running, String), VenueError> {
-    let usual = lockstep_fix::Config::default().listen;
-    let listen = if TcpListener::bind(usual).is_ok() { usual } else { free_addresses(1)?[0] };
-    let nodes = Vec::from_iter(nodes.iter().map(ToString::to_string));
-    std::fs::write(config, format!("listen = \"{listen}\"\ngateways = {nodes:?}\n"))?;
-    let mut translator = Command::new(binary).args(["fix", "--end-with-parent", "--config"]).arg(config).start()?;
-    let address = translator.wait_for_line("fix: listening on ")?;
-    Ok((translator, address))
-}
-
-impl Node {
-    /// Starts the node and its monitor. With all nodes in `feeds`, the console's market outlives the node.
-    fn start(
-        binary: &Path,
-        id: u16,
-        mut directory: VenueDir,
-        feeds: &str,
-        consoles: &[SocketAddr],
-    ) -> Result<Self, VenueError> {
-        let log_buffer = TempLogBuffer::new(&directory.path, &format!("live-{id}"));
-        directory.plan.log_buffer = Some(log_buffer.0.clone());
-        directory.write_config()?;
-        let process = VenueProcess::start(binary, &directory)?;
-        let mut monitor = Command::new(binary)
-            .args(["monitor", "--end-with-parent", "--upstream", feeds, "--listen"])
-            .arg(consoles[usize::from(id) - 1].to_string())
-            .args((1..).zip(consoles).map(|(id, address)| format!("--console={id}=http://{address}/")))
-            .arg("--config")
-            .arg(directory.config())
-            .start()?;
-        Ok(Self {
-            state: State::Running(process),
-            console: format!("http://{}/", monitor.wait_for_line("listening on ")?),
-            _monitor: monitor,
-            _log_buffer: log_buffer,
-            directory,
-        })
+impl Service {
+    fn pid(&self) -> Option<u32> {
+        match &self.state {
+            State::Running(process) => Some(process.id()),
+            State::Down { .. } => None,
+        }
     }
 
-    /// Restarts the node once it has been down for [`RESTART_DELAY`].
-    fn supervise(&mut self, binary: &Path, id: u16) -> Result<(), VenueError> {
+    /// Restarts the process once it has been down for [`RESTART_DELAY`].
+    fn supervise(&mut self) -> Result<(), VenueError> {
         match &mut self.state {
             State::Running(process) => {
-                // Ctrl-C also reaches the nodes.
+                // Ctrl-C also reaches the services.
                 if !process.is_running()? && !signals::stop_requested() {
-                    let since = Instant::now();
-                    let delay = RESTART_DELAY.as_secs();
-                    print_line(&format!("node {id} is down; it restarts in {delay} s"));
-                    self.state = State::Down { since };
+                    print_line(&format!("{} is down; it restarts in {} s", self.name, RESTART_DELAY.as_secs()));
+                    self.state = State::Down { since: Instant::now() };
                 }
             }
             State::Down { since } if since.elapsed() >= RESTART_DELAY => {
-                let process = VenueProcess::spawn(binary, &self.directory, &[])?;
-                print_line(&format!("node {id} restarted, pid {}", process.id()));
+                let process = VenueProcess::spawn_logged(&mut self.command, self.log.clone())?;
+                print_line(&format!("{} restarted, pid {}", self.name, process.id()));
                 self.state = State::Running(process);
             }
             State::Down { .. } => {}
@@ -173,38 +171,46 @@ impl Node {
     }
 }
 
-fn print_how_to_watch(binary: &Path, nodes: &[Node], leader: usize, feeds: &str, fix: &str) -> Result<(), VenueError> {
-    let mut consoles = String::new();
-    let mut kill = String::new();
-    for (at, node) in nodes.iter().enumerate() {
-        let State::Running(process) = &node.state else {
-            continue;
-        };
-        process.wait_feed_live(&node.directory)?;
-        let id = at + 1;
-        let pid = process.id();
-        let console = &node.console;
+fn print_instructions(layout: &Layout, services: &[Service], leader: usize, key: &ApiKey) {
+    let pid = |at: usize| services[at].pid().expect("its feed is live");
+    let console = |at: usize| {
         let role = if at == leader { "leader" } else { "follower" };
-        consoles += &format!("\nconsole of node {id} ({role}, pid {pid}): {console}");
-        if at == leader {
-            kill = format!("kill -9 {pid}");
-        }
-    }
+        format!("console of node {} ({role}, pid {}): http://{}/", at + 1, pid(at), layout.nodes[at].console)
+    };
+    let consoles = Vec::from_iter((0..layout.nodes.len()).map(console)).join("\n");
     // A follower, if there is one, still answers after the leader was killed.
-    let config = nodes[(leader + 1) % nodes.len()].directory.config();
+    let config = layout.nodes[(leader + 1) % layout.nodes.len()].config.display();
+    let Layout { gateway, fix, json_feed, trading, passwords: [alfa, beta], .. } = layout;
+    let ApiKey { key, secret, passphrase } = key;
+    let binary = layout.binary.display();
     let down_s = RESTART_DELAY.as_secs();
-    let binary = binary.display();
-    let config = config.display();
-    let user = VenueDir::user(FIX_SESSION);
-    let password = &nodes[leader].directory.password;
+    let leader_pid = pid(leader);
     print_line(&format!(
-        "\na new venue trades until Ctrl-C. In another terminal you can\n\
-         see the order book:\n  {binary} admin --config {config} show book AAPL\n\
-         change a matching rule:\n  {binary} feature --config {config} activate quantity_max=5000\n\
-         serve its ITCH feed as JSON, at http://127.0.0.1:9180/products:\n  {binary} feed --upstream {feeds}\n\
-         trade AAPL with a FIX 4.4 engine (docs/reference/fix.md):\n  \
-         address {fix}, SenderCompID {user}, TargetCompID LOCKSTEP, Password {password}\n\
-         kill the leader, which restarts after {down_s} s:\n  {kill}\n{consoles}"
+        r#"
+a funded 24/7 venue trades until Ctrl-C. Paste these into another terminal.
+
+# Buy some bitcoin:
+LOCKSTEP_PASSWORD={alfa} {binary} order --address {gateway} --user ALFA01 buy 0.01 BTC-USD --market
+
+# The same as a bot, after `pip install ccxt`:
+python3 - <<'END'
+import ccxt
+venue = ccxt.coinbaseexchange({{"apiKey": "{key}", "secret": "{secret}", "password": "{passphrase}"}})
+venue.urls["api"] = {{"public": "http://{trading}", "private": "http://{trading}"}}
+order = venue.create_order("BTC/USD", "market", "buy", 0.01)
+print("bought", order["filled"], "at", order["average"], "and have", venue.fetch_balance()["BTC"]["total"])
+END
+
+# See the order book, and change a matching rule:
+{binary} admin --config {config} show book BTC-USD
+{binary} feature --config {config} activate quantity_max=5000
+
+# Kill the leader, which restarts after {down_s} s:
+kill -9 {leader_pid}
+
+FIX 4.4 (docs/reference/fix.md): address {fix}, SenderCompID BETA01, TargetCompID LOCKSTEP, Password {beta}
+market data: http://{json_feed}/products, and ITCH at {}
+{consoles}"#,
+        layout.nodes[0].feed
     ));
-    Ok(())
 }

@@ -1,10 +1,11 @@
-//! `lockstep order`: sends one order, cancel or balance query over OUCH, and prints the replies in words.
+//! `lockstep order`: sends one order, cancel or query over OUCH, and prints the replies in words.
 //!
 //! It knows nothing about the venue in advance. The scale, the limits and the UserRefNum come from
 //! the leader, on the connection that then carries the order.
 
 mod balances;
 mod link;
+mod open;
 mod reply;
 mod terms;
 
@@ -17,7 +18,7 @@ use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use clap::{Args, Subcommand};
 use link::Link;
 use lockstep_client::CURRENT_SESSION;
-use lockstep_client::request::{TimeInForce, encode_cancel, encode_open_orders_query, encode_spend};
+use lockstep_client::request::{TimeInForce, encode_cancel, encode_spend};
 use lockstep_record::{Amount, Price};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::notation::{Decimal, utc};
@@ -70,10 +71,12 @@ enum Request {
     },
     /// Cancel an open order of the session
     Cancel {
-        /// The order's UserRefNum, as `buy` and `sell` print it
+        /// The order's UserRefNum, as `buy`, `sell` and `list` print it
         #[arg(value_name = "NUMBER")]
         number: u32,
     },
+    /// List the session's open orders
+    List,
     /// Show the balances of the session's firm, and what its orders hold
     Balances,
 }
@@ -144,6 +147,7 @@ fn execute(arguments: &OrderArguments, link: &mut Link) -> Result<(), Fatal> {
         Request::Sell(order) => prepare_order(b'S', order, link),
         Request::Spend { amount, symbol } => prepare_spend(*amount, symbol, link),
         Request::Cancel { number } => prepare_cancel(*number, link),
+        Request::List => return open::show(link, arguments.json),
         Request::Balances => return balances::show(link, arguments.json),
     };
     let Prepared { terms, user_ref, message } =
@@ -204,28 +208,9 @@ fn prepare_order(side: u8, order: &NewOrder, link: &mut Link) -> Result<Prepared
 
 /// Finds the order among the session's open ones, because only its instrument gives the scale of the replies.
 fn prepare_cancel(user_ref: u32, link: &mut Link) -> Result<Prepared, Fatal> {
-    let mut symbol = None;
-    let mut has_begun = false;
-    let mut is_limited = false;
-    link.exchange(&[encoded(encode_open_orders_query)], |response| {
-        if let Outbound::OpenOrder(order) = response
-            && (order.user_ref_num(), response.appendage().user_ref_idx()) == (user_ref, 0)
-        {
-            symbol = Some(order.symbol());
-        }
-        let mark = response.appendage().value::<u8>(OptionTag::OPEN_ORDERS);
-        has_begun |= mark == Some(b'B');
-        is_limited = !has_begun && mark == Some(b'L');
-        symbol.is_some() || is_limited || (has_begun && mark == Some(b'E'))
-    })?;
-    let symbol = symbol.ok_or_else(|| {
-        if is_limited {
-            failed("the session's orders were restated a moment ago: try again, or use `lockstep admin cancel-order`")
-        } else {
-            failed(format!("the session has no open order {user_ref}"))
-        }
-    })?;
-    let (terms, _) = ask_terms(String::from_utf8_lossy(&symbol).trim_end(), link)?;
+    let found = open::fetch(link)?.into_iter().find(|(channel, order)| *channel == 0 && order.user_ref_num == user_ref);
+    let (_, order) = found.ok_or_else(|| failed(format!("the session has no open order {user_ref}")))?;
+    let (terms, _) = ask_terms(String::from_utf8_lossy(&order.symbol).trim_end(), link)?;
     let message = encoded(|out| encode_cancel(user_ref, 0, out));
     Ok(Prepared { terms, user_ref, message })
 }
@@ -311,7 +296,7 @@ fn addresses(arguments: &OrderArguments) -> Result<Vec<SocketAddr>, Fatal> {
 
 fn unknown(user_ref: u32, why: &Fatal) -> Fatal {
     let message = format!(
-        "{}. The request for order {user_ref} was sent and may have taken effect: check with `lockstep admin show orders USER`",
+        "{}. The request for order {user_ref} was sent and may have taken effect: check with `lockstep order list`",
         why.message
     );
     Fatal::new(ExitCode::Unconfirmed, message)

@@ -132,7 +132,7 @@ pub fn asset_text(asset: [u8; 8]) -> String {
     asset.trim_ascii_end().escape_ascii().to_string()
 }
 
-fn time_in_force(letter: u8) -> &'static str {
+pub fn time_in_force(letter: u8) -> &'static str {
     match letter {
         b'0' => "day",
         b'1' => "gtc",

@@ -107,7 +107,10 @@ pub fn write(
                 system::START_FEED
             )
         } else {
-            format!("  lockstep feed --state-file feed.state --trading {}    # add {upstream}\n", trading::CONFIG_NAME)
+            format!(
+                "  lockstep feed --state-file feed.state --trading-api {}    # add {upstream}\n",
+                trading::CONFIG_NAME
+            )
         };
     }
     Ok(next)

@@ -1,10 +1,10 @@
 //! The files of the trading API that `init --preset continuous` writes for the first gateway's host.
 
-use super::gateways::exists;
 use super::host::{TRADING_METRICS_PORT, local};
 use super::{fix, random_key, write_private};
 
 use lockstep_runtime::fatal::Fatal;
+use std::fs;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
@@ -15,13 +15,13 @@ const KEY_NAME: &str = "trading.key";
 /// because the issued secrets depend on the key. Returns both paths.
 pub fn write(directory: &Path, gateway: SocketAddr) -> Result<[PathBuf; 2], Fatal> {
     let key_file = directory.join(KEY_NAME);
-    if !exists(&key_file) {
+    if fs::symlink_metadata(&key_file).is_err() {
         write_private(&key_file, random_key()?.as_flattened())?;
     }
     let gateway = local(gateway);
     let proxy = fix::proxy_setting(gateway);
     let text = format!(
-        "# The trading API of `lockstep feed --trading`, written by `lockstep init` (docs/how-to/trading-api.md).
+        "# The trading API of `lockstep feed --trading-api`, written by `lockstep init` (docs/how-to/trading-api.md).
 # docs/reference/trading-api.md lists all settings.
 
 # Any other address than loopback needs a [tls] section.
@@ -33,7 +33,7 @@ metrics_listen = \"127.0.0.1:{TRADING_METRICS_PORT}\"
 "
     );
     let config = directory.join(CONFIG_NAME);
-    if !exists(&config) {
+    if fs::symlink_metadata(&config).is_err() {
         write_private(&config, text.as_bytes())?;
     }
     Ok([config, key_file])

@@ -25,7 +25,7 @@ fn demo_passes_its_audit_and_names_its_files() {
     assert_eq!(run(&["demo", "--dir", directory]).status.code(), Some(1));
 }
 
-/// The demo prints a command to run next. That command must work.
+/// The demo prints what to run next. That must work when pasted. tools/checks/interop/trading.py runs its bot.
 #[test]
 fn demo_with_stay_shows_a_book_and_stops_cleanly() {
     let temporary = tempfile::tempdir().expect("temporary directory");
@@ -35,27 +35,23 @@ fn demo_with_stay_shows_a_book_and_stops_cleanly() {
         .arg(&directory)
         .start()
         .expect("the binary runs");
-    let binary = crate::support::process::binary().canonicalize().expect("a path");
-    let prefix = format!("  {} admin ", binary.display());
     let console = demo.wait_for_line("console of node 1 ").expect("a URL");
     let (_, address) = console.split_once("http://").expect("a URL");
     let address = address.trim_end_matches('/');
     std::net::TcpStream::connect(address).expect("the monitor listens");
-    demo.wait_for_line(&prefix).expect("a command");
     let text = demo.stdout();
-    let line = text.lines().find(|line| line.contains("show book AAPL"));
-    let words: Vec<_> = line.expect("a command").split_whitespace().collect();
-    let shown = Command::new(words[0]).args(&words[1..]).output_in_time();
-    let book = String::from_utf8(shown.expect("the command runs").stdout).expect("UTF-8");
-    assert!(book.contains("bid"), "{book}");
-    let upstream = text.lines().find_map(|line| line.split_once(" feed --upstream "));
-    std::net::TcpStream::connect(upstream.expect("a command for the feed").1).expect("the feed listens");
-    let fix = text.lines().find(|line| line.contains("SenderCompID")).expect("how to connect with FIX");
-    let words: Vec<_> = fix.split([' ', ',']).filter(|word| !word.is_empty()).collect();
+    for (part, expected) in [("show book", "bid"), (" order --address ", "executed: ")] {
+        let line = text.lines().find(|line| line.contains(part)).expect("a command");
+        let output = Command::new("sh").args(["-c", line]).output_in_time().expect("the command runs");
+        assert!(String::from_utf8_lossy(&output.stdout).contains(expected), "{line}: {output:?}");
+    }
+    let (_, fix) = text.split_once("fix.md): ").expect("how to connect with FIX");
+    let words: Vec<_> = fix.split([' ', ',', '\n']).filter(|word| !word.is_empty()).collect();
     let mut client = lockstep_fix::testing::Client::connect(words[1].parse().expect("an address"), words[3]);
     client.log_on(words[7]).assert_has("35=A");
-    client.send("35=H|11=a|55=AAPL|54=1");
+    client.send("35=H|11=a|55=BTC-USD|54=1");
     client.receive().assert_has("35=8|11=a|150=I");
+    drop(client);
     lockstep_runtime::signals::terminate(demo.id()).expect("signal");
     assert_eq!(demo.finish().expect("an exit").status.code(), Some(0));
     assert!(demo.stdout().contains("stopped cleanly"), "{}", demo.stdout());

@@ -26,8 +26,8 @@ struct Client {
 }
 
 impl PrivateChannel for Service {
-    /// Connections without a key get a sixth of the limit. A further one ends the oldest, so that they cannot keep a key
-    /// out.
+    /// Connections without a key get a sixth of the limit. A further one ends the oldest, so that they cannot keep a
+    /// key out.
     fn connect(self: Arc<Self>, socket: Socket) -> Interceptor {
         let mut client = Client { service: self, socket, account: None };
         let mut anonymous = client.anonymous();

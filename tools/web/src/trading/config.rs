@@ -1,4 +1,4 @@
-//! The file of `lockstep feed --trading`. docs/reference/trading-api.md describes each key.
+//! The file of `lockstep feed --trading-api`. docs/reference/trading-api.md describes each key.
 
 use lockstep_service::tls::TlsConfig;
 use serde::Deserialize;

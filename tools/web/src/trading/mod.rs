@@ -8,8 +8,8 @@
 //! ```
 //! **Invariants:**
 //! - A request reaches only the session of the key that has signed it, and no login precedes that check.
-//! - No request is ever sent twice, and none before the stream has been read up to the login. A login ends the session's
-//!   earlier connection, so the history then has every order that any process has sent.
+//! - No request is ever sent twice, and none before the stream has been read up to the login. A login ends the
+//!   session's earlier connection, so the history then has every order that any process has sent.
 //! - An error other than 504 means that nothing was executed.
 
 mod account;

@@ -95,6 +95,8 @@ pub fn free_port() -> String {
 /// Runs blocks of commands as one script, with the venue at `port`. Returns what they printed.
 pub fn run_as_written(blocks: &[&str], directory: &Path, port: &str) -> String {
     let mut script = String::new();
+    // Such a page needs no help with passwords or with waiting.
+    let is_self_contained = blocks.iter().any(|block| block.contains("| tee init.txt"));
     for line in blocks.iter().flat_map(|block| block.lines()) {
         let line = line
             .replace("PASSWORD_OF_ALFA01", "$(awk '/ALFA01/ {print $2}' init.txt)")
@@ -103,7 +105,7 @@ pub fn run_as_written(blocks: &[&str], directory: &Path, port: &str) -> String {
             // The test keeps the values that the tutorial tells the reader to keep. Port and directory are replaced by
             // those of this machine.
             init if init.starts_with("lockstep init") => {
-                let _ = writeln!(script, "{init} | tee init.txt");
+                let _ = writeln!(script, "{init}{}", if is_self_contained { "" } else { " | tee init.txt" });
                 let _ = writeln!(script, "{}", set_noon_zone("venue.toml"));
                 let _ = writeln!(
                     script,
@@ -113,8 +115,10 @@ pub fn run_as_written(blocks: &[&str], directory: &Path, port: &str) -> String {
             _ => script += &format!("{line}\n"),
         }
         if line.ends_with('&') {
-            script += "trap 'kill -9 %1 2>/dev/null || true' EXIT\n\
-                 for i in $(seq 600); do grep -q 'listening on' serve.log && break; sleep 0.1; done\n";
+            script += "trap 'kill -9 %1 2>/dev/null || true' EXIT\n";
+            if !is_self_contained {
+                script += "for i in $(seq 600); do grep -q 'listening on' serve.log && break; sleep 0.1; done\n";
+            }
         }
     }
     succeed(&mut shell(&script, directory))

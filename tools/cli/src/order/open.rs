@@ -1,0 +1,77 @@
+//! `lockstep order list`: the session's open orders, from a restatement.
+
+use super::link::Link;
+use super::reply::time_in_force;
+use super::{ask_terms, encoded, failed};
+use lockstep_client::request::encode_open_orders_query;
+use lockstep_runtime::fatal::Fatal;
+use lockstep_wire::ouch::outbound::OpenOrder;
+use lockstep_wire::ouch::{OptionTag, Outbound};
+use serde_json::json;
+use std::collections::btree_map::{BTreeMap, Entry};
+use std::time::Duration;
+
+/// The pause before a query is repeated that the venue has refused, because it limits restatements.
+const BACKOFF: Duration = Duration::from_millis(100);
+
+/// The open orders, each with its channel.
+pub fn fetch(link: &mut Link) -> Result<Vec<(u8, OpenOrder)>, Fatal> {
+    loop {
+        let mut orders = None;
+        link.exchange(&[encoded(encode_open_orders_query)], |response| {
+            if let (Outbound::OpenOrder(order), Some(orders)) = (response, &mut orders) {
+                Vec::push(orders, (response.appendage().user_ref_idx(), order.values()));
+            }
+            match response.appendage().value::<u8>(OptionTag::OPEN_ORDERS) {
+                Some(b'B') => orders = Some(Vec::new()),
+                Some(b'L') => return orders.is_none(),
+                // Before its beginning, it is the end of an earlier connection's restatement.
+                Some(b'E') => return orders.is_some(),
+                _ => {}
+            }
+            false
+        })?;
+        match orders {
+            Some(orders) => return Ok(orders),
+            None => std::thread::sleep(BACKOFF),
+        }
+    }
+}
+
+pub fn show(link: &mut Link, as_json: bool) -> Result<(), Fatal> {
+    let mut orders = fetch(link)?;
+    orders.sort_by_key(|(channel, order)| (*channel, order.user_ref_num));
+    let mut terms = BTreeMap::new();
+    let mut rows = Vec::new();
+    let mut text = String::new();
+    for (channel, order) in orders {
+        let terms = match terms.entry(order.symbol) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(new) => {
+                let asked = ask_terms(String::from_utf8_lossy(&order.symbol).trim_end(), link);
+                new.insert(asked.map_err(|why| failed(why.message))?.0)
+            }
+        };
+        let number = order.user_ref_num;
+        let side = if order.side == b'B' { "buy" } else { "sell" };
+        let symbol = terms.symbol_text();
+        let [open, executed] = [order.quantity, order.executed].map(|units| terms.quantity(units).to_string());
+        let price = (!order.price.is_market()).then(|| terms.price(order.price).to_string());
+        let time_in_force = time_in_force(order.time_in_force);
+        let of_channel = if channel == 0 { String::new() } else { format!(" of channel {channel}") };
+        let at = price.as_deref().unwrap_or("market");
+        text += &format!(
+            "order {number}{of_channel}: {side} {open} {symbol} at {at}, {time_in_force}, {executed} executed\n"
+        );
+        rows.push(json!({
+            "number": number, "channel": channel, "side": side, "symbol": symbol, "open": open, "executed": executed,
+            "price": price, "time_in_force": time_in_force, "order_reference": order.order_reference.to_string(),
+        }));
+    }
+    if as_json {
+        text = format!("{}\n", json!({ "orders": rows }));
+    } else if rows.is_empty() {
+        text += "the session has no open orders\n";
+    }
+    crate::output::print(&text)
+}

@@ -78,7 +78,7 @@ impl StateMachine {
                 && let Some(after) = self.apply_start_timeline(rest, &mut out)?
             {
                 rest = after;
-                record_count = record_count - 1;
+                record_count -= 1;
             }
         }
         self.position.term = batch.term;

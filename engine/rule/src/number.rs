@@ -37,8 +37,8 @@ impl Number {
 
     pub(crate) fn trimmed(mut units: i128, mut places: u8) -> Self {
         while places > 0 && units % 10 == 0 {
-            units = units / 10;
-            places = places - 1;
+            units /= 10;
+            places -= 1;
         }
         Self { units, places }
     }

@@ -219,7 +219,7 @@ mod tests {
             let mut calls = 0;
             let found = await_death(&mut watched, |watched| {
                 let (result, events) = returns[calls.min(returns.len() - 1)];
-                calls = calls + 1;
+                calls += 1;
                 watched.revents = events;
                 result
             });

@@ -572,7 +572,7 @@ fn waits(batch: &BatchView<'_>, skips: &[Skip]) -> bool {
             return true;
         }
         rest = after;
-        sequence = sequence + 1;
+        sequence += 1;
     }
     false
 }

@@ -34,8 +34,8 @@ impl fmt::Display for Amount {
             return write!(f, "{whole}");
         }
         while fraction.is_multiple_of(10) {
-            fraction = fraction / 10;
-            places = places - 1;
+            fraction /= 10;
+            places -= 1;
         }
         write!(f, "{whole}.{fraction:0places$}")
     }

@@ -169,7 +169,7 @@ fn metrics_server(shared: Arc<Shared>, draining_metrics: DrainingMetrics) -> Htt
     let router = Router::new().fallback(move || async move {
         // The blocking task holds the lock, so that abandoned scrapes cannot accumulate threads.
         let fetch = fetch.lock_owned().await;
-        let draining = spawn_blocking(move || fetch()).await.unwrap_or_default();
+        let draining = spawn_blocking(move || (*fetch)()).await.unwrap_or_default();
         let content_type = "application/openmetrics-text; version=1.0.0; charset=utf-8";
         ([(CONTENT_TYPE, content_type)], metrics::merge(&shared.metrics.text(), &draining))
     });

@@ -48,7 +48,7 @@ pub enum WorkloadError {
 
 impl WorkRecord {
     #[cfg(test)]
-    pub fn to_bytes(&self) -> [u8; RECORD_LENGTH] {
+    pub fn to_bytes(self) -> [u8; RECORD_LENGTH] {
         let mut bytes = [0; RECORD_LENGTH];
         bytes[0] = self.operation as u8;
         bytes[1] = self.side as u8;

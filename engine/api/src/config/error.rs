@@ -281,6 +281,12 @@ pub enum InstrumentError {
     Value(#[from] ValueError),
 }
 
+impl From<InstrumentError> for DefinitionError {
+    fn from(error: InstrumentError) -> Self {
+        Self::Instrument(Box::new(error))
+    }
+}
+
 /// Why a password hash is refused, or cannot be created.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum PasswordError {
@@ -403,7 +409,7 @@ pub enum DefinitionError {
     #[error(transparent)]
     Setting(#[from] SettingError),
     #[error(transparent)]
-    Instrument(#[from] InstrumentError),
+    Instrument(Box<InstrumentError>),
     #[error(transparent)]
     Password(#[from] PasswordError),
 }

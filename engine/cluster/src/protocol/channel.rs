@@ -232,8 +232,8 @@ fn handle_frames(
         if handle(frame).is_break() {
             return Ok((taken, ControlFlow::Break(())));
         }
-        *count = *count + 1;
-        taken = taken + length;
+        *count += 1;
+        taken += length;
     }
     Ok((taken, ControlFlow::Continue(())))
 }

@@ -327,7 +327,7 @@ fn copy(
         {
             link.request(at)?;
             next = receiver.wanted_after(at);
-            in_flight = in_flight + 1;
+            in_flight += 1;
         }
         let (header, bytes) = link.next_chunk()?;
         in_flight -= 1;

@@ -134,7 +134,9 @@ pub(super) async fn instrument(define: &DefineInstrument, known: &impl VenueStat
     let definition = InstrumentDefinition { symbol, ..current }.with(&define.fields);
     let definition = definition.map_err(malformed)?;
     let active = known.active_features().await;
-    definition.required_features().iter().try_for_each(|it| it.check(&active)).map_err(refused)?;
+    for required in definition.required_features() {
+        required.check(&active).map_err(refused)?;
+    }
     if active.funds && define.fields.funded.is_none() && definition.is_unfunded_pair() && !current.is_unfunded_pair() {
         return Err(refused(format!(
             "{} is a new pair on a venue with funds: add --funded, or --funded=false to let firms trade it without a balance",

@@ -98,7 +98,9 @@ pub async fn records(command: &Command, known: &impl VenueState) -> Result<Optio
         }
         Command::SetPrecision(set) => {
             let features = known.active_features().await;
-            PrecisionConfig::requirements().iter().try_for_each(|it| it.check(&features)).map_err(refused)?;
+            for required in PrecisionConfig::requirements() {
+                required.check(&features).map_err(refused)?;
+            }
             PrecisionConfig::record(&set.asset.to_ascii_uppercase(), set.decimals, "").map_err(malformed)?
         }
         Command::ActivateFeature(wanted) => {

@@ -57,7 +57,7 @@ pub fn apply_skips(records: &[u8], first: Sequence, skips: &[Skip]) -> Result<Bo
             }
         }
         rest = after;
-        sequence = sequence + 1;
+        sequence += 1;
     }
     Ok(Body::of(&left))
 }
@@ -90,7 +90,7 @@ pub fn skip_in(records: &[u8], first: Sequence, poison: u64) -> Option<Skip> {
             return Some(Skip { sequence: poison, logged: sequence, by: String::from_utf8_lossy(by).into_owned() });
         }
         rest = after;
-        sequence = sequence + 1;
+        sequence += 1;
     }
     None
 }

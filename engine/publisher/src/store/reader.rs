@@ -258,7 +258,7 @@ impl<S: Storage> Files<S> {
             if count != 0 && end > length_max {
                 break;
             }
-            count = count + 1;
+            count += 1;
             length = end;
         }
         Ok((count, &target[..length]))

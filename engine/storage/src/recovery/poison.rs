@@ -88,7 +88,7 @@ fn describe(records: &[u8], first: Sequence, wanted: u64) -> Option<String> {
             });
         }
         rest = after;
-        sequence = sequence + 1;
+        sequence += 1;
     }
     None
 }

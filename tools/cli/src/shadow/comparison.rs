@@ -260,7 +260,7 @@ impl Comparison {
                 ChecksumKind::Feed => check.types |= self.shadow.sink().itch_types(),
             }
             check.orders += std::mem::take(&mut check.pending_orders);
-            check.samples = check.samples + 1;
+            check.samples += 1;
             check.last_index = index;
         }
         Ok(())

@@ -25,7 +25,7 @@ fn times_are_right_across_a_roll() {
     venue.time_ns = 24 * HOUR - SECOND;
     venue.execute(order, 1);
     // The next day's midnight is not 24 hours later, as at a change to summer time.
-    venue.midnight = venue.midnight + 23 * HOUR;
+    venue.midnight += 23 * HOUR;
     venue.time_ns = HOUR;
     venue.send(&encode!(itch::SystemEvent { header: venue.header(), code: b'S' }));
     venue.list(0);
@@ -51,7 +51,7 @@ fn a_join_just_before_a_roll_dates_nothing_a_day_ahead() {
     venue.time_ns = 24 * HOUR - 1_000;
     venue.reset(SESSION, venue.next_number, &[]);
     venue.trade_hidden(100, 1);
-    venue.midnight = venue.midnight + 24 * HOUR;
+    venue.midnight += 24 * HOUR;
     venue.time_ns = 0;
     venue.send(&encode!(itch::SystemEvent { header: venue.header(), code: b'S' }));
     venue.reference_data();
@@ -239,7 +239,7 @@ fn a_restored_hub_continues_the_stream_across_a_roll() {
     venue.trade_hidden(300, 1_000);
     assert_eq!(restart(&mut venue, HOUR), Start::Resume { session: SESSION, number: venue.next_number });
     venue.execute(order, 1_000);
-    venue.midnight = venue.midnight + 24 * HOUR;
+    venue.midnight += 24 * HOUR;
     venue.time_ns = HOUR;
     venue.send(&encode!(itch::SystemEvent { header: venue.header(), code: b'S' }));
     venue.execute(order, 1_000);

@@ -190,7 +190,7 @@ impl KillLoop {
             // In 2020, before the time of any system clock. The log only requires that dates increase.
             let date = format!("2020{:02}{:02}", 1 + self.days / 28, 1 + self.days % 28);
             self.admin(&["open-day", "--date", &date]);
-            self.days = self.days + 1;
+            self.days += 1;
             self.is_day_open = true;
         }
         venue

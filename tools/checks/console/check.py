@@ -21,7 +21,7 @@ from urllib.parse import urlsplit
 from browser import Browser, wait_for
 
 START_SECONDS_MAX = 240
-PANELS = {"market", "latency", "cluster", "sessions", "features", "warnings"}
+PANELS = {"market", "latency", "cluster", "sessions", "features", "warnings", "balances"}
 # As much markup as fits into a SoupBinTCP user name, which the node converts to upper case.
 HOSTILE_USER = "<IMG/>"
 MARKUP = "<img src=x onerror=alert(1)>"
@@ -112,6 +112,7 @@ def check_healthy(browser, leader):
     browser.wait_for_text("#orders b", r"^[1-9]")
     browser.wait_for_text("#p99 b", r"\d [µm]?s")
     browser.wait_for_text("#sessions .note", "6 of 9 connected")
+    browser.wait_for_text("#balances", r"ALFA\s+BTC\s+10\s")
     see_new_trade(browser)
     wait_for("a book of several levels", lambda: min(len(browser.texts(f"#{side} tr")) for side in ("bids", "asks")) >= 5)
     ladder = browser.texts(".side td:first-child")
@@ -121,7 +122,9 @@ def check_healthy(browser, leader):
         browser.resize(*size)
         time.sleep(1.5)
         browser.screenshot("healthy-{}x{}".format(*size))
-        page = browser.run("return [document.documentElement.scrollWidth, document.documentElement.scrollHeight]")
+        # Only the balances need scrolling.
+        page = browser.run("const panel = document.querySelector('#balances'), page = document.documentElement; panel.hidden = true;"
+                           "const size = [page.scrollWidth, page.scrollHeight]; panel.hidden = false; return size")
         assert tuple(page) == size, f"the page takes {page} in a window of {size}"
         wait_until_whole(browser, ".tile > *, #facts, #cluster .body, dd, main")
 
@@ -237,13 +240,13 @@ def check(binary, browser, demo, nodes, linger_seconds):
     browser.go_to(elected.url)
     browser.wait_for_text("#p99 b", r"\d [µm]?s")
     time.sleep(linger_seconds)
-    subprocess.run([binary, "feature", "--config", elected.config, "activate", "quantity_max=5000"], check=True)
-    browser.wait_for_text("#features", r"quantity_max[\s\S]*→ 5000")
+    subprocess.run([binary, "feature", "--config", elected.config, "activate", "post_only_reprice=on"], check=True)
+    browser.wait_for_text("#features", r"post_only_reprice\s+off → on")
     wait_for("the failover and the activation are marked", lambda: {"failover", "feature"} <= markers(browser))
     time.sleep(linger_seconds)
     browser.screenshot("failover")
-    subprocess.run([binary, "feature", "--config", elected.config, "revert", "quantity_max"], check=True)
-    browser.wait_for_text("#features", r"5000 → \d+[\s\S]*→ 5000")
+    subprocess.run([binary, "feature", "--config", elected.config, "revert", "post_only_reprice"], check=True)
+    browser.wait_for_text("#features", r"on → off[\s\S]*post_only_reprice\s+off → on")
 
     check_hostile_text(browser, elected)
     print("hostile text stays text", flush=True)

@@ -2,6 +2,7 @@
 
 use super::{DemoError, TempLogBuffer, market};
 use crate::password;
+use lockstep_api::config::GatewayConfig;
 use lockstep_journal::storage::Volatility;
 use lockstep_testkit::child::WithDeadline;
 use lockstep_testkit::cluster::free_addresses;
@@ -127,6 +128,13 @@ impl Layout {
             return Err(DemoError::Command { arguments: arguments.to_owned(), output });
         }
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+    }
+}
+
+impl Drop for Layout {
+    fn drop(&mut self) {
+        // A gateway leaves it for its monitor. It does not exist if the gateway has never started.
+        let _ = fs::remove_file(GatewayConfig::metrics_file_of(&self.path.join("gateway-1/gateway.toml")));
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! The user may kill any process. The demo restarts it after a while, as a service manager would.
 
-use super::layout::Layout;
+use super::layout::{Layout, Node};
 use super::market::{self, Market};
 use super::{DemoError, SEED, TIMEOUT, print_line};
 use lockstep_runtime::counters::{CounterId, read_counter};
@@ -44,8 +44,10 @@ enum State {
 
 pub fn run(binary: &Path, path: &Path, node_count: usize) -> Result<(), DemoError> {
     let layout = Layout::create(binary, &path.join("live"), node_count)?;
-    let mut services = start_services(&layout)?;
+    let mut services = start_nodes(&layout)?;
     let key = fund_and_issue_key(&layout)?;
+    // Only now, so that the consoles' charts do not mark the seeding of the venue.
+    services.extend(start_front_ends(&layout)?);
     let mut market = Market::new(&layout.market_password, layout.gateway, SEED)?;
     let mut leader = None;
     while !signals::stop_requested() {
@@ -81,33 +83,26 @@ fn is_listening(address: SocketAddr) -> bool {
     TcpStream::connect(address).is_ok()
 }
 
-/// The nodes come first, in the order of their ids.
-fn start_services(layout: &Layout) -> Result<Vec<Service>, VenueError> {
-    let feeds = Vec::from_iter(layout.nodes.iter().map(|node| node.feed.to_string())).join(",");
-    let consoles = (1..).zip(&layout.nodes).map(|(id, node)| format!("--console={id}=http://{}/", node.console));
-    let consoles = Vec::from_iter(consoles).join(" ");
-    let start = |name: String, arguments: &str, config: Option<&Path>| {
-        let mut command = layout.command(&format!("{arguments} --end-with-parent"));
-        if let Some(config) = config {
-            command.arg("--config").arg(config);
-        }
-        let log = layout.path.join(format!("{}.log", name.replace(' ', "-")));
-        let state = State::Running(VenueProcess::spawn_logged(&mut command, log.clone())?);
-        Ok::<_, VenueError>(Service { name, command, log, state })
-    };
-    let mut services = Vec::new();
-    for (id, node) in (1..).zip(&layout.nodes) {
-        services.push(start(format!("node {id}"), "serve", Some(&node.config))?);
-    }
-    for service in &mut services {
-        if let State::Running(process) = &mut service.state {
+fn start_nodes(layout: &Layout) -> Result<Vec<Service>, VenueError> {
+    let start = |(id, node): (u32, &Node)| Service::start(layout, format!("node {id}"), "serve", Some(&node.config));
+    let mut nodes: Vec<_> = (1..).zip(&layout.nodes).map(start).collect::<Result<_, _>>()?;
+    for node in &mut nodes {
+        if let State::Running(process) = &mut node.state {
             process.wait_listening()?;
         }
     }
+    Ok(nodes)
+}
+
+fn start_front_ends(layout: &Layout) -> Result<Vec<Service>, VenueError> {
+    let feeds = Vec::from_iter(layout.nodes.iter().map(|node| node.feed.to_string())).join(",");
+    let consoles = (1..).zip(&layout.nodes).map(|(id, node)| format!("--console={id}=http://{}/", node.console));
+    let consoles = Vec::from_iter(consoles).join(" ");
+    let mut services = Vec::new();
     // With the feeds of all nodes, a console's market outlives its node.
     for (id, node) in (1..).zip(&layout.nodes) {
         let arguments = format!("monitor --upstream {feeds} --listen {} {consoles}", node.console);
-        services.push(start(format!("console {id}"), &arguments, Some(&node.config))?);
+        services.push(Service::start(layout, format!("console {id}"), &arguments, Some(&node.config))?);
     }
     let feed = format!("feed --upstream {feeds} --listen {} --trading-api gateway-1/trading.toml", layout.json_feed);
     for (name, arguments) in [
@@ -115,7 +110,7 @@ fn start_services(layout: &Layout) -> Result<Vec<Service>, VenueError> {
         ("FIX translator", "fix --config gateway-1/fix.toml"),
         ("JSON feed", &feed),
     ] {
-        services.push(start(name.to_owned(), arguments, None)?);
+        services.push(Service::start(layout, name.to_owned(), arguments, None)?);
     }
     Ok(services)
 }
@@ -143,6 +138,16 @@ fn fund_and_issue_key(layout: &Layout) -> Result<ApiKey, DemoError> {
 }
 
 impl Service {
+    fn start(layout: &Layout, name: String, arguments: &str, config: Option<&Path>) -> Result<Self, VenueError> {
+        let mut command = layout.command(&format!("{arguments} --end-with-parent"));
+        if let Some(config) = config {
+            command.arg("--config").arg(config);
+        }
+        let log = layout.path.join(format!("{}.log", name.replace(' ', "-")));
+        let state = State::Running(VenueProcess::spawn_logged(&mut command, log.clone())?);
+        Ok(Self { name, command, log, state })
+    }
+
     fn pid(&self) -> Option<u32> {
         match &self.state {
             State::Running(process) => Some(process.id()),
@@ -203,7 +208,7 @@ END
 
 # See the order book, and change a matching rule:
 {binary} admin --config {config} show book BTC-USD
-{binary} feature --config {config} activate quantity_max=5000
+{binary} feature --config {config} activate post_only_reprice=on
 
 # Kill the leader, which restarts after {down_s} s:
 kill -9 {leader_pid}

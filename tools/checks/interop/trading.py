@@ -272,12 +272,35 @@ class Run:
         assert "lockstep_trading_sessions 2" in metrics, metrics
         print(f"{len(self.client_oids)} orders, {self.retries} retries after errors, {len(fills)} fills")
 
+    async def a_fill_that_cannot_be_listed_is_an_error(self):
+        """Regression: it was left out. Its order rests for longer than the venue keeps streams, while the API is down."""
+        async def stop_api():
+            self.venue.api.terminate()
+            await asyncio.to_thread(self.venue.api.wait)
+
+        async def check():
+            await stop_api()
+            await self.venue.start_api()
+            message = await refused(ccxt.ExchangeError, self.retried(lambda: self.seller.fetch_my_trades(MARKET)))
+            return self.seller.parse8601(re.search(r"start_date to \W*([\dT:.Z-]+)", message)[1])
+
+        await self.retried(lambda: self.seller.create_order(MARKET, "limit", "sell", 1, 1000, {"clientOrderId": "old"}))
+        await stop_api()
+        for days in range(2, 12):
+            date = f"{datetime.now(timezone.utc) + timedelta(days=days):%Y%m%d}"
+            await self.venue.admin("open-day", "--far-ahead", "--date", date)
+        await self.venue.start_api()
+        bought = await self.retried(lambda: self.buyer.create_order(MARKET, "market", "buy", 1, None, {"clientOrderId": "new"}))
+        expect(summary(bought), ["closed", 1], "the buy")
+        # The nodes delete old streams in the background.
+        expect(await self.seller.fetch_my_trades(MARKET, await eventually(check)), [], "later fills")
+
 
 STEPS = [Run.the_guides_commands_and_bot_work, Run.every_kind_of_order_works, Run.errors_arrive_as_the_right_exceptions,
          Run.a_key_reaches_no_other_keys_orders_and_ends_when_revoked, Run.ccxt_trades_through_a_leader_kill,
          Run.ccxt_trades_through_an_upgrade_of_the_api_and_of_the_nodes,
          Run.an_order_whose_answer_a_crash_of_the_api_has_lost_executes_once, Run.ccxt_trades_through_a_roll,
-         Run.the_export_agrees_with_ccxt]
+         Run.the_export_agrees_with_ccxt, Run.a_fill_that_cannot_be_listed_is_an_error]
 
 
 async def the_demos_commands_work_when_pasted(binary, directory):

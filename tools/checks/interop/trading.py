@@ -145,6 +145,8 @@ class Run:
         for error, changes in [(ccxt.InsufficientFunds, {"size": "999"}), (ccxt.InvalidOrder, {"price": "1000.001"}),
                                (ccxt.InvalidOrder, {"size": "0.000011"}), (ccxt.InvalidOrder, {"product_id": "NO-NO"})]:
             await refused(error, buyer.privatePostOrders(order | changes))
+        # Regression: this cancelled every order.
+        await refused(ccxt.ExchangeError, buyer.privateDeleteOrders({"order_id": 5}))
         await self.venue.admin("disable", "--venue")
         await refused(ccxt.OnMaintenance, buyer.privatePostOrders(order))
         await self.venue.admin("enable", "--venue")

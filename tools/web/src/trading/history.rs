@@ -3,8 +3,8 @@
 use super::products::{Product, Products};
 use crate::definition::Time;
 use crate::messages::side;
-use lockstep_record::Amount;
 use lockstep_record::event::SystemEventCode;
+use lockstep_record::{Amount, Scale};
 use lockstep_runtime::notation::Decimal;
 use lockstep_translator::terms::{Instructions, tif};
 use lockstep_wire::ouch::Outbound;
@@ -36,10 +36,12 @@ pub struct Order {
     pub user_ref: UserRef,
     /// `None` if it has none, or if the stream has only its hash and no request has named it since.
     pub client_oid: Option<Box<str>>,
-    /// `None` if the instrument no longer exists. The order is then not shown.
+    /// `None` if the instrument no longer exists, and the history lacks its scale. The order is then not shown.
     pub product: Option<Arc<Product>>,
     pub is_buy: bool,
     pub instructions: Instructions,
+    /// The limit price of its request, which the venue may have changed since.
+    pub entered_price: Option<i64>,
     pub quantity: u32,
     pub open: u32,
     filled: u32,
@@ -69,7 +71,7 @@ pub struct Fill {
     is_fee_in_base: bool,
 }
 
-/// An execution of an order that was entered before the history begins.
+/// An execution of an order that was entered before the history begins, or whose instrument is not known.
 #[derive(Debug)]
 struct Unattributed {
     user_ref: UserRef,
@@ -161,6 +163,7 @@ impl History {
                         $it.time_in_force(),
                         $it.appendage(),
                     ),
+                    entered_price: (!$it.price().is_market()).then_some($it.price().0),
                     quantity: $it.quantity().saturating_add($filled),
                     open: $it.quantity(),
                     filled: $filled,
@@ -205,6 +208,11 @@ impl History {
             Outbound::Modified(it) => {
                 let open = self.live_mut(user_ref(it.user_ref_num())).map_or(0, |order| order.open);
                 self.reduce(user_ref(it.user_ref_num()), open.saturating_sub(it.quantity()), changes);
+            }
+            Outbound::PriorityUpdate(it) if !it.price().is_market() => {
+                if let Some(order) = self.live_mut(user_ref(it.user_ref_num())) {
+                    order.instructions.price = order.instructions.price.and(Some(it.price().0));
+                }
             }
             Outbound::BrokenTrade(it) => self.break_trade(it.match_number().0),
             Outbound::TradingTerms(it) => drop(self.scales.insert(it.symbol(), it.scale())),
@@ -254,7 +262,8 @@ impl History {
 
     fn product(&self, symbol: [u8; 8], products: &Products) -> Option<Arc<Product>> {
         let has_scale = |it: &&Arc<Product>| self.scales.get(&symbol).is_none_or(|scale| *scale == it.scale.to_bytes());
-        products.of_symbol(symbol).filter(has_scale).cloned()
+        let former = || Some(Arc::new(Product::former(symbol, Scale::from_bytes(*self.scales.get(&symbol)?)?)));
+        products.of_symbol(symbol).filter(has_scale).cloned().or_else(former)
     }
 
     fn live_mut(&mut self, user_ref: UserRef) -> Option<&mut Order> {
@@ -301,6 +310,9 @@ impl History {
             order.totals = order.totals.map(sum);
             changes.push(Change::Filled(order.id));
             self.fills.push_back(fill);
+        } else {
+            order.totals = None;
+            self.unattributed.push_back(Unattributed { user_ref, time_ns, message: payload.into() });
         }
         self.reduce(user_ref, message.quantity(), changes);
     }
@@ -328,6 +340,8 @@ impl History {
             }
         }
         self.fills.retain(|fill| fill.trade_id != trade_id);
+        let is_broken = |message: &[u8]| matches!(Outbound::parse(message), Ok(Outbound::Executed(it)) if it.match_number().0 == trade_id);
+        self.unattributed.retain(|it| !is_broken(&it.message));
     }
 
     fn set_midnight(&mut self, midnight: u64) {
@@ -397,8 +411,9 @@ impl Order {
 
 impl Fill {
     fn new(order: &Order, message: &ExecutedView<'_>, time_ns: u64) -> Option<Self> {
-        let product = order.product.clone()?;
         let fee = message.fee();
+        // A fee cannot be valued without the currencies.
+        let product = order.product.clone().filter(|product| fee.is_none() || !product.quote.is_empty())?;
         Some(Self {
             order_id: order.id,
             trade_id: message.match_number().0,

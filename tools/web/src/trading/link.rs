@@ -11,6 +11,7 @@ use axum::http::StatusCode;
 use lockstep_record::SessionName;
 use lockstep_translator::login::{CURRENT_SESSION, Connection, Gateways, LoginError, Rejection, Route, WrongPartition};
 use lockstep_wire::soup::{CLIENT_HEARTBEAT, ServerInput};
+use std::hash::{BuildHasher, RandomState};
 use std::io;
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;
@@ -90,7 +91,7 @@ impl Link<'_> {
     async fn log_in(&self) -> Result<Connection, Failure> {
         let products = self.venue.products.current();
         if products.revision == 0 {
-            return Err(errors::not_sent("no reference data has arrived from the venue yet"));
+            return Err(errors::not_sent("the market data has not been live yet"));
         }
         let client = self.account.lock().client;
         let attempt = |route| self.attempt(route, &products);
@@ -138,7 +139,11 @@ impl Link<'_> {
             if earlier.is_none() && resumed != Some(position) {
                 state.session.restart("messages are missing: fetch your orders and fills, and subscribe again");
             }
-            state.session.handle_login(position, response.next_number);
+            state.session.handle_login(
+                position,
+                response.next_number,
+                (RandomState::new().hash_one(()) % 255) as u8 + 1,
+            );
         });
         Ok(Ok(Ok(connection)))
     }

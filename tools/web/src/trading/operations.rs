@@ -13,7 +13,7 @@ use lockstep_record::Amount;
 use lockstep_translator::terms::Terms;
 use lockstep_translator::wire_client_id;
 use lockstep_wire::ouch::outbound::{Balance, TradingTerms};
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tokio::time::Instant;
@@ -72,13 +72,12 @@ impl Operation {
                 Err(why) => return Some(Err(why.clone())),
             };
             let Some(order) = session.history.get_mut(id) else {
-                return Some(Err(bad_request(format!(
-                    "Order already done: it had the id {id}, and has left the history"
-                ))));
+                // An error would say that it was never executed.
+                return Some(Ok(json!({"id": id.to_string(), "client_oid": request.client_oid, "status": "done"})));
             };
             order.client_oid = request.client_oid.as_deref().map(Box::from);
             let is_same = order.product.as_ref().is_some_and(|own| {
-                let price = order.instructions.price.map(|units| own.price(units));
+                let price = order.entered_price.map(|units| own.price(units));
                 own.id == product.id
                     && (request.repeats(order.is_buy, price, own.size(order.quantity)) || size_may_differ)
             });

@@ -1,6 +1,7 @@
 //! A copy of the hub's definitions. An order reads it without the hub's lock, which public clients keep busy.
 
 use crate::hub::{Hub, SharedHub};
+use crate::limits::Now;
 use lockstep_record::Scale;
 use lockstep_runtime::notation::Decimal;
 use std::collections::HashMap;
@@ -18,6 +19,12 @@ pub struct Product {
 }
 
 impl Product {
+    /// For the history of an instrument that has been deleted. Its currencies are not known.
+    pub fn former(symbol: [u8; 8], scale: Scale) -> Self {
+        let id = String::from_utf8_lossy(symbol.trim_ascii_end()).into_owned();
+        Self { id, symbol, scale, base: String::new(), quote: String::new(), fee_rates: None }
+    }
+
     pub fn price(&self, units: i64) -> Decimal {
         Decimal::price(units, self.scale)
     }
@@ -33,7 +40,7 @@ impl Product {
 
 #[derive(Debug, Default)]
 pub struct Products {
-    /// The hub's revision; 0 before the first reference data.
+    /// The hub's revision; 0 until the hub has been live, because a state file can lack newer instruments.
     pub revision: u64,
     pub partition: u8,
     by_id: HashMap<String, Arc<Product>>,
@@ -87,7 +94,7 @@ pub struct ProductCache {
 
 impl ProductCache {
     pub fn new(hub: &SharedHub) -> Self {
-        Self { hub: hub.clone(), products: Mutex::new(Arc::new(Products::of(&hub.lock()))) }
+        Self { hub: hub.clone(), products: Mutex::default() }
     }
 
     /// The hub's products, or an earlier copy while the hub is busy.
@@ -102,7 +109,8 @@ impl ProductCache {
 
     fn refreshed(&self, hub: Option<&Hub>) -> Arc<Products> {
         let mut products = self.products.lock().expect("a panic ends the process");
-        if let Some(hub) = hub.filter(|hub| hub.revision() != products.revision) {
+        let is_usable = |hub: &&Hub| products.revision != 0 || hub.is_live(Now::read());
+        if let Some(hub) = hub.filter(|hub| hub.revision() != products.revision).filter(is_usable) {
             *products = Arc::new(Products::of(hub));
         }
         Arc::clone(&products)

@@ -78,7 +78,14 @@ impl FromRequest<Arc<Service>> for Signed {
     }
 }
 
-/// The parameters of the lists, and of `DELETE /orders`.
+/// The parameters of `DELETE /orders`. Ignoring another one would cancel more than the client meant.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct CancelFilter {
+    product_id: Option<String>,
+}
+
+/// The parameters of the lists.
 #[derive(Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Filter {
@@ -138,10 +145,11 @@ async fn cancel(Path(name): Path<String>, Signed { operation, .. }: Signed) -> R
 }
 
 /// ccxt names the product in the body, and other clients in the query.
-async fn cancel_all(query: Result<Query<Filter>, QueryRejection>, Signed { operation, body }: Signed) -> Reply {
+async fn cancel_all(query: Result<Query<CancelFilter>, QueryRejection>, Signed { operation, body }: Signed) -> Reply {
     let Query(mut filter) = query?;
     if !body.is_empty() {
-        let from_body: Filter = serde_json::from_slice(&body).map_err(|error| bad_request(echo(&error.to_string())))?;
+        let from_body: CancelFilter =
+            serde_json::from_slice(&body).map_err(|error| bad_request(echo(&error.to_string())))?;
         filter.product_id = from_body.product_id.or(filter.product_id);
     }
     let product = filter.product_id.map(|id| operation.service.product(&id)).transpose()?;

@@ -112,7 +112,7 @@ impl Service {
         }
         let products = self.venue.products.current();
         if products.revision == 0 {
-            return Err(errors::not_sent("no reference data has arrived from the venue yet"));
+            return Err(errors::not_sent("the market data has not been live yet"));
         }
         products.find(id).cloned().ok_or_else(errors::product_not_found)
     }

@@ -15,7 +15,7 @@ use crate::rest::Failure;
 use lockstep_client::request::{encode_balances_query, encode_open_orders_query, user_ref_after};
 use lockstep_record::event::SystemEventCode;
 use lockstep_translator::terms::{encode_query, push};
-use lockstep_wire::ouch::inbound::{CancelOrder, EnterOrder};
+use lockstep_wire::ouch::inbound::{AccountQuery, CancelOrder, EnterOrder};
 use lockstep_wire::ouch::outbound::{AccountQueryResponseView, Balance, TradingTerms};
 use lockstep_wire::ouch::{AppendageBuffer, INBOUND_LENGTH_MAX, OptionTag, Outbound};
 use lockstep_wire::soup::{FRAME_HEADER_LENGTH, encode_unsequenced};
@@ -37,8 +37,11 @@ pub enum Phase {
     /// The last login has failed, and the next is not due yet.
     Refused(Failure),
     CatchingUp {
-        /// The number of the first message that can be a response to this connection.
+        /// No earlier message is a response to this connection.
         live_from: u64,
+        /// The channel of this connection's first query, until it has its response. Another instance may have been
+        /// logged in after `live_from`.
+        marker: Option<u8>,
         /// The venue has refused the restatement for now.
         must_ask: bool,
     },
@@ -102,10 +105,14 @@ impl Session {
         self.subscribers.interrupt(reason);
     }
 
-    /// The stream continues at `position`. The messages before `live_from` precede the login.
-    pub fn handle_login(&mut self, position: Position, live_from: u64) {
+    /// The stream continues at `position`. The messages before `live_from` precede the login. `marker` is a random
+    /// channel other than 0.
+    pub fn handle_login(&mut self, position: Position, live_from: u64, marker: u8) {
         self.position = Some(position);
-        self.phase = Phase::CatchingUp { live_from, must_ask: false };
+        self.phase = Phase::CatchingUp { live_from, marker: Some(marker), must_ask: false };
+        let mut options = AppendageBuffer::new();
+        push(&mut options, OptionTag::USER_REF_IDX, marker);
+        self.send(|bytes| AccountQuery {}.encode(options.appendage(), bytes));
         self.send(encode_open_orders_query);
     }
 
@@ -139,8 +146,12 @@ impl Session {
         // A later release may send messages that this one does not know.
         let Ok(message) = Outbound::parse(payload) else { return };
         self.history.handle(&message, payload, products, &mut self.changes);
-        if !matches!(self.phase, Phase::CatchingUp { live_from, .. } if number < live_from) {
-            self.handle_response(&message);
+        match &mut self.phase {
+            Phase::CatchingUp { live_from, marker: marker @ Some(_), .. } => {
+                let is_response = number >= *live_from && matches!(message, Outbound::AccountQueryResponse(_));
+                marker.take_if(|channel| is_response && *channel == message.appendage().user_ref_idx());
+            }
+            _ => self.handle_response(&message),
         }
         self.publish();
     }

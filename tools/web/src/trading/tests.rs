@@ -14,16 +14,14 @@ use lockstep_wire::ouch::{AppendageBuffer, OptionTag};
 use serde_json::{Value, json};
 
 const SYMBOL: [u8; 8] = *b"BTC-USD ";
+const MARKER: u8 = 7;
 
 fn scale() -> Scale {
     Scale::new(2, -5).unwrap()
 }
 
-/// Converts a limit buy of 1 at 100 with these changes. A null removes a field.
-fn convert(changes: &Value) -> Result<Entry, String> {
-    let mut order = json!({"product_id": "BTC-USD", "side": "buy", "price": "100", "size": "1"});
-    order.as_object_mut().unwrap().extend(changes.as_object().unwrap().clone());
-    let values = TradingTerms {
+fn terms() -> TradingTerms {
+    TradingTerms {
         timestamp: 0,
         symbol: SYMBOL,
         scale: scale().to_bytes(),
@@ -33,9 +31,15 @@ fn convert(changes: &Value) -> Result<Entry, String> {
         price_max: Price(1_000_000),
         quantity_max: 1_000_000,
         cancel_on_disconnect: b'N',
-    };
+    }
+}
+
+/// Converts a limit buy of 1 at 100 with these changes. A null removes a field.
+fn convert(changes: &Value) -> Result<Entry, String> {
+    let mut order = json!({"product_id": "BTC-USD", "side": "buy", "price": "100", "size": "1"});
+    order.as_object_mut().unwrap().extend(changes.as_object().unwrap().clone());
     let order = NewOrder::parse(order.to_string().as_bytes());
-    order.and_then(|order| order.convert(&Terms::new(values, 0).unwrap())).map_err(|why| why.1)
+    order.and_then(|order| order.convert(&Terms::new(terms(), 0).unwrap())).map_err(|why| why.1)
 }
 
 struct Script {
@@ -63,16 +67,20 @@ impl Script {
     /// The next `missed` messages precede the login.
     fn log_in(&mut self, missed: u64) {
         let position = Position { session_id: 1, session_name: [b' '; 10], number: self.next_message };
-        self.session.handle_login(position, self.next_message + missed);
+        self.session.handle_login(position, self.next_message + missed, MARKER);
+    }
+
+    fn answer_query(&mut self, tag: OptionTag, value: u8, next_user_ref_num: u32) {
+        let mut options = AppendageBuffer::new();
+        push(&mut options, tag, value);
+        let response = AccountQueryResponse { timestamp: 0, next_user_ref_num };
+        self.receive(|bytes| response.encode(options.appendage(), bytes));
     }
 
     fn restate_nothing(&mut self, next_user_ref_num: u32) {
+        self.answer_query(OptionTag::USER_REF_IDX, MARKER, 1);
         for mark in [b'B', b'E'] {
-            let mut options = AppendageBuffer::new();
-            push(&mut options, OptionTag::OPEN_ORDERS, mark);
-            self.receive(|bytes| {
-                AccountQueryResponse { timestamp: 0, next_user_ref_num }.encode(options.appendage(), bytes)
-            });
+            self.answer_query(OptionTag::OPEN_ORDERS, mark, next_user_ref_num);
         }
         assert_eq!(self.session.phase, Phase::Ready);
         self.session.output.clear();
@@ -180,6 +188,37 @@ fn after_a_lost_connection_a_retry_is_sent_only_if_the_stream_lacks_its_order() 
     script.restate_nothing(2);
     assert_eq!(script.enter(long), (Some(101), false));
     assert_eq!(script.enter("lost"), (None, true));
+}
+
+/// Regression: it took orders before it had read those of an instance that had logged in just before it.
+#[test]
+fn another_instances_restatement_does_not_complete_the_history() {
+    let mut script = Script::new();
+    script.session.handle_disconnect();
+    script.log_in(0);
+    script.answer_query(OptionTag::USER_REF_IDX, MARKER + 1, 1);
+    for mark in [b'B', b'E'] {
+        script.answer_query(OptionTag::OPEN_ORDERS, mark, 1);
+    }
+    assert_ne!(script.session.phase, Phase::Ready);
+    script.accept(1, "a");
+    script.restate_nothing(2);
+    assert_eq!(script.enter("a"), (Some(101), false));
+}
+
+/// Regression: after a restart, the fills of a deleted instrument were left out without a word.
+#[test]
+fn a_fill_of_a_deleted_instrument_is_listed_if_its_scale_is_known_and_else_counted() {
+    let mut script = Script::new();
+    script.products = Products::default();
+    script.accept(1, "a");
+    script.execute(1, 100_000);
+    script.receive(|bytes| terms().encode(AppendageBuffer::new().appendage(), bytes));
+    script.accept(2, "b");
+    script.execute(2, 100_000);
+    let history = &script.session.history;
+    assert_eq!([history.unattributed_times().count(), history.fills.len()], [1, 1]);
+    assert_eq!(history.fills[0].json()["price"], "90.00");
 }
 
 #[test]

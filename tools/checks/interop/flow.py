@@ -55,7 +55,7 @@ class Flow:
             if action == "stop":
                 self.stops.add((session, ref))
 
-    async def settle(self):
+    async def drain(self):
         """Waits until each order has exactly one response."""
         await eventually(lambda: expect([self.responses[order] for order in self.entered], [1] * len(self.entered),
                                         "responses to each order"))
@@ -63,7 +63,7 @@ class Flow:
     async def trade(self, rounds):
         for _ in range(rounds):
             self.send(40)
-            await self.settle()
+            await self.drain()
 
     def trades(self, symbol=None, after=0):
         """Returns (match number, price, quantity) in the order of the matches."""

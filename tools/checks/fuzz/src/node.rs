@@ -23,7 +23,7 @@ pub mod config {
                 assert_eq!(Config::parse(&config.effective()).as_ref(), Ok(&config));
             }
             Ok(config) => assert!(!config.effective().contains("$argon2")),
-            Err(message) => assert!(!message.is_empty()),
+            Err(message) => assert!(!message.to_string().is_empty()),
         }
     }
 

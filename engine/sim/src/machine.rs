@@ -123,6 +123,8 @@ pub struct Machine {
     /// The number of silent corruptions before the last start, which repaired those that the log
     /// buffer still covered.
     repaired_corruptions: usize,
+    /// The writes to stream files that the disk has dropped while a start rebuilt them.
+    lost_stream_rewrites: usize,
 }
 
 impl std::fmt::Debug for Machine {
@@ -204,6 +206,7 @@ impl Machine {
             seen: (0, 0),
             ended_hangs: 0,
             repaired_corruptions: 0,
+            lost_stream_rewrites: 0,
         };
         machine.write_configuration()?;
         Ok(machine)
@@ -229,6 +232,7 @@ impl Machine {
         storage.set_now_ns(self.disk.inner().now_ns());
         self.disk = FaultyStorage::with_plan(storage, self.plan.clone());
         (self.ended_hangs, self.repaired_corruptions, self.seen) = (0, 0, (0, 0));
+        self.lost_stream_rewrites = 0;
         self.role = Role::Node;
         let journal = self.disk.inner().open_directory(JOURNAL_DIRECTORY);
         let journal = journal.map_err(std::io::Error::other)?;
@@ -320,7 +324,10 @@ impl Machine {
 
     /// Starts the node, as a supervisor does. `None`: it must repair its files first, and then be started again.
     pub fn start(&mut self) -> Result<Option<Recovery>, Fatal> {
+        let is_lost = |hit: &FaultHit| hit.fault == Fault::Lost && hit.path.starts_with(STREAM_DIRECTORY);
+        let lost_before = self.count(is_lost);
         let started = catch_unwind(AssertUnwindSafe(|| self.start_node()));
+        self.lost_stream_rewrites += self.count(is_lost) - lost_before;
         started.unwrap_or_else(|panic| Err(self.aborted(panic)))
     }
 
@@ -479,10 +486,11 @@ impl Machine {
     }
 
     /// Whether the disk has lied in a way that looks like lost writes. A misdirected write lengthens a stream file,
-    /// which then reaches beyond the log.
+    /// which then reaches beyond the log. A write that is lost during a start shortens the replay's file, so that the
+    /// earlier one seems to have done so (seed 22:165010970 of `absences`).
     pub fn has_feigned_loss(&self) -> bool {
         let lengthened = self.count(|hit| hit.fault == Fault::Misdirect && hit.path.starts_with(STREAM_DIRECTORY));
-        self.silent_corruptions() + lengthened != 0
+        self.silent_corruptions() + lengthened + self.lost_stream_rewrites != 0
     }
 
     /// Records that recovery has compared the disk with the log buffer.

@@ -3,7 +3,7 @@
 use super::gateways::{self, KEYS_DIRECTORY};
 use super::host::{Endpoint, Host, bound};
 use super::node_file::{KEY_NAME, NodeFile, Setting, integer};
-use super::{first_start, io_fatal, random_key, refused, system, trading, write_private};
+use super::{exists, first_start, io_fatal, random_key, refused, system, trading, write_private};
 use clap::Args;
 use lockstep_api::config::{ClusterConfig, ClusterNode, Config};
 use lockstep_runtime::fatal::Fatal;
@@ -130,7 +130,7 @@ fn plan_gateways(
     let clients = Vec::from_iter(nodes.iter().map(|it| it.clients.clone()));
     let peers = nodes.iter().map(|it| it.address.clone());
     let taken = peers.chain(clients.clone()).collect();
-    let is_used = |name: &str| gateways::exists(&parent.join(name));
+    let is_used = |name: &str| exists(&parent.join(name));
     gateways::plan(hosts, &clients, cluster.partition, is_service, taken, is_used)
 }
 
@@ -144,7 +144,7 @@ fn plan(arguments: &ClusterArguments, template: &NodeFile, parent: &Path) -> Res
     let standbys: Array = standbys.map(|it| integer(it.node)).collect();
     let plan_node = |this: &ClusterNode| {
         let directory = parent.join(format!("node-{}", this.node));
-        if fs::symlink_metadata(&directory).is_ok() {
+        if exists(&directory) {
             let path = directory.display();
             return Err(refused(format_args!("{path} exists: run the command in an empty directory")));
         }

@@ -2,7 +2,7 @@
 //! nodes' copies of those keys.
 
 use super::host::{Endpoint, GATEWAY_MONITOR_PORT, bound, local};
-use super::{fix, io_fatal, random_key, refused, system, trading, write_private};
+use super::{exists, fix, io_fatal, random_key, refused, system, trading, write_private};
 use lockstep_api::config::{Config, GATEWAY_PORT, GatewayConfig, HostPort};
 use lockstep_runtime::fatal::Fatal;
 use lockstep_runtime::notation::Table;
@@ -109,10 +109,6 @@ impl Planned {
 
 fn key_path(keys: &Path, name: &str) -> PathBuf {
     keys.join(format!("{name}.key"))
-}
-
-pub fn exists(path: &Path) -> bool {
-    fs::symlink_metadata(path).is_ok()
 }
 
 /// The client addresses of the nodes that a node's configuration knows.

@@ -44,6 +44,11 @@ fn write_private(path: &Path, content: &[u8]) -> Result<File, Fatal> {
     write().map_err(io_fatal("write", path))
 }
 
+/// Unlike [`Path::exists`], it counts a dangling symbolic link.
+fn exists(path: &Path) -> bool {
+    std::fs::symlink_metadata(path).is_ok()
+}
+
 /// Renames durably within one directory.
 fn rename(from: &Path, to: &Path) -> Result<(), Fatal> {
     let renamed = std::fs::rename(from, to).and_then(|()| sync_parent(to));

@@ -1,10 +1,9 @@
 //! The files of the trading API that `init --preset continuous` writes for the first gateway's host.
 
 use super::host::{TRADING_METRICS_PORT, local};
-use super::{fix, random_key, write_private};
+use super::{exists, fix, random_key, write_private};
 
 use lockstep_runtime::fatal::Fatal;
-use std::fs;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
@@ -15,7 +14,7 @@ const KEY_NAME: &str = "trading.key";
 /// because the issued secrets depend on the key. Returns both paths.
 pub fn write(directory: &Path, gateway: SocketAddr) -> Result<[PathBuf; 2], Fatal> {
     let key_file = directory.join(KEY_NAME);
-    if fs::symlink_metadata(&key_file).is_err() {
+    if !exists(&key_file) {
         write_private(&key_file, random_key()?.as_flattened())?;
     }
     let gateway = local(gateway);
@@ -33,7 +32,7 @@ metrics_listen = \"127.0.0.1:{TRADING_METRICS_PORT}\"
 "
     );
     let config = directory.join(CONFIG_NAME);
-    if fs::symlink_metadata(&config).is_err() {
+    if !exists(&config) {
         write_private(&config, text.as_bytes())?;
     }
     Ok([config, key_file])

@@ -67,7 +67,7 @@ impl Account {
         mut request: impl FnMut(&mut Session) -> Result<T, Failure>,
     ) -> Result<(T, u64), Failure> {
         let result = self.until(deadline, |state| match &state.session.phase {
-            _ if state.is_closed => Some(Err(errors::not_sent("this process is being replaced or stopped"))),
+            _ if state.is_closed => Some(Err(errors::closed())),
             Phase::Ready => Some(request(&mut state.session).map(|result| (result, state.session.epoch))),
             Phase::Refused(why) => Some(Err(why.clone())),
             _ => {

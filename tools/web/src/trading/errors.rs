@@ -23,6 +23,14 @@ pub fn not_sent(why: impl Display) -> Failure {
     unavailable(&format!("nothing was sent: {why}"))
 }
 
+pub fn closed() -> Failure {
+    not_sent("this process is being replaced or stopped")
+}
+
+pub fn never_live() -> Failure {
+    not_sent("the market data has not been live yet")
+}
+
 pub fn unknown_outcome() -> Failure {
     let message = "the outcome is unknown: repeat the request, an order with the same client_oid";
     Failure(StatusCode::GATEWAY_TIMEOUT, message.to_owned())

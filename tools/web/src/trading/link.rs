@@ -91,7 +91,7 @@ impl Link<'_> {
     async fn log_in(&self) -> Result<Connection, Failure> {
         let products = self.venue.products.current();
         if products.revision == 0 {
-            return Err(errors::not_sent("the market data has not been live yet"));
+            return Err(errors::never_live());
         }
         let client = self.account.lock().client;
         let attempt = |route| self.attempt(route, &products);
@@ -108,7 +108,7 @@ impl Link<'_> {
     ) -> io::Result<Result<Result<Connection, Failure>, WrongPartition>> {
         let refused = |why| Ok(Ok(Err(why)));
         if self.account.lock().is_closed {
-            return refused(errors::not_sent("this process is being replaced or stopped"));
+            return refused(errors::closed());
         }
         let mut first = match route.open_again(CURRENT_SESSION, 0).await? {
             Ok(connection) => connection,

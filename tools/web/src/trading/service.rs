@@ -69,8 +69,7 @@ impl Service {
         let name = [&login.user.padded()[..], login.password.as_bytes()].concat();
         let rate = self.config.requests_per_second_max;
         let mut accounts = self.accounts();
-        let accounts =
-            accounts.as_mut().ok_or_else(|| errors::not_sent("this process is being replaced or stopped"))?;
+        let accounts = accounts.as_mut().ok_or_else(errors::closed)?;
         if !accounts.contains_key(&name) {
             if accounts.len() >= self.config.keys_max as usize {
                 let why = format!("keys_max ({}) keys are in use; the operator can raise it", self.config.keys_max);
@@ -112,7 +111,7 @@ impl Service {
         }
         let products = self.venue.products.current();
         if products.revision == 0 {
-            return Err(errors::not_sent("the market data has not been live yet"));
+            return Err(errors::never_live());
         }
         products.find(id).cloned().ok_or_else(errors::product_not_found)
     }

@@ -12,10 +12,10 @@ use super::products::Products;
 use super::request::Entry;
 use super::subscribers::Subscribers;
 use crate::rest::Failure;
-use lockstep_client::request::{encode_balances_query, encode_open_orders_query, user_ref_after};
+use lockstep_client::request::{encode_balances_query, encode_channel_query, encode_open_orders_query, user_ref_after};
 use lockstep_record::event::SystemEventCode;
 use lockstep_translator::terms::{encode_query, push};
-use lockstep_wire::ouch::inbound::{AccountQuery, CancelOrder, EnterOrder};
+use lockstep_wire::ouch::inbound::{CancelOrder, EnterOrder};
 use lockstep_wire::ouch::outbound::{AccountQueryResponseView, Balance, TradingTerms};
 use lockstep_wire::ouch::{AppendageBuffer, INBOUND_LENGTH_MAX, OptionTag, Outbound};
 use lockstep_wire::soup::{FRAME_HEADER_LENGTH, encode_unsequenced};
@@ -110,9 +110,7 @@ impl Session {
     pub fn handle_login(&mut self, position: Position, live_from: u64, marker: u8) {
         self.position = Some(position);
         self.phase = Phase::CatchingUp { live_from, marker: Some(marker), must_ask: false };
-        let mut options = AppendageBuffer::new();
-        push(&mut options, OptionTag::USER_REF_IDX, marker);
-        self.send(|bytes| AccountQuery {}.encode(options.appendage(), bytes));
+        self.send(|bytes| encode_channel_query(marker, bytes));
         self.send(encode_open_orders_query);
     }
 

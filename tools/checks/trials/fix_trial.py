@@ -62,10 +62,13 @@ class Trial:
         self.binary, self.directory = binary, directory
         self.random = random.Random(seed)
         self.network = Network([1, 2, 3])
-        self.cluster = ContinuousCluster([] if seed % 2 else ["corrections_0_3"], binary, directory, self.network, 3, USERS)
+        self.cluster = self.create_cluster(seed)
         self.traders = [FixTrader(user, PASSWORD, ("127.0.0.1", FIX_PORT), SYMBOLS[0], seed) for user in USERS]
         self.processes = {}
         self.states_lost = 0
+
+    def create_cluster(self, seed):
+        return ContinuousCluster([] if seed % 2 else ["corrections_0_3"], self.binary, self.directory, self.network, 3, USERS)
 
     def start(self):
         key = self.directory / "gateway.key"
@@ -81,9 +84,12 @@ class Trial:
         self.cluster.leader()
         self.spawn("gateway")
         self.spawn("fix")
+        self.start_clients()
+        self.trade()
+
+    def start_clients(self):
         for trader in self.traders:
             trader.start()
-        self.trade()
 
     def spawn(self, service):
         with open(self.directory / f"{service}.log", "a") as log:
@@ -226,9 +232,9 @@ INVISIBLE = [upgrade] * 5 + [roll] * 2 + [kill_leader]
 FAULTS = INVISIBLE + [crash] * 4 + [reconnect] * 4 + [crash_over_a_roll, lose_state, restart]
 
 
-def run(binary, directory, seed):
+def run(arguments):
     began = time.monotonic()
-    trial = Trial(binary, directory, seed)
+    trial = Trial(arguments.binary, arguments.directory, arguments.seed)
     faults = trial.random.sample(FAULTS, len(FAULTS))
     print("faults:", *(fault.__name__ for fault in faults), flush=True)
     try:
@@ -244,29 +250,32 @@ def run(binary, directory, seed):
         counts = trial.finish()
         print(f"PASS fix_clients, 3 nodes, {time.monotonic() - began:.0f} s: {counts}")
     except Exception as failure:
-        print(f"FAIL fix_clients, seed {seed}: {type(failure).__name__} {failure}", flush=True)
+        print(f"FAIL fix_clients, seed {arguments.seed}: {type(failure).__name__} {failure}", flush=True)
         raise
     finally:
         trial.close()
 
 
-def main():
-    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("binary", type=Path)
-    parser.add_argument("directory", type=Path)
+def main(run, description, *path_options):
+    """Runs the script again in network and mount namespaces of its own, and there `run(arguments)`."""
+    parser = argparse.ArgumentParser(description=description.splitlines()[0])
+    for name in ["binary", "directory"]:
+        parser.add_argument(name, type=lambda path: Path(path).absolute())
+    for name in path_options:
+        parser.add_argument(name, type=Path, required=True)
     parser.add_argument("--seed", type=int, default=0, help="chooses the orders and the sequence of faults")
     parser.add_argument("--inside", action="store_true", help=argparse.SUPPRESS)
     arguments = parser.parse_args()
     if not arguments.inside:
         if os.geteuid() != 0:
             return print("SKIP: a network for each node needs root")
-        return subprocess.run(["unshare", "--net", "--mount", sys.executable, __file__, "--inside", *sys.argv[1:]]).returncode
+        return subprocess.run(["unshare", "--net", "--mount", sys.executable, sys.argv[0], "--inside", *sys.argv[1:]]).returncode
     # The files that killed processes leave there disappear with this namespace.
     subprocess.run(["mount", "-t", "tmpfs", "none", "/dev/shm"], check=True)
     shutil.rmtree(arguments.directory, ignore_errors=True)
     arguments.directory.mkdir(parents=True)
-    return run(arguments.binary.absolute(), arguments.directory.absolute(), arguments.seed)
+    return run(arguments)
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    sys.exit(main(run, __doc__))

@@ -1,10 +1,11 @@
 //! Builds other versions of the binary, and upgrades a cluster between each of them and this one
-//! (tools/cli/tests/processes/releases.rs).
+//! (tools/cli/tests/processes/releases.rs, tools/checks/trials/upgrade_trial.py).
 
-use crate::cargo::{host, target_dir};
+use crate::cargo::{host, release_binary, target_dir};
+use crate::seed::fresh_seed;
 use crate::transcript::{Transcript, expected_skips};
 use anyhow::{Context, Result, ensure};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use xshell::{Shell, cmd};
 
 const RELEASES: &str = include_str!("../releases.txt");
@@ -17,7 +18,7 @@ pub fn ci(sh: &Shell) -> Result<()> {
 }
 
 pub fn nightly(sh: &Shell) -> Result<()> {
-    test(sh, build(sh, "HEAD", Some(TRIAL_PATCH))?, "the_trial_build")?;
+    test(sh, &build(sh, "HEAD", Some(TRIAL_PATCH))?, "the_trial_build")?;
     let releases = releases(RELEASES, env!("CARGO_PKG_VERSION"))?;
     println!("{} earlier releases", releases.len());
     for (version, commit) in releases {
@@ -27,9 +28,22 @@ pub fn nightly(sh: &Shell) -> Result<()> {
             printed.split(' ').nth(1) == Some(version),
             "commit {commit} is not release {version}: it prints {printed}"
         );
-        test(sh, binary, "a_release")?;
+        test(sh, &binary, "a_release")?;
+        // The first release has neither FIX nor funded accounts.
+        if version != "0.1.0" {
+            trial(sh, &binary)?;
+        }
     }
     Ok(())
+}
+
+fn trial(sh: &Shell, earlier: &Path) -> Result<()> {
+    let lockstep = release_binary(sh)?;
+    let output = target_dir(sh).join("trials/upgrade");
+    let seed = fresh_seed()?.to_string();
+    let script = "tools/checks/trials/upgrade_trial.py";
+    let command = cmd!(sh, "timeout 1800 python3 {script} {lockstep} {output} --earlier {earlier} --seed {seed}");
+    Transcript::of(command)?.check_skips(&[])
 }
 
 /// Its version and its commit.
@@ -81,7 +95,7 @@ fn build(sh: &Shell, commit: &str, patch: Option<&str>) -> Result<PathBuf> {
     Ok(target.join(host(sh)?).join("debug/lockstep"))
 }
 
-fn test(sh: &Shell, other: PathBuf, name: &str) -> Result<()> {
+fn test(sh: &Shell, other: &Path, name: &str) -> Result<()> {
     let command =
         cmd!(sh, "cargo test --workspace --locked --test processes -- --show-output --ignored releases::{name}");
     Transcript::of(command.env("LOCKSTEP_OTHER_BINARY", other))?.check_tests(&expected_skips(sh)?)

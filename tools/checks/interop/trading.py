@@ -152,10 +152,10 @@ class Run:
         await self.venue.admin("enable", "--venue")
         late = self.client(self.key)
         late.nonce = lambda: late.seconds() - 40
-        strangers = [late, self.client(self.key | {"passphrase": "wrong"}), self.client(self.key | {"key": "NOBODY"})]
-        messages = {await refused(ccxt.AuthenticationError, it.fetch_balance()) for it in strangers}
-        expect(len(messages), 1, "different messages for strangers")
-        await refused(ccxt.AuthenticationError, strangers[1].watch_orders(MARKET))
+        unauthenticated = [late, self.client(self.key | {"passphrase": "wrong"}), self.client(self.key | {"key": "NOBODY"})]
+        messages = {await refused(ccxt.AuthenticationError, it.fetch_balance()) for it in unauthenticated}
+        expect(len(messages), 1, "different messages for wrong credentials")
+        await refused(ccxt.AuthenticationError, unauthenticated[1].watch_orders(MARKET))
 
     async def a_key_reaches_no_other_keys_orders_and_ends_when_revoked(self):
         order = await self.buyer.create_order(MARKET, "limit", "buy", 1, 900, {"clientOrderId": "mine"})

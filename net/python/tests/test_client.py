@@ -121,6 +121,18 @@ class Streams(unittest.IsolatedAsyncioTestCase):
                     pass
             self.assertRaises(StaleBook, book.levels, "buy")
 
+    async def test_a_day_roll_removes_the_book_of_a_deleted_instrument(self):
+        contract = pack(">cH8x8s15xIx", b"R", 2, b"RAIN    ", 1)
+        day, market_hours = (pack(">c10xc", b"S", code) for code in (b"S", b"Q"))
+        node = await self.node(accepted(1, DIRECTORY, contract, b"G%20d" % 7), accepted(7))
+        async with asyncio.timeout(60), Feed(node) as feed:
+            kept, deleted = feed.books["AAPL"], feed.books["RAIN"]
+            for message in day, market_hours, DIRECTORY, itch(b"H", "8sc5x", b"AAPL    ", b"T"):
+                self.last.write(packet(b"S" + message))
+            while (await anext(feed)).kind != "state":
+                pass
+            self.assertEqual((feed.books, kept.state, deleted.is_current), ({"AAPL": kept}, "T", False))
+
     async def test_a_caller_with_a_short_timeout_leaves_a_silent_node(self):
         snapshot = accepted(1, DIRECTORY, b"G%20d" % 1)
 
@@ -206,6 +218,19 @@ class Resending(unittest.IsolatedAsyncioTestCase):
             orders.cancel(orders.replace(orders.replace(orders.enter("buy", 1, "A", 1, time_in_force="gtc"), 2, 3), 4, 5))
             *_, second, cancel = [await request(reader) for _ in range(5)]
             self.assertEqual([second[:23], cancel], [pack(">cIIIq2s", b"U", 2, 3, 4, 5, b"1Y"), pack(">cII", b"X", 3, 0)])
+
+    async def test_an_instrument_that_was_added_later_is_known_by_its_name_and_its_symbol(self):
+        """Regression: the response to an order ended the session with a KeyError, and the name was refused."""
+        terms = Instrument("A", Scale(0, 0), *map(Decimal, (1, 1, 1, 9, 9)), name="Apple")
+        response = ouch(b"A", "IcI8sqccQ3s14sH", 1, b"B", 1, b"A       ", 1, b"0", b"Y", 7, b"PNL", b" " * 14, 0)
+        for key, used in [("Apple", "Apple"), ("Apple", "A"), ("A", "Apple")]:
+            login = asyncio.create_task(self.login(1, query_response(208, b"B"), query_response(208, b"E")))
+            async with asyncio.timeout(60), Orders(self.address, "U", "P") as orders:
+                _, writer = await login
+                orders.instruments[key] = terms
+                orders.enter("buy", 1, used, 1)
+                writer.write(packet(b"S" + response))
+                self.assertEqual((await anext(orders)).order.symbol, "A")
 
     async def test_withheld_balances_are_requested_again(self):
         login = asyncio.create_task(self.login(1, query_response(208, b"B"), query_response(208, b"E")))

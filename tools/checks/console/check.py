@@ -73,6 +73,8 @@ def running_demo(binary, directory):
         code = demo.wait(120)
     assert code == 0, f"the demo exited with {code}:\n{log.read_text()}"
     left = [path for path in [*processes, *files, directory / "demo"] if path.exists()]
+    # A login cache names its data directory.
+    left += [path for path in Path("/dev/shm").glob("lockstep-*.logins") if bytes(directory.absolute() / "demo") in path.read_bytes()]
     assert not left, f"the demo has left {left} behind"
 
 

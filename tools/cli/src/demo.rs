@@ -17,6 +17,7 @@ use clap::Args;
 use lockstep_api::admin::client::ClientError;
 use lockstep_bench::measure::latency::us;
 use lockstep_journal::storage::Volatility;
+use lockstep_order_entry::passwords::LoginCacheFile;
 use lockstep_runtime::counters::counters_path;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::notation::Table;
@@ -153,6 +154,10 @@ pub fn run(arguments: &DemoArguments) -> Result<(), Fatal> {
     } else {
         let removed = std::fs::remove_dir_all(&path);
         removed.map_err(|error| failed(DemoError::Directory { what: "cannot remove", path, error }))?;
+        for cache in LoginCacheFile::list(Path::new("/dev/shm")).iter().filter(|cache| !cache.is_wanted()) {
+            // It may belong to another user.
+            let _ = std::fs::remove_file(&cache.path);
+        }
         print_line("the working directory was removed; --keep keeps it");
     }
     result.map_err(failed)

@@ -76,6 +76,8 @@ class Feed:
         #: By symbol or name. A book stays the same object while its instrument is listed.
         self.books: BySymbol[Book] = BySymbol()
         self._by_locate: dict[int, Book] = {}
+        #: During a day roll, the locates that the new directory has not had yet.
+        self._unlisted: set[int] = set()
         self._glimpse = Login(nodes, "GLIMPS", "", retry_seconds)
         self._itch = Login(nodes, "ITCH", "", retry_seconds)
         self._reference = Login(nodes, "REFDAT", "", retry_seconds)
@@ -117,6 +119,7 @@ class Feed:
         known = dict(self.books)
         self.books.clear()
         self._by_locate.clear()
+        self._unlisted.clear()
         for message in messages:
             if message[:1] == b"R" and (book := known.get(text(message[BODY:19]))):
                 book.clear()
@@ -161,7 +164,12 @@ class Feed:
     def _apply(self, message: bytes) -> Update:
         kind, locate = chr(message[0]), int.from_bytes(message[1:3])
         if kind == "R":
+            self._unlisted.discard(locate)
             return Update("directory", self._list(locate, message).symbol, message)
+        if kind != "S":
+            self._remove_unlisted()
+        elif message[BODY:] == b"S":
+            self._unlisted = set(self._by_locate)
         book = self._by_locate.get(locate)
         if book is None:
             return Update("other", "", message)
@@ -176,6 +184,13 @@ class Feed:
             book.state = chr(message[19])
             return Update("state", book.symbol, message)
         return Update("other", book.symbol, message)
+
+    def _remove_unlisted(self) -> None:
+        """An instrument that is missing from a day's directory was deleted."""
+        while self._unlisted:
+            book = self._by_locate.pop(self._unlisted.pop())
+            if self.books.get(book.symbol) is book:
+                del self.books[book.symbol]
 
     def _list(self, locate: int, message: bytes) -> Book:
         # The field ETP Leverage Factor has the scale, unless that is ITCH's own.

@@ -204,9 +204,12 @@ class Orders:
             await asyncio.sleep(0.05)
 
     def _instrument(self, name: str) -> Instrument:
-        if name not in self.instruments:
-            raise ValueError(f"the instrument {name} was not looked up: add it to `instruments`")
-        return self.instruments[name]
+        terms = self.instruments.get(name) or next((it for it in self.instruments.values() if name in (it.symbol, it.name)), None)
+        if terms is None:
+            raise ValueError(f"the instrument {name} was not looked up: pass it to `Orders`, or add its `reference_data` to `instruments`")
+        # Responses have only the symbol.
+        self.instruments[terms.symbol] = terms
+        return terms
 
     def _fail_queries(self, error: Exception) -> None:
         while self._queries:

@@ -148,6 +148,15 @@ fn the_index_of_decisions_lists_every_decision() {
     assert!(missing.is_empty(), "not in docs/decisions/README.md: {missing:#?}");
 }
 
+/// Regression: a fence at the end of a sentence turned the tutorial's commands into prose, and its test still ran them.
+#[test]
+fn code_fences_begin_a_line() {
+    for (path, text) in files().iter().filter(|(path, _)| path.extension().is_some_and(|it| it == "md")) {
+        let misplaced = text.lines().find(|line| line.contains("```") && !line.trim_start().starts_with("```"));
+        assert_eq!(misplaced, None, "{}", path.display());
+    }
+}
+
 /// A guide is read during an incident, so exceptions belong in docs/reference. Words are counted as by `wc -w`.
 #[test]
 fn guides_are_short() {

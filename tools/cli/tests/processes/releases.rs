@@ -93,7 +93,7 @@ fn a_release_is_upgraded_to_this_build_and_back() {
     let [first, second, last] = trading.order();
     roll(&mut trading, &[first, second], &new);
     if succeed(Command::new(&old).arg("--version")).starts_with("lockstep 0.1.") {
-        // A node without order rules blocks them. The rollback below shows that it can replay the attempts.
+        // A node without order rules blocks them, and applies the refused attempts.
         succeed(&mut cluster_command(trading.node(last), &["transfer"]));
         let blocker = format!("node {} runs release 0.1.", last + 1);
         wait_until("the old node is named", || {
@@ -103,7 +103,7 @@ fn a_release_is_upgraded_to_this_build_and_back() {
     }
     roll(&mut trading, &[last], &new);
     run(&new, trading.node(last), "feature activate order_rule=1 --yes").expect_err("there is no rule");
-    trading.restart(last, &old).expect("a rollback by replay");
+    trading.restart(last, &old).expect("a rollback");
     roll(&mut trading, &[last], &new);
 
     // A snapshot after the revert has nothing that the old binary cannot read.
@@ -194,7 +194,7 @@ fn the_trial_build_can_be_rolled_back_until_its_feature_is_active() {
     roll(&mut trading, &nodes, &new);
     let is_refused = |why: String| assert!(why.contains("refused"), "{why}");
     is_refused(run(&new, trading.node(0), NEW_RECORD).unwrap_err());
-    trading.restart(0, &old).expect("a rollback by replay");
+    run(&old, trading.node(0), "shadow --duration 0s --allow-idle").expect("a replay");
     let nodes = trading.order();
     roll(&mut trading, &nodes, &old);
 
@@ -215,18 +215,14 @@ fn the_trial_build_can_be_rolled_back_until_its_feature_is_active() {
     wait_until("the activation", || run(&new, trading.node(last), ACTIVATE).is_ok());
     run(&new, trading.node(last), NEW_RECORD).expect("the new record");
 
+    // The old binary's shadow finds the feature in the log, and its start in the snapshot that a restart takes.
     let why = run(&old, trading.node(last), "shadow --duration 0s").unwrap_err();
-    assert!(why.contains("orders_max") && why.contains("99.1.0"), "{why}");
-
-    // The old binary finds the feature first in the log, then in a snapshot.
-    for is_in_snapshot in [false, true] {
-        assert!(!is_in_snapshot || takes_trial_section(trading.node(last)));
-        let why = trading.restart(last, &old).unwrap_err();
-        for part in ["exit status: 17", "orders_max", "99.1.0", "runs again"] {
-            assert!(why.contains(part), "{why}");
-        }
-        assert_eq!(why.contains(".snapshot"), is_in_snapshot, "{why}");
-        assert_eq!(executable(trading.node(last)), Path::new(&new));
+    assert!(why.contains("orders_max") && why.contains("99.1.0") && !why.contains(".snapshot"), "{why}");
+    assert!(takes_trial_section(trading.node(last)));
+    let why = trading.restart(last, &old).unwrap_err();
+    for part in ["exit status: 17", ".snapshot", "orders_max", "99.1.0", "runs again"] {
+        assert!(why.contains(part), "{why}");
     }
+    assert_eq!(executable(trading.node(last)), Path::new(&new));
     trading.verify();
 }

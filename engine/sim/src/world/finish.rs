@@ -34,6 +34,9 @@ impl World {
         self.drain_gateways()?;
         // The gateways have their own deadline.
         let until_ns = until_ns + (self.now_ns - opened_ns);
+        // Without a connection the barrier is not sent, and a cancel that gets no response would stay pending
+        // (seed 22:283273555259200 of `gateways-sites`).
+        self.step_until(until_ns, "every client has logged in", |world| world.clients.iter().all(SimClient::is_ready))?;
         for client in &mut self.clients {
             client.send_barrier(self.now_ns);
         }

@@ -261,7 +261,7 @@ impl Step {
         let earlier = applied.get(usize::from(self.pick) % applied.len().max(1)).map_or(paid_in, |it| it.0);
         let terms = match self.quantity {
             0..=5 => earlier,
-            6..=7 => TransferTerms { amount: Amount(earlier.amount.0 + 1), ..earlier },
+            6..=7 => TransferTerms { amount: Amount(earlier.amount.0.wrapping_add(1)), ..earlier },
             8..=12 => withdrawal(firm, id, code, Amount(available / 3)),
             13..=15 => withdrawal(firm, id, code, Amount(available)),
             16..=20 => withdrawal(firm, id, code, Amount(available + 1)),

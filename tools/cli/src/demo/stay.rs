@@ -56,7 +56,7 @@ pub fn run(binary: &Path, path: &Path, node_count: usize) -> Result<(), DemoErro
         let has = |at: usize, id| {
             services[at].pid().is_some() && read_counter(&layout.nodes[at].log_buffer.1, id).is_ok_and(|it| it == 1)
         };
-        // The known leader comes first: until a killed one has started again, its metrics file still says that it serves.
+        // The known leader comes first: while a killed one starts again, its metrics file still says that it serves.
         let found = leader.into_iter().chain(0..node_count).find(|at| has(*at, CounterId::Serving));
         let Some(at) = found.filter(|_| market.has_depth() && found != leader) else { continue };
         if leader.is_some() {

@@ -13,6 +13,7 @@ pub mod address_list;
 pub mod affinity;
 pub mod agent;
 pub mod allocation;
+pub mod binary_hash;
 pub mod capabilities;
 pub mod clock;
 pub mod counters;

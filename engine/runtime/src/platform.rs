@@ -5,15 +5,15 @@
 //! repeated.
 
 use crate::agent::Now;
+use crate::binary_hash::sha256_of;
 use crate::signals;
 use lockstep_core::Capacity;
 use lockstep_journal::{BootId, random_id};
 use lockstep_random::Random;
 pub use lockstep_xdp::Interface;
-use sha2::{Digest as _, Sha256};
 use std::fmt::Debug;
 use std::fs::File;
-use std::io::{self, Read};
+use std::io;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
@@ -150,16 +150,7 @@ impl Platform for ThisMachine {
 
 #[expect(clippy::disallowed_methods, reason = "the real `Platform`")]
 fn hash_of(file: &Path) -> io::Result<[u8; 16]> {
-    let mut hash = Sha256::new();
-    let mut file = File::open(file)?;
-    let mut bytes = vec![0; 1 << 20];
-    loop {
-        match file.read(&mut bytes)? {
-            0 => break,
-            length => hash.update(&bytes[..length]),
-        }
-    }
-    let hash: [u8; 32] = hash.finalize().into();
+    let hash = sha256_of(&File::open(file)?)?;
     Ok(std::array::from_fn(|at| hash[at]))
 }
 

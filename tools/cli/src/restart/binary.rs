@@ -1,14 +1,14 @@
 //! An open binary. It is executed through its descriptor, so the file that runs is the file that was checked, whatever
 //! happens to its path.
 
+use lockstep_runtime::binary_hash::sha256_of;
 use lockstep_runtime::notation::escaped;
 use rustix::process::{Pid, Signal, geteuid, kill_process_group};
-use sha2::{Digest, Sha256};
 use std::ffi::CStr;
 use std::fs::{self, File};
 use std::io::{self, Read};
 use std::os::fd::OwnedFd;
-use std::os::unix::fs::{FileExt, MetadataExt};
+use std::os::unix::fs::MetadataExt;
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -55,20 +55,8 @@ impl Binary {
 
     /// Its SHA-256 in hexadecimal, which must be `expected` if that is given.
     pub fn verify(&self, expected: Option<&str>) -> Result<String, String> {
-        let mut hash = Sha256::new();
-        let mut buffer = vec![0; 1 << 16];
-        let mut offset = 0;
-        loop {
-            match self.file.read_at(&mut buffer, offset) {
-                Ok(0) => break,
-                Ok(length) => {
-                    hash.update(&buffer[..length]);
-                    offset += length as u64;
-                }
-                Err(error) => return Err(format!("{}: {error}", shown(&self.path))),
-            }
-        }
-        let found = hex::encode(hash.finalize());
+        let hash = sha256_of(&self.file).map_err(|error| format!("{}: {error}", shown(&self.path)))?;
+        let found = hex::encode(hash);
         match expected.filter(|expected| !expected.eq_ignore_ascii_case(&found)) {
             Some(expected) => Err(format!("{} has the SHA-256 {found}, not {}", shown(&self.path), escaped(expected))),
             None => Ok(found),

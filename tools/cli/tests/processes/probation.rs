@@ -108,7 +108,8 @@ fn assert_survived(fault: &str, why: &str) -> u64 {
         return 0;
     }
     let mut venue = Venue::start();
-    let release = venue.binaries.install(&format!("faulty-release-{fault}"), venue.binaries.next_release().as_ref());
+    let release = venue.binaries.path(&format!("faulty-release-{fault}"));
+    std::fs::rename(venue.binaries.next_release(), &release).expect("a rename");
     let command = venue.upgrade(venue.order[1], &release, PROBATION);
     venue.assert_rolled_back(command, why);
     venue.gateway.counter(CounterId::GatewayDropped)

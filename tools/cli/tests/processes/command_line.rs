@@ -49,7 +49,7 @@ fn check_config_refuses_an_unusable_cluster_key() {
 
 #[test]
 fn check_config_prints_the_effective_configuration_without_hashes() {
-    let fixture = Fixture::new(plan());
+    let fixture = Fixture::new(VenueOptions { network: String::new(), ..plan() });
     let config = fixture.directory.config();
     let output = run(&["serve", "--check-config", "--config", config.to_str().expect("UTF-8")]);
     let text = String::from_utf8(output.stdout).expect("UTF-8");

@@ -45,7 +45,7 @@ fn idle_connections_cannot_exhaust_descriptors() {
 
 #[test]
 fn a_limit_of_open_files_that_is_too_low_is_reported_at_the_start() {
-    let plan = VenueOptions { sessions: 30, ..plan() };
+    let plan = VenueOptions { sessions: 30, network: "connections_max = 1024".to_owned(), ..plan() };
     let fixture = Fixture::formatted(plan);
     let limited = with_open_files(&fixture, "-n 600");
     assert_exit(&fixture.serve_until_exit_with(&limited), 21, &["open files", "600", "LimitNOFILE="]);

@@ -28,6 +28,7 @@ pub fn plan() -> VenueOptions {
         open_orders_max: 1 << 14,
         price_levels_max: 1 << 14,
         bounds: "positions_max = 4096\ntrades_max = 4096".to_owned(),
+        network: "connections_max = 256\ningress_ring_bytes = \"1MiB\"\negress_ring_bytes = \"2MiB\"".to_owned(),
         // The temporary directory may be on tmpfs. A test that needs a real disk overrides this.
         allow_volatile: true,
         more: LAYOUT.to_owned(),

@@ -7,7 +7,8 @@ use crate::cargo::{dev_binary, dev_tests, release_binary, target_dir};
 use crate::step::{Outcome, Selection, Step, check_each, run_all, summarise};
 use crate::transcript::{Transcript, expected_skips};
 use crate::{dist, lines, mutants, ratchet, sim, upgrade};
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -18,6 +19,7 @@ use xshell::{Shell, cmd};
 const STATIC: &[Step] = &[
     Step { name: "format", about: "rustfmt, and actionlint on the workflow", run: format },
     Step { name: "deny", about: "licences, bans and sources of the dependencies; the lock files", run: deny },
+    Step { name: "features", about: "`cargo test-in` compiles no dependency again", run: features },
     Step { name: "mutants", about: "the patch of every mutant applies", run: mutants::ci },
     Step {
         name: "upgrade",
@@ -41,7 +43,7 @@ const RELEASE: Step =
 
 /// These steps run the shipped binary, and mostly wait.
 const FOREGROUND: &[Step] = &[
-    Step { name: "demos", about: "every demo of the shipped binary", run: demos },
+    Step { name: "demos", about: "every demo of the shipped binary, and short runs of the benches", run: demos },
     Step { name: "interop", about: "third-party clients and decoders, and the Python package", run: interop },
     Step { name: "console", about: "the web console in headless Chromium, during a failover", run: console },
     Step {
@@ -116,6 +118,23 @@ fn deny(sh: &Shell) -> Result<()> {
     Ok(cmd!(sh, "cargo deny --locked check bans licenses sources").run()?)
 }
 
+/// The alias `test-in` relies on `lockstep` to enable every feature that any test in the workspace needs.
+fn features(sh: &Shell) -> Result<()> {
+    let crates = |selection: &str| -> Result<BTreeSet<String>> {
+        let command = cmd!(sh, "cargo tree --locked {selection} --edges normal,build,dev --prefix none --format");
+        let tree = command.arg("{p}: {f}").read()?;
+        Ok(tree.lines().map(|line| line.trim_end_matches(" (*)").to_owned()).collect())
+    };
+    let of_workspace = crates("--workspace")?;
+    let of_lockstep = crates("--package=lockstep")?;
+    let different = Vec::from_iter(of_lockstep.difference(&of_workspace));
+    ensure!(
+        different.is_empty(),
+        "these crates have more features with --workspace; enable them in the dev-dependencies of tools/cli: {different:#?}"
+    );
+    Ok(())
+}
+
 fn clippy(sh: &Shell) -> Result<()> {
     Ok(cmd!(sh, "cargo clippy --workspace --all-targets --locked --keep-going -- -D warnings").run()?)
 }
@@ -159,7 +178,12 @@ fn demos(sh: &Shell) -> Result<()> {
     for variant in [None, Some("--cluster"), Some("--upgrade"), Some("--bypass")] {
         Transcript::of(cmd!(sh, "timeout 10m {lockstep} demo {variant...} --duration 4s"))?.check_skips(&[])?;
     }
-    Ok(())
+    // Every ignored test runs here, unless it is named as one of the nightly task.
+    let nightly = ["--skip", "releases::", "--skip", "benches::feed_bench_counts_instructions"];
+    let processes = dev_tests(sh)?.into_iter().find(|tests| tests.name == "processes");
+    let processes = processes.context("no test executable is named `processes`")?;
+    let _binary = sh.push_env("LOCKSTEP_TEST_BINARY", &lockstep);
+    processes.test(sh, &[&["--ignored"][..], &nightly].concat())?.check_tests(&expected_skips(sh)?)
 }
 
 /// Installs the third-party clients and our package in a virtual environment, and returns its interpreter.

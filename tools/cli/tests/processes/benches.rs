@@ -51,6 +51,7 @@ fn dev_bench(arguments: &[&str]) -> Value {
 /// Regression: this bench printed `MISSED` and exited with 0. Here it misses on every machine: a round counts only if
 /// the standby needs longer than the load's 100 ms, and then so few records are far below 3 million a second.
 #[test]
+#[ignore = "starts full-size nodes; `cargo xtask ci demos` runs it with the release binary"]
 fn catch_up_bench_runs_and_exits_with_its_verdict() {
     let few = ["--records", "5000", "--rounds", "1"];
     // Regression: with `--cores` no node started, because each of its threads had the same core.
@@ -63,12 +64,14 @@ fn catch_up_bench_runs_and_exits_with_its_verdict() {
 }
 
 #[test]
+#[ignore = "starts full-size nodes; `cargo xtask ci demos` runs it with the release binary"]
 fn start_bench_runs() {
     let report = dev_bench(&["start", "--live-orders", "100", "--rounds", "1"]);
     assert!(report["ratio"].as_f64() > Some(0.0), "{report}");
 }
 
 #[test]
+#[ignore = "starts full-size nodes; `cargo xtask ci demos` runs it with the release binary"]
 fn fix_bench_runs() {
     let report = dev_bench(&["fix", "--orders", "200", "--rounds", "1", "--samples", "10"]);
     assert!(report["ratio"].as_f64() > Some(0.0), "{report}");
@@ -76,6 +79,7 @@ fn fix_bench_runs() {
 }
 
 #[test]
+#[ignore = "starts full-size nodes; `cargo xtask ci demos` runs it with the release binary"]
 fn restore_bench_runs() {
     let report = bench(&["restore", "--records", "5000", "--live-orders", "100"]);
     assert!(report["records"].as_u64() >= Some(5_000), "{report}");
@@ -83,6 +87,7 @@ fn restore_bench_runs() {
 }
 
 #[test]
+#[ignore = "starts full-size nodes; `cargo xtask ci demos` runs it with the release binary"]
 fn failover_bench_keeps_the_clients_of_a_gateway_connected() {
     for (event, figure) in [("kill", "first"), ("upgrade", "slowest_response")] {
         let report = bench(&["failover", "--gateway", "--rounds", "1", "--event", event]);
@@ -92,6 +97,7 @@ fn failover_bench_keeps_the_clients_of_a_gateway_connected() {
 }
 
 #[test]
+#[ignore = "starts full-size nodes; `cargo xtask ci demos` runs it with the release binary"]
 fn replicated_bench_measures_both_paths_and_their_stages() {
     let temporary = tempfile::tempdir().expect("temporary directory");
     let html = temporary.path().join("report.html");
@@ -107,6 +113,7 @@ fn replicated_bench_measures_both_paths_and_their_stages() {
 }
 
 #[test]
+#[ignore = "starts full-size nodes; `cargo xtask ci demos` runs it with the release binary"]
 fn replicated_bench_counts_per_request_in_each_state_of_the_feed() {
     let one = ["replicated", "--small", "--policy", "replicated", "--path", "direct", "--rate", "one"];
     let report = bench(&[&one[..], &SHORT, &["--feed", "idle,subscribed,off"]].concat());
@@ -133,12 +140,14 @@ fn feed_bench_counts_instructions() {
 }
 
 #[test]
+#[ignore = "starts full-size nodes; `cargo xtask ci demos` runs it with the release binary"]
 fn feed_bench_measures_the_publisher() {
     let report = dev_bench(&[&["feed", "rate", "--in-flight", "64"][..], &SHORT].concat());
     assert!(report["runs"][0]["publisher_per_cpu_s"].as_u64() > Some(0), "{report}");
 }
 
 #[test]
+#[ignore = "starts full-size nodes; `cargo xtask ci demos` runs it with the release binary"]
 fn feed_bench_pairs_datagrams_with_acknowledgements() {
     let report = dev_bench(&[&["feed", "datagrams", "--rate", "200"][..], &SHORT].concat());
     for placement in 0..3 {
@@ -148,6 +157,7 @@ fn feed_bench_pairs_datagrams_with_acknowledgements() {
 
 /// The run is invalid unless the stalled subscriber was closed.
 #[test]
+#[ignore = "starts full-size nodes; `cargo xtask ci demos` runs it with the release binary"]
 fn feed_bench_stalls_a_subscriber_without_a_gap_for_the_others() {
     let few = ["--subscribers", "5", "--backlog-max", "64KiB"];
     let report = dev_bench(&[&["feed", "websocket", "--duration", "2s"][..], &few].concat());

@@ -27,6 +27,7 @@ fn demo_passes_its_audit_and_names_its_files() {
 
 /// The demo prints what to run next. That must work when pasted. tools/checks/interop/trading.py runs its bot.
 #[test]
+#[ignore = "starts full-size nodes; `cargo xtask ci demos` runs it with the release binary"]
 fn demo_with_stay_shows_a_book_and_stops_cleanly() {
     let temporary = tempfile::tempdir().expect("temporary directory");
     let directory = temporary.path().join("demo");
@@ -115,6 +116,7 @@ fn venue_exits_when_demo_is_killed() {
 }
 
 #[test]
+#[ignore = "starts full-size nodes; `cargo xtask ci demos` runs it with the release binary"]
 fn upgrade_demo_replaces_every_binary_on_the_same_connections() {
     let temporary = tempfile::tempdir().expect("temporary directory");
     let directory = temporary.path().join("demo");

@@ -1,11 +1,18 @@
 //! Runs the binary and shell scripts.
 
 use lockstep_testkit::child::{Running, WithDeadline};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
+use std::sync::LazyLock;
 
+/// The binary under test: the one that cargo has built for the tests, unless `LOCKSTEP_TEST_BINARY` has the absolute
+/// path of another file named `lockstep`.
 pub fn binary() -> &'static Path {
-    Path::new(env!("CARGO_BIN_EXE_lockstep"))
+    static BINARY: LazyLock<PathBuf> = LazyLock::new(|| {
+        let other = std::env::var_os("LOCKSTEP_TEST_BINARY");
+        other.map_or(env!("CARGO_BIN_EXE_lockstep").into(), PathBuf::from)
+    });
+    &BINARY
 }
 
 /// Creates an executable shell script. A child process writes it: a descriptor of this process would leak into the

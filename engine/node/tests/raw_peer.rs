@@ -4,6 +4,7 @@
 
 use super::harness::{Cluster, KEY};
 use super::stepped::CLIENTS;
+use lockstep_cluster::BuildVersion;
 use lockstep_journal::Checksum;
 use lockstep_journal::seal::SealKey;
 use lockstep_net::MemoryStream;
@@ -33,6 +34,7 @@ pub fn hello(from: u64, to: u64) -> Vec<u8> {
         bytes[56 + 8 * voter] = voter as u8;
     }
     bytes[168] = 1;
+    bytes[180..186].copy_from_slice(BuildVersion::of_this_binary().0.map(u16::to_le_bytes).as_flattened());
     bytes[186] = 1;
     bytes
 }

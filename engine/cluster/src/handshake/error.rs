@@ -2,6 +2,7 @@
 
 use super::{LINK_VERSION, LINK_VERSION_OLDEST};
 use crate::fencing::timeline::TimelineRank;
+use crate::protocol::release::BuildVersion;
 use lockstep_raft::{NodeId, NodeSet};
 use thiserror::Error;
 
@@ -28,6 +29,12 @@ pub enum HandshakeError {
         partition"
     )]
     OtherPartition { ours: u16, found: u16 },
+    #[error(
+        "it runs release {0}, but this node runs only beside release {oldest} or a later one: go through that release \
+        (docs/reference/compatibility.md, \"Mixed releases\")",
+        oldest = BuildVersion::of_this_binary().oldest_peer()
+    )]
+    OldRelease(BuildVersion),
     #[error("its segments have {found} bytes and ours {ours}: format all nodes with the same `journal.segment_bytes`")]
     SegmentLength { ours: u64, found: u64 },
     #[error("node {0} is not a member of this cluster. If it is new, run `lockstep cluster add {0}` on a running node")]
@@ -118,6 +125,7 @@ impl HandshakeError {
             Self::NoRandomness => 16,
             Self::Duplicate => 17,
             Self::OtherPartition { .. } => 18,
+            Self::OldRelease(_) => 19,
             Self::ByPeer(number) | Self::Unauthenticated(number) => *number,
             Self::Removed(_) => 5,
         }
@@ -156,6 +164,7 @@ fn reason(number: u8) -> &'static str {
         15 => "this node's handshake message was altered in transit",
         16 => "it has no random numbers",
         17 => "it was a second process with its id, and connects to no peer until it is restarted",
+        19 => "this node's release is too old to run beside it",
         _ => "a reason that only a later release has",
     }
 }

@@ -2,8 +2,8 @@
 
 use super::{HandshakeError, Versions};
 use crate::fencing::timeline::TimelineRank;
-use crate::protocol::capabilities::BuildVersion;
 use crate::protocol::members;
+use crate::protocol::release::BuildVersion;
 use lockstep_journal::directory::{Acknowledged, NodeStart, StoredMembership};
 use lockstep_journal::{ClusterId, JournalId};
 use lockstep_raft::{AcknowledgePolicy, NodeId, VOTERS_MAX};
@@ -195,6 +195,10 @@ impl Identity {
             Err(HandshakeError::NotAMember(from))
         } else if NodeId(hello.to.get()) != self.node {
             Err(HandshakeError::WrongNode(NodeId(hello.to.get())))
+        } else if hello.version().minor_release() < BuildVersion::of_this_binary().oldest_peer() {
+            // This comes last, so that a node of any release is still fenced or removed. A newer peer is not refused:
+            // only it knows which releases it supports.
+            Err(HandshakeError::OldRelease(hello.version()))
         } else {
             Ok(())
         }
@@ -280,6 +284,34 @@ pub(super) mod tests {
         check(|h| h.timeline.set(8), HandshakeError::OlderTimeline);
         let voters = NodeSet::new(&[1, 2, 3, 4].map(NodeId)).unwrap();
         check(|h| h.voters[3].set(4), HandshakeError::OtherMembers(voters));
+    }
+
+    fn hello_of_release(from: &Identity, release: [u16; 3]) -> Hello {
+        Hello { release: release.map(U16::new), ..hello(from, 2) }
+    }
+
+    /// A node of release 0.2.0 does not detect every loss of acknowledged orders, and must not vote or lead.
+    #[test]
+    fn a_peer_before_the_previous_minor_release_is_refused() {
+        let [major, minor, _] = BuildVersion::of_this_binary().0;
+        let check = |release| identity(2).check(&hello_of_release(&identity(1), release));
+        for accepted in [minor - 1, minor, minor + 1, minor + 2] {
+            assert_eq!(check([major, accepted, 0]), Ok(()));
+        }
+        for old in [[0, 1, 0], [0, 2, 0], [major, minor - 2, 9]] {
+            assert_eq!(check(old), Err(HandshakeError::OldRelease(BuildVersion(old))));
+        }
+        let text = check([0, 2, 0]).unwrap_err().to_string();
+        assert!(text.contains("release 0.2.0") && text.contains(&format!("{major}.{}.x", minor - 1)), "{text}");
+    }
+
+    #[test]
+    fn an_old_release_is_still_fenced_and_removed_and_fences() {
+        let old = |from: &Identity| hello_of_release(from, [0, 1, 0]);
+        let promoted = |node| Identity { timeline_id: Some(next_timeline(0, 0, 7)), ..identity(node) };
+        assert_eq!(promoted(2).check(&old(&identity(1))), Err(HandshakeError::OlderTimeline));
+        assert_eq!(identity(2).check(&old(&promoted(1))), Ok(()));
+        assert_eq!(identity(2).check(&old(&identity(4))), Err(HandshakeError::NotAMember(NodeId(4))));
     }
 
     /// Regression: a lost site had added a node 5. The promoted site also had a node 5, which

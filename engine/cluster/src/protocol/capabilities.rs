@@ -2,6 +2,7 @@
 //! memory. The leader logs them. It activates no feature that a node does not support, and raises no capacity that a
 //! node cannot hold.
 
+use super::release::BuildVersion;
 use lockstep_core::image::IMAGE_VERSION;
 use lockstep_core::supported_features;
 use lockstep_record::command::ReportMember;
@@ -19,25 +20,6 @@ pub fn of_this_binary(node: u64, platform: &dyn Platform) -> ReportMember {
         state_bytes_max: capacity.state_bytes_max,
         release: BuildVersion::of_this_binary().0,
         image_version: IMAGE_VERSION as u16,
-    }
-}
-
-/// Version of a binary, without a suffix such as `-dev`. A cluster may have mixed versions during
-/// an upgrade.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct BuildVersion(pub [u16; 3]);
-
-impl BuildVersion {
-    pub fn of_this_binary() -> Self {
-        let parts = [env!("CARGO_PKG_VERSION_MAJOR"), env!("CARGO_PKG_VERSION_MINOR"), env!("CARGO_PKG_VERSION_PATCH")];
-        Self(parts.map(|part| part.parse().unwrap_or_default()))
-    }
-}
-
-impl std::fmt::Display for BuildVersion {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let [major, minor, patch] = self.0;
-        write!(f, "{major}.{minor}.{patch}")
     }
 }
 

@@ -7,3 +7,4 @@ pub mod channel;
 pub mod control;
 pub mod frame;
 pub mod members;
+pub mod release;

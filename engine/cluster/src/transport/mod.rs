@@ -19,11 +19,11 @@
 use crate::fencing::timeline::TimelineRank;
 use crate::handshake::{HandshakeError, HandshakeKey, Hello, Identity, Initiator, Responder, Session};
 use crate::keys::{Fingerprint, Fingerprints};
-use crate::protocol::capabilities::BuildVersion;
 use crate::protocol::channel::Channel;
 use crate::protocol::control::{AdminFragment, ControlMessage};
 use crate::protocol::frame::{self, FRAME_LENGTH_MAX};
 use crate::protocol::members;
+use crate::protocol::release::BuildVersion;
 use crate::replication::log::ReplicatedLog;
 use crate::replication::outbox::{Outbox, SEND_BUFFER_BYTES};
 use gateway_keys::LinkGatewayKeys;

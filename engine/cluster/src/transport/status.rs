@@ -3,8 +3,8 @@
 use super::{ERROR_VISIBLE_NS, Peer, Peers};
 use crate::handshake::HandshakeError;
 use crate::keys::{Fingerprint, Fingerprints};
-use crate::protocol::capabilities::BuildVersion;
 use crate::protocol::channel::Channel;
+use crate::protocol::release::BuildVersion;
 use lockstep_raft::NodeId;
 use lockstep_record::command::ReportMember;
 use lockstep_runtime::counters::{Counter, CounterId, Counters, PeerGauges};
@@ -115,6 +115,10 @@ impl Peers {
 
     pub(super) fn record_error(&mut self, at: usize, why: HandshakeError) {
         self.peers[at].last_error = Some((why, self.now_ns));
+        // Such a peer's report never reaches the log.
+        if let HandshakeError::OldRelease(release) = why {
+            self.peers[at].version = Some(release);
+        }
     }
 
     /// The connections, for `cluster status`.

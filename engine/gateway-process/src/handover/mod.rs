@@ -28,12 +28,25 @@ pub use control::{Control, request_upgrade};
 pub use new_process::Predecessor;
 pub use parent::stay_as_parent;
 
+use lockstep_cluster::BuildVersion;
 use lockstep_runtime::signals;
+use std::io;
 
 const RELEASE: &str = env!("CARGO_PKG_VERSION");
 
 /// Fault injection for tests: the process stops itself (SIGSTOP) at the step that this variable names.
 const STOP_AT_VARIABLE: &str = "LOCKSTEP_HANDOVER_STOP_AT";
+
+/// Both processes check the other's release, because one before 0.4.0 checks nothing.
+fn check_release(other: &str) -> io::Result<()> {
+    let release = BuildVersion::parse(other).ok_or_else(|| io::Error::other(format!("invalid release {other:?}")))?;
+    match BuildVersion::of_this_binary().skipped_release(release) {
+        None => Ok(()),
+        Some(skipped) => Err(io::Error::other(format!(
+            "releases {release} and {RELEASE} are not adjacent minor releases: go through release {skipped}, or restart the gateway"
+        ))),
+    }
+}
 
 fn reach(step: &str) {
     tracing::debug!(step, "handover");

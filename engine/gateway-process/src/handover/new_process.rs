@@ -2,7 +2,7 @@
 
 use super::channel::Channel;
 use super::preflight::Upstream;
-use super::{Control, RELEASE, parent, reach};
+use super::{Control, RELEASE, check_release, reach};
 use crate::{FILES, Host, Start, settings};
 use lockstep_api::config::GatewayConfig;
 use lockstep_gateway::handover::{Message, VERSIONS, decode_connections};
@@ -54,7 +54,6 @@ impl Predecessor {
     ) -> Result<(Host, Control, SocketAddr), Fatal> {
         let failed = |error: io::Error| Fatal::new(ExitCode::Setup, format!("handover: {error}"));
         let (control_socket, listen, old_release, upstream) = self.introduce().map_err(failed)?;
-        parent::check_predecessor()?;
         check_address(config.network.listen, listen)?;
         upstream.check(&settings(config)?)?;
         self.await_detachment().map_err(failed)?;
@@ -85,6 +84,9 @@ impl Predecessor {
             pid: std::process::id(),
         })?;
         let mut frame = self.channel.receive_known()?;
+        if let Message::Prepare { release, .. } = &frame.message {
+            check_release(release)?;
+        }
         match (frame.message.clone(), frame.descriptors.pop()) {
             (Message::Prepare { version, release, listen, key_fingerprint, nodes }, Some(control))
                 if (VERSIONS.min..=VERSIONS.max).contains(&version) =>

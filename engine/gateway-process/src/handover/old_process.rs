@@ -101,6 +101,7 @@ impl Successor {
                  upgrade through a release that has both, or restart the gateway"
             ))
         })?;
+        super::check_release(&release)?;
         self.release = release;
         // Otherwise a kill would miss it.
         if pid != self.child.id() {

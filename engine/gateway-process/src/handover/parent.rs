@@ -6,20 +6,16 @@
 
 use crate::Host;
 use lockstep_net::WaitSet;
-use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::{event_log, signals};
 use rustix::process::{self, Pid, Signal, WaitOptions};
-use std::os::unix::fs::MetadataExt;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use std::{env, fs, io};
+use std::{env, io};
 
 /// Set for the descendants of a process that stays.
 const VARIABLE: &str = "LOCKSTEP_GATEWAY_PARENT";
-/// The inode of the host's PID namespace (`PROC_PID_INIT_INO`).
-const HOST_NAMESPACE: u64 = 0xEFFF_FFFC;
 const SLEEP_MAX: Duration = Duration::from_secs(10);
 
 /// Whether systemd or an earlier process stands in for the gateway, so that this process may exit after a handover.
@@ -35,26 +31,6 @@ pub(super) fn prepare(successor: &mut Command) -> io::Result<()> {
         successor.process_group(0).env(VARIABLE, "1");
     }
     Ok(())
-}
-
-/// A process of release 0.1.0 does not stay, so its successor refuses if a container's init process waits for that one.
-pub(super) fn check_predecessor() -> Result<(), Fatal> {
-    let is_contained = fs::metadata("/proc/self/ns/pid").is_ok_and(|it| it.ino() != HOST_NAMESPACE);
-    // `/proc` may be that of the host. The last id of `NSpid` is the one in the process's own namespace.
-    let grandparent = || status_of(&status_of(&status_of("self", "PPid:")?, "PPid:")?, "NSpid:");
-    if is_followed() || !is_contained || grandparent().as_deref() != Some("1") {
-        return Ok(());
-    }
-    let what = "the running release exits after a handover, and its container would end with it; restart the container with \
-                this release, whose own upgrades work there";
-    Err(Fatal::new(ExitCode::Setup, what))
-}
-
-/// The last word of a line in `/proc/PID/status`.
-fn status_of(pid: &str, key: &str) -> Option<String> {
-    let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
-    let line = status.lines().find(|line| line.starts_with(key))?;
-    line.split_whitespace().next_back().map(str::to_owned)
 }
 
 /// Frees the host that has handed over to `successor`. If this process must stay, forwards signals until the last

@@ -1,13 +1,13 @@
 //! `lockstep upgrade`: runs the new binary's shadow, and only then requests the restart (decision 0114).
 //!
-//! The running node executes the restart, and may be of a release without a shadow. So every check is made here, in the
-//! client.
+//! The running node executes the restart, and lacks the checks that later releases have added. So every check is made
+//! here, in the client.
 
 use super::connection::NodeConnection;
 use super::{ClientOptions, print, restart};
 use crate::config_file::ConfigFile;
 use crate::output::print_error;
-use crate::restart::{Binary, probation, shown, summary};
+use crate::restart::{Binary, probation, releases, shown, summary};
 use crate::shadow::{Report, ShadowOptions, open_metrics};
 use clap::Args;
 use lockstep_api::admin::protocol::{
@@ -15,6 +15,7 @@ use lockstep_api::admin::protocol::{
     StatusView, TakeRestartTurn, parse,
 };
 use lockstep_api::config::JOURNAL_DIRECTORY;
+use lockstep_cluster::BuildVersion;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::signals;
 use std::collections::BTreeSet;
@@ -92,6 +93,8 @@ pub fn upgrade(arguments: &UpgradeArguments) -> Result<(), Fatal> {
     let checks = client();
     let mut node = NodeConnection::new(&checks);
     let _lock = lock(&arguments.config, &mut node)?;
+    let candidate = binary.version().and_then(|printed| releases::of_binary(&printed)).map_err(refused)?;
+    check_releases(&mut node, candidate)?;
     let mut upgraded = BTreeSet::new();
     await_other_restart(&mut node, &request(true), &sha256, &mut upgraded)?;
     check_leader_is_last(&mut node, &sha256, arguments.allow_leader)?;
@@ -106,6 +109,7 @@ pub fn upgrade(arguments: &UpgradeArguments) -> Result<(), Fatal> {
     say(report.to_string())?;
     // There may have been another restart or an election meanwhile.
     await_other_restart(&mut node, &request(true), &sha256, &mut upgraded)?;
+    check_releases(&mut node, candidate)?;
     check_leader_is_last(&mut node, &sha256, arguments.allow_leader)?;
     let earlier = leader_verdict(&mut node, &sha256);
     earlier.iter().try_for_each(|verdict| say(summary::probation(verdict) + "\n"))?;
@@ -162,6 +166,17 @@ fn lock(config: &ConfigFile, node: &mut NodeConnection<'_>) -> Result<File, Fata
         }
         Err(TryLockError::Error(error)) => Err(failed(error)),
     }
+}
+
+/// The reports in the log are not used directly: after a restore or a start of all nodes with this binary, they may be
+/// those of former members or of former releases.
+fn check_releases(node: &mut NodeConnection<'_>, candidate: BuildVersion) -> Result<(), Fatal> {
+    let status: StatusView = node.view(Command::ShowStatus)?;
+    let nodes = match status.node {
+        0 => vec![(0, Some(status.version))],
+        _ => releases::of_members(node.view(Command::ShowCluster)?),
+    };
+    releases::check(candidate, &nodes).map_err(refused)
 }
 
 /// Waits while another node has the turn, as during its probation. Refuses to continue with a binary that was rolled

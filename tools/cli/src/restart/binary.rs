@@ -4,7 +4,7 @@
 use lockstep_runtime::binary_hash::sha256_of;
 use lockstep_runtime::notation::escaped;
 use rustix::process::{Pid, Signal, geteuid, kill_process_group};
-use std::ffi::CStr;
+use std::ffi::{CStr, OsStr};
 use std::fs::{self, File};
 use std::io::{self, Read};
 use std::os::fd::OwnedFd;
@@ -69,28 +69,36 @@ impl Binary {
         Ok(command)
     }
 
-    /// Checks that this is Lockstep, and that it accepts the configuration. Returns its version.
-    pub fn check(&self, config: &Path) -> Result<String, String> {
+    /// Checks that this is Lockstep. Returns its version.
+    pub fn version(&self) -> Result<String, String> {
         let name = shown(&self.path);
-        let run = |arguments: &[&std::ffi::OsStr], keeps_stdout| {
-            let mut command = self.command()?;
-            command.args(arguments).env_remove("NOTIFY_SOCKET");
-            output(command, keeps_stdout, CHECK_TIMEOUT)
-        };
-        let cannot_run = |error: io::Error| format!("cannot execute {name}: {error}");
-        let (status, version) = run(&["--version".as_ref()], true).map_err(cannot_run)?;
+        let (status, version) = self.run(&["--version".as_ref()], true)?;
         if !status.success() {
             return Err(format!("{name} is damaged or not a Lockstep binary: its --version failed ({status})"));
         }
         if !version.starts_with("lockstep ") {
             return Err(format!("{name} is not a Lockstep binary: its --version prints \"{version}\""));
         }
-        let [serve, check, flag] = ["serve", "--check-config", "--config"].map(std::ffi::OsStr::new);
-        match run(&[serve, check, flag, config.as_os_str()], false).map_err(cannot_run)? {
+        Ok(version)
+    }
+
+    /// Checks that this is Lockstep, and that it accepts the configuration. Returns its version.
+    pub fn check(&self, config: &Path) -> Result<String, String> {
+        let name = shown(&self.path);
+        let version = self.version()?;
+        let [serve, check, flag] = ["serve", "--check-config", "--config"].map(OsStr::new);
+        match self.run(&[serve, check, flag, config.as_os_str()], false)? {
             (status, _) if status.success() => Ok(version),
             (status, why) if why.is_empty() => Err(format!("{name}: its --check-config failed ({status})")),
             (_, why) => Err(format!("{name} refuses the configuration: {why}")),
         }
+    }
+
+    fn run(&self, arguments: &[&OsStr], keeps_stdout: bool) -> Result<(ExitStatus, String), String> {
+        let cannot_run = |error: io::Error| format!("cannot execute {}: {error}", shown(&self.path));
+        let mut command = self.command().map_err(cannot_run)?;
+        command.args(arguments).env_remove("NOTIFY_SOCKET");
+        output(command, keeps_stdout, CHECK_TIMEOUT).map_err(cannot_run)
     }
 }
 

@@ -11,6 +11,7 @@
 mod binary;
 pub mod probation;
 mod record;
+pub mod releases;
 mod request;
 pub mod summary;
 mod supervisor;

@@ -5,13 +5,14 @@
 
 use super::binary::{Binary, shown};
 use super::probation;
-use super::{CANDIDATE_VARIABLE, PRIVILEGED, SUPERVISOR_VARIABLE, record, summary};
+use super::{CANDIDATE_VARIABLE, PRIVILEGED, SUPERVISOR_VARIABLE, record, releases, summary};
 use crate::journal::snapshots::await_snapshot;
 use lockstep_api::admin::client::{AdminClient, ClientError};
 use lockstep_api::admin::protocol::{
     Command, Reply, RestartNode, RestartState, RestartStatus, RestartView, ReturnRestartTurn, TakeRestartTurn,
 };
 use lockstep_api::config::{AgentName, Config, JOURNAL_DIRECTORY};
+use lockstep_cluster::BuildVersion;
 use lockstep_control::admin::{ProbationState, Restarter};
 use lockstep_journal::storage::DirectStorage;
 use lockstep_net::Waker;
@@ -169,10 +170,12 @@ impl NodeRestarter {
         let is_privileged = std::env::var_os(SUPERVISOR_VARIABLE).is_some_and(|it| it == PRIVILEGED);
         let binary = Binary::open(request.binary.as_ref(), is_privileged)?;
         restart.sha256 = Some(binary.verify(request.sha256.as_deref())?);
-        restart.version = Some(binary.check(&self.config)?);
+        let version = restart.version.insert(binary.check(&self.config)?);
+        let candidate = releases::of_binary(version)?;
         let previous = self.check_way_back();
         restart.previous_version =
             Some(previous.map_err(|why| format!("the running binary could not start again: {why}"))?);
+        self.check_releases(candidate)?;
         let mut turn = TakeRestartTurn {
             node: self.node,
             lease_ms: request.lease_ms(),
@@ -195,6 +198,20 @@ impl NodeRestarter {
         turn.dry_run = false;
         // The successor of a leader needs a moment until every voter has responded to it.
         self.send_until_accepted(&Command::TakeRestartTurn(turn))
+    }
+
+    /// A restart within the running minor release always passes, because it may be the remedy for an incident.
+    fn check_releases(&self, candidate: BuildVersion) -> Result<(), String> {
+        let running = BuildVersion::of_this_binary();
+        if candidate.minor_release() == running.minor_release() {
+            return Ok(());
+        }
+        if self.node == 0 {
+            return releases::check(candidate, &[(0, Some(running.to_string()))]);
+        }
+        let mut client = AdminClient::connect_within(&self.socket, TURN_TIMEOUT).map_err(|error| error.to_string())?;
+        let cluster = client.ask(Command::ShowCluster, None).map_err(|error| error.to_string())?;
+        releases::check(candidate, &releases::of_members(cluster))
     }
 
     /// An older binary stops at the activation of a feature that it lacks, even if a revert follows. It can only start

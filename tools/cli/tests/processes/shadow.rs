@@ -10,6 +10,7 @@ use crate::support::raw::{Raw, bid, cancel};
 use crate::support::restart::{Binaries, Trading, executable, node_process};
 use crate::support::wait::wait_until;
 use crate::venue::{VenueDir, VenueOptions, VenueProcess};
+use lockstep_cluster::BuildVersion;
 use lockstep_journal::BootId;
 use lockstep_journal::storage::DirectStorage;
 use lockstep_journal::stream::{DayEnd, stream_name};
@@ -202,6 +203,61 @@ fn bad_input_is_refused_by_name() {
     stop_cleanly(other_venue);
     refused(&mut lockstep(binary(), &other.directory, "shadow"), 24, "is that of a stopped node");
     assert_eq!(node_process(node), venue.id());
+}
+
+/// A binary that claims to be `steps` minor releases after this one, and otherwise is this one.
+fn other_minor_release(binaries: &Binaries, steps: i16) -> String {
+    let [major, minor, _] = BuildVersion::of_this_binary().0;
+    let release = format!("{major}.{}.1-dev", minor.checked_add_signed(steps).expect("a minor number"));
+    binaries.script(&release, &format!("[ $1 = --version ] && exec echo lockstep {release}\nexec $REAL \"$@\""))
+}
+
+#[test]
+fn a_single_node_restarts_only_with_an_adjacent_minor_release() {
+    let binaries = Binaries::new();
+    let (fixture, venue) = Fixture::serving(plan());
+    let node = &fixture.directory;
+    let running = BuildVersion::of_this_binary();
+    let [major, minor, _] = running.0;
+    let commands = [format!("{UPGRADE} --allow-idle --binary"), "admin restart --allow-downtime".to_owned()];
+    for command in commands {
+        let run = |steps, flags: &str| {
+            lockstep(binary(), node, &format!("{command} {}{flags}", other_minor_release(&binaries, steps)))
+        };
+        for (steps, skipped) in [(2, minor + 1), (-2, minor - 1)] {
+            let why = format!("the node reports release {running}, and must go through release {major}.{skipped}.x");
+            refused(&mut run(steps, ""), 1, &why);
+        }
+        for steps in [-1, 0, 1] {
+            succeed(&mut run(steps, " --dry-run"));
+        }
+    }
+    assert_eq!(node_process(node), venue.id());
+}
+
+#[test]
+fn an_upgrade_that_skips_a_minor_release_names_a_member_that_is_down_but_not_a_removed_one() {
+    let binaries = Binaries::new();
+    let mut trading = Trading::start(binary());
+    let [follower, down, leader] = trading.order();
+    trading.cluster.kill(down).expect("an exit");
+    let node = trading.node(follower);
+    let too_new = other_minor_release(&binaries, 2);
+    let names = |command: &str, at: usize| {
+        let output = lockstep(binary(), node, &format!("{command} {too_new}")).output_in_time().expect("an exit");
+        let why = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.code() == Some(1) && why.contains("adjacent minor releases"), "{output:?}");
+        why.contains(&format!("node {} reports release {}", at + 1, BuildVersion::of_this_binary()))
+    };
+    let upgrade = format!("{UPGRADE} --binary");
+    assert!([follower, down, leader].into_iter().all(|at| names(&upgrade, at)));
+    // A node of release 0.3.0 has no such check, so `upgrade` must refuse before it sends any request for a restart.
+    let restart: Value = serde_json::from_str(&good(node, &["show", "restart", "--json"])).expect("JSON");
+    assert!(restart["ready"].is_boolean() && restart["last"].is_null(), "{restart}");
+    assert!(names("admin restart", down));
+
+    succeed(&mut cluster_command(node, &["remove", &(down + 1).to_string(), "--yes"]));
+    wait_until("the removed node is no obstacle", || !names(&upgrade, down));
 }
 
 /// Regression: SIGTERM left the shadow running, and Ctrl-C did not say whether the node would restart.

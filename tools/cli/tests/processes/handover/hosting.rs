@@ -3,12 +3,16 @@
 use crate::support::handover::{Rig, trade};
 use crate::support::process::{binary, succeed};
 use crate::support::wait::wait_until;
+use lockstep_gateway::handover::{Message, VERSIONS};
 use lockstep_runtime::signals;
 use lockstep_testkit::child::{Running, WithDeadline, children_of};
 use std::fs;
+use std::io::{Read, Write};
+use std::os::fd::OwnedFd;
 use std::os::unix::fs::symlink;
+use std::os::unix::net::UnixStream;
 use std::path::Path;
-use std::process::Command;
+use std::process::{Command, Stdio};
 
 /// Starts the gateway in a PID namespace, which ends with `script`. Returns `None` if this host does not allow that.
 fn start_container(rig: &Rig, script: &str) -> Option<Running> {
@@ -50,16 +54,29 @@ fn a_container_survives_upgrades_and_ends_as_its_last_gateway_does() {
     }
 }
 
-/// A process of release 0.1.0 exits after its handover, and so does not set this variable.
+/// A process of release 0.1.0 exits after its handover, and its container would end with it.
 #[test]
-fn a_successor_refuses_if_the_container_would_end_with_the_old_process() {
+fn a_successor_refuses_an_old_process_before_the_previous_minor_release() {
     let rig = Rig::new(1);
-    let Some(_container) = start_container(&rig, INIT) else { return };
-    let mut clients = [rig.log_in(1)];
-    let script = rig.script("new", &format!("unset LOCKSTEP_GATEWAY_PARENT; exec {:?} \"$@\"", binary()));
-    let error = rig.failed_upgrade(&["--binary", &script]);
-    assert!(error.contains("container would end"), "{error}");
-    trade(&mut clients, 1);
+    let prepare = Message::Prepare {
+        version: VERSIONS.min,
+        release: "0.1.0".to_owned(),
+        listen: rig.gateway.address,
+        key_fingerprint: 0,
+        nodes: Vec::new(),
+    };
+    let (mut ours, theirs) = UnixStream::pair().expect("a channel");
+    ours.write_all(&prepare.encode(0).expect("a frame")).expect("write");
+    let mut command = Command::new(binary());
+    command.args(["gateway", "--successor", "--config"]).arg(rig.gateway.config()).stdin(OwnedFd::from(theirs));
+    let successor = Running::spawn(command.stdout(Stdio::piped()).stderr(Stdio::piped()));
+    // It holds the successor's end of the channel.
+    drop(command);
+    assert!(!successor.expect("a process").finish().expect("an exit").status.success());
+    let mut sent = Vec::new();
+    ours.read_to_end(&mut sent).expect("read");
+    let sent = String::from_utf8_lossy(&sent);
+    assert!(sent.contains("releases 0.1.0 and") && sent.contains("go through release"), "{sent}");
 }
 
 /// Regression: after a link got a new target, `gateway upgrade` said that no gateway runs, and `counters` found no
@@ -90,7 +107,7 @@ fn commands_find_the_gateway_after_a_link_has_changed() {
     deploy("2", "gateway.toml", "2/gateway.toml");
     fs::remove_dir_all(home.join("1")).expect("remove");
     check(&config);
-    // The commands of release 0.1.0 know only the target's names.
+    // The link's target names the same gateway.
     check(&home.join("2/gateway.toml"));
     trade(&mut clients, 1);
     rig.kill_all();

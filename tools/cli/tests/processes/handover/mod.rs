@@ -9,7 +9,7 @@ use crate::support::process::{binary, from_environment};
 use crate::support::raw::{Packet, Raw, bid, login_packet, packet};
 use crate::support::systemd::Manager;
 use crate::support::wait::wait_until;
-use lockstep_gateway::handover::{Message, Versions};
+use lockstep_gateway::handover::{Message, VERSIONS, Versions};
 use lockstep_runtime::counters::CounterId;
 use lockstep_runtime::signals;
 use lockstep_testkit::child::WithDeadline;
@@ -78,6 +78,9 @@ fn a_binary_that_cannot_take_over_is_refused_with_the_reason() {
     fs::write(&file, hello.encode(0).expect("a frame")).expect("write");
     let running = concat!("release \"", env!("CARGO_PKG_VERSION"), "\" has version");
     check_script(&format!("cat {file:?} >&0"), &["release \"9.1.0\" has handover versions 7 to 9", running]);
+    let hello = Message::Hello { versions: VERSIONS, release: "0.2.0".to_owned(), pid: 0 };
+    fs::write(&file, hello.encode(0).expect("a frame")).expect("write");
+    check_script(&format!("cat {file:?} >&0"), &["releases 0.2.0 and", "go through release"]);
     rig.configure("speed = 1");
     check(&[], &["unknown field `speed`"]);
     // Only the state shows that this limit is too low, so the old process has already released its sockets.

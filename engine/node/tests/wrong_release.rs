@@ -224,7 +224,7 @@ fn a_rollback_from_snapshots_of_the_serving_release_loses_nothing() {
     venue.cluster.run("the cancel of the restricted order", |_| client.poll().ends_with(b"C"));
 }
 
-/// A leader of release 0.2.0 logs its digests although they contradict those of its predecessor.
+/// In a log of release 0.2.0, a leader's digests may contradict those of its predecessor.
 #[test]
 fn a_later_digest_that_matches_does_not_permit_a_snapshot() {
     let mut venue = Venue::new([true; 3]);

@@ -6,8 +6,8 @@
 pub struct Health {
     /// The state machine lags far behind the commit index, so its clients would have to wait.
     pub engine_lags: bool,
-    /// The control thread is stuck, so the node can neither take over nor execute commands. Release 0.1.0 refuses
-    /// unknown bits, so peers receive this as `engine_lags`.
+    /// The control thread is stuck, so the node can neither take over nor execute commands. Version 0 of the cluster
+    /// protocol has no bit for it, so peers receive this as `engine_lags`.
     pub control_is_stalled: bool,
     /// Writes to the journal or the stream files hang.
     pub disk_is_stalled: bool,

@@ -32,7 +32,7 @@ impl Installed {
     }
 }
 
-/// The current release, or an earlier one with at least eight features. These include release 0.1.0.
+/// The current release, or an earlier one with at least eight features.
 pub fn some_release(random: &mut Random) -> u32 {
     CURRENT - random.below(u64::from(CURRENT - 7)) as u32
 }

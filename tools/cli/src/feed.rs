@@ -92,7 +92,6 @@ fn parse_size(text: &str) -> Result<usize, String> {
 }
 
 pub fn run(arguments: &FeedArguments) -> Result<(), Fatal> {
-    // The systemd unit sets the variable: it must also start release 0.1.0, which would refuse the option.
     let path = arguments.state_file.clone().or_else(|| std::env::var_os("LOCKSTEP_FEED_STATE_FILE").map(PathBuf::from));
     let Some(command) = &arguments.command else {
         let result = serve(arguments, path.as_deref());

@@ -166,7 +166,7 @@ impl GatewayConfig {
     }
 
     /// The names of the gateway that is configured in `file`: one that survives a change of each symbolic link in that
-    /// path, and last the resolved path, which is the only one in release 0.1.0.
+    /// path, and last the resolved path.
     #[expect(clippy::disallowed_methods, reason = "a gateway has no storage; only real processes look for it")]
     pub fn names_of(file: &Path) -> Vec<GatewayName> {
         let file = std::path::absolute(file).unwrap_or_else(|_| file.to_owned());

@@ -56,8 +56,8 @@ impl Reference {
     /// Returns the error with which this node must exit now. `outvoted`: its error, and the last batch that was the
     /// same on the quorum.
     ///
-    /// A node that has answered a later batch stays until the new timeline is in the log: peers of release 0.2.0 do not
-    /// start it alone.
+    /// A node that has answered a later batch stays until the new timeline is in the log: the peers may not have
+    /// received its report of that batch, and then have no evidence of their own.
     pub(super) fn poll_exit(&mut self, outvoted: Option<(Fatal, u64)>, served: &ServedStatus) -> Option<Fatal> {
         if let Some((fatal, same_index)) = outvoted.filter(|_| self.outvoted.is_none()) {
             let (term, index) = served.answered();

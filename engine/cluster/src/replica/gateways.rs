@@ -1,7 +1,7 @@
 //! Moves the leadership from a node that no gateway reaches to one that a gateway does reach.
 //!
-//! This is no [`lockstep_raft::Health`] condition: a venue may have no gateway, and release 0.1.0 refuses unknown
-//! health bits.
+//! This is no [`lockstep_raft::Health`] condition: a venue may have no gateway, and version 0 of the cluster protocol
+//! refuses unknown health bits.
 
 use super::Replica;
 use crate::keys::Fingerprint;

@@ -104,7 +104,8 @@ impl<D: Driver> Replica<D> {
     #[cold]
     fn handle_contradiction(&mut self, term: u64) {
         let served = &self.host.status.served;
-        // A leader of release 0.2.0 may have begun the loss term before it learned of it.
+        // A leader may have begun the loss term without a new timeline, and died before it learned of the loss. The
+        // loss term must then be raised again.
         let is_due = term.max(served.applied_term()) < self.peers.loss_term;
         if !is_due && !served.has_timeline_after(term) && self.knows_leader() {
             tracing::error!(
@@ -141,7 +142,8 @@ impl<D: Driver> Replica<D> {
         self.peers.send_control(self.driver.connections(), |_| Some(ControlMessage::LossTerm(loss_term.0)));
         let raft = &mut self.log.raft;
         raft.handle_loss_term(loss_term);
-        // A follower does this too, because a leader of release 0.2.0 steps down only for a higher term.
+        // A follower does this too: the message above is dropped if the send buffer is full, but a higher term always
+        // deposes the leader.
         if raft.leader().is_some() && raft.term() < loss_term {
             raft.skip_to_term(loss_term);
         }

@@ -17,7 +17,7 @@ pub(super) struct LinkGatewayKeys {
     partial: Vec<Fingerprint>,
     /// The peer's last complete list.
     pub theirs: Option<Vec<Fingerprint>>,
-    /// The key of a gateway that is connected to the peer. Release 0.1.0 reports none.
+    /// The key of a gateway that is connected to the peer.
     pub connected: Option<Fingerprint>,
     /// The same, as this node has last reported it.
     reported_connected: Option<Fingerprint>,

@@ -46,7 +46,7 @@ impl CommandContext {
         true
     }
 
-    /// For an error about something that a later release may have: `node 2 runs release 0.1.0`.
+    /// For an error about something that a later release may have: `node 2 runs release 0.3.0`.
     pub(super) fn own_release(&self) -> String {
         let release = BuildVersion::of_this_binary();
         match self.config.cluster.node {

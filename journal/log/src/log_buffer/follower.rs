@@ -210,8 +210,7 @@ impl Follower {
         Ok(())
     }
 
-    /// Adds the next bytes of the batch. Its padding is stored as zeros, whatever the leader has sent: release 0.2.0
-    /// sends damaged padding from its disk.
+    /// Adds the next bytes of the batch. Its padding is stored as zeros, whatever the leader has sent.
     pub fn push(&mut self, bytes: &[u8]) -> Result<(), FollowError> {
         let Some(incoming) = &mut self.incoming else {
             return Err(FollowError::NotActive);

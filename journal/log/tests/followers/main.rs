@@ -37,7 +37,7 @@ fn rejects_and_zeroes_damaged_batch() {
             assert!(refused.is_err(), "byte {at}: {refused:?}");
             assert_eq!(*follower.tail(), before);
         }
-        // A leader of release 0.2.0 sends damaged padding, which must be stored as zeros.
+        // Damaged padding must be stored as zeros.
         let mut padded = entry.bytes.clone();
         padded[content..].fill(0x10);
         damaged_paddings += u32::from(padded != entry.bytes);

@@ -100,7 +100,7 @@ fn status(options: &ClientOptions, connection: &mut NodeConnection<'_>) -> Resul
     table::cluster::check_leader(&status.view)
 }
 
-/// `None` if the responding node leads, or if its leader is unreachable, is of release 0.1.0 or has just been replaced.
+/// `None` if the responding node leads, or if its leader is unreachable or has just been replaced.
 fn leader_view(options: &ClientOptions, view: &ClusterView) -> Option<ClusterView> {
     let leader = view.leader.filter(|leader| *leader != view.node && table::cluster::reaches(view, *leader))?;
     let mut node = AdminClient::connect_within(&socket::path(options).ok()?, LEADER_VIEW_TIMEOUT).ok()?;

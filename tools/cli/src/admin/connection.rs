@@ -109,7 +109,7 @@ fn has_no_leader(error: &ClientError) -> bool {
 }
 
 /// Rewrites a node's error about a command, field or value that it cannot parse. This binary has written the request,
-/// so the node is older. Release 0.1.0 has no error code for that, and sends its parser's message followed by
+/// so the node is older. There is no error code for that: the node sends its parser's message followed by
 /// `(node N runs release R)`.
 fn unsupported_request(message: &str) -> Option<String> {
     let (before, rest) = message.split_once("request: unknown ")?;
@@ -137,9 +137,9 @@ mod tests {
         for command in [r#""later""#, r#"{"revert_feature":{"later":1}}"#] {
             let (_, problem) =
                 Request::parse(format!(r#"{{"version":0,"command":{command}}}"#).as_bytes()).unwrap_err();
-            let shown = unsupported_request(&format!("admin: {} (node 3 runs release 0.1.0)", problem.message));
+            let shown = unsupported_request(&format!("admin: {} (node 3 runs release 0.3.0)", problem.message));
             let expected =
-                "admin: node 3 runs release 0.1.0, which does not support `later`: upgrade that node; nothing was done";
+                "admin: node 3 runs release 0.3.0, which does not support `later`: upgrade that node; nothing was done";
             assert_eq!(shown.as_deref(), Some(expected), "{problem:?}");
         }
     }

@@ -223,8 +223,7 @@ fn await_other_restart(
     }
 }
 
-/// The leader's verdict, if it has led on probation with this binary. A leader of an earlier release does not know the
-/// query.
+/// The leader's verdict, if it has led on probation with this binary.
 fn leader_verdict(node: &mut NodeConnection<'_>, sha256: &str) -> Option<ProbationView> {
     let verdict = node.view::<RestartStatus>(Command::ShowLeaderRestart).ok()?.probation?;
     let leader = node.view::<ClusterView>(Command::ShowCluster).ok()?.leader?;
@@ -276,7 +275,6 @@ fn run_shadow(binary: &Binary, path: &Path, config: &Path, options: &ShadowOptio
     let failed = |why: &dyn Display| refused(format!("the shadow of {} has not passed ({why})", shown(path)));
     let mut command = binary.command().map_err(|error| failed(&error))?;
     command.args(["shadow", "--json", "--duration", &format!("{}ms", options.duration_ms), "--config"]).arg(config);
-    // Release 0.2.0 does not know this option, so it is passed only if it was given.
     command.args(options.history_ms.map(|ms| format!("--history={ms}ms")));
     command.args(options.allow_idle.then_some("--allow-idle")).stderr(Stdio::inherit());
     let end = Instant::now() + Duration::from_millis(options.duration_ms.into());
@@ -296,13 +294,6 @@ fn run_shadow(binary: &Binary, path: &Path, config: &Path, options: &ShadowOptio
         // A signal makes a shadow report what it has compared so far.
         Some(ExitCode::Success) if Instant::now() < end => Err(failed(&"it ended before --duration")),
         Some(ExitCode::Success) => serde_json::from_slice(&output.stdout).map_err(|error| failed(&error)),
-        Some(ExitCode::Usage) if options.history_ms.is_some() => {
-            Err(refused(format!("{} is too old for `shadow --history`; omit the option", shown(path))))
-        }
-        Some(ExitCode::Usage) => Err(refused(format!(
-            "{} is too old for the command `shadow`; downgrade with `lockstep admin restart`",
-            shown(path)
-        ))),
         code => Err(Fatal { code: code.unwrap_or(ExitCode::CheckFailed), ..failed(&output.status) }),
     }
 }

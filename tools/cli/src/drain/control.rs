@@ -209,7 +209,7 @@ fn unreachable(path: &Path, error: &io::Error) -> Fatal {
         let what = format!("{path:?}: {error}; run the command as root or as the service's user");
         return Fatal::new(ExitCode::NotPermitted, what);
     }
-    let what = format!("the service does not run, or runs release 0.2.0 or an earlier one ({path:?}: {error})");
+    let what = format!("the service does not run ({path:?}: {error})");
     Fatal::new(ExitCode::NotRunning, what)
 }
 
@@ -217,7 +217,7 @@ fn unreachable(path: &Path, error: &io::Error) -> Fatal {
 mod tests {
     use super::*;
 
-    /// A supervisor or a draining worker may be of any earlier release.
+    /// A supervisor or a draining worker may be of an earlier release.
     #[test]
     fn the_messages_are_frozen() {
         let upgrade = serde_json::to_string(&Upgrade { binary: "/new".into(), timeout_ms: 5 }).unwrap();

@@ -144,7 +144,7 @@ fn wait_until_ready(mut channel: &UnixStream, timeout: Duration) -> io::Result<(
                     continue;
                 }
             }
-            (_, [] | [READY, ..]) => "it has exited; release 0.2.0 and earlier ones need a restart".to_owned(),
+            (_, [] | [READY, ..]) => "it has exited".to_owned(),
             (_, reason) => String::from_utf8_lossy(reason).into_owned(),
         };
         return Err(io::Error::other(reason));

@@ -38,7 +38,7 @@ pub fn write(data: &Path, restart: &RestartView) -> io::Result<()> {
 mod tests {
     use super::*;
 
-    /// A supervisor of release 0.1.0 writes these bytes, and every later node must read them.
+    /// A supervisor of an earlier release writes these bytes, and every later node must read them.
     const GOLDEN: &str = r#"{"format":1,"restart":{"id":7,"state":"rolling_back","reason":"why","by":"anna","binary":"/b","sha256":"ab","version":"lockstep 2","previous_version":"lockstep 1","start_timeout_ms":5,"probation_ms":6}}"#;
 
     #[test]

@@ -59,7 +59,6 @@ fn text(nodes: &[HostPort], partition: u8, listen: &HostPort, monitor_port: u16)
             "# The address from which this host's FIX translator and trading API connect.\nproxies = [\"{source}\"]\n"
         )
     });
-    // Release 0.1.0 does not know this key.
     let partition = if partition == 0 { String::new() } else { format!("partition = {partition}\n") };
     format!(
         "# A gateway, written by `lockstep init`. Start it with `lockstep gateway` in this directory (docs/how-to/gateway.md).

@@ -161,11 +161,7 @@ impl Comparison {
             to_index: self.index(),
             releases: self.releases.clone(),
             checksums: ChecksumKind::ALL.map(compared).into(),
-            coverage: Some(Coverage::new(
-                self.past_days.report(),
-                types(ChecksumKind::Streams),
-                types(ChecksumKind::Feed),
-            )),
+            coverage: Coverage::new(self.past_days.report(), types(ChecksumKind::Streams), types(ChecksumKind::Feed)),
         }
     }
 

@@ -16,8 +16,7 @@ pub struct Report {
     /// Those that the node ran meanwhile.
     pub releases: Vec<String>,
     pub checksums: Vec<Compared>,
-    /// `None` from release 0.2.0, which compares the OUCH output of the current day only.
-    pub coverage: Option<Coverage>,
+    pub coverage: Coverage,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -131,15 +130,12 @@ impl fmt::Display for Report {
                 None => writeln!(f, "equal for {orders} orders, in {samples} samples up to batch {last_index}")?,
             }
         }
-        match &self.coverage {
-            Some(coverage) => coverage.fmt(f)?,
-            None => writeln!(f, "past OUCH        NOT COMPARED: this binary's shadow compares only the current day")?,
-        }
+        self.coverage.fmt(f)?;
         let from = self.from_index;
         let to = self.to_index;
         let releases = self.releases.join(", ");
         write!(f, "passed: no difference from release {releases} between batches {from} and {to}")?;
-        let days = self.coverage.iter().flat_map(|it| &it.past_days);
+        let days = self.coverage.past_days.iter();
         let missed: u64 = days.filter(|it| it.not_compared.is_some()).map(|it| it.count).sum();
         let idle = self.titles(|it| it.orders == 0);
         if !idle.is_empty() {

@@ -172,10 +172,10 @@ fn a_past_day_counts_only_if_its_files_are_retained_and_intact() {
     let equal = format!("equal for {messages} messages on {YESTERDAY}");
     assert!(with.to_string().contains(&equal) && with.to_string().ends_with("not compared: 1\n"), "{with}");
     assert!(with.checksums[1].orders > without.checksums[1].orders);
-    let unseen = |report: &Report| report.coverage.as_ref().unwrap().unseen_ouch.len();
+    let unseen = |report: &Report| report.coverage.unseen_ouch.len();
     assert!(unseen(&with) < unseen(&without), "{with}{without}");
 
-    let itch = &with.coverage.as_ref().unwrap().unseen_itch;
+    let itch = &with.coverage.unseen_itch;
     assert!(itch.contains(&"BrokenTrade".to_owned()) && !itch.contains(&"AddOrder".to_owned()), "{with}");
 
     for name in ["1.stream", "ended"] {
@@ -215,10 +215,4 @@ fn every_ouch_message_is_listed_or_never_sent() {
     let listed = |message_type: &u8| OUCH_SENT.iter().any(|it| it.0 == *message_type);
     let others = Vec::from_iter(Outbound::MESSAGES.iter().map(|it| it.0).filter(|it| !listed(it)));
     assert_eq!(others, [outbound::CancelPending::TYPE, outbound::CancelReject::TYPE]);
-}
-
-#[test]
-fn the_report_of_release_0_2_0_is_accepted_and_its_limit_is_named() {
-    let report: Report = serde_json::from_str(r#"{"from_index":0,"to_index":9,"releases":[],"checksums":[]}"#).unwrap();
-    assert!(report.to_string().contains("compares only the current day"), "{report}");
 }

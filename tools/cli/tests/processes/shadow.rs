@@ -185,7 +185,7 @@ fn bad_input_is_refused_by_name() {
     let node = &fixture.directory;
     let upgrade = |node, file: &str| lockstep(binary(), node, &format!("{UPGRADE} --binary {file}"));
     refused(&mut upgrade(node, &binaries.script("other", "echo other 1.0")), 1, "not a Lockstep binary");
-    refused(&mut upgrade(node, &binaries.release("first", "exit 2")), 1, "too old for the command `shadow`");
+    refused(&mut upgrade(node, &binaries.release("usage", "exit 2")), 2, "has not passed");
     refused(&mut upgrade(node, &binaries.release("older", "exit 17")), 17, "nothing was changed");
     refused(&mut upgrade(node, &binaries.release("silent", "exit 0")), 1, "has not passed");
 

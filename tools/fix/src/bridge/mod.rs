@@ -207,7 +207,8 @@ impl Bridge {
                 self.session.sender.log_out("another connection has logged in to the venue as this user", now);
             }
         } else if let Some(next) = next.or(current) {
-            // Release 0.2.0 announces none. If that skips a trading session, the restatement reveals its fills.
+            // A node announces none after a session that it has lost. If that skips a trading session, the
+            // restatement reveals its fills.
             self.handle_event(Event::NextSession(next), now);
         } else {
             self.session.sender.log_out(NO_DAY, now);

@@ -298,20 +298,14 @@ fn restriction_hints(view: &ClusterView) -> Vec<String> {
         // `recover` would be refused.
         return hints;
     }
-    let recovery = "run `lockstep cluster recover --accept-loss unknown` on the node with the longest log, which loses an \
-                    unknown number of acknowledged records";
-    hints.push(if voters().all(|member| member.connected) {
-        // Only release 0.2.0 and earlier leave this to an operator.
-        format!(
-            "All voters are connected, so they elect the longest log, and suspend trading if records may be lost. If they do not: \
-             {recovery}."
-        )
+    let hint = if voters().all(|member| member.connected) {
+        "All voters are connected, so they elect the longest log, and suspend trading if records may be lost."
     } else {
-        format!(
-            "A missing voter may have the only copy, so the cluster waits until all voters are present. Start it. If one never \
-            returns, {recovery}."
-        )
-    });
+        "A missing voter may have the only copy, so the cluster waits until all voters are present. Start it. If one never \
+         returns, run `lockstep cluster recover --accept-loss unknown` on the node with the longest log, which loses an \
+         unknown number of acknowledged records."
+    };
+    hints.push(hint.to_owned());
     hints
 }
 

@@ -1,9 +1,8 @@
-"""A funded cluster of an earlier release is upgraded as the guides say, while OUCH and FIX clients trade with each other.
+"""A funded cluster of the previous minor release is upgraded as the guides say, while OUCH and FIX clients trade with each other.
 
 Usage: upgrade_trial.py BINARY DIRECTORY --earlier BINARY [--seed N]
-It needs root, like trial.py. The nodes, the gateway and the translator are replaced, the features that the earlier release lacks
-are activated, and the leader is killed. Every fill of the export must reach its client once. No client of the gateway may be
-disconnected, except by the restart that a translator of release 0.2.0 needs.
+It needs root, like trial.py. The nodes, the gateway and the translator are replaced, more features are activated, and the leader
+is killed. Every fill of the export must reach its client once. No client of the gateway or the translator may be disconnected.
 """
 
 import json
@@ -24,8 +23,10 @@ from checker import ouch50
 from nodes import ASSETS, FIRMS, PASSWORD
 from traders import History, Trader
 
-#: Each must end up active. The last needs the one before it.
-FEATURES = ["corrections_0_3", "rules", "rules_2"]
+#: Active before the upgrade, as in a new venue of the earlier release.
+SEED_FEATURES = ["corrections_0_3"]
+#: Activated after the upgrade, in this order. Add those of this release.
+FEATURES = ["rules", "rules_2"]
 RULE = "version 2\nstate bought: number = 0 per firm\non trade bought = if is_buy then bought + quantity else bought\n"
 BEHIND_GATEWAY, DIRECT = "DAVE", "ERIN"
 # A node trusts a binary only if no other user can replace it, which need not hold for the build's directory.
@@ -33,10 +34,10 @@ RELEASES = Path("/dev/shm/releases")
 
 
 class EarlierCluster(fix_trial.ContinuousCluster):
-    """Has only the configuration keys of release 0.2.0."""
+    """Has only the configuration keys of release 0.3.0."""
 
     def __init__(self, binary, directory, network):
-        super().__init__([], binary, directory, network, 3, [*fix_trial.USERS, BEHIND_GATEWAY, DIRECT])
+        super().__init__(SEED_FEATURES, binary, directory, network, 3, [*fix_trial.USERS, BEHIND_GATEWAY, DIRECT])
 
     def _configuration(self, node):
         funded = r'\g<0>\nbase_currency = \1\nquote_currency = "USD"\nfunded = true\nmaker_fee = "0.1%"\ntaker_fee = "0.2%"'
@@ -125,10 +126,7 @@ def upgrade(trial, binary):
     trial.trade()
     assert all(trader.logons == 1 for trader in trial.traders), "the upgrade has disconnected a FIX client"
 
-    needs_restart = earlier == "0.2.0"
-    (fix_trial.restart if needs_restart else fix_trial.upgrade)(trial)
-    logons = 1 + needs_restart
-    trial.wait("the logons", lambda: all(trader.logons >= logons for trader in trial.traders))
+    fix_trial.upgrade(trial)
     trial.trade()
 
     def inactive():
@@ -146,7 +144,7 @@ def upgrade(trial, binary):
     trial.trade()
 
     trial.stop_ouch_traders()
-    assert all(trader.logons == logons for trader in trial.traders), "a FIX client was disconnected"
+    assert all(trader.logons == 1 for trader in trial.traders), "a FIX client was disconnected"
     ouch_logins = Counter(event["user"] for event in trial.ouch_events("login"))
     assert ouch_logins[BEHIND_GATEWAY] == 1, "the gateway has disconnected its client"
     return f"from {earlier}, {len(trial.ouch_events('send'))} OUCH and {sum(len(it.sent) for it in trial.traders)} FIX requests"

@@ -49,7 +49,7 @@ const PARTS: &[Step<Run>] = &[
     part("soak", "a venue is killed and restarted under load", Repeated(10, soak)),
     part("feed", "a recorded day through the feed, with datagram loss and a leader kill; the feed's bench under valgrind", Once(feed)),
     part("long-tests", "all tests, with more seeds and cycles", Once(long_tests)),
-    part("upgrade", "a trading cluster is upgraded to the trial build and from each release, and back", Unbounded(upgrade::nightly)),
+    part("upgrade", "a trading cluster is upgraded to the trial build and from the previous release, and back", Unbounded(upgrade::nightly)),
     part("systemd", "the packaged services under systemd: restarts, the watchdog, upgrades, a cluster", Unbounded(dist::check_systemd)),
     part("podman", "the image is built, and the Compose file runs the guide's commands", Unbounded(dist::check_podman)),
     part("qemu-6.1", "the kernel bypass tests on Debian's Linux 6.1", Unbounded(|sh| qemu::run(sh, "linux-image-cloud-amd64", (6, 1)))),

@@ -13,28 +13,21 @@ const RELEASES: &str = include_str!("../releases.txt");
 const TRIAL_PATCH: &str = "engine/core/future/trial.patch";
 
 pub fn ci(sh: &Shell) -> Result<()> {
-    releases(RELEASES, env!("CARGO_PKG_VERSION"))?;
+    previous_minor_release(RELEASES, env!("CARGO_PKG_VERSION"))?;
     Ok(cmd!(sh, "git apply --check {TRIAL_PATCH}").run()?)
 }
 
 pub fn nightly(sh: &Shell) -> Result<()> {
     test(sh, &build(sh, "HEAD", Some(TRIAL_PATCH))?, "the_trial_build")?;
-    let releases = releases(RELEASES, env!("CARGO_PKG_VERSION"))?;
-    println!("{} earlier releases", releases.len());
-    for (version, commit) in releases {
-        let binary = build(sh, commit, None)?;
-        let printed = cmd!(sh, "{binary} --version").read()?;
-        ensure!(
-            printed.split(' ').nth(1) == Some(version),
-            "commit {commit} is not release {version}: it prints {printed}"
-        );
-        test(sh, &binary, "a_release")?;
-        // The first release has neither FIX nor funded accounts.
-        if version != "0.1.0" {
-            trial(sh, &binary)?;
-        }
-    }
-    Ok(())
+    let (version, commit) = previous_minor_release(RELEASES, env!("CARGO_PKG_VERSION"))?;
+    let binary = cached_build(sh, commit)?;
+    let printed = cmd!(sh, "{binary} --version").read()?;
+    ensure!(
+        printed.split(' ').nth(1) == Some(version),
+        "commit {commit} is not release {version}: it prints {printed}"
+    );
+    test(sh, &binary, "a_release")?;
+    trial(sh, &binary)
 }
 
 fn trial(sh: &Shell, earlier: &Path) -> Result<()> {
@@ -48,11 +41,32 @@ fn trial(sh: &Shell, earlier: &Path) -> Result<()> {
 
 /// Its version and its commit.
 pub fn last_release() -> Result<Option<(&'static str, &'static str)>> {
-    Ok(releases(RELEASES, env!("CARGO_PKG_VERSION"))?.pop())
+    Ok(releases(RELEASES)?.pop())
 }
 
-/// The version and the commit of each release. The list is empty until the commit after the first release.
-fn releases<'a>(text: &'a str, this_version: &str) -> Result<Vec<(&'a str, &'a str)>> {
+/// The version and the commit of the latest patch release of the minor release before `this_version`.
+fn previous_minor_release<'a>(text: &'a str, this_version: &str) -> Result<(&'a str, &'a str)> {
+    let [major, minor, _] = numbers(this_version)?;
+    let mut earlier = Vec::new();
+    for release in releases(text)? {
+        let version = numbers(release.0)?;
+        if version < [major, minor, 0] {
+            earlier.push((version, release));
+        }
+    }
+    let latest = earlier.into_iter().max();
+    let previous = latest.filter(|(version, _)| minor == 0 || version[..2] == [major, minor - 1]);
+    let previous = previous.map(|(_, release)| release);
+    previous.with_context(|| format!("tools/checks/xtask/releases.txt lacks the minor release before {this_version}"))
+}
+
+fn numbers(version: &str) -> Result<[u16; 3]> {
+    let numbers: Option<Vec<u16>> = version.trim_end_matches("-dev").split('.').map(|it| it.parse().ok()).collect();
+    numbers.and_then(|it| it.try_into().ok()).with_context(|| format!("{version} is not a version X.Y.Z"))
+}
+
+/// The version and the commit of each release.
+fn releases<'a>(text: &'a str) -> Result<Vec<(&'a str, &'a str)>> {
     let is_id = |id: &str| id.len() == 40 && id.bytes().all(|byte| byte.is_ascii_hexdigit());
     let parse = |line: &'a str| {
         let release = line.split_once(' ').filter(|(_, commit)| is_id(commit));
@@ -61,12 +75,20 @@ fn releases<'a>(text: &'a str, this_version: &str) -> Result<Vec<(&'a str, &'a s
         })
     };
     let lines = text.lines().filter(|it| !it.is_empty() && !it.starts_with('#'));
-    let releases: Vec<_> = lines.map(parse).collect::<Result<_>>()?;
-    ensure!(
-        !releases.is_empty() || this_version.trim_end_matches("-dev") == "0.1.0",
-        "tools/checks/xtask/releases.txt lacks the commit of release 0.1.0"
-    );
-    Ok(releases)
+    lines.map(parse).collect()
+}
+
+/// Builds a commit, unless an earlier run has kept its binary.
+fn cached_build(sh: &Shell, commit: &str) -> Result<PathBuf> {
+    let directory = sh.create_dir(target_dir(sh).join("releases").join(commit))?;
+    let binary = directory.join("lockstep");
+    if !binary.exists() {
+        // An interrupted copy must not count as the binary.
+        let partial = directory.join("partial");
+        sh.copy_file(build(sh, commit, None)?, &partial)?;
+        std::fs::rename(partial, &binary)?;
+    }
+    Ok(binary)
 }
 
 /// Builds a commit in a temporary copy. The next call overwrites the binary.
@@ -106,13 +128,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_later_version_needs_the_full_id_of_a_release() {
+    fn the_latest_patch_of_the_previous_minor_release_is_chosen() {
         let id = "a".repeat(40);
-        let text = format!("# comment\n0.1.0 {id}\n");
-        assert_eq!(releases(&text, "0.2.0-dev").unwrap(), [("0.1.0", &*id)]);
-        assert!(releases("# comment\n", "0.1.0").unwrap().is_empty());
-        assert!(releases("# comment\n", "0.1.0-dev").unwrap().is_empty());
-        assert!(releases("# comment\n", "0.2.0-dev").is_err());
-        assert!(releases("0.1.0 abc123\n", "0.2.0-dev").is_err());
+        let versions = ["0.2.0", "0.3.0", "0.3.10", "0.4.0", "0.3.9", "0.2.1"];
+        let text = String::from_iter(versions.map(|version| format!("# comment\n{version} {id}\n")));
+        for (this, previous) in [("0.4.0-dev", "0.3.10"), ("0.4.1", "0.3.10"), ("0.5.0", "0.4.0"), ("1.0.0", "0.4.0")] {
+            assert_eq!(previous_minor_release(&text, this).unwrap(), (previous, &*id), "{this}");
+        }
+        assert!(previous_minor_release(&text, "0.6.0-dev").is_err());
+    }
+
+    #[test]
+    fn a_later_version_needs_the_full_id_of_a_release() {
+        assert!(previous_minor_release("# comment\n", "0.2.0-dev").is_err());
+        assert!(previous_minor_release("0.1.0 abc123\n", "0.2.0-dev").is_err());
     }
 }

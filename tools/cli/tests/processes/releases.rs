@@ -72,9 +72,7 @@ fn a_release_accepts_the_command_lines_of_the_units() {
             let help = |words: &[&str]| Command::new(&old).args(words).arg("--help").output_in_time().expect("an exit");
             // A service that the release lacks is no concern of a rollback.
             let has_service = help(&words[..1]).status.success();
-            // `lockstep-release` reloads the translator and the JSON feed only if the release can drain.
-            let is_draining = matches!(words[..], ["fix" | "feed", "upgrade", ..]);
-            if has_service && (!is_draining || help(&[words[0], "status"]).status.success()) {
+            if has_service {
                 assert!(help(&words).status.success(), "the release refuses `{line}`");
                 checked += 1;
             }
@@ -92,15 +90,9 @@ fn a_release_is_upgraded_to_this_build_and_back() {
     let mut trading = Trading::start(old.as_ref());
     let [first, second, last] = trading.order();
     roll(&mut trading, &[first, second], &new);
-    if succeed(Command::new(&old).arg("--version")).starts_with("lockstep 0.1.") {
-        // A node without order rules blocks them, and applies the refused attempts.
-        succeed(&mut cluster_command(trading.node(last), &["transfer"]));
-        let blocker = format!("node {} runs release 0.1.", last + 1);
-        wait_until("the old node is named", || {
-            let why = run(&new, trading.node(first), "feature activate rules=on --yes").unwrap_err();
-            why.contains(&blocker) && why.contains("lacks rules")
-        });
-    }
+    // The old node follows a leader of this build.
+    succeed(&mut cluster_command(trading.node(last), &["transfer"]));
+    trading.order();
     roll(&mut trading, &[last], &new);
     run(&new, trading.node(last), "feature activate order_rule=1 --yes").expect_err("there is no rule");
     trading.restart(last, &old).expect("a rollback");
@@ -132,7 +124,7 @@ fn a_release_is_upgraded_downgraded_and_gets_a_rule_and_funds_behind_a_gateway_w
     let new = binaries.install("this", binary());
     let plan = VenueOptions { feed: Some(String::new()), ..plan() };
     let (cluster, gateway, _process, mut client) = cluster_with_client(old.as_ref(), temporary.path(), NODES, &plan);
-    // The gateway of 0.1.0 exits after a handover, so its successors are not children of the test.
+    // The successors of the gateway are not children of the test.
     let _successors = EndGateways(&gateway);
     let downgrade = format!("admin restart {old} --probation 100ms");
     let upgrade = "upgrade --duration 1s --probation 100ms --leader-probation 1s";

@@ -95,13 +95,13 @@ fn the_guide_to_version_2_works_as_written() {
     assert!(shown["state"].as_array().expect("a list").iter().any(is_buyer), "{shown}");
     assert_contains(&exits(1, "lockstep feature revert rules_2 --timeout 60s", path), &["revert order_rule --default"]);
 
-    // Regression: a revert dropped the firms' state without a word, and the guide's way back to 0.2.0 was refused.
+    // Regression: a revert dropped the firms' state without a word, and the guide's way to version 1 was refused.
     std::fs::write(path.join("old.rule"), "reject restricted if quantity > 5000").expect("write");
     std::fs::write(path.join("new.rule"), "version 2\nupgrades 2\nstate n: number = 0 per firm").expect("write");
     exits(0, "lockstep rule deploy old.rule --timeout 60s && lockstep rule deploy new.rule --timeout 60s", path);
     let reverted = exits(0, "lockstep feature revert order_rule --timeout 60s", path);
     assert_contains(&reverted, &["the firms' state of rule 3 is discarded"]);
-    run_page("Return to release 0.2.0", path);
+    run_page("Return to version 1", path);
 
     let source = r#"reject restricted if firm == "ALFA01" or symbol == "AAPL" or symbol == "APPL""#;
     std::fs::write(path.join("names.rule"), source).expect("write");

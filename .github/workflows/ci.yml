@@ -51,7 +51,6 @@ jobs:
       - uses: actions/checkout@v4
       - run: rustup default "$(awk -F'"' '/^rust-version/ { print $2 }' Cargo.toml)"
       - run: cargo build --workspace --all-targets --locked
-      - run: cargo check --manifest-path tools/checks/fuzz/Cargo.toml --locked
 
   nightly-parts:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'

@@ -1,5 +1,4 @@
-//! Interprets fuzz input as a sequence of choices. Also provides aligned buffers and a random
-//! number generator.
+//! Interprets fuzz input as a sequence of choices. Also provides aligned buffers.
 
 /// Reads choices from the start of the input, and zeros after its end.
 #[derive(Clone, Copy, Debug)]
@@ -61,23 +60,5 @@ impl Aligned {
 
     pub fn bytes(&self) -> &[u8] {
         &self.buffer[self.at..self.at + self.length]
-    }
-}
-
-/// The random number generator SplitMix64.
-#[derive(Clone, Copy, Debug)]
-pub struct Random(pub u64);
-
-impl Random {
-    pub fn draw(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ (z >> 31)
-    }
-
-    pub fn below(&mut self, bound: usize) -> usize {
-        (self.draw() % bound.max(1) as u64) as usize
     }
 }

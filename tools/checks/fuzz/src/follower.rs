@@ -56,10 +56,7 @@ pub mod received {
         fn new() -> Self {
             // On a disk, creating the log buffer would dominate the run time.
             let memory = Path::new(DEFAULT_DIRECTORY);
-            let directory = match memory.is_dir() {
-                true => memory.to_owned(),
-                false => std::env::temp_dir(),
-            };
+            let directory = if memory.is_dir() { memory.to_owned() } else { std::env::temp_dir() };
             let path = directory.join(format!("fuzz-received-{}", std::process::id()));
             let options = StartOptions {
                 open: OpenOptions { policy: AcknowledgementPolicy::Durable, allow_volatile: true },

@@ -72,7 +72,7 @@ fn make(path: &std::path::Path) -> Crashed {
         cluster_id: meta.cluster_id,
         journal_id: meta.journal_id,
         segment_data_length: meta.segment_data_length,
-        boot_id: lockstep_journal::BootId::current().expect("a boot"),
+        boot_id: BootId::current().expect("a boot"),
     };
     let buffer = LogBuffer::create(&options, &LogTail::EMPTY, &[]).expect("a log buffer");
     let mut appender = buffer.appender(meta.timeline_id).expect("its appender");
@@ -427,7 +427,7 @@ pub mod stream {
         if let Some(marks) = StreamMarks::decode(data) {
             assert_eq!(marks.encode(), data);
         }
-        let files = lockstep_journal::storage::MemoryStorage::new();
+        let files = MemoryStorage::new();
         for name in ["ended", lockstep_journal::archive::MANIFEST_NAME] {
             files.put(name, data);
         }

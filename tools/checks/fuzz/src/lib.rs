@@ -29,7 +29,7 @@ pub mod wire;
 use std::path::Path;
 
 /// One target: its name, its function, and its seed inputs.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Debug)]
 pub struct Target {
     pub name: &'static str,
     pub run: fn(&[u8]),
@@ -86,20 +86,50 @@ targets! {
     handover::handover_message
 }
 
-pub fn print_names() {
-    for target in TARGETS {
-        println!("{}", target.name);
+/// Returns the function of the target that `LOCKSTEP_FUZZ_TARGET` names, after writing its seeds to the directory
+/// `LOCKSTEP_FUZZ_SEEDS`, if that is set. For the name `list`, prints all names and exits.
+pub fn prepare() -> fn(&[u8]) {
+    let name = std::env::var("LOCKSTEP_FUZZ_TARGET").unwrap_or_default();
+    if name == "list" {
+        TARGETS.iter().for_each(|target| println!("{}", target.name));
+        std::process::exit(0);
     }
+    let Some(target) = TARGETS.iter().find(|target| target.name == name) else {
+        eprintln!("LOCKSTEP_FUZZ_TARGET={name}: no such target; `list` names them");
+        std::process::exit(2);
+    };
+    if let Some(directory) = std::env::var_os("LOCKSTEP_FUZZ_SEEDS") {
+        for (at, seed) in (target.seeds)().iter().enumerate() {
+            std::fs::write(Path::new(&directory).join(format!("seed-{at:02}")), seed).expect("a writable directory");
+        }
+    }
+    target.run
 }
 
-/// Writes a target's seed inputs to a corpus directory.
-pub fn write_seeds(target: &Target, directory: &Path) {
-    std::fs::create_dir_all(directory).expect("a corpus directory");
-    for (at, seed) in (target.seeds)().iter().enumerate() {
-        std::fs::write(directory.join(format!("seed-{at:02}")), seed).expect("a writable directory");
-    }
-}
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::collections::BTreeSet;
+    use std::panic::catch_unwind;
 
-pub fn target(name: &str) -> Option<&'static Target> {
-    TARGETS.iter().find(|target| target.name == name)
+    /// docs/reference/interop.md#fuzzing describes the files.
+    #[test]
+    fn every_target_passes_its_seeds_and_its_corpus() {
+        let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("corpus");
+        let files = std::fs::read_dir(&directory).unwrap().map(|it| it.unwrap().file_name().into_string().unwrap());
+        let expected = TARGETS.iter().map(|target| format!("{}.hex", target.name));
+        assert_eq!(BTreeSet::from_iter(files), BTreeSet::from_iter(expected), "each target needs one corpus file");
+
+        for Target { name, run, seeds } in TARGETS {
+            for (index, seed) in seeds().iter().enumerate() {
+                assert!(catch_unwind(|| run(seed)).is_ok(), "{name} failed for its seed {index}");
+            }
+            let corpus = std::fs::read_to_string(directory.join(format!("{name}.hex"))).unwrap();
+            for (number, line) in (1..).zip(corpus.lines()) {
+                let digits = line.split_once('#').map_or(line, |(digits, _)| digits);
+                let input = hex::decode(digits.trim()).unwrap_or_else(|error| panic!("{name}.hex:{number}: {error}"));
+                assert!(catch_unwind(|| run(&input)).is_ok(), "{name} failed for {name}.hex:{number}");
+            }
+        }
+    }
 }

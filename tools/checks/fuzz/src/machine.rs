@@ -716,7 +716,7 @@ pub mod apply_orders {
                 }
                 18 if script.u8().is_multiple_of(2) => {
                     self.date += 1;
-                    let body = lockstep_record::command::DayRoll {
+                    let body = DayRoll {
                         midnight: 1,
                         times_from: 1,
                         evening_times_from: 1,
@@ -819,8 +819,8 @@ pub mod apply_orders {
     }
 
     pub fn seeds() -> Vec<Vec<u8>> {
-        let mut random = crate::bytes::Random(7);
-        let mut seed = |length: usize| (0..length).map(|_| random.draw() as u8).collect();
+        let mut random = lockstep_random::Random(7);
+        let mut seed = |length: usize| (0..length).map(|_| random.next() as u8).collect();
         vec![
             vec![0; 40],
             funded_trades(),

@@ -1,15 +1,16 @@
 //! Fuzz targets for the client's feed handler and order book, with nodes that may send anything.
 
-use crate::bytes::{Random, Script};
+use crate::bytes::Script;
 use lockstep_client::feed::{Action, Book, FeedEvent, FeedHandler, LinkId, Start, Subscription};
 use lockstep_client::{Login, Side};
+use lockstep_random::Random;
 use lockstep_wire::itch::{EndOfSnapshot, InstrumentReference, Message};
 use lockstep_wire::{mold, soup};
 
 /// Scripts of random bytes.
 fn random_seeds() -> Vec<Vec<u8>> {
     let mut random = Random(1);
-    (0..32).map(|_| (0..2048).map(|_| random.draw() as u8).collect()).collect()
+    (0..32).map(|_| (0..2048).map(|_| random.next() as u8).collect()).collect()
 }
 
 /// Whatever arrives, numbers skip only where an event says so and never go back, no session is entered

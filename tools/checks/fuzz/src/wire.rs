@@ -178,9 +178,10 @@ pub mod soup_server {
                 if let Some(name) = response {
                     trace.push("login".into());
                     let number = StreamNumber(1);
-                    let sent = match accept {
-                        true => session.login_accepted(&name, number, now, &mut out),
-                        false => session.login_rejected(LoginRejectReason::NotAuthorized, &mut out),
+                    let sent = if accept {
+                        session.login_accepted(&name, number, now, &mut out)
+                    } else {
+                        session.login_rejected(LoginRejectReason::NotAuthorized, &mut out)
                     };
                     assert!(sent.is_some());
                 }

@@ -61,6 +61,15 @@ impl Budget {
     }
 }
 
+/// Runs `work(0)` and `work(1)` in two threads.
+pub fn on_two_cores<T: Send>(work: impl Fn(u64) -> T + Sync) -> [T; 2] {
+    let work = &work;
+    std::thread::scope(|scope| {
+        let threads = [0, 1].map(|index| scope.spawn(move || work(index)));
+        threads.map(|thread| thread.join().expect("the work does not panic"))
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

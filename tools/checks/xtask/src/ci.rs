@@ -107,14 +107,11 @@ fn run_both_queues(sh: &Shell) -> Result<Vec<Outcome>> {
 
 fn format(sh: &Shell) -> Result<()> {
     cmd!(sh, "cargo fmt --all --check").run()?;
-    cmd!(sh, "cargo fmt --manifest-path tools/checks/fuzz/Cargo.toml --check").run()?;
     Ok(cmd!(sh, "actionlint").run()?)
 }
 
 /// Advisories need the internet, so only the hosted workflow checks them.
 fn deny(sh: &Shell) -> Result<()> {
-    // Only the nightly task compiles the fuzz targets. This finds their stale lock file at no cost.
-    cmd!(sh, "cargo tree --locked --depth 0 --manifest-path tools/checks/fuzz/Cargo.toml").run()?;
     Ok(cmd!(sh, "cargo deny --locked check bans licenses sources").run()?)
 }
 

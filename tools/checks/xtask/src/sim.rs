@@ -1,7 +1,7 @@
 //! Simulations of every scenario (docs/design/simulator.md). CI uses a release build, and the nightly task a build with
 //! debug assertions and overflow checks.
 
-use crate::budget::Budget;
+use crate::budget::{Budget, on_two_cores};
 use crate::cargo::{dev_binary, sim_executable};
 use crate::seed::fresh_seed;
 use anyhow::{Context, Result, ensure};
@@ -97,11 +97,7 @@ pub fn nightly(sh: &Shell, budget: &mut Budget, group: Group) -> Result<()> {
     let result = budget.run_units("scenarios", &Vec::from_iter(seeds_min.keys().copied()), |&scenario, share| {
         let first = fresh_seed()?;
         let seeds_min = seeds_min[scenario];
-        let results = std::thread::scope(|scope| {
-            [first, first + (1 << 48)]
-                .map(|first| scope.spawn(move || run_batches(simulator, scenario, first, seeds_min, share)))
-                .map(|thread| thread.join().expect("a batch does not panic"))
-        });
+        let results = on_two_cores(|core| run_batches(simulator, scenario, first + (core << 48), seeds_min, share));
         for result in results {
             let (done, largest) = result?;
             (seeds, batch_max) = (seeds + done, batch_max.max(largest));

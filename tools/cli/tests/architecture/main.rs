@@ -58,6 +58,7 @@ const CRATES: &[Crate] = &[
     ("tools/fix",             "lockstep-fix",           "random record core testkit-core wire client runtime service translator"),
     ("tools/monitor",         "lockstep-monitor",       "record wire net client runtime service web api"),
     ("tools/cli",             "lockstep",               "*"),
+    ("tools/checks/fuzz",     "lockstep-fuzz",          "*"),
     ("tools/checks/xtask",    "xtask",                  ""),
     // Last, so that nothing may depend on it.
     ("engine/core/future",    "lockstep-core-future",   "prefetch rule random record core testkit-core"),
@@ -418,7 +419,8 @@ fn the_core_is_pure() {
 #[test]
 fn no_crate_is_built_differently_for_the_simulator() {
     let mut read = 0;
-    for (directory, ..) in members() {
+    // No crate may depend on the fuzz targets, whose feature only adds libFuzzer.
+    for (directory, ..) in members().into_iter().filter(|row| row.0 != "tools/checks/fuzz") {
         if TEST_ONLY.contains(directory) {
             continue;
         }

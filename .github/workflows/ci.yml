@@ -59,10 +59,13 @@ jobs:
       names: ${{ steps.list.outputs.names }}
     steps:
       - uses: actions/checkout@v4
+        with:
+          # A conditional part is compared with the commit of its last run.
+          fetch-depth: 0
       - id: list
         shell: bash
         run: |
-          names=$(cargo xtask nightly --list | jq --raw-input --null-input --compact-output '[inputs | split(" ")[0]]')
+          names=$(cargo xtask nightly --list | jq --raw-input --null-input --compact-output '[inputs | select(contains(" not due ") | not) | split(" ")[0]]')
           echo "names=$names" >>"$GITHUB_OUTPUT"
 
   nightly:
@@ -72,7 +75,6 @@ jobs:
     container:
       image: rust:bookworm
       options: --privileged --shm-size=4g
-    # The part `mutants` is the longest.
     timeout-minutes: 240
     strategy:
       fail-fast: false

@@ -16,6 +16,8 @@ thread_local! {
 }
 
 /// Returns `long` if `LOCKSTEP_LONG=1` is set. Use it for repetitions and amounts, never to leave out a distinct case.
+///
+/// The nightly task finds the long tests by searching for this function's name, so do not import it under another.
 pub fn sized<T>(default: T, long: T) -> T {
     if std::env::var_os("LOCKSTEP_LONG").is_some_and(|value| value == "1") { long } else { default }
 }

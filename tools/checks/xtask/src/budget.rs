@@ -22,8 +22,9 @@ impl Budget {
         Self { length, repeats, used: Duration::ZERO, coverage: String::new() }
     }
 
-    /// Starts at least one unit, and no other after the deadline. It begins at a random one, so that repeated short
-    /// runs cover all. `run` also gets the unit's share of the remaining time. A pass with a failure is the last.
+    /// Runs every unit, however long that takes. Further passes start no unit after the deadline; they begin at a
+    /// random one, so that none is favoured. `run` also gets the unit's share of the remaining time. A pass with a
+    /// failure is the last.
     pub fn run_units<T: Display>(
         &mut self,
         noun: &str,
@@ -38,7 +39,7 @@ impl Budget {
         let runs = Cell::new(0);
         let left = || self.length.saturating_sub(start.elapsed());
         let result = loop {
-            let in_time = units.iter().take_while(|_| runs.get() == 0 || !left().is_zero());
+            let in_time = units.iter().take_while(|_| runs.get() < count || !left().is_zero());
             let result = check_each(in_time, |unit| {
                 let remaining = count - runs.replace(runs.get() + 1) % count;
                 run(unit, left() / remaining as u32)
@@ -49,11 +50,8 @@ impl Budget {
         };
         self.used = start.elapsed();
 
-        let (covered, omitted) = units.split_at(runs.get().min(count));
-        for (title, units) in [("covered", covered), ("NOT covered", omitted)] {
-            println!("{title} ({}): {}", units.len(), Vec::from_iter(units.iter().map(ToString::to_string)).join(", "));
-        }
-        self.coverage = format!("{} of {count} {noun}", covered.len());
+        assert!(runs.get() >= count, "the first pass is complete");
+        self.coverage = format!("{count} of {count} {noun}");
         if runs.get() > count {
             self.coverage += &format!(" in {} runs", runs.get());
         }
@@ -87,8 +85,8 @@ mod tests {
     }
 
     #[test]
-    fn a_run_covers_at_least_one_unit_and_ends_at_the_deadline_or_after_a_failed_pass() {
-        assert_eq!(run(Duration::ZERO, true, &[1, 2, 3], 0), ("1 of 3 units".to_owned(), true));
+    fn a_run_covers_every_unit_and_ends_at_the_deadline_or_after_a_failed_pass() {
+        assert_eq!(run(Duration::ZERO, true, &[1, 2, 3], 0), ("3 of 3 units".to_owned(), true));
         assert_eq!(run(Duration::MAX, false, &[1, 2, 3], 0), ("3 of 3 units".to_owned(), true));
         assert_eq!(run(Duration::MAX, true, &[1, 2, 3], 4), ("3 of 3 units in 6 runs".to_owned(), false));
         assert_eq!(run(Duration::MAX, true, &[], 0), (String::new(), false));

@@ -45,7 +45,7 @@ pub fn dev_tests(sh: &Shell) -> Result<Vec<Executable>> {
 /// Builds a target of the package in `directory`, such as `--test machine`, with the profile `sim`. The selected
 /// packages are always the same, so that all targets share one build of their dependencies.
 pub fn sim_executable(sh: &Shell, directory: &str, target: &str) -> Result<Executable> {
-    let arguments = format!("build --profile sim -p lockstep-sim -p lockstep-core -p lockstep-raft {target}");
+    let arguments = format!("build --profile sim --workspace {target}");
     let executable = build(sh, &arguments, |_| true)?.into_iter().find(|it| it.package.ends_with(directory));
     executable.with_context(|| format!("`cargo {arguments}` built no executable in {directory}"))
 }

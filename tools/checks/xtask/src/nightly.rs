@@ -1,110 +1,289 @@
-//! `cargo xtask nightly`: the long checks, in parts that can run separately.
+//! `cargo xtask nightly`: the long checks, in parts that can run separately (decision 0152).
 //!
 //! Parts share the release binary, the build of the README's test command, and one build with the profile `sim`.
 
 use crate::budget::Budget;
-use crate::cargo::{Executable, dev_tests, release_binary, sim_executable};
+use crate::cargo::{release_binary, target_dir};
 use crate::ci::{FIX_TRIAL, interop_python, run_interop, run_trial};
+use crate::fuzz::Fuzzer;
+use crate::last_runs::{Covered, PAGE, passed_at};
 use crate::seed::fresh_seed;
 use crate::sim::Group;
-use crate::step::{Outcome, Selection, Step, summarise};
-use crate::transcript::expected_skips;
-use crate::{dist, fuzz, mutants, qemu, sim, upgrade};
-use Run::{Once, Repeated, Unbounded};
-use anyhow::{Context, Result, ensure};
+use crate::step::{Outcome, Selection, Step, run_all, summarise};
+use crate::{dist, fuzz, long_tests, mutants, qemu, sim, upgrade};
+use Queue::{Alone, OneCore, Processes, TwoCores};
+use Run::{Conditional, Once, Plain, Repeated};
+use anyhow::Result;
 use clap::Args;
-use std::fmt;
+use std::fs::File;
+use std::io::Write;
+use std::path::PathBuf;
+use std::process::Command;
 use std::time::{Duration, Instant};
 use xshell::{Shell, cmd};
 
+/// The parts of a queue run one after another. The first three queues run at the same time.
+#[derive(Clone, Copy, PartialEq)]
+enum Queue {
+    /// Real processes, which mostly wait, and have timeouts. The next two queues run at a lower priority.
+    Processes,
+    TwoCores,
+    OneCore,
+    /// Parts that compile for minutes, and would starve the queues with the lower priority.
+    Alone,
+}
+
 #[derive(Clone, Copy)]
 enum Run {
-    /// Uses all of its time, by default this many minutes.
+    /// Runs each of its units, and repeats them until its time is over: by default, this many minutes.
     Repeated(u32, fn(&Shell, &mut Budget) -> Result<()>),
-    /// Runs each of its units once, or as many as its time allows.
+    /// Runs each of its units once.
     Once(fn(&Shell, &mut Budget) -> Result<()>),
-    Unbounded(fn(&Shell) -> Result<()>),
+    /// Has no units, and its time includes its builds.
+    Plain(fn(&Shell) -> Result<()>),
+    /// The same, but it runs only if it is named or what it covers has changed.
+    Conditional(&'static Covered, fn(&Shell) -> Result<()>),
 }
 
-const fn part(name: &'static str, about: &'static str, run: Run) -> Step<Run> {
-    Step { name, about, run }
+type Part = Step<(Queue, Run)>;
+
+const fn part(name: &'static str, about: &'static str, queue: Queue, run: Run) -> Part {
+    Step { name, about, run: (queue, run) }
 }
 
+/// In `TwoCores`, the parts with a fixed time come first, so that the others get the cores that `Processes` frees.
 #[rustfmt::skip]
-const PARTS: &[Step<Run>] = &[
-    part("doc", "rustdoc, warnings denied", Unbounded(doc)),
-    part("sim-node", "fresh seeds of the scenarios with one node", Repeated(20, |sh, budget| sim::nightly(sh, budget, Group::Node))),
-    part("sim-cluster", "the same with a cluster", Repeated(20, |sh, budget| sim::nightly(sh, budget, Group::Cluster))),
-    part("sim-sites", "the same with two sites", Repeated(20, |sh, budget| sim::nightly(sh, budget, Group::Sites))),
-    part("sim-gateways", "the same with gateways", Repeated(20, |sh, budget| sim::nightly(sh, budget, Group::Gateways))),
-    part("sim-membership", "faults aimed at each step of each cluster command",
-        Repeated(30, |sh, budget| sim::nightly(sh, budget, Group::Membership))),
-    part("mutants", "the simulator kills each mutant five times", Once(mutants::nightly)),
-    part("differential", "the state machine against its oracle, with a million commands in each test", Once(differential)),
-    part("fuzz", "every fuzz target", Repeated(25, fuzz::nightly)),
-    part("trials", "all trials of real clusters", Repeated(10, |sh, budget| trials(sh, budget, ""))),
+const PARTS: &[Part] = &[
+    part("trials", "all trials of real clusters", Processes, Repeated(25, |sh, budget| trials(sh, budget, ""))),
     part("operations", "real clusters whose operator commands are interrupted by random faults",
-        Repeated(20, |sh, budget| trials(sh, budget, "operator_commands"))),
-    part("gateway", "a third-party client keeps its connection to a gateway through 100 leader kills", Repeated(5, gateway)),
-    part("soak", "a venue is killed and restarted under load", Repeated(10, soak)),
-    part("feed", "a recorded day through the feed, with datagram loss and a leader kill; the feed's bench under valgrind", Once(feed)),
-    part("long-tests", "all tests, with more seeds and cycles", Once(long_tests)),
-    part("upgrade", "a trading cluster is upgraded to the trial build and from the previous release, and back", Unbounded(upgrade::nightly)),
-    part("systemd", "the packaged services under systemd: restarts, the watchdog, upgrades, a cluster", Unbounded(dist::check_systemd)),
-    part("podman", "the image is built, and the Compose file runs the guide's commands", Unbounded(dist::check_podman)),
-    part("qemu-6.1", "the kernel bypass tests on Debian's Linux 6.1", Unbounded(|sh| qemu::run(sh, "linux-image-cloud-amd64", (6, 1)))),
-    part("qemu-6.12", "the same on Linux 6.12", Unbounded(|sh| qemu::run(sh, "linux-image-6.12-cloud-amd64", (6, 12)))),
+        Processes, Repeated(10, |sh, budget| trials(sh, budget, "operator_commands"))),
+    part("gateway", "a third-party client keeps its connection to a gateway through 100 leader kills",
+        Processes, Repeated(3, gateway)),
+    part("soak", "the long tests with real processes: the kill loop, recorded days, default capacities",
+        Processes, Once(long_tests::soak)),
+    part("sim-node", "fresh seeds of the scenarios with one node",
+        TwoCores, Repeated(8, |sh, budget| sim::nightly(sh, budget, Group::Node))),
+    part("sim-sites", "the same with two sites", TwoCores, Repeated(8, |sh, budget| sim::nightly(sh, budget, Group::Sites))),
+    part("sim-gateways", "the same with gateways",
+        TwoCores, Repeated(10, |sh, budget| sim::nightly(sh, budget, Group::Gateways))),
+    part("sim-cluster", "the same with a cluster",
+        TwoCores, Repeated(18, |sh, budget| sim::nightly(sh, budget, Group::Cluster))),
+    part("fuzz", "every fuzz target", TwoCores, Repeated(20, fuzz::nightly)),
+    part("differential", "the state machine against its oracle, and the engine's other long tests",
+        TwoCores, Once(long_tests::differential)),
+    part("sim-membership", "every aimed fault at each step of each cluster command", OneCore, Once(sim::membership)),
+    part("mutants", "the simulator kills each mutant", Alone, Once(mutants::nightly)),
+    part("upgrade", "a trading cluster is upgraded to the trial build and from the previous release, and back",
+        Alone, Plain(upgrade::nightly)),
+    part("doc", "rustdoc, warnings denied", Alone, Plain(doc)),
+    part("systemd", "the packaged services under systemd: restarts, the watchdog, upgrades, a cluster",
+        Processes, Conditional(&SYSTEMD, dist::check_systemd)),
+    part("podman", "the image is built, and the Compose file runs the guide's commands",
+        Processes, Conditional(&PODMAN, dist::check_podman)),
+    // A guest uses one core, and an emulated clock ignores the host's load. So the two kernels can run at once.
+    part("qemu-6.1", "the kernel bypass tests on Debian's Linux 6.1",
+        OneCore, Conditional(&KERNEL, |sh| qemu::run(sh, "linux-image-cloud-amd64", (6, 1)))),
+    part("qemu-6.12", "the same on Linux 6.12",
+        TwoCores, Conditional(&KERNEL, |sh| qemu::run(sh, "linux-image-6.12-cloud-amd64", (6, 12)))),
 ];
+
+/// The units, the guides whose commands the check runs, and the code that talks to systemd.
+const SYSTEMD: Covered = Covered {
+    paths: &[
+        "tools/dist/systemd",
+        "tools/dist/debian/postinst",
+        "tools/dist/debian/postrm",
+        "tools/dist/debian/prerm",
+        "tools/dist/lockstep-release",
+        "docs/how-to/install.md",
+        "docs/how-to/service.md",
+        "docs/how-to/bypass.md",
+        "engine/node/src/health",
+        "engine/gateway-process/src/handover",
+        "engine/runtime/src/capabilities.rs",
+        "tools/cli/src/drain",
+        "tools/cli/src/restart",
+        "tools/cli/src/monitor.rs",
+        "tools/cli/src/setup/system.rs",
+        "tools/checks/packaging/check_systemd.py",
+        "tools/checks/packaging/machines.py",
+    ],
+    crates: &["sd-notify"],
+};
+
+/// Not the binary: `cargo xtask ci containers` runs the Compose file's commands for every change.
+const PODMAN: Covered = Covered {
+    paths: &[
+        "tools/dist/container",
+        "docs/how-to/containers.md",
+        "tools/checks/packaging/check_podman.py",
+        "tools/checks/packaging/check_container.py",
+    ],
+    crates: &[],
+};
+
+/// The code whose system calls behave differently on other kernels, and its tests. `cargo xtask ci bypass` tests the
+/// code above it on the host's kernel.
+const KERNEL: Covered = Covered {
+    paths: &[
+        "net/xdp",
+        "net/io/src",
+        ":(exclude)net/io/src/memory",
+        "engine/runtime/src/capabilities.rs",
+        "engine/runtime/src/quick_close.rs",
+        "tools/cli/src/doctor/bypass.rs",
+        "tools/cli/tests/processes/bypass.rs",
+        "tools/cli/tests/processes/bypass_preflight.rs",
+        "tools/cli/tests/processes/reset_watcher.rs",
+        "tools/checks/xtask/src/qemu.rs",
+    ],
+    crates: &["io-uring"],
+};
 
 #[derive(Args)]
 pub struct Arguments {
     #[command(flatten)]
     selection: Selection,
-    /// Running time of each part, without its builds. The unit that is running at the deadline still finishes
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    /// Time of each part that repeats its units. A part always runs each unit once, however long that takes
+    #[arg(long, value_name = "N")]
     minutes: Option<u32>,
+    /// Leave out the parts that have passed at this commit, as after an interrupted run
+    #[arg(long, conflicts_with = "list")]
+    resume: bool,
 }
 
-pub fn run(sh: &Shell, Arguments { selection, minutes }: &Arguments) -> Result<()> {
-    let mut parts = selection.choose(PARTS)?;
-    if selection.list {
-        for Step { name, about, run } in parts {
-            let length = match run {
-                Repeated(minutes, _) => format!("{minutes} minutes"),
-                Once(_) => "one pass".to_owned(),
-                Unbounded(_) => "no --minutes".to_owned(),
-            };
-            println!("{name:<15} {length:<13} {about}");
-        }
-        return Ok(());
+pub fn run(sh: &Shell, arguments: &Arguments) -> Result<()> {
+    if arguments.selection.list {
+        return list(sh);
     }
-    for Step { name, .. } in parts.extract_if(.., |part| minutes.is_some() && matches!(part.run, Unbounded(_))) {
-        ensure!(selection.names.is_empty(), "the part `{name}` cannot be bounded: run it without --minutes");
-        println!("{name} cannot be bounded, and is NOT run");
-    }
-    let start = Instant::now();
     let commit = cmd!(sh, "git describe --always --dirty --abbrev=8 --exclude=*").read()?;
-    summarise(&Vec::from_iter(parts.iter().map(|part| run_part(sh, part, *minutes, &commit))), start)
+    sh.create_dir(directory(sh))?;
+    let parts = choose(sh, arguments, &commit)?;
+    let queue = |queue: Queue| Vec::from_iter(parts.iter().filter(|part| part.run.0 == queue));
+    let queues = Vec::from_iter([Processes, TwoCores, OneCore].map(queue).into_iter().filter(|it| !it.is_empty()));
+    let start = Instant::now();
+    let mut outcomes = Vec::new();
+    let mut in_this_process = queue(Alone);
+    if queues.len() > 1 {
+        if arguments.selection.names.is_empty() {
+            outcomes.extend(run_all(sh, &[BUILDS]));
+        }
+        outcomes.extend(run_at_once(sh, &queues, arguments.minutes)?);
+    } else {
+        in_this_process.splice(..0, queues.concat());
+    }
+    for part in in_this_process {
+        outcomes.push(run_part(sh, part, arguments.minutes, &commit)?);
+    }
+    println!("\n{} has the rows for {PAGE}", rows_file(sh).display());
+    summarise(&outcomes, start)
 }
 
-/// Ends with the part's row for the table in docs/design/testing.md.
-fn run_part(sh: &Shell, part: &Step<Run>, minutes: Option<u32>, commit: &str) -> Outcome {
-    let duration = |minutes: u32| Duration::from_secs(60) * minutes;
-    let mut budget = match part.run {
-        Repeated(default, _) => Budget::new(duration(minutes.unwrap_or(default)), true),
-        Once(_) | Unbounded(_) => Budget::new(minutes.map_or(Duration::MAX, duration), false),
+/// The hosted workflow has a job for each line that does not say `not due`.
+fn list(sh: &Shell) -> Result<()> {
+    for Step { name, about, run: (_, run) } in PARTS {
+        let length = match run {
+            Repeated(minutes, _) => format!("{minutes} minutes"),
+            Conditional(covered, _) if !covered.status(sh, name)?.is_due() => "not due".to_owned(),
+            Once(_) | Plain(_) | Conditional(..) => "once".to_owned(),
+        };
+        println!("{name:<15} {length:<11} {about}");
+    }
+    Ok(())
+}
+
+/// Prints why a part is left out, and why a conditional one runs.
+fn choose(sh: &Shell, Arguments { selection, resume, .. }: &Arguments, commit: &str) -> Result<Vec<Part>> {
+    // Two dirty trees of one commit may differ.
+    let can_resume = *resume && !commit.ends_with("-dirty") && sh.path_exists(rows_file(sh));
+    let rows = if can_resume { sh.read_file(rows_file(sh))? } else { String::new() };
+    let mut parts = Vec::new();
+    for part in selection.choose(PARTS)? {
+        let name = part.name;
+        if passed_at(&rows, name) == Some(commit) {
+            println!("{name} does NOT run: it has passed at {commit}");
+            continue;
+        }
+        if let Conditional(covered, _) = part.run.1
+            && selection.names.is_empty()
+        {
+            let status = covered.status(sh, name)?;
+            if !status.is_due() {
+                println!("{name} does NOT run: {status}");
+                continue;
+            }
+            println!("{name} runs: {status}");
+        }
+        parts.push(part);
+    }
+    Ok(parts)
+}
+
+/// Each part builds what it needs, but a build beside other queues would take their time.
+const BUILDS: Step = Step {
+    name: "builds",
+    about: "what the parts that run at the same time need",
+    run: |sh| {
+        release_binary(sh)?;
+        interop_python(sh)?;
+        sim::simulator(sh)?;
+        long_tests::optimised(sh)?;
+        Fuzzer::build(sh).map(drop)
+    },
+};
+
+/// Each queue runs in a child process, which has its own priority, output and processor time.
+fn run_at_once(sh: &Shell, queues: &[Vec<&Part>], minutes: Option<u32>) -> Result<Vec<Outcome>> {
+    let xtask = std::env::current_exe()?;
+    let minutes = Vec::from_iter(minutes.map(|minutes| format!("--minutes={minutes}")));
+    let mut children = Vec::new();
+    for parts in queues {
+        let names = Vec::from_iter(parts.iter().map(|part| part.name));
+        let niceness = if parts[0].run.0 == Processes { "0" } else { "15" };
+        let log_path = directory(sh).join(format!("{}.log", names[0]));
+        println!("{} has the output of: {}", log_path.display(), names.join(" "));
+        let log = File::create(&log_path)?;
+        let mut command = Command::from(cmd!(sh, "nice -n {niceness} {xtask} nightly {names...}").args(&minutes));
+        children.push((command.stdout(log.try_clone()?).stderr(log).spawn()?, log_path));
+    }
+    let mut outcomes = Vec::new();
+    for (parts, (mut child, log_path)) in queues.iter().zip(children) {
+        child.wait()?;
+        let log = String::from_utf8_lossy(&sh.read_binary_file(&log_path)?).into_owned();
+        print!("{log}");
+        outcomes.extend(parts.iter().map(|part| Outcome::parse(part, &log).unwrap_or(Outcome::not_run(part))));
+    }
+    Ok(outcomes)
+}
+
+/// Ends by printing and saving the part's row for the table of last runs.
+fn run_part(sh: &Shell, part: &Part, minutes: Option<u32>, commit: &str) -> Result<Outcome> {
+    let mut budget = match part.run.1 {
+        Repeated(default, _) => Budget::new(Duration::from_secs(60) * minutes.unwrap_or(default), true),
+        Once(_) | Plain(_) | Conditional(..) => Budget::new(Duration::MAX, false),
     };
-    let outcome = Outcome::of(part, || match part.run {
+    let outcome = Outcome::of(part, || match part.run.1 {
         Repeated(_, run) | Once(run) => run(sh, &mut budget),
-        Unbounded(run) => run(sh),
+        Plain(run) | Conditional(_, run) => run(sh),
     });
     let Outcome { name, seconds, result, .. } = &outcome;
-    if budget.coverage.is_empty() {
-        println!("| `{name}` | {commit} | {seconds} s with builds | {result} |");
+    let row = if budget.coverage.is_empty() {
+        format!("| `{name}` | {commit} | {seconds} s with builds | {result} |\n")
     } else {
-        println!("| `{name}` | {commit} | {} s | {result}; ran {} |", budget.used.as_secs(), budget.coverage);
-    }
-    outcome
+        format!("| `{name}` | {commit} | {} s | {result}; ran {} |\n", budget.used.as_secs(), budget.coverage)
+    };
+    print!("{row}");
+    // In one write, because other queues append too.
+    File::options().create(true).append(true).open(rows_file(sh))?.write_all(row.as_bytes())?;
+    Ok(outcome)
+}
+
+fn directory(sh: &Shell) -> PathBuf {
+    target_dir(sh).join("nightly")
+}
+
+fn rows_file(sh: &Shell) -> PathBuf {
+    directory(sh).join("runs.md")
 }
 
 fn doc(sh: &Shell) -> Result<()> {
@@ -127,109 +306,35 @@ fn gateway(sh: &Shell, budget: &mut Budget) -> Result<()> {
     budget.run_units("series of 100 kills", &["gateway.py"], |_, _| run_interop(sh, &python, "gateway", &["100"]))
 }
 
-fn soak(sh: &Shell, budget: &mut Budget) -> Result<()> {
-    let processes = processes(sh)?;
-    budget.run_units("modules", &["kill_loop::"], |module, length| {
-        let _seconds = sh.push_env("LOCKSTEP_SOAK_SECONDS", length.as_secs_f64().ceil().to_string());
-        processes.test(sh, &[module])?.check_tests(&expected_skips(sh)?)
-    })
-}
-
-fn differential(sh: &Shell, budget: &mut Budget) -> Result<()> {
-    let _operations = sh.push_env("LOCKSTEP_OPERATIONS", "1000000");
-    let machine = sim_executable(sh, "engine/core", "--test machine")?;
-    run_tests(sh, budget, "tests", &Tests::list(sh, &machine, "differential::matches", |name| name)?, &[])
-}
-
-fn feed(sh: &Shell, budget: &mut Budget) -> Result<()> {
-    let _rows = sh.push_env("LOCKSTEP_FEED_ROWS", "57515");
-    let processes = processes(sh)?;
-    let mut units = Tests::list(sh, &processes, "feed_bench_counts", |name| name)?;
-    let mut noun = "tests";
-    if sh.var_os("LOCKSTEP_TEST_DATA").is_some() {
-        units.extend(Tests::list(sh, &processes, "feed_replay::", |name| name)?);
-    } else {
-        noun = "tests; NOT the recorded day, which needs LOCKSTEP_TEST_DATA";
-    }
-    run_tests(sh, budget, noun, &units, &["--include-ignored"])
-}
-
-fn processes(sh: &Shell) -> Result<Executable> {
-    dev_tests(sh)?
-        .into_iter()
-        .find(|tests| tests.name == "processes")
-        .context("no test executable is named `processes`")
-}
-
-fn long_tests(sh: &Shell, budget: &mut Budget) -> Result<()> {
-    let executables = dev_tests(sh)?;
-    let _long = sh.push_env("LOCKSTEP_LONG", "1");
-    let mut units = Vec::new();
-    for executable in &executables {
-        // As a whole, each of these would take longer than a short run has.
-        if ["processes", "node", "machine"].contains(&&*executable.name) {
-            units.extend(Tests::list(sh, executable, "", |name| name.split("::").next().unwrap_or(name))?);
-        } else {
-            units.push(Tests { executable, label: executable.to_string(), names: Vec::new() });
-        }
-    }
-    run_tests(sh, budget, "executables and modules", &units, &[])
-}
-
-fn run_tests(sh: &Shell, budget: &mut Budget, noun: &str, units: &[Tests<'_>], options: &[&str]) -> Result<()> {
-    // `cargo xtask ci bypass` runs the tests that need this variable.
-    let expected = [expected_skips(sh)?, vec!["LOCKSTEP_BYPASS=1"]].concat();
-    let mut has_tests = false;
-    budget.run_units(noun, units, |tests, _| {
-        let names = Vec::from_iter(tests.names.iter().map(String::as_str));
-        let transcript = tests.executable.test(sh, &[options, &["--exact"], &names].concat())?;
-        has_tests |= transcript.has_tests();
-        transcript.check_skips(&expected)
-    })?;
-    ensure!(has_tests, "no test ran");
-    Ok(())
-}
-
-/// Tests of one executable that run as one unit.
-struct Tests<'a> {
-    executable: &'a Executable,
-    label: String,
-    /// Empty for all of its tests.
-    names: Vec<String>,
-}
-
-impl<'a> Tests<'a> {
-    /// The tests that match `filter`, in one unit for each value of `group`.
-    fn list(sh: &Shell, executable: &'a Executable, filter: &str, group: fn(&str) -> &str) -> Result<Vec<Self>> {
-        let path = &executable.path;
-        let list = cmd!(sh, "{path} --list {filter}").read()?;
-        let names = Vec::from_iter(list.lines().filter_map(|line| line.strip_suffix(": test")).map(str::to_owned));
-        ensure!(!names.is_empty(), "{executable} has no test `{filter}`");
-        let unit = |names: &[String]| Self {
-            executable,
-            label: format!("{executable}::{}", group(&names[0])),
-            names: names.to_vec(),
-        };
-        Ok(names.chunk_by(|a, b| group(a) == group(b)).map(unit).collect())
-    }
-}
-
-impl fmt::Display for Tests<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.label.fmt(f)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::last_runs::versions;
+    use std::path::Path;
+
+    fn root() -> &'static Path {
+        Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../../.."))
+    }
 
     #[test]
     fn the_table_of_last_runs_names_exactly_the_parts() {
-        let page =
-            std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/design/testing.md")).unwrap();
+        let page = std::fs::read_to_string(root().join(PAGE)).unwrap();
         let table = page.lines().skip_while(|line| *line != "| part | commit | length | result |").skip(2);
         let names = table.map_while(|row| row.strip_prefix("| `")?.split('`').next());
         assert_eq!(Vec::from_iter(names), Vec::from_iter(PARTS.iter().map(|part| part.name)));
+    }
+
+    /// After a rename, changes would no longer make the part run.
+    #[test]
+    fn everything_that_a_conditional_part_covers_exists() {
+        let lock = std::fs::read_to_string(root().join("Cargo.lock")).unwrap();
+        for Covered { paths, crates } in [SYSTEMD, PODMAN, KERNEL] {
+            for path in paths {
+                assert!(root().join(path.trim_start_matches(":(exclude)")).exists(), "{path} does not exist");
+            }
+            for name in crates {
+                assert!(!versions(&lock, name).is_empty(), "{name} is not in Cargo.lock");
+            }
+        }
     }
 }

@@ -15,6 +15,9 @@ use xshell::{Shell, cmd};
 const ALL_AIMS_SEEDS_MIN: u64 = 400;
 /// The planned length of a batch, well below its timeout.
 const BATCH_LENGTH_MAX: Duration = Duration::from_secs(25 * 60);
+const BATCH_TIMEOUT: &str = "45m";
+/// That batch cannot be shortened, and has half a core for much of its time.
+const ALL_AIMS_TIMEOUT: &str = "3h";
 
 /// The nightly part that runs a scenario.
 #[derive(Clone, Copy, PartialEq)]
@@ -93,21 +96,29 @@ pub fn nightly(sh: &Shell, budget: &mut Budget, group: Group) -> Result<()> {
     let rows = SCENARIOS.iter().filter(|row| row.2 == group);
     let seeds_min = BTreeMap::from_iter(rows.map(|&(scenario, seeds, _)| (scenario, seeds)));
     let mut seeds = 0;
-    let mut batch_max = 0;
     let result = budget.run_units("scenarios", &Vec::from_iter(seeds_min.keys().copied()), |&scenario, share| {
         let first = fresh_seed()?;
         let seeds_min = seeds_min[scenario];
         let results = on_two_cores(|core| run_batches(simulator, scenario, first + (core << 48), seeds_min, share));
         for result in results {
-            let (done, largest) = result?;
-            (seeds, batch_max) = (seeds + done, batch_max.max(largest));
+            seeds += result?;
         }
         Ok(())
     });
     budget.coverage += &format!(", {seeds} seeds");
-    if group == Group::Membership && batch_max < ALL_AIMS_SEEDS_MIN {
-        budget.coverage += &format!("; NOT every aimed fault, which needs {ALL_AIMS_SEEDS_MIN} seeds in a batch");
-    }
+    result
+}
+
+/// Runs one batch that is large enough for the simulator to require every aimed fault. That takes one core.
+pub fn membership(sh: &Shell, budget: &mut Budget) -> Result<()> {
+    let simulator = simulator(sh)?;
+    let scenarios = Vec::from_iter(SCENARIOS.iter().filter(|row| row.2 == Group::Membership).map(|row| row.0));
+    let mut seeds = 0;
+    let result = budget.run_units("scenarios", &scenarios, |scenario, _| {
+        seeds += run_batch(&simulator, scenario, fresh_seed()?, ALL_AIMS_SEEDS_MIN, ALL_AIMS_TIMEOUT)?;
+        Ok(())
+    });
+    budget.coverage += &format!(", {seeds} seeds");
     result
 }
 
@@ -124,26 +135,24 @@ fn commit_number(sh: &Shell) -> Result<u64> {
     Ok(u64::from_str_radix(prefix, 16)?)
 }
 
-/// Runs consecutive seeds for about `length`. Returns their number, and the size of the largest batch.
-fn run_batches(simulator: &Path, scenario: &str, first: u64, seeds_min: u64, length: Duration) -> Result<(u64, u64)> {
+/// Runs consecutive seeds for about `length`. Returns their number.
+fn run_batches(simulator: &Path, scenario: &str, first: u64, seeds_min: u64, length: Duration) -> Result<u64> {
     let start = Instant::now();
     let mut done = 0;
-    let mut batch_max = 0;
     let mut seeds = seeds_min;
     while seeds >= seeds_min {
-        done += run_batch(simulator, scenario, first + done, seeds)?;
-        batch_max = batch_max.max(seeds);
+        done += run_batch(simulator, scenario, first + done, seeds, BATCH_TIMEOUT)?;
         // Seeds differ in cost, so leave a margin, and do not extrapolate far from a few of them.
         let planned = (length.saturating_sub(start.elapsed()) / 4 * 3).min(BATCH_LENGTH_MAX);
         seeds = (done as f64 * planned.div_duration_f64(start.elapsed()).min(10.0)) as u64;
     }
-    Ok((done, batch_max))
+    Ok(done)
 }
 
 /// Prints the report of the batch, or its failure. Returns the number of seeds, with those that the simulator added.
-fn run_batch(simulator: &Path, scenario: &str, first: u64, seeds: u64) -> Result<u64> {
+fn run_batch(simulator: &Path, scenario: &str, first: u64, seeds: u64, timeout: &str) -> Result<u64> {
     let arguments = format!("--scenario {scenario} --seed {first} --seeds {seeds} --report");
-    let output = Command::new("timeout").arg("45m").arg(simulator).args(arguments.split(' ')).output()?;
+    let output = Command::new("timeout").arg(timeout).arg(simulator).args(arguments.split(' ')).output()?;
     let text = [output.stdout, output.stderr].concat();
     let text = String::from_utf8_lossy(&text);
     let (passed, lines): (Vec<_>, Vec<_>) = text.lines().partition(|line| line.contains("all invariants hold"));

@@ -112,12 +112,12 @@ impl Outcome {
         Self { name, seconds, processor_seconds, result: result.to_owned(), error }
     }
 
-    pub fn not_run(step: &Step) -> Self {
+    pub fn not_run<Run>(step: &Step<Run>) -> Self {
         Self { name: step.name, seconds: 0, processor_seconds: 0, result: "NOT RUN".to_owned(), error: None }
     }
 
     /// Finds the step's row in the output of another process.
-    pub fn parse(step: &Step, output: &str) -> Option<Self> {
+    pub fn parse<Run>(step: &Step<Run>, output: &str) -> Option<Self> {
         let row = output.lines().rev().find_map(|line| line.strip_prefix(step.name)?.strip_prefix(' '))?;
         let mut cells = row.split_whitespace();
         let seconds = cells.next()?.parse().ok()?;

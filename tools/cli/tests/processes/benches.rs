@@ -131,7 +131,7 @@ fn replicated_bench_counts_per_request_in_each_state_of_the_feed() {
 const SHORT: [&str; 4] = ["--duration", "200ms", "--rounds", "1"];
 
 #[test]
-#[ignore = "slow under valgrind; `cargo xtask nightly feed` runs it"]
+#[ignore = "slow under valgrind; `cargo xtask nightly soak` runs it"]
 fn feed_bench_counts_instructions() {
     let report = dev_bench(&[&["feed", "instructions"][..], &SHORT].concat());
     for feed in ["feed_off", "feed_on"] {

@@ -10,7 +10,11 @@ mod engine;
 mod feed;
 mod fix;
 mod harness;
+pub mod itch;
+pub mod local;
+pub mod market;
 mod migration;
+mod replay_market;
 mod start;
 mod ticks;
 mod workload;
@@ -48,6 +52,8 @@ enum Command {
     Fix(fix::FixArgs),
     /// Measure the migration that adds a field to every live order
     Migration(migration::MigrationArgs),
+    /// Replay LOBSTER or ITCH files through a venue and check every response
+    ReplayMarket(replay_market::ReplayMarketArgs),
     /// Compare the start-up time from a snapshot of the previous release and of this one
     Start(start::StartArgs),
 }
@@ -62,6 +68,7 @@ pub fn run(arguments: &Arguments, stdout: &mut dyn Write) -> Result<Verdict> {
         Command::Feed(args) => feed::run(args, out),
         Command::Fix(args) => out.report("fix", &fix::run(args)?),
         Command::Migration(args) => out.report("migration", &migration::run(args)?),
+        Command::ReplayMarket(args) => replay_market::run(args, out),
         Command::Start(args) => out.report("start", &start::run(args)?),
     }
 }

@@ -108,7 +108,7 @@ enum Command {
     /// node stops or restarts. It reads no key, and needs only the admin role view (docs/how-to/monitoring.md). SIGTERM
     /// stops it cleanly.
     Monitor(monitor::MonitorArguments),
-    /// Measure: load generator, host, journal, failover, market replay
+    /// Measure: load generator, host, journal, failover
     Bench(Box<lockstep_bench::cli::BenchArgs>),
     /// Trade on a temporary venue, kill it under load, restart it and verify that nothing was lost
     Demo(demo::DemoArguments),

@@ -4,6 +4,8 @@
 //! A replay of the journal must give the same state hash. The recorded files are not part of the repository: see
 //! `LOCKSTEP_TEST_DATA` in `docs/design/testing.md`.
 
+use clap::Parser;
+use lockstep_bench::runner::Verdict;
 use lockstep_core::{Capacity, StateMachine};
 use lockstep_journal::directory::read_meta;
 use lockstep_journal::reader::{JournalReader, ReadOptions};
@@ -93,6 +95,18 @@ fn replayed_hash(journal: &Path) -> String {
     hex::encode(replayer.machine.state_hash())
 }
 
+/// Returns the output of `lockstep-dev bench replay-market`. It runs in this process, because Cargo builds only this
+/// package's binaries for a test. It cannot hang, because it has a timeout for each response.
+fn replay_market(options: &[&str], file: &Path) -> String {
+    let line = [&["bench", "replay-market"][..], options, &[file.to_str().unwrap()]].concat();
+    let arguments = lockstep_dev::Arguments::try_parse_from(line).unwrap();
+    let mut stdout = Vec::new();
+    let verdict = lockstep_dev::run(&arguments, &mut stdout).unwrap();
+    let output = String::from_utf8(stdout).unwrap();
+    assert_eq!(verdict, Verdict::Ok, "{output}");
+    output
+}
+
 fn replay_through_the_wire(name: &str, symbol: &str, rows: &[&str]) {
     let Some(file) = test_data::file(name) else {
         return;
@@ -103,17 +117,9 @@ fn replay_through_the_wire(name: &str, symbol: &str, rows: &[&str]) {
 
 fn replay_and_compare(file: &Path, instruments: &str, rows: &[&str]) {
     let mut venue = Venue::start(instruments);
-    let replay = Command::new(LOCKSTEP)
-        .args(["bench", "replay-market", "--address", &venue.address])
-        .args(["--maker", "maker:secret", "--taker", "taker:secret", "--reveal", "reveal:secret"])
-        .args(["--mismatches-max", "1"])
-        .args(rows)
-        .arg(file)
-        .output_in_time()
-        .unwrap();
-    let report = String::from_utf8_lossy(&replay.stdout);
-    println!("{report}");
-    assert!(replay.status.success(), "{report}\n{}", String::from_utf8_lossy(&replay.stderr));
+    let address = ["--address", &venue.address, "--mismatches-max", "1"];
+    let logins = ["--maker", "maker:secret", "--taker", "taker:secret", "--reveal", "reveal:secret"];
+    println!("{}", replay_market(&[&address[..], &logins, rows].concat(), file));
     let live = venue.stop();
     assert_eq!(replayed_hash(&venue.directory.path().join("data/journal")), live);
 }
@@ -137,13 +143,7 @@ fn every_stock_of_an_itch_file() {
     let Some(file) = test_data::file("data/ritch_example_framed.itch.gz") else {
         return;
     };
-    let needed = Command::new(LOCKSTEP)
-        .args(["bench", "replay-market", "--print-instruments"])
-        .arg(&file)
-        .output_in_time()
-        .unwrap();
-    assert!(needed.status.success());
-    let instruments = String::from_utf8(needed.stdout).unwrap();
+    let instruments = replay_market(&["--print-instruments"], &file);
     assert!(instruments.matches("[[instrument]]").count() >= 3);
     replay_and_compare(&file, &instruments, &["--rows-min", "6883"]);
 }

@@ -6,7 +6,6 @@ use crate::load::schedule::Profile;
 use crate::load::stream::{Market, Mix};
 use crate::load::sweep::Range;
 use crate::load::terms::Values;
-use crate::market::replay::{MISMATCHES_MAX, WINDOW_MAX};
 use crate::measure::thread::Idle;
 use crate::runner::options::{DAY, duration_in};
 use clap::Args;
@@ -161,53 +160,6 @@ pub struct EchoArgs {
     pub load: LoadArgs,
 }
 
-#[derive(Clone, Debug, Args)]
-pub struct ReplayMarketArgs {
-    /// LOBSTER message files, plain or .xz (the order-book file next to each is found by its name), or ITCH 5.0 files,
-    /// plain or .gz, recognised by `itch` in their names.
-    #[arg(required = true)]
-    pub files: Vec<PathBuf>,
-    /// OUCH address of the venue; default: the state machine in this process.
-    #[arg(long, requires_all = ["maker", "taker", "reveal"])]
-    pub address: Option<SocketAddr>,
-    /// USER:PASSWORD for resting orders.
-    #[arg(long, value_name = "USER:PASSWORD", value_parser = parse_login)]
-    pub maker: Option<Login>,
-    /// USER:PASSWORD for aggressors.
-    #[arg(long, value_name = "USER:PASSWORD", value_parser = parse_login)]
-    pub taker: Option<Login>,
-    /// USER:PASSWORD for liquidity that the file shows only when it trades.
-    #[arg(long, value_name = "USER:PASSWORD", value_parser = parse_login)]
-    pub reveal: Option<Login>,
-    /// Maximum number of requests in flight.
-    #[arg(long, value_name = "N", default_value_t = 64, value_parser = clap::value_parser!(u16).range(1..=WINDOW_MAX as i64))]
-    pub in_flight: u16,
-    /// Only print the `[[instrument]]` tables that a venue needs for the files.
-    #[arg(long)]
-    pub print_instruments: bool,
-    /// Maximum number of rows (ITCH: messages) to replay.
-    #[arg(long, value_name = "N", default_value_t = u64::MAX, hide_default_value = true)]
-    pub limit: u64,
-    /// Minimum number of compared rows (ITCH: reproduced events) for a valid result.
-    #[arg(long, value_name = "N", default_value_t = 1)]
-    pub rows_min: u64,
-    /// Stop after this many mismatches.
-    #[arg(long, value_name = "N", default_value_t = 20, value_parser = clap::value_parser!(u16).range(1..=MISMATCHES_MAX as i64))]
-    pub mismatches_max: u16,
-    /// How long to wait for a response
-    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = duration_in(Duration::from_millis(1)..=DAY))]
-    pub timeout: Duration,
-    /// Do not cancel the orders that rest at the end.
-    #[arg(long)]
-    pub keep_book: bool,
-    /// Socket driver: auto, io_uring or epoll.
-    #[arg(long, default_value = "auto")]
-    pub driver: DriverKind,
-    /// Idle strategy while waiting for responses.
-    #[arg(long, value_enum, default_value_t = Idle::Yield)]
-    pub idle: Idle,
-}
-
 impl OrderArgs {
     /// The sessions that send.
     pub fn senders(&self) -> Result<Vec<Login>, String> {
@@ -301,7 +253,7 @@ impl ServerArgs {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Symbol(pub [u8; 8]);
 
-pub(super) fn parse_symbol(text: &str) -> Result<Symbol, String> {
+fn parse_symbol(text: &str) -> Result<Symbol, String> {
     symbol(text).map(Symbol).ok_or_else(|| "a symbol has 1 to 8 printable characters without spaces".to_owned())
 }
 

@@ -1,13 +1,13 @@
 //! The subcommands of `lockstep bench`. Those that only developers need are in `bench/dev`.
 
 mod args;
-mod market;
 mod order;
 
 use crate::runner::{Output, OutputArgs, Verdict, execute};
 use crate::{bypass, catch_up, failover, jitter, journal, replay, replicated, restore};
 use anyhow::Result;
-use args::{EchoArgs, OrderArgs, ReplayMarketArgs};
+pub use args::parse_login;
+use args::{EchoArgs, OrderArgs};
 use clap::{Args, Subcommand};
 use lockstep_runtime::fatal::Fatal;
 use std::io::Write;
@@ -47,9 +47,6 @@ enum BenchCommand {
     Restore(restore::RestoreArgs),
     /// Measure how fast a journal is read, verified and applied
     Replay(replay::ReplayArgs),
-
-    /// Replay LOBSTER or ITCH files through a venue and check every response
-    ReplayMarket(ReplayMarketArgs),
 }
 
 /// Runs a bench and prints its report. The error has the exit code.
@@ -62,7 +59,6 @@ fn run_to(args: &BenchArgs, stdout: &mut dyn Write) -> Result<Verdict> {
     match &args.command {
         BenchCommand::Order(args) => order::order(args, out),
         BenchCommand::Echo(args) => order::echo(args, out),
-        BenchCommand::ReplayMarket(args) => market::replay_market(args, out),
         BenchCommand::Replicated(args) => out.report("replicated", &replicated::run(args)?),
         BenchCommand::Jitter(args) => out.report("jitter", &jitter::run(args)?),
         BenchCommand::Journal(args) => out.report("journal", &journal::run(args)?),

@@ -2,7 +2,6 @@ use super::order::signal_venue;
 use super::*;
 use crate::load::baseline::Subject;
 use crate::load::options::Pace;
-use crate::market::lobster::LobsterError;
 use crate::measure::thread::Idle;
 use clap::Parser;
 use lockstep_net::DriverKind;
@@ -82,9 +81,6 @@ fn invalid_options_report_expected_form() {
         ("order --address 127.0.0.1:9000 --sessions 2", "--login-pattern"),
         ("order --address 127.0.0.1:9000 --login-pattern A%:b", "--sessions"),
         ("jitter --duration 0s", "from 1ms to 24h"),
-        ("replay-market", "<FILES>"),
-        ("replay-market --address 127.0.0.1:1 f", "--maker"),
-        ("replay-market --in-flight 0 f", "1..=1024"),
     ];
     for (line, expected) in cases {
         let error = parse(line).expect_err(line);
@@ -199,30 +195,6 @@ fn an_echo_run_from_the_command_line_is_complete() {
     assert_eq!(report["counts"]["sent"], 120);
     assert_eq!(report["idle_sessions"], 1);
     assert!(directory.path().join("baseline-all.hgrm").exists());
-}
-
-#[test]
-fn replay_market_reports_verdict() {
-    let directory = tempfile::tempdir().expect("temporary directory");
-    let write = |name: &str, text: &str| std::fs::write(directory.path().join(name), text).expect("write");
-    write("X_message_1.csv", "1.0,7,0,0,-1,1\n2.0,1,5,10,10000,1\n");
-    write("X_orderbook_1.csv", "10500,5,10000,1\n10500,5,10000,11\n");
-    let verdict = |options: &str| {
-        let line = format!("replay-market {options} {}", directory.path().join("X_message_1.csv").display());
-        let mut out = Vec::new();
-        let verdict = run_to(&parse(&line).expect("valid"), &mut out).expect("run");
-        (verdict, String::from_utf8(out).expect("text"))
-    };
-    let (good, table) = verdict("");
-    assert!(good == Verdict::Ok && table.contains("\nX_message_1.csv (X, "), "{table}");
-    let (good, json) = verdict("--json --rows-min 1");
-    let json: serde_json::Value = serde_json::from_str(&json).expect("one JSON object");
-    assert!(good == Verdict::Ok && json["files"][0]["report"]["compared"]["rows"] == 1, "{json}");
-    assert_eq!(verdict("--rows-min 2").0, Verdict::Invalid);
-    assert_eq!(verdict("--limit 1").0, Verdict::Invalid);
-    let missing = parse("replay-market absent_message.csv").expect("valid");
-    let error = run_to(&missing, &mut Vec::new()).expect_err("no such file");
-    assert!(matches!(error.downcast_ref(), Some(LobsterError::Read { .. })), "{error}");
 }
 
 #[test]

@@ -2,8 +2,8 @@
 
 use super::link::{LinkError, VenueLink};
 use super::plan::Role;
-use crate::measure::clock::Clock;
-use crate::measure::thread::Idle;
+use lockstep_bench::measure::clock::Clock;
+use lockstep_bench::measure::thread::Idle;
 use lockstep_client::request::{REQUEST_LENGTH_MAX, encode_account_query};
 use lockstep_client::{Client, Listener, SendError, SessionEnd};
 use lockstep_net::{AnyDriver, DriverKind, Limits, NetError};

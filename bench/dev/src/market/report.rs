@@ -2,8 +2,8 @@
 
 use super::levels::{Determined, Level};
 use super::plan::Event;
-use crate::measure::hash::ResultHash;
-use crate::runner::table::{cells, report_table};
+use lockstep_bench::measure::hash::ResultHash;
+use lockstep_bench::runner::table::{cells, report_table};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,14 +1,14 @@
 //! Property tests: a replay of any possible market finds no difference, and no input makes a reader panic.
 
 use lockstep_bench::load::session::InFlight;
-use lockstep_bench::local::{LocalLimits, LocalVenue};
-use lockstep_bench::market::link::Conversation;
-use lockstep_bench::market::lobster::LobsterFiles;
-use lockstep_bench::market::replay::{Replay, ReplayOptions};
-use lockstep_bench::market::rows::LobsterRecording;
-use lockstep_bench::market::run::run;
 use lockstep_client::Orders;
 use lockstep_client::request::symbol;
+use lockstep_dev::local::{LocalLimits, LocalVenue};
+use lockstep_dev::market::link::Conversation;
+use lockstep_dev::market::lobster::LobsterFiles;
+use lockstep_dev::market::replay::{Replay, ReplayOptions};
+use lockstep_dev::market::rows::LobsterRecording;
+use lockstep_dev::market::run::run;
 use lockstep_record::Side;
 use lockstep_testkit::model::options::{Behaviour, FlowOptions, SymbolOptions};
 use lockstep_testkit::model::{Flow, FlowAction};

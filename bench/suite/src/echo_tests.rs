@@ -2,14 +2,14 @@
 //!
 //! The runs are short and measure nothing. They check that every request completes and is counted.
 
-use lockstep_bench::echo::{EchoOptions, EchoServer};
-use lockstep_bench::load::baseline::{Subject, against_baseline};
-use lockstep_bench::load::error::LoadError;
-use lockstep_bench::load::options::{LoadOptions, Pace};
-use lockstep_bench::load::run::run;
-use lockstep_bench::load::schedule::Profile;
-use lockstep_bench::load::stream::{Class, Market, Mix};
-use lockstep_bench::measure::thread::Idle;
+use crate::echo::{EchoOptions, EchoServer};
+use crate::load::baseline::{Subject, against_baseline};
+use crate::load::error::LoadError;
+use crate::load::options::{LoadOptions, Pace};
+use crate::load::run::run;
+use crate::load::schedule::Profile;
+use crate::load::stream::{Class, Market, Mix};
+use crate::measure::thread::Idle;
 use lockstep_net::{DriverKind, Limits, probe};
 use lockstep_wire::soup::Login;
 use std::net::SocketAddr;

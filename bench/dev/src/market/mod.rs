@@ -11,7 +11,8 @@
 //! replay    requests in flight, responses, comparisons               (acknowledged: their levels)
 //! run       the loop over a VenueLink                                (link, sockets, report)
 //! ```
-//! Only `run` reads the clock, and only `sockets` uses a socket.
+//! Only `run` reads the clock, and only `sockets` uses a socket. The comparison sees only the venue's responses, and
+//! must never depend on the engine's memory or files.
 
 pub mod acknowledged;
 pub mod book;

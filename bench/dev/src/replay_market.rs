@@ -1,24 +1,79 @@
 //! `bench replay-market`: sends the orders of recorded market data (ITCH or LOBSTER) to a venue, one file after the
 //! other, and compares the results.
 
-use super::args::{ReplayMarketArgs, Symbol, parse_symbol};
 use crate::itch::plan::{ItchRecording, needs};
 use crate::itch::reader::{ItchFile, is_itch};
 use crate::itch::survey::survey;
 use crate::local::{LocalLimits, LocalVenue};
 use crate::market::link::VenueLink;
 use crate::market::lobster::{LobsterFiles, symbol_of};
-use crate::market::replay::ReplayOptions;
+use crate::market::replay::{MISMATCHES_MAX, ReplayOptions, WINDOW_MAX};
 use crate::market::report::Report;
 use crate::market::rows::LobsterRecording;
 use crate::market::run::{Recording, run as run_replay};
 use crate::market::sockets::{SocketLink, SocketOptions};
-use crate::measure::setting::Setting;
-use crate::runner::{self, Output, Verdict, progress};
 use anyhow::Result;
+use clap::Args;
+use lockstep_bench::cli::parse_login;
+use lockstep_bench::measure::setting::Setting;
+use lockstep_bench::measure::thread::Idle;
+use lockstep_bench::runner::options::{DAY, duration_in};
+use lockstep_bench::runner::{self, Output, Verdict, progress};
+use lockstep_client::request;
+use lockstep_net::DriverKind;
+use lockstep_wire::soup::Login;
 use serde::Serialize;
 use std::fmt;
-use std::path::Path;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+#[derive(Clone, Debug, Args)]
+pub struct ReplayMarketArgs {
+    /// LOBSTER message files, plain or .xz (the order-book file next to each is found by its name), or ITCH 5.0 files,
+    /// plain or .gz, recognised by `itch` in their names.
+    #[arg(required = true)]
+    files: Vec<PathBuf>,
+    /// OUCH address of the venue; default: the state machine in this process.
+    #[arg(long, requires_all = ["maker", "taker", "reveal"])]
+    address: Option<SocketAddr>,
+    /// USER:PASSWORD for resting orders.
+    #[arg(long, value_name = "USER:PASSWORD", value_parser = parse_login)]
+    maker: Option<Login>,
+    /// USER:PASSWORD for aggressors.
+    #[arg(long, value_name = "USER:PASSWORD", value_parser = parse_login)]
+    taker: Option<Login>,
+    /// USER:PASSWORD for liquidity that the file shows only when it trades.
+    #[arg(long, value_name = "USER:PASSWORD", value_parser = parse_login)]
+    reveal: Option<Login>,
+    /// Maximum number of requests in flight.
+    #[arg(long, value_name = "N", default_value_t = 64, value_parser = clap::value_parser!(u16).range(1..=WINDOW_MAX as i64))]
+    in_flight: u16,
+    /// Only print the `[[instrument]]` tables that a venue needs for the files.
+    #[arg(long)]
+    print_instruments: bool,
+    /// Maximum number of rows (ITCH: messages) to replay.
+    #[arg(long, value_name = "N", default_value_t = u64::MAX, hide_default_value = true)]
+    limit: u64,
+    /// Minimum number of compared rows (ITCH: reproduced events) for a valid result.
+    #[arg(long, value_name = "N", default_value_t = 1)]
+    rows_min: u64,
+    /// Stop after this many mismatches.
+    #[arg(long, value_name = "N", default_value_t = 20, value_parser = clap::value_parser!(u16).range(1..=MISMATCHES_MAX as i64))]
+    mismatches_max: u16,
+    /// How long to wait for a response
+    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = duration_in(Duration::from_millis(1)..=DAY))]
+    timeout: Duration,
+    /// Do not cancel the orders that rest at the end.
+    #[arg(long)]
+    keep_book: bool,
+    /// Socket driver: auto, io_uring or epoll.
+    #[arg(long, default_value = "auto")]
+    driver: DriverKind,
+    /// Idle strategy while waiting for responses.
+    #[arg(long, value_enum, default_value_t = Idle::Yield)]
+    idle: Idle,
+}
 
 #[derive(Serialize)]
 struct MarketReport {
@@ -67,7 +122,7 @@ impl fmt::Display for MarketReport {
     }
 }
 
-pub(super) fn replay_market(args: &ReplayMarketArgs, out: &mut Output<'_>) -> Result<Verdict> {
+pub fn run(args: &ReplayMarketArgs, out: &mut Output<'_>) -> Result<Verdict> {
     if args.print_instruments {
         out.write(&instrument_tables(args)?)?;
         return Ok(Verdict::Ok);
@@ -138,7 +193,7 @@ fn replay_itch(args: &ReplayMarketArgs, path: &Path, file: String) -> Result<Fil
 fn replay_lobster(args: &ReplayMarketArgs, path: &Path, file: String) -> Result<FileReport> {
     let files = LobsterFiles::open(path)?;
     let ticker = symbol_of(path)?;
-    let Symbol(symbol) = parse_symbol(&ticker).unwrap_or(Symbol([b' '; 8]));
+    let symbol = request::symbol(&ticker).unwrap_or([b' '; 8]);
     let recording = LobsterRecording::new(files, symbol);
     let limits = LocalLimits::default();
     replay(args, recording, &[symbol], limits, file, Some(ticker))
@@ -203,4 +258,53 @@ fn replay_through<R: Recording, L: VenueLink>(
     };
     let mut show = |row: u64| progress::status(format!("{name}: row {row}"));
     Ok(run_replay(recording, link, options, &mut show)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::Arguments;
+    use crate::market::lobster::LobsterError;
+    use clap::Parser;
+    use lockstep_bench::runner::Verdict;
+
+    fn parse(line: &str) -> Result<Arguments, clap::Error> {
+        Arguments::try_parse_from(std::iter::once("bench").chain(line.split_whitespace()))
+    }
+
+    #[test]
+    fn invalid_options_report_expected_form() {
+        let cases = [
+            ("replay-market", "<FILES>"),
+            ("replay-market --address 127.0.0.1:1 f", "--maker"),
+            ("replay-market --in-flight 0 f", "1..=1024"),
+        ];
+        for (line, expected) in cases {
+            let error = parse(line).expect_err(line).to_string();
+            assert!(error.contains(expected), "{line}: {error}");
+        }
+    }
+
+    #[test]
+    fn replay_market_reports_verdict() {
+        let directory = tempfile::tempdir().expect("temporary directory");
+        let write = |name: &str, text: &str| std::fs::write(directory.path().join(name), text).expect("write");
+        write("X_message_1.csv", "1.0,7,0,0,-1,1\n2.0,1,5,10,10000,1\n");
+        write("X_orderbook_1.csv", "10500,5,10000,1\n10500,5,10000,11\n");
+        let verdict = |options: &str| {
+            let line = format!("replay-market {options} {}", directory.path().join("X_message_1.csv").display());
+            let mut out = Vec::new();
+            let verdict = crate::run(&parse(&line).expect("valid"), &mut out).expect("run");
+            (verdict, String::from_utf8(out).expect("text"))
+        };
+        let (good, table) = verdict("");
+        assert!(good == Verdict::Ok && table.contains("\nX_message_1.csv (X, "), "{table}");
+        let (good, json) = verdict("--json --rows-min 1");
+        let json: serde_json::Value = serde_json::from_str(&json).expect("one JSON object");
+        assert!(good == Verdict::Ok && json["files"][0]["report"]["compared"]["rows"] == 1, "{json}");
+        assert_eq!(verdict("--rows-min 2").0, Verdict::Invalid);
+        assert_eq!(verdict("--limit 1").0, Verdict::Invalid);
+        let missing = parse("replay-market absent_message.csv").expect("valid");
+        let error = crate::run(&missing, &mut Vec::new()).expect_err("no such file");
+        assert!(matches!(error.downcast_ref(), Some(LobsterError::Read { .. })), "{error}");
+    }
 }

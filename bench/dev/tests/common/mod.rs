@@ -3,7 +3,7 @@
 //! Its streams outlive the server thread, as with a journal. A test can crash that thread with
 //! requests in flight.
 
-use lockstep_bench::local::{LocalLimits, LocalVenue};
+use lockstep_dev::local::{LocalLimits, LocalVenue};
 use lockstep_net::{
     AnyDriver, Close, CloseReason, ConnectionId, Connections, Driver, DriverKind, Handler, Limits, ListenerId,
 };

@@ -1,7 +1,6 @@
 //! A network address whose host may be a name.
 
 use crate::platform::Platform;
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 use std::str::FromStr;
@@ -14,9 +13,10 @@ const LABEL_LENGTH_MAX: usize = 63;
 pub const HOST_PORT_LENGTH_MAX: usize = NAME_LENGTH_MAX + ".:65535".len();
 
 /// A host name or IP address, and a port: `node1.example.com:9100`, `10.0.0.1:9100` or `[2001:db8::1]:9100`.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Deserialize, Serialize, JsonSchema)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Deserialize, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(try_from = "String", into = "String")]
-#[schemars(with = "String")]
+#[cfg_attr(feature = "schema", schemars(with = "String"))]
 pub struct HostPort(Form);
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]

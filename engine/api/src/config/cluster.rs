@@ -7,13 +7,13 @@ use super::validate;
 use lockstep_journal::directory::AcknowledgementPolicy;
 use lockstep_raft::VOTERS_MAX;
 use lockstep_runtime::host_port::HostPort;
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
 /// Replication. The section is the same on all nodes, except for `node`. Without it, the node is standalone.
-#[derive(Clone, Debug, Deserialize, Serialize, JsonSchema, PartialEq, Eq)]
+#[derive(Clone, Debug, Deserialize, Serialize, PartialEq, Eq)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct ClusterConfig {
     /// The id of this node, which must be listed in `nodes`; 0 for a standalone node.
@@ -29,7 +29,7 @@ pub struct ClusterConfig {
     pub standbys: Vec<u64>,
     /// Set by `lockstep join`: the identity of the cluster that this node joins. Such a node never bootstraps a
     /// cluster.
-    #[schemars(with = "Option<String>")]
+    #[cfg_attr(test, schemars(with = "Option<String>"))]
     pub join: Option<ClusterIds>,
     /// Set by `lockstep join`: the node that this one succeeds. If that node is fenced, `cluster status` stops listing
     /// it.
@@ -59,7 +59,8 @@ pub struct ClusterConfig {
     pub peer_wait_ms: u64,
 }
 
-#[derive(Clone, Debug, Deserialize, Serialize, JsonSchema, PartialEq, Eq)]
+#[derive(Clone, Debug, Deserialize, Serialize, PartialEq, Eq)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct ClusterNode {
     /// Node id, from 1. A node that has lost its disk rejoins under a new id.

@@ -1,13 +1,13 @@
 //! The `[day]` section: the venue's time zone, calendar and trading hours.
 
 use super::error::DayError;
+#[cfg(test)]
 use super::units::ClockTime;
 use jiff::civil::Date;
 use jiff::tz::TimeZone;
 use lockstep_core::inspect::Schedule;
 use lockstep_core::{HALF_DAYS_MAX, HOLIDAYS_MAX};
 use lockstep_runtime::notation::TimeOfDay;
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +15,8 @@ const DAY_MS: u32 = 86_400_000;
 /// Index of the first scheduled time that a half day moves: the closing auction, followed by the close.
 const CLOSING: usize = 3;
 
-#[derive(Clone, Copy, Debug, Deserialize, Serialize, JsonSchema, PartialEq, Eq, Default)]
+#[derive(Clone, Copy, Debug, Deserialize, Serialize, PartialEq, Eq, Default)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum DayOpening {
     /// The node opens the trading day that is due, once per date, and closes it when it is over.
@@ -25,7 +26,8 @@ pub enum DayOpening {
     Operator,
 }
 
-#[derive(Clone, Copy, Debug, Deserialize, Serialize, JsonSchema, PartialEq, Eq, Default)]
+#[derive(Clone, Copy, Debug, Deserialize, Serialize, PartialEq, Eq, Default)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum AfterOutage {
     /// Instruments whose orders would trade are halted, so that an operator can start an auction once participants have
@@ -36,7 +38,8 @@ pub enum AfterOutage {
     Trade,
 }
 
-#[derive(Clone, Copy, Debug, Deserialize, Serialize, JsonSchema, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Deserialize, Serialize, PartialEq, Eq, PartialOrd, Ord)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum Weekday {
     Monday,
@@ -131,33 +134,34 @@ impl From<CloseAt> for String {
 }
 
 /// The trading calendar.
-#[derive(Clone, Debug, Deserialize, Serialize, JsonSchema, PartialEq, Eq, Default)]
+#[derive(Clone, Debug, Deserialize, Serialize, PartialEq, Eq, Default)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct DayConfig {
     /// How trading days are opened.
     pub opening: DayOpening,
     /// The time zone of all times of day in this file: a name from the built-in IANA database, such as
     /// `"Europe/Zurich"`.
-    #[schemars(with = "String")]
+    #[cfg_attr(test, schemars(with = "String"))]
     pub time_zone: ZoneName,
     /// When a trading day opens. If this is not before `close_at`, the day opens on the evening before its date, as in
     /// 18:00 to 17:00.
-    #[schemars(with = "ClockTime")]
+    #[cfg_attr(test, schemars(with = "ClockTime"))]
     pub open_at: TimeOfDay,
     /// When an open day closes on its date. By default, at midnight. With `"never"` the venue trades around the clock:
     /// at `open_at` the day rolls to the next date, and clients stay connected. Such a venue has no closed
     /// weekdays, holidays or half days.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "Option<String>")]
+    #[cfg_attr(test, schemars(with = "Option<String>"))]
     pub close_at: Option<CloseAt>,
     /// Weekdays on which no trading day opens automatically.
     pub closed_weekdays: BTreeSet<Weekday>,
     /// Up to 400 dates on which no trading day opens automatically: `["2026-12-25"]`.
-    #[schemars(with = "BTreeSet<String>")]
+    #[cfg_attr(test, schemars(with = "BTreeSet<String>"))]
     pub holidays: BTreeSet<Date>,
     /// Up to 100 dates with an early close: `{ "2026-12-24" = "13:00" }`. The closing auction and the close in every
     /// instrument's schedule move by the same amount.
-    #[schemars(with = "BTreeMap<String, ClockTime>")]
+    #[cfg_attr(test, schemars(with = "BTreeMap<String, ClockTime>"))]
     pub half_days: BTreeMap<Date, TimeOfDay>,
     /// What happens at startup to auctions that were due while the venue was down.
     pub after_outage: AfterOutage,

@@ -4,6 +4,7 @@
 use super::error::{DefinitionError, FileError};
 use super::{Config, DayConfig, FirmConfig, InstrumentConfig, Invalid, SessionConfig, explain};
 use super::{NotionalConfig, PrecisionConfig, SetCapacity, capacity_fields};
+use crate::keys::keys;
 use lockstep_runtime::notation::{escaped, without_hashes};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
@@ -42,9 +43,8 @@ impl DefinitionFile {
     pub fn parse(text: &str) -> Result<Self, FileError> {
         let file: Self = toml::from_str(text).map_err(|e| FileError::Toml(without_hashes(&explain(text, &e))))?;
         super::invalid::check_floats(text)?;
-        let schema = schemars::schema_for!(Config);
-        let is_known = |name: &String| schema.as_value()["properties"].get(name).is_some();
-        match file.node_settings.keys().find(|name| !is_known(name)) {
+        let sections = keys::<Config>();
+        match file.node_settings.keys().find(|name| !sections.contains(&name.as_str())) {
             None => Ok(file),
             Some(name) => {
                 let why = DefinitionError::UnknownSection { name: escaped(name).into_owned() };

@@ -3,14 +3,14 @@
 use super::error::SettingError;
 use super::proxies::AddressRange;
 use super::validate;
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 
 /// Live market data and drop copy ([market-data.md](../how-to/market-data.md)). Without this section the node publishes
 /// nothing. With it, the node keeps one more copy of the state in memory. The publisher restarts from a snapshot, so
 /// enable `[snapshot]` too.
-#[derive(Clone, Debug, Deserialize, Serialize, JsonSchema, PartialEq)]
+#[derive(Clone, Debug, Deserialize, Serialize, PartialEq)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct FeedConfig {
     /// Listen address for ITCH over SoupBinTCP, GLIMPSE and reference data. The retransmission server uses the same

@@ -6,7 +6,6 @@ use super::units::{Bytes, Milliseconds, Unit};
 use super::{HostPort, Idle, Invalid, LogConfig, MonitorConfig, NetworkConfig, validate};
 use lockstep_runtime::counters::{CountersView, counters_path, counters_path_unresolved, resolved};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::ffi::OsStr;
 use std::ops::RangeInclusive;
@@ -23,7 +22,8 @@ const CLIENTS_MAX_MAX: u32 = 4_900;
 pub(super) const NODE_ONLY_KEYS: [&str; 3] = ["requests_per_second_max", "ingress_ring_bytes", "egress_ring_bytes"];
 
 /// A gateway's configuration.
-#[derive(Clone, Debug, Deserialize, Serialize, JsonSchema, PartialEq)]
+#[derive(Clone, Debug, Deserialize, Serialize, PartialEq)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct GatewayConfig {
     pub gateway: RelayConfig,
@@ -40,7 +40,8 @@ pub struct GatewayConfig {
 }
 
 /// The venue that a gateway serves, and its behaviour during an outage ([gateway.md](../how-to/gateway.md)).
-#[derive(Clone, Debug, Deserialize, Serialize, JsonSchema, PartialEq, Eq)]
+#[derive(Clone, Debug, Deserialize, Serialize, PartialEq, Eq)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct RelayConfig {
     /// The client addresses (`network.listen`) of the nodes, as `HOST:PORT`. The gateway learns further nodes from the
@@ -67,7 +68,8 @@ pub struct RelayConfig {
 }
 
 /// The thread that relays all connections of a gateway.
-#[derive(Clone, Debug, Deserialize, Serialize, JsonSchema, PartialEq, Eq)]
+#[derive(Clone, Debug, Deserialize, Serialize, PartialEq, Eq)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct RelayThreadConfig {
     /// The core to which the thread is pinned. By default it is not pinned.

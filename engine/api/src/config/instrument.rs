@@ -3,12 +3,13 @@
 use super::definition::{InstrumentFields, ScheduleTimes};
 use super::error::SettingError;
 use super::validate;
+use crate::keys::keys;
 use lockstep_core::inspect::Schedule;
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// An instrument.
-#[derive(Clone, Debug, Default, Deserialize, Serialize, JsonSchema, PartialEq)]
+#[derive(Clone, Debug, Default, Deserialize, Serialize, PartialEq)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct InstrumentConfig {
     /// By default the id that the symbol has, or else the next one. Ids are never reused.
@@ -27,6 +28,11 @@ pub struct InstrumentConfig {
 }
 
 impl InstrumentConfig {
+    /// The keys of an entry. serde has no list of them, because `fields` is flattened.
+    pub(super) fn keys() -> Vec<&'static str> {
+        [vec!["id", "symbol", "schedule"], keys::<InstrumentFields>()].concat()
+    }
+
     /// The schedule as the log stores it, if the entry has one.
     pub fn schedule(&self) -> Option<Schedule> {
         self.schedule.as_ref().map(ScheduleTimes::schedule)

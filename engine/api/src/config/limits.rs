@@ -7,14 +7,14 @@ use super::units::{Nanoseconds, Price, Unit};
 use lockstep_core::Limits;
 use lockstep_record::command::SetLimits;
 use lockstep_runtime::notation::Decimal;
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 const SECOND_NS: u64 = 1_000_000_000;
 
 /// Pre-trade risk limits. A key that is absent or 0 means no limit. Quantities are real ones, such as "0.5", in every
 /// instrument; notionals are in `notional.currency`.
-#[derive(Clone, Copy, Debug, Default, Deserialize, Serialize, JsonSchema, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, Deserialize, Serialize, PartialEq, Eq)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct LimitsConfig {
     /// Maximum quantity of one order.
@@ -103,7 +103,8 @@ impl LimitsConfig {
 }
 
 /// A limit of the request rate.
-#[derive(Clone, Copy, Debug, Deserialize, Serialize, JsonSchema, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Deserialize, Serialize, PartialEq, Eq)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct ThrottleConfig {
     /// Maximum number of requests per window; 0 means no limit.

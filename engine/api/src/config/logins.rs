@@ -3,11 +3,11 @@
 use super::error::SettingError;
 use super::units::{Milliseconds, Unit};
 use super::validate;
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Rate limits for login attempts, and the keys of gateways.
-#[derive(Clone, Debug, Deserialize, Serialize, JsonSchema, PartialEq, Eq)]
+#[derive(Clone, Debug, Deserialize, Serialize, PartialEq, Eq)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct LoginsConfig {
     /// After this many wrong passwords from one address (IPv6: one /64), no password from that address is hashed. Users

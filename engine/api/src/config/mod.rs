@@ -65,7 +65,6 @@ pub use paths::{
 };
 pub use precision::PrecisionConfig;
 pub use proxies::AddressRange;
-use schemars::JsonSchema;
 pub use seed::SeedConfig;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
@@ -76,7 +75,8 @@ pub use storage::{
 pub use threads::{AgentName, Idle, MemoryConfig, ThreadConfig};
 
 /// A node's configuration.
-#[derive(Clone, Debug, Deserialize, Serialize, JsonSchema, PartialEq)]
+#[derive(Clone, Debug, Deserialize, Serialize, PartialEq)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct Config {
     pub data: DataConfig,
@@ -235,19 +235,17 @@ fn explain(text: &str, error: &toml::de::Error) -> String {
     // With `serde(flatten)`, serde does not list the valid keys.
     if message.contains("unknown field") && !message.contains("expected") {
         if message.contains("| [[instrument]]") {
-            return message + &valid_keys::<InstrumentConfig>();
+            return message + &expected_one_of(InstrumentConfig::keys());
         } else if message.contains("| [[session]]") {
-            return message + &valid_keys::<SessionConfig>();
+            return message + &expected_one_of(SessionConfig::keys());
         }
     }
     message
 }
 
-fn valid_keys<T: JsonSchema>() -> String {
-    let schema = schemars::schema_for!(T);
-    let properties = schema.get("properties").and_then(|it| it.as_object());
-    let keys = properties.into_iter().flatten().map(|(key, _)| format!("`{key}`"));
-    format!("expected one of {}\n", keys.collect::<Vec<_>>().join(", "))
+fn expected_one_of(mut keys: Vec<&str>) -> String {
+    keys.sort_unstable();
+    format!("expected one of `{}`\n", keys.join("`, `"))
 }
 
 #[cfg(test)]

@@ -2,7 +2,6 @@
 
 use super::error::SettingError;
 use super::validate;
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -13,7 +12,8 @@ pub const MONITOR_PORT: u16 = 9190;
 
 /// Settings of `lockstep monitor` ([monitoring.md](../how-to/monitoring.md)), a separate process. The node does not use
 /// them.
-#[derive(Clone, Debug, Deserialize, Serialize, JsonSchema, PartialEq, Eq)]
+#[derive(Clone, Debug, Deserialize, Serialize, PartialEq, Eq)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct MonitorConfig {
     /// Listen address for metrics, health checks and the console. Any address but loopback requires `token_file`.

@@ -4,7 +4,6 @@ use super::error::SettingError;
 use super::proxies::AddressRange;
 use super::units::{Bytes, Microseconds, Milliseconds, Unit};
 use super::validate;
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 
@@ -14,7 +13,8 @@ pub const SPARE_CONNECTIONS: u32 = 16;
 /// A driver's capacity without the spare slots.
 const CONNECTIONS_MAX_MAX: u32 = 10_000 - SPARE_CONNECTIONS;
 
-#[derive(Clone, Copy, Debug, Deserialize, Serialize, JsonSchema, PartialEq, Eq, Default)]
+#[derive(Clone, Copy, Debug, Deserialize, Serialize, PartialEq, Eq, Default)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum DriverChoice {
     /// io_uring if the kernel allows it, otherwise epoll.
@@ -24,7 +24,8 @@ pub enum DriverChoice {
     Epoll,
 }
 
-#[derive(Clone, Copy, Debug, Deserialize, Serialize, JsonSchema, PartialEq, Eq, Default)]
+#[derive(Clone, Copy, Debug, Deserialize, Serialize, PartialEq, Eq, Default)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum BypassChoice {
     #[default]
@@ -36,7 +37,8 @@ pub enum BypassChoice {
 }
 
 /// Client connections.
-#[derive(Clone, Debug, Deserialize, Serialize, JsonSchema, PartialEq)]
+#[derive(Clone, Debug, Deserialize, Serialize, PartialEq)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct NetworkConfig {
     /// Listen address for OUCH clients. With port 0, the kernel chooses the port.

@@ -7,7 +7,6 @@ use lockstep_core::{RATE_DECIMALS, RATE_MAX, RATES_MAX, Rates};
 use lockstep_record::command::SetRates;
 use lockstep_record::{Currency, PartTag};
 use lockstep_runtime::notation::Decimal;
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -15,7 +14,8 @@ const RATE_EXPONENT: i8 = -(RATE_DECIMALS as i8);
 
 /// The currency of notional limits, and the rates of other quote currencies in it. While a notional limit exists, every
 /// instrument's `quote_currency` must be this currency or have a rate. The section replaces all rates.
-#[derive(Clone, Debug, Default, Deserialize, Serialize, JsonSchema, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, Deserialize, Serialize, PartialEq, Eq)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct NotionalConfig {
     /// The currency of `order_notional_max` and `open_notional_max`. An instrument without a `quote_currency` counts

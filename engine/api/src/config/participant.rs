@@ -4,13 +4,14 @@ use super::definition::{SessionDefinition, SessionFields, padded, permitted_firm
 use super::error::{DefinitionError, SettingError};
 use super::password::{Secret, parse_hash};
 use super::{LimitsConfig, ThrottleConfig, validate};
+use crate::keys::keys;
 use lockstep_core::PERMITTED_FIRMS_MAX;
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
 
 /// A trading firm.
-#[derive(Clone, Debug, Deserialize, Serialize, JsonSchema, PartialEq)]
+#[derive(Clone, Debug, Deserialize, Serialize, PartialEq)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct FirmConfig {
     /// 1 to `capacity.firms_max`. By default the id that the code has, or else a free one.
@@ -24,7 +25,8 @@ pub struct FirmConfig {
 }
 
 /// An order entry or drop copy session, and its login.
-#[derive(Clone, Debug, Deserialize, Serialize, JsonSchema, PartialEq)]
+#[derive(Clone, Debug, Deserialize, Serialize, PartialEq)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct SessionConfig {
     /// 1 to `capacity.sessions_max`. By default the id that the user has, or else a free one.
@@ -60,6 +62,12 @@ impl FirmConfig {
 }
 
 impl SessionConfig {
+    /// The keys of an entry. serde has no list of them, because `fields` is flattened.
+    pub(super) fn keys() -> Vec<&'static str> {
+        let own = vec!["id", "user", "firm", "password_argon2id", "permitted_firms", "limits", "throttle"];
+        [own, keys::<SessionFields>()].concat()
+    }
+
     /// Applies the entry to the current definition, or to the defaults if the session is new. `firms` has the ids by
     /// code.
     pub(crate) fn definition(

@@ -7,7 +7,6 @@ use argon2::{Algorithm, Argon2, Params, Version};
 use lockstep_core::PASSWORD_HASH_MAX;
 use lockstep_runtime::notation::WITHHELD;
 use lockstep_wire::soup::Password;
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Limits of a hash's cost. Every node verifies passwords with the parameters in the log, so a hash that needs more
@@ -16,9 +15,10 @@ const MEMORY_KIB_MAX: u32 = 256 * 1024;
 const PASSES_MAX: u32 = 16;
 
 /// The text of a password hash. It has no `Display`, and `Debug` omits it.
-#[derive(Clone, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
+#[derive(Clone, PartialEq, Eq, Deserialize, Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(transparent)]
-#[schemars(inline)]
+#[cfg_attr(test, schemars(inline))]
 pub struct Secret(String);
 
 impl Secret {

@@ -4,12 +4,12 @@ use super::definition::{Requirement, record};
 use super::error::DefinitionError;
 use lockstep_record::command::SetPrecision;
 use lockstep_record::{Amount, Currency};
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// What can be paid into or out of the venue.
-#[derive(Clone, Debug, Default, Deserialize, Serialize, JsonSchema, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, Deserialize, Serialize, PartialEq, Eq)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct PrecisionConfig {
     /// The most decimal places of each asset's deposits and withdrawals, such as `{ BTC = 8, USD = 2 }`. An asset has

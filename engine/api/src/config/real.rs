@@ -4,10 +4,8 @@
 use super::error::ValueError;
 use lockstep_record::{PartTag, Scale};
 use lockstep_runtime::notation::{Decimal, NotationError};
-use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::de::{self, Deserializer, Unexpected, Visitor};
 use serde::{Deserialize, Serialize, Serializer};
-use std::borrow::Cow;
 use std::fmt;
 use std::str::FromStr;
 
@@ -39,16 +37,17 @@ impl<'de> Deserialize<'de> for OrNone {
     }
 }
 
-impl JsonSchema for OrNone {
+#[cfg(test)]
+impl schemars::JsonSchema for OrNone {
     fn inline_schema() -> bool {
         true
     }
 
-    fn schema_name() -> Cow<'static, str> {
+    fn schema_name() -> std::borrow::Cow<'static, str> {
         Decimal::schema_name()
     }
 
-    fn json_schema(generator: &mut SchemaGenerator) -> Schema {
+    fn json_schema(generator: &mut schemars::SchemaGenerator) -> schemars::Schema {
         Decimal::json_schema(generator)
     }
 }

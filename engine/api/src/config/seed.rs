@@ -3,11 +3,11 @@
 use super::definition::Requirement;
 use super::error::SettingError;
 use lockstep_core::{Feature, FeatureType};
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// How a new venue starts. Later starts and `lockstep admin apply` ignore this section.
-#[derive(Clone, Debug, Default, Deserialize, Serialize, JsonSchema, PartialEq)]
+#[derive(Clone, Debug, Default, Deserialize, Serialize, PartialEq)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default, deny_unknown_fields)]
 pub struct SeedConfig {
     /// The features that are on from the start, such as `reject_reasons` (docs/reference/features.md). Those that the

@@ -8,12 +8,12 @@ use lockstep_core::{Bounds, RiskBounds};
 use lockstep_journal::BATCH_LENGTH_MAX;
 use lockstep_journal::directory::AcknowledgementPolicy;
 use lockstep_journal::storage::LANE_DEPTH_MAX;
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 
 /// Where the node stores its data.
-#[derive(Clone, Debug, Deserialize, Serialize, JsonSchema, PartialEq)]
+#[derive(Clone, Debug, Deserialize, Serialize, PartialEq)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct DataConfig {
     /// Directory for the journal, the stream files and the admin socket.
@@ -27,7 +27,8 @@ pub struct DataConfig {
 }
 
 // A remote derive, so that the journal crate does not depend on serde.
-#[derive(Deserialize, Serialize, JsonSchema)]
+#[derive(Deserialize, Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(remote = "AcknowledgementPolicy", rename_all = "snake_case")]
 enum PolicyDef {
     /// When it is on stable storage; in a cluster, on that of a quorum.
@@ -40,7 +41,8 @@ enum PolicyDef {
 }
 
 /// Durability of acknowledged requests.
-#[derive(Clone, Debug, Deserialize, Serialize, JsonSchema, PartialEq)]
+#[derive(Clone, Debug, Deserialize, Serialize, PartialEq)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct AcknowledgeConfig {
     /// When a request is acknowledged. In a cluster this is only the initial policy; `lockstep cluster policy` changes
@@ -58,7 +60,8 @@ impl Default for AcknowledgeConfig {
 }
 
 /// Segments, log buffer and batches.
-#[derive(Clone, Debug, Deserialize, Serialize, JsonSchema, PartialEq)]
+#[derive(Clone, Debug, Deserialize, Serialize, PartialEq)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct JournalConfig {
     /// Data size of a segment file; a power of two, at least 1MiB.
@@ -103,7 +106,8 @@ impl Default for JournalConfig {
 
 /// Snapshot schedule and retention. A snapshot is taken after each day roll, and on request. Set `every` or
 /// `every_records` for more.
-#[derive(Clone, Debug, Deserialize, Serialize, JsonSchema, PartialEq, Eq)]
+#[derive(Clone, Debug, Deserialize, Serialize, PartialEq, Eq)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct SnapshotConfig {
     /// Take a snapshot after this many records. 0 disables this trigger.
@@ -126,7 +130,8 @@ impl Default for SnapshotConfig {
 }
 
 /// Free-space thresholds. Of the journal's and the streams' file systems, the one with less free space counts.
-#[derive(Clone, Debug, Deserialize, Serialize, JsonSchema, PartialEq, Eq)]
+#[derive(Clone, Debug, Deserialize, Serialize, PartialEq, Eq)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct DiskConfig {
     /// Below this free space, a warning is logged every hour. By default, 16 segments.
@@ -148,7 +153,8 @@ impl Default for DiskConfig {
 
 /// Retention of outbound streams, from which clients can replay earlier trading days. The feed store has the same
 /// limits, and is measured separately.
-#[derive(Clone, Debug, Deserialize, Serialize, JsonSchema, PartialEq, Eq)]
+#[derive(Clone, Debug, Deserialize, Serialize, PartialEq, Eq)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct StreamsConfig {
     /// Number of trading days before the current one whose streams are retained. Each roll begins a day. A reopened
@@ -169,7 +175,8 @@ impl Default for StreamsConfig {
 }
 
 /// Seals, which make changes to segments and snapshots detectable.
-#[derive(Clone, Debug, Deserialize, Serialize, JsonSchema, PartialEq, Eq, Default)]
+#[derive(Clone, Debug, Deserialize, Serialize, PartialEq, Eq, Default)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct SealConfig {
     /// Seal each finished segment and each snapshot.
@@ -180,7 +187,8 @@ pub struct SealConfig {
 }
 
 /// Archiving of segments and snapshots that the node no longer needs.
-#[derive(Clone, Debug, Deserialize, Serialize, JsonSchema, PartialEq, Eq, Default)]
+#[derive(Clone, Debug, Deserialize, Serialize, PartialEq, Eq, Default)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct ArchiveConfig {
     /// Directory for compressed copies of the files that are removed from the journal. Without it, a venue that rolls
@@ -197,7 +205,8 @@ pub struct ArchiveConfig {
 
 /// Sizes of the state's tables. An order that would exceed one is rejected. The values are stored in the log. They can
 /// be raised while the venue trades, but never lowered ([operations.md](../reference/operations.md#capacities)).
-#[derive(Clone, Debug, Deserialize, Serialize, JsonSchema, PartialEq, Eq)]
+#[derive(Clone, Debug, Deserialize, Serialize, PartialEq, Eq)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct CapacityConfig {
     /// Open orders of all sessions.

@@ -222,3 +222,17 @@ fn parses_sizes_with_a_unit_or_in_bytes() {
     let error = parse("\"99999999999TiB\"").unwrap_err().to_string();
     assert!(error.contains("99999999999TiB is too large"), "{error}");
 }
+
+#[test]
+fn lists_of_keys_match_the_schemas() {
+    for (mut keys, schema) in [
+        (crate::keys::keys::<Config>(), schemars::schema_for!(Config)),
+        (InstrumentConfig::keys(), schemars::schema_for!(InstrumentConfig)),
+        (SessionConfig::keys(), schemars::schema_for!(SessionConfig)),
+    ] {
+        let mut expected = Vec::from_iter(schema.as_value()["properties"].as_object().unwrap().keys());
+        expected.sort();
+        keys.sort_unstable();
+        assert_eq!(keys, expected);
+    }
+}

@@ -4,10 +4,10 @@ use super::error::SettingError;
 use super::units::{Bytes, Unit};
 use super::validate;
 use lockstep_runtime::host_memory;
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-#[derive(Clone, Copy, Debug, Deserialize, Serialize, JsonSchema, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Deserialize, Serialize, PartialEq, Eq)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum Idle {
     Spin,
@@ -16,7 +16,8 @@ pub enum Idle {
     Park,
 }
 
-#[derive(Clone, Copy, Debug, Deserialize, Serialize, JsonSchema, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Deserialize, Serialize, PartialEq, Eq, PartialOrd, Ord)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum AgentName {
     OrderEntry,
@@ -66,7 +67,8 @@ impl std::fmt::Display for AgentName {
 
 /// A thread and the agents that it runs. Without any entry, one thread runs all agents with the idle strategy
 /// `park`.
-#[derive(Clone, Debug, Deserialize, Serialize, JsonSchema, PartialEq)]
+#[derive(Clone, Debug, Deserialize, Serialize, PartialEq)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct ThreadConfig {
     /// The core to which the thread is pinned. By default it is not pinned.
@@ -86,7 +88,8 @@ pub struct ThreadConfig {
 }
 
 /// Memory of this node.
-#[derive(Clone, Debug, Default, Deserialize, Serialize, JsonSchema, PartialEq)]
+#[derive(Clone, Debug, Default, Deserialize, Serialize, PartialEq)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default, deny_unknown_fields)]
 pub struct MemoryConfig {
     /// Lock each page in memory on first use, so that it is never swapped out. The node does not start unless it has an

@@ -6,10 +6,8 @@
 use super::error::ValueError;
 use bytesize::{ByteSize, GIB, KIB, MIB, TIB};
 use lockstep_runtime::notation::{self, Decimal, NotationError};
-use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::de::{self, Deserializer, Unexpected, Visitor};
 use serde::{Deserialize, Serialize, Serializer};
-use std::borrow::Cow;
 use std::fmt;
 use std::marker::PhantomData;
 use std::str::FromStr;
@@ -88,27 +86,29 @@ impl<'de, U: Unit> Deserialize<'de> for Value<U> {
     }
 }
 
-impl<U: Unit> JsonSchema for Value<U> {
+#[cfg(test)]
+impl<U: Unit> schemars::JsonSchema for Value<U> {
     fn inline_schema() -> bool {
         true
     }
 
-    fn schema_name() -> Cow<'static, str> {
+    fn schema_name() -> std::borrow::Cow<'static, str> {
         U::FORMAT.into()
     }
 
-    fn json_schema(_: &mut SchemaGenerator) -> Schema {
+    fn json_schema(_: &mut schemars::SchemaGenerator) -> schemars::Schema {
         if U::ACCEPTS_INTEGER {
-            json_schema!({ "type": ["string", "integer"], "format": U::FORMAT })
+            schemars::json_schema!({ "type": ["string", "integer"], "format": U::FORMAT })
         } else {
-            json_schema!({ "type": "string", "format": U::FORMAT })
+            schemars::json_schema!({ "type": "string", "format": U::FORMAT })
         }
     }
 }
 
 /// A notional limit, stored in 1/10,000 of the limit currency.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, JsonSchema)]
-#[schemars(with = "Value<Price>")]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(test, schemars(with = "Value<Price>"))]
 pub struct Price;
 
 impl Unit for Price {
@@ -125,8 +125,9 @@ impl Unit for Price {
 }
 
 /// A percentage, stored in basis points.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, JsonSchema)]
-#[schemars(with = "Value<Percent>")]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(test, schemars(with = "Value<Percent>"))]
 pub struct Percent;
 
 impl Unit for Percent {
@@ -168,8 +169,9 @@ impl Unit for FeeRate {
 }
 
 /// A duration, stored in multiples of `NS` nanoseconds.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, JsonSchema)]
-#[schemars(with = "Value<Duration<NS>>")]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(test, schemars(with = "Value<Duration<NS>>"))]
 pub struct Duration<const NS: u64>;
 
 pub type Nanoseconds = Duration<1>;
@@ -196,8 +198,9 @@ impl<const NS: u64> Unit for Duration<NS> {
 }
 
 /// A time of day, stored in milliseconds after midnight in the venue's time zone.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, JsonSchema)]
-#[schemars(with = "Value<ClockTime>")]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(test, schemars(with = "Value<ClockTime>"))]
 pub struct ClockTime;
 
 impl Unit for ClockTime {
@@ -215,8 +218,9 @@ impl Unit for ClockTime {
 }
 
 /// A size, stored in bytes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, JsonSchema)]
-#[schemars(with = "Value<Bytes>")]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(test, schemars(with = "Value<Bytes>"))]
 pub struct Bytes;
 
 impl Unit for Bytes {

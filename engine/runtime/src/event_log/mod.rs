@@ -25,7 +25,6 @@ use crate::capabilities::{self, Retain};
 use crate::counters::WarningWriter;
 use crate::fatal::{ExitCode, Fatal};
 use lockstep_record::{InstrumentId, Locate};
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -39,7 +38,8 @@ const QUEUE_LENGTH: usize = 4096;
 /// How long an exiting process waits for the last lines to be written.
 pub const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
-#[derive(Clone, Copy, Debug, Deserialize, Serialize, JsonSchema, PartialEq, Eq, Default)]
+#[derive(Clone, Copy, Debug, Deserialize, Serialize, PartialEq, Eq, Default)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum LogFormat {
     #[default]
@@ -49,7 +49,8 @@ pub enum LogFormat {
 }
 
 /// The event log ([operations.md](../reference/operations.md#event-log)).
-#[derive(Clone, Debug, Deserialize, Serialize, JsonSchema, PartialEq, Eq, Default)]
+#[derive(Clone, Debug, Deserialize, Serialize, PartialEq, Eq, Default)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct LogConfig {
     /// Output format.

@@ -4,10 +4,8 @@
 
 use super::NotationError;
 use lockstep_record::Scale;
-use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::de::{self, Deserializer, Visitor};
 use serde::{Deserialize, Serialize, Serializer};
-use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::fmt;
 use std::str::FromStr;
@@ -228,17 +226,18 @@ impl Visitor<'_> for DecimalVisitor {
     }
 }
 
-impl JsonSchema for Decimal {
+#[cfg(feature = "schema")]
+impl schemars::JsonSchema for Decimal {
     fn inline_schema() -> bool {
         true
     }
 
-    fn schema_name() -> Cow<'static, str> {
+    fn schema_name() -> std::borrow::Cow<'static, str> {
         "decimal".into()
     }
 
-    fn json_schema(_: &mut SchemaGenerator) -> Schema {
-        json_schema!({ "type": "string", "format": "decimal" })
+    fn json_schema(_: &mut schemars::SchemaGenerator) -> schemars::Schema {
+        schemars::json_schema!({ "type": "string", "format": "decimal" })
     }
 }
 

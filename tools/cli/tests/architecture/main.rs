@@ -416,6 +416,8 @@ fn the_core_is_pure() {
 /// `cfg(feature = "future")` is allowed in the state machine: lockstep-core has no such feature, so it is never on
 /// there. Only lockstep-core-future has it, the same source as a later release, on which nothing but its own tests
 /// depends.
+///
+/// The runtime's feature `schema` may only implement `JsonSchema`, which no shipped code calls.
 #[test]
 fn no_crate_is_built_differently_for_the_simulator() {
     let mut read = 0;
@@ -425,11 +427,19 @@ fn no_crate_is_built_differently_for_the_simulator() {
             continue;
         }
         let manifest = manifest(directory);
-        assert!(!manifest.contains_key("features"), "{directory} has features: the simulator could switch one on");
+        let allowed: &[&str] = if *directory == "engine/runtime" { &["schema"] } else { &[] };
+        assert_eq!(dependencies(&manifest, "features"), allowed, "{directory}: the simulator could enable a feature");
         for (path, text) in sources(&format!("{directory}/src")) {
             let mut code = text;
             if *directory == "engine/core" {
                 code = code.replace(r#"(feature = "future")"#, "");
+            }
+            for allowed in [
+                r#"(feature = "schema", derive(schemars::JsonSchema))"#,
+                r#"(feature = "schema", schemars("#,
+                "(feature = \"schema\")]\nimpl schemars::JsonSchema for",
+            ] {
+                code = code.replace(allowed, "");
             }
             for word in ["(feature = \"", ", feature = \"", "cfg(sim", "cfg!(sim"] {
                 assert!(!code.contains(word), "{} has {word}", path.display());

@@ -3,7 +3,6 @@
 use super::ENTRIES_MAX;
 use crate::config::Secret;
 use clap::Args;
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
@@ -13,7 +12,8 @@ pub const DEFINITION_LENGTH_MAX: usize = 64 << 20;
 const TEXT_LENGTH_MAX: usize = 24 << 10;
 const _: () = assert!(2 * TEXT_LENGTH_MAX + 8192 <= crate::admin::frame::REQUEST_LENGTH_MAX);
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Args)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct ApplyDefinition {
     /// The file's name, for error messages.
@@ -35,7 +35,8 @@ pub struct ApplyDefinition {
     pub revision: Option<u64>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Args)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct UploadDefinition {
     /// SHA-256 of the whole file, in lower-case hexadecimal.
@@ -75,7 +76,8 @@ pub fn upload_name(text: &str) -> String {
 }
 
 /// The difference between a file and the venue.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Difference {
     /// The revision that was compared: the sequence of the last record that changed the venue's definition.
     pub revision: u64,
@@ -112,7 +114,8 @@ impl Difference {
 }
 
 /// The change of one entry or section.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Change {
     pub kind: ChangeKind,
     /// `capacity`, `day`, `firm`, `session` or `instrument`.
@@ -139,7 +142,8 @@ impl Change {
 }
 
 /// What a change does.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum ChangeKind {
     /// An instrument is retired, or a session loses its password and is disconnected.
@@ -149,7 +153,8 @@ pub enum ChangeKind {
 }
 
 /// The venue's definition as a file.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ExportedDefinition {
     /// The sequence of the last record that changed the definition. Pages of different revisions do not fit together.
     pub revision: u64,

@@ -1,12 +1,12 @@
 //! The arguments and replies of cluster commands.
 
 use clap::{Arg, ArgAction, Args, ValueEnum};
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, Args)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct TransferLeadership {
     /// The next leader. Default: the best-suited voter.
@@ -20,7 +20,8 @@ pub struct TransferLeadership {
     pub force: bool,
 }
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, Args)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct AddNode {
     /// The id of the new node. If omitted, the leader proposes the id of the joining node, or the next free one.
@@ -32,7 +33,8 @@ pub struct AddNode {
     pub standby: bool,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, Args)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct ReplaceNode {
     /// The failed node. Its id is never reused.
@@ -43,14 +45,16 @@ pub struct ReplaceNode {
     pub by: Option<u64>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, Args)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct RemoveNode {
     /// The node to remove. Its id is never reused.
     pub node: u64,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, Args)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct SetPolicy {
     /// The new policy.
@@ -62,7 +66,8 @@ pub struct SetPolicy {
 }
 
 /// When a cluster acknowledges an order.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema, ValueEnum)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ValueEnum)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum ClusterPolicy {
     /// When it is on disk on a quorum.
@@ -71,7 +76,8 @@ pub enum ClusterPolicy {
     Replicated,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, Args)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct SwitchSite {
     /// Any node of the site that is to take over.
@@ -83,7 +89,8 @@ pub struct SwitchSite {
     pub force: bool,
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, Args)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 #[command(arg = Arg::new("force").long("force").action(ArgAction::SetTrue).required(true)
     .help("Accept the loss of records that only the other nodes have"))]
@@ -111,7 +118,8 @@ pub struct PromoteNode {
     pub dry_run: bool,
 }
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, Args)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct AcceptLoss {
     /// The maximum number of records that may be lost. A loss whose size cannot be determined requires `unknown`.
@@ -120,7 +128,8 @@ pub struct AcceptLoss {
     pub records: AcceptedLoss,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, Args)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct SkipPoison {
     /// The sequence of the poison record, as the last start reported it.
@@ -128,7 +137,8 @@ pub struct SkipPoison {
 }
 
 /// The result of a leadership transfer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct TransferView {
     /// The previous leader.
     pub from: u64,
@@ -139,7 +149,8 @@ pub struct TransferView {
 }
 
 /// The progress of adding, replacing or removing a node.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct MembershipChange {
     /// The node that joins or leaves.
     pub node: u64,
@@ -159,7 +170,8 @@ pub struct MembershipChange {
 }
 
 /// What a new node needs in addition to its id and the cluster key. None of it is secret.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct JoinView {
     /// The identity of the cluster, in hexadecimal.
     pub cluster: String,
@@ -172,7 +184,8 @@ pub struct JoinView {
 }
 
 /// The advertised addresses of a member.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct JoinPeer {
     pub node: u64,
     /// For peers.
@@ -182,7 +195,8 @@ pub struct JoinPeer {
 }
 
 /// A step of a membership change.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum ChangeState {
     /// Nothing was changed. Repeat the request with `node` as the id of the new node.
@@ -207,14 +221,16 @@ pub enum ChangeState {
 }
 
 /// The progress of a state sync, in bytes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct SyncProgress {
     pub done: u64,
     pub total: u64,
 }
 
 /// The progress of a policy change.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct PolicyView {
     pub policy: ClusterPolicy,
     /// Whether this request started the change.
@@ -224,7 +240,8 @@ pub struct PolicyView {
 }
 
 /// The result of a site switchover.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct SwitchView {
     /// The responding node.
     pub from: u64,
@@ -239,7 +256,8 @@ pub struct SwitchView {
 }
 
 /// The effect of a forced promotion of the responding node.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct PromotionView {
     /// The sequence of this node's last record.
     pub sequence: u64,
@@ -273,7 +291,8 @@ pub struct PromotionView {
 }
 
 /// The cluster as seen by one node.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ClusterView {
     /// The cluster's number in a venue of several.
     #[serde(default)]
@@ -338,7 +357,8 @@ impl ClusterView {
 }
 
 /// The Raft role of a node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum NodeRole {
     /// Orders records and serves clients.
@@ -369,7 +389,8 @@ impl fmt::Display for ClusterPolicy {
 }
 
 /// A node of a fenced site. The cluster notifies it as soon as it is reachable.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct FencedView {
     pub node: u64,
     /// Its last known address. Without one, it cannot be notified.
@@ -383,7 +404,8 @@ pub struct FencedView {
 }
 
 /// One node of the cluster. Only the leader has the lag, health and quorum impact of other nodes.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct MemberView {
     pub node: u64,
     /// Its advertised address for peers. Empty if the responding node does not know it.
@@ -501,7 +523,8 @@ impl MemberView {
 }
 
 /// The event digest or stream checksum that a node last reported.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct DigestView {
     /// The last batch that the digest covers.
     pub index: u64,
@@ -515,7 +538,8 @@ pub struct DigestView {
 }
 
 /// The data loss that an operator accepts.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum AcceptedLoss {
     /// Any loss, even if its size cannot be determined.

@@ -3,10 +3,8 @@
 //! Parsers, help and schemas are derived by serde, clap and schemars. The macro only repeats the list, because the
 //! protocol has one flat enum and the command line has a tree of them (decision 0065).
 
-use super::{Reply, Response, decode_reply};
+use super::Response;
 use crate::config::Role;
-use schemars::{JsonSchema, Schema, SchemaGenerator};
-use serde::de::DeserializeOwned;
 
 /// Who may issue a command, where it runs, and how the command line guards it.
 #[derive(Clone, Copy, Debug)]
@@ -53,23 +51,22 @@ pub struct Declaration {
     pub variant: &'static str,
     pub attributes: Attributes,
     /// Returns the JSON schema of the reply.
-    pub reply_schema: fn(&mut SchemaGenerator) -> Schema,
+    #[cfg(test)]
+    pub reply_schema: fn(&mut schemars::SchemaGenerator) -> schemars::Schema,
     /// Decodes a response frame. A reply has no tag on the wire: the command determines its type.
     pub decode_response: fn(&[u8]) -> serde_json::Result<Response>,
 }
 
-impl Declaration {
-    pub(super) const fn new<R: JsonSchema + DeserializeOwned + Into<Reply>>(
-        variant: &'static str,
-        attributes: Attributes,
-    ) -> Self {
-        Self {
-            variant,
-            attributes,
-            reply_schema: SchemaGenerator::subschema_for::<R>,
-            decode_response: |content| Response::decode(content, decode_reply::<R>),
+macro_rules! declaration {
+    ($variant:ident, $reply:ty, $attributes:expr) => {
+        Declaration {
+            variant: stringify!($variant),
+            attributes: $attributes,
+            #[cfg(test)]
+            reply_schema: schemars::SchemaGenerator::subschema_for::<$reply>,
+            decode_response: super::decode::response::<$reply>,
         }
-    }
+    };
 }
 
 /// Declares `Command`, and one clap enum per block of rows. A row is `Variant(Arguments) -> Reply,
@@ -84,7 +81,8 @@ macro_rules! commands {
         )*}
     )*) => {
         /// A command of the admin protocol.
-        #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+        #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+        #[cfg_attr(test, derive(schemars::JsonSchema))]
         #[serde(rename_all = "snake_case", deny_unknown_fields)]
         #[expect(clippy::large_enum_variant, reason = "one value exists per admin request")]
         pub enum Command {
@@ -93,8 +91,7 @@ macro_rules! commands {
 
         impl Command {
             /// The declarations of all commands.
-            pub const ALL: &[Declaration] =
-                &[$($(Declaration::new::<$reply>(stringify!($variant), $attributes),)*)*];
+            pub const ALL: &[Declaration] = &[$($(declaration!($variant, $reply, $attributes),)*)*];
 
             /// Whether it has an effect and its reply is a [`CommandResult`]. Only such a command has an idempotency
             /// key.
@@ -108,7 +105,7 @@ macro_rules! commands {
             /// The declaration of this command.
             pub fn declaration(&self) -> Declaration {
                 match self {
-                    $($(Self::$variant { .. } => Declaration::new::<$reply>(stringify!($variant), $attributes),)*)*
+                    $($(Self::$variant { .. } => declaration!($variant, $reply, $attributes),)*)*
                 }
             }
         }
@@ -133,4 +130,4 @@ macro_rules! commands {
     };
 }
 
-pub(super) use commands;
+pub(super) use {commands, declaration};

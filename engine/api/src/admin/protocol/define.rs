@@ -4,11 +4,11 @@ use super::IdOrName;
 use crate::config::Secret;
 use crate::config::definition::{InstrumentFields, List, SessionFields, parse_list};
 use clap::Args;
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Defines a firm.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Args)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct DefineFirm {
     /// The firm's id, from 1. By default the id that the code has, or else a free one.
@@ -25,7 +25,8 @@ pub struct DefineFirm {
 }
 
 /// Defines a session, or changes the given fields of one.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, Args)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct DefineSession {
     /// The session's id, from 1. By default the id that the user has, or else a free one.
@@ -61,7 +62,8 @@ pub struct DefineSession {
 
 /// Defines an instrument, or changes the given fields of one. Values are written as in the configuration file, whose
 /// reference has the defaults for a new instrument.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, Args)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct DefineInstrument {
     /// The instrument's id. By default the id that the symbol has, or else the next one. Ids are never reused.

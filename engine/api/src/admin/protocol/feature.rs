@@ -5,12 +5,12 @@ use super::parse::ArgumentError;
 use clap::Args;
 use lockstep_record::event::RejectReason;
 use lockstep_runtime::notation::{parse_duration, utc};
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::str::FromStr;
 
 /// A value for a feature, with the conditions of its activation.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, Args)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct FeatureValue {
     /// The feature.
@@ -46,7 +46,8 @@ const GUARD_HELP: &str = "Revert the change automatically if it causes too many 
     follow after commas: firms=N, the number of firms that the events must come from (3); for=DURATION, the guard's \
     lifetime (24h); warn, to log a warning instead of reverting";
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Args)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct RevertFeature {
     /// The feature.
@@ -69,14 +70,16 @@ pub struct RevertFeature {
     pub planned: bool,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Args)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct FinaliseFeature {
     /// The feature.
     pub name: String,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Args)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct ConfirmFeature {
     /// The feature. Omit it to confirm the return to a single operator.
@@ -89,14 +92,16 @@ pub struct ConfirmFeature {
     pub record: Option<u64>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct ShowFeatureOrders {
     /// The feature.
     pub name: String,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct SetFeatureOperators {
     /// 1 or 2.
@@ -104,7 +109,8 @@ pub struct SetFeatureOperators {
 }
 
 /// When a scheduled change takes effect.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum FeatureTime {
     /// When the next trading day opens.
@@ -125,7 +131,8 @@ impl FromStr for FeatureTime {
 }
 
 /// Reverts a change that causes more than `threshold` events in a window.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct FeatureGuard {
     pub counts: FeatureEvent,
@@ -191,7 +198,8 @@ impl FromStr for FeatureGuard {
 }
 
 /// The kind of event that a guard counts.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum FeatureEvent {
     Rejects,
@@ -201,7 +209,8 @@ pub enum FeatureEvent {
 }
 
 /// A feature that this node supports, with its current value.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct FeatureView {
     pub number: u32,
     pub name: String,
@@ -242,7 +251,8 @@ pub struct FeatureView {
 }
 
 /// A node's release and capabilities, as recorded in the log.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct NodeCapabilities {
     /// 0 for a standalone node.
     pub node: u64,
@@ -266,7 +276,8 @@ pub struct NodeCapabilities {
 }
 
 /// The value of a feature for one instrument.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct OverrideView {
     pub symbol: String,
     pub value: String,
@@ -276,7 +287,8 @@ pub struct OverrideView {
 }
 
 /// A change that awaits confirmation by a second operator.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct PendingChange {
     pub action: PendingAction,
     /// What the activation or revert will set; for `finalise`, the current value. Absent for `one_operator`.
@@ -291,7 +303,8 @@ pub struct PendingChange {
 }
 
 /// The kind of a pending change. `one_operator` is the return to a single operator.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum PendingAction {
     Activate,
@@ -301,7 +314,8 @@ pub enum PendingAction {
 }
 
 /// The approval rule for feature changes.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct FeatureOperators {
     /// How many operators a change requires.
     pub operators: u8,
@@ -310,7 +324,8 @@ pub struct FeatureOperators {
 }
 
 /// A scheduled change.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct PlannedView {
     pub value: String,
     pub at: FeatureTime,
@@ -320,14 +335,16 @@ pub struct PlannedView {
 }
 
 /// The record after which a feature has its current value.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct SinceView {
     pub sequence: u64,
     pub timestamp: u64,
 }
 
 /// The result of a dry run of an activation.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct FeatureChecked {
     pub name: String,
     pub before: String,
@@ -360,7 +377,8 @@ impl FeatureChecked {
 }
 
 /// The effect of a feature on the open orders.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct FeatureOrders {
     /// The record after which the orders were checked.
     pub sequence: u64,
@@ -376,7 +394,8 @@ pub struct FeatureOrders {
 }
 
 /// The affected orders of one firm in one instrument.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct FeatureOrdersRow {
     pub symbol: String,
     pub firm: String,

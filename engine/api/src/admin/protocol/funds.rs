@@ -5,7 +5,6 @@ use clap::Args;
 use lockstep_record::FirmId;
 use lockstep_record::event::Refusal;
 use lockstep_runtime::notation::Decimal;
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::num::ParseIntError;
 use std::str::FromStr;
@@ -23,7 +22,8 @@ impl IdOrName {
     }
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Args)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct TransferFunds {
     /// The firm's code or id, or `fee-account`.
@@ -37,11 +37,12 @@ pub struct TransferFunds {
     /// retry.
     #[arg(long, value_name = "ID")]
     #[serde(with = "super::id")]
-    #[schemars(with = "String")]
+    #[cfg_attr(test, schemars(with = "String"))]
     pub id: u64,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Args)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct TransferBetween {
     /// The firm that pays: its code or id, or `fee-account`.
@@ -56,11 +57,12 @@ pub struct TransferBetween {
     /// Identifies the transfer among the paying firm's manual ones.
     #[arg(long, value_name = "ID")]
     #[serde(with = "super::id")]
-    #[schemars(with = "String")]
+    #[cfg_attr(test, schemars(with = "String"))]
     pub id: u64,
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, Args)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct ShowBalances {
     /// The firm's code or id, or `fee-account`. Default: all that have a balance or have had a transfer.
@@ -74,11 +76,12 @@ pub struct ShowBalances {
 }
 
 /// The id of a deposit or a withdrawal.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[schemars(inline)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(test, schemars(inline))]
 pub struct TransferId(
     #[serde(with = "super::id")]
-    #[schemars(with = "String")]
+    #[cfg_attr(test, schemars(with = "String"))]
     pub u64,
 );
 
@@ -91,7 +94,8 @@ impl FromStr for TransferId {
 }
 
 /// The balances of a firm or of the fee account, at one moment.
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema, PartialEq, Eq)]
+#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct AccountView {
     /// 0 for the fee account.
     pub firm: u32,
@@ -99,7 +103,7 @@ pub struct AccountView {
     pub firm_code: String,
     /// The highest id of its manual transfers; 0 before the first.
     #[serde(with = "super::id")]
-    #[schemars(with = "String")]
+    #[cfg_attr(test, schemars(with = "String"))]
     pub last_transfer_id: u64,
     /// Those above 0, by asset.
     pub balances: Vec<BalanceView>,
@@ -109,7 +113,8 @@ pub struct AccountView {
 }
 
 /// An account's balance of one asset.
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema, PartialEq, Eq)]
+#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct BalanceView {
     pub asset: String,
     pub total: Decimal,
@@ -122,21 +127,23 @@ pub struct BalanceView {
 /// The most transfers in one request.
 pub const BATCH_TRANSFERS_MAX: usize = 500;
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct TransferBatch {
     /// 1 to 16. Each program has its own.
     pub series: u8,
     /// The number of the first transfer; the others follow without a gap. A series begins at 1.
     #[serde(with = "super::id")]
-    #[schemars(with = "String")]
+    #[cfg_attr(test, schemars(with = "String"))]
     pub first: u64,
     /// At most 500. Each has its own outcome. Without any, the reply only has the next number.
     pub transfers: Vec<BatchTransfer>,
 }
 
 /// A deposit has only `to`, a withdrawal only `from`, and a transfer within the venue both.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct BatchTransfer {
     /// The id of the firm that pays; 0 is the fee account.
@@ -151,18 +158,20 @@ pub struct BatchTransfer {
 }
 
 /// The result of a batch of transfers.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct BatchResult {
     /// The lowest number of the series that had no outcome when the request ended.
     #[serde(with = "super::id")]
-    #[schemars(with = "String")]
+    #[cfg_attr(test, schemars(with = "String"))]
     pub next: u64,
     /// One for each transfer of the request.
     pub outcomes: Vec<TransferOutcome>,
 }
 
 /// What became of a transfer. With the feature `corrections_0_3`, those up to `void` are final.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum TransferOutcome {
     /// The money has moved.
@@ -214,7 +223,8 @@ impl TransferOutcome {
 }
 
 /// Where everything is stored that a node has applied.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum Durability {
     /// Perhaps only in memory. A power loss can undo it.
@@ -237,7 +247,8 @@ impl Durability {
 }
 
 /// A manual transfer that the responding node has applied.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct StoredTransferView {
     /// Its terms, such as `withdrawal 2 of 5000 USD from firm ALFA`.
     pub transfer: String,
@@ -245,7 +256,8 @@ pub struct StoredTransferView {
     pub durability: Durability,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Args)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct SetPrecision {
     /// A currency, such as USD.

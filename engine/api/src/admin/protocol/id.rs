@@ -1,7 +1,6 @@
 //! Identifiers in JSON. Order references and match numbers are strings, because many parsers round integers above
 //! 2^53. Requests may also give them as integers.
 
-use schemars::JsonSchema;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::convert::Infallible;
@@ -9,7 +8,8 @@ use std::fmt;
 use std::str::FromStr;
 
 /// A firm or session, by numeric id or by name (firm code or user, case-insensitive).
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(untagged, expecting = "a 32-bit id or a name")]
 pub enum IdOrName {
     Id(u32),

@@ -7,6 +7,7 @@ mod apply;
 mod cluster;
 mod command;
 mod declare;
+mod decode;
 mod define;
 mod feature;
 mod funds;
@@ -32,9 +33,7 @@ pub use query::*;
 pub use reply::*;
 pub use restart::*;
 pub use rule::*;
-use schemars::JsonSchema;
-use schemars::generate::SchemaSettings;
-use serde::de::{DeserializeOwned, IgnoredAny};
+use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 pub use view::*;
@@ -156,47 +155,6 @@ pub struct Response<R = Reply> {
     pub next: Option<u32>,
 }
 
-impl Response {
-    /// Decodes a response. It is not generic over the reply, so that the envelope's parser is compiled once.
-    fn decode(content: &[u8], decode_reply: fn(Value) -> serde_json::Result<Reply>) -> serde_json::Result<Self> {
-        let Response::<Value> { version, id, outcome, next } = serde_json::from_slice(content)?;
-        let outcome = match outcome {
-            Outcome::Ok(reply) => Outcome::Ok(decode_reply(reply)?),
-            Outcome::Error(problem) => Outcome::Error(problem),
-        };
-        Ok(Self { version, id, outcome, next })
-    }
-}
-
-fn decode_reply<R: JsonSchema + DeserializeOwned + Into<Reply>>(mut reply: Value) -> serde_json::Result<Reply> {
-    let decoded = R::deserialize(&reply).or_else(|_| {
-        // The types that a reply shares with requests refuse the fields of a later release.
-        let settings = SchemaSettings::default().with(|it| it.inline_subschemas = true);
-        drop_unknown_fields(&mut reply, R::json_schema(&mut settings.into_generator()).as_value());
-        R::deserialize(&reply)
-    });
-    decoded.map(R::into)
-}
-
-fn drop_unknown_fields(value: &mut Value, schema: &Value) {
-    // The schema of an `Option`.
-    let schema = schema["anyOf"].get(0).unwrap_or(schema);
-    match (value, schema["properties"].as_object()) {
-        (Value::Array(items), _) => {
-            for item in items {
-                drop_unknown_fields(item, &schema["items"]);
-            }
-        }
-        (Value::Object(fields), Some(known)) => {
-            fields.retain(|name, _| known.contains_key(name));
-            for (name, field) in fields {
-                drop_unknown_fields(field, &known[name]);
-            }
-        }
-        _ => {}
-    }
-}
-
 /// The reply to a command, or the reason why it failed.
 #[derive(Clone, Debug, Serialize, Deserialize, PartialEq)]
 #[serde(rename_all = "snake_case")]
@@ -206,7 +164,8 @@ pub enum Outcome<R = Reply> {
 }
 
 /// Why a request failed.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Problem {
     pub code: ProblemCode,
     /// Text for the operator.
@@ -220,7 +179,8 @@ impl Problem {
 }
 
 /// The class of an error.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum ProblemCode {
     /// The request is not valid JSON, or a field is missing, unknown or out of range.
@@ -250,5 +210,7 @@ pub enum ProblemCode {
     Unknown,
 }
 
+#[cfg(test)]
+mod reference_tests;
 #[cfg(test)]
 mod tests;

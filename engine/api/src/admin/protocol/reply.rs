@@ -113,13 +113,14 @@ impl Reply {
 }
 
 /// The result of a command that appends records to the log.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct CommandResult {
     /// At most 1,000 records, failures first if there are more.
     pub records: Vec<Applied>,
     /// The number of unlisted records, by outcome.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    #[schemars(with = "BTreeMap<String, u64>")]
+    #[cfg_attr(test, schemars(with = "BTreeMap<String, u64>"))]
     pub more_records: BTreeMap<RecordOutcome, u64>,
     /// For `apply_definition`: how the file differs from the venue before the command.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -182,7 +183,8 @@ fn keep_first<T>(entries: &mut Vec<T>, outcome: impl Fn(&T) -> RecordOutcome) ->
 }
 
 /// The result of one record of a command.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Applied {
     /// The record's kind.
     pub kind: String,
@@ -208,7 +210,8 @@ pub struct Applied {
 }
 
 /// The outcome of a record.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum RecordOutcome {
     /// Committed under the acknowledgement policy, and applied.

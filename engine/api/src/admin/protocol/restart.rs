@@ -2,13 +2,13 @@
 
 use super::parse;
 use clap::Args;
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// The maximum of [`RestartNode::start_timeout_ms`] and [`RestartNode::probation_ms`].
 pub const RESTART_WAIT_MS_MAX: u32 = 3_600_000;
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Args)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct RestartNode {
     /// The binary to start. Only root and the node's user may be able to change it, or any directory or link on its
@@ -45,7 +45,8 @@ impl RestartNode {
     }
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, Args)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct TakeRestartTurn {
     /// The node that is about to stop.
@@ -60,7 +61,8 @@ pub struct TakeRestartTurn {
     pub dry_run: bool,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, Args)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct ReturnRestartTurn {
     /// The node that has restarted.
@@ -68,7 +70,8 @@ pub struct ReturnRestartTurn {
 }
 
 /// Whether a node has completed its start, and its last restart.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct RestartStatus {
     /// The node has recovered and listens. In a cluster it has also caught up with the leader, and a quorum has the
     /// same digest. During an upgrade it has also passed its probation as the leader, or needs none.
@@ -85,7 +88,8 @@ pub struct RestartStatus {
 }
 
 /// The evidence on which a new binary has passed its probation as the leader.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ProbationView {
     /// While it led.
     pub leader: OrderTally,
@@ -94,7 +98,8 @@ pub struct ProbationView {
 }
 
 /// A number of orders and replacements.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct OrderTally {
     pub orders: u64,
     /// Those that were rejected. On the leader, a session that it has disconnected for a fault counts as one more
@@ -103,7 +108,8 @@ pub struct OrderTally {
 }
 
 /// One restart.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct RestartView {
     /// Identifies the restart: the time of the request, in ms since the Unix epoch. It increases with each request.
     pub id: u64,
@@ -129,7 +135,8 @@ pub struct RestartView {
 }
 
 /// The progress or the outcome of a restart. No release adds a state.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum RestartState {
     /// The node checks the binary and requests its turn.

@@ -1,17 +1,18 @@
 //! The arguments and replies of commands about order rules. The feature `order_rule` puts a rule in force.
 
 use super::SinceView;
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct DefineRule {
     /// The rule's text; at most 3,584 bytes.
     pub source: String,
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct ShowRuleState {
     /// The instrument's symbol or name. Default: all.
@@ -23,7 +24,8 @@ pub struct ShowRuleState {
 }
 
 /// A stored order rule.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct RuleView {
     /// The value of the feature `order_rule` that puts it in force.
     pub number: u32,
@@ -45,7 +47,8 @@ pub struct RuleView {
 
 /// How a rule is used. A revert restores the `previous` one, the activation of a `planned` one is scheduled, and that
 /// of a `pending` one awaits a second operator. Only a rule that is merely `defined` can be evicted.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum RuleStatus {
     InForce,
@@ -56,7 +59,8 @@ pub enum RuleStatus {
 }
 
 /// A field of a rule's state.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct RuleField {
     pub name: String,
     /// `number` or `bool`.
@@ -65,7 +69,8 @@ pub struct RuleField {
 }
 
 /// An instrument's or a firm's state under the rule in force.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct RuleStateView {
     /// Empty for a firm.
     pub symbol: String,
@@ -78,7 +83,8 @@ pub struct RuleStateView {
 }
 
 /// The value of a field of a rule's state.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct RuleValue {
     pub name: String,
     /// An exact decimal, `true` or `false`.

@@ -4,11 +4,11 @@ use super::{DefineInstrument, OrderCursor};
 use crate::config::definition::Expiry;
 use crate::config::definition::ScheduleTimes;
 use lockstep_runtime::notation::Decimal;
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// The state of a node.
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema, PartialEq, Eq)]
+#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct StatusView {
     pub version: String,
     pub pid: u32,
@@ -74,7 +74,8 @@ pub struct StatusView {
 }
 
 /// The state of a node's continuous backup.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct BackupView {
     /// The sequence of its last record. Absent if the node has no continuous backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -90,7 +91,8 @@ impl StatusView {
 }
 
 /// This node's market data and drop copy.
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema, PartialEq, Eq)]
+#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct FeedView {
     pub state: FeedState,
     /// The bound address for ITCH, GLIMPSE and reference data.
@@ -112,7 +114,8 @@ pub struct FeedView {
 }
 
 /// Whether the feed is current. Unless it is `live`, the node refuses subscribers and sends no heartbeats.
-#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize, JsonSchema, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize, PartialEq, Eq)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum FeedState {
     Live,
@@ -145,7 +148,8 @@ impl FeedState {
 }
 
 /// A requested snapshot.
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema, PartialEq, Eq)]
+#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct SnapshotView {
     pub ticket: u64,
     pub state: SnapshotState,
@@ -154,7 +158,8 @@ pub struct SnapshotView {
 }
 
 /// The progress of a requested snapshot.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum SnapshotState {
     /// Not started yet, or being written.
@@ -166,7 +171,8 @@ pub enum SnapshotState {
 }
 
 /// The open trading day, or the last one.
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema, PartialEq, Eq)]
+#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct DayView {
     pub open: bool,
     /// YYYYMMDD; 0 = none yet.
@@ -188,7 +194,8 @@ pub struct DayView {
 }
 
 /// The capacities recorded in the log.
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema, PartialEq, Eq)]
+#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct CapacityView {
     pub open_orders_max: u32,
     pub instruments_max: u32,
@@ -205,7 +212,8 @@ pub struct CapacityView {
 }
 
 /// The memory that a node has for the tables of the state.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct NodeMemory {
     /// The node's id; 0 for a standalone node.
     pub node: u64,
@@ -214,7 +222,8 @@ pub struct NodeMemory {
 }
 
 /// A counter of the node.
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema, PartialEq, Eq)]
+#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct CounterView {
     pub id: u32,
     /// With its labels, as in `role{role="leader"}`.
@@ -225,7 +234,8 @@ pub struct CounterView {
 }
 
 /// A firm.
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema, PartialEq, Eq)]
+#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct FirmView {
     pub id: u32,
     pub code: String,
@@ -234,7 +244,8 @@ pub struct FirmView {
 }
 
 /// A session.
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema, PartialEq, Eq)]
+#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct SessionView {
     pub id: u32,
     pub user: String,
@@ -269,7 +280,8 @@ pub struct SessionView {
 
 /// The state of kernel bypass. Counters run from the start of the node. Without kernel bypass, the response is
 /// `not_found`.
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema, PartialEq, Eq)]
+#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct BypassStatus {
     /// The network interface.
     pub interface: String,
@@ -301,7 +313,8 @@ pub struct BypassStatus {
 }
 
 /// Captured packets.
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema, PartialEq, Eq)]
+#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct PacketsView {
     /// Records of a pcap file, in hexadecimal.
     pub packets: String,
@@ -310,7 +323,8 @@ pub struct PacketsView {
 }
 
 /// The data path of a logged-in session.
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema, PartialEq, Eq)]
+#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct BypassSession {
     pub session: u32,
     pub user: String,
@@ -322,7 +336,8 @@ pub struct BypassSession {
 }
 
 /// An instrument.
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema, PartialEq, Eq)]
+#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct InstrumentView {
     pub id: u32,
     pub symbol: String,
@@ -345,7 +360,8 @@ pub struct InstrumentView {
 }
 
 /// Price levels of an order book.
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema, PartialEq, Eq)]
+#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct BookView {
     pub symbol: String,
     pub state: String,
@@ -357,7 +373,8 @@ pub struct BookView {
 }
 
 /// A price level.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct LevelView {
     pub price: Decimal,
     pub quantity: Decimal,
@@ -366,7 +383,8 @@ pub struct LevelView {
 }
 
 /// The settings and trading state of an instrument.
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema, PartialEq, Eq)]
+#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct InstrumentDetail {
     /// Its rules, named like the configuration's keys.
     pub definition: DefineInstrument,
@@ -389,7 +407,8 @@ pub struct InstrumentDetail {
 }
 
 /// The indicative result of a running auction.
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema, PartialEq, Eq)]
+#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct OutcomeView {
     pub price: Decimal,
     /// The matched quantity.
@@ -401,7 +420,8 @@ pub struct OutcomeView {
 }
 
 /// Results of the trading day. A price that does not exist yet is null.
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema, PartialEq, Eq)]
+#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct StatisticsView {
     pub symbol: String,
     pub open_price: Option<Decimal>,
@@ -415,7 +435,8 @@ pub struct StatisticsView {
 }
 
 /// The risk limits of a session or a firm (0 means no limit), and their usage.
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema, PartialEq, Eq)]
+#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct LimitsView {
     pub order_quantity_max: Decimal,
     pub order_notional_max: Decimal,
@@ -430,7 +451,8 @@ pub struct LimitsView {
 }
 
 /// The totals of all open orders.
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema, PartialEq, Eq)]
+#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ExposureView {
     pub open_orders: u32,
     /// An exact decimal in `notional.currency`, of up to 78 digits. Null while a quote currency has no rate.
@@ -438,7 +460,8 @@ pub struct ExposureView {
 }
 
 /// A firm with its risk limits.
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema, PartialEq, Eq)]
+#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct FirmDetail {
     pub firm: FirmView,
     pub limits: LimitsView,
@@ -448,7 +471,8 @@ pub struct FirmDetail {
 }
 
 /// A session with its risk limits, throttle and protections.
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema, PartialEq, Eq)]
+#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct SessionDetail {
     pub session: SessionView,
     pub limits: LimitsView,
@@ -461,7 +485,8 @@ pub struct SessionDetail {
 }
 
 /// A throttle, and its usage in the current window.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ThrottleView {
     pub messages_max: u32,
     pub window_ns: u64,
@@ -471,7 +496,8 @@ pub struct ThrottleView {
 }
 
 /// A market-maker protection, and its counts in the current window.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ProtectionView {
     /// Absent: all orders of the session.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -489,10 +515,11 @@ pub struct ProtectionView {
 }
 
 /// A trade that can be broken. `journal trace` shows its price.
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema, PartialEq, Eq)]
+#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct TradeView {
     #[serde(with = "super::id")]
-    #[schemars(with = "String")]
+    #[cfg_attr(test, schemars(with = "String"))]
     pub match_number: u64,
     pub symbol: String,
     pub quantity: Decimal,
@@ -501,7 +528,8 @@ pub struct TradeView {
 }
 
 /// The buyer or seller of a trade.
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema, PartialEq, Eq)]
+#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct TradeSideView {
     pub session: u32,
     pub user: String,
@@ -511,7 +539,8 @@ pub struct TradeSideView {
 }
 
 /// A firm's position in an instrument.
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema, PartialEq, Eq)]
+#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct PositionView {
     pub firm: u32,
     pub firm_code: String,
@@ -527,7 +556,8 @@ pub struct PositionView {
 }
 
 /// One page of a session's open orders.
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema, PartialEq, Eq)]
+#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct OrdersView {
     pub orders: Vec<OrderView>,
     /// Present if there are more orders: use it as `after` in the next request.
@@ -536,12 +566,13 @@ pub struct OrdersView {
 }
 
 /// An open order.
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema, PartialEq, Eq)]
+#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct OrderView {
     pub user_ref: u32,
     pub user_ref_index: u8,
     #[serde(with = "super::id")]
-    #[schemars(with = "String")]
+    #[cfg_attr(test, schemars(with = "String"))]
     pub reference: u64,
     pub instrument: u32,
     pub symbol: String,

@@ -2,10 +2,8 @@
 
 use crate::config::error::ValueError;
 use lockstep_record::Timestamp;
-use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::de::{self, Deserializer, Visitor};
 use serde::{Deserialize, Serialize, Serializer};
-use std::borrow::Cow;
 use std::fmt;
 use std::str::FromStr;
 
@@ -66,17 +64,18 @@ impl Visitor<'_> for ExpiryVisitor {
     }
 }
 
-impl JsonSchema for Expiry {
+#[cfg(test)]
+impl schemars::JsonSchema for Expiry {
     fn inline_schema() -> bool {
         true
     }
 
-    fn schema_name() -> Cow<'static, str> {
+    fn schema_name() -> std::borrow::Cow<'static, str> {
         "date and time".into()
     }
 
-    fn json_schema(_: &mut SchemaGenerator) -> Schema {
-        json_schema!({ "type": "string", "format": "date and time" })
+    fn json_schema(_: &mut schemars::SchemaGenerator) -> schemars::Schema {
+        schemars::json_schema!({ "type": "string", "format": "date and time" })
     }
 }
 

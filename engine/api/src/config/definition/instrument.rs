@@ -329,15 +329,13 @@ impl InstrumentDefinition {
         if self.parameters.is_legal() {
             return Ok(());
         }
-        let schema = schemars::schema_for!(InstrumentFields);
         let out_of_range = AuctionParameters::tags().find_map(|tag| {
             let raw = self.parameters.get(tag)?;
             if AuctionParameters::NONE.with(tag, raw)?.is_legal() {
                 return None;
             }
             let (key, value) = InstrumentFields::part_entry(tag, raw)?;
-            let help = schema.pointer(&format!("/properties/{key}/description"))?;
-            let help = help.as_str()?.replace('\n', " ");
+            let help = InstrumentFields::help(&key)?;
             Some(InstrumentError::RuleOutOfRange { key: key.to_string(), value: format!("{value:?}"), help })
         });
         Err(out_of_range.unwrap_or(InstrumentError::Contradictory))

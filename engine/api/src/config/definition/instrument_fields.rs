@@ -14,13 +14,13 @@ use lockstep_core::Features;
 use lockstep_core::inspect::AuctionParameters;
 use lockstep_record::PartTag;
 use lockstep_runtime::notation::Decimal;
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::str::FromStr;
 use std::sync::LazyLock;
 
 /// The settings of an instrument. An absent field keeps its current value.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, Args)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct InstrumentFields {
     /// A unique name of up to 32 characters, such as SHIB-USDT, or `none`. Commands accept it in place of the symbol.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -213,6 +213,14 @@ impl InstrumentFields {
         entries(&Self::from_parts(|other| (other == tag).then_some(raw))).pop()
     }
 
+    /// The documentation of the field `key`, on one line.
+    pub(super) fn help(key: &str) -> Option<String> {
+        let command = Self::augment_args(clap::Command::new(""));
+        let help = command.get_arguments().find(|it| it.get_id() == key)?.get_help()?;
+        // clap removes the final full stop.
+        Some(format!("{help}."))
+    }
+
     /// The key of the field that is stored in this part.
     pub fn part_key(tag: PartTag) -> Option<&'static str> {
         let (_, key) = PART_KEYS.iter().find(|(other, _)| *other == tag)?;
@@ -252,7 +260,8 @@ impl<T: Stored> PartField for Option<T> {
 }
 
 /// The tick size that applies from a price up to the next band.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct TickBand {
     /// Lowest price of the band.
@@ -273,7 +282,8 @@ impl FromStr for TickBand {
 }
 
 // The discriminant is the letter in the log.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema, ValueEnum)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ValueEnum)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 #[repr(u8)]
 pub enum AllocationMethod {
@@ -286,7 +296,8 @@ pub enum AllocationMethod {
 }
 
 // The discriminant is the letter in the log.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema, ValueEnum)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ValueEnum)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 #[repr(u8)]
 pub enum CollarAction {
@@ -310,6 +321,16 @@ impl Stored for CollarAction {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_help_of_each_part_field_is_its_description_in_the_schema() {
+        let schema = schemars::schema_for!(InstrumentFields);
+        for (tag, _) in InstrumentFields::default().parts() {
+            let key = InstrumentFields::part_key(tag).unwrap();
+            let description = schema.as_value()["properties"][key]["description"].as_str().unwrap();
+            assert_eq!(InstrumentFields::help(key), Some(description.replace('\n', " ")));
+        }
+    }
 
     #[test]
     fn fields_and_state_have_the_same_parts() {

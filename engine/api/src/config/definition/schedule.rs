@@ -3,11 +3,11 @@
 use crate::config::units::{ClockTime, Milliseconds, Value};
 use clap::Args;
 use lockstep_core::inspect::Schedule;
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// The daily state transitions of an instrument, in the venue's time zone.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, Args)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct ScheduleTimes {
     /// Start of the pre-open phase.

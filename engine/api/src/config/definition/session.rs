@@ -6,12 +6,12 @@ use clap::{Args, ValueEnum};
 use lockstep_core::{DropCopy, PERMITTED_FIRMS_MAX, PasswordHash, StateMachine};
 use lockstep_record::command::DefineSession;
 use lockstep_record::{PartTag, SessionId};
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 // The user and the firms are not here: the file requires them, whereas a command may omit them.
 /// The settings of a session. An absent field keeps its current value.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, Args)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct SessionFields {
     /// Cancel the session's orders when its connection ends.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -36,7 +36,8 @@ pub struct SessionFields {
     pub drop_copy: Option<DropCopyScope>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema, ValueEnum)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ValueEnum)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum DropCopyScope {
     /// The orders of the session's firm and of its permitted firms.
@@ -68,7 +69,8 @@ impl From<DropCopyScope> for DropCopy {
 }
 
 // The discriminant is the letter in the log, as in the order option of the same name.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema, ValueEnum)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ValueEnum)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 #[repr(u8)]
 pub enum SelfTradeMode {

@@ -1,19 +1,18 @@
 //! Holds the admin protocol and the configuration files to what each release has published
 //! (docs/reference/compatibility.md).
 //!
-//! `golden/RELEASE` has what that release added, if anything: sample files, sample commands, and `facts.txt`. That file
-//! has one line for each field, value and key, and for what the release made of each sample. Every later build must
-//! produce all of these lines. The only line that a release may withdraw is that an input is required; it repeats the
-//! line after a `-`.
+//! `tests/golden/RELEASE` has what that release added, if anything: sample files, sample commands, and `facts.txt`.
+//! That file has one line for each field, value and key, and for what the release made of each sample. Every later
+//! build must produce all of these lines. The only line that a release may withdraw is that an input is required; it
+//! repeats the line after a `-`.
 //!
 //! Put new samples into the directory of the `-dev` version, and run this test with `LOCKSTEP_BLESS=1`, which writes
 //! only its `facts.txt`. The lines have the names of types, so a renamed type needs `#[schemars(rename)]`.
-#![allow(clippy::disallowed_methods)]
 
-use lockstep_api::admin::frame::write_frame;
-use lockstep_api::admin::protocol::{Command, Problem, Request};
-use lockstep_api::config::{Config, GatewayConfig};
-use lockstep_api::proposals::{self, VenueDefinition};
+use crate::admin::frame::write_frame;
+use crate::admin::protocol::{Command, Problem, Request};
+use crate::config::{Config, GatewayConfig};
+use crate::proposals::{self, VenueDefinition};
 use schemars::{JsonSchema, SchemaGenerator};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;

@@ -1,9 +1,8 @@
 //! Generates the reference in docs/reference/admin-protocol.md from the JSON schemas, and fails if the document is
 //! stale.
-#![allow(clippy::disallowed_methods)]
 
-use lockstep_api::admin::protocol::{Command, Declaration, Problem};
-use lockstep_api::config::Role;
+use crate::admin::protocol::{Command, Declaration, Problem};
+use crate::config::Role;
 use schemars::SchemaGenerator;
 use serde_json::{Map, Value};
 

@@ -6,7 +6,6 @@
 #![cfg_attr(not(test), warn(clippy::print_stdout))]
 
 mod admin;
-mod config_file;
 #[cfg(test)]
 mod convention;
 mod demo;
@@ -16,23 +15,19 @@ mod feed;
 mod fix;
 mod gateway;
 mod init;
-mod journal;
 mod monitor;
 mod order;
-mod output;
 mod password;
-mod prompt;
 mod reference;
 mod restart;
-mod rule;
 mod serve;
 mod setup;
-mod shadow;
-mod snapshotter;
 mod timeout;
 mod tuning;
 
 use clap::{CommandFactory, Parser, Subcommand};
+use lockstep_command::{config_file, output, prompt, rule};
+use lockstep_journal_tools::{self as journal, shadow, snapshotter};
 use lockstep_runtime::allocation::CountingAllocator;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 

@@ -60,8 +60,8 @@ pub use notional::NotionalConfig;
 pub use participant::{FirmConfig, SessionConfig};
 pub use password::{HashCost, Secret, hash_password, parse_hash};
 pub use paths::{
-    ARCHIVE_DIRECTORY, FEED_DIRECTORY, JOURNAL_DIRECTORY, STREAM_DIRECTORY, counters_file, default_archive_directory,
-    feed_directory, journal_directory, stream_directory,
+    ARCHIVE_DIRECTORY, ASIDE, FEED_DIRECTORY, JOURNAL_DIRECTORY, STREAM_DIRECTORY, counters_file,
+    default_archive_directory, feed_directory, journal_directory, stream_directory,
 };
 pub use precision::PrecisionConfig;
 pub use proxies::AddressRange;

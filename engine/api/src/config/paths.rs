@@ -12,6 +12,8 @@ pub const STREAM_DIRECTORY: &str = "streams";
 pub const FEED_DIRECTORY: &str = "feed";
 /// Name of the subdirectory that is the archive if `archive.directory` is not set. The first day roll creates it.
 pub const ARCHIVE_DIRECTORY: &str = "archive";
+/// Comes between the name of a directory that `lockstep join` has set aside and the id of its node.
+pub const ASIDE: &str = ".aside-";
 
 pub fn default_archive_directory(config: &Config) -> PathBuf {
     config.data.directory.join(ARCHIVE_DIRECTORY)

@@ -3,8 +3,8 @@
 use super::connection::NodeConnection;
 use super::feature::{Source, report, warn_if_stale};
 use super::{ClientOptions, print, table, with_verification_hint};
-use crate::output::print_error;
-use crate::rule::{check, shown};
+use crate::output::{print_error, shown};
+use crate::rule::check;
 use clap::{Args, Subcommand};
 use lockstep_api::admin::protocol::{
     Command, CommandResult, DefineRule, FeatureValue, FirmView, InstrumentView, RecordOutcome, RuleStateView, RuleView,

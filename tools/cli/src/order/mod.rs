@@ -9,8 +9,6 @@ mod open;
 mod reply;
 mod terms;
 
-pub use reply::{cancel_reason, reject_reason};
-
 use crate::config_file::ConfigFile;
 use crate::password;
 use crate::timeout::parse_timeout;

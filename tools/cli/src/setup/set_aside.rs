@@ -4,15 +4,12 @@
 //! it.
 
 use lockstep_api::config::{
-    ClusterIds, Config, default_archive_directory, feed_directory, journal_directory, stream_directory,
+    ASIDE, ClusterIds, Config, default_archive_directory, feed_directory, journal_directory, stream_directory,
 };
 use lockstep_cluster::fencing::{marker, timeline};
 use lockstep_journal::directory::{HardStateLoad, read_meta};
 use lockstep_journal::storage::DirectStorage;
 use std::path::{Path, PathBuf};
-
-/// Comes between the name of what was set aside and the id of its node.
-pub const ASIDE: &str = ".aside-";
 
 /// An unused name under which `path` is kept after node `node` was succeeded. The first one is in use if that node has
 /// run again after an interrupted `join`.

@@ -57,6 +57,8 @@ const CRATES: &[Crate] = &[
     ("tools/web",             "lockstep-web",           "record wire net client runtime service translator"),
     ("tools/fix",             "lockstep-fix",           "random record core testkit-core wire client runtime service translator"),
     ("tools/monitor",         "lockstep-monitor",       "record wire net client runtime service web api"),
+    ("tools/command",         "lockstep-command",       "record rule runtime api"),
+    ("tools/journal-tools",   "lockstep-journal-tools", "record core journal wire feed runtime api pipeline storage order-entry control command"),
     ("tools/cli",             "lockstep",               "*"),
     ("tools/checks/fuzz",     "lockstep-fuzz",          "*"),
     ("tools/checks/xtask",    "xtask",                  ""),

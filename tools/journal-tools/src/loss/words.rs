@@ -1,11 +1,11 @@
 //! Lost messages and commands in words, with names instead of ids.
 
-use crate::journal::event_fields::{event_fields, event_name, event_user_ref};
-use crate::journal::fields::{self, trimmed};
-use crate::journal::readable::{field, is_market};
-use crate::journal::record_line::{fields_text, value_of_feature};
-use crate::order::{cancel_reason, reject_reason};
+use crate::event_fields::{event_fields, event_name, event_user_ref};
+use crate::fields::{self, trimmed};
+use crate::readable::{field, is_market};
+use crate::record_line::{fields_text, value_of_feature};
 use lockstep_api::admin::protocol::FEE_ACCOUNT;
+use lockstep_command::reasons::{cancel_reason, reject_reason};
 use lockstep_core::{Feature, StateMachine};
 use lockstep_feed::order_tracker::LiveOrder;
 use lockstep_record::command::{

@@ -344,7 +344,7 @@ mod tests {
 
     /// The constants of a type in the record crate's source, with their names: `pub const NAME: Self = Self(NUMBER);`.
     fn constants(of: &str) -> Vec<(&'static str, u16)> {
-        let source = include_str!("../../../../journal/record/src/record.rs");
+        let source = include_str!("../../../journal/record/src/record.rs");
         let (_, rest) = source.split_once(of).expect("the type's constants");
         let (own, _) = rest.split_once("\n}\n").expect("their end");
         let constant = |line: &'static str| {

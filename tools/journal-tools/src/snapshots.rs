@@ -269,7 +269,7 @@ fn take_one(arguments: &TakeArguments, out: &mut impl Write) -> Result<(), Failu
             (new.then(|| file.header().clone()), "node")
         }
         None => {
-            let mut report = |line: &str| crate::output::print_error(line);
+            let mut report = |line: &str| lockstep_command::output::print_error(line);
             let log_buffer = arguments.common.journal.log_buffer.clone();
             let taken = take(&opened.storage, log_buffer, &mut report)?;
             (taken, "this process")

@@ -7,7 +7,7 @@ use super::output::Failure;
 use super::progress::Progress;
 use super::start;
 use super::stream_hash::StreamHashes;
-use crate::output::print_error;
+use lockstep_command::output::print_error;
 use lockstep_core::StateMachine;
 use lockstep_feed::{Checkpoint, Discard, Feed};
 use lockstep_journal::reader::ReadOptions;

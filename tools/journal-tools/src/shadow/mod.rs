@@ -12,13 +12,13 @@ mod tests;
 
 pub use report::Report;
 
-use crate::config_file::ConfigFile;
-use crate::output::{print, print_error};
-use crate::restart::shown;
 use clap::Args;
 use comparison::{Comparison, Step};
 use lockstep_api::admin::protocol::parse;
 use lockstep_api::config::{Config, counters_file, journal_directory, stream_directory};
+use lockstep_command::config_file::ConfigFile;
+use lockstep_command::output::shown;
+use lockstep_command::output::{print, print_error};
 use lockstep_runtime::counters::CountersView;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::health::Health;

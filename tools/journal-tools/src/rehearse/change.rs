@@ -1,10 +1,10 @@
 //! The change to rehearse. It is validated like an activation at the end of the rehearsed range.
 
 use super::RehearseArguments;
-use crate::journal::output::Failure;
-use crate::rule::diagnostic;
+use crate::output::Failure;
 use lockstep_api::admin::protocol::FeatureValue;
 use lockstep_api::proposals::instrument_named;
+use lockstep_command::rule::diagnostic;
 use lockstep_control::admin::{check_in, symbol_of};
 use lockstep_core::{Feature, RuleRefusal, StateMachine};
 use lockstep_record::InstrumentId;
@@ -32,7 +32,9 @@ impl<'a> Wanted<'a> {
     pub fn new(arguments: &'a RehearseArguments) -> Result<Self, Failure> {
         let (name, value) = match (&arguments.setting, &arguments.rule) {
             (Some((name, value)), _) => (name.as_str(), WantedValue::Text(value)),
-            (None, Some(path)) => (ORDER_RULE, WantedValue::RuleFile { path, source: crate::rule::read(path)? }),
+            (None, Some(path)) => {
+                (ORDER_RULE, WantedValue::RuleFile { path, source: lockstep_command::rule::read(path)? })
+            }
             (None, None) => unreachable!("the parser requires one of them"),
         };
         let feature = Feature::of_name(name).ok_or_else(|| {

@@ -16,8 +16,8 @@ use lockstep_wire::ouch::{Outbound, outbound};
 use std::fs;
 use tempfile::TempDir;
 
-const GOLDEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/version-2/journal");
-const STREAMS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/version-2/written/streams");
+const GOLDEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../cli/tests/golden/version-2/journal");
+const STREAMS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../cli/tests/golden/version-2/written/streams");
 /// The only past day that has stream files there. It is not sealed.
 const YESTERDAY: &str = "20260103";
 /// The batch of its only snapshot.

@@ -2,9 +2,10 @@
 //!
 //! On a broken pipe (`… | head`), the command exits silently with success. A full disk is reported
 //! as an error. `println!` and `eprintln!` would panic in both cases, so clippy forbids them in the
-//! binary (`main.rs`).
+//! crates of the command line.
 
 use lockstep_runtime::fatal::{ExitCode, Fatal};
+use lockstep_runtime::notation::escaped;
 use std::fmt::Display;
 use std::io::{self, Write};
 use std::path::Path;
@@ -43,6 +44,11 @@ pub fn announce_target(directory: &Path) {
 /// Prints a line on standard error. A failure is ignored, because it cannot be reported.
 pub fn print_error(line: impl Display) {
     let _ = writeln!(io::stderr().lock(), "{line}");
+}
+
+/// A path that is safe to print.
+pub fn shown(path: &Path) -> String {
+    escaped(&path.display().to_string()).into_owned()
 }
 
 /// `1 order`, `2 orders`.

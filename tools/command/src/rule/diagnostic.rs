@@ -1,5 +1,6 @@
 //! Shows an error in a rule as a compiler does: the source line, a marker under the fault, and the remedy.
 
+use crate::output::shown;
 use annotate_snippets::{AnnotationKind, Level, Renderer, Snippet};
 use lockstep_rule::Error;
 use lockstep_runtime::notation::escaped;
@@ -12,8 +13,7 @@ pub fn render(path: &Path, source: &[u8], error: &Error) -> String {
     let (marked, after) = rest.split_at(error.span.len());
     let parts = [before, marked, after].map(printable);
     let span = parts[0].len()..parts[0].len() + parts[1].len();
-    let snippet =
-        Snippet::source(parts.concat()).path(super::shown(path)).annotation(AnnotationKind::Primary.span(span));
+    let snippet = Snippet::source(parts.concat()).path(shown(path)).annotation(AnnotationKind::Primary.span(span));
     let help = Some(error.problem.help()).filter(|help| !help.is_empty()).map(|help| Level::HELP.message(help));
     let report = Level::ERROR.primary_title(error.problem.to_string()).element(snippet).elements(help);
     Renderer::plain().render(&[report])

@@ -1,12 +1,11 @@
-//! Reads and type-checks the file of an order rule. `admin/rule.rs` has the commands of `lockstep rule`.
+//! Reads and type-checks the file of an order rule.
 
 pub mod diagnostic;
 
-use crate::output::print_error;
+use crate::output::{print_error, shown};
 use lockstep_api::admin::protocol::{RuleField, RuleView};
 use lockstep_rule::{NAME_BYTES_MAX, Rule, SOURCE_BYTES_MAX, Schema, Schemas, Type};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
-use lockstep_runtime::notation::escaped;
 use std::fs::File;
 use std::io::Read;
 use std::path::Path;
@@ -40,11 +39,6 @@ pub fn check(path: &Path, stored: impl FnOnce() -> Result<Vec<RuleView>, Fatal>)
             Fatal::new(ExitCode::CheckFailed, format!("{} is not a valid rule; nothing was done", shown(path)))
         })
     })
-}
-
-/// A path that is safe to print.
-pub fn shown(path: &Path) -> String {
-    escaped(&path.display().to_string()).into_owned()
 }
 
 /// Builds the canonical form, because the source of a stored rule cannot be checked again once the rule that it

@@ -3,8 +3,8 @@
 //! A response has no stream number, order reference or match number, because one rejected order shifts all later ones.
 //! Responses to queries are omitted: Trading Terms states the new limit even if no order reaches it.
 
-use crate::journal::fields::trimmed;
-use crate::journal::readable::is_market;
+use crate::fields::trimmed;
+use crate::readable::is_market;
 use lockstep_core::StateMachine;
 use lockstep_feed::order_tracker::{LiveOrder, OrderKey, OrderTracker};
 use lockstep_record::command::{EnterOrder, ReplaceOrder};

@@ -25,8 +25,8 @@ pub const FIX_PATHS: [&str; 2] = ["./fix.toml", "/etc/lockstep-fix/fix.toml"];
 /// As [`DEFAULT_PATHS`], for the master key of `lockstep admin issue-key`.
 pub const TRADING_KEY_PATHS: [&str; 2] = ["./trading.key", "/etc/lockstep-feed/trading.key"];
 
-/// A command's access to the global `--config`, which `main.rs` declares.
-#[derive(Args, Default)]
+/// A command's access to the global `--config`, which `tools/cli/src/main.rs` declares.
+#[derive(Args, Debug, Default)]
 #[group(skip)]
 pub struct ConfigFile {
     #[arg(from_global)]

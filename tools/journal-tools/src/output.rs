@@ -1,6 +1,6 @@
 //! Standard output of the journal tools. A broken pipe is not an error.
 
-use crate::output::printed;
+use lockstep_command::output::printed;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use std::io::{self, Write};
 use std::time::Duration;

@@ -4,7 +4,7 @@ use super::change::Change;
 use super::comparison::Findings;
 use super::observer::reject_name;
 use super::tally::{Counts, Tally};
-use crate::journal::fields::{trimmed, word};
+use crate::fields::{trimmed, word};
 use lockstep_record::Scale;
 use lockstep_record::event::RejectReason;
 use lockstep_runtime::notation::Table;

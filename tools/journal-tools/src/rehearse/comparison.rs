@@ -5,8 +5,8 @@
 use super::change::Change;
 use super::observer::{Instrument, Observer, Response};
 use super::tally::{Counts, Tally};
-use crate::journal::output::Failure;
-use crate::journal::replay::LogSink;
+use crate::output::Failure;
+use crate::replay::LogSink;
 use lockstep_core::StateMachine;
 use lockstep_journal::BatchView;
 use lockstep_record::event::{Control, Delivery, Event, EventSink, NullSink};

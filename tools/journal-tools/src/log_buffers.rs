@@ -6,8 +6,8 @@
 //! login caches, one per data directory.
 
 use super::output::Failure;
-use crate::setup::set_aside::ASIDE;
 use clap::Args;
+use lockstep_api::config::ASIDE;
 use lockstep_journal::directory::{HardStateLoad, owner_exists, read_meta};
 use lockstep_journal::log_buffer::{DEFAULT_DIRECTORY, ObservedLogBuffer, PreviousLogBuffer, list};
 use lockstep_journal::storage::DirectStorage;

@@ -1,8 +1,11 @@
-//! `lockstep journal …`: shows, verifies, replays, exports and repairs a journal.
+//! The commands that read a whole log: `lockstep journal`, `snapshot`, `snapshotter` and `shadow`, and parts of
+//! `feature` and `cluster`. They are apart from the binary's crate because they must be optimised (decision 0106).
 //!
-//! Every command works on the directory of a running node and, as far as possible, on a damaged
-//! one. Only `repair`, `archive --trim` and `restore` lock or modify it. `buffers` takes no
-//! journal.
+//! Every command of `journal` works on the directory of a running node and, as far as possible, on a damaged one. Only
+//! `repair`, `archive --trim` and `restore` lock or modify it. `buffers` takes no journal.
+
+#![cfg_attr(not(test), warn(clippy::print_stdout))]
+#![expect(missing_debug_implementations, reason = "the public types are arguments, which only the binary uses")]
 
 mod archive;
 mod arguments;
@@ -33,7 +36,9 @@ mod replay_command;
 mod replay_report;
 mod scales;
 mod segment_table;
+pub mod shadow;
 pub mod snapshots;
+pub mod snapshotter;
 mod start;
 mod stream_hash;
 
@@ -42,7 +47,6 @@ mod trace;
 mod verify;
 mod walk;
 
-pub use arguments::JournalArguments;
 pub use journal_dir::ArchiveArguments;
 pub use rehearse::{RehearseArguments, parse_setting};
 

@@ -2,10 +2,10 @@
 
 use super::journal_dir::{self, ArchiveArguments, OpenedJournal};
 use super::output::Failure;
-use crate::config_file::ConfigFile;
-use crate::output::announce_target;
 use clap::Args;
 use lockstep_api::config::{JOURNAL_DIRECTORY, journal_directory};
+use lockstep_command::config_file::ConfigFile;
+use lockstep_command::output::announce_target;
 use lockstep_runtime::fatal::Fatal;
 use std::path::{Path, PathBuf, absolute};
 

@@ -1,6 +1,6 @@
 //! `lockstep snapshotter`: a process that follows the journal of a node and takes snapshots.
 
-use crate::journal::JournalArguments;
+use crate::arguments::JournalArguments;
 use clap::Args;
 use lockstep_journal::directory::META_NAME;
 use lockstep_journal::storage::DirectStorage;

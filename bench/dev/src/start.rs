@@ -8,9 +8,9 @@
 use crate::binary::BinaryArgs;
 use anyhow::{Result, bail, ensure};
 use clap::Args;
+use lockstep_bench::generated::{call, counter, generate, venue};
 use lockstep_bench::measure::setting::Setting;
 use lockstep_bench::measure::stats::median;
-use lockstep_bench::restore::generated::{call, counter, generate, venue};
 use lockstep_bench::runner::options::DirArgs;
 use lockstep_bench::runner::table::{cells, list, report_table};
 use lockstep_bench::runner::{Report, Target, file_error, progress};

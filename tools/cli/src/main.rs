@@ -104,7 +104,7 @@ enum Command {
     /// stops it cleanly.
     Monitor(monitor::MonitorArguments),
     /// Measure: load generator, host, journal, failover
-    Bench(Box<lockstep_bench::cli::BenchArgs>),
+    Bench(Box<lockstep_bench_cli::BenchArgs>),
     /// Trade on a temporary venue, kill it under load, restart it and verify that nothing was lost
     Demo(demo::DemoArguments),
     /// Inspect, verify, replay, export, archive and repair a journal
@@ -175,7 +175,7 @@ fn main() -> std::process::ExitCode {
         Command::Feed(a) => feed::run(&a),
         Command::Fix(a) => fix::run(&a),
         Command::Monitor(a) => monitor::run(&a),
-        Command::Bench(c) => lockstep_bench::cli::run(&c),
+        Command::Bench(c) => lockstep_bench_cli::run(&c),
         Command::Demo(a) => demo::run(&a),
         Command::Journal(c) => journal::run(&c),
         Command::Snapshot(c) => journal::snapshots::run(&c),

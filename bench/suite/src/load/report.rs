@@ -210,7 +210,7 @@ fn invalid(pace: Pace, counts: &Counts, all: &Summary, send_delay: &Summary, spo
 }
 
 /// The responses that were missing or unexpected in a run that measured `measured` requests.
-pub(crate) fn response_faults(counts: &Counts, measured: u64) -> Vec<String> {
+pub fn response_faults(counts: &Counts, measured: u64) -> Vec<String> {
     let mut why = Vec::from_iter((measured == 0).then(|| "nothing was measured".to_owned()));
     for (count, what) in [
         (counts.timed_out, "requests got no response"),

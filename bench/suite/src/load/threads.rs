@@ -85,7 +85,7 @@ pub fn cpu_time_ns(process: u32, name: &str) -> io::Result<u64> {
 
 /// Samples the threads before and after the measurement.
 #[derive(Debug)]
-pub(crate) struct ThreadSampler {
+pub struct ThreadSampler {
     process: Option<u32>,
     counters: Option<PathBuf>,
     before: Option<ProcessSample>,
@@ -94,22 +94,22 @@ pub(crate) struct ThreadSampler {
 
 impl ThreadSampler {
     /// Without a process it reads nothing.
-    pub(crate) fn new(process: Option<u32>, counters: Option<&Path>) -> Self {
+    pub fn new(process: Option<u32>, counters: Option<&Path>) -> Self {
         Self { process, counters: counters.map(Path::to_owned), before: None, after: None }
     }
 
     /// Returns whether the first sample is still to be taken.
     #[inline]
-    pub(crate) fn is_waiting(&self) -> bool {
+    pub fn is_waiting(&self) -> bool {
         self.process.is_some() && self.before.is_none()
     }
 
-    pub(crate) fn sample_before(&mut self) -> io::Result<()> {
+    pub fn sample_before(&mut self) -> io::Result<()> {
         self.before = self.sample()?;
         Ok(())
     }
 
-    pub(crate) fn sample_after(&mut self) -> io::Result<()> {
+    pub fn sample_after(&mut self) -> io::Result<()> {
         self.after = self.sample()?;
         Ok(())
     }
@@ -127,7 +127,7 @@ impl ThreadSampler {
 
     /// The difference between both samples. Threads that exited in between are omitted; new ones
     /// count from 0.
-    pub(crate) fn finish(&self) -> Option<VenueThreads> {
+    pub fn finish(&self) -> Option<VenueThreads> {
         let before = self.before.as_ref()?;
         let after = self.after.as_ref()?;
         let was = |thread: u32| before.threads.iter().find(|sample| sample.thread == thread);

@@ -127,8 +127,8 @@ impl Output<'_> {
 }
 
 /// A report with the header and the verdict that every bench prints.
-#[derive(Serialize)]
-pub(crate) struct Document<'a, R> {
+#[derive(Debug, Serialize)]
+pub struct Document<'a, R> {
     #[serde(flatten)]
     envelope: Envelope<'a>,
     #[serde(flatten)]
@@ -136,7 +136,7 @@ pub(crate) struct Document<'a, R> {
 }
 
 /// The part of a document that does not depend on the report's type, and so is compiled once.
-#[derive(Serialize)]
+#[derive(Debug, Serialize)]
 struct Envelope<'a> {
     bench: &'a str,
     verdict: Verdict,

@@ -5,6 +5,7 @@ use clap::Args;
 use lockstep_api::config::units::{Bytes, Unit};
 use lockstep_runtime::notation;
 use lockstep_testkit::venue::create_run_dir;
+use lockstep_wire::soup::Login;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -48,6 +49,12 @@ impl DirArgs {
     pub(crate) fn below(parent: &Path) -> Self {
         Self { dir: Some(parent.join("bench")), keep: false }
     }
+}
+
+/// Parses `USER:PASSWORD`. The login requests only new messages.
+pub fn parse_login(text: &str) -> Result<Login, String> {
+    let (user, password) = text.split_once(':').ok_or("a login is USER:PASSWORD")?;
+    Login::new(user, password, 0).map_err(|error| error.to_string())
 }
 
 /// Parses a duration such as `2s` or `1m30s` that must be within `range`.

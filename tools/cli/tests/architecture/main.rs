@@ -51,6 +51,7 @@ const CRATES: &[Crate] = &[
     ("engine/sim",            "lockstep-sim",           "*"),
     ("bench/testkit",         "lockstep-testkit",       "*"),
     ("bench/suite",           "lockstep-bench",         "*"),
+    ("bench/cli",             "lockstep-bench-cli",     "*"),
     ("bench/dev",             "lockstep-dev",           "*"),
     ("tools/service",         "lockstep-service",       "runtime"),
     ("tools/translator",      "lockstep-translator",    "record wire runtime service"),

@@ -1,8 +1,8 @@
 //! The writes of a baseline replica: the journal's sizes, flags and timing, but to one zero-filled file that is
 //! overwritten in a circle.
 
+use super::Policy;
 use crate::journal::{append, create_journal};
-use crate::replicated::Policy;
 use anyhow::Result;
 use lockstep_journal::segment::segment_name;
 use lockstep_journal::storage::{DirectFile, DirectLane, DirectStorage, LogBytes, Storage, WriteLane};

@@ -12,7 +12,7 @@ use std::time::Duration;
 const PARK_MAX: Duration = Duration::from_millis(50);
 
 /// Runs `work` while a subscriber reads the feed at `address`. Fails unless it received messages without a disconnect.
-pub(super) fn while_subscribed<T>(address: SocketAddr, work: impl FnOnce() -> Result<T>) -> Result<T> {
+pub fn while_subscribed<T>(address: SocketAddr, work: impl FnOnce() -> Result<T>) -> Result<T> {
     let stop = AtomicBool::new(false);
     let (in_sync, is_in_sync) = mpsc::channel();
     std::thread::scope(|scope| {

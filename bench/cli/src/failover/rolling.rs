@@ -5,11 +5,11 @@
 
 use super::gateway::Gateway;
 use super::{NODES, TIMEOUT};
-use crate::measure::latency::Latency;
-use crate::runner::progress;
 use anyhow::{Result, ensure};
 use lockstep_api::admin::client::AdminClient;
 use lockstep_api::admin::protocol::{Command as Admin, TransferLeadership};
+use lockstep_bench::measure::latency::Latency;
+use lockstep_bench::runner::progress;
 use lockstep_runtime::counters::CounterId;
 use lockstep_testkit::child::WithDeadline;
 use lockstep_testkit::cluster::Cluster;

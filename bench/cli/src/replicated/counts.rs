@@ -1,12 +1,12 @@
 //! Counts the packets, system calls and context switches that one request costs. The host's noise barely changes them.
 
 use super::venue::Venue;
-use crate::load::options::LoadOptions;
-use crate::load::run::run_marking;
-use crate::load::threads::ThreadSampler;
-use crate::measure::segments::Segments;
-use crate::measure::system_calls::SystemCalls;
 use anyhow::Result;
+use lockstep_bench::load::options::LoadOptions;
+use lockstep_bench::load::run::run_marking;
+use lockstep_bench::load::threads::ThreadSampler;
+use lockstep_bench::measure::segments::Segments;
+use lockstep_bench::measure::system_calls::SystemCalls;
 use serde::Serialize;
 use std::fmt::Display;
 

@@ -1,8 +1,8 @@
 //! Three nodes and a gateway as processes, with default settings, risk limits and, optionally, the feed.
 
 use super::{Policy, ReplicatedArgs, Route, SESSIONS, SYMBOL};
-use crate::runner::file_error;
 use anyhow::{Context, Result, ensure};
+use lockstep_bench::runner::file_error;
 use lockstep_journal::storage::Volatility;
 use lockstep_journal::{RING_LENGTH_DEFAULT, SEGMENT_DATA_LENGTH_DEFAULT};
 use lockstep_runtime::counters::{CounterId, CountersView, STAGES};

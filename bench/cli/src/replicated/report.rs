@@ -4,15 +4,15 @@
 use super::counts::{Count, RequestCounts};
 use super::{Feed, ONE_AT_A_TIME, Policy, Route, SATURATED, Scenario};
 use crate::html::Curves;
-use crate::load::recorder::Counts;
-use crate::load::report::{LoadOutcome, response_faults};
-use crate::load::stream::Class;
-use crate::measure::latency::{CurvePoint, Latency, Summary};
-use crate::measure::pauses::{Pauses, Spoiled};
-use crate::measure::setting::Setting;
-use crate::measure::stats::{median, percentile};
-use crate::runner::table::{cells, decimal, report_table};
-use crate::runner::{Report, Target};
+use lockstep_bench::load::recorder::Counts;
+use lockstep_bench::load::report::{LoadOutcome, response_faults};
+use lockstep_bench::load::stream::Class;
+use lockstep_bench::measure::latency::{CurvePoint, Latency, Summary};
+use lockstep_bench::measure::pauses::{Pauses, Spoiled};
+use lockstep_bench::measure::setting::Setting;
+use lockstep_bench::measure::stats::{median, percentile};
+use lockstep_bench::runner::table::{cells, decimal, report_table};
+use lockstep_bench::runner::{Report, Target};
 use lockstep_runtime::counters::STAGES;
 use lockstep_runtime::histogram::{CELLS, Distribution};
 use serde::Serialize;
@@ -371,7 +371,7 @@ impl fmt::Display for ReplicatedReport {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::runner::Verdict;
+    use lockstep_bench::runner::Verdict;
 
     const SCENARIO: Scenario =
         Scenario { policy: Policy::Replicated, route: Route::Direct, pace: ONE_AT_A_TIME, feed: Feed::Idle };

@@ -7,14 +7,14 @@
 
 mod chart;
 
-use crate::load::baseline::BaselineReport;
-use crate::load::report::LoadReport;
-use crate::load::sweep::SweepReport;
-use crate::measure::latency::{CurvePoint, Summary};
-use crate::measure::setting::Setting;
-use crate::runner::{Document, Report};
 use anyhow::Result;
 use chart::{Axis, Chart, Mark, Scale, Series};
+use lockstep_bench::load::baseline::BaselineReport;
+use lockstep_bench::load::report::LoadReport;
+use lockstep_bench::load::sweep::SweepReport;
+use lockstep_bench::measure::latency::{CurvePoint, Summary};
+use lockstep_bench::measure::setting::Setting;
+use lockstep_bench::runner::{Document, Report};
 use std::fmt::Write;
 
 const STYLE: &str = "body{font:14px sans-serif;max-width:900px;margin:2em auto;color:#222}\

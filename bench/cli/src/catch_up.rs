@@ -5,21 +5,21 @@
 //! load twice: before and during the catch-up. An echo server under the same load shows whether the
 //! host was quiet in that round.
 
-use crate::echo::EchoOptions;
-use crate::load::baseline::run_baseline;
-use crate::load::options::{LoadOptions, Pace};
-use crate::load::run::run as run_load;
-use crate::load::schedule::Profile;
-use crate::load::stream::{Market, Mix};
-use crate::measure::setting::Setting;
-use crate::measure::stats::median;
-use crate::measure::thread::{Idle, pin};
-use crate::measure::thread::{in_own_thread, join};
-use crate::runner::options::{DirArgs, duration_in};
-use crate::runner::table::{cells, decimal, report_table};
-use crate::runner::{Report, Target, file_error, progress};
 use anyhow::{Result, bail};
 use clap::Args;
+use lockstep_bench::echo::EchoOptions;
+use lockstep_bench::load::baseline::run_baseline;
+use lockstep_bench::load::options::{LoadOptions, Pace};
+use lockstep_bench::load::run::run as run_load;
+use lockstep_bench::load::schedule::Profile;
+use lockstep_bench::load::stream::{Market, Mix};
+use lockstep_bench::measure::setting::Setting;
+use lockstep_bench::measure::stats::median;
+use lockstep_bench::measure::thread::{Idle, pin};
+use lockstep_bench::measure::thread::{in_own_thread, join};
+use lockstep_bench::runner::options::{DirArgs, duration_in};
+use lockstep_bench::runner::table::{cells, decimal, report_table};
+use lockstep_bench::runner::{Report, Target, file_error, progress};
 use lockstep_journal::storage::Volatility;
 use lockstep_net::{DriverKind, Limits};
 use lockstep_runtime::counters::CounterId;

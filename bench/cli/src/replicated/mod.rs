@@ -3,30 +3,27 @@
 //!
 //! ```text
 //! venue       the nodes and the gateway, as processes with default settings
-//! subscriber  a reader of the leader's feed
-//! baseline    the same hops, sizes and writes, as threads
 //! counts      packets, system calls and context switches per request
 //! report      ratios, their validity, and the time per stage
 //! ```
+//! `bench/suite` has the baseline and the feed's subscriber.
 //! The nodes keep running while the baseline is measured, because suspending them would cause an election.
 
-mod baseline;
 mod counts;
 mod report;
-mod subscriber;
 mod venue;
 
 use crate::html::percentile_page;
-use crate::load::options::{LoadOptions, Pace, RATE_PER_S_MAX};
-use crate::load::run::{run as run_load, run_marking};
-use crate::measure::setting::Setting;
-use crate::runner::options::{DAY, DirArgs, duration_in};
-use crate::runner::{file_error, progress};
 use anyhow::Result;
-use baseline::Baseline;
 use clap::{Args, ValueEnum};
 use counts::RequestCounts;
-use lockstep_journal::directory::AcknowledgementPolicy;
+use lockstep_bench::cluster_baseline::{Baseline, Policy, Route};
+use lockstep_bench::load::options::{LoadOptions, Pace, RATE_PER_S_MAX};
+use lockstep_bench::load::run::{run as run_load, run_marking};
+use lockstep_bench::measure::setting::Setting;
+use lockstep_bench::runner::options::{DAY, DirArgs, duration_in};
+use lockstep_bench::runner::{file_error, progress};
+use lockstep_bench::subscriber;
 use report::{Case, ReplicatedReport, Rounds, Run};
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -73,34 +70,6 @@ pub struct ReplicatedArgs {
     small: bool,
     #[command(flatten)]
     dir: DirArgs,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
-enum Policy {
-    Replicated,
-    Durable,
-}
-
-impl Policy {
-    const fn name(self) -> &'static str {
-        match self {
-            Self::Replicated => "replicated",
-            Self::Durable => "durable",
-        }
-    }
-
-    const fn of_journal(self) -> AcknowledgementPolicy {
-        match self {
-            Self::Replicated => AcknowledgementPolicy::Replicated,
-            Self::Durable => AcknowledgementPolicy::Durable,
-        }
-    }
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
-enum Route {
-    Direct,
-    Gateway,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, ValueEnum)]

@@ -4,14 +4,12 @@
 //! A log is generated, and a venue backs it up with `archive.continuous`. The data directory is
 //! then deleted, and the steps in docs/how-to/backup.md are timed: restore, verify, start.
 
-pub mod generated;
-
-use crate::measure::setting::Setting;
-use crate::runner::options::DirArgs;
-use crate::runner::{Report, file_error, progress};
 use anyhow::{Result, bail};
 use clap::Args;
-use generated::{call, counter, generate, venue};
+use lockstep_bench::generated::{call, counter, generate, venue};
+use lockstep_bench::measure::setting::Setting;
+use lockstep_bench::runner::options::DirArgs;
+use lockstep_bench::runner::{Report, file_error, progress};
 use lockstep_runtime::counters::CounterId;
 use lockstep_testkit::venue::{VenueDir, VenueProcess};
 use serde::Serialize;

@@ -8,9 +8,10 @@ mod disk;
 mod relay;
 mod replica;
 
-use super::{Policy, Route};
 use anyhow::{Result, anyhow};
+use clap::ValueEnum;
 use disk::Disk;
+use lockstep_journal::directory::AcknowledgementPolicy;
 use lockstep_net::{AnyDriver, Driver, DriverKind, Handler, Limits, WaitSet, Waker};
 use relay::Relay;
 use replica::{APPEND_LENGTH_MAX, Follower, Leader};
@@ -26,6 +27,34 @@ const PARK_MAX: Duration = Duration::from_millis(5);
 /// Enough for both ends of each session in the relay, while those of the last round still close.
 const CONNECTIONS_MAX: u32 = 64;
 
+#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
+pub enum Policy {
+    Replicated,
+    Durable,
+}
+
+impl Policy {
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Replicated => "replicated",
+            Self::Durable => "durable",
+        }
+    }
+
+    pub const fn of_journal(self) -> AcknowledgementPolicy {
+        match self {
+            Self::Replicated => AcknowledgementPolicy::Replicated,
+            Self::Durable => AcknowledgementPolicy::Durable,
+        }
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
+pub enum Route {
+    Direct,
+    Gateway,
+}
+
 /// What a thread does besides handling its sockets.
 trait Role: Handler {
     /// Runs after each poll of the driver. Returns the work count.
@@ -34,7 +63,8 @@ trait Role: Handler {
     fn prepare_wait(&mut self, _: &mut WaitSet) {}
 }
 
-pub(super) struct Baseline {
+#[derive(Debug)]
+pub struct Baseline {
     leader: SocketAddr,
     relay: SocketAddr,
     threads: Threads,
@@ -74,7 +104,7 @@ impl Baseline {
 }
 
 /// The threads stop when this is dropped.
-#[derive(Default)]
+#[derive(Debug, Default)]
 struct Threads {
     stop: Arc<AtomicBool>,
     handles: Vec<JoinHandle<Result<()>>>,

@@ -1,15 +1,15 @@
 //! The options of the bench commands.
 
-use crate::echo::EchoOptions;
-use crate::load::options::{IN_FLIGHT_MAX, LoadOptions, Pace, RATE_PER_S_MAX};
-use crate::load::schedule::Profile;
-use crate::load::stream::{Market, Mix};
-use crate::load::sweep::Range;
-use crate::load::terms::Values;
-use crate::measure::thread::Idle;
-use crate::runner::options::{DAY, duration_in};
 use clap::Args;
 use clap::builder::RangedU64ValueParser;
+use lockstep_bench::echo::EchoOptions;
+use lockstep_bench::load::options::{IN_FLIGHT_MAX, LoadOptions, Pace, RATE_PER_S_MAX};
+use lockstep_bench::load::schedule::Profile;
+use lockstep_bench::load::stream::{Market, Mix};
+use lockstep_bench::load::sweep::Range;
+use lockstep_bench::load::terms::Values;
+use lockstep_bench::measure::thread::Idle;
+use lockstep_bench::runner::options::{DAY, duration_in, parse_login};
 use lockstep_client::request::symbol;
 use lockstep_net::{DriverKind, Limits};
 use lockstep_runtime::notation::Decimal;
@@ -255,12 +255,6 @@ pub struct Symbol(pub [u8; 8]);
 
 fn parse_symbol(text: &str) -> Result<Symbol, String> {
     symbol(text).map(Symbol).ok_or_else(|| "a symbol has 1 to 8 printable characters without spaces".to_owned())
-}
-
-/// Parses `USER:PASSWORD`. The login requests only new messages.
-pub fn parse_login(text: &str) -> Result<Login, String> {
-    let (user, password) = text.split_once(':').ok_or("a login is USER:PASSWORD")?;
-    Login::new(user, password, 0).map_err(|error| error.to_string())
 }
 
 fn in_flight_parser() -> RangedU64ValueParser<usize> {

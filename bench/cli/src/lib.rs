@@ -1,14 +1,22 @@
-//! The subcommands of `lockstep bench`. Those that only developers need are in `bench/dev`.
+//! The subcommands of `lockstep bench`, and the benches that only start processes and the load generator. Those that
+//! only developers need are in `bench/dev`.
+//!
+//! **Invariant:** nothing here runs once per message, because this crate is not optimised (decision 0106). Such loops
+//! belong in `bench/suite`.
 
 mod args;
+mod catch_up;
+mod failover;
+mod html;
 mod order;
+mod replicated;
+mod restore;
 
-use crate::runner::{Output, OutputArgs, Verdict, execute};
-use crate::{bypass, catch_up, failover, jitter, journal, replay, replicated, restore};
 use anyhow::Result;
-pub use args::parse_login;
 use args::{EchoArgs, OrderArgs};
 use clap::{Args, Subcommand};
+use lockstep_bench::runner::{Output, OutputArgs, Verdict, execute};
+use lockstep_bench::{bypass, jitter, journal, replay};
 use lockstep_runtime::fatal::Fatal;
 use std::io::Write;
 use std::sync::atomic::AtomicBool;

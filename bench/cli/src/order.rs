@@ -1,15 +1,16 @@
 //! `bench order` and `bench echo`: the same load on a venue and on the echo server.
 
-use super::args::{EchoArgs, LoadArgs, OrderArgs, parse_login};
+use super::args::{EchoArgs, LoadArgs, OrderArgs};
 use crate::html::{Page, page};
-use crate::load::baseline::{Subject, against_baseline, run_baseline};
-use crate::load::options::LoadOptions;
-use crate::load::report::LoadOutcome;
-use crate::load::run::run as run_load;
-use crate::load::sweep::sweep;
-use crate::load::terms;
-use crate::runner::{Output, Verdict, file_error, progress};
 use anyhow::{Result, anyhow, ensure};
+use lockstep_bench::load::baseline::{Subject, against_baseline, run_baseline};
+use lockstep_bench::load::options::LoadOptions;
+use lockstep_bench::load::report::LoadOutcome;
+use lockstep_bench::load::run::run as run_load;
+use lockstep_bench::load::sweep::sweep;
+use lockstep_bench::load::terms;
+use lockstep_bench::runner::options::parse_login;
+use lockstep_bench::runner::{Output, Verdict, file_error, progress};
 use lockstep_runtime::signals;
 use std::io;
 use std::net::SocketAddr;

@@ -1,9 +1,9 @@
 use super::order::signal_venue;
 use super::*;
-use crate::load::baseline::Subject;
-use crate::load::options::Pace;
-use crate::measure::thread::Idle;
 use clap::Parser;
+use lockstep_bench::load::baseline::Subject;
+use lockstep_bench::load::options::Pace;
+use lockstep_bench::measure::thread::Idle;
 use lockstep_net::DriverKind;
 use lockstep_wire::soup::Login;
 use std::time::Duration;
@@ -29,7 +29,7 @@ fn clap_definition_is_valid() {
 #[test]
 fn every_bench_is_documented() {
     use clap::CommandFactory;
-    let document = include_str!("../../../../docs/reference/bench.md");
+    let document = include_str!("../../../docs/reference/bench.md");
     for bench in Cli::command().get_subcommands() {
         let row = format!("\n| `{}` |", bench.get_name());
         assert!(document.contains(&row), "docs/reference/bench.md is missing {row}");

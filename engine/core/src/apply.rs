@@ -42,7 +42,7 @@ impl StateMachine {
 
     /// Like [`Self::apply_with_prefetch`], monomorphized for one sink type.
     ///
-    /// Each sink type instantiates all of `matching` again: several seconds of build time and 200 KB of
+    /// Each sink type instantiates most of `matching` again: several seconds of build time and 200 KB of
     /// code. Use it only on the order path and in benches that measure that path.
     pub fn apply_for<S: EventSink>(
         &mut self,

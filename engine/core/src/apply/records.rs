@@ -59,8 +59,18 @@ impl StateMachine {
             Kind::MODIFY_ORDER => self.client::<ModifyOrder, S>(record, out, Self::modify_order),
             Kind::ENTER_ORDER => self.client::<EnterOrder, S>(record, out, Self::enter_with_options),
             Kind::CANCEL_ORDER => self.client::<CancelOrder, S>(record, out, Self::cancel_order),
-            _ => self.apply_rare(record, out),
+            _ => out.with_dyn_sink(|out| self.apply_rare_dyn(record, out)),
         }
+    }
+
+    /// It is not generic, so that the handlers of rare records are compiled once, and not for each type of sink.
+    #[inline(never)]
+    fn apply_rare_dyn(
+        &mut self,
+        record: &Record<'_>,
+        out: &mut Outbox<'_, &mut dyn EventSink>,
+    ) -> Result<(), ApplyError> {
+        self.apply_rare(record, out)
     }
 
     #[inline(never)]

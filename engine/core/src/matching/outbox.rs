@@ -22,6 +22,28 @@ pub(crate) struct Outbox<'a, S> {
 }
 
 impl<S: EventSink> Outbox<'_, S> {
+    /// Runs `work` on this outbox, with the sink as a trait object.
+    #[inline(never)]
+    pub fn with_dyn_sink<T>(&mut self, work: impl FnOnce(&mut Outbox<'_, &mut dyn EventSink>) -> T) -> T {
+        let mut sink: &mut dyn EventSink = self.sink;
+        let mut out = Outbox {
+            sink: &mut sink,
+            digest: self.digest,
+            time_ns: self.time_ns,
+            timestamp: self.timestamp,
+            after_outage: self.after_outage,
+            changes_members: self.changes_members,
+        };
+        let result = work(&mut out);
+        let Outbox { sink: _, digest, time_ns, timestamp, after_outage, changes_members } = out;
+        self.digest = digest;
+        self.time_ns = time_ns;
+        self.timestamp = timestamp;
+        self.after_outage = after_outage;
+        self.changes_members = changes_members;
+        result
+    }
+
     /// Sends a numbered event to a defined session, connected or not.
     #[inline(always)]
     pub fn deliver(&mut self, sessions: &mut Sessions, session: SessionId, event: Event<'_>) {

@@ -18,9 +18,9 @@ use xshell::{Shell, cmd};
 /// The steps that fail fastest come first.
 const STATIC: &[Step] = &[
     Step { name: "format", about: "rustfmt, and actionlint on the workflow", run: format },
-    Step { name: "deny", about: "licences, bans and sources of the dependencies; the lock files", run: deny },
+    Step { name: "deny", about: "licences, bans and sources of the dependencies", run: deny },
     Step { name: "features", about: "`cargo test-in` compiles no dependency again", run: features },
-    Step { name: "mutants", about: "the patch of every mutant applies", run: mutants::ci },
+    Step { name: "mutants", about: "the patches of all mutants apply together", run: mutants::ci },
     Step {
         name: "upgrade",
         about: "the patch of the trial build applies, and the list of releases is valid",

@@ -1,4 +1,4 @@
-//! Release numbers, and which releases may run together (decision 0150).
+//! Release numbers, and which releases may run together (decision 0139).
 //!
 //! The rule is only for running processes. It must never be applied to a file, which every later release reads.
 

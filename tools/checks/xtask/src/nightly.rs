@@ -1,4 +1,4 @@
-//! `cargo xtask nightly`: the long checks, in parts that can run separately (decision 0152).
+//! `cargo xtask nightly`: the long checks, in parts that can run separately (decision 0140).
 //!
 //! Parts share the release binary, the build of the README's test command, and one build with the profile `sim`.
 

@@ -1,4 +1,4 @@
-//! Refuses a binary that is more than one minor release away from a node (decision 0150).
+//! Refuses a binary that is more than one minor release away from a node (decision 0139).
 
 use lockstep_api::admin::protocol::ClusterView;
 use lockstep_cluster::BuildVersion;

@@ -40,7 +40,7 @@ enum BenchCommand {
     /// Measure the latency and throughput of a running venue under OUCH load
     Order(Box<OrderArgs>),
     /// Measure an echo server under the same load, as a baseline
-    Echo(EchoArgs),
+    Echo(Box<EchoArgs>),
     /// Measure how much time the host steals from a spinning thread
     Jitter(jitter::JitterArgs),
     /// Compare the journal writer with raw writes of the same size and queue depth

@@ -58,7 +58,7 @@ fn invalid_handshakes_are_refused_with_reason_and_counted() {
         ("another policy", changed(186, 2), 11),
         ("other members", changed(88, 4), 12),
         ("a fenced timeline", changed(168, 9), 13),
-        ("release 0.2.0", with_byte(changed(180, 0), 182, 2), 19),
+        ("release 0.2.0", changed(182, 2), 19),
     ];
     for (what, hello, reason) in with_the_key {
         let before = refused(&cluster, 0);

@@ -2,9 +2,6 @@
 //! commands, and `docs/reference/cli.md` is generated from it.
 //!
 //! Every command exits with an `ExitCode`. A fatal error is printed once, here.
-//!
-//! **Invariant:** nothing here runs once per message or record, because this crate is not optimised (decision 0106).
-//! That includes the generic code of other crates that it instantiates.
 
 #![cfg_attr(not(test), warn(clippy::print_stdout))]
 
@@ -31,6 +28,7 @@ mod tuning;
 use clap::{CommandFactory, Parser, Subcommand};
 use lockstep_command::{config_file, output, prompt, rule};
 use lockstep_journal_tools::{self as journal, shadow, snapshotter};
+use lockstep_runtime::allocation::CountingAllocator;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 
 use std::path::PathBuf;
@@ -152,6 +150,9 @@ enum Command {
     #[command(hide = true)]
     Reference(reference::ReferenceArguments),
 }
+
+#[global_allocator]
+static ALLOCATOR: CountingAllocator = CountingAllocator;
 
 fn main() -> std::process::ExitCode {
     lockstep_bench::this_build!().register();

@@ -1,5 +1,5 @@
-//! What the commands of the binary and the journal tools share: the configuration file's path, output, prompts, the
-//! files of order rules, and the allocator.
+//! What the commands of the binary and the journal tools share: the configuration file's path, output, prompts, and the
+//! files of order rules.
 
 #![cfg_attr(not(test), warn(clippy::print_stdout))]
 
@@ -8,10 +8,3 @@ pub mod output;
 pub mod prompt;
 pub mod reasons;
 pub mod rule;
-
-use lockstep_runtime::allocation::CountingAllocator;
-
-/// It is here because the entry points of every allocation are compiled with it, and the binary's crate is not
-/// optimised.
-#[global_allocator]
-static ALLOCATOR: CountingAllocator = CountingAllocator;

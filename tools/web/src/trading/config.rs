@@ -66,7 +66,6 @@ pub enum ConfigError {
 
 impl Config {
     /// Paths in the file are relative to its directory.
-    #[inline]
     pub fn load(path: &Path) -> Result<Self, ConfigError> {
         let mut this = Self::parse(&std::fs::read_to_string(path)?)?;
         let tls_files = this.tls.iter_mut().flat_map(|tls| [&mut tls.certificate, &mut tls.key]);
@@ -76,8 +75,6 @@ impl Config {
         Ok(this)
     }
 
-    /// This and [`Self::load`] are inline, so that the parser is compiled in the binary's unoptimised crate.
-    #[inline]
     pub fn parse(text: &str) -> Result<Self, ConfigError> {
         let this: Self = toml::from_str(text)?;
         if this.gateways.is_empty() {

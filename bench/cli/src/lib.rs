@@ -1,8 +1,8 @@
 //! The subcommands of `lockstep bench`, and the benches that only start processes and the load generator. Those that
 //! only developers need are in `bench/dev`.
 //!
-//! **Invariant:** nothing here runs once per message, because this crate is not optimised (decision 0106). Such loops
-//! belong in `bench/suite`.
+//! **Invariant:** nothing here runs once per message, because this crate is optimised for size (decision 0106). Such
+//! loops belong in `bench/suite`.
 
 mod args;
 mod catch_up;

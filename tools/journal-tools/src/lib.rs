@@ -1,5 +1,5 @@
 //! The commands that read a whole log: `lockstep journal`, `snapshot`, `snapshotter` and `shadow`, and parts of
-//! `feature` and `cluster`. They are apart from the binary's crate because they must be optimised (decision 0106).
+//! `feature` and `cluster`. They are apart from the binary's crate so that they compile beside other crates.
 //!
 //! Every command of `journal` works on the directory of a running node and, as far as possible, on a damaged one. Only
 //! `repair`, `archive --trim` and `restore` lock or modify it. `buffers` takes no journal.

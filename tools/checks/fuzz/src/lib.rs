@@ -125,6 +125,7 @@ mod tests {
                 assert!(catch_unwind(|| run(seed)).is_ok(), "{name} failed for its seed {index}");
             }
             let corpus = std::fs::read_to_string(directory.join(format!("{name}.hex"))).unwrap();
+            assert!(!corpus.is_empty(), "{name}.hex is empty: run `cargo xtask fuzz --refresh {name}`");
             for (number, line) in (1..).zip(corpus.lines()) {
                 let digits = line.split_once('#').map_or(line, |(digits, _)| digits);
                 let input = hex::decode(digits.trim()).unwrap_or_else(|error| panic!("{name}.hex:{number}: {error}"));

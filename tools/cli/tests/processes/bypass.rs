@@ -179,7 +179,6 @@ fn missing_nic_fails_start_up_or_disables_bypass() {
 }
 
 #[test]
-#[ignore = "starts full-size nodes; `cargo xtask ci demos` runs it with the release binary"]
 fn the_demo_compares_kernel_and_bypass_and_loses_packets() {
     if wire().is_none() {
         return;

@@ -9,7 +9,7 @@ use super::rules::{ENABLE, apply, deploy, order};
 use super::stepped::Client;
 use lockstep_api::config::{AgentName, JOURNAL_DIRECTORY};
 use lockstep_core::{Capacity, StateMachine};
-use lockstep_journal::directory::read_meta;
+use lockstep_journal::directory::{HardState, HardStateFile, read_meta};
 use lockstep_journal::reader::{JournalReader, ReadOptions};
 use lockstep_journal::storage::Storage;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
@@ -211,6 +211,26 @@ fn a_cluster_that_replays_otherwise_is_suspended_although_all_nodes_agree() {
         (0..3).for_each(|at| start(&mut venue.cluster, at, false));
         assert!(!venue.is_suspended());
     }
+}
+
+/// The nodes have stored a loss term that reached the leader of that term only after its first batch, as it died.
+#[test]
+fn a_loss_term_that_began_without_a_timeline_is_raised_again() {
+    let mut venue = Venue::new([true; 3]);
+    let [leader, next, _] = venue.nodes;
+    assert_eq!([venue.order(RESTRICTED), venue.order(1)], ['A', 'A']);
+    venue.cluster.admin(leader, &format!(r#"{{"transfer_leadership":{{"to":{}}}}}"#, next + 1));
+    venue.cluster.run("the next leader", |cluster| cluster.leader() == Some(next));
+    venue.cluster.await_convergence();
+    let loss_term = venue.cluster.nodes[next].status().unwrap().leading().unwrap().0;
+    for at in venue.nodes {
+        venue.cluster.nodes[at].lose_power();
+        let journal = venue.cluster.nodes[at].disk.open_directory(JOURNAL_DIRECTORY).unwrap();
+        HardStateFile::update(&journal, &read_meta(&journal).unwrap(), |state| HardState { loss_term, ..state })
+            .unwrap();
+        start(&mut venue.cluster, at, false);
+    }
+    assert!(venue.is_suspended());
 }
 
 #[test]

@@ -403,6 +403,9 @@ impl HealthMonitor {
                 let acknowledged = ControlMessage::Acknowledged(Acknowledged { term, index });
                 peers.send_control(to, |_| Some(acknowledged));
             }
+            // The first message was dropped if a send buffer was full.
+            let loss_term = (peers.loss_term != 0).then_some(ControlMessage::LossTerm(peers.loss_term));
+            peers.send_control(to, |_| loss_term);
             // The clock precedes the log report, which may confirm the receiver's incarnation.
             let clock = ControlMessage::Clock(self.time.report(log.raft.is_leader()));
             peers.send_control(to, |_| Some(clock));

@@ -142,9 +142,7 @@ impl<D: Driver> Replica<D> {
         self.peers.send_control(self.driver.connections(), |_| Some(ControlMessage::LossTerm(loss_term.0)));
         let raft = &mut self.log.raft;
         raft.handle_loss_term(loss_term);
-        // A follower does this too: the message above is dropped if the send buffer is full, but a higher term always
-        // deposes the leader.
-        if raft.leader().is_some() && raft.term() < loss_term {
+        if raft.is_leader() && raft.term() < loss_term {
             raft.skip_to_term(loss_term);
         }
     }

@@ -43,6 +43,13 @@ HANGS = """
 printf '%s\\n' '#!/bin/sh' 'case "$*" in --version | *--check-config*) exec lockstep "$@" ;; esac' 'sleep 3600' >/usr/local/bin/hangs
 chmod 755 /usr/local/bin/hangs
 """
+# The active binary, which claims to be two minor releases ahead.
+SKIPS = r"""
+next=$(lockstep --version | awk '{ split($2, number, "."); print number[1] "." number[2] + 2 ".0" }')
+cp /usr/bin/lockstep /usr/local/bin/real
+printf '%s\n' '#!/bin/sh' "[ \"\$1\" != --version ] || exec echo lockstep $next" 'exec /usr/local/bin/real "$@"' >skips
+chmod 755 skips
+"""
 
 
 def boot(scratch, number, deb):
@@ -237,6 +244,20 @@ def check_restart(machine):
         assert executable(machine) == old and "70.17" in machine.admin("show book AAPL")
 
 
+def check_skipped_release(machine):
+    active, pid = machine.release("active"), unit(machine, "MainPID")
+    machine.run(f"{SKIPS}lockstep-release add skips")
+    with check("a release is not skipped while services run"):
+        for command in ["activate", "upgrade --allow-downtime"]:
+            assert "cannot run beside" in machine.run(f"lockstep-release {command}", code=1)
+        assert (machine.release("active"), unit(machine, "MainPID")) == (active, pid)
+    with check("a release can be skipped while they are stopped"):
+        services = " ".join(UNITS)
+        machine.run(f"systemctl stop {services}; lockstep-release activate")
+        assert machine.release("active") == machine.release("latest") != active
+        machine.run(f"lockstep-release rollback; systemctl start {services}")
+
+
 def check_failures(machine):
     with check("SIGSTOP trips the watchdog"):
         assert "Watchdog timeout" not in machine.run("journalctl -u lockstep")
@@ -319,6 +340,7 @@ def main(packages, scratch):
     check_gateway_end(machine)
     check_restart(machine)
     check_failures(machine)
+    check_skipped_release(machine)
     check_bypass(machine)
     with check("removing the package stops the node cleanly"):
         pid = json.loads(machine.admin("--json status"))["pid"]

@@ -28,6 +28,7 @@ class Node:
         self.process = None
         self.config = directory / "venue.toml"
         self.log = directory / "serve.log"
+        self.log_start = 0
 
     @property
     def runs(self):
@@ -147,6 +148,7 @@ class Cluster:
     def start(self, number):
         node = self.nodes[number]
         with open(node.log, "a") as log:
+            node.log_start = log.tell()
             node.process = subprocess.Popen(
                 [*self.network.inside(number), self.binary, "serve", "--end-with-parent",
                  "--config", str(node.config)],
@@ -157,14 +159,21 @@ class Cluster:
         self.nodes[number].process.kill()
         self.nodes[number].process.wait()
 
-    def stop(self, number):
-        """SIGTERM. Returns the state hash that the node prints."""
+    def stop(self, number, may_be_starting=False):
+        """SIGTERM. Returns the state hash that the node prints, which a node that is still starting does not have."""
         node = self.nodes[number]
         node.process.terminate()
         code = node.process.wait(WAIT_SECONDS_MAX)
-        lines = node.log.read_text().splitlines()
-        assert code == 0, f"node {number} exited with {code}:\n" + "\n".join(lines[-20:])
-        return next(line for line in reversed(lines) if line.startswith("state hash"))
+        lines = node.log.read_bytes()[node.log_start:].decode().splitlines()
+        ended = f"node {number} exited with {code}:\n" + "\n".join(lines[-20:])
+        if may_be_starting and not any(line.startswith("listening on") for line in lines):
+            # The signal handlers are installed when the configuration has been read.
+            is_early = all(line.startswith(("configuration", "warning")) for line in lines)
+            assert code == 0 or (code == -signal.SIGTERM and is_early), ended
+            return None
+        hashes = [line for line in lines if line.startswith("state hash")]
+        assert code == 0 and hashes, ended
+        return hashes[-1]
 
     def export(self, number, table):
         """Exports a table from the log of a stopped node."""

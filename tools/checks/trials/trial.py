@@ -179,7 +179,7 @@ def changing_variables(trial):
             trial.trade(5)
             cluster.thaw(node)
         else:
-            cluster.kill(node) if kind == "kill" else cluster.stop(node)
+            cluster.kill(node) if kind == "kill" else cluster.stop(node, may_be_starting=True)
             trial.trade(5)
             cluster.start(node)
         trial.trade(5)

@@ -260,6 +260,92 @@ fn a_late_node_suspends_trading_only_with_proof_and_keeps_its_batches() {
     }
 }
 
+const LOST_ORDERS: u32 = 3;
+/// The log that continues becomes shorter than the lost one, as long, and longer.
+const LATER_ORDERS: [u32; 3] = [0, LOST_ORDERS, LOST_ORDERS + 1];
+
+/// Enters orders, each in a batch of its own, after the one of [`trading`]. Returns the leader, and the connection.
+fn enter(cluster: &mut Cluster, orders: u32, side: u8) -> (usize, Client) {
+    let [mut client, _] = cluster.log_in(Default::default());
+    let accepted = |client: &mut Client| client.poll().iter().filter(|kind| **kind == b'A').count();
+    cluster.run_for(Duration::from_millis(10));
+    let before = accepted(&mut client);
+    for count in 1..=orders {
+        client.order(100 + count, side);
+        cluster.run("an acknowledgement", |_| accepted(&mut client) == before + count as usize);
+    }
+    cluster.run_for(LONG);
+    (cluster.await_leader(), client)
+}
+
+/// Regression: a follower's disk was rolled back to before its vote, so it elected a second leader for that term.
+/// Batches of the two had the same index and term. When the first leader returned, it "diverged" while the venue kept
+/// trading, or both other nodes exited.
+#[test]
+fn a_late_leader_of_a_forgotten_term_suspends_trading() {
+    for later_orders in LATER_ORDERS {
+        let (mut cluster, _, [first, ..]) = trading(Cluster::new());
+        cluster.run_for(LONG);
+        let images = Vec::from_iter(cluster.nodes.iter().map(|node| node.disk.power_cut(|| true)));
+        cluster.nodes[first].lose_power();
+        let (late, _connected) = enter(&mut cluster, LOST_ORDERS, b'B');
+        let last = last_batch(&cluster.nodes[late]);
+        let follower = 3 - first - late;
+        cluster.nodes.iter_mut().for_each(Node::lose_power);
+        cluster.nodes[follower].disk = images[follower].clone();
+
+        [first, follower].into_iter().for_each(|at| cluster.nodes[at].start());
+        let _connected = enter(&mut cluster, later_orders, b'S');
+        assert_eq!(outcome(&mut cluster, &last), (Trading::Continues, false));
+        cluster.nodes[late].may_exit = true;
+        cluster.nodes[late].start();
+        assert_eq!(outcome(&mut cluster, &last), (Trading::Suspended, false), "{later_orders} orders");
+        assert_eq!(cluster.nodes[late].exit.as_ref().map(|fatal| fatal.code), Some(ExitCode::Removed));
+    }
+}
+
+/// The same for a sole voter, which elects itself for a new term at each start.
+#[test]
+fn a_late_standby_of_a_forgotten_term_suspends_trading() {
+    for later_orders in LATER_ORDERS {
+        let (mut cluster, _) = sole_voter_with_a_lagging_standby();
+        cluster.nodes.iter_mut().for_each(Node::start);
+        cluster.await_leader();
+        cluster.await_convergence();
+        cluster.run_for(LONG);
+        let image = cluster.nodes[STANDBY].disk.power_cut(|| true);
+        cluster.nodes[1..].iter_mut().for_each(Node::lose_power);
+        cluster.nodes[STANDBY].start();
+        let _connected = enter(&mut cluster, LOST_ORDERS, b'B');
+        let last = last_batch(&cluster.nodes[STANDBY]);
+        cluster.nodes.iter_mut().for_each(Node::lose_power);
+        cluster.nodes[STANDBY].disk = image;
+
+        cluster.nodes[STANDBY].start();
+        let _connected = enter(&mut cluster, later_orders, b'S');
+        assert_eq!(outcome(&mut cluster, &last), (Trading::Continues, false));
+        cluster.nodes[0].may_exit = true;
+        cluster.nodes[0].start();
+        assert_eq!(outcome(&mut cluster, &last), (Trading::Suspended, false), "{later_orders} orders");
+    }
+}
+
+/// A node that skips terms on its own would depose the leader when it reconnects.
+#[test]
+fn a_node_that_is_isolated_after_a_power_loss_causes_no_election() {
+    let (mut cluster, _, [leader, isolated, third]) = trading(Cluster::new());
+    let term = cluster.nodes[leader].status().unwrap().leading();
+    let host = |at: usize| cluster.nodes[at].address().ip();
+    cluster.network.partition(&[host(isolated)], &[host(leader), host(third)]);
+    cluster.nodes[isolated].lose_power();
+    cluster.nodes[isolated].start();
+    cluster.run_for(5 * IN_TIME);
+    cluster.network.heal_all();
+    cluster.run_for(LONG);
+    cluster.await_convergence();
+    assert_eq!(cluster.nodes[leader].status().unwrap().leading(), term);
+}
+
 /// Regression: no leader was elected although one node was complete. It cannot prove that, because the other two are a
 /// quorum.
 #[test]

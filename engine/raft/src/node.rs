@@ -506,7 +506,7 @@ impl RaftNode {
     /// operator accepts the possible data loss if it affects a quorum (`cluster recover
     /// --accept-loss`). Only for the node with the longest log: its peers call [`Self::accept_loss_at`].
     pub fn accept_loss(&mut self) {
-        self.stop_awaiting_voters();
+        self.end_wait();
         self.recovery = None;
         self.reply_stale = true;
     }

@@ -38,7 +38,7 @@ impl<D: Driver> Replica<D> {
             membership_index,
             is_membership_synced: raft.stored_index().0 >= membership_index,
             restriction: raft.restriction(),
-            awaits_voters: raft.awaits_voters(),
+            awaits_voters: raft.doubts_its_disk(),
             has_unsynced_acks: raft.has_unsynced_acks(),
             loss_term: self.peers.loss_term,
         };

@@ -11,6 +11,7 @@
 use super::RaftNode;
 use crate::message::{Body, RestrictedVote, VoteReply, VoteRequest};
 use crate::{LogIndex, NodeId, Restriction, Term};
+use lockstep_random::Random;
 use raft::StateRole;
 use raft::eraftpb::MessageType;
 
@@ -19,6 +20,8 @@ pub type Ballot = Vec<(NodeId, Option<Restriction>)>;
 
 /// The most terms for which a commit position waits to be compared with the log.
 const COMMITS_MAX: usize = 64;
+/// More elections than a disk is expected to forget. See [`RaftNode::skip_forgotten_terms`].
+const FORGOTTEN_TERMS_MAX: u64 = 1_000;
 
 /// What a node knows that can restrict its vote, although it may have lost nothing itself.
 #[derive(Debug, Default)]
@@ -27,8 +30,10 @@ pub(super) struct Doubts {
     commits: Vec<(Term, LogIndex)>,
     /// The loss of batches of earlier terms is accepted.
     loss_term: Term,
-    /// See [`RaftNode::await_voters`].
+    /// See [`RaftNode::await_voters`]. It stays set after that time, until the node has a leader or has skipped terms.
     voters_until_ns: Option<u64>,
+    /// The term that the disk had after the power loss.
+    stored_term: u64,
     /// The candidate whose request is being handled lacks one of `commits`.
     is_candidate_behind: bool,
     /// See [`RaftNode::set_defers_to_learner`].
@@ -48,6 +53,18 @@ impl RaftNode {
     /// dropped writes without a trace, and only a unanimous election then finds the voter that still has them.
     pub fn await_voters(&mut self, until_ns: u64) {
         self.doubts.voters_until_ns = Some(until_ns);
+        self.doubts.stored_term = self.raft.term;
+        // A sole voter waits for nobody, but an absent standby may have batches of a term that it has forgotten.
+        if self.membership.voters.as_slice() == [self.config.node] && !self.membership.learners.is_empty() {
+            self.end_wait();
+            self.skip_forgotten_terms();
+            self.raft.election_elapsed = self.raft.randomized_election_timeout();
+        }
+    }
+
+    /// Whether [`Self::await_voters`] must be called again after a restart. The caller must keep this on stable storage.
+    pub fn doubts_its_disk(&self) -> bool {
+        self.doubts.voters_until_ns.is_some()
     }
 
     /// Whether the wait of [`Self::await_voters`] goes on.
@@ -57,6 +74,27 @@ impl RaftNode {
 
     pub(super) fn stop_awaiting_voters(&mut self) {
         self.doubts.voters_until_ns = None;
+    }
+
+    pub(super) fn end_wait(&mut self) {
+        self.doubts.voters_until_ns = self.doubts.voters_until_ns.map(|_| 0);
+    }
+
+    /// Precedes the first election in which this node no longer waits for absent voters.
+    ///
+    /// Its disk may have forgotten a vote, and only an absent node may know that term. A second leader in it would
+    /// write batches that Raft takes for those of the first, which hides their loss. The distance is random, because
+    /// the disk may also have forgotten such a skip.
+    ///
+    /// Call it only when a peer has no leader either. Otherwise an isolated node would later depose the leader.
+    pub(super) fn skip_forgotten_terms(&mut self) {
+        if self.awaits_voters() || self.doubts.voters_until_ns.take().is_none() {
+            return;
+        }
+        let unused = self.doubts.stored_term + FORGOTTEN_TERMS_MAX;
+        if self.raft.term < unused {
+            self.skip_to_term(Term(unused + Random(self.incarnation).next() % FORGOTTEN_TERMS_MAX));
+        }
     }
 
     /// While it is set, this node does not campaign: it would give up batches that a learner has.
@@ -139,7 +177,7 @@ impl RaftNode {
     /// vote for it counts in full. Otherwise this node stays restricted until it has caught up, so that shorter logs
     /// cannot form a quorum. A restart forgets the choice.
     pub fn accept_loss_at(&mut self, chosen: NodeId) {
-        self.stop_awaiting_voters();
+        self.end_wait();
         if let Some(recovery) = &mut self.recovery {
             recovery.chosen = Some(chosen);
         }
@@ -199,6 +237,9 @@ impl RaftNode {
         reply: &VoteReply,
     ) {
         self.learn_commit(reply.commit.0, reply.commit_term.0);
+        if reply.granted {
+            self.skip_forgotten_terms();
+        }
         let (kind, election) = if is_pre_vote {
             (MessageType::MsgRequestPreVoteResponse, (StateRole::PreCandidate, self.raft.term + 1))
         } else {

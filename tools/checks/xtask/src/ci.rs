@@ -133,7 +133,10 @@ fn features(sh: &Shell) -> Result<()> {
 }
 
 fn clippy(sh: &Shell) -> Result<()> {
-    Ok(cmd!(sh, "cargo clippy --workspace --all-targets --locked --keep-going -- -D warnings").run()?)
+    let fuzzer = "--features=lockstep-fuzz/libfuzzer";
+    let command = cmd!(sh, "cargo clippy --workspace --all-targets {fuzzer} --locked --keep-going -- -D warnings");
+    // Nothing is linked, so libFuzzer need not be compiled.
+    Ok(command.env("CUSTOM_LIBFUZZER_PATH", "/unused/libfuzzer.a").run()?)
 }
 
 fn test(sh: &Shell) -> Result<()> {

@@ -1,4 +1,4 @@
-//! The libFuzzer entry point. Only `cargo xtask fuzz` and the nightly task compile it, so all logic is in the library.
+//! The libFuzzer entry point. Only `cargo xtask fuzz` and the nightly task link it, so all logic is in the library.
 #![no_main]
 
 use std::sync::LazyLock;

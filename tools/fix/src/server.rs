@@ -82,7 +82,6 @@ impl Server {
         let threads = thread::available_parallelism().map_or(1, |count| count.get().min(THREADS_MAX));
         let runtime = Builder::new_multi_thread().worker_threads(threads).thread_name("fix").enable_all().build();
         let runtime = runtime.map_err(ServerError::Threads)?;
-        // The caller has bound the listener first: release 0.2.0 keeps the port until it has written its state file.
         let metrics = Metrics::default();
         let registry = Registry::open_counting(&config.state_file, metrics.state_write_failures.clone());
         let registry = registry.map_err(state_file_error(&config.state_file))?;

@@ -62,7 +62,7 @@ impl RaftNode {
         }
     }
 
-    /// Whether [`Self::await_voters`] must be called again after a restart. The caller must keep this on stable storage.
+    /// Whether [`Self::await_voters`] must be called again after a restart. The caller must store this.
     pub fn doubts_its_disk(&self) -> bool {
         self.doubts.voters_until_ns.is_some()
     }

@@ -340,8 +340,8 @@ def main(packages, scratch):
     check_gateway_end(machine)
     check_restart(machine)
     check_failures(machine)
-    check_skipped_release(machine)
     check_bypass(machine)
+    check_skipped_release(machine)
     with check("removing the package stops the node cleanly"):
         pid = json.loads(machine.admin("--json status"))["pid"]
         machine.run(*guide("Remove"))

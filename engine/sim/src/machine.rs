@@ -8,7 +8,9 @@ use crate::venue;
 use lockstep_api::config::{AgentName, Config, JOURNAL_DIRECTORY, STREAM_DIRECTORY};
 use lockstep_cluster::address;
 use lockstep_cluster::keys::ClusterKeys;
-use lockstep_journal::directory::{self, FormatOptions, HardState, HardStateLoad, StoredMembership, read_meta};
+use lockstep_journal::directory::{
+    self, Evidence, FormatOptions, HardState, HardStateLoad, StoredMembership, read_meta,
+};
 use lockstep_journal::storage::{Fault, FaultHit, FaultPlan, FaultyStorage, MemoryStorage, Storage};
 use lockstep_journal::{ClusterId, JournalId, TimelineId};
 use lockstep_net::{MemoryDriver, MemoryNetwork};
@@ -85,7 +87,8 @@ pub struct Machine {
     counters: Option<Counters>,
     /// Whether a start may meet damage. Otherwise that is an exit, which the run must explain.
     pub may_repair: bool,
-    /// Whether the power was cut since the last recovery. A node may then ask other copies for the end of its log.
+    /// Whether the power was cut since the last recovery that left no evidence of a loss. A node may then ask other
+    /// copies for the end of its log.
     has_lost_power: bool,
     /// Runs instead of the node after its recovery has failed.
     repairing: Option<RepairingNode<FaultyStorage, MemoryDriver>>,
@@ -359,7 +362,7 @@ impl Machine {
             }
             Err(failure) => return Err(failure.fatal),
         };
-        self.has_lost_power = false;
+        self.has_lost_power &= self.hard_state().evidence() != Evidence::default();
         let machine = &recovered.machine;
         let sessions = machine.sessions().map(|s| (s.session.0, s.next_outbound.0));
         let recovery = Recovery {

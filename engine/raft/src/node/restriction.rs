@@ -97,6 +97,15 @@ impl RaftNode {
         }
     }
 
+    /// Raft repeats a vote for the same candidate. But after a power loss, that candidate's disk may have forgotten
+    /// that it has already led `term`. So this node ends the term, and its refusal tells the candidate.
+    pub(super) fn refuse_repeated_vote(&mut self, candidate: NodeId, term: Term) {
+        let is_repeated = (term.0, candidate.0) == (self.raft.term, self.raft.vote);
+        if is_repeated && self.doubts_its_disk() && term.0 == self.doubts.stored_term {
+            self.skip_to_term(Term(term.0 + 1));
+        }
+    }
+
     /// While it is set, this node does not campaign: it would give up batches that a learner has.
     pub fn set_defers_to_learner(&mut self, defers: bool) {
         self.doubts.defers_to_learner = defers;

@@ -68,6 +68,32 @@ fn committed(raft_node: &mut RaftNode) -> u64 {
     raft_node.poll_commit().index.0
 }
 
+/// Regression: a leader's disk was rolled back to before its election, and the same votes elected it for that term
+/// again.
+#[test]
+fn a_vote_is_not_repeated_after_a_power_loss() {
+    let (last_index, last_term) = (LogIndex(5), Term(1));
+    let request = VoteRequest { last_index, last_term, commit: last_index, commit_term: last_term, is_transfer: false };
+    let is_granted = |voter: &mut RaftNode, term: u64, body: Body| {
+        deliver(voter, 2, term, body);
+        match sent_by(voter).pop().expect("a reply").message.body {
+            Body::VoteReply(reply) | Body::PreVoteReply(reply) => reply.granted,
+            body => matches!(body, Body::RestrictedVote(_)),
+        }
+    };
+    for has_lost_power in [false, true] {
+        let mut voter = raft_node(3, AcknowledgePolicy::Durable, false);
+        assert!(is_granted(&mut voter, 2, Body::Vote(request)));
+        if has_lost_power {
+            voter.await_voters(u64::MAX);
+        }
+        assert_eq!(is_granted(&mut voter, 2, Body::PreVote(request)), !has_lost_power);
+        for _ in 0..2 {
+            assert!(is_granted(&mut voter, 4, Body::Vote(request)));
+        }
+    }
+}
+
 /// Regression: a peer reported a disk rollback to a candidate. The last vote arrived after that,
 /// and the node became leader without orders that it had acknowledged.
 #[test]

@@ -20,7 +20,7 @@ pub type Ballot = Vec<(NodeId, Option<Restriction>)>;
 
 /// The most terms for which a commit position waits to be compared with the log.
 const COMMITS_MAX: usize = 64;
-/// More elections than a disk is expected to forget. See [`RaftNode::skip_forgotten_terms`].
+/// More elections than a disk rollback is expected to undo. See [`RaftNode::skip_forgotten_terms`].
 const FORGOTTEN_TERMS_MAX: u64 = 1_000;
 
 /// What a node knows that can restrict its vote, although it may have lost nothing itself.
@@ -54,7 +54,7 @@ impl RaftNode {
     pub fn await_voters(&mut self, until_ns: u64) {
         self.doubts.voters_until_ns = Some(until_ns);
         self.doubts.stored_term = self.raft.term;
-        // A sole voter waits for nobody, but an absent standby may have batches of a term that it has forgotten.
+        // A sole voter waits for nobody, but an absent standby may have batches of a term that its disk has lost.
         if self.membership.voters.as_slice() == [self.config.node] && !self.membership.learners.is_empty() {
             self.end_wait();
             self.skip_forgotten_terms();
@@ -76,15 +76,16 @@ impl RaftNode {
         self.doubts.voters_until_ns = None;
     }
 
+    /// Lets the wait expire now. Unlike [`Self::stop_awaiting_voters`], the next election still skips terms.
     pub(super) fn end_wait(&mut self) {
         self.doubts.voters_until_ns = self.doubts.voters_until_ns.map(|_| 0);
     }
 
     /// Precedes the first election in which this node no longer waits for absent voters.
     ///
-    /// Its disk may have forgotten a vote, and only an absent node may know that term. A second leader in it would
+    /// A disk rollback may have lost a vote, and only an absent node may know that term. A second leader in it would
     /// write batches that Raft takes for those of the first, which hides their loss. The distance is random, because
-    /// the disk may also have forgotten such a skip.
+    /// the rollback may also have undone such a skip.
     ///
     /// Call it only when a peer has no leader either. Otherwise an isolated node would later depose the leader.
     pub(super) fn skip_forgotten_terms(&mut self) {
@@ -97,8 +98,8 @@ impl RaftNode {
         }
     }
 
-    /// Raft repeats a vote for the same candidate. But after a power loss, that candidate's disk may have forgotten
-    /// that it has already led `term`. So this node ends the term, and its refusal tells the candidate.
+    /// Raft repeats a vote for the same candidate. But after a power loss, that candidate's disk may be rolled back
+    /// to before it led `term`. So this node ends the term, and its refusal tells the candidate.
     pub(super) fn refuse_repeated_vote(&mut self, candidate: NodeId, term: Term) {
         let is_repeated = (term.0, candidate.0) == (self.raft.term, self.raft.vote);
         if is_repeated && self.doubts_its_disk() && term.0 == self.doubts.stored_term {

@@ -63,8 +63,8 @@ pub struct HardState {
     /// The other copies were asked for the end of the log, or an operator has chosen that end. The next start does not
     /// ask them.
     pub has_asked_copies: bool,
-    /// The host of this replica has lost power, and it has neither had a leader since, nor waited its full time for all
-    /// voters.
+    /// The host of this replica has lost power, and it has neither had a leader since, nor begun an election without
+    /// the absent voters.
     pub awaits_voters: bool,
     /// Acknowledged batches of terms before this one may have been lost; 0 = never. A leader whose log has no batch of
     /// this term or a later one must start a new timeline. The value never decreases, so no crash can drop the

@@ -282,7 +282,7 @@ fn enter(cluster: &mut Cluster, orders: u32, side: u8) -> (usize, Client) {
 /// Batches of the two had the same index and term. When the first leader returned, it "diverged" while the venue kept
 /// trading, or both other nodes exited.
 #[test]
-fn a_late_leader_of_a_forgotten_term_suspends_trading() {
+fn a_late_leader_of_a_rolled_back_term_suspends_trading() {
     for later_orders in LATER_ORDERS {
         let (mut cluster, _, [first, ..]) = trading(Cluster::new());
         cluster.run_for(LONG);
@@ -306,7 +306,7 @@ fn a_late_leader_of_a_forgotten_term_suspends_trading() {
 
 /// The same for a sole voter, which elects itself for a new term at each start.
 #[test]
-fn a_late_standby_of_a_forgotten_term_suspends_trading() {
+fn a_late_standby_of_a_rolled_back_term_suspends_trading() {
     for later_orders in LATER_ORDERS {
         let (mut cluster, _) = sole_voter_with_a_lagging_standby();
         cluster.nodes.iter_mut().for_each(Node::start);

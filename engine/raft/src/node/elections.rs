@@ -181,7 +181,7 @@ impl RaftNode {
             Body::PreVote(request) | Body::Vote(request) => {
                 self.learn_commit(request.commit.0, request.commit_term.0);
                 if self.takes_part_in_elections() {
-                    self.skip_forgotten_terms();
+                    self.skip_rolled_back_terms();
                     self.refuse_repeated_vote(from, message.term);
                     self.compare_candidate(&request);
                     self.step_request(from, message, &request);

@@ -20,8 +20,8 @@ pub type Ballot = Vec<(NodeId, Option<Restriction>)>;
 
 /// The most terms for which a commit position waits to be compared with the log.
 const COMMITS_MAX: usize = 64;
-/// More elections than a disk rollback is expected to undo. See [`RaftNode::skip_forgotten_terms`].
-const FORGOTTEN_TERMS_MAX: u64 = 1_000;
+/// More elections than a disk rollback is expected to undo. See [`RaftNode::skip_rolled_back_terms`].
+const ROLLED_BACK_TERMS_MAX: u64 = 1_000;
 
 /// What a node knows that can restrict its vote, although it may have lost nothing itself.
 #[derive(Debug, Default)]
@@ -57,7 +57,7 @@ impl RaftNode {
         // A sole voter waits for nobody, but an absent standby may have batches of a term that its disk has lost.
         if self.membership.voters.as_slice() == [self.config.node] && !self.membership.learners.is_empty() {
             self.end_wait();
-            self.skip_forgotten_terms();
+            self.skip_rolled_back_terms();
             self.raft.election_elapsed = self.raft.randomized_election_timeout();
         }
     }
@@ -88,13 +88,13 @@ impl RaftNode {
     /// the rollback may also have undone such a skip.
     ///
     /// Call it only when a peer has no leader either. Otherwise an isolated node would later depose the leader.
-    pub(super) fn skip_forgotten_terms(&mut self) {
+    pub(super) fn skip_rolled_back_terms(&mut self) {
         if self.awaits_voters() || self.doubts.voters_until_ns.take().is_none() {
             return;
         }
-        let unused = self.doubts.stored_term + FORGOTTEN_TERMS_MAX;
+        let unused = self.doubts.stored_term + ROLLED_BACK_TERMS_MAX;
         if self.raft.term < unused {
-            self.skip_to_term(Term(unused + Random(self.incarnation).next() % FORGOTTEN_TERMS_MAX));
+            self.skip_to_term(Term(unused + Random(self.incarnation).next() % ROLLED_BACK_TERMS_MAX));
         }
     }
 
@@ -248,7 +248,7 @@ impl RaftNode {
     ) {
         self.learn_commit(reply.commit.0, reply.commit_term.0);
         if reply.granted {
-            self.skip_forgotten_terms();
+            self.skip_rolled_back_terms();
         }
         let (kind, election) = if is_pre_vote {
             (MessageType::MsgRequestPreVoteResponse, (StateRole::PreCandidate, self.raft.term + 1))

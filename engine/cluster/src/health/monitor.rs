@@ -404,8 +404,7 @@ impl HealthMonitor {
                 peers.send_control(to, |_| Some(acknowledged));
             }
             // The first message was dropped if a send buffer was full.
-            let loss_term = (peers.loss_term != 0).then_some(ControlMessage::LossTerm(peers.loss_term));
-            peers.send_control(to, |_| loss_term);
+            peers.send_loss_term(to, |_| true);
             // The clock precedes the log report, which may confirm the receiver's incarnation.
             let clock = ControlMessage::Clock(self.time.report(log.raft.is_leader()));
             peers.send_control(to, |_| Some(clock));

@@ -139,7 +139,7 @@ impl<D: Driver> Replica<D> {
         }
         let loss_term = Term(self.peers.loss_term);
         self.loss.loss_term = loss_term.0;
-        self.peers.send_control(self.driver.connections(), |_| Some(ControlMessage::LossTerm(loss_term.0)));
+        self.peers.send_loss_term(self.driver.connections(), |_| true);
         let raft = &mut self.log.raft;
         raft.handle_loss_term(loss_term);
         if raft.is_leader() && raft.term() < loss_term {

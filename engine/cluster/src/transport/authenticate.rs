@@ -366,8 +366,7 @@ impl Peers {
         tracing::info!(%node, %address, %key, encrypted = is_encrypted, release = %theirs.version(), protocol, "cluster: connected");
         // This comes first on every connection. A peer that has missed a loss would otherwise take any message for
         // proof of a new one.
-        let loss_term = (self.loss_term != 0).then_some(ControlMessage::LossTerm(self.loss_term));
-        self.send_control(to, |other| loss_term.filter(|_| other == node));
+        self.send_loss_term(to, |other| other == node);
         // Messages on the old connection may be lost.
         if let Some(log) = log {
             log.raft.handle_messages_lost(node);

@@ -43,6 +43,12 @@ impl Peers {
         }
     }
 
+    /// Sends the loss term, if there is one, to each connected peer that `is_receiver` selects.
+    pub fn send_loss_term(&mut self, to: &mut Connections, is_receiver: impl Fn(NodeId) -> bool) {
+        let term = self.loss_term;
+        self.send_control(to, |node| (term != 0 && is_receiver(node)).then_some(ControlMessage::LossTerm(term)));
+    }
+
     /// Sends a fragment of a forwarded admin request or of its response.
     pub fn send_admin(
         &mut self,

@@ -60,6 +60,7 @@ mod testing;
 pub mod writer;
 
 pub use batch::{BATCH_HEADER_LENGTH, BatchError, BatchHeader, BatchView, LogTail};
+pub use bytes::all_zero;
 pub use checksum::Checksum;
 pub use header_block::{FORMAT_VERSION, HeaderBlockError};
 pub use ids::{BootId, ClusterId, JournalId, LogBufferId, TimelineId, random_id};

@@ -13,7 +13,7 @@ use lockstep_journal::segment::{SegmentHeader, map_segment, segment_file_length}
 use lockstep_journal::storage::{Storage, StorageBytes, StorageError, UNREADABLE_BLOCK};
 use lockstep_journal::{
     BATCH_ALIGNMENT, BATCH_HEADER_LENGTH, BLOCK_LENGTH, BatchError, BatchHeader, BatchView, HeaderBlockError,
-    LogPosition, LogTail,
+    LogPosition, LogTail, all_zero,
 };
 use lockstep_pipeline::journal::storage_code;
 
@@ -252,9 +252,9 @@ impl<S: Storage> Walk<'_, S> {
             return Found::Unfinished;
         }
         if !rest.starts_with(&BATCH_MAGIC) {
-            return if is_zero(rest) {
+            return if all_zero(rest) {
                 Found::Zeros
-            } else if is_zero(&rest[..rest.len().min(BATCH_HEADER_LENGTH)]) {
+            } else if all_zero(&rest[..rest.len().min(BATCH_HEADER_LENGTH)]) {
                 Found::Other(EndReason::Zeros)
             } else {
                 Found::Other(EndReason::Invalid(BatchError::NotABatch))
@@ -345,11 +345,4 @@ impl<S: Storage> Walk<'_, S> {
         };
         candidates.find(verified).unwrap_or(rest.len())
     }
-}
-
-/// Returns whether every byte is zero. It must be fast, because it reads whole segments.
-pub fn is_zero(bytes: &[u8]) -> bool {
-    let mut chunks = bytes.chunks_exact(64);
-    chunks.by_ref().all(|chunk| chunk.iter().fold(0, |sum, byte| sum | byte) == 0)
-        && chunks.remainder().iter().all(|byte| *byte == 0)
 }

@@ -3,7 +3,7 @@
 
 use super::disks::{HEADER, LONG, RECORDS, first_segment, lose_power_and_damage, newest_batches, trading};
 use super::harness::{Cluster, Node};
-use super::recovery::switch_to;
+use super::recovery::{ACCEPT_ANY_LOSS, switch_to};
 use super::site::{STANDBY, Venue};
 use super::stepped::Client;
 use lockstep_api::admin::protocol::Outcome;
@@ -278,30 +278,70 @@ fn enter(cluster: &mut Cluster, orders: u32, side: u8) -> (usize, Client) {
     (cluster.await_leader(), client)
 }
 
+/// All hosts have lost power. Only the late node knows the last term, in which it led: the first leader was down, and
+/// the follower's disk is rolled back to before its vote. Returns the late node's last batch too.
+fn roll_back_a_vote() -> (Cluster, Vec<u8>, [usize; 3]) {
+    let (mut cluster, _, [first, ..]) = trading(Cluster::new());
+    cluster.run_for(LONG);
+    let images = Vec::from_iter(cluster.nodes.iter().map(|node| node.disk.power_cut(|| true)));
+    cluster.nodes[first].lose_power();
+    let (late, _connected) = enter(&mut cluster, LOST_ORDERS, b'B');
+    let last = last_batch(&cluster.nodes[late]);
+    let follower = 3 - first - late;
+    cluster.nodes.iter_mut().for_each(Node::lose_power);
+    cluster.nodes[follower].disk = images[follower].clone();
+    (cluster, last, [first, follower, late])
+}
+
+/// The other two nodes trade until `late` returns with `last`.
+#[track_caller]
+fn assert_that_late_leader_suspends(mut cluster: Cluster, last: &[u8], late: usize, later_orders: u32) {
+    let _connected = enter(&mut cluster, later_orders, b'S');
+    assert_eq!(outcome(&mut cluster, last), (Trading::Continues, false));
+    cluster.nodes[late].may_exit = true;
+    cluster.nodes[late].start();
+    assert_eq!(outcome(&mut cluster, last), (Trading::Suspended, false), "{later_orders} orders");
+    assert_eq!(cluster.nodes[late].exit.as_ref().map(|fatal| fatal.code), Some(ExitCode::Removed));
+}
+
 /// Regression: a follower's disk was rolled back to before its vote, so it elected a second leader for that term.
 /// Batches of the two had the same index and term. When the first leader returned, it "diverged" while the venue kept
 /// trading, or both other nodes exited.
 #[test]
 fn a_late_leader_of_a_rolled_back_term_suspends_trading() {
     for later_orders in LATER_ORDERS {
-        let (mut cluster, _, [first, ..]) = trading(Cluster::new());
-        cluster.run_for(LONG);
-        let images = Vec::from_iter(cluster.nodes.iter().map(|node| node.disk.power_cut(|| true)));
-        cluster.nodes[first].lose_power();
-        let (late, _connected) = enter(&mut cluster, LOST_ORDERS, b'B');
-        let last = last_batch(&cluster.nodes[late]);
-        let follower = 3 - first - late;
-        cluster.nodes.iter_mut().for_each(Node::lose_power);
-        cluster.nodes[follower].disk = images[follower].clone();
-
+        let (mut cluster, last, [first, follower, late]) = roll_back_a_vote();
         [first, follower].into_iter().for_each(|at| cluster.nodes[at].start());
-        let _connected = enter(&mut cluster, later_orders, b'S');
-        assert_eq!(outcome(&mut cluster, &last), (Trading::Continues, false));
-        cluster.nodes[late].may_exit = true;
-        cluster.nodes[late].start();
-        assert_eq!(outcome(&mut cluster, &last), (Trading::Suspended, false), "{later_orders} orders");
-        assert_eq!(cluster.nodes[late].exit.as_ref().map(|fatal| fatal.code), Some(ExitCode::Removed));
+        assert_that_late_leader_suspends(cluster, &last, late, later_orders);
     }
+}
+
+/// Each node's wait expires while it is alone, and the election follows an orderly restart.
+#[test]
+fn a_restart_after_the_wait_does_not_repeat_a_rolled_back_term() {
+    let (mut cluster, last, [first, follower, late]) = roll_back_a_vote();
+    for at in [first, follower] {
+        cluster.nodes[at].start();
+        cluster.run_for(5 * IN_TIME);
+        cluster.stop(at);
+    }
+    [first, follower].into_iter().for_each(|at| cluster.nodes[at].start());
+    assert_that_late_leader_suspends(cluster, &last, late, LOST_ORDERS);
+}
+
+#[test]
+fn ending_the_wait_by_command_also_skips_terms() {
+    let (mut cluster, _, [first, follower, _]) = roll_back_a_vote();
+    let known_term = newest_batches(&cluster.nodes[first])[0].term;
+    // The command is refused unless a voter is restricted.
+    lose_power_and_damage(&mut cluster.nodes[first], 0, RECORDS);
+    [first, follower].into_iter().for_each(|at| cluster.nodes[at].start());
+    cluster.run_for(LONG);
+    assert_eq!(cluster.leader(), None);
+    assert!([first, follower].into_iter().any(|at| matches!(cluster.command(at, ACCEPT_ANY_LOSS), Outcome::Ok(_))));
+    let leader = cluster.await_leader();
+    cluster.run_for(LONG);
+    assert!(newest_batches(&cluster.nodes[leader])[0].term > known_term + 1_000);
 }
 
 /// The same for a sole voter, which elects itself for a new term at each start.

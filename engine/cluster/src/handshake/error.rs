@@ -30,8 +30,8 @@ pub enum HandshakeError {
     )]
     OtherPartition { ours: u16, found: u16 },
     #[error(
-        "it runs release {0}, but this node runs only beside release {oldest} or a later one: go through that release \
-        (docs/reference/compatibility.md, \"Mixed releases\")",
+        "it runs release {0}, but this node runs only beside release {oldest} or a later one: stop this node, and \
+        start it with release {oldest} until that peer is upgraded (docs/reference/compatibility.md, \"Mixed releases\")",
         oldest = BuildVersion::of_this_binary().oldest_peer()
     )]
     OldRelease(BuildVersion),

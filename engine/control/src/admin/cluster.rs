@@ -419,7 +419,7 @@ fn member_view(
         standby: consensus.membership.standbys.contains(node),
         connected: true,
         error: None,
-        version: Some(BuildVersion::of_this_binary().to_string()),
+        version: None,
         protocol: None,
         encrypted: None,
         key: None,
@@ -456,6 +456,7 @@ fn member_view(
         view.problems.push(MemberView::FEED_DIFFERS.to_owned());
     }
     if node == consensus.node {
+        view.version = Some(BuildVersion::of_this_binary().to_string());
         view.accepted_keys = names(status.keys);
         (view.last, view.stored) = (Some(consensus.last.0), Some(consensus.stored.0));
         let mut health = consensus.health;

@@ -3,8 +3,10 @@
 use super::connection::NodeConnection;
 use super::{ClientOptions, print};
 use crate::output::print_error;
-use crate::restart::{MainProcess, summary};
-use lockstep_api::admin::protocol::{Command, RestartNode, RestartState, RestartStatus, RestartView};
+use crate::restart::releases::{self, NodeRelease};
+use crate::restart::{Binary, MainProcess, summary};
+use lockstep_api::admin::protocol::{Command, RestartNode, RestartState, RestartStatus, RestartView, StatusView};
+use lockstep_cluster::BuildVersion;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::signals;
 use std::time::{Duration, Instant};
@@ -20,9 +22,47 @@ pub fn restart(
     request: RestartNode,
 ) -> Result<(), Fatal> {
     catch_signals()?;
+    check_releases_for_old_node(connection, &request)?;
     let (restart, outcome) = execute(connection, request)?;
     print(options, &restart, || if outcome.is_ok() { summary::restart(&restart) + "\n" } else { String::new() })?;
     outcome
+}
+
+/// The release of each current member, or of the single node.
+///
+/// The reports in the log are not used directly: after a restore or a start of all nodes with this binary, they may be
+/// those of former members or of former releases.
+pub fn running_releases(node: &mut NodeConnection<'_>) -> Result<Vec<NodeRelease>, Fatal> {
+    let status: StatusView = node.view(Command::ShowStatus)?;
+    Ok(match status.node {
+        0 => vec![(0, Some(status.version))],
+        _ => releases::of_members(node.view(Command::ShowCluster)?),
+    })
+}
+
+/// From release 0.4.0 on, the node itself refuses to skip a minor release. This is that check for an older node.
+fn check_releases_for_old_node(node: &mut NodeConnection<'_>, request: &RestartNode) -> Result<(), Fatal> {
+    let status: StatusView = node.view(Command::ShowStatus)?;
+    let Some(running) = BuildVersion::parse(&status.version).filter(|running| running.0 < [0, 4, 0]) else {
+        return Ok(());
+    };
+    match release_of_file(request) {
+        Ok(candidate) if candidate.minor_release() == running.minor_release() => Ok(()),
+        Ok(candidate) => releases::check(candidate, &running_releases(node)?)
+            .map_err(|why| Fatal::new(ExitCode::CheckFailed, format!("admin: {why}; nothing was changed"))),
+        // The node decides whether the file is usable: it may run as another user, or in a container.
+        Err(why) => {
+            print_error(format_args!("lockstep: warning: the binary's release is not compared with the nodes': {why}"));
+            Ok(())
+        }
+    }
+}
+
+fn release_of_file(request: &RestartNode) -> Result<BuildVersion, String> {
+    let path = std::path::absolute(&request.binary).map_err(|error| error.to_string())?;
+    let binary = Binary::open(&path, false)?;
+    binary.verify(request.sha256.as_deref())?;
+    releases::of_binary(&binary.version()?)
 }
 
 /// After SIGINT or SIGTERM, the command must say in which state it leaves the node.

@@ -15,7 +15,6 @@ use lockstep_api::admin::protocol::{
     StatusView, TakeRestartTurn, parse,
 };
 use lockstep_api::config::JOURNAL_DIRECTORY;
-use lockstep_cluster::BuildVersion;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::signals;
 use std::collections::BTreeSet;
@@ -94,7 +93,7 @@ pub fn upgrade(arguments: &UpgradeArguments) -> Result<(), Fatal> {
     let mut node = NodeConnection::new(&checks);
     let _lock = lock(&arguments.config, &mut node)?;
     let candidate = binary.version().and_then(|printed| releases::of_binary(&printed)).map_err(refused)?;
-    check_releases(&mut node, candidate)?;
+    releases::check(candidate, &restart::running_releases(&mut node)?).map_err(refused)?;
     let mut upgraded = BTreeSet::new();
     await_other_restart(&mut node, &request(true), &sha256, &mut upgraded)?;
     check_leader_is_last(&mut node, &sha256, arguments.allow_leader)?;
@@ -109,7 +108,7 @@ pub fn upgrade(arguments: &UpgradeArguments) -> Result<(), Fatal> {
     say(report.to_string())?;
     // There may have been another restart or an election meanwhile.
     await_other_restart(&mut node, &request(true), &sha256, &mut upgraded)?;
-    check_releases(&mut node, candidate)?;
+    releases::check(candidate, &restart::running_releases(&mut node)?).map_err(refused)?;
     check_leader_is_last(&mut node, &sha256, arguments.allow_leader)?;
     let earlier = leader_verdict(&mut node, &sha256);
     earlier.iter().try_for_each(|verdict| say(summary::probation(verdict) + "\n"))?;
@@ -166,17 +165,6 @@ fn lock(config: &ConfigFile, node: &mut NodeConnection<'_>) -> Result<File, Fata
         }
         Err(TryLockError::Error(error)) => Err(failed(error)),
     }
-}
-
-/// The reports in the log are not used directly: after a restore or a start of all nodes with this binary, they may be
-/// those of former members or of former releases.
-fn check_releases(node: &mut NodeConnection<'_>, candidate: BuildVersion) -> Result<(), Fatal> {
-    let status: StatusView = node.view(Command::ShowStatus)?;
-    let nodes = match status.node {
-        0 => vec![(0, Some(status.version))],
-        _ => releases::of_members(node.view(Command::ShowCluster)?),
-    };
-    releases::check(candidate, &nodes).map_err(refused)
 }
 
 /// Waits while another node has the turn, as during its probation. Refuses to continue with a binary that was rolled
@@ -239,7 +227,9 @@ fn check_leader_is_last(node: &mut NodeConnection<'_>, sha256: &str, is_allowed:
         return Ok(());
     }
     let nodes: Vec<NodeCapabilities> = node.view(Command::ShowFeatureNodes)?;
-    let others = nodes.iter().filter(|it| it.node != status.node && !has_binary(it, sha256));
+    // A node without a report has never connected, so it cannot become the leader.
+    let others =
+        nodes.iter().filter(|it| it.node != status.node && it.binary_hash.is_some() && !has_binary(it, sha256));
     let others = Vec::from_iter(others.map(|it| format!("node {}", it.node))).join(", ");
     if others.is_empty() {
         return Ok(());

@@ -114,6 +114,23 @@ fn a_release_is_upgraded_to_this_build_and_back() {
     trading.verify();
 }
 
+/// Regression: a node of release 0.3.0 has no such check, so `admin restart` let it skip a release. It could then
+/// follow only some of its peers, and the cluster did not survive the loss of its leader.
+#[test]
+#[ignore = "needs the build of a release commit: cargo xtask nightly upgrade"]
+fn a_release_is_restarted_only_with_an_adjacent_minor_release() {
+    let binaries = Binaries::new();
+    let old = other_build(&binaries);
+    let new = binaries.install("this", binary());
+    let mut trading = Trading::start(old.as_ref());
+    let [follower, ..] = trading.order();
+    let check = |candidate: &str| run(&new, trading.node(follower), &format!("admin restart {candidate} --dry-run"));
+    let why = check(&binaries.other_minor_release(1)).expect_err("a skipped release");
+    assert!(why.contains("must go through release"), "{why}");
+    wait_until("a restart with the next release", || check(&new).is_ok());
+    check(&old).expect("a restart with the same release");
+}
+
 /// The client has one TCP connection for the whole test, never resends, and checks the response to every request.
 #[test]
 #[ignore = "needs the build of a release commit: cargo xtask nightly upgrade"]

@@ -205,13 +205,6 @@ fn bad_input_is_refused_by_name() {
     assert_eq!(node_process(node), venue.id());
 }
 
-/// A binary that claims to be `steps` minor releases after this one, and otherwise is this one.
-fn other_minor_release(binaries: &Binaries, steps: i16) -> String {
-    let [major, minor, _] = BuildVersion::of_this_binary().0;
-    let release = format!("{major}.{}.1-dev", minor.checked_add_signed(steps).expect("a minor number"));
-    binaries.script(&release, &format!("[ $1 = --version ] && exec echo lockstep {release}\nexec $REAL \"$@\""))
-}
-
 #[test]
 fn a_single_node_restarts_only_with_an_adjacent_minor_release() {
     let binaries = Binaries::new();
@@ -222,7 +215,7 @@ fn a_single_node_restarts_only_with_an_adjacent_minor_release() {
     let commands = [format!("{UPGRADE} --allow-idle --binary"), "admin restart --allow-downtime".to_owned()];
     for command in commands {
         let run = |steps, flags: &str| {
-            lockstep(binary(), node, &format!("{command} {}{flags}", other_minor_release(&binaries, steps)))
+            lockstep(binary(), node, &format!("{command} {}{flags}", binaries.other_minor_release(steps)))
         };
         for (steps, skipped) in [(2, minor + 1), (-2, minor - 1)] {
             let why = format!("the node reports release {running}, and must go through release {major}.{skipped}.x");
@@ -242,7 +235,7 @@ fn an_upgrade_that_skips_a_minor_release_names_a_member_that_is_down_but_not_a_r
     let [follower, down, leader] = trading.order();
     trading.cluster.kill(down).expect("an exit");
     let node = trading.node(follower);
-    let too_new = other_minor_release(&binaries, 2);
+    let too_new = binaries.other_minor_release(2);
     let names = |command: &str, at: usize| {
         let output = lockstep(binary(), node, &format!("{command} {too_new}")).output_in_time().expect("an exit");
         let why = String::from_utf8_lossy(&output.stderr);
@@ -258,6 +251,26 @@ fn an_upgrade_that_skips_a_minor_release_names_a_member_that_is_down_but_not_a_r
 
     succeed(&mut cluster_command(node, &["remove", &(down + 1).to_string(), "--yes"]));
     wait_until("the removed node is no obstacle", || !names(&upgrade, down));
+}
+
+/// Regression: such a member was shown with the leader's release, and was said to report another binary.
+#[test]
+fn a_member_that_has_never_connected_has_no_release_and_does_not_block_the_leaders_upgrade() {
+    let binaries = Binaries::new();
+    let mut trading = Trading::start(binary());
+    let [.., leader] = trading.order();
+    let node = trading.node(leader);
+    let _adding = cluster_command(node, &["add", "--standby"]).start().expect("a process");
+    wait_until("the new member in the log", || {
+        let output = lockstep(binary(), node, "feature nodes --json").output_in_time().expect("an exit");
+        serde_json::from_slice::<Value>(&output.stdout).is_ok_and(|nodes| nodes[3]["node"] == 4)
+    });
+    let output = cluster_command(node, &["status", "--json"]).output_in_time().expect("an exit");
+    let status: Value = serde_json::from_slice(&output.stdout).expect("JSON");
+    let has_release = [0, 1, 2, 3].map(|at| status["members"][at]["version"].is_string());
+    assert!(status["members"][3]["node"] == 4 && has_release == [true, true, true, false], "{status}");
+    let this = binaries.install("this", binary());
+    succeed(&mut lockstep(binary(), node, &format!("{UPGRADE} --allow-idle --dry-run --binary {this}")));
 }
 
 /// Regression: SIGTERM left the shadow running, and Ctrl-C did not say whether the node would restart.

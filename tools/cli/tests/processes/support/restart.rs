@@ -8,6 +8,7 @@ use crate::support::fixture::plan;
 use crate::support::process::{binary, succeed};
 use crate::support::wait::{TIMEOUT, wait_until};
 use crate::venue::VenueDir;
+use lockstep_cluster::BuildVersion;
 use lockstep_testkit::child::{Running, WithDeadline};
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -52,6 +53,13 @@ impl Binaries {
         let source = self.0.path().join("source");
         fs::write(&source, format!("#!/bin/sh\nREAL={:?}\n{text}\n", binary())).expect("write");
         self.install(name, &source)
+    }
+
+    /// A binary that claims to be `steps` minor releases after this one, and otherwise is this one.
+    pub fn other_minor_release(&self, steps: i16) -> String {
+        let [major, minor, _] = BuildVersion::of_this_binary().0;
+        let release = format!("{major}.{}.1-dev", minor.checked_add_signed(steps).expect("a minor number"));
+        self.script(&release, &format!("[ $1 = --version ] && exec echo lockstep {release}\nexec $REAL \"$@\""))
     }
 
     /// A release that passes the checks, and runs `start` in place of the node.

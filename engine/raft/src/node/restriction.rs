@@ -54,7 +54,7 @@ impl RaftNode {
     pub fn await_voters(&mut self, until_ns: u64) {
         self.doubts.voters_until_ns = Some(until_ns);
         self.doubts.stored_term = self.raft.term;
-        // A sole voter waits for nobody, but an absent standby may have batches of a term that its disk has lost.
+        // A sole voter needs no other vote. But after a disk rollback, only an absent standby may know its last term.
         if self.membership.voters.as_slice() == [self.config.node] && !self.membership.learners.is_empty() {
             self.end_wait();
             self.skip_rolled_back_terms();

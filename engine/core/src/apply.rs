@@ -72,6 +72,9 @@ impl StateMachine {
             self.discard_staged();
             // Connections end with the leader that held them; cancel-on-disconnect does not fire.
             self.begin_grace(batch.timestamp);
+            if out.after_outage && self.features.corrections_0_4 {
+                self.repeat_volatility_auctions(batch.timestamp);
+            }
             // The timeline starts before due timers fire, because their messages and numbers belong
             // to the new timeline.
             if record_count > 0

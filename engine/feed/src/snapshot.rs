@@ -114,12 +114,14 @@ fn extended_terms(machine: &StateMachine, view: &InstrumentView) -> ExtendedTerm
 
 fn collars(machine: &StateMachine, view: &InstrumentView) -> Option<Collars> {
     let collars = machine.collars(view.instrument).filter(|_| machine.features().corrections_0_3)?;
+    // The band includes the dynamic collar.
+    let dynamic = |width| if machine.features().corrections_0_4 { 0 } else { width };
     Some(Collars {
-        starts_auction: collars.parameters.collar_action == b'V',
+        action: collars.parameters.collar_action,
         reference_price: collars.reference_price.map(narrow),
         static_band: collars.static_band.map(|(low, high)| (narrow(low), narrow(high))),
         dynamic_centre: collars.dynamic_centre.map(narrow),
-        dynamic_width: collars.parameters.dynamic_collar,
-        dynamic_ticks: collars.parameters.dynamic_collar_ticks,
+        dynamic_width: dynamic(collars.parameters.dynamic_collar),
+        dynamic_ticks: dynamic(collars.parameters.dynamic_collar_ticks),
     })
 }

@@ -322,6 +322,14 @@ impl PartTag {
     /// u64: the smallest price times quantity of an order.
     pub const ORDER_NOTIONAL_MIN: Self = Self(432);
 
+    // Parts of an instrument's definition under the feature `corrections_0_4`, with the policy `Reject`
+    /// i32: its reference price, if it has neither one nor a last trade.
+    pub const INITIAL_REFERENCE_PRICE: Self = Self(470);
+    /// u64: the smallest price times quantity that moves its reference price; 0 or absent = the default.
+    pub const REFERENCE_NOTIONAL_MIN: Self = Self(471);
+    /// u32: how far its reference price may move without an operator, in 1/10,000; 0 or absent = the default.
+    pub const REFERENCE_DRIFT_MAX: Self = Self(472);
+
     /// Highest tag that an OUCH client can send.
     pub const OUCH_MAX: u16 = 255;
 }

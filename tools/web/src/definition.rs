@@ -158,8 +158,13 @@ impl Definition {
 fn collar_json(collars: Collars, units: Units) -> Value {
     let (low, high) = collars.static_band.unzip();
     let price = |price: Option<i32>| price.map(|price| units.price(price));
+    let action = match collars.action {
+        b'V' => "auction",
+        b'P' => "reprice",
+        _ => "reject",
+    };
     json!({
-        "action": if collars.starts_auction { "auction" } else { "reject" },
+        "action": action,
         "reference_price": price(collars.reference_price),
         "low": price(low),
         "high": price(high),

@@ -127,7 +127,7 @@ impl OrderPool {
         let quantity = range.quantity;
         let Some(Range { low, high, .. }) = self.within_limits(books, &range) else {
             // Only market orders match, so the reference price applies.
-            return self.at_reference(books, quantity, reference?);
+            return self.uncross_at(books, reference?);
         };
         let mut bids = Walk::new(self, books, Side::Buy);
         let mut asks = Walk::new(self, books, Side::Sell);
@@ -206,7 +206,8 @@ impl OrderPool {
         Some(Range { quantity, low: low.max(lowest), high: high.min(highest) })
     }
 
-    fn at_reference(&self, books: Books<'_>, quantity: u64, tick: u32) -> Option<Equilibrium> {
+    /// What would trade at a given price. `None` if nothing would.
+    pub fn uncross_at(&self, books: Books<'_>, tick: u32) -> Option<Equilibrium> {
         let (bids, _) = Walk::new(self, books, Side::Buy).up_to(tick);
         let (asks, _) = Walk::new(self, books, Side::Sell).up_to(tick);
         let surplus = match bids.cmp(&asks) {
@@ -214,7 +215,8 @@ impl OrderPool {
             Ordering::Equal => None,
             Ordering::Greater => Some(Side::Buy),
         };
-        Some(Equilibrium { tick, quantity, imbalance: bids.abs_diff(asks), surplus })
+        let quantity = bids.min(asks);
+        (quantity != 0).then_some(Equilibrium { tick, quantity, imbalance: bids.abs_diff(asks), surplus })
     }
 
     /// Returns whether orders of these books would trade with each other.

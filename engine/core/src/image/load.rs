@@ -127,6 +127,9 @@ impl StateMachine {
         self.read_risk(reader)?;
         reader.section(Section::Waiting)?;
         self.read_waiting(reader, &mut references)?;
+        if self.features.corrections_0_4 {
+            self.read_corrections_0_4(reader)?;
+        }
         if self.features.rules {
             reader.section(Section::Rules)?;
             self.read_rules(reader)?;

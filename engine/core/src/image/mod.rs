@@ -14,6 +14,7 @@
 
 mod access;
 mod corrections;
+mod corrections_0_4;
 mod directory;
 mod executions;
 mod features;
@@ -248,6 +249,9 @@ impl StateMachine {
         self.write_risk(writer);
         writer.section(Section::Waiting);
         self.write_waiting(writer);
+        if features.corrections_0_4 {
+            self.write_corrections_0_4(writer);
+        }
         if features.rules {
             writer.section(Section::Rules);
             self.write_rules(writer);

@@ -56,6 +56,7 @@ pub(super) fn walk_features(walk: &mut impl Walk, features: &mut Features) {
         partition: _,
         corrections_0_3: _,
         rules_2: _,
+        corrections_0_4: _,
         #[cfg(feature = "future")]
             orders_max: _,
         fast_quantity_max: _, // calculated

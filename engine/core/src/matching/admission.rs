@@ -134,17 +134,13 @@ impl StateMachine {
         let (limit, tick) = self.check_price(instrument, request, options)?;
         let stop = options.any() && self.check_stop(instrument, request, options)?;
         let continuous = instrument.state == TradingState::Trading && request.cross_type == cross::CONTINUOUS;
-        let (rests_at, book) = if continuous {
+        if instrument.collared {
             let plain = !stop && options.price_type == price_type::LIMIT;
-            let breaks = |tick| plain && self.breaks_collar(id, side, tick);
-            if instrument.collared && tick.is_some_and(breaks) {
-                return Err(RejectReason::InvalidPrice);
-            }
+            self.check_collar(id, side, plain.then_some(limit), request.cross_type)?;
+        }
+        let (rests_at, book) = if continuous {
             (tick.filter(|_| !immediate), BookKind::Continuous)
         } else {
-            if tick.is_none() && !stop && request.cross_type == cross::CONTINUOUS && self.evades_collar(id) {
-                return Err(RejectReason::InvalidPrice);
-            }
             // A market order without a tick waits for the auction.
             let tick = tick.unwrap_or(market_tick(side));
             (Some(tick), auction_book(instrument.state, request, limit))

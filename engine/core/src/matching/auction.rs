@@ -42,7 +42,14 @@ impl StateMachine {
         // The grid or the highest price may have changed since the reference price was set.
         let valid = |price| grid.tick(price).min(self.tick_max(id)).max(1);
         let reference = self.instruments.phase(id).reference_price.get().map(valid);
-        self.pool.equilibrium(self.auction_books(id, state), reference)
+        let books = self.auction_books(id, state);
+        let unbounded = self.pool.equilibrium(books, reference)?;
+        match self.auction_band(id, state) {
+            Some(band) if !band.contains(unbounded.tick) => {
+                self.pool.uncross_at(books, unbounded.tick.clamp(band.low, band.high))
+            }
+            _ => Some(unbounded),
+        }
     }
 
     pub(crate) fn indicate<S: EventSink>(&mut self, id: Locate, out: &mut Outbox<'_, S>) {
@@ -108,7 +115,12 @@ impl StateMachine {
         let trades = (self.last.match_number - first_match) as u32;
         self.auction_traded(id, state, price, equilibrium.quantity, trades);
         self.traded_at(id, price.0, price.0);
-        self.publish_collars(id, out);
+        if self.is_banded(id) {
+            self.follow_auction(id, state, (equilibrium.tick, equilibrium.quantity), out);
+        } else {
+            self.instruments.phase_mut(id).reference_price = OptionalPrice::some(price.0);
+            self.publish_collars(id, out);
+        }
         out.control(&Control::Uncrossed {
             instrument: self.instruments.id(id),
             price,
@@ -222,11 +234,9 @@ impl StateMachine {
     fn auction_traded(&mut self, id: Locate, state: TradingState, price: Price, quantity: u64, trades: u32) {
         let statistics = &mut self.instruments.get_mut(id).statistics;
         statistics.traded(price.0, price.0, quantity, trades);
-        let price = OptionalPrice::some(price.0);
         if state == TradingState::ClosingAuction {
-            statistics.closing_price = price;
+            statistics.closing_price = OptionalPrice::some(price.0);
         }
-        self.instruments.phase_mut(id).reference_price = price;
     }
 
     /// Exposes the full quantity of reserve orders to an auction. Each order keeps its priority and its display.

@@ -69,14 +69,15 @@ impl StateMachine {
         self.timers.set(id, time);
     }
 
-    /// The instrument's next event: the end of its call phase, its schedule, its expiry or an indication.
+    /// The instrument's next event: the end of its call phase, its schedule, its expiry, an indication or a step of
+    /// its reference price.
     pub(crate) fn next_time(&self, id: Locate) -> Option<Timestamp> {
         let phase = self.instruments.phase(id);
         if !self.day.open || !self.instruments.is_live(id) {
             return None;
         }
         let scheduled = phase.scheduled(&self.day.times).map(|(time, _)| time);
-        [phase.call_ends, phase.indicates]
+        [phase.call_ends, phase.indicates, phase.band.follows_at]
             .into_iter()
             .filter(|time| *time != Timestamp(0))
             .chain(scheduled)

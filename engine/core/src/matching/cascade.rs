@@ -50,7 +50,7 @@ impl StateMachine {
         None
     }
 
-    fn is_trading(&self, id: Locate) -> bool {
+    pub(crate) fn is_trading(&self, id: Locate) -> bool {
         self.day.open && self.instruments.get(id).state == TradingState::Trading
     }
 
@@ -154,7 +154,7 @@ impl StateMachine {
         let detail = self.details[priced.slot as usize];
         let aggressor = self.aggressor_from_peg(priced, id);
         // An order that reaches the work limit here stays: it was resting, and continues with the backlog.
-        let Outcome { left, traded, .. } = self.execute(&aggressor, None, &detail, out);
+        let Outcome { left, traded, .. } = self.execute_peg(&aggressor, &detail, out);
         if left.is_zero() {
             self.remove_live(priced.slot);
             return;

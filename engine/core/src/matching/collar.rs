@@ -1,6 +1,7 @@
 //! Price collars: how far from the reference price and from the last trade an order may trade.
 //!
-//! Collars limit only trades; a resting order may have any price. Both collars are calculated before the order trades.
+//! Both collars are calculated before the order trades. With the feature `corrections_0_4` they form the price band
+//! (`band.rs`). Without it they limit only an aggressor's side, and a resting order may have any price.
 
 use crate::book::Limit;
 use crate::matching::budget::Budget;
@@ -8,30 +9,23 @@ use crate::matching::execution::{Aggressor, Outcome};
 use crate::matching::outbox::Outbox;
 use crate::state::machine::StateMachine;
 use crate::state::order::Detail;
+use crate::state::ouch::cross;
+use crate::state::schedule::collar_action;
 use crate::state::trading_state::TradingState;
-use lockstep_record::event::{CancelReason, EventSink};
+use lockstep_record::event::{CancelReason, EventSink, RejectReason};
 use lockstep_record::{Locate, Side};
-
-/// A percentage collar's width is in units of 1/10,000.
-const WHOLE: i64 = 10_000;
 
 impl StateMachine {
     /// The worst tick at which an order of a side may trade, by the static and by the dynamic collar; `None` = any.
     pub(crate) fn collar_ticks(&self, id: Locate, side: Side) -> [Option<u32>; 2] {
         let grid = self.instruments.get(id).grid();
-        let parameters = &self.instruments.phase(id).parameters;
-        let [static_centre, dynamic_centre] = self.collar_centres(id);
+        let centres = self.collar_centres(id);
+        let distances = self.instruments.phase(id).parameters.collar_distances(centres, grid.tick_size);
         // A percentage of a low price can be less than a tick, and such a collar would allow no move at all.
         let distance_min = if self.features.corrections_0_3 { grid.tick_size.into() } else { 0 };
-        let collars = [
-            (static_centre, parameters.static_collar, parameters.static_collar_ticks),
-            (dynamic_centre, parameters.dynamic_collar, parameters.dynamic_collar_ticks),
-        ];
-        collars.map(|(centre, fraction, ticks)| {
-            let centre = centre?;
-            let relative = (fraction != 0).then(|| centre * i64::from(fraction) / WHOLE);
-            let absolute = (ticks != 0).then(|| i64::from(ticks) * i64::from(grid.tick_size));
-            let distance = relative.into_iter().chain(absolute).min()?.max(distance_min);
+        [0, 1].map(|collar| {
+            let centre = centres[collar]?;
+            let distance = distances[collar]?.max(distance_min);
             Some(match side {
                 Side::Buy => grid.tick(centre + distance),
                 Side::Sell => grid.tick_up(centre - distance),
@@ -48,26 +42,45 @@ impl StateMachine {
         }
     }
 
-    /// Returns whether a limit price is outside a collar whose action is to reject.
+    /// Checks a new order in a collared instrument. `limit` is `None` for a stop or a pegged order.
     #[cold]
-    pub(crate) fn breaks_collar(&self, id: Locate, side: Side, tick: u32) -> bool {
-        self.instruments.phase(id).parameters.collar_action == b'R'
-            && self.collar_tick(id, side).is_some_and(|collar| match side {
-                Side::Buy => tick > collar,
-                Side::Sell => tick < collar,
-            })
+    #[inline(never)]
+    pub(crate) fn check_collar(
+        &self,
+        id: Locate,
+        side: Side,
+        limit: Option<Limit>,
+        cross_type: u8,
+    ) -> Result<(), RejectReason> {
+        if self.lacks_reference_price(id) {
+            return Err(RejectReason::NoReferencePrice);
+        }
+        let is_rejected = match (self.instruments.get(id).state, limit.filter(|_| cross_type == cross::CONTINUOUS)) {
+            (TradingState::Trading, Some(Limit::Tick(tick))) => {
+                self.instruments.phase(id).parameters.collar_action == collar_action::REJECT
+                    && self.collar_tick(id, side).is_some_and(|collar| !Limit::Tick(collar).allows(side, tick))
+            }
+            // It expects continuous trading: its client is repeating the order that a collar has just stopped.
+            (TradingState::VolatilityAuction, Some(Limit::Market)) => self.features.corrections_0_3,
+            _ => false,
+        };
+        if is_rejected { Err(RejectReason::InvalidPrice) } else { Ok(()) }
     }
 
-    /// Returns whether a market order that expects continuous trading must be rejected. In a volatility auction no
-    /// collar would bound it, so repeating the order that a collar has just stopped would trade at any price.
-    #[cold]
-    pub(crate) fn evades_collar(&self, id: Locate) -> bool {
-        let instrument = self.instruments.get(id);
-        self.features.corrections_0_3 && instrument.collared && instrument.state == TradingState::VolatilityAuction
+    /// The order with its limit moved to the collars, if it is beyond them.
+    pub(crate) fn within_collars(&self, order: &Aggressor) -> Aggressor {
+        let side = order.admitted.side;
+        let mut bounded = *order;
+        bounded.admitted.limit = match (side, order.admitted.limit, self.collar_tick(order.instrument, side)) {
+            (_, own, None) => own,
+            (_, Limit::Market, Some(collar)) => Limit::Tick(collar),
+            (Side::Buy, Limit::Tick(tick), Some(collar)) => Limit::Tick(tick.min(collar)),
+            (Side::Sell, Limit::Tick(tick), Some(collar)) => Limit::Tick(tick.max(collar)),
+        };
+        bounded
     }
 
     /// Executes an order within the collars. Also returns what happens to the remainder.
-    #[cold]
     pub(crate) fn execute_in_collar<S: EventSink>(
         &mut self,
         order: &Aggressor,
@@ -76,23 +89,18 @@ impl StateMachine {
         out: &mut Outbox<'_, S>,
     ) -> (Outcome, Remainder) {
         let id = order.instrument;
-        let side = order.admitted.side;
-        let volatility = self.instruments.phase(id).parameters.collar_action == b'V';
-        let collar = self.collar_tick(id, side);
-        let mut bounded = *order;
-        bounded.admitted.limit = match (side, order.admitted.limit, collar) {
-            (_, own, None) => own,
-            (_, Limit::Market, Some(collar)) => Limit::Tick(collar),
-            (Side::Buy, Limit::Tick(tick), Some(collar)) => Limit::Tick(tick.min(collar)),
-            (Side::Sell, Limit::Tick(tick), Some(collar)) => Limit::Tick(tick.max(collar)),
-        };
-        let outcome = self.execute(&bounded, budget.as_deref_mut(), detail, out);
+        let collar = self.collar_tick(id, order.admitted.side);
+        let outcome = self.execute_in_band(&self.within_collars(order), budget.as_deref_mut(), detail, out);
         if budget.is_some_and(|budget| self.is_spent(budget, order, &outcome)) {
             return (outcome, Remainder::Canceled(CancelReason::BudgetSpent));
+        }
+        if self.features.corrections_0_4 {
+            return (outcome, self.remainder_in_band(order, &outcome, out.timestamp));
         }
         let Some(collar) = collar else {
             return (outcome, Remainder::Normal);
         };
+        let volatility = self.instruments.phase(id).parameters.collar_action == collar_action::AUCTION;
         let minimum_missed = !order.min_quantity.is_zero() && outcome.traded.is_zero();
         let stopped = !outcome.left.is_zero() && !minimum_missed && !outcome.limited && self.would_take(order);
         let left = match (stopped, volatility) {
@@ -118,12 +126,13 @@ impl StateMachine {
 
     /// Call it when an auction is due. If a volatility auction's price is beyond the collar, the collar follows by one
     /// width. If it is beyond that one too, the auction is extended, so that one small trade cannot set any price.
-    /// Returns whether it was.
+    /// Returns whether it was. The feature `corrections_0_4` ends this rule: one firm could extend an auction for ever.
     pub(crate) fn extend_auction<S: EventSink>(&mut self, id: Locate, out: &mut Outbox<'_, S>) -> bool {
         let parameters = self.instruments.phase(id).parameters;
         let state = self.instruments.get(id).state;
-        let applies = self.features.corrections_0_3 && state == TradingState::VolatilityAuction;
-        if !applies || parameters.collar_action != b'V' || out.after_outage {
+        let extends = self.features.corrections_0_3 && !self.features.corrections_0_4;
+        let applies = extends && state == TradingState::VolatilityAuction;
+        if !applies || parameters.collar_action != collar_action::AUCTION || out.after_outage {
             return false;
         }
         if self.expiry.is_pending {
@@ -160,6 +169,8 @@ pub(crate) enum Remainder {
     Normal,
     /// It is cancelled.
     Canceled(CancelReason),
+    /// It rests at this tick, at the edge of the band.
+    Repriced(u32),
     /// It takes part in the volatility auction that has begun.
     Auction,
 }

@@ -116,6 +116,8 @@ impl StateMachine {
         self.for_each_instrument(record, out, |machine, id, out| {
             machine.begin_statistics(id);
             machine.begin_instrument_day_by_roll(id, out);
+            // The roll may have activated the feature.
+            machine.enforce_band(id, out);
         });
         Ok(())
     }

@@ -8,6 +8,7 @@ use crate::book::allocation::Allocation;
 use crate::book::ladder::TICK_MAX;
 use crate::matching::outbox::Outbox;
 use crate::matching::staging::Pending;
+use crate::state::band::ReferenceParameters;
 use crate::state::credential::PasswordHash;
 use crate::state::drop_copy::DropCopy;
 use crate::state::drop_copy::DropCopySession;
@@ -16,7 +17,7 @@ use crate::state::firm::BLANK_FIRM;
 use crate::state::machine::StateMachine;
 use crate::state::ouch::self_trade;
 use crate::state::price::{Grid, OptionalPrice};
-use crate::state::schedule::AuctionParameters;
+use crate::state::schedule::{AuctionParameters, collar_action};
 use crate::state::session::PERMITTED_FIRMS_MAX;
 use crate::state::tick::TickTable;
 use lockstep_record::command::{ArchivedDefineFirm, ArchivedDefineInstrument, ArchivedDefineSession};
@@ -196,10 +197,13 @@ impl StateMachine {
         let entry = self.check_directory_entry(record, body, &self.nothing_pending())?;
         let expires_at = self.check_expires_at(record, &self.nothing_pending())?;
         let funding = self.check_funding(record, body, &entry.data, &self.nothing_pending())?;
+        let reference = self.check_reference_parameters(record, grid)?;
         let id = match self.locate(body.instrument.to_native()) {
             Locate(0) => self.list_instrument(InstrumentId(body.instrument.to_native()), out),
             locate => locate,
         };
+        let has_same_units = self.directory.get(id).has_same_units(&entry);
+        let centre = if has_same_units { self.market_centre(id) } else { OptionalPrice::NONE };
         self.reserve_names(id, body.symbol, entry.data.name);
         self.set_allocation(id, allocation);
         if self.instruments.get(id).grid() != grid {
@@ -216,7 +220,7 @@ impl StateMachine {
         *self.ticks.get_mut(id) = ticks;
         self.instruments.phase_mut(id).parameters = parameters;
         self.instruments.get_mut(id).collared = parameters.collars();
-        if !self.directory.get(id).has_same_units(&entry) {
+        if !has_same_units {
             // It would be another price in the new units.
             self.instruments.phase_mut(id).clear_reference_price();
         }
@@ -224,8 +228,14 @@ impl StateMachine {
         self.set_directory_entry(id, entry);
         self.set_funding(id, funding, out);
         self.instruments.phase_mut(id).contract.expires_at = expires_at;
+        self.instruments.phase_mut(id).band.parameters = reference;
+        self.start_band(id, centre, out.timestamp);
         self.publish_listing(id, out);
         self.publish_state(id, out);
+        if self.features.corrections_0_4 {
+            self.reprice_pegs(id);
+        }
+        self.enforce_band(id, out);
         self.arm(id);
         Ok(())
     }
@@ -248,13 +258,16 @@ impl StateMachine {
         }
         let ticks = TickTable::read(record, tick_size, PRICE_CEILING).ok_or(Refusal::Value)?;
         let allocation = allocation_of(record).ok_or(Refusal::Value)?;
-        let parameters = AuctionParameters::of(record).ok_or(Refusal::Value)?;
+        let is_known =
+            |it: &AuctionParameters| it.collar_action != collar_action::REPRICE || self.features.corrections_0_4;
+        let parameters = AuctionParameters::of(record).filter(is_known).ok_or(Refusal::Value)?;
         let price_min = record.parts().find(PartTag::PRICE_MIN);
         let price_min = price_min.map(|part| part.i32().ok_or(Refusal::Value));
         let grid = Grid::new(tick_size, price_min.transpose()?).ok_or(Refusal::PriceMin)?;
         if grid.is_signed() && parameters.has_percent_collar() {
             return Err(Refusal::PercentCollar);
         }
+        self.check_reference_parameters(record, grid)?;
         self.check_defined_limits(record, id, grid, pending)?;
         if self.instruments.is_defined(id) && self.has_orders(id) {
             let now = self.instruments.get(id);
@@ -271,6 +284,18 @@ impl StateMachine {
             }
         }
         Ok((grid, ticks, allocation, parameters))
+    }
+
+    /// Without their feature the parts are unknown, so here they have the policy `Ignore`.
+    fn check_reference_parameters(&self, record: &Record<'_>, grid: Grid) -> Result<ReferenceParameters, Refusal> {
+        if !self.features.corrections_0_4 {
+            return Ok(ReferenceParameters::NONE);
+        }
+        let parameters = ReferenceParameters::read(record.parts()).ok_or(Refusal::Value)?;
+        if grid.is_signed() && parameters.needs_positive_prices() {
+            return Err(Refusal::PercentCollar);
+        }
+        Ok(parameters)
     }
 
     /// Checks that a definition may use this id and symbol, and that a new instrument has a locate.

@@ -10,7 +10,9 @@ use crate::state::active::{AT_DAY_OPEN, Active, FeatureState, OVERRIDES_MAX, Ove
 use crate::state::guard::Guards;
 use crate::state::initial_quantity::PREPARATION;
 use crate::state::machine::StateMachine;
-use crate::state::registry::{CORRECTIONS_0_3, FUNDS, Feature, INSTRUMENT_LIMITS, ORDER_RULE, PARTITION, REGISTRY};
+use crate::state::registry::{
+    CORRECTIONS_0_3, CORRECTIONS_0_4, FUNDS, Feature, INSTRUMENT_LIMITS, ORDER_RULE, PARTITION, REGISTRY,
+};
 use lockstep_record::command::{ArchivedActivateFeature, ArchivedFinaliseFeature};
 use lockstep_record::event::{Control, EventSink, FeatureChange, Refusal};
 use lockstep_record::{InstrumentId, Locate, PartTag, Record, Timestamp};
@@ -319,6 +321,9 @@ impl StateMachine {
         };
         let Some(at) = at else {
             self.change_feature(feature, value, guards, changed(value), out);
+            if feature.number == CORRECTIONS_0_4 {
+                self.enforce_bands(out);
+            }
             return Ok(());
         };
         self.report_superseded_plan(feature, out);
@@ -362,6 +367,9 @@ impl StateMachine {
                 let planned = None;
                 self.active.set(feature, FeatureState { active, planned });
                 self.change_feature(feature, value, guards, changed(value), out);
+                if feature.number == CORRECTIONS_0_4 && !with_the_day {
+                    self.enforce_bands(out);
+                }
             }
         }
         // At the day open the orders are cancelled later, because the streams have not begun yet.
@@ -462,6 +470,12 @@ impl StateMachine {
         }
         if feature.number == CORRECTIONS_0_3 && after != before {
             self.follow_collar_features(out);
+        }
+        if feature.number == CORRECTIONS_0_4 && after != before {
+            self.follow_band_feature(out);
+        }
+        if feature.number == CORRECTIONS_0_4 && after == 0 {
+            self.remove_corrections_0_4_state();
         }
         if feature.number == INSTRUMENT_LIMITS && after == 0 {
             self.delete_instrument_limits(out);

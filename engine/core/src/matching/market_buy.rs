@@ -12,7 +12,7 @@ use crate::state::machine::StateMachine;
 use crate::state::order::Detail;
 use crate::state::risk::notional;
 use lockstep_record::command::ArchivedEnterOrder;
-use lockstep_record::event::{CancelReason, EventSink, RejectReason};
+use lockstep_record::event::{EventSink, RejectReason};
 use lockstep_record::{Amount, FirmId, Locate, PartTag, Price, Quantity, Side};
 
 impl Options {
@@ -88,9 +88,6 @@ impl StateMachine {
     ) {
         let mut budget = self.budget(order.instrument, self.amount_of(detail.firm(), order.instrument, options));
         self.touch(order.instrument);
-        if self.expiry.is_pending && !self.clear_for_order(&order, out) {
-            return self.cancel_remainder(&order, order.open, CancelReason::WorkLimit, out);
-        }
         self.trade_in_collar(&order, Some(&mut budget), &detail, out);
     }
 

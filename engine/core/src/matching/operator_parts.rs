@@ -1,7 +1,7 @@
 //! The extension parts that an operator's record may carry.
 
 use crate::state::machine::StateMachine;
-use crate::state::registry::{CORRECTIONS_0_3, FUNDS, Feature, INSTRUMENT_LIMITS};
+use crate::state::registry::{CORRECTIONS_0_3, CORRECTIONS_0_4, FUNDS, Feature, INSTRUMENT_LIMITS};
 use crate::state::schedule::AuctionParameters;
 use lockstep_record::PartTag;
 
@@ -23,6 +23,9 @@ impl Feature {
             PartTag::FUNDING => Some(Self::get(FUNDS)),
             PartTag::QUOTE_FEE_MAX | PartTag::CLOCK_CHANGE | PartTag::TRANSFER_SERIES | PartTag::TRANSFER_PAYEE => {
                 Some(Self::get(CORRECTIONS_0_3))
+            }
+            PartTag::INITIAL_REFERENCE_PRICE | PartTag::REFERENCE_NOTIONAL_MIN | PartTag::REFERENCE_DRIFT_MAX => {
+                Some(Self::get(CORRECTIONS_0_4))
             }
             _ => None,
         }

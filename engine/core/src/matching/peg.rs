@@ -8,7 +8,7 @@
 use crate::book::Limit;
 use crate::book::pool::NewOrder;
 use crate::matching::admission::OrderRequest;
-use crate::matching::execution::Aggressor;
+use crate::matching::execution::{Aggressor, Outcome};
 use crate::matching::options::Options;
 use crate::matching::outbox::Outbox;
 use crate::state::extension::Extension;
@@ -104,7 +104,7 @@ impl StateMachine {
         if let Some(tick) = self.peg_tick(id, side, &peg) {
             let mut order = *order;
             order.admitted.limit = Limit::Tick(tick);
-            let outcome = self.execute(&order, None, detail, out);
+            let outcome = self.execute_peg(&order, detail, out);
             if outcome.limited {
                 return self.cancel_remainder(&order, outcome.left, CancelReason::WorkLimit, out);
             }
@@ -131,6 +131,20 @@ impl StateMachine {
             self.record_initial_quantity(slot);
         }
         self.risk.reserve(self.tracked(slot), left);
+    }
+
+    /// Executes a pegged order whose limit is its current price.
+    #[inline(always)]
+    pub(crate) fn execute_peg<S: EventSink>(
+        &mut self,
+        order: &Aggressor,
+        detail: &Detail,
+        out: &mut Outbox<'_, S>,
+    ) -> Outcome {
+        if self.instruments.get(order.instrument).collared {
+            return self.execute_in_band(order, None, detail, out);
+        }
+        self.execute(order, None, detail, out)
     }
 
     /// Ranks a pegged order. It must have the highest reference of all pegged orders of its instrument.

@@ -20,9 +20,22 @@ impl StateMachine {
         detail: &Detail,
         out: &mut Outbox<'_, S>,
     ) {
-        let reason = CancelReason::PostOnlyContra;
         let reprices = self.value_at(POST_ONLY_REPRICE, order.instrument) == 1;
         let tick = reprices.then(|| self.nearest_passive_tick(order)).flatten();
+        self.rest_repriced(order, tick, Outcome::untraded(order), CancelReason::PostOnlyContra, detail, out);
+    }
+
+    /// Rests the remainder of an order at a less aggressive tick than its own, and reports that price. Cancels it for
+    /// `reason` if there is no such tick, or if the order would break a limit there.
+    pub(crate) fn rest_repriced<S: EventSink>(
+        &mut self,
+        order: &Aggressor,
+        tick: Option<u32>,
+        outcome: Outcome,
+        reason: CancelReason,
+        detail: &Detail,
+        out: &mut Outbox<'_, S>,
+    ) {
         let grid = self.instruments.get(order.instrument).grid();
         // Repricing can raise the absolute price, and so the notional.
         let fits = |tick: &u32| !self.risk.is_tracking() || grid.magnitude(*tick) <= self.cap(order, detail);
@@ -32,7 +45,7 @@ impl StateMachine {
                 && self.is_below_notional_min(order.instrument, grid.magnitude(*tick), total))
         };
         let Some(tick) = tick.filter(fits).filter(is_large_enough) else {
-            return self.cancel_remainder(order, order.open, reason, out);
+            return self.cancel_remainder(order, outcome.left, reason, out);
         };
         let update = PriorityUpdate {
             user_ref: owner_ref(order.owner, order.number),
@@ -45,8 +58,17 @@ impl StateMachine {
         let mut order = *order;
         order.admitted.limit = Limit::Tick(tick);
         order.admitted.rests_at = Some(tick);
-        let whole = Outcome::untraded(&order);
-        self.rest_remainder(&order, whole, reason, detail, out);
+        self.rest_remainder(&order, outcome, reason, detail, out);
+    }
+
+    /// Returns whether a repriced order may have this price, and a price level is free for it.
+    pub(crate) fn can_rest_at(&self, order: &Aggressor, price: i64) -> bool {
+        let id = order.instrument;
+        let grid = self.instruments.get(id).grid();
+        let book = self.instruments.book(id, order.admitted.book);
+        grid.contains(price)
+            && !self.is_above_price_max(id, price)
+            && !self.pool.lacks_level(book, order.admitted.lane(), grid.tick(price))
     }
 
     /// The most aggressive valid price at which an order does not trade. `None` if there is none,
@@ -68,18 +90,13 @@ impl StateMachine {
         };
         let grid = instrument.grid();
         let price = self.ticks.get(id).nearest(grid.price(first), grid.tick_size, down);
-        if !grid.contains(price) || self.is_above_price_max(id, price) {
+        if !self.can_rest_at(order, price) {
             return None;
         }
         let tick = grid.tick(price);
         let Limit::Tick(wanted) = limit else {
             return None;
         };
-        if u64::from(wanted.abs_diff(tick)) > self.value_at(REPRICE_TICKS_MAX, id) {
-            return None;
-        }
-        let book = self.instruments.book(id, order.admitted.book);
-        let lacks = self.pool.lacks_level(book, order.admitted.lane(), tick);
-        (!lacks).then_some(tick)
+        (u64::from(wanted.abs_diff(tick)) <= self.value_at(REPRICE_TICKS_MAX, id)).then_some(tick)
     }
 }

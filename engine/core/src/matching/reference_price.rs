@@ -4,11 +4,13 @@
 //! the image.
 
 use crate::matching::outbox::Outbox;
+use crate::state::band::BandState;
 use crate::state::machine::StateMachine;
 use crate::state::price::OptionalPrice;
+use crate::state::schedule::Phase;
 use lockstep_record::command::ArchivedSetReferencePrice;
 use lockstep_record::event::{EventSink, Refusal};
-use lockstep_record::{Locate, Price, Record};
+use lockstep_record::{Locate, Price, Record, Timestamp};
 
 impl StateMachine {
     pub(crate) fn set_reference_price<S: EventSink>(
@@ -22,7 +24,9 @@ impl StateMachine {
         if !self.instruments.is_live(id) {
             return Err(Refusal::Undefined);
         }
-        if price == Price::NONE.0 {
+        if price == Price::NONE.0 && self.is_banded(id) {
+            return Err(Refusal::ReferencePriceNeeded);
+        } else if price == Price::NONE.0 {
             self.instruments.phase_mut(id).clear_reference_price();
             self.publish_collars(id, out);
         } else if self.is_valid_price(self.instruments.get(id), price) && !self.is_above_price_max(id, price) {
@@ -35,6 +39,11 @@ impl StateMachine {
 
     /// Sets a reference price that outranks all earlier trades.
     fn recentre<S: EventSink>(&mut self, id: Locate, price: i64, out: &mut Outbox<'_, S>) {
+        if self.is_banded(id) {
+            self.anchor_reference(id, OptionalPrice::some(price), out.timestamp);
+            self.publish_listing(id, out);
+            return self.enforce_band(id, out);
+        }
         let trade_count = self.instruments.get(id).statistics.trade_count;
         let phase = self.instruments.phase_mut(id);
         phase.reference_price = OptionalPrice::some(price);
@@ -51,6 +60,9 @@ impl StateMachine {
     pub(crate) fn collar_centres(&self, id: Locate) -> [Option<i64>; 2] {
         let instrument = self.instruments.get(id);
         let reference = self.instruments.phase(id).reference_price;
+        if self.is_banded(id) {
+            return [reference.get(); 2];
+        }
         let last = if self.is_recentred(id) { reference } else { instrument.statistics.last_price.or(reference) };
         let fixed = if self.features.corrections_0_3 { reference.or(last) } else { reference };
         // A price from before `price_min` was raised centres no collar.
@@ -74,22 +86,80 @@ impl StateMachine {
         let last = self.instruments.get(id).statistics.last_price;
         let phase = self.instruments.phase_mut(id);
         let is_missing = phase.reference_price == OptionalPrice::NONE && phase.parameters.has_static_collar();
-        if is_missing && self.features.corrections_0_3 && last != OptionalPrice::NONE {
+        if is_missing && self.features.corrections_0_3 && !self.features.corrections_0_4 && last != OptionalPrice::NONE
+        {
             phase.reference_price = last;
             self.publish_collars(id, out);
         }
     }
 
-    /// Resets an instrument's daily statistics. The previous close becomes its reference price, unless that is newer.
+    /// Resets an instrument's daily statistics. The previous close becomes its reference price, unless that is newer
+    /// or centres a band.
     pub(super) fn begin_statistics(&mut self, id: Locate) {
+        let is_banded = self.is_banded(id);
         let is_recentred = self.is_recentred(id);
         let statistics = &mut self.instruments.get_mut(id).statistics;
         statistics.begin_day();
         let close = statistics.previous_close_price;
         let phase = self.instruments.phase_mut(id);
         phase.recentred_at = is_recentred.then_some(0);
-        if !is_recentred {
+        if !is_recentred && !is_banded {
             phase.reference_price = close.or(phase.reference_price);
+        }
+    }
+
+    /// The price from which an instrument's band begins: the centre of the collar that is nearest to its market, or
+    /// else its last trade on any day. Call it before [`Self::start_band`].
+    pub(super) fn market_centre(&self, id: Locate) -> OptionalPrice {
+        let instrument = self.instruments.get(id);
+        let phase = self.instruments.phase(id);
+        let is_static = phase.parameters.has_static_collar() && !phase.parameters.has_dynamic_collar();
+        let last = instrument.statistics.last_price;
+        if is_static || self.is_recentred(id) {
+            phase.reference_price.or(last).or(instrument.last_price)
+        } else {
+            last.or(phase.reference_price).or(instrument.last_price)
+        }
+    }
+
+    /// Gives an instrument the band that its definition now calls for. One that had a band keeps its prices, and any
+    /// other begins at `centre`, or else at the definition's first price.
+    pub(super) fn start_band(&mut self, id: Locate, centre: OptionalPrice, now: Timestamp) {
+        let Phase { band, reference_price, .. } = *self.instruments.phase(id);
+        if !self.is_banded(id) {
+            self.instruments.phase_mut(id).band = BandState { parameters: band.parameters, ..BandState::NONE };
+        } else if band.anchor == OptionalPrice::NONE {
+            self.anchor_reference(id, centre.or(band.parameters.first_price), now);
+        } else {
+            // The tick size or the range of prices may have changed.
+            let [reference_price, anchor] = [reference_price, band.anchor].map(|price| self.valid_reference(id, price));
+            let phase = self.instruments.phase_mut(id);
+            phase.reference_price = reference_price;
+            phase.band.anchor = anchor;
+        }
+    }
+
+    /// Call it after the feature `corrections_0_4` was activated or reverted. It cancels no order, because a day may be
+    /// opening: [`Self::enforce_bands`] or the start of that day must follow.
+    pub(super) fn follow_band_feature<S: EventSink>(&mut self, out: &mut Outbox<'_, S>) {
+        for id in (1..self.instruments.id_end()).map(Locate) {
+            if self.instruments.is_defined(id) && self.instruments.get(id).collared {
+                self.start_band(id, self.market_centre(id), out.timestamp);
+                self.publish_listing(id, out);
+                self.reprice_pegs(id);
+                // A revert drops the next step. An opening day has no timers yet, and must get none here.
+                if self.timers.of(id).is_some() {
+                    self.arm(id);
+                }
+            }
+        }
+    }
+
+    pub(super) fn enforce_bands<S: EventSink>(&mut self, out: &mut Outbox<'_, S>) {
+        for id in (1..self.instruments.id_end()).map(Locate) {
+            if self.instruments.is_defined(id) {
+                self.enforce_band(id, out);
+            }
         }
     }
 

@@ -6,11 +6,13 @@
 use crate::matching::feature::planned_for;
 use crate::matching::outbox::Outbox;
 use crate::state::active::{FeatureState, Override, PreviousValue};
+use crate::state::band::ReferenceParameters;
 use crate::state::day::ClockChange;
 use crate::state::guard::Guards;
 use crate::state::machine::StateMachine;
-use crate::state::registry::{CORRECTIONS_0_3, FUNDS, Feature, RULES_2};
+use crate::state::registry::{CORRECTIONS_0_3, CORRECTIONS_0_4, FUNDS, Feature, RULES_2};
 use crate::state::reserved::Reserved;
+use crate::state::schedule::collar_action;
 use lockstep_record::command::ArchivedRevertFeature;
 use lockstep_record::event::{EventSink, FeatureChange, Refusal};
 use lockstep_record::{InstrumentId, Locate, PartTag, Record, Timestamp};
@@ -156,6 +158,8 @@ impl StateMachine {
             Err(Refusal::QuoteFeesInUse)
         } else if feature.number == CORRECTIONS_0_3 && self.risk.ledger.transfers.has_used_series() {
             Err(Refusal::SeriesInUse)
+        } else if feature.number == CORRECTIONS_0_4 && self.has_keys_of_0_4() {
+            Err(Refusal::KeysInUse)
         } else {
             Ok(())
         }
@@ -180,6 +184,27 @@ impl StateMachine {
             };
         }
         // They may have the part `QUOTE_FEE_MAX`, or set a precision.
+        self.discard_staged();
+    }
+
+    /// Returns whether the definition has a value that needs the feature `corrections_0_4`.
+    pub(crate) fn has_keys_of_0_4(&self) -> bool {
+        let mut phases = self.instruments.defined().map(|id| self.instruments.phase(id));
+        phases.any(|phase| {
+            phase.band.parameters != ReferenceParameters::NONE
+                || phase.parameters.collar_action == collar_action::REPRICE
+        })
+    }
+
+    /// Like [`Self::remove_corrections_state`], after a revert of `corrections_0_4`.
+    pub(super) fn remove_corrections_0_4_state(&mut self) {
+        for refusal in self.executions.0.iter_mut().filter_map(|execution| execution.refusal.as_mut()) {
+            // Release 0.3.0 has none of these.
+            if *refusal as u16 > Refusal::SeriesInUse as u16 {
+                *refusal = Refusal::Unspecified;
+            }
+        }
+        // They may have the feature's parts.
         self.discard_staged();
     }
 

@@ -37,7 +37,7 @@ impl StateMachine {
     }
 
     /// Handles the earliest event of an instrument: the end of its call phase, then its schedule, then its expiry,
-    /// then an indication.
+    /// then a step of its reference price, then an indication.
     pub(crate) fn fire<S: EventSink>(&mut self, id: Locate, out: &mut Outbox<'_, S>) {
         let time = self.timers.of(id);
         let phase = self.instruments.phase_mut(id);
@@ -54,6 +54,8 @@ impl StateMachine {
             self.enter_scheduled(id, at, state, out);
         } else if time == phase.contract.expires_at {
             self.expire_contract(id, out);
+        } else if time == Some(phase.band.follows_at) {
+            self.follow_book(id, out);
         } else {
             let at = phase.indicates;
             self.schedule_indication(id, at, out.timestamp);
@@ -121,6 +123,7 @@ impl StateMachine {
             self.hide_reserves(id, out);
             self.touched.add(id.0);
         }
+        self.enforce_band(id, out);
         self.arm(id);
     }
 

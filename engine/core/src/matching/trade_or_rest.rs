@@ -25,20 +25,22 @@ impl StateMachine {
             let whole = Outcome::untraded(order);
             return self.rest_remainder(order, whole, CancelReason::ImmediateOrCancel, detail, out);
         }
+        if self.instruments.get(order.instrument).collared {
+            return self.trade_in_collar(order, None, detail, out);
+        }
         if self.expiry.is_pending && !self.clear_for_order(order, out) {
             return self.cancel_remainder(order, order.open, CancelReason::WorkLimit, out);
         }
         if order.admitted.post_only && self.would_take(order) {
             return self.handle_post_only(order, detail, out);
         }
-        if self.instruments.get(order.instrument).collared {
-            return self.trade_in_collar(order, None, detail, out);
-        }
         let outcome = self.execute(order, None, detail, out);
         self.rest_remainder(order, outcome, CancelReason::ImmediateOrCancel, detail, out);
     }
 
+    /// [`Self::trade_and_rest`] in a collared instrument. Only a market buy has a budget.
     #[cold]
+    #[inline(never)]
     pub(crate) fn trade_in_collar<S: EventSink>(
         &mut self,
         order: &Aggressor,
@@ -46,8 +48,27 @@ impl StateMachine {
         detail: &Detail,
         out: &mut Outbox<'_, S>,
     ) {
-        let (outcome, left) = self.execute_in_collar(order, budget, detail, out);
-        self.ensure_reference_price(order.instrument, out);
+        if self.expiry.is_pending && !self.clear_for_order(order, out) {
+            return self.cancel_remainder(order, order.open, CancelReason::WorkLimit, out);
+        }
+        if order.admitted.post_only && self.would_take(&self.within_band(order)) {
+            self.handle_post_only(order, detail, out);
+        } else {
+            let (outcome, left) = self.execute_in_collar(order, budget, detail, out);
+            self.ensure_reference_price(order.instrument, out);
+            self.finish_in_collar(order, outcome, left, detail, out);
+        }
+        self.watch_book(order.instrument, out.timestamp);
+    }
+
+    fn finish_in_collar<S: EventSink>(
+        &mut self,
+        order: &Aggressor,
+        outcome: Outcome,
+        left: Remainder,
+        detail: &Detail,
+        out: &mut Outbox<'_, S>,
+    ) {
         match left {
             Remainder::Normal => {
                 self.rest_remainder(order, outcome, CancelReason::ImmediateOrCancel, detail, out);
@@ -57,6 +78,9 @@ impl StateMachine {
                     self.count_order_event(Guarded::CollarCancels, order, order.admitted.limit);
                 }
                 self.cancel_remainder(order, outcome.left, reason, out);
+            }
+            Remainder::Repriced(tick) => {
+                self.rest_repriced(order, Some(tick), outcome, CancelReason::MarketCollar, detail, out);
             }
             Remainder::Auction => {
                 // The remainder crosses the book, so subscribers must learn of the auction first.

@@ -8,7 +8,7 @@ use crate::state::day::DAY_MS;
 use crate::state::machine::StateMachine;
 use crate::state::schedule::RANDOM_END_MS_MAX;
 use crate::state::trading_state::TradingState;
-use TradingState::{Closed, ClosingAuction, Halted, Trading};
+use TradingState::{Closed, ClosingAuction, Halted, Trading, VolatilityAuction};
 use lockstep_record::command::{ArchivedSetInstrumentState, ArchivedStartAuction};
 use lockstep_record::event::{CancelReason, Control, EventSink, Refusal};
 use lockstep_record::{Locate, Record};
@@ -93,6 +93,10 @@ impl StateMachine {
             self.uncross(id, from, out);
         }
         self.cancel_auction_only(id, from, to, out);
+        if to == Trading && self.day.open {
+            // An auction that the band has bounded leaves a crossed book, unless these orders go.
+            self.cancel_beyond_band(id, out);
+        }
         if !to.accumulates() && (uncrosses || from.accumulates()) {
             self.hide_reserves(id, out);
         }
@@ -100,6 +104,10 @@ impl StateMachine {
         self.publish_state(id, out);
         out.control(&Control::InstrumentState { instrument: self.instruments.id(id), state: to as u8 });
         self.begin_call(id, to, out);
+        if (from, to) == (VolatilityAuction, Trading) && self.is_banded(id) {
+            self.defer_next_auction(id, out.timestamp);
+        }
+        self.watch_book(id, out.timestamp);
         if to == Trading {
             // Stops that the uncrossing triggered activate next. Pegged orders are matched again
             // even if the quote is unchanged, because hidden orders may have arrived during the

@@ -76,6 +76,8 @@ pub struct Features {
     pub corrections_0_3: bool,
     /// Order rules can have version 2 of the language (decision 0137).
     pub rules_2: bool,
+    /// All changes of matching in release 0.4.0 (decisions 0141 and 0142).
+    pub corrections_0_4: bool,
     #[cfg(feature = "future")]
     pub orders_max: u32,
     /// Derived fast-path limits: at most the limit of any instrument, in its units. An order
@@ -122,6 +124,7 @@ impl Default for Features {
             partition: 0,
             corrections_0_3: false,
             rules_2: false,
+            corrections_0_4: false,
             #[cfg(feature = "future")]
             orders_max: u32::MAX,
             fast_quantity_max: OUCH_QUANTITY_MAX,

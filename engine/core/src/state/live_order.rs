@@ -122,7 +122,15 @@ impl StateMachine {
 
     /// The current inputs for pricing one side's pegged orders.
     pub(crate) fn peg_inputs(&self, id: Locate, side: Side) -> PegInputs {
-        PegInputs::new(side, self.instruments.get(id).quote(), self.tick_max(id))
+        let instrument = self.instruments.get(id);
+        let inputs = PegInputs::new(side, instrument.quote(), self.tick_max(id));
+        if instrument.collared { self.pegs_within_band(id, inputs) } else { inputs }
+    }
+
+    #[cold]
+    #[inline(never)]
+    fn pegs_within_band(&self, id: Locate, inputs: PegInputs) -> PegInputs {
+        self.band(id).map_or(inputs, |band| inputs.within(band))
     }
 
     /// The current price of a pegged order, in ticks.

@@ -3,6 +3,7 @@
 //! The code here makes no decision about orders and sends no events; `matching` does that.
 
 pub(crate) mod active;
+pub(crate) mod band;
 pub(crate) mod book_kind;
 pub(crate) mod bounds;
 pub(crate) mod calendar;

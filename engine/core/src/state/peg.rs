@@ -7,6 +7,7 @@
 
 use crate::book::ladder::TICK_MAX;
 use crate::book::ranking::Rankings;
+use crate::state::band::Band;
 use crate::state::ouch::price_type;
 use crate::state::price::Grid;
 use crate::table::{NONE, Progress, grow_in_steps};
@@ -126,6 +127,11 @@ impl PegInputs {
             most: apart.min(aggressiveness(side, best)),
             least: aggressiveness(side, worst),
         }
+    }
+
+    /// Also limits the prices to the edge of a band.
+    pub fn within(self, band: Band) -> Self {
+        Self { most: self.most.min(aggressiveness(self.side, band.edge(self.side))), ..self }
     }
 
     /// The tick for this aggressiveness. `None` if it is not a valid price.

@@ -78,13 +78,14 @@ pub(crate) const LIVE_PRICES: u32 = 18;
 pub(crate) const PARTITION: u32 = 19;
 pub(crate) const CORRECTIONS_0_3: u32 = 20;
 pub(crate) const RULES_2: u32 = 21;
+pub(crate) const CORRECTIONS_0_4: u32 = 22;
 
 /// Features up to this number have a fixed field in every image. Later ones appear only in the list
 /// of active features.
 pub(crate) const LAST_FIXED_FIELD: u32 = SCAN_LIMIT;
 
 /// All features, by number.
-pub const REGISTRY: [Feature; 21 + cfg!(feature = "future") as usize] = [
+pub const REGISTRY: [Feature; 22 + cfg!(feature = "future") as usize] = [
     Feature {
         number: QUANTITY_MAX,
         name: "quantity_max",
@@ -261,10 +262,18 @@ pub const REGISTRY: [Feature; 21 + cfg!(feature = "future") as usize] = [
         needs: RULES,
         ..PLAIN
     },
+    Feature {
+        number: CORRECTIONS_0_4,
+        name: "corrections_0_4",
+        text: "a price band that follows the book, withdrawals that a stop freezes, a lasting suspension, defaults for firms",
+        release: "0.4.0",
+        needs: CORRECTIONS_0_3,
+        ..PLAIN
+    },
     // No release has it: see `engine/core/future`.
     #[cfg(feature = "future")]
     Feature {
-        number: 22,
+        number: 23,
         name: "orders_max",
         text: "most orders that the venue takes after the activation",
         value_type: FeatureType::Number,
@@ -394,8 +403,9 @@ impl Features {
             PARTITION => u64::from(self.partition),
             CORRECTIONS_0_3 => u64::from(self.corrections_0_3),
             RULES_2 => u64::from(self.rules_2),
+            CORRECTIONS_0_4 => u64::from(self.corrections_0_4),
             #[cfg(feature = "future")]
-            22 => u64::from(self.orders_max),
+            23 => u64::from(self.orders_max),
             _ => unreachable!("the registry has no other feature"),
         }
     }
@@ -427,8 +437,9 @@ impl Features {
             PARTITION => self.partition = value as u8,
             CORRECTIONS_0_3 => self.corrections_0_3 = value == 1,
             RULES_2 => self.rules_2 = value == 1,
+            CORRECTIONS_0_4 => self.corrections_0_4 = value == 1,
             #[cfg(feature = "future")]
-            22 => self.orders_max = small,
+            23 => self.orders_max = small,
             _ => unreachable!("the registry has no other feature"),
         }
     }

@@ -1,6 +1,7 @@
 //! The planned trading states of an instrument: its daily schedule, its auction parameters and the current call phase.
 
 use crate::book::pool::Book;
+use crate::state::band::{BandState, COLLAR_MAX};
 use crate::state::book_kind::BookKind;
 use crate::state::day::{DAY_MS, DayTimes};
 use crate::state::price::OptionalPrice;
@@ -12,8 +13,13 @@ use lockstep_record::{PartTag, Price, Record, Timestamp};
 /// Longest random part of a call phase, in ms.
 pub(crate) const RANDOM_END_MS_MAX: u32 = 3_600_000;
 
-/// Collars are in units of 1/10,000 of the price, so this is the whole price.
-const COLLAR_MAX: u32 = 10_000;
+/// The values of [`AuctionParameters::collar_action`].
+pub(crate) mod collar_action {
+    pub const REJECT: u8 = b'R';
+    pub const AUCTION: u8 = b'V';
+    /// Requires the feature `corrections_0_4`.
+    pub const REPRICE: u8 = b'P';
+}
 
 const INDICATION_INTERVAL_MS_MIN: u32 = 10;
 
@@ -87,7 +93,7 @@ pub struct AuctionParameters {
     /// Width of the collar in ticks; 0 = none.
     pub static_collar_ticks: u32,
     pub dynamic_collar_ticks: u32,
-    /// `R` rejects the order, `V` starts a volatility auction.
+    /// `R` rejects the order, `V` starts a volatility auction, `P` reprices the order to the edge.
     pub collar_action: u8,
     /// Duration of the volatility auction that a collar causes.
     pub duration_ms: u32,
@@ -143,7 +149,7 @@ impl AuctionParameters {
         dynamic_collar: 0,
         static_collar_ticks: 0,
         dynamic_collar_ticks: 0,
-        collar_action: b'R',
+        collar_action: collar_action::REJECT,
         duration_ms: 0,
         random_end_ms: 0,
         indication_interval_ms: 0,
@@ -195,15 +201,36 @@ impl AuctionParameters {
         let interval = self.indication_interval_ms;
         self.static_collar <= COLLAR_MAX
             && self.dynamic_collar <= COLLAR_MAX
-            && matches!(self.collar_action, b'R' | b'V')
+            && matches!(self.collar_action, collar_action::REJECT | collar_action::AUCTION | collar_action::REPRICE)
             && self.duration_ms <= DAY_MS
             && self.random_end_ms <= RANDOM_END_MS_MAX
             && interval <= RANDOM_END_MS_MAX
             && (interval == 0 || interval >= INDICATION_INTERVAL_MS_MIN)
     }
 
-    pub(crate) fn collars(&self) -> bool {
-        self.has_percent_collar() || self.static_collar_ticks != 0 || self.dynamic_collar_ticks != 0
+    /// Returns whether there is any collar.
+    pub fn collars(&self) -> bool {
+        self.has_static_collar() || self.has_dynamic_collar()
+    }
+
+    /// How far the static and the dynamic collar reach from these centres, in units of price. `None` for one that is
+    /// not set or has no centre.
+    pub(crate) fn collar_distances(&self, centres: [Option<i64>; 2], tick_size: u32) -> [Option<i64>; 2] {
+        let collars = [
+            (centres[0], self.static_collar, self.static_collar_ticks),
+            (centres[1], self.dynamic_collar, self.dynamic_collar_ticks),
+        ];
+        collars.map(|(centre, fraction, ticks)| {
+            let centre = centre?;
+            let relative = (fraction != 0).then(|| centre * i64::from(fraction) / i64::from(COLLAR_MAX));
+            let absolute = (ticks != 0).then(|| i64::from(ticks) * i64::from(tick_size));
+            relative.into_iter().chain(absolute).min()
+        })
+    }
+
+    /// Returns whether a collar lies around the last trade, without the feature `corrections_0_4`.
+    pub(crate) fn has_dynamic_collar(&self) -> bool {
+        self.dynamic_collar != 0 || self.dynamic_collar_ticks != 0
     }
 
     /// Returns whether a collar lies around the reference price.
@@ -254,6 +281,7 @@ pub(crate) struct Phase {
     /// that price outranks the last one (`matching/reference_price.rs`). A flag would have to be cleared on the order
     /// path.
     pub recentred_at: Option<u32>,
+    pub band: BandState,
     pub contract: Contract,
     /// Auction-only orders for the current or the next auction.
     pub call: Book,
@@ -274,6 +302,7 @@ impl Phase {
             parameters: AuctionParameters::NONE,
             reference_price: OptionalPrice::NONE,
             recentred_at: None,
+            band: BandState::NONE,
             contract: Contract { expires_at: None, settlement_price: None },
             call: Book::new(BookKind::Call.book_id(id)),
             close: Book::new(BookKind::Close.book_id(id)),
@@ -283,6 +312,7 @@ impl Phase {
     pub fn clear_reference_price(&mut self) {
         self.reference_price = OptionalPrice::NONE;
         self.recentred_at = None;
+        self.band.anchor = OptionalPrice::NONE;
     }
 
     /// Returns whether these values are reachable through definitions and the daily schedule.

@@ -1,6 +1,7 @@
 //! Views of instruments: definition, trading state, auction and statistics.
 
 use crate::book::allocation::Allocation;
+use crate::state::band::ReferenceParameters;
 use crate::state::directory::DirectoryEntry;
 use crate::state::machine::StateMachine;
 use crate::state::ouch::imbalance;
@@ -55,10 +56,15 @@ pub struct OrderLimits {
 pub struct CollarView {
     pub parameters: AuctionParameters,
     pub reference_price: Option<Price>,
-    /// The lowest price to which the static collar lets a sell trade, and the highest for a buy.
+    /// The lowest price to which the static collar lets a sell trade, and the highest for a buy. With the feature
+    /// `corrections_0_4`, the edges of the band.
     pub static_band: Option<(Price, Price)>,
-    /// The price around which a dynamic collar would lie.
+    /// The price around which a dynamic collar would lie. `None` with that feature, where it is part of the band.
     pub dynamic_centre: Option<Price>,
+    /// With that feature, the lowest and the highest reference price that can be reached without an operator.
+    pub drift_range: Option<(Price, Price)>,
+    /// With that feature, the smallest price times quantity that moves the reference price.
+    pub notional_min: Option<u64>,
 }
 
 /// The current trading state of an instrument and its auction.
@@ -253,14 +259,25 @@ impl StateMachine {
         }
         let grid = self.instruments.get(id).grid();
         let phase = self.instruments.phase(id);
-        let edge =
-            |side| self.collar_ticks(id, side)[0].map(|tick| Price(grid.price(tick.min(self.tick_max(id)).max(1))));
+        let price = |tick: u32| Price(grid.price(tick.min(self.tick_max(id)).max(1)));
+        let is_banded = self.is_banded(id);
+        let edge = |side| if is_banded { Some(self.band(id)?.edge(side)) } else { self.collar_ticks(id, side)[0] };
         Some(CollarView {
             parameters: phase.parameters,
             reference_price: phase.reference_price.get().map(Price),
-            static_band: edge(Side::Sell).zip(edge(Side::Buy)),
-            dynamic_centre: self.collar_centres(id)[1].map(Price),
+            static_band: edge(Side::Sell).map(price).zip(edge(Side::Buy).map(price)),
+            dynamic_centre: self.collar_centres(id)[1].filter(|_| !is_banded).map(Price),
+            drift_range: self
+                .drift(id)
+                .map(|it| (price(it.anchor.saturating_sub(it.max)), price(it.anchor.saturating_add(it.max)))),
+            notional_min: is_banded.then(|| self.reference_notional_min(id)),
         })
+    }
+
+    /// How the reference price of a defined instrument begins and moves.
+    pub fn reference_parameters(&self, id: InstrumentId) -> Option<ReferenceParameters> {
+        let id = self.instruments.locate(id);
+        self.instruments.is_defined(id).then(|| self.instruments.phase(id).band.parameters)
     }
 
     pub fn schedule(&self, id: InstrumentId) -> Option<Schedule> {

@@ -12,6 +12,7 @@ mod risk;
 mod venue;
 
 pub use crate::book::allocation::Allocation;
+pub use crate::state::band::ReferenceParameters;
 pub use crate::state::price::OptionalPrice;
 pub use crate::state::risk::EntryState;
 pub use crate::state::schedule::{AuctionParameters, Schedule};

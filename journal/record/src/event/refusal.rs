@@ -208,4 +208,8 @@ refusals! {
     TransfersUnreported = 131: "100,000 transfers wait for drop copy to report them: repeat this one after the next trading day has opened",
     /// The feature that has the series would be reverted, and their numbers would pay again.
     SeriesInUse = 132: "a series of transfers has been used, so the feature corrections_0_3 can no longer be reverted",
+    /// The reference price of an instrument with a price band would be removed.
+    ReferencePriceNeeded = 133: "the instrument's price band needs a reference price: set another one, or remove its collars",
+    /// The feature `corrections_0_4` would be reverted while the definition needs it.
+    KeysInUse = 134: "the definition uses this feature: first reset [firm_defaults], the instruments' reference_ keys, and collar_action = \"reprice\"",
 }

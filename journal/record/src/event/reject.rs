@@ -159,6 +159,8 @@ reject_reasons! {
     NotionalBelowMin = 0x11A, "price times quantity is below the instrument's minimum";
     /// The order would exceed the instrument's `position_max`.
     InstrumentPositionLimit = 0x11B, "it would exceed the instrument's position limit";
+    /// The instrument is funded and collared, and has no reference price yet.
+    NoReferencePrice = 0x11C, "the instrument takes no orders until an operator sets its reference price";
 }
 
 impl RejectReason {

@@ -65,4 +65,5 @@ REJECT_TEXTS = {
     "0x0119": "the price is above the instrument's highest price",
     "0x011A": "price times quantity is below the instrument's minimum",
     "0x011B": "it would exceed the instrument's position limit",
+    "0x011C": "the instrument takes no orders until an operator sets its reference price",
 }

@@ -129,11 +129,12 @@ impl Field for ExtendedTerms {
 /// them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Collars {
-    /// True if a breach starts a volatility auction. Otherwise the order is rejected.
-    pub starts_auction: bool,
+    /// What a breach does: `R` rejects the order, `V` starts a volatility auction, `P` reprices the order.
+    pub action: u8,
     /// The centre of the static collar.
     pub reference_price: Option<i32>,
-    /// The lowest price to which the static collar lets a sell trade, and the highest for a buy.
+    /// The lowest price to which the static collar lets a sell trade, and the highest for a buy. With the feature
+    /// `corrections_0_4` this is the price band, and the three fields of the dynamic collar are empty.
     pub static_band: Option<(i32, i32)>,
     /// The centre of the dynamic collar. Each later trade replaces it.
     pub dynamic_centre: Option<i32>,
@@ -144,7 +145,7 @@ pub struct Collars {
 }
 
 /// ```text
-/// action `R` or `V` | i32 reference | i32 low | i32 high | i32 centre | u32 width | u32 ticks; no price = `i32::MIN`
+/// action | i32 reference | i32 low | i32 high | i32 centre | u32 width | u32 ticks; no price = `i32::MIN`
 /// ```
 impl Field for Option<Collars> {
     const WIDTH: usize = 25;
@@ -152,8 +153,8 @@ impl Field for Option<Collars> {
     fn read(bytes: &[u8]) -> Self {
         let word = |n: usize| u32::read(&bytes[1 + 4 * n..][..4]);
         let price = |n| Some(word(n).cast_signed()).filter(|price| *price != i32::MIN);
-        matches!(bytes[0], b'R' | b'V').then(|| Collars {
-            starts_auction: bytes[0] == b'V',
+        matches!(bytes[0], b'R' | b'V' | b'P').then(|| Collars {
+            action: bytes[0],
             reference_price: price(0),
             static_band: price(1).zip(price(2)),
             dynamic_centre: price(3),
@@ -166,7 +167,7 @@ impl Field for Option<Collars> {
         let Some(collars) = self else {
             return out.fill(0);
         };
-        out[0] = if collars.starts_auction { b'V' } else { b'R' };
+        out[0] = collars.action;
         let (low, high) = collars.static_band.unzip();
         let prices = [collars.reference_price, low, high, collars.dynamic_centre];
         let prices = prices.map(|price| price.unwrap_or(i32::MIN).cast_unsigned());

@@ -98,7 +98,7 @@ fn collars_follow_the_extended_terms() {
     let bytes = [&[b'r'; 287][..], b"N\0\0\0\0\0\0\0\0N", &[0; 28], b"V", &words].concat();
     let reference = InstrumentReference::parse(&bytes).unwrap();
     let expected = lockstep_wire::itch::Collars {
-        starts_auction: true,
+        action: b'V',
         reference_price: Some(100),
         static_band: Some((-5, 105)),
         dynamic_centre: None,

@@ -395,7 +395,13 @@ impl Orders {
         let order = &mut self.table[key];
         if order.instructions.price.is_some_and(|price| price != message.price().0) {
             order.instructions.price = Some(message.price().0);
-            restate(out, order, stamp, Restatement::Repricing, "the post-only order was repriced, so as not to trade");
+            restate(
+                out,
+                order,
+                stamp,
+                Restatement::Repricing,
+                "the order was repriced: it is post-only, or was beyond the price band",
+            );
         } else {
             restate(out, order, stamp, Restatement::ExchangeOption, "the stop was triggered");
         }

@@ -346,7 +346,7 @@ fn a_move_of_the_collar_is_sent_as_a_status() {
     let mut venue = Venue::live();
     let mut client = venue.subscriber(&["status"]);
     venue.instruments[0].collars = Some(itch::Collars {
-        starts_auction: true,
+        action: b'V',
         reference_price: Some(10_000),
         static_band: Some((9_500, 10_500)),
         dynamic_centre: Some(10_000),

@@ -1,5 +1,6 @@
 //! The invariant check of the whole state, which tests and the simulator run after every step.
 
+mod band;
 mod directory;
 mod expiry;
 mod funds;
@@ -118,6 +119,7 @@ impl StateMachine {
             }
         }
         self.check_phase(id).map_err(wrong)?;
+        self.check_band(id).map_err(wrong)?;
         self.check_cascade(id).map_err(wrong)?;
         if self.instruments.find(instrument.symbol) != Some(id) {
             return Err(wrong("the symbol does not resolve to the instrument"));

@@ -1,0 +1,185 @@
+//! Keeps trades within the price band (feature `corrections_0_4`, decision 0141). `drift.rs` moves the band.
+//!
+//! **Invariant:** during continuous trading no bid rests above the band and no offer below it. An aggressor's limit
+//! protects one edge, and this invariant protects the other.
+
+use crate::book::pool::{LANES, side_of};
+use crate::matching::budget::Budget;
+use crate::matching::collar::Remainder;
+use crate::matching::execution::{Aggressor, Outcome};
+use crate::matching::outbox::Outbox;
+use crate::state::band::Band;
+use crate::state::book_kind::BookKind;
+use crate::state::machine::StateMachine;
+use crate::state::order::Detail;
+use crate::state::ouch::cross;
+use crate::state::schedule::{NEVER, NS_PER_MS, Phase, collar_action};
+use crate::state::trading_state::TradingState;
+use lockstep_record::event::{CancelReason, EventSink};
+use lockstep_record::{Locate, Side, Timestamp};
+
+/// After a volatility auction, continuous trading lasts this many times the auction's duration, and at least
+/// `TRADING_MS_MIN`, before an order can start the next.
+const TRADING_PER_AUCTION: u64 = 5;
+const TRADING_MS_MIN: u64 = 60_000;
+
+impl StateMachine {
+    /// Returns whether the rules of the band apply to an instrument. It may still lack a reference price.
+    pub(crate) fn is_banded(&self, id: Locate) -> bool {
+        self.instruments.get(id).collared && self.features.corrections_0_4
+    }
+
+    /// The narrower collar around the reference price. `None` if the rules do not apply, or there is no such price.
+    pub(crate) fn band(&self, id: Locate) -> Option<Band> {
+        let reference = self.instruments.phase(id).reference_price.get().filter(|_| self.is_banded(id))?;
+        let centre = self.instruments.get(id).grid().tick(reference);
+        let width = self.collar_widths(id, reference).min()?;
+        Some(Band {
+            low: centre.saturating_sub(width).max(1),
+            high: centre.saturating_add(width).min(self.tick_max(id)),
+        })
+    }
+
+    /// The widths in ticks of an instrument's collars around a price. Each is at least one tick.
+    pub(super) fn collar_widths(&self, id: Locate, centre: i64) -> impl Iterator<Item = u32> {
+        let tick_size = self.instruments.get(id).tick_size;
+        let distances = self.instruments.phase(id).parameters.collar_distances([Some(centre); 2], tick_size);
+        let ticks = move |distance: i64| u32::try_from(distance / i64::from(tick_size)).unwrap_or(u32::MAX).max(1);
+        distances.into_iter().flatten().map(ticks)
+    }
+
+    /// The band that bounds the uncrossing at the end of `state`. Opening and closing auctions may find any price.
+    pub(crate) fn auction_band(&self, id: Locate, state: TradingState) -> Option<Band> {
+        self.band(id).filter(|_| state.cross_type() == cross::HALT)
+    }
+
+    /// Returns whether an instrument rejects all orders, because its first trade could otherwise have any price.
+    pub(crate) fn lacks_reference_price(&self, id: Locate) -> bool {
+        self.is_banded(id)
+            && self.instruments.phase(id).reference_price.get().is_none()
+            && self.risk.ledger.is_funded(id)
+    }
+
+    /// The order with its limit moved to the edge of the band, if it is beyond that.
+    pub(crate) fn within_band(&self, order: &Aggressor) -> Aggressor {
+        let mut bounded = *order;
+        if let Some(band) = self.band(order.instrument) {
+            bounded.admitted.limit = band.limit(order.admitted.side, order.admitted.limit);
+        }
+        bounded
+    }
+
+    /// Executes an aggressor of any kind in a collared instrument. Every continuous trade under a band is made here.
+    #[cold]
+    #[inline(never)]
+    pub(crate) fn execute_in_band<S: EventSink>(
+        &mut self,
+        order: &Aggressor,
+        budget: Option<&mut Budget>,
+        detail: &Detail,
+        out: &mut Outbox<'_, S>,
+    ) -> Outcome {
+        let id = order.instrument;
+        let band = self.band(id);
+        let bounded = self.within_band(order);
+        if let Some((band, first)) = band.zip(self.next_tick(&bounded)) {
+            // Its trades lie between the first one and its limit.
+            assert!(band.contains(first), "an order rests at tick {first}, beyond {band:?}");
+        }
+        let outcome = self.execute(&bounded, budget, detail, out);
+        if band.is_none() && self.is_banded(id) && !outcome.traded.is_zero() {
+            let last_price = self.instruments.get(id).last_price;
+            self.anchor_reference(id, last_price, out.timestamp);
+            self.announce_band(id, out);
+        }
+        outcome
+    }
+
+    /// What happens to the remainder of an order after [`Self::execute_in_band`].
+    pub(crate) fn remainder_in_band(&self, order: &Aggressor, outcome: &Outcome, now: Timestamp) -> Remainder {
+        let id = order.instrument;
+        let side = order.admitted.side;
+        let minimum_missed = !order.min_quantity.is_zero() && outcome.traded.is_zero();
+        let Some(band) = self.band(id).filter(|_| !outcome.left.is_zero() && !outcome.limited && !minimum_missed)
+        else {
+            return Remainder::Normal;
+        };
+        let phase = self.instruments.phase(id);
+        let action = phase.parameters.collar_action;
+        let is_stopped = self.would_take(order);
+        let may_start_auction = action == collar_action::AUCTION
+            && now >= phase.band.auction_from
+            && !order.admitted.post_only
+            && !self.is_dust(id, outcome.left.into());
+        match order.admitted.rests_at {
+            _ if is_stopped && may_start_auction => Remainder::Auction,
+            None if is_stopped => Remainder::Canceled(CancelReason::MarketCollar),
+            Some(tick) if band.is_beyond_edge(side, tick) => {
+                let instrument = self.instruments.get(id);
+                let edge = instrument.grid().price(band.edge(side));
+                let price = self.ticks.get(id).nearest(edge, instrument.tick_size, side == Side::Buy);
+                if action != collar_action::REJECT && self.can_rest_at(order, price) {
+                    Remainder::Repriced(instrument.grid().tick(price))
+                } else {
+                    Remainder::Canceled(CancelReason::MarketCollar)
+                }
+            }
+            _ => Remainder::Normal,
+        }
+    }
+
+    /// Cancels the bids above the band and the offers below it: displayed bids, displayed offers, then hidden orders,
+    /// each in price-time order. Call it when continuous trading begins, or the band has jumped during it.
+    pub(crate) fn cancel_beyond_band<S: EventSink>(&mut self, id: Locate, out: &mut Outbox<'_, S>) {
+        let Some(band) = self.band(id) else {
+            return;
+        };
+        for lane in 0..LANES {
+            while let Some(slot) = self.first_in_lane(id, BookKind::Continuous, lane)
+                && band.is_beyond_edge(side_of(lane), self.pool.tick(self.pool.order(slot)))
+            {
+                self.cancel_live(slot, CancelReason::MarketCollar, out);
+                out.sink.progress();
+            }
+        }
+    }
+
+    /// Restores the invariant after a record or a new day may have changed the band or the instrument's state.
+    pub(crate) fn enforce_band<S: EventSink>(&mut self, id: Locate, out: &mut Outbox<'_, S>) {
+        if !self.is_banded(id) {
+            return;
+        }
+        if self.is_trading(id) {
+            self.cancel_beyond_band(id, out);
+        }
+        self.reprice_pegs(id);
+        self.watch_book(id, out.timestamp);
+    }
+
+    /// Call it when the band has changed. It limits the prices of pegged orders, so they may cross now.
+    pub(super) fn reprice_pegs(&mut self, id: Locate) {
+        self.pegs.clear_matched_quote(id.0);
+        self.touch(id);
+    }
+
+    /// Call it when continuous trading follows a volatility auction.
+    pub(crate) fn defer_next_auction(&mut self, id: Locate, now: Timestamp) {
+        let phase = self.instruments.phase_mut(id);
+        let trading_ms = (u64::from(phase.parameters.duration_ms) * TRADING_PER_AUCTION).max(TRADING_MS_MIN);
+        phase.band.auction_from = Timestamp(now.0.saturating_add(trading_ms * NS_PER_MS));
+    }
+
+    /// Gives each volatility auction its whole duration again, because nobody could enter or cancel orders in an
+    /// outage.
+    #[cold]
+    pub(crate) fn repeat_volatility_auctions(&mut self, now: Timestamp) {
+        for id in (1..self.instruments.id_end()).map(Locate) {
+            let Phase { call_ms, call_ends, next_state, parameters, .. } = *self.instruments.phase(id);
+            let is_timed = call_ms != NEVER && call_ends != Timestamp(0);
+            if self.instruments.get(id).state == TradingState::VolatilityAuction && is_timed {
+                // One of no length would end in this batch.
+                self.time_call(id, call_ms.max(1), parameters.random_end_ms, next_state, now);
+            }
+        }
+    }
+}

@@ -1,0 +1,212 @@
+//! Moves the reference price, and with it the price band (feature `corrections_0_4`, decision 0141).
+//!
+//! **Invariants:**
+//! - Without an operator, it moves only towards displayed orders, or to the price of an opening or closing auction,
+//!   and only if those are not dust. Continuous trades, volatility auctions and day rolls never move it.
+//! - It stays within the drift limit of its *anchor*. The anchor follows by that distance in a day, and stands still
+//!   while the limit is reached.
+//! - In continuous trading it never passes an order of the other side, so a step cancels no order.
+
+use crate::book::Limit;
+use crate::book::pool::lane;
+use crate::matching::outbox::Outbox;
+use crate::state::band::{BandState, COLLAR_MAX, ReferenceParameters};
+use crate::state::machine::StateMachine;
+use crate::state::price::OptionalPrice;
+use crate::state::risk::EntryState;
+use crate::state::schedule::NS_PER_MS;
+use crate::state::trading_state::TradingState;
+use core::iter::successors;
+use lockstep_random::{mix, scale};
+use lockstep_record::event::EventSink;
+use lockstep_record::{Locate, Side, Timestamp};
+
+/// One step of the reference price is the band's width divided by this. Smaller moves of the market leave the band
+/// alone, because each step is announced to all subscribers.
+const STEPS_PER_WIDTH: u32 = 5;
+
+/// A step comes at a random time in this range, so that an order cannot be displayed only for that instant.
+const STEP_DELAY_MS: core::ops::Range<u64> = 2_500..7_500;
+
+const HOUR_NS: u64 = 3_600_000 * NS_PER_MS;
+
+/// One hourly step of the anchor is the drift limit divided by this.
+const HOURS_PER_DRIFT: u32 = 24;
+
+impl StateMachine {
+    /// Sets the reference price and its anchor, to the nearest valid price that is not above `price`.
+    pub(super) fn anchor_reference(&mut self, id: Locate, price: OptionalPrice, now: Timestamp) {
+        let price = self.valid_reference(id, price);
+        let phase = self.instruments.phase_mut(id);
+        phase.reference_price = price;
+        phase.recentred_at = None;
+        phase.band.anchor = price;
+        phase.band.anchored_at = now;
+    }
+
+    pub(crate) fn valid_reference(&self, id: Locate, price: OptionalPrice) -> OptionalPrice {
+        let grid = self.instruments.get(id).grid();
+        let valid = |price| OptionalPrice::some(grid.price(grid.tick(price).min(self.tick_max(id)).max(1)));
+        price.get().map_or(OptionalPrice::NONE, valid)
+    }
+
+    /// Publishes a band that has moved without passing an order.
+    pub(super) fn announce_band<S: EventSink>(&mut self, id: Locate, out: &mut Outbox<'_, S>) {
+        self.publish_listing(id, out);
+        self.reprice_pegs(id);
+        self.watch_book(id, out.timestamp);
+    }
+
+    /// Returns whether a quantity is worth too little, at the reference price, to move that price or to start an
+    /// auction.
+    pub(super) fn is_dust(&self, id: Locate, quantity: u64) -> bool {
+        let price = self.instruments.phase(id).reference_price.get().unwrap_or(0).unsigned_abs();
+        u128::from(price) * u128::from(quantity) < u128::from(self.reference_notional_min(id))
+    }
+
+    pub(crate) fn reference_notional_min(&self, id: Locate) -> u64 {
+        match self.instruments.phase(id).band.parameters.notional_min {
+            0 => self.directory.get(id).limits.order_notional_min.saturating_mul(ReferenceParameters::NOTIONAL_FACTOR),
+            notional_min => notional_min,
+        }
+    }
+
+    /// Where one step up and one step down would take the reference price, in ticks. `None` without a band.
+    fn steps(&self, id: Locate) -> Option<[(Side, u32); 2]> {
+        let reference = self.instruments.phase(id).reference_price.get().filter(|_| self.is_banded(id))?;
+        let tick = self.instruments.get(id).grid().tick(reference);
+        let step = (self.collar_widths(id, reference).min()? / STEPS_PER_WIDTH).max(1);
+        Some([(Side::Buy, tick.saturating_add(step)), (Side::Sell, tick.saturating_sub(step))])
+    }
+
+    /// Returns whether the reference price may have to follow the book: in a volatility auction, or if a displayed bid
+    /// is a step above it or a displayed offer a step below it.
+    pub(crate) fn needs_step(&self, id: Locate) -> bool {
+        let instrument = self.instruments.get(id);
+        let is_reached =
+            |(side, tick)| instrument.book.best(side).is_some_and(|best| Limit::Tick(best).allows(side, tick));
+        self.steps(id).is_some_and(|steps| match instrument.state {
+            TradingState::VolatilityAuction => true,
+            TradingState::Trading => steps.into_iter().any(is_reached),
+            _ => false,
+        })
+    }
+
+    /// Schedules a step if one is needed. Call it after an order has come to rest. Other instruments have no timer, so
+    /// an idle venue writes nothing.
+    pub(crate) fn watch_book(&mut self, id: Locate, now: Timestamp) {
+        if self.instruments.phase(id).band.follows_at != Timestamp(0) || !self.needs_step(id) {
+            return;
+        }
+        // Unlike `self.random`, the seed does not follow from timestamps that clients see.
+        let bits = mix(self.random_seed ^ mix(now.0) ^ u64::from(id.0));
+        let delay_ms = STEP_DELAY_MS.start + scale(bits, STEP_DELAY_MS.end - STEP_DELAY_MS.start);
+        self.instruments.phase_mut(id).band.follows_at = Timestamp(now.0.saturating_add(delay_ms * NS_PER_MS));
+        self.arm(id);
+    }
+
+    /// Moves the reference price one step towards the displayed orders that lie that far beyond it. In an auction
+    /// both sides can do so, and then it stays.
+    pub(crate) fn follow_book<S: EventSink>(&mut self, id: Locate, out: &mut Outbox<'_, S>) {
+        self.instruments.phase_mut(id).band.follows_at = Timestamp(0);
+        // While the venue takes no orders, nobody can trade against those that would move the price.
+        let takes_orders =
+            [self.risk.entry, self.risk.node_entry] == [EntryState::Enabled; 2] && self.cancel_only_until().is_none();
+        if let Some(steps) = self.steps(id).filter(|_| takes_orders && self.needs_step(id))
+            && let [Some(tick), None] | [None, Some(tick)] =
+                steps.map(|(side, tick)| self.has_depth(id, side, tick).then_some(tick))
+        {
+            self.move_reference(id, tick, out);
+        }
+        self.watch_book(id, out.timestamp);
+    }
+
+    /// Returns whether the displayed orders of a side at this tick or better add up to more than dust.
+    fn has_depth(&self, id: Locate, side: Side, tick: u32) -> bool {
+        let book = &self.instruments.get(id).book;
+        let next = |level| self.pool.next_level(book, lane(side, false), level);
+        let levels = successors(next(None), |&(level, _)| next(Some(level)));
+        let mut quantity = 0;
+        levels.take_while(|&(_, own)| Limit::Tick(own).allows(side, tick)).any(|(level, _)| {
+            quantity += self.pool.level(level).quantity;
+            !self.is_dust(id, quantity)
+        })
+    }
+
+    /// Call it after an auction has traded this quantity at this tick.
+    pub(crate) fn follow_auction<S: EventSink>(
+        &mut self,
+        id: Locate,
+        state: TradingState,
+        (tick, quantity): (u32, u64),
+        out: &mut Outbox<'_, S>,
+    ) {
+        if self.band(id).is_none() {
+            let price = self.instruments.get(id).grid().price(tick);
+            self.anchor_reference(id, OptionalPrice::some(price), out.timestamp);
+            self.announce_band(id, out);
+        } else if self.auction_band(id, state).is_none() && !self.is_dust(id, quantity) {
+            self.move_reference(id, tick, out);
+        }
+    }
+
+    /// Moves the reference price to a tick, or as far towards it as the drift limit allows.
+    fn move_reference<S: EventSink>(&mut self, id: Locate, wanted: u32, out: &mut Outbox<'_, S>) {
+        self.advance_anchor(id, out.timestamp);
+        let drift = self.drift(id).expect("an instrument with a band has an anchor");
+        // A definition can narrow the limit. The price then stays beyond it, until it moves back.
+        let lowest = drift.anchor.saturating_sub(drift.max).min(drift.reference);
+        let highest = drift.anchor.saturating_add(drift.max).max(drift.reference);
+        let tick = wanted.clamp(lowest, highest);
+        if tick != drift.reference {
+            let price = self.instruments.get(id).grid().price(tick);
+            self.instruments.phase_mut(id).reference_price = OptionalPrice::some(price);
+            self.announce_band(id, out);
+        }
+    }
+
+    /// Takes the anchor's hourly steps since the reference price last moved.
+    fn advance_anchor(&mut self, id: Locate, now: Timestamp) {
+        let Some(drift) = self.drift(id) else {
+            return;
+        };
+        let grid = self.instruments.get(id).grid();
+        let BandState { anchor, anchored_at, .. } = &mut self.instruments.phase_mut(id).band;
+        let hours = now.0.saturating_sub(anchored_at.0) / HOUR_NS;
+        anchored_at.0 += hours * HOUR_NS;
+        if !drift.is_at_limit() {
+            let distance =
+                u32::try_from(hours).unwrap_or(u32::MAX).saturating_mul((drift.max / HOURS_PER_DRIFT).max(1));
+            let tick =
+                drift.reference.clamp(drift.anchor.saturating_sub(distance), drift.anchor.saturating_add(distance));
+            *anchor = OptionalPrice::some(grid.price(tick));
+        }
+    }
+
+    /// `None` if the instrument has no band.
+    pub(crate) fn drift(&self, id: Locate) -> Option<Drift> {
+        let grid = self.instruments.get(id).grid();
+        let phase = self.instruments.phase(id);
+        let (reference, anchor) = phase.reference_price.get().zip(phase.band.anchor.get())?;
+        let max = match phase.band.parameters.drift_max {
+            0 => self.collar_widths(id, anchor).max()?.saturating_mul(ReferenceParameters::DRIFT_FACTOR),
+            // Such an instrument has only positive prices, so its tick 0 is the price 0.
+            fraction => grid.tick(anchor * i64::from(fraction) / i64::from(COLLAR_MAX)).max(1),
+        };
+        Some(Drift { reference: grid.tick(reference), anchor: grid.tick(anchor), max })
+    }
+}
+
+/// The reference price, its anchor and their largest distance, in ticks.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Drift {
+    pub reference: u32,
+    pub anchor: u32,
+    pub max: u32,
+}
+
+impl Drift {
+    pub fn is_at_limit(self) -> bool {
+        self.reference.abs_diff(self.anchor) >= self.max
+    }
+}

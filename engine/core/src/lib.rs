@@ -103,6 +103,7 @@ pub use state::risk::rates::{RATE_DECIMALS, RATE_MAX, RATES_MAX, Rates};
 pub use state::risk::{EntryState, Exposure, RiskBounds, Scope};
 pub use state::session::PERMITTED_FIRMS_MAX;
 pub use state::staging::STAGED_BYTES_MAX;
+pub use state::suspension::{SUSPENDED_KEY, SUSPENSION_ENDED_KEY, halted_key};
 pub use state::tick::{TICK_BANDS_MAX, TickBand};
 pub use view::invariants::{Part, PartTotals};
 

@@ -1,25 +1,17 @@
 //! The suspension of trading after possible data loss: the venue is cancel-only until an operator enables it
-//! (docs/decisions/0109). This module has its state; `lockstep-control` halts and resumes the instruments.
+//! (docs/decisions/0109). This module has its records; `lockstep-control` halts and resumes the instruments.
 //!
-//! **Invariant:** it uses only records and state of release 0.1.0. Its *markers* are admin commands with reserved
-//! idempotency keys that never complete, so a later record may replace them. The state machine keeps them with their
-//! fingerprint, also in snapshots.
+//! **Invariant:** it uses only records of release 0.1.0. Its *markers* are admin commands with reserved idempotency
+//! keys that never complete, so a later record may replace them. The state machine stores their fingerprints.
 
 use crate::timeline::IDENTITY;
 use lockstep_api::config::definition::{add_key, record};
-use lockstep_core::{EntryState, StateMachine};
+use lockstep_core::{EntryState, SUSPENDED_KEY, SUSPENSION_ENDED_KEY, StateMachine, halted_key};
 use lockstep_journal::BatchView;
 use lockstep_record::batch::BatchKind;
 use lockstep_record::command::{SetEntryState, SetInstrumentState};
 use lockstep_record::{Idempotency, InstrumentId, Kind, LogIndex, Record, Term};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-
-/// Plus an instrument's id: the suspension has halted it.
-const HALTED_KEY: u64 = 0x5355_5350 << 32;
-/// The venue is suspended. The fingerprint is 1 once the instruments are halted, and 0 before.
-const SUSPENDED_KEY: u64 = HALTED_KEY;
-/// An operator has ended a suspension, which voids all earlier markers.
-const ENDED_KEY: u64 = HALTED_KEY + (1 << 32);
 
 /// The record that follows `StartTimeline` in its batch.
 pub fn begin_record() -> Vec<u8> {
@@ -33,7 +25,7 @@ pub fn halted_record(entry: EntryState) -> Vec<u8> {
 
 /// The record that enables the venue.
 pub fn end_record(identity: &str) -> Vec<u8> {
-    entry_record(EntryState::Enabled, ENDED_KEY, 0, identity)
+    entry_record(EntryState::Enabled, SUSPENSION_ENDED_KEY, 0, identity)
 }
 
 fn entry_record(state: EntryState, key: u64, fingerprint: u32, identity: &str) -> Vec<u8> {
@@ -41,11 +33,11 @@ fn entry_record(state: EntryState, key: u64, fingerprint: u32, identity: &str) -
     marked(record(&body, &[], identity), key, fingerprint)
 }
 
-/// The record that halts an instrument, and stores a value for [`halt_marker`].
+/// The record that halts an instrument, and stores a value for [`StateMachine::halt_marker`].
 pub fn halt_record(id: InstrumentId, marker: Option<u32>) -> Vec<u8> {
     let halt = record(&SetInstrumentState { instrument: id.0, state: b'H', _reserved: [0; 3] }, &[], IDENTITY);
     match marker {
-        Some(value) => marked(halt, HALTED_KEY + u64::from(id.0), value),
+        Some(value) => marked(halt, halted_key(id), value),
         None => halt,
     }
 }
@@ -53,23 +45,6 @@ pub fn halt_record(id: InstrumentId, marker: Option<u32>) -> Vec<u8> {
 fn marked(mut record: Vec<u8>, key: u64, fingerprint: u32) -> Vec<u8> {
     add_key(&mut record, Idempotency { key, fingerprint, is_first: true, is_last: false });
     record
-}
-
-/// Whether order entry is still disabled because of possible data loss.
-#[inline]
-pub fn is_suspended(machine: &StateMachine) -> bool {
-    machine.venue_entry() != EntryState::Enabled && marker(machine, SUSPENDED_KEY).is_some()
-}
-
-/// The value with which the present suspension has halted an instrument.
-pub fn halt_marker(machine: &StateMachine, id: InstrumentId) -> Option<u32> {
-    marker(machine, HALTED_KEY + u64::from(id.0))
-}
-
-fn marker(machine: &StateMachine, key: u64) -> Option<u32> {
-    let found = machine.begun_execution(key)?;
-    let ended = machine.begun_execution(ENDED_KEY);
-    ended.is_none_or(|ended| ended.sequence < found.sequence).then_some(found.fingerprint)
 }
 
 /// What the agents and the control worker share.
@@ -84,10 +59,10 @@ impl SuspensionStatus {
     /// Only the engine calls this, before it publishes the applied index.
     #[inline]
     pub fn publish(&self, machine: &StateMachine) {
-        self.is_suspended.store(is_suspended(machine), Ordering::Relaxed);
+        self.is_suspended.store(machine.is_suspended(), Ordering::Relaxed);
     }
 
-    /// [`is_suspended`] of the applied state.
+    /// [`StateMachine::is_suspended`] of the applied state.
     pub fn is_suspended(&self) -> bool {
         self.is_suspended.load(Ordering::Relaxed)
     }
@@ -123,7 +98,7 @@ pub struct PendingHalts {
 impl PendingHalts {
     /// `machine` has the recovered state.
     pub fn new(machine: &StateMachine) -> Self {
-        let is_pending = is_suspended(machine) && marker(machine, SUSPENDED_KEY) == Some(0);
+        let is_pending = machine.are_halts_done() == Some(false);
         Self { begun: 0, done: if is_pending { u64::MAX } else { 0 } }
     }
 

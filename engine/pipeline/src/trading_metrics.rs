@@ -172,7 +172,7 @@ impl TradingMetrics {
     fn publish_state(&mut self, machine: &StateMachine) {
         self.day_open.set(machine.day().open.into());
         self.cancel_only_window.set(machine.cancel_only_until().is_some().into());
-        self.suspended.set(crate::suspension::is_suspended(machine).into());
+        self.suspended.set(machine.is_suspended().into());
         for (gauge, feature) in self.features.iter().zip(&REGISTRY) {
             gauge.set(machine.feature_state(feature).active.is_some().into());
         }

@@ -314,7 +314,7 @@ impl Auditor {
             self.unproven.retain(|(index, _)| *index > committed);
             let is_fork = self.day().timeline != timeline;
             self.feed.check_batch(&self.replayer.machine, &batch.header, is_fork)?;
-            if is_fork && !lockstep_pipeline::suspension::is_suspended(self.machine()) {
+            if is_fork && !self.machine().is_suspended() {
                 let what = format!("batch {} starts a timeline, and trading is not suspended", batch.header.index);
                 return Err(Violation::new(Invariant::Consistency, what));
             }

@@ -85,6 +85,9 @@ impl CommandContext {
         self.check_own_support(command)?;
         self.audit(command, identity).await?;
         self.check_suspension(command)?;
+        if command.has_effect() {
+            self.refresh_markers().await?;
+        }
         let queries = &self.queries;
         Ok(match command {
             Command::ShowStatus => self.status().await?.into(),

@@ -12,7 +12,7 @@ use lockstep_api::config::AgentName;
 use lockstep_api::config::definition::record;
 use lockstep_core::inspect::{PhaseView, TradingState};
 use lockstep_core::{EntryState, StateMachine};
-use lockstep_pipeline::suspension::{end_record, halt_marker, halt_record, halted_record, is_suspended};
+use lockstep_pipeline::suspension::{end_record, halt_record, halted_record};
 use lockstep_pipeline::timeline::IDENTITY;
 use lockstep_record::command::{SetInstrumentState, StartAuction};
 use lockstep_record::{Locate, Term};
@@ -51,6 +51,23 @@ impl CommandContext {
     pub(crate) async fn renew_suspension(&mut self) -> Result<(), Problem> {
         let halts = self.halts().await?;
         self.submitter.push(&halts);
+        Ok(())
+    }
+
+    /// Call it before a command that may evict an entry from the cache of admin commands. Without the feature
+    /// `corrections_0_4` the markers are such entries.
+    pub(super) async fn refresh_markers(&mut self) -> Result<(), Problem> {
+        if !self.status.suspension.is_suspended() || self.status.leading().is_none() {
+            return Ok(());
+        }
+        let query = self.queries.ask(false, |machine: &StateMachine, result| *result = machine.are_markers_aging());
+        if query.await.ok_or_else(views::timed_out)?
+            && let Some(Suspended { entry, instruments }) = self.suspended().await?
+        {
+            let halted = instruments.iter().filter(|(it, marker)| it.state == TradingState::Halted && marker.is_some());
+            let halts = halted.map(|(it, marker)| halt_record(it.instrument, *marker));
+            self.submitter.push(&Vec::from_iter(halts.chain([halted_record(entry)])));
+        }
         Ok(())
     }
 
@@ -121,14 +138,14 @@ impl CommandContext {
             return Ok(None);
         }
         let query = self.queries.ask(None, |machine: &StateMachine, result| {
-            *result = is_suspended(machine).then(|| (machine.venue_entry(), machine.bounds().instruments_max));
+            *result = machine.is_suspended().then(|| (machine.venue_entry(), machine.bounds().instruments_max));
         });
         let Some((entry, last)) = query.await.ok_or_else(views::timed_out)? else {
             return Ok(None);
         };
         let add = |machine: &StateMachine, locate, found: &mut Vec<_>| {
             let Some(it) = machine.phase_at(Locate(locate)) else { return };
-            let marker = halt_marker(machine, it.instrument);
+            let marker = machine.halt_marker(it.instrument);
             found.extend((it.may_trade_without_orders || marker.is_some()).then_some((it, marker)));
         };
         let instruments = views::scan(&self.queries, 1..=last, Vec::with_capacity(last as usize), add).await?;

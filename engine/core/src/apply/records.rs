@@ -419,7 +419,9 @@ impl StateMachine {
         if refusal.is_none() && is_definition(record) && !is_staged(record) {
             self.advance_revision(record, out);
         }
-        if let Some(part) = idempotency(record) {
+        if let Some(part) = idempotency(record)
+            && !self.store_marker(part)
+        {
             let sequence = self.position.sequence;
             let kind = record.header().kind;
             self.executions.insert(part, sequence, kind, refusal);

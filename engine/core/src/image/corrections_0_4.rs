@@ -4,12 +4,23 @@ use super::load::Loaded;
 use super::walk::{Reader, Walk, Writer};
 use crate::state::band::{BandState, ReferenceParameters};
 use crate::state::machine::StateMachine;
-use lockstep_record::Locate;
+use crate::state::risk::EntryState;
+use crate::state::suspension::Suspension;
+use lockstep_record::{InstrumentId, Locate};
 
 impl StateMachine {
     pub(super) fn write_corrections_0_4(&self, writer: &mut Writer<'_>) {
         for id in self.instruments.defined() {
             walk_band(writer, &mut self.instruments.phase(id).band.clone());
+        }
+        writer.flag(&mut self.suspension.is_some());
+        if let Some(Suspension { are_halts_done, halted }) = &self.suspension {
+            writer.flag(&mut are_halts_done.clone());
+            writer.put(halted.len() as u32);
+            for (id, marker) in halted {
+                writer.put(id.0);
+                writer.put(*marker);
+            }
         }
     }
 
@@ -19,6 +30,27 @@ impl StateMachine {
                 walk_band(reader, &mut self.instruments.phase_mut(id).band);
                 self.arm(id);
             }
+        }
+        self.read_suspension(reader)
+    }
+
+    fn read_suspension(&mut self, reader: &mut Reader<'_>) -> Loaded {
+        let mut is_suspended = false;
+        reader.flag(&mut is_suspended);
+        if !is_suspended {
+            return reader.check();
+        }
+        if self.risk.entry == EntryState::Enabled {
+            return Err(reader.invalid("a suspended venue takes orders"));
+        }
+        let suspension = self.suspension.insert(Suspension::default());
+        reader.flag(&mut suspension.are_halts_done);
+        for _ in 0..reader.get()? {
+            let id = InstrumentId(reader.get()?);
+            if suspension.halted.last_key_value().is_some_and(|(last, _)| *last >= id) {
+                return Err(reader.invalid("the instruments of a suspension are out of order"));
+            }
+            suspension.halted.insert(id, reader.get()?);
         }
         reader.check()
     }

@@ -192,6 +192,7 @@ impl StateMachine {
             day,
             calendar,
             handover,
+            suspension: _,  // written by write_corrections_0_4
             firms: _,       // written by write_firms
             sessions: _,    // written by write_sessions
             instruments: _, // written by write_books

@@ -105,6 +105,7 @@ impl StateMachine {
             _ => return Err(Refusal::Undefined),
         }
         if (scope, state) == (Scope::Venue, EntryState::Enabled) {
+            self.suspension = None;
             self.end_cancel_only(out);
         }
         if state == EntryState::Killed && self.day.open {

@@ -474,6 +474,9 @@ impl StateMachine {
         if feature.number == CORRECTIONS_0_4 && after != before {
             self.follow_band_feature(out);
         }
+        if feature.number == CORRECTIONS_0_4 && (before, after) == (0, 1) {
+            self.adopt_markers();
+        }
         if feature.number == CORRECTIONS_0_4 && after == 0 {
             self.remove_corrections_0_4_state();
         }

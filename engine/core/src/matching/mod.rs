@@ -73,6 +73,7 @@ mod screening;
 pub(crate) mod skip;
 pub(crate) mod staging;
 pub(crate) mod stop;
+mod suspension;
 pub(crate) mod sweep;
 pub(crate) mod timeline;
 pub(crate) mod trade_or_rest;

@@ -160,6 +160,8 @@ impl StateMachine {
             Err(Refusal::SeriesInUse)
         } else if feature.number == CORRECTIONS_0_4 && self.has_keys_of_0_4() {
             Err(Refusal::KeysInUse)
+        } else if feature.number == CORRECTIONS_0_4 && self.suspension.is_some() {
+            Err(Refusal::Suspended)
         } else {
             Ok(())
         }

@@ -25,6 +25,7 @@ use crate::state::risk::Risk;
 use crate::state::session::Sessions;
 use crate::state::staging::Staging;
 use crate::state::stop::Stops;
+use crate::state::suspension::Suspension;
 use crate::state::tick::TickTables;
 use crate::state::timers::Timers;
 use crate::state::touched::Touched;
@@ -166,6 +167,8 @@ pub struct StateMachine {
     pub(crate) day: Day,
     pub(crate) calendar: Calendar,
     pub(crate) handover: Handover,
+    /// Only with the feature `corrections_0_4`. Enabling the venue ends it.
+    pub(crate) suspension: Option<Suspension>,
     pub(crate) firms: Firms,
     pub(crate) sessions: Sessions,
     pub(crate) instruments: Instruments,
@@ -213,6 +216,7 @@ impl StateMachine {
             members: Box::new(Members::NONE),
             confirmation: Confirmation::default(),
             staging: Staging::default(),
+            suspension: None,
             position: Position { term: Term(0), index: LogIndex(0), sequence: Sequence(0), timestamp: Timestamp(0) },
             executions: Executions::default(),
             day: Day {

@@ -45,6 +45,7 @@ pub(crate) mod session;
 pub(crate) mod staging;
 pub(crate) mod statistics;
 pub(crate) mod stop;
+pub(crate) mod suspension;
 pub(crate) mod sweep;
 pub(crate) mod symbols;
 pub(crate) mod tick;

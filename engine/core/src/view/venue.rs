@@ -122,11 +122,6 @@ impl StateMachine {
         self.executions.completed(key)
     }
 
-    /// Like [`Self::execution`], but also for a command whose last record was not applied.
-    pub fn begun_execution(&self, key: u64) -> Option<Execution> {
-        self.executions.begun(key)
-    }
-
     pub fn last_term(&self) -> Term {
         self.position.term
     }

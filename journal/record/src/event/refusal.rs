@@ -212,4 +212,6 @@ refusals! {
     ReferencePriceNeeded = 133: "the instrument's price band needs a reference price: set another one, or remove its collars",
     /// The feature `corrections_0_4` would be reverted while the definition needs it.
     KeysInUse = 134: "the definition uses this feature: first reset [firm_defaults], the instruments' reference_ keys, and collar_action = \"reprice\"",
+    /// That feature would be reverted while it stores a suspension.
+    Suspended = 135: "trading is suspended after possible data loss: first end that with `lockstep admin enable --venue`",
 }

@@ -150,6 +150,8 @@ impl StateMachine {
 
     /// Checks that nothing depends on an active feature that would be reverted now, or at `at`.
     pub(super) fn check_unneeded(&self, feature: &Feature, at: Option<Timestamp>) -> Result<(), Refusal> {
+        let has_frozen_outcome =
+            || self.risk.ledger.transfers.unreported.iter().any(|it| it.refusal == Some(Refusal::TransferFrozen));
         if self.active.is_needed(feature, at) || feature.number == RULES_2 && self.uses_rule_of_version_2() {
             Err(Refusal::FeatureNeeded)
         } else if feature.number == FUNDS && self.risk.ledger.is_used() {
@@ -160,7 +162,7 @@ impl StateMachine {
             Err(Refusal::SeriesInUse)
         } else if feature.number == CORRECTIONS_0_4 && self.has_keys_of_0_4() {
             Err(Refusal::KeysInUse)
-        } else if feature.number == CORRECTIONS_0_4 && self.suspension.is_some() {
+        } else if feature.number == CORRECTIONS_0_4 && (self.suspension.is_some() || has_frozen_outcome()) {
             Err(Refusal::Suspended)
         } else {
             Ok(())

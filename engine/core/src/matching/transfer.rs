@@ -7,10 +7,11 @@ use crate::matching::confirmation::user;
 use crate::matching::outbox::Outbox;
 use crate::state::digest;
 use crate::state::machine::StateMachine;
+use crate::state::risk::EntryState;
 use crate::state::risk::ledger::{ASSETS_MAX, StoredTransfer, TRANSFERS_KEPT, TRANSFERS_KEPT_MAX, TransferState};
 use lockstep_record::command::{ArchivedSetPrecision, ArchivedTransfer, Transfer};
 use lockstep_record::event::{Control, EventSink, Refusal, Transferred};
-use lockstep_record::{Amount, Body, Currency, FirmId, Parts, Record, TransferTerms};
+use lockstep_record::{Amount, Body, Currency, Direction, FirmId, Parts, Record, TransferTerms};
 
 /// The most outcomes that can wait for the next trading session.
 pub const UNREPORTED_MAX: usize = 100_000;
@@ -72,7 +73,18 @@ impl StateMachine {
         if !self.is_account(terms.firm) || terms.payee.is_some_and(|payee| !self.is_account(payee)) {
             return Err(Refusal::TransferFirmUnknown);
         }
+        if self.is_frozen(terms) {
+            return Err(Refusal::TransferFrozen);
+        }
         self.risk.ledger.check_transfer(terms)
+    }
+
+    /// A stop includes money: no program can take it out of a stopped firm. An operator can, to correct a trade or a
+    /// loss.
+    fn is_frozen(&self, terms: &TransferTerms) -> bool {
+        let is_killed = [self.risk.entry, self.risk.firm(terms.firm).entry].contains(&EntryState::Killed);
+        let takes_money = terms.series != 0 && terms.direction == Direction::Withdrawal;
+        self.features.corrections_0_4 && takes_money && (is_killed || self.is_suspended())
     }
 
     /// The two-operator rule: a manual transfer takes effect when a second operator sends the same terms.

@@ -186,6 +186,8 @@ pub enum TransferOutcome {
     TooPrecise,
     /// Refused: the asset's balances would add up to 10^20.
     SupplyExceeded,
+    /// Refused: the payer or the venue is killed, or trading is suspended after possible data loss.
+    Frozen,
     /// The amount was 0.
     Void,
     /// The id or the number was used earlier, and drop copy has its outcome. This request has changed nothing.
@@ -211,6 +213,7 @@ impl TransferOutcome {
             Some(Refusal::TransferFirmUnknown) => Self::UnknownFirm,
             Some(Refusal::TransferTooPrecise) => Self::TooPrecise,
             Some(Refusal::SupplyExceeded) => Self::SupplyExceeded,
+            Some(Refusal::TransferFrozen) => Self::Frozen,
             Some(Refusal::TransferVoid) => Self::Void,
             Some(Refusal::TransferDecided | Refusal::TransferIdOld) => Self::DecidedEarlier,
             Some(Refusal::TransferConflict) => Self::Conflict,

@@ -88,6 +88,7 @@ pub use state::drop_copy::{DROP_COPY_SESSIONS_MAX, DropCopy};
 pub use state::executions::{EXECUTIONS_MAX, Execution};
 pub use state::features::Features;
 pub use state::features::{OUCH_QUANTITY_MAX, PRICE_CEILING, QUANTITY_CEILING};
+pub use state::firm::FirmDefaults;
 pub use state::guard::{FirmCount, GUARD_FIRMS_MAX, GUARDS_MAX, Guard, Guarded, Guards};
 pub use state::handover::Handover;
 pub use state::instrument_limits::InstrumentLimits;

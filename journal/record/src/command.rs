@@ -691,6 +691,16 @@ bodies! {
         9 _reserved: [u8; 7],
     }
 
+    /// Sets what applies to every firm and session that has no setting of its own. Requires the feature
+    /// `corrections_0_4`.
+    SetFirmDefaults / ArchivedSetFirmDefaults = SET_FIRM_DEFAULTS(133, "set_firm_defaults") v 1 Reject, 8 bytes {
+        /// 0 = no limit.
+        0 open_orders_max: u32,
+        /// `N`, `O`, `B` or `D`; 0 = a firm may trade with itself.
+        4 self_trade_mode: u8 => letter,
+        5 _reserved: [u8; 3],
+    }
+
     /// The cluster's membership and acknowledgement policy. Only Raft reads it. It is the only
     /// record of a `Membership` batch and takes effect when that batch is committed. The first
     /// three fields hold node ids in ascending order, then zeros.

@@ -3,7 +3,7 @@
 
 use super::error::{DefinitionError, FileError};
 use super::{Config, DayConfig, FirmConfig, InstrumentConfig, Invalid, SessionConfig, explain};
-use super::{NotionalConfig, PrecisionConfig, SetCapacity, capacity_fields};
+use super::{FirmDefaultsConfig, NotionalConfig, PrecisionConfig, SetCapacity, capacity_fields};
 use crate::keys::keys;
 use lockstep_runtime::notation::{escaped, without_hashes};
 use serde::Deserialize;
@@ -18,6 +18,7 @@ pub struct DefinitionFile {
     pub day: Option<DayConfig>,
     pub notional: Option<NotionalConfig>,
     pub precision: PrecisionConfig,
+    pub firm_defaults: FirmDefaultsConfig,
     #[serde(rename = "firm")]
     pub firms: Vec<FirmConfig>,
     #[serde(rename = "session")]
@@ -77,6 +78,7 @@ impl Config {
             day: Some(self.day.clone()),
             notional: Some(self.notional.clone()).filter(|it| *it != NotionalConfig::default()),
             precision: self.precision.clone(),
+            firm_defaults: self.firm_defaults,
             firms: self.firms.clone(),
             sessions: self.sessions.clone(),
             instruments: self.instruments.clone(),

@@ -340,8 +340,8 @@ pub enum DefinitionError {
     #[error("permitted_firms has {count} entries: must have at most {max}")]
     TooManyPermittedFirms { count: usize, max: usize },
     #[error(
-        "{name}: unknown section; a definition has [capacity], [day], [notional], [precision], [[firm]], [[session]] \
-         and [[instrument]]"
+        "{name}: unknown section; a definition has [capacity], [day], [notional], [precision], [firm_defaults], [[firm]], \
+         [[session]] and [[instrument]]"
     )]
     UnknownSection { name: String },
     #[error(

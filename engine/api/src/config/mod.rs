@@ -15,6 +15,7 @@ pub mod definition;
 mod definition_file;
 mod error;
 mod feed;
+mod firm_defaults;
 mod gateway;
 mod instrument;
 mod invalid;
@@ -44,6 +45,7 @@ use definition::{InstrumentFields, SessionFields};
 pub use definition_file::DefinitionFile;
 pub use error::{DayError, DefinitionError, FileError, InstrumentError, PasswordError, SettingError, ValueError};
 pub use feed::FeedConfig;
+pub use firm_defaults::FirmDefaultsConfig;
 pub use gateway::{GATEWAY_PORT, GatewayConfig, GatewayName, REQUEST_BUFFER_BYTES_MIN, RelayConfig, RelayThreadConfig};
 pub use instrument::InstrumentConfig;
 pub use invalid::{Entry, Invalid};
@@ -107,6 +109,8 @@ pub struct Config {
     pub notional: NotionalConfig,
     #[serde(default, skip_serializing_if = "PrecisionConfig::is_empty")]
     pub precision: PrecisionConfig,
+    #[serde(default, skip_serializing_if = "FirmDefaultsConfig::is_empty")]
+    pub firm_defaults: FirmDefaultsConfig,
     #[serde(default, skip_serializing_if = "SeedConfig::is_empty")]
     pub seed: SeedConfig,
     #[serde(default)]

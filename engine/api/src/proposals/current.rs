@@ -6,11 +6,11 @@ use super::ids::InstrumentIds;
 use crate::config::capacity_fields;
 use crate::config::definition::{InstrumentDefinition, SessionDefinition, trimmed};
 use crate::config::{
-    DayConfig, FirmConfig, InstrumentConfig, LimitsConfig, NotionalConfig, PrecisionConfig, SessionConfig,
-    ThrottleConfig,
+    DayConfig, FirmConfig, FirmDefaultsConfig, InstrumentConfig, LimitsConfig, NotionalConfig, PrecisionConfig,
+    SessionConfig, ThrottleConfig,
 };
 use lockstep_core::inspect::Schedule;
-use lockstep_core::{Bounds, Calendar, FeatureLimits, Features, Rates, RiskBounds, StateMachine};
+use lockstep_core::{Bounds, Calendar, FeatureLimits, Features, FirmDefaults, Rates, RiskBounds, StateMachine};
 use lockstep_record::command::SetDayTimes;
 use lockstep_record::{Currency, FirmId, InstrumentId, Locate, Sequence, SessionId, Timestamp};
 use serde::Serialize;
@@ -40,6 +40,7 @@ pub struct Settings {
     /// Times of the open day.
     pub(super) day_times: Option<SetDayTimes>,
     pub(super) rates: Rates,
+    pub(super) firm_defaults: FirmDefaults,
     /// The limits that features set for a new instrument.
     pub(super) feature_limits: FeatureLimits,
     /// The time of the last batch.
@@ -81,6 +82,7 @@ impl Settings {
             calendar: machine.calendar().copied(),
             day_times: day.open.then_some(day.times),
             rates: machine.rates(),
+            firm_defaults: machine.firm_defaults(),
             feature_limits: machine.feature_limits(InstrumentId(0)),
             now: machine.last_timestamp(),
             instrument_ids: InstrumentIds::of(machine),
@@ -205,6 +207,9 @@ impl VenueDefinition {
         if !self.precisions.is_empty() {
             let decimals = self.precisions.iter().map(|(asset, decimals)| (asset.to_string(), *decimals)).collect();
             write_table(&mut text, "[precision]", &PrecisionConfig { decimals });
+        }
+        if settings.features.corrections_0_4 {
+            write_table(&mut text, "[firm_defaults]", &FirmDefaultsConfig::from(settings.firm_defaults));
         }
         for firm in &self.firms {
             write_table(&mut text, "[[firm]]", &firm.config());

@@ -12,7 +12,9 @@ mod venue_state;
 use crate::admin::protocol::{Change, ChangeKind, SetCapacity};
 use crate::config::capacity_fields;
 use crate::config::definition::{self, Requirement, record};
-use crate::config::{DayConfig, DefinitionError, DefinitionFile, Entry, Invalid, NotionalConfig, PrecisionConfig};
+use crate::config::{
+    DayConfig, DefinitionError, DefinitionFile, Entry, FirmDefaultsConfig, Invalid, NotionalConfig, PrecisionConfig,
+};
 use crate::day;
 pub use current::{Firm, Instrument, Session, Settings, VenueDefinition};
 pub use ids::{InstrumentIds, free_ids};
@@ -88,6 +90,7 @@ pub fn plan(file: &DefinitionFile, venue: &VenueDefinition, prune: bool) -> Resu
         plan.change_section("notional", differences(&rates, wanted), vec![wanted.record(OPERATOR)?]);
     }
     plan.set_precisions(&file.precision, venue)?;
+    plan.set_firm_defaults(file.firm_defaults, settings);
     let firms = plan.define_firms(&file.firms, venue)?;
     plan.define_sessions(&file.sessions, venue, &firms, prune)?;
     plan.define_instruments(&file.instruments, venue, &calendar, new_calendar.is_some(), prune)?;
@@ -217,6 +220,17 @@ impl Plan {
         }
         self.unmet_by_sections.retain(|required| !required.is_met(&venue.settings.features));
         Ok(())
+    }
+
+    fn set_firm_defaults(&mut self, wanted: FirmDefaultsConfig, settings: &Settings) {
+        let before = settings.firm_defaults;
+        let after = wanted.over(before);
+        if after != before {
+            let fields = differences::<FirmDefaultsConfig>(&before.into(), &after.into());
+            self.change_section("firm_defaults", fields, vec![FirmDefaultsConfig::record(after, OPERATOR)]);
+            let required = FirmDefaultsConfig::requirements().into_iter();
+            self.unmet_by_sections.extend(required.filter(|required| !required.is_met(&settings.features)));
+        }
     }
 
     fn change_section(&mut self, section: &str, fields: Vec<String>, records: Vec<Vec<u8>>) {

@@ -12,9 +12,10 @@ use lockstep_record::command::{
     DayRoll, DefineFirm, DefineInstrument, DefineRule, DefineSession, DisableEntry, Disconnect, EnableEntry,
     EnterOrder, FinaliseFeature, Handover, Login, Logout, MassCancel, ModifyOrder, OperatorCancel, OperatorDisconnect,
     OperatorMassCancel, ReplaceOrder, ReportMember, ResetProtection, Resume, RetireInstrument, RevertFeature,
-    SetBounds, SetCalendar, SetDayTimes, SetEntryState, SetFeatureOperators, SetGrace, SetInstrumentState, SetLimits,
-    SetMembers, SetPosition, SetPrecision, SetProtection, SetProtocolLevel, SetRates, SetReferencePrice, SetRiskBounds,
-    SetSchedule, SetThrottle, SettleInstrument, SkipRecord, StartAuction, StartCancelOnly, StartTimeline, Transfer,
+    SetBounds, SetCalendar, SetDayTimes, SetEntryState, SetFeatureOperators, SetFirmDefaults, SetGrace,
+    SetInstrumentState, SetLimits, SetMembers, SetPosition, SetPrecision, SetProtection, SetProtocolLevel, SetRates,
+    SetReferencePrice, SetRiskBounds, SetSchedule, SetThrottle, SettleInstrument, SkipRecord, StartAuction,
+    StartCancelOnly, StartTimeline, Transfer,
 };
 use lockstep_record::event::{Control, EventSink, Refusal, RejectReason};
 use lockstep_record::{Body, Idempotency, Kind, PartTag, Partition, Policy, Record, SessionId};
@@ -84,7 +85,11 @@ impl StateMachine {
             return Ok(());
         }
         let kind = record.header().kind;
-        let is_known = kind != Kind::SET_PRECISION || self.has_precisions();
+        let is_known = match kind {
+            Kind::SET_PRECISION => self.has_precisions(),
+            Kind::SET_FIRM_DEFAULTS => self.features.corrections_0_4,
+            _ => true,
+        };
         if (is_definition(record) || kind == Kind::SET_DAY_TIMES) && is_staged(record) && is_known {
             return self.apply_staged(record, out);
         }
@@ -173,6 +178,9 @@ impl StateMachine {
             Kind::TRANSFER if self.features.funds => self.operator::<Transfer, S>(record, out, Self::transfer),
             Kind::SET_PRECISION if self.has_precisions() => {
                 self.operator::<SetPrecision, S>(record, out, Self::set_precision)
+            }
+            Kind::SET_FIRM_DEFAULTS if self.features.corrections_0_4 => {
+                self.operator::<SetFirmDefaults, S>(record, out, Self::set_firm_defaults)
             }
             Kind::DEFINE_RULE if self.features.rules => {
                 // In any other record the source is unknown, as it is to a binary without rules.

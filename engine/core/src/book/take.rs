@@ -75,7 +75,7 @@ pub(crate) struct Fill {
 /// Decides the outcome of each match, and receives the result.
 pub(crate) trait FillSink {
     #[inline(always)]
-    fn action_for(&mut self, _owner: u32) -> MatchAction {
+    fn action_for(&mut self, _owner: u32, _slot: u32) -> MatchAction {
         MatchAction::Trade
     }
 
@@ -196,7 +196,7 @@ impl OrderPool {
     ) -> Fill {
         work::step();
         let order = &mut self.orders[slot as usize];
-        let action = sink.action_for(order.owner);
+        let action = sink.action_for(order.owner, slot);
         let quantity = wanted.min(order.open);
         let (resting_loss, aggressor_loss) = match action {
             MatchAction::Trade | MatchAction::Decrement => (quantity, quantity),

@@ -3,6 +3,7 @@
 use super::load::Loaded;
 use super::walk::{Reader, Walk, Writer};
 use crate::state::band::{BandState, ReferenceParameters};
+use crate::state::firm::FirmDefaults;
 use crate::state::machine::StateMachine;
 use crate::state::risk::EntryState;
 use crate::state::suspension::Suspension;
@@ -13,6 +14,7 @@ impl StateMachine {
         for id in self.instruments.defined() {
             walk_band(writer, &mut self.instruments.phase(id).band.clone());
         }
+        walk_firm_defaults(writer, &mut self.firm_defaults());
         writer.flag(&mut self.suspension.is_some());
         if let Some(Suspension { are_halts_done, halted }) = &self.suspension {
             writer.flag(&mut are_halts_done.clone());
@@ -31,6 +33,7 @@ impl StateMachine {
                 self.arm(id);
             }
         }
+        walk_firm_defaults(reader, &mut self.sessions.firm_defaults);
         self.read_suspension(reader)
     }
 
@@ -68,5 +71,14 @@ fn walk_band(walk: &mut impl Walk, band: &mut BandState) {
     walk.u64(&mut auction_from.0);
     if !band.parameters.is_legal() {
         walk.refuse("a drift limit is above 100 %");
+    }
+}
+
+fn walk_firm_defaults(walk: &mut impl Walk, defaults: &mut FirmDefaults) {
+    let FirmDefaults { open_orders_max, self_trade_mode } = defaults;
+    walk.u32(open_orders_max);
+    walk.u8(self_trade_mode);
+    if !defaults.is_legal() {
+        walk.refuse("the venue's self-trade prevention mode is unknown");
     }
 }

@@ -228,7 +228,8 @@ impl StateMachine {
         if kept && !self.orders_have_positions() {
             return Err(reader.invalid("a live order's firm has no position"));
         }
-        if kept || is_limited || self.risk.ledger.is_used() {
+        self.apply_firm_defaults();
+        if kept || is_limited || self.firm_defaults().open_orders_max != 0 || self.risk.ledger.is_used() {
             self.track();
         }
         Ok(())
@@ -311,7 +312,8 @@ fn walk_firm(walk: &mut impl Walk, firm: &mut Firm) {
 fn walk_usage(walk: &mut impl Walk, usage: &mut LimitUsage) {
     let LimitUsage {
         limits,
-        exposure: _, // calculated from the live orders
+        exposure: _,        // calculated from the live orders
+        open_orders_max: _, // derived
     } = usage;
     limits.walk(walk);
 }

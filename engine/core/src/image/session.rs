@@ -48,6 +48,7 @@ pub(super) fn walk_session(walk: &mut impl Walk, session: &mut Session) {
         disabled,
         self_trade_group,
         self_trade_mode,
+        default_self_trade_mode: _, // derived
         level,
     } = session;
     walk.flag(connected);

@@ -38,6 +38,7 @@ impl StateMachine {
             self.order_rules.reset_firm_state(firm);
         }
         *self.firms.code_mut(firm) = body.code;
+        self.apply_firm_default(firm);
         Ok(())
     }
 
@@ -135,6 +136,7 @@ impl StateMachine {
         // permitted.
         let disabled = session.firms().zip(0u32..).filter(|(firm, _)| before.is_disabled(*firm));
         session.disabled = disabled.fold(0, |mask, (_, at)| mask | 1 << at);
+        self.apply_session_default(id);
         if is_other_user && before.level != 0 {
             // The new user's client may not support the fields of that level, or Session Terms.
             self.sessions.set_level(id, 0);

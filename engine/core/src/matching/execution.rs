@@ -43,13 +43,18 @@ impl StateMachine {
             || (self.pegs.any() && self.pegs.any_of(id.0) && self.first_peg_against(id, side, limit).is_some())
     }
 
-    /// The self-trade prevention mode of an order: its own, or its session's.
+    /// The self-trade prevention mode of an order: its own, or else its session's or the venue's.
     #[inline(always)]
     pub(crate) fn self_trade_of(&self, owner: u32, own: u8) -> u8 {
         match own {
-            0 => self.sessions.get(owner_session(owner)).self_trade_mode,
+            0 => self.sessions.get(owner_session(owner)).default_self_trade_mode,
             own => own,
         }
+    }
+
+    /// Returns whether the live order in `slot` belongs to the party of an aggressor with a self-trade prevention mode.
+    pub(crate) fn is_own_order(&self, order: &Aggressor, detail: &Detail, slot: u32, owner: u32) -> bool {
+        self.sessions.same_party((order.owner, detail), (owner, &self.details[slot as usize]))
     }
 }
 
@@ -148,8 +153,10 @@ struct Against<'a> {
 
 impl<S: EventSink> FillSink for Executions<'_, '_, S> {
     #[inline(always)]
-    fn action_for(&mut self, owner: u32) -> MatchAction {
-        if self.self_trade == 0 || !self.sessions.same_party(self.owner, owner) {
+    fn action_for(&mut self, owner: u32, slot: u32) -> MatchAction {
+        if self.self_trade == 0
+            || !self.sessions.same_party((self.owner, self.detail), (owner, &self.details[slot as usize]))
+        {
             return MatchAction::Trade;
         }
         self_trade_action(self.self_trade)
@@ -527,7 +534,7 @@ impl StateMachine {
             return self.execute_capped(order, cap, budget, detail, out);
         }
         if !order.min_quantity.is_zero()
-            && let Some(outcome) = self.miss_minimum(order)
+            && let Some(outcome) = self.miss_minimum(order, detail)
         {
             return outcome;
         }

@@ -13,6 +13,7 @@ use crate::matching::minimum::{Liquidity, Next};
 use crate::matching::outbox::Outbox;
 use crate::state::book_kind::BookKind;
 use crate::state::machine::StateMachine;
+use crate::state::order::Detail;
 use crate::state::ouch::self_trade;
 use crate::state::peg::{Peg, PricedPeg};
 use crate::state::trading_state::TradingState;
@@ -24,7 +25,12 @@ impl StateMachine {
     /// Prepares for an aggressor. Returns false if more than `work_max` expired orders are in its way.
     #[cold]
     #[inline(never)]
-    pub(crate) fn clear_for_order<S: EventSink>(&mut self, order: &Aggressor, out: &mut Outbox<'_, S>) -> bool {
+    pub(crate) fn clear_for_order<S: EventSink>(
+        &mut self,
+        order: &Aggressor,
+        detail: &Detail,
+        out: &mut Outbox<'_, S>,
+    ) -> bool {
         // Otherwise large batches of short-lived orders could expire faster than the slices remove them.
         if order.admitted.deadline != Timestamp(0)
             && let Some(slot) = self.first_timed_out()
@@ -33,13 +39,14 @@ impl StateMachine {
         }
         let id = order.instrument;
         let budget = &mut { self.features.work_max };
-        (!self.pegs.any_of(id.0) || self.clear_quote(id, budget, out)) && self.clear_reach(order, budget, out)
+        (!self.pegs.any_of(id.0) || self.clear_quote(id, budget, out)) && self.clear_reach(order, detail, budget, out)
     }
 
     /// Like [`Self::clear_for_order`], for a new pegged order.
     pub(crate) fn clear_for_new_peg<S: EventSink>(
         &mut self,
         mut order: Aggressor,
+        detail: &Detail,
         peg: &Peg,
         out: &mut Outbox<'_, S>,
     ) -> bool {
@@ -50,7 +57,7 @@ impl StateMachine {
         }
         self.peg_tick(id, order.admitted.side, peg).is_none_or(|tick| {
             order.admitted.limit = Limit::Tick(tick);
-            self.clear_reach(&order, budget, out)
+            self.clear_reach(&order, detail, budget, out)
         })
     }
 
@@ -70,7 +77,8 @@ impl StateMachine {
         }
         self.clear_quote(id, &mut budget, out);
         if budget == work_max {
-            self.clear_reach(&self.aggressor_from_peg(priced, id), &mut budget, out);
+            let detail = self.details[priced.slot as usize];
+            self.clear_reach(&self.aggressor_from_peg(priced, id), &detail, &mut budget, out);
         }
         budget != work_max
     }
@@ -91,7 +99,13 @@ impl StateMachine {
 
     /// Removes the expired orders within an aggressor's limit, in priority order, until the live ones before them would
     /// fill it or use up its executions.
-    fn clear_reach<S: EventSink>(&mut self, order: &Aggressor, budget: &mut u32, out: &mut Outbox<'_, S>) -> bool {
+    fn clear_reach<S: EventSink>(
+        &mut self,
+        order: &Aggressor,
+        detail: &Detail,
+        budget: &mut u32,
+        out: &mut Outbox<'_, S>,
+    ) -> bool {
         let post_only = order.admitted.post_only;
         let is_allocated = !post_only && self.instruments.get(order.instrument).allocation != Allocation::PriceTime;
         let mut wanted = order.open;
@@ -115,7 +129,7 @@ impl StateMachine {
             while slot != NONE && (whole.is_some() || (!wanted.is_zero() && visits != 0)) {
                 let resting = *self.pool.order(slot);
                 if !self.is_expired(slot) {
-                    wanted = wanted.saturating_sub(self.absorbed(order, &resting, &next));
+                    wanted = wanted.saturating_sub(self.absorbed(order, detail, slot, &resting, &next));
                     visits = visits.saturating_sub(1);
                 } else if !self.clear_one(slot, budget, out) {
                     return false;
@@ -133,10 +147,10 @@ impl StateMachine {
     }
 
     /// The quantity that an aggressor is certain to lose before it can pass a live order.
-    fn absorbed(&self, order: &Aggressor, resting: &Order, at: &Next) -> Quantity {
+    fn absorbed(&self, order: &Aggressor, detail: &Detail, slot: u32, resting: &Order, at: &Next) -> Quantity {
         let is_over_notional = matches!(at, Next::Pegged(priced) if self.exceeds_notional(priced));
         let is_prevented =
-            order.self_trade == self_trade::CANCEL_OLDEST && self.sessions.same_party(order.owner, resting.owner);
+            order.self_trade == self_trade::CANCEL_OLDEST && self.is_own_order(order, detail, slot, resting.owner);
         if is_over_notional || is_prevented { Quantity::ZERO } else { resting.open }
     }
 

@@ -38,6 +38,11 @@ impl StateMachine {
         self.risk.conversion.notional_limits += u32::from(limits.limits_notional());
         self.risk.conversion.notional_limits -= u32::from(before.limits_notional());
         self.risk.converts |= limits.quantity_exponent != 0;
+        match scope {
+            Scope::Session(id) => self.apply_session_default(id),
+            Scope::Firm(id) => self.apply_firm_default(id),
+            Scope::Venue | Scope::Node => {}
+        }
         self.ensure_tracking();
         Ok(())
     }
@@ -152,10 +157,10 @@ impl LimitUsage {
     /// exceeded.
     #[inline(always)]
     fn exceeded(&self, increment: &Increment) -> u32 {
-        let Self { exposure, limits } = self;
+        let Self { exposure, limits, open_orders_max } = self;
         let open_orders = i64::from(exposure.open_orders) + increment.orders;
         let open_notional = exposure.open_notional as i128 + increment.notional;
-        let most = limits.open_orders_max;
+        let most = *open_orders_max;
         let quantity = (limits.order_quantity_max != 0) & (increment.total > Quantity(limits.order_quantity_max));
         let notional = exceeds(limits.order_notional_max, increment.worth);
         let orders = increment.may_rest & (most != 0) & (open_orders > i64::from(most));
@@ -260,12 +265,14 @@ impl StateMachine {
         let unit = conversion.units(id).quantity_unit();
         let worth = |quantity| conversion.value(id, notional(incoming.price, quantity));
         let mut bits = 0;
-        for (LimitUsage { exposure, limits }, totals) in self.risk.usages(incoming.session, incoming.firm) {
+        for (LimitUsage { exposure, limits, open_orders_max }, totals) in
+            self.risk.usages(incoming.session, incoming.firm)
+        {
             let quantity = limits.is_exceeded(limits.order_quantity_max.into(), incoming.total.into(), unit);
             let limit = limits.order_notional_max;
             let single = limit != 0 && worth(incoming.total) > Notional::plain(limit.into());
             let open_orders = i128::from(exposure.open_orders) + i128::from(freed == 0);
-            let orders = incoming.may_rest && exceeds(limits.open_orders_max.into(), open_orders);
+            let orders = incoming.may_rest && exceeds((*open_orders_max).into(), open_orders);
             let limit = limits.open_notional_max;
             let open = limit != 0 && {
                 let all = conversion.sum(exposure.open_notional, totals).plus(worth(incoming.open));

@@ -17,6 +17,7 @@ use crate::matching::admission::Admitted;
 use crate::matching::execution::{Aggressor, Outcome, self_trade_action};
 use crate::state::extension::Draw;
 use crate::state::machine::StateMachine;
+use crate::state::order::Detail;
 use crate::state::peg::{PegWalk, PricedPeg};
 use crate::state::registry::SCAN_LIMIT;
 use crate::table::NONE;
@@ -94,6 +95,7 @@ impl Liquidity {
 struct Scan<'a> {
     machine: &'a StateMachine,
     order: &'a Aggressor,
+    detail: &'a Detail,
     /// The aggressor's quantity that would remain.
     open: Quantity,
     /// Quantity that would have traded.
@@ -105,30 +107,30 @@ struct Scan<'a> {
 impl StateMachine {
     /// The outcome of an order that must not trade, because it would miss its minimum quantity. `None` if it may trade.
     #[cold]
-    pub(crate) fn miss_minimum(&self, order: &Aggressor) -> Option<Outcome> {
-        let is_available = self.can_take_minimum(order);
-        let limited = is_available && !self.fits_work_limit(order);
+    pub(crate) fn miss_minimum(&self, order: &Aggressor, detail: &Detail) -> Option<Outcome> {
+        let is_available = self.can_take_minimum(order, detail);
+        let limited = is_available && !self.fits_work_limit(order, detail);
         (limited || !is_available).then(|| Outcome { limited, ..Outcome::untraded(order) })
     }
 
     /// Returns whether an order whose minimum is available reaches it within the work limit.
-    fn fits_work_limit(&self, order: &Aggressor) -> bool {
+    fn fits_work_limit(&self, order: &Aggressor, detail: &Detail) -> bool {
         let work_max = self.features.work_max;
         // Each execution trades a quantity of at least 1, unless it is prevented or cancels a
         // pegged order.
         let always_trades = order.self_trade == 0 && !self.pegs.any_of(order.instrument.0);
         (always_trades && order.min_quantity <= Quantity(work_max))
-            || self.scan_reaches_minimum(order, work_max, Scan::scan_rounds)
+            || self.scan_reaches_minimum(order, detail, work_max, Scan::scan_rounds)
     }
 
     /// Returns whether an order could trade its minimum quantity now, if there were no work limit.
-    fn can_take_minimum(&self, order: &Aggressor) -> bool {
+    fn can_take_minimum(&self, order: &Aggressor, detail: &Detail) -> bool {
         // Without self-trade prevention everything that rests may trade, so whole levels can be counted. Reserves are
         // counted only if this is not enough.
         let enough = order.self_trade == 0 && self.levels_reach_minimum(order);
         let counts_orders = order.self_trade != 0 || self.extensions.first_reserve(order.instrument) != NONE;
         let scan_limit = self.value_at(SCAN_LIMIT, order.instrument) as u32;
-        enough || (counts_orders && self.scan_reaches_minimum(order, scan_limit, Scan::scan_allocated))
+        enough || (counts_orders && self.scan_reaches_minimum(order, detail, scan_limit, Scan::scan_allocated))
     }
 
     fn levels_reach_minimum(&self, order: &Aggressor) -> bool {
@@ -153,11 +155,12 @@ impl StateMachine {
     fn scan_reaches_minimum<'a>(
         &'a self,
         order: &'a Aggressor,
+        detail: &'a Detail,
         scan_limit: u32,
         scan_allocated: fn(&mut Scan<'a>, u32),
     ) -> bool {
         let shared = self.instruments.get(order.instrument).allocation != Allocation::PriceTime;
-        let mut scan = Scan { machine: self, order, open: order.open, found: 0, left: scan_limit };
+        let mut scan = Scan { machine: self, order, detail, open: order.open, found: 0, left: scan_limit };
         for next in Liquidity::new(self, order).iter(self) {
             match next {
                 Next::Level(level, true) if shared => scan_allocated(&mut scan, level),
@@ -167,8 +170,9 @@ impl StateMachine {
                     // Over a notional limit the pegged order is cancelled instead of trading. It
                     // may fit again by the time it is reached, so the scan must still allow for
                     // self-trade prevention.
-                    let is_lost = scan.action(pegged.owner) == MatchAction::Trade && self.exceeds_notional(&priced);
-                    scan.match_order(pegged.owner, if is_lost { Quantity::ZERO } else { pegged.open });
+                    let is_lost =
+                        scan.action(priced.slot, pegged.owner) == MatchAction::Trade && self.exceeds_notional(&priced);
+                    scan.match_order(priced.slot, pegged.owner, if is_lost { Quantity::ZERO } else { pegged.open });
                 }
             }
             if scan.found >= u64::from(order.min_quantity) {
@@ -183,15 +187,15 @@ impl StateMachine {
 }
 
 impl Scan<'_> {
-    fn action(&self, owner: u32) -> MatchAction {
-        let own = self.order.self_trade != 0 && self.machine.sessions.same_party(self.order.owner, owner);
+    fn action(&self, slot: u32, owner: u32) -> MatchAction {
+        let own = self.order.self_trade != 0 && self.machine.is_own_order(self.order, self.detail, slot, owner);
         if own { self_trade_action(self.order.self_trade) } else { MatchAction::Trade }
     }
 
-    fn match_order(&mut self, owner: u32, shown: Quantity) {
+    fn match_order(&mut self, slot: u32, owner: u32, shown: Quantity) {
         self.left = self.left.saturating_sub(1);
         let quantity = shown.min(self.open);
-        match self.action(owner) {
+        match self.action(slot, owner) {
             MatchAction::Trade => {
                 self.found += u64::from(quantity);
                 self.open -= quantity;
@@ -211,7 +215,7 @@ impl Scan<'_> {
                 let order = self.machine.pool.order(slot);
                 let shown = self.displays(slot, order.open, round);
                 anything |= !shown.is_zero();
-                self.match_order(order.owner, shown);
+                self.match_order(slot, order.owner, shown);
                 if self.open.is_zero() || self.left == 0 {
                     return;
                 }
@@ -231,7 +235,7 @@ impl Scan<'_> {
                 return;
             }
             self.left -= 1;
-            if self.action(self.machine.pool.order(slot).owner) != MatchAction::Trade {
+            if self.action(slot, self.machine.pool.order(slot).owner) != MatchAction::Trade {
                 self.open = Quantity::ZERO;
                 return;
             }

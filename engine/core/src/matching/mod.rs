@@ -29,6 +29,7 @@ pub(crate) mod execution;
 pub(crate) mod expired;
 pub(crate) mod expiry;
 pub(crate) mod feature;
+mod firm_defaults;
 pub(crate) mod funds;
 #[cfg(feature = "future")]
 pub(crate) mod future;

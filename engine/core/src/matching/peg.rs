@@ -96,7 +96,7 @@ impl StateMachine {
         let side = order.admitted.side;
         // Valued before it trades, so that it counts at the price at which it was checked.
         let valuation = self.valuation(id, &order.admitted, price, 0);
-        if self.expiry.is_pending && !self.clear_for_new_peg(*order, &peg, out) {
+        if self.expiry.is_pending && !self.clear_for_new_peg(*order, detail, &peg, out) {
             return self.cancel_remainder(order, order.open, CancelReason::WorkLimit, out);
         }
         let mut left = order.open;

@@ -8,6 +8,7 @@ use crate::matching::outbox::Outbox;
 use crate::state::active::{FeatureState, Override, PreviousValue};
 use crate::state::band::ReferenceParameters;
 use crate::state::day::ClockChange;
+use crate::state::firm::FirmDefaults;
 use crate::state::guard::Guards;
 use crate::state::machine::StateMachine;
 use crate::state::registry::{CORRECTIONS_0_3, CORRECTIONS_0_4, FUNDS, Feature, RULES_2};
@@ -194,10 +195,11 @@ impl StateMachine {
     /// Returns whether the definition has a value that needs the feature `corrections_0_4`.
     pub(crate) fn has_keys_of_0_4(&self) -> bool {
         let mut phases = self.instruments.defined().map(|id| self.instruments.phase(id));
-        phases.any(|phase| {
-            phase.band.parameters != ReferenceParameters::NONE
-                || phase.parameters.collar_action == collar_action::REPRICE
-        })
+        self.firm_defaults() != FirmDefaults::default()
+            || phases.any(|phase| {
+                phase.band.parameters != ReferenceParameters::NONE
+                    || phase.parameters.collar_action == collar_action::REPRICE
+            })
     }
 
     /// Like [`Self::remove_corrections_state`], after a revert of `corrections_0_4`.

@@ -11,13 +11,14 @@ use crate::matching::outbox::Outbox;
 use crate::matching::pending_units::PendingUnits;
 use crate::state::bounds::Bounds;
 use crate::state::drop_copy::DropCopySession;
+use crate::state::firm::FirmDefaults;
 use crate::state::machine::StateMachine;
 use crate::state::risk::RiskBounds;
 use crate::state::staging::{RecordBuffer, StagedRecords};
 use alloc::collections::{BTreeMap, BTreeSet};
 use lockstep_record::command::{
     ArchivedCommitDefinition, DefineFirm, DefineInstrument, DefineSession, RetireInstrument, SetBounds, SetCalendar,
-    SetDayTimes, SetLimits, SetPrecision, SetRates, SetRiskBounds, SetSchedule, SetThrottle,
+    SetDayTimes, SetFirmDefaults, SetLimits, SetPrecision, SetRates, SetRiskBounds, SetSchedule, SetThrottle,
 };
 use lockstep_record::event::{EventSink, Refusal};
 use lockstep_record::{
@@ -39,6 +40,7 @@ pub(crate) fn is_definition(record: &Record<'_>) -> bool {
             | Kind::SET_LIMITS
             | Kind::SET_RATES
             | Kind::SET_PRECISION
+            | Kind::SET_FIRM_DEFAULTS
             | Kind::SET_THROTTLE
     )
 }
@@ -262,6 +264,8 @@ impl StateMachine {
         } else if let Some(body) = record.body::<SetPrecision>().filter(|_| self.has_precisions()) {
             let asset = self.check_precision(body, pending.units.new_precisions)?;
             pending.units.new_precisions += usize::from(self.precision(asset).is_none());
+        } else if let Some(body) = record.body::<SetFirmDefaults>().filter(|_| self.features.corrections_0_4) {
+            FirmDefaults::of(body).ok_or(Refusal::Value)?;
         } else if let Some(body) = record.body::<SetThrottle>() {
             self.check_throttle(body, pending)?;
         } else if let Some(body) = record.body::<SetCalendar>() {

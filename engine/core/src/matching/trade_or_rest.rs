@@ -28,7 +28,7 @@ impl StateMachine {
         if self.instruments.get(order.instrument).collared {
             return self.trade_in_collar(order, None, detail, out);
         }
-        if self.expiry.is_pending && !self.clear_for_order(order, out) {
+        if self.expiry.is_pending && !self.clear_for_order(order, detail, out) {
             return self.cancel_remainder(order, order.open, CancelReason::WorkLimit, out);
         }
         if order.admitted.post_only && self.would_take(order) {
@@ -48,7 +48,7 @@ impl StateMachine {
         detail: &Detail,
         out: &mut Outbox<'_, S>,
     ) {
-        if self.expiry.is_pending && !self.clear_for_order(order, out) {
+        if self.expiry.is_pending && !self.clear_for_order(order, detail, out) {
             return self.cancel_remainder(order, order.open, CancelReason::WorkLimit, out);
         }
         if order.admitted.post_only && self.would_take(&self.within_band(order)) {

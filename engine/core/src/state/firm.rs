@@ -1,8 +1,10 @@
 //! Firms: a table of their codes by id.
 
+use crate::state::ouch::self_trade;
 use crate::table::grow_table;
 use alloc::vec::Vec;
 use lockstep_record::FirmId;
+use lockstep_record::command::ArchivedSetFirmDefaults;
 
 /// Codes of the firms, by id. A code of spaces means that the firm is not defined.
 #[derive(Debug)]
@@ -41,5 +43,28 @@ impl Firms {
     pub fn defined(&self) -> impl Iterator<Item = (FirmId, [u8; 4])> + '_ {
         let codes = self.codes.iter().zip(0..);
         codes.filter(|(code, _)| **code != BLANK_FIRM).map(|(code, id)| (FirmId(id), *code))
+    }
+}
+
+/// What applies to firms and sessions without a setting of their own. It requires the feature `corrections_0_4`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct FirmDefaults {
+    /// The limit of a firm's open orders; 0 = none.
+    pub open_orders_max: u32,
+    /// The self-trade prevention mode: `N`, `O`, `B` or `D`. Unless it is 0, the orders of one firm are one party.
+    pub self_trade_mode: u8,
+}
+
+impl FirmDefaults {
+    /// `None` if a value is not valid.
+    pub(crate) fn of(body: &ArchivedSetFirmDefaults) -> Option<Self> {
+        let defaults =
+            Self { open_orders_max: body.open_orders_max.to_native(), self_trade_mode: body.self_trade_mode };
+        defaults.is_legal().then_some(defaults)
+    }
+
+    pub(crate) fn is_legal(&self) -> bool {
+        use self_trade::{CANCEL_BOTH, CANCEL_NEWEST, CANCEL_OLDEST, DECREMENT};
+        matches!(self.self_trade_mode, 0 | CANCEL_NEWEST | CANCEL_OLDEST | CANCEL_BOTH | DECREMENT)
     }
 }

@@ -6,6 +6,7 @@ use crate::state::NEVER;
 use crate::state::channel::Channel;
 use crate::state::credential::PasswordHash;
 use crate::state::drop_copy::DropCopy;
+use crate::state::firm::FirmDefaults;
 use crate::state::gateway::GatewayConnection;
 use crate::state::order::Detail;
 use crate::state::order_counts::OrderCounts;
@@ -51,9 +52,10 @@ pub(crate) struct Session {
     /// First of its market-maker protections, by group.
     pub first_protection: u32,
     pub gateway: Gateway,
-    /// Self-trade prevention mode of orders which choose none: `N`, `O`, `B`, `D`; 0 = its orders may trade with each
-    /// other.
+    /// Self-trade prevention mode in its definition: `N`, `O`, `B`, `D`; 0 = none.
     pub self_trade_mode: u8,
+    /// The mode of orders which choose none: its own, or else the venue's. It is derived.
+    pub default_self_trade_mode: u8,
     pub permitted_count: u8,
     pub defined: bool,
     /// True if a connection of the current epoch exists.
@@ -116,6 +118,7 @@ pub(crate) const UNDEFINED: Session = Session {
     first_protection: NONE,
     gateway: Gateway(0),
     self_trade_mode: 0,
+    default_self_trade_mode: 0,
     permitted_count: 0,
     defined: false,
     connected: false,
@@ -190,6 +193,7 @@ pub(crate) struct Sessions {
     with_level: u32,
     /// The highest `credential_sequence` of all sessions.
     pub credential_sequence: Sequence,
+    pub firm_defaults: FirmDefaults,
 }
 
 /// The value that an order stores for its session and channel.
@@ -220,6 +224,7 @@ impl Sessions {
             sweeps: Sweeps::new(),
             order_counts: OrderCounts::new(),
             with_level: 0,
+            firm_defaults: FirmDefaults::default(),
             credential_sequence: Sequence(0),
         }
     }
@@ -420,12 +425,21 @@ impl Sessions {
         }
     }
 
-    /// Returns whether orders of these owners belong to one party, for self-trade prevention.
+    /// Returns whether an aggressor with a self-trade prevention mode and a resting order belong to one party. Each is
+    /// given by its owner and its detail.
     #[inline(always)]
-    pub fn same_party(&self, one: u32, other: u32) -> bool {
-        let one = owner_session(one);
-        let other = owner_session(other);
-        let group = self.get(one).self_trade_group;
+    pub fn same_party(&self, aggressor: (u32, &Detail), resting: (u32, &Detail)) -> bool {
+        let one = owner_session(aggressor.0);
+        let other = owner_session(resting.0);
+        let session = self.get(one);
+        if self.firm_defaults.self_trade_mode != 0 {
+            let is_same_firm = aggressor.1.firm() == resting.1.firm();
+            // The venue's mode must not keep the customers of one broker's session from trading with each other.
+            if is_same_firm || (session.self_trade_mode == 0 && aggressor.1.options.self_trade() == 0) {
+                return is_same_firm;
+            }
+        }
+        let group = session.self_trade_group;
         one == other || (group != 0 && group == self.get(other).self_trade_group)
     }
 

@@ -93,6 +93,12 @@ impl StateMachine {
         defined.then(|| self.risk.firm(id).usage.limits)
     }
 
+    /// [`Self::firm_limits`], with the venue's default where the firm has none.
+    pub fn firm_limits_in_force(&self, id: FirmId) -> Option<Limits> {
+        let own = self.firm_limits(id)?;
+        Some(Limits { open_orders_max: self.risk.firm(id).usage.open_orders_max, ..own })
+    }
+
     /// The tracked totals of a session's live orders. `None` while no limits or positions are in
     /// use.
     pub fn tracked_session_exposure(&self, id: SessionId) -> Option<Exposure> {

@@ -74,7 +74,7 @@ impl From<DropCopyScope> for DropCopy {
 #[serde(rename_all = "kebab-case")]
 #[repr(u8)]
 pub enum SelfTradeMode {
-    /// The orders trade.
+    /// The orders trade, unless `firm_defaults` has a mode.
     None = 0,
     /// The newer order is cancelled.
     Newest = b'N',

@@ -61,7 +61,7 @@ pub async fn firm(queries: &EngineQueries, request: &ShowFirm) -> Result<FirmDet
     let details = queries
         .ask(details, move |machine: &StateMachine, (firm, usage)| {
             *firm = machine.firm_of(id);
-            usage.limits = machine.firm_limits(FirmId(id));
+            usage.limits = machine.firm_limits_in_force(FirmId(id));
             usage.used = machine.tracked_firm_exposure(FirmId(id));
             usage.notional = machine.open_notional(Scope::Firm(FirmId(id)));
         })

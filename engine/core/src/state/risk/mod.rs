@@ -97,6 +97,8 @@ pub(crate) struct LimitUsage {
     /// Correct only while `tracking` is on.
     pub exposure: Exposure,
     pub limits: Limits,
+    /// The limit in force: that of `limits`, or else for a firm the venue's default. It is derived.
+    pub open_orders_max: u32,
 }
 
 /// Risk data of a session. It shares no cache line with another session.
@@ -279,7 +281,7 @@ impl Risk {
         if self.converts {
             return self.converted_price_cap(order, open, executed);
         }
-        let cap = |LimitUsage { exposure, limits }: &LimitUsage| {
+        let cap = |LimitUsage { exposure, limits, .. }: &LimitUsage| {
             let by_order = match limits.order_notional_max {
                 0 => u64::MAX,
                 limit => limit / u64::from(open + executed),
@@ -300,7 +302,7 @@ impl Risk {
         let id = order.instrument;
         let own = conversion.value(id, notional(order.price, open));
         let mut cap = u64::MAX;
-        for (LimitUsage { exposure, limits }, totals) in self.usages(order.session, order.firm) {
+        for (LimitUsage { exposure, limits, .. }, totals) in self.usages(order.session, order.firm) {
             if limits.order_notional_max != 0 {
                 let budget = Notional::plain(limits.order_notional_max.into());
                 cap = cap.min(conversion.price_within(id, open + executed, budget));

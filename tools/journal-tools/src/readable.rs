@@ -74,11 +74,13 @@ fn scaled(name: &str, value: &Value, scale: Option<Scale>) -> Option<String> {
         | "discretion_price"
         | "price_min"
         | "price_max"
+        | "initial_reference_price"
         | "tick_size"
         | "peg_offset"
         | "trail_offset"
         | "discretion_peg_offset" => price(units),
-        "order_notional_min" => match scale {
+        "reference_drift_max" => format!("{}%", Decimal::new(units, -2).trimmed()),
+        "order_notional_min" | "reference_notional_min" => match scale {
             Some(scale) => Decimal::notional(units, scale).trimmed().to_string(),
             None => unscaled(units),
         },

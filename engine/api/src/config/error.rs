@@ -263,6 +263,14 @@ pub enum InstrumentError {
     NotionalMinWithPriceMin { value: Decimal },
     #[error("order_notional_min = {value}: the largest order is worth {max}")]
     NotionalMinTooHigh { value: Decimal, max: Decimal },
+    #[error("initial_reference_price = {value}: must be {min} to {max}, or \"none\"")]
+    InitialReferencePrice { value: Decimal, min: Decimal, max: Decimal },
+    #[error("reference_drift_max = \"{value}%\": must be at most 100%")]
+    DriftMax { value: Decimal },
+    #[error(
+        "price_min: reference_notional_min and reference_drift_max need positive prices. Set them to \"none\" and \"0%\""
+    )]
+    ReferenceWithPriceMin,
     #[error("{key} = 0: must be above 0, or \"none\" for no limit")]
     ZeroLimit { key: String },
     #[error("quantity_decimals = {decimals}: must be 0 to {max}")]

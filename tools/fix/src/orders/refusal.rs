@@ -42,7 +42,7 @@ impl Refusal {
         let known = RejectReason::from_code(code);
         let reason = match known {
             Some(InvalidSymbol) => Reason::UnknownSymbol,
-            Some(DestinationClosed | Halted | CancelOnly) => Reason::Closed,
+            Some(DestinationClosed | Halted | CancelOnly | NoReferencePrice) => Reason::Closed,
             Some(SharesExceedThreshold | ExceedsMaxNotional | RiskAggregateExposure) => Reason::ExceedsLimit,
             Some(RiskSingleOrderNotional | RiskMaxQuantity | RiskPortMessageRate) => Reason::ExceedsLimit,
             Some(InsufficientFunds | InstrumentPositionLimit | RiskSymbolMessageRate) => Reason::ExceedsLimit,

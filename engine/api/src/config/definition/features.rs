@@ -25,6 +25,11 @@ impl Requirement {
         Self { key, feature, value: 1 }
     }
 
+    /// `key` requires the feature `corrections_0_4`, and so the one on which that builds.
+    pub fn corrections_0_4(key: &'static str) -> [Self; 2] {
+        ["corrections_0_3", "corrections_0_4"].map(|feature| Self::new(key, feature))
+    }
+
     /// For a feature that is not a flag.
     pub const fn with_value(self, value: u64) -> Self {
         Self { value, ..self }

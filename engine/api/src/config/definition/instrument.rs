@@ -7,7 +7,7 @@ use super::record::record;
 use super::text::trimmed;
 use crate::config::error::InstrumentError;
 use crate::config::real::{OrNone, units};
-use lockstep_core::inspect::{Allocation, AuctionParameters};
+use lockstep_core::inspect::{Allocation, AuctionParameters, ReferenceParameters};
 use lockstep_core::{DirectoryEntry, FeatureLimits, PRICE_CEILING, QUANTITY_CEILING, StateMachine, TICK_BANDS_MAX};
 use lockstep_record::Scale;
 use lockstep_record::command::DefineInstrument;
@@ -29,6 +29,7 @@ pub struct InstrumentDefinition {
     pub tick_bands: [Option<lockstep_core::TickBand>; TICK_BANDS_MAX],
     pub allocation: Allocation,
     pub parameters: AuctionParameters,
+    pub reference: ReferenceParameters,
     /// `None` if it is not funded.
     pub funding: Option<Funding>,
     /// `None` if it is not a contract.
@@ -48,6 +49,7 @@ impl InstrumentDefinition {
             tick_bands: [None; TICK_BANDS_MAX],
             allocation: Allocation::PriceTime,
             parameters: AuctionParameters::NONE,
+            reference: ReferenceParameters::NONE,
             funding: None,
             expires_at: None,
         }
@@ -68,6 +70,7 @@ impl InstrumentDefinition {
             tick_bands: std::array::from_fn(|_| bands.next()),
             allocation: instrument.allocation,
             parameters: machine.auction_parameters(id)?,
+            reference: machine.reference_parameters(id)?,
             funding: machine.funding(id),
             expires_at: instrument.expires_at,
         })
@@ -88,6 +91,7 @@ impl InstrumentDefinition {
             }
         }
         self.set_limits(fields, &before)?;
+        self.set_reference(fields, &before)?;
         self.set_funding(fields)?;
         self.expires_at = fields.expires_at.map_or(self.expires_at, |it| it.0);
         for (tag, raw) in fields.part_values() {
@@ -103,6 +107,7 @@ impl InstrumentDefinition {
         required.extend(self.funding.map(|_| Requirement::new("funded", "funds")));
         required.extend(self.quote_fee_max().map(|_| Requirement::new("quote_fee_max", "corrections_0_3")));
         required.extend(self.limits_requirement());
+        required.extend(self.band_requirements());
         required
     }
 
@@ -239,7 +244,7 @@ impl InstrumentDefinition {
             Allocation::ProRata { minimum } => (AllocationMethod::ProRata, Some(self.quantity(minimum)), None),
             Allocation::TopShare { percent } => (AllocationMethod::TopShare, None, Some(percent)),
         };
-        self.limit_fields(InstrumentFields {
+        let fields = InstrumentFields {
             tick_size: Some(self.price(self.tick_size)),
             price_min: Some(OrNone(self.price_min.map(|price| self.price(price)))),
             lot_size: Some(self.quantity(self.lot_size)),
@@ -254,7 +259,8 @@ impl InstrumentDefinition {
             taker_fee: self.funding.map(|it| it.taker_fee.into()),
             quote_fee_max: self.funding.map(|it| it.quote_fee_max.into()),
             ..InstrumentFields::from_parts(|tag| self.parameters.get(tag)).with_reference_data(&self.entry.data)
-        })
+        };
+        self.reference_fields(self.limit_fields(fields))
     }
 
     /// Checks the values as the state machine will. The error begins with the key, and names its value and its limit.
@@ -319,6 +325,7 @@ impl InstrumentDefinition {
             });
         }
         self.check_limits()?;
+        self.check_reference()?;
         self.check_funding()?;
         self.check_parameters()
     }
@@ -378,6 +385,7 @@ impl InstrumentDefinition {
             parts.push((PartTag::ORDER_QUANTITY_MAX, self.entry.quantity_max.to_le_bytes().to_vec()));
         }
         parts.extend(self.limit_parts());
+        parts.extend(self.reference_parts());
         let expiry = |at: Timestamp| (PartTag::EXPIRES_AT, at.0.to_le_bytes().to_vec());
         parts.extend(self.expires_at.map(expiry));
         parts.extend(self.funding.map(|it| (PartTag::FUNDING, it.to_bytes().to_vec())));
@@ -391,7 +399,7 @@ const fn default_tick_size(scale: Scale) -> u32 {
     if scale.price_decimals() == Scale::DEFAULT.price_decimals() { 100 } else { 1 }
 }
 
-fn price_units<T: TryFrom<i128>>(key: &str, price: Decimal, exponent: i8) -> Result<T, InstrumentError> {
+pub(super) fn price_units<T: TryFrom<i128>>(key: &str, price: Decimal, exponent: i8) -> Result<T, InstrumentError> {
     units(key, price, exponent).map_err(|why| InstrumentError::PriceUnits { why, decimals: -exponent })
 }
 

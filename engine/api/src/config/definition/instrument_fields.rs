@@ -106,7 +106,8 @@ pub struct InstrumentFields {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long, value_name = "PERCENT")]
     pub static_collar: Option<Value<Percent>>,
-    /// Maximum distance of a trade from the last trade price, at most 100%. 0% disables the collar.
+    /// Like `static_collar`; the narrower one applies. Without the feature `corrections_0_4`, it counts from the last
+    /// trade price.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long, value_name = "PERCENT")]
     pub dynamic_collar: Option<Value<Percent>>,
@@ -115,8 +116,7 @@ pub struct InstrumentFields {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long, value_name = "N")]
     pub static_collar_ticks: Option<u32>,
-    /// Maximum distance of a trade from the last trade price, in ticks. 0 disables the collar. If it is omitted, a
-    /// new `tick_size` keeps its width.
+    /// Like `dynamic_collar`, in ticks. 0 disables the collar. If it is omitted, a new `tick_size` keeps its width.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long, value_name = "N")]
     pub dynamic_collar_ticks: Option<u32>,
@@ -124,6 +124,22 @@ pub struct InstrumentFields {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long)]
     pub collar_action: Option<CollarAction>,
+    /// The reference price of a collared instrument that has none yet, or `none`. Without a reference price, a funded
+    /// one takes no orders. Changing this key does not move an existing one: `lockstep admin set-reference-price` does.
+    /// Requires the feature `corrections_0_4`, like the next two keys.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[arg(long, value_name = "PRICE", allow_negative_numbers = true)]
+    pub initial_reference_price: Option<OrNone>,
+    /// What displayed orders must be worth to move the reference price, in the quote currency. With `none`, 500 times
+    /// `order_notional_min`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[arg(long, value_name = "AMOUNT")]
+    pub reference_notional_min: Option<OrNone>,
+    /// How far the reference price may move without an operator, at most 100%. A move that is slower than this much a
+    /// day does not count. With 0%, five times the wider collar.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[arg(long, value_name = "PERCENT")]
+    pub reference_drift_max: Option<Value<Percent>>,
     /// Duration of a volatility auction that a collar triggers, at most 24h.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long, value_name = "DURATION")]
@@ -170,6 +186,11 @@ impl InstrumentFields {
     pub(crate) fn omit_inactive(&mut self, features: &Features) {
         self.funded.take_if(|_| !features.funds);
         self.quote_fee_max.take_if(|_| !features.corrections_0_3);
+        if !features.corrections_0_4 {
+            self.initial_reference_price = None;
+            self.reference_notional_min = None;
+            self.reference_drift_max = None;
+        }
         if !features.instrument_limits {
             for limit in [&mut self.price_max, &mut self.order_notional_min, &mut self.position_max] {
                 limit.take_if(|it| it.0.is_none());
@@ -305,6 +326,8 @@ pub enum CollarAction {
     Reject = b'R',
     /// A volatility auction starts.
     Auction = b'V',
+    /// The order trades up to the edge, and rests there. Requires the feature `corrections_0_4`.
+    Reprice = b'P',
 }
 
 impl Stored for CollarAction {

@@ -38,7 +38,7 @@ impl InstrumentDefinition {
         }
     }
 
-    fn notional(&self, units: u64) -> Decimal {
+    pub(super) fn notional(&self, units: u64) -> Decimal {
         Decimal::notional(units, self.scale()).trimmed()
     }
 
@@ -94,7 +94,11 @@ impl InstrumentDefinition {
 }
 
 /// A limit in units of 10^`exponent`; 0 = none.
-fn limit<T: TryFrom<i128> + Default>(key: &str, value: Option<OrNone>, exponent: i8) -> Result<T, InstrumentError> {
+pub(super) fn limit<T: TryFrom<i128> + Default>(
+    key: &str,
+    value: Option<OrNone>,
+    exponent: i8,
+) -> Result<T, InstrumentError> {
     match value.and_then(|value| value.0) {
         None => Ok(T::default()),
         // Someone who writes 0 may mean that nothing is allowed.

@@ -12,6 +12,7 @@ mod instrument_fields;
 mod instrument_limits;
 mod record;
 mod reference_fields;
+mod reference_price;
 mod schedule;
 mod session;
 mod text;

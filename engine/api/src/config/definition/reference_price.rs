@@ -1,0 +1,89 @@
+//! The keys that say how an instrument's reference price begins and moves: their conversion from and to fields and
+//! parts, and their errors.
+
+use super::features::Requirement;
+use super::instrument::{InstrumentDefinition, price_units};
+use super::instrument_fields::{CollarAction, InstrumentFields};
+use super::instrument_limits::limit;
+use crate::config::error::InstrumentError;
+use crate::config::real::OrNone;
+use crate::config::units::Stored;
+use lockstep_core::inspect::{OptionalPrice, ReferenceParameters};
+use lockstep_record::PartTag;
+use lockstep_runtime::notation::Decimal;
+
+impl InstrumentDefinition {
+    /// Overrides the keys that are set. If the scale changes, an omitted one keeps its real value.
+    pub(super) fn set_reference(&mut self, fields: &InstrumentFields, before: &Self) -> Result<(), InstrumentError> {
+        let scale = self.scale();
+        let kept = before.reference_fields(InstrumentFields::default());
+        let first_price = match fields.initial_reference_price.or(kept.initial_reference_price).and_then(|it| it.0) {
+            Some(price) => Some(price_units::<i32>("initial_reference_price", price, scale.price_exponent())?),
+            None => None,
+        };
+        let notional_min = fields.reference_notional_min.or(kept.reference_notional_min);
+        let drift_max = fields.reference_drift_max.or(kept.reference_drift_max).raw().unwrap_or(0);
+        self.reference = ReferenceParameters {
+            // The one value that would mean "none" is out of range, like its neighbour.
+            first_price: first_price.map_or(OptionalPrice::NONE, |it| OptionalPrice::some(it.max(-i32::MAX).into())),
+            notional_min: limit("reference_notional_min", notional_min, scale.notional_exponent())?,
+            drift_max: u32::try_from(drift_max).unwrap_or(u32::MAX),
+        };
+        Ok(())
+    }
+
+    /// Adds the keys to `fields`.
+    pub(super) fn reference_fields(&self, fields: InstrumentFields) -> InstrumentFields {
+        let ReferenceParameters { first_price, notional_min, drift_max } = self.reference;
+        InstrumentFields {
+            initial_reference_price: Some(OrNone(first_price.get().map(|price| self.price(price)))),
+            reference_notional_min: Some(OrNone((notional_min != 0).then(|| self.notional(notional_min)))),
+            reference_drift_max: Stored::from_raw(drift_max.into()),
+            ..fields
+        }
+    }
+
+    /// The key, the tag and the value of each one that is set.
+    fn used_reference_keys(&self) -> impl Iterator<Item = (&'static str, PartTag, Vec<u8>)> {
+        let ReferenceParameters { first_price, notional_min, drift_max } = self.reference;
+        let first_price = first_price.get().map(|price| (price as i32).to_le_bytes().to_vec());
+        let notional_min = (notional_min != 0).then(|| notional_min.to_le_bytes().to_vec());
+        let drift_max = (drift_max != 0).then(|| drift_max.to_le_bytes().to_vec());
+        let all = [
+            ("initial_reference_price", PartTag::INITIAL_REFERENCE_PRICE, first_price),
+            ("reference_notional_min", PartTag::REFERENCE_NOTIONAL_MIN, notional_min),
+            ("reference_drift_max", PartTag::REFERENCE_DRIFT_MAX, drift_max),
+        ];
+        all.into_iter().filter_map(|(key, tag, value)| Some((key, tag, value?)))
+    }
+
+    pub(super) fn reference_parts(&self) -> impl Iterator<Item = (PartTag, Vec<u8>)> {
+        self.used_reference_keys().map(|(_, tag, value)| (tag, value))
+    }
+
+    pub(super) fn band_requirements(&self) -> impl Iterator<Item = Requirement> {
+        let reprices = self.parameters.collar_action == CollarAction::Reprice as u8;
+        let key = self.used_reference_keys().next().map(|(key, ..)| key);
+        key.or(reprices.then_some("collar_action")).into_iter().flat_map(Requirement::corrections_0_4)
+    }
+
+    /// Checks the keys as the state machine will, and that the first price is one at which an order could trade.
+    pub(super) fn check_reference(&self) -> Result<(), InstrumentError> {
+        if !self.reference.is_legal() {
+            let value = Decimal::new(self.reference.drift_max.into(), -2).trimmed();
+            return Err(InstrumentError::DriftMax { value });
+        }
+        if self.price_min.is_some() && self.reference.needs_positive_prices() {
+            return Err(InstrumentError::ReferenceWithPriceMin);
+        }
+        let min = self.price_min.map_or(i64::from(self.tick_size), i64::from);
+        let max = self.price_ceiling().min(self.entry.limits.highest_price());
+        match self.reference.first_price.get() {
+            Some(price) if !(min..=max).contains(&price) => {
+                let [value, min, max] = [price, min, max].map(|units| self.price(units));
+                Err(InstrumentError::InitialReferencePrice { value, min, max })
+            }
+            _ => Ok(()),
+        }
+    }
+}

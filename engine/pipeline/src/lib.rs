@@ -27,6 +27,7 @@ pub mod keys;
 pub mod leader_history;
 pub mod leadership;
 pub mod logins;
+mod obstacle_metrics;
 pub mod pages;
 pub mod poison;
 pub mod published;

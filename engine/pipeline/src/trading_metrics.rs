@@ -4,6 +4,7 @@
 //! is counted only for batches of a term in which this node leads. So a replay or a catch-up causes no spike, and the
 //! sum over the nodes of a cluster counts each order at most once.
 
+use crate::obstacle_metrics::ObstacleMetrics;
 use crate::status::Status;
 use lockstep_core::{REGISTRY, StateMachine};
 use lockstep_record::event::{Control, Event, FeatureChange, RejectReason};
@@ -89,6 +90,7 @@ pub(crate) struct TradingMetrics {
     day_open: Counter,
     cancel_only_window: Counter,
     suspended: Counter,
+    obstacles: ObstacleMetrics,
     /// Open orders, instruments, sessions, firms, price levels, positions.
     used: [Counter; 6],
     limits: Vec<Counter>,
@@ -115,6 +117,7 @@ impl TradingMetrics {
             day_open: counters.counter(CounterId::DayOpen),
             cancel_only_window: counters.counter(CounterId::CancelOnlyWindow),
             suspended: counters.counter(CounterId::TradingSuspended),
+            obstacles: ObstacleMetrics::new(counters),
             used: ["open_orders", "instruments", "sessions", "firms", "price_levels", "positions"].map(used),
             limits: counters.family(CounterId::CapacityLimit),
         };
@@ -147,6 +150,7 @@ impl TradingMetrics {
         self.due_ns = now.monotonic_ns + PERIOD_NS;
         self.publish_tally(tally, status);
         self.publish_state(machine);
+        self.obstacles.step(machine, now.monotonic_ns);
     }
 
     fn publish_tally(&mut self, tally: &mut Tally, status: &Status) {

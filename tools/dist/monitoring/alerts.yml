@@ -52,6 +52,32 @@ groups:
           summary: "{{ $labels.cluster }}: the venue is cancel-only after possible data loss, and waits for an operator"
           runbook: docs/reference/alerts.md#locksteptradingsuspended
 
+      - alert: LockstepInstrumentHalted
+        expr: |
+          lockstep_instruments_obstructed{cause="halted"} > 0
+          and ignoring (cause) (lockstep_serving == 1 and lockstep_day_open == 1 and lockstep_trading_suspended == 0)
+        for: 10m
+        labels: { severity: page }
+        annotations:
+          summary: "{{ $labels.cluster }}: {{ $value }} instruments are halted"
+          runbook: docs/reference/alerts.md#lockstepinstrumenthalted
+
+      - alert: LockstepAuctionTooLong
+        expr: lockstep_unscheduled_auction_age_seconds > 900 and lockstep_serving == 1
+        for: 30s
+        labels: { severity: page }
+        annotations:
+          summary: "{{ $labels.cluster }}: an instrument has been in an auction for over 15 minutes"
+          runbook: docs/reference/alerts.md#lockstepauctiontoolong
+
+      - alert: LockstepDriftLimit
+        expr: lockstep_instruments_obstructed{cause="drift_limit"} > 0 and ignoring (cause) lockstep_serving == 1
+        for: 30s
+        labels: { severity: page }
+        annotations:
+          summary: "{{ $labels.cluster }}: the price band of {{ $value }} instruments cannot follow its market any further"
+          runbook: docs/reference/alerts.md#lockstepdriftlimit
+
       - alert: LockstepQuorumAtRisk
         # The first comparison exempts clusters of one or two voters that are complete.
         expr: |
@@ -234,6 +260,16 @@ groups:
         annotations:
           summary: "{{ $labels.cluster }}: {{ $labels.instance }} cannot take snapshots"
           runbook: docs/reference/alerts.md#lockstepsnapshotsfailing
+
+      - alert: LockstepPriceBandStuck
+        expr: |
+          lockstep_instruments_obstructed{cause=~"band_edge|no_reference_price"} > 0
+          and ignoring (cause) lockstep_serving == 1
+        for: 15m
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.cluster }}: {{ $value }} instruments wait at their price band: {{ $labels.cause }}"
+          runbook: docs/reference/alerts.md#locksteppricebandstuck
 
       - alert: LockstepCapacityHigh
         expr: |

@@ -111,6 +111,66 @@ tests:
         exp_samples:
           - { labels: '{cluster="bad"}', value: 1 }
 
+  - name: LockstepInstrumentHalted
+    interval: 15s
+    input_series:
+      - { series: 'lockstep_instruments_obstructed{cause="halted",cluster="bad",instance="bad-1",job="lockstep"}', values: 1x80 }
+      - { series: 'lockstep_serving{cluster="bad",instance="bad-1",job="lockstep"}', values: 1x80 }
+      - { series: 'lockstep_day_open{cluster="bad",instance="bad-1",job="lockstep"}', values: 1x80 }
+      - { series: 'lockstep_trading_suspended{cluster="bad",instance="bad-1",job="lockstep"}', values: 0x80 }
+      - { series: 'lockstep_instruments_obstructed{cause="halted",cluster="brief",instance="brief-1",job="lockstep"}', values: 1x20 0x60 }
+      - { series: 'lockstep_serving{cluster="brief",instance="brief-1",job="lockstep"}', values: 1x80 }
+      - { series: 'lockstep_day_open{cluster="brief",instance="brief-1",job="lockstep"}', values: 1x80 }
+      - { series: 'lockstep_trading_suspended{cluster="brief",instance="brief-1",job="lockstep"}', values: 0x80 }
+      - { series: 'lockstep_instruments_obstructed{cause="halted",cluster="suspended",instance="suspended-1",job="lockstep"}', values: 1x80 }
+      - { series: 'lockstep_serving{cluster="suspended",instance="suspended-1",job="lockstep"}', values: 1x80 }
+      - { series: 'lockstep_day_open{cluster="suspended",instance="suspended-1",job="lockstep"}', values: 1x80 }
+      - { series: 'lockstep_trading_suspended{cluster="suspended",instance="suspended-1",job="lockstep"}', values: 1x80 }
+    promql_expr_test:
+      - expr: group by (cluster) (max_over_time(ALERTS{alertname="LockstepInstrumentHalted",alertstate="firing"}[1h]))
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{cluster="bad"}', value: 1 }
+
+  - name: LockstepAuctionTooLong
+    interval: 15s
+    input_series:
+      - { series: 'lockstep_unscheduled_auction_age_seconds{cluster="bad",instance="bad-1",job="lockstep"}', values: 0+15x80 }
+      - { series: 'lockstep_serving{cluster="bad",instance="bad-1",job="lockstep"}', values: 1x80 }
+      - { series: 'lockstep_unscheduled_auction_age_seconds{cluster="brief",instance="brief-1",job="lockstep"}', values: 0+15x20 0+15x20 0x38 }
+      - { series: 'lockstep_serving{cluster="brief",instance="brief-1",job="lockstep"}', values: 1x80 }
+    promql_expr_test:
+      - expr: group by (cluster) (max_over_time(ALERTS{alertname="LockstepAuctionTooLong",alertstate="firing"}[1h]))
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{cluster="bad"}', value: 1 }
+
+  - name: LockstepDriftLimit
+    interval: 15s
+    input_series:
+      - { series: 'lockstep_instruments_obstructed{cause="drift_limit",cluster="bad",instance="bad-1",job="lockstep"}', values: 1x80 }
+      - { series: 'lockstep_serving{cluster="bad",instance="bad-1",job="lockstep"}', values: 1x80 }
+      - { series: 'lockstep_instruments_obstructed{cause="band_edge",cluster="edge",instance="edge-1",job="lockstep"}', values: 1x80 }
+      - { series: 'lockstep_serving{cluster="edge",instance="edge-1",job="lockstep"}', values: 1x80 }
+    promql_expr_test:
+      - expr: group by (cluster) (max_over_time(ALERTS{alertname="LockstepDriftLimit",alertstate="firing"}[1h]))
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{cluster="bad"}', value: 1 }
+
+  - name: LockstepPriceBandStuck
+    interval: 15s
+    input_series:
+      - { series: 'lockstep_instruments_obstructed{cause="band_edge",cluster="bad",instance="bad-1",job="lockstep"}', values: 1x80 }
+      - { series: 'lockstep_serving{cluster="bad",instance="bad-1",job="lockstep"}', values: 1x80 }
+      - { series: 'lockstep_instruments_obstructed{cause="band_edge",cluster="moving",instance="moving-1",job="lockstep"}', values: 1x20 0x60 }
+      - { series: 'lockstep_serving{cluster="moving",instance="moving-1",job="lockstep"}', values: 1x80 }
+    promql_expr_test:
+      - expr: group by (cluster) (max_over_time(ALERTS{alertname="LockstepPriceBandStuck",alertstate="firing"}[1h]))
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{cluster="bad"}', value: 1 }
+
   - name: LockstepQuorumAtRisk
     interval: 15s
     input_series:

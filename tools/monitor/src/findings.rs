@@ -102,6 +102,9 @@ fn conditions(now: &Reading, recent: Option<&Reading>, mut add: impl FnMut(Strin
     for reason in now.labels_set(Id::Unhealthy) {
         add(format!("This node fails the health check: {}", words(reason)));
     }
+    for obstructed in now.series(Id::InstrumentsObstructed).iter().filter(|it| it.value != 0) {
+        add(format!("Instruments that do not trade freely, {}: {}", words(&obstructed.label_value), obstructed.value));
+    }
     if let Some((healthy, voters)) = now.value(Id::VotersHealthy).zip(now.value(Id::Voters))
         && healthy < voters
     {

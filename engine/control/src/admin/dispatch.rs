@@ -317,6 +317,7 @@ impl CommandContext {
             sessions_through_gateway: counts.sessions_through_gateway,
             instruments: counts.instruments,
             contracts_unsettled: counts.contracts_unsettled,
+            obstructed: counts.obstructed(),
             stale: summary.counters.stale,
             refused: summary.counters.refused,
             silent: summary.counters.silent,

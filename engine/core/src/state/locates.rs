@@ -46,7 +46,12 @@ impl Locates {
 
     /// The locates in use, in ascending order of id.
     pub fn by_id(&self) -> impl Iterator<Item = Locate> + '_ {
-        self.listed.iter().map(|entry| entry.1)
+        self.by_id_from(0)
+    }
+
+    /// [`Self::by_id`] without its first `skipped` entries, in constant time.
+    pub fn by_id_from(&self, skipped: usize) -> impl Iterator<Item = Locate> + '_ {
+        self.listed.get(skipped..).unwrap_or_default().iter().map(|entry| entry.1)
     }
 
     /// The highest id that an instrument has or had.

@@ -113,9 +113,8 @@ impl StateMachine {
         let instrument = self.instrument_at(id).filter(|_| self.instruments.is_live(id))?;
         let phase = self.instruments.phase(id);
         let state = if phase.interrupted.is_auction() { phase.interrupted } else { self.instruments.get(id).state };
-        let passed = if self.day.open { usize::from(phase.next_scheduled) } else { 0 };
-        let last = (0..passed).rfind(|at| phase.schedule.times_ms[*at] != NEVER);
-        let scheduled = (!phase.schedule.is_none()).then(|| last.map_or(TradingState::Closed, |at| SCHEDULED[at]));
+        let passed = self.scheduled_times_passed(id);
+        let scheduled = self.scheduled_state(id);
         // The closing auction has all of the instrument's books.
         let has_matches =
             self.is_crossed(id, TradingState::ClosingAuction) || self.pegs.any_of(id.0) || self.stops.any_of(id.0);
@@ -129,6 +128,17 @@ impl StateMachine {
                 && (scheduled.is_some() || state == TradingState::Trading || state.is_auction()),
             parameters: phase.parameters,
         })
+    }
+
+    fn scheduled_times_passed(&self, id: Locate) -> usize {
+        if self.day.open { usize::from(self.instruments.phase(id).next_scheduled) } else { 0 }
+    }
+
+    /// The state that an instrument's schedule prescribes now. `None` if it has no schedule.
+    pub(super) fn scheduled_state(&self, id: Locate) -> Option<TradingState> {
+        let schedule = &self.instruments.phase(id).schedule;
+        let last = (0..self.scheduled_times_passed(id)).rfind(|at| schedule.times_ms[*at] != NEVER);
+        (!schedule.is_none()).then(|| last.map_or(TradingState::Closed, |at| SCHEDULED[at]))
     }
 
     /// Defined instruments by id.

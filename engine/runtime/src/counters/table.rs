@@ -5,6 +5,7 @@
 //! add a series.
 
 use lockstep_core::REGISTRY;
+use lockstep_core::inspect::Obstacle;
 use lockstep_record::event::RejectReason;
 
 /// Values of the label `role`.
@@ -211,6 +212,8 @@ metrics! {
     DayOpen = 215, "day_open", GAUGE, "1 if a trading day is open";
     CancelOnlyWindow = 290, "cancel_only_window", GAUGE, "1 during a cancel-only window (`admin disable --venue --duration`)";
     TradingSuspended = 440, "trading_suspended", GAUGE, "1 while the venue is cancel-only after possible data loss, until `admin enable --venue`";
+    InstrumentsObstructed = 560, "instruments_obstructed", GAUGE.among("cause", &Obstacle::NAMES), "Instruments that do not trade freely, as in `admin status`; 640 instruments are counted each second";
+    AuctionAge = 561, "unscheduled_auction_age_seconds", GAUGE, "How long this process has seen one instrument in an auction that no schedule prescribes; 0 if there is none";
     OpenOrders = 54, "open_orders", GAUGE, "Open orders";
     CapacityUsed = 216, "capacity_used", OPTIONAL.among("capacity", CAPACITIES), "Entries in use, for every capacity except trades (a ring) and protections";
     CapacityLimit = 217, "capacity_limit", OPTIONAL.among("capacity", CAPACITIES), "Limit of each capacity, as in lockstep admin show capacity";

@@ -40,6 +40,9 @@ pub struct StatusView {
     pub instruments: u32,
     /// Contracts that have ended and have no settlement price yet.
     pub contracts_unsettled: u32,
+    /// The instruments that do not trade freely, by cause. Absent if there are none, and before release 0.4.0.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub obstructed: Vec<ObstructedView>,
     /// Records without effect, by reason.
     pub stale: u64,
     pub refused: u64,
@@ -71,6 +74,30 @@ pub struct StatusView {
     /// This node's continuous backup. Absent in release 0.1.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup: Option<BackupView>,
+}
+
+/// The instruments that do not trade freely for one cause.
+#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct ObstructedView {
+    /// `halted`; `auction`, which includes pre-open, unless a schedule prescribes it; `no_reference_price`;
+    /// `drift_limit`; or `band_edge`, if a bid is at the upper edge of the price band or an offer at the lower one.
+    pub cause: String,
+    pub count: u32,
+    /// The symbols of the first five.
+    pub symbols: Vec<String>,
+}
+
+/// An instrument's price band.
+#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct BandView {
+    /// The lowest and the highest price of a trade.
+    pub low: Decimal,
+    pub high: Decimal,
+    /// The lowest and the highest reference price that can be reached without an operator.
+    pub drift_low: Decimal,
+    pub drift_high: Decimal,
 }
 
 /// The state of a node's continuous backup.
@@ -398,6 +425,9 @@ pub struct InstrumentDetail {
     pub quantity_max: Decimal,
     /// Null if there is none.
     pub reference_price: Option<Decimal>,
+    /// Absent without a collar, a reference price or the feature `corrections_0_4`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub band: Option<BandView>,
     /// When the auction ends, including its random part, in ns since the Unix epoch; 0 = only by command.
     pub call_ends: u64,
     /// What would trade now. Absent if nothing would.

@@ -4,7 +4,7 @@ use super::{
     Page, by_id, capacity, find_instrument, instrument_at, letter, lower, names, not_found, scan, text, timed_out,
 };
 use lockstep_api::admin::protocol::{
-    DefineInstrument, InstrumentDetail, InstrumentView, OutcomeView, Problem, ShowStatistics, StatisticsView,
+    BandView, DefineInstrument, InstrumentDetail, InstrumentView, OutcomeView, Problem, ShowStatistics, StatisticsView,
 };
 use lockstep_api::config::definition::{Expiry, InstrumentDefinition};
 use lockstep_core::inspect::{self, Schedule, Statistics};
@@ -75,6 +75,7 @@ struct Details {
     schedule: Schedule,
     listing: inspect::InstrumentView,
     auction: inspect::AuctionView,
+    collars: Option<inspect::CollarView>,
     statistics: Statistics,
 }
 
@@ -85,29 +86,45 @@ fn details(machine: &StateMachine, id: InstrumentId) -> Option<Details> {
         schedule: machine.schedule(id)?,
         listing: machine.instrument(id)?,
         auction: machine.auction(id)?,
+        collars: machine.collars(id),
         statistics: machine.statistics(id)?,
     })
 }
 
-/// A warning if any of these instruments has a static collar but no reference price. Such a collar limits nothing.
+/// What is wrong with a collar, if anything.
+fn collar_fault(machine: &StateMachine, id: InstrumentId) -> Option<&'static str> {
+    let collars = machine.collars(id)?;
+    let is_funded = machine.funding(id).is_some();
+    match (collars.static_band, collars.notional_min) {
+        (None, Some(_)) if is_funded => Some(
+            "every order is rejected until there is a reference price; set one with \
+             `lockstep admin set-reference-price`",
+        ),
+        (None, _) if collars.parameters.has_static_collar() => Some(
+            "the static collar limits no price until there is a reference price; set one with \
+             `lockstep admin set-reference-price`, or open with an auction",
+        ),
+        (_, Some(0)) if is_funded => Some("an order of any size can move the price band; set reference_notional_min"),
+        _ => None,
+    }
+}
+
+/// A warning about the first of these instruments whose collar does not protect it, and how many are like it.
 pub async fn collar_warning(queries: &EngineQueries, ids: Vec<u32>) -> Option<String> {
-    let visit = |machine: &StateMachine, id, (count, first): &mut (u32, Option<[u8; 8]>)| {
+    let visit = |machine: &StateMachine, id, (count, first): &mut (u32, Option<([u8; 8], &'static str)>)| {
         let id = InstrumentId(id);
-        if machine.collars(id).is_some_and(|it| it.parameters.has_static_collar() && it.static_band.is_none()) {
-            *count += 1;
-            *first = first.or(machine.instrument(id).map(|it| it.symbol));
+        if let Some(fault) = collar_fault(machine, id) {
+            *first = first.or(machine.instrument(id).map(|it| (it.symbol, fault)));
+            *count += u32::from(first.is_some_and(|(_, first)| first == fault));
         }
     };
     let (count, first) = scan(queries, ids.into_iter(), (0, None), visit).await.ok()?;
-    let symbol = text(&first?);
+    let (symbol, fault) = first?;
     let others = match count - 1 {
         0 => String::new(),
         others => format!(" and {others} more"),
     };
-    Some(format!(
-        "warning: {symbol}{others}: the static collar limits no price until there is a reference price; set one with \
-         `lockstep admin set-reference-price`, or open with an auction"
-    ))
+    Some(format!("warning: {}{others}: {fault}", text(&symbol)))
 }
 
 pub async fn instrument(queries: &EngineQueries, symbol: &str) -> Result<InstrumentDetail, Problem> {
@@ -131,6 +148,7 @@ pub async fn instrument(queries: &EngineQueries, symbol: &str) -> Result<Instrum
         settlement_price: settlement_price(&details.listing),
         state: lower(details.auction.state),
         reference_price: details.auction.reference_price.map(|price| Decimal::price(price.0, scale)),
+        band: details.collars.and_then(|collars| band_view(&collars, scale)),
         call_ends: details.auction.call_ends.0,
         outcome: details.auction.outcome.map(|outcome| OutcomeView {
             price: Decimal::price(outcome.price.0, scale),
@@ -140,6 +158,12 @@ pub async fn instrument(queries: &EngineQueries, symbol: &str) -> Result<Instrum
         }),
         statistics: statistics_view(&(details.definition.symbol, scale, details.statistics)),
     })
+}
+
+fn band_view(collars: &inspect::CollarView, scale: Scale) -> Option<BandView> {
+    let ((low, high), (drift_low, drift_high)) = collars.static_band.zip(collars.drift_range)?;
+    let [low, high, drift_low, drift_high] = [low, high, drift_low, drift_high].map(|it| Decimal::price(it.0, scale));
+    Some(BandView { low, high, drift_low, drift_high })
 }
 
 type Day = ([u8; 8], Scale, Statistics);

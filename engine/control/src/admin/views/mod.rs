@@ -11,9 +11,11 @@ use crate::schedule::Schedule;
 pub use book::book;
 pub use funds::{accounts, balance_view};
 pub use instrument::{collar_warning, definition, instrument, instruments, name_in_event_log, statistics, symbols};
+use lockstep_api::admin::protocol::ObstructedView;
 use lockstep_api::admin::protocol::{DayView, ENTRIES_MAX, FirmView, Problem, ProblemCode};
 use lockstep_api::config::definition::padded;
 pub use lockstep_api::proposals::instrument_named;
+use lockstep_core::inspect::Obstacle;
 use lockstep_core::{Bounds, RiskBounds, StateMachine, inspect};
 use lockstep_pipeline::queries::{EngineQueries, PAGE_ENTRIES, PAGE_SCAN};
 use lockstep_record::event::Refusal;
@@ -138,6 +140,20 @@ pub struct Counts {
     pub sessions_through_gateway: u32,
     pub instruments: u32,
     pub contracts_unsettled: u32,
+    /// In the order of [`Obstacle::ALL`]: the number of such instruments, and the first symbols.
+    obstructed: [(u32, [[u8; 8]; 5]); Obstacle::ALL.len()],
+}
+
+impl Counts {
+    pub fn obstructed(&self) -> Vec<ObstructedView> {
+        let found = Obstacle::NAMES.into_iter().zip(self.obstructed).filter(|(_, (count, _))| *count != 0);
+        let view = |(cause, (count, symbols)): (&str, (u32, [[u8; 8]; 5]))| ObstructedView {
+            cause: cause.to_owned(),
+            count,
+            symbols: symbols.iter().take(count as usize).map(|symbol| text(symbol)).collect(),
+        };
+        found.map(view).collect()
+    }
 }
 
 pub async fn counts(queries: &EngineQueries) -> Result<Counts, Problem> {
@@ -153,6 +169,13 @@ pub async fn counts(queries: &EngineQueries) -> Result<Counts, Problem> {
         let instrument = instrument_at(machine, id);
         counts.instruments += u32::from(instrument.is_some());
         counts.contracts_unsettled += u32::from(instrument.is_some_and(|it| it.awaits_settlement()));
+        if let Some((instrument, obstacle)) = instrument.zip(machine.obstacle_at(Locate(id))) {
+            let (count, symbols) = &mut counts.obstructed[obstacle as usize];
+            if let Some(symbol) = symbols.get_mut(*count as usize) {
+                *symbol = instrument.symbol;
+            }
+            *count += 1;
+        }
     };
     scan(queries, 1..=last, Counts::default(), count).await
 }

@@ -144,6 +144,10 @@ pub fn instrument(detail: &InstrumentDetail) -> String {
     rows.push(("largest quantity", detail.quantity_max.to_string()));
     let reference_price = detail.reference_price.map(|price| price.to_string());
     rows.push(("reference price", reference_price.unwrap_or("none".to_owned())));
+    if let Some(band) = &detail.band {
+        rows.push(("price band", format!("{} to {}", band.low, band.high)));
+        rows.push(("drift limits", format!("{} to {}", band.drift_low, band.drift_high)));
+    }
     if detail.call_ends != 0 {
         rows.push(("call ends", Utc(detail.call_ends).to_string()));
     }

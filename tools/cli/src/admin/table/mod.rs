@@ -10,8 +10,8 @@ pub mod site;
 use crate::restart::summary;
 use lockstep_api::admin::protocol::{
     BookView, CapacityView, CommandResult, CounterView, DayView, FeedState, FeedView, FirmView, InstrumentView,
-    LevelView, OrderView, RecordOutcome, Reply, RestartState, RestartView, SessionView, StatusView, TradeView,
-    TransferView,
+    LevelView, ObstructedView, OrderView, RecordOutcome, Reply, RestartState, RestartView, SessionView, StatusView,
+    TradeView, TransferView,
 };
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::notation::Table;
@@ -127,6 +127,7 @@ fn status(s: &StatusView) -> String {
         ("firms", s.firms.to_string()),
         ("sessions", sessions_line(s)),
         ("instruments", instruments_line(s)),
+        ("not trading freely", obstructed_line(&s.obstructed)),
         ("order entry", entry_line(s)),
         ("feed", s.feed.as_ref().map_or("off".to_owned(), feed_line)),
         ("disk", disk_line(s)),
@@ -136,6 +137,14 @@ fn status(s: &StatusView) -> String {
         ("without effect", format!("{} stale, {} refused, {} silent", s.stale, s.refused, s.silent)),
         ("log lines lost", s.log_lines_lost.to_string()),
     ])
+}
+
+fn obstructed_line(all: &[ObstructedView]) -> String {
+    let words = |it: &ObstructedView| {
+        let more = if it.count as usize > it.symbols.len() { " ..." } else { "" };
+        format!("{} {} ({}{more})", it.count, it.cause.replace('_', " "), it.symbols.join(" "))
+    };
+    if all.is_empty() { "none".to_owned() } else { Vec::from_iter(all.iter().map(words)).join(", ") }
 }
 
 fn feed_line(feed: &FeedView) -> String {

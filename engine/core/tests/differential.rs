@@ -321,6 +321,41 @@ fn matches_oracle_with_recentred_collars_and_checked_reductions() {
     assert!(counts.iter().all(|count| *count >= 3), "{counts:?}");
 }
 
+#[test]
+fn matches_oracle_with_price_bands_and_firm_defaults() {
+    let mut counts = std::collections::BTreeMap::new();
+    let mut runner = runner(1, b"lockstep differential stream 141");
+    let streams = proptest::collection::vec(step(), STREAM_LENGTH);
+    for mix in [Mix::All, Mix::Stops, Mix::Auctions, Mix::Allocations, Mix::Pegs] {
+        for stream in 0..operations().div_ceil(STREAM_LENGTH * 2) {
+            let steps = streams.new_tree(&mut runner).unwrap().current();
+            let mut pair = pair_for(&steps, mix, Fault::None);
+            for feature in ["instrument_limits", "corrections_0_3", "live_prices", "live_allocation"] {
+                pair.send(&activate(feature, 1)).unwrap();
+            }
+            for step in &steps {
+                pair.driver.timestamp += step.band_pause();
+                let played = between_batches(&mut pair, step).and_then(|()| {
+                    let command = step.band_command(&pair.oracle, mix).unwrap_or_else(|| match stream % 4 {
+                        0 => step.instrument_limits_command(&pair.oracle, mix),
+                        1 if step.side == 0 => step.price_command(&pair.oracle, mix),
+                        _ => step.about_depth().command_of(&pair.oracle, mix),
+                    });
+                    pair.send(&command)
+                });
+                played.and_then(|()| pair.compare_books()).unwrap_or_else(|why| panic!("{mix:?}, {stream}: {why}"));
+            }
+            for (name, count) in pair.oracle.band_events {
+                *counts.entry(name).or_insert(0) += count;
+            }
+        }
+    }
+    println!("{counts:?}");
+    for name in ["beyond the edge", "stranded", "step", "drift limit", "repeated"] {
+        assert!(counts.get(name).is_some_and(|count| *count >= 3), "{name}: {counts:?}");
+    }
+}
+
 /// Applies the steps to funded instruments. Some streams have a low work limit, deep books or frequent rolls.
 fn run_funded(steps: &[Step], mix: Mix, fault: Fault, has_market_buys: bool) -> Result<Coverage, String> {
     let mut pair = venue_for(steps, mix, |bounds, allocation| {

@@ -7,6 +7,7 @@
 mod capacity;
 
 mod access;
+mod adversary;
 mod amendments;
 mod attribution;
 mod auctions;
@@ -34,6 +35,7 @@ mod migration;
 mod notional;
 mod operator_results;
 mod order_rules;
+mod price_band;
 mod rehearsal;
 mod rejects;
 mod released;
@@ -44,6 +46,7 @@ mod roll;
 mod scenarios;
 mod signed;
 mod staging;
+mod stopped_venue;
 mod stops;
 mod supervision;
 mod sweep;

@@ -492,7 +492,7 @@ fn generate_release_days() {
     let written: Result<Vec<_>, _> = written
         .chain([rare(), access(), continuous(), order_rules(), partition(), reprice_limit()].map(Ok))
         .chain(
-            [crate::transfers::series_day, crate::restatement::session_terms_day]
+            [crate::transfers::series_day, crate::restatement::session_terms_day, crate::stopped_venue::frozen_day]
                 .map(|day| Ok(day(Driver::logging()).log.take().unwrap())),
         )
         .chain(gateway_days().into_iter().map(Ok))

@@ -57,7 +57,7 @@ pub fn state_bytes(bounds: &Bounds, risk: &RiskBounds) -> u64 {
     let tables = [
         (bounds.open_orders_max, 190),
         (bounds.price_levels_max, 540),
-        (bounds.instruments_max, 1_650),
+        (bounds.instruments_max, 1_720),
         (bounds.sessions_max, 2_128),
         (bounds.firms_max, 741),
         (risk.trades_max, 80),

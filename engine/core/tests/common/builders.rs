@@ -76,6 +76,11 @@ pub fn set_reference(instrument: u32, price: i64) -> Command {
     operator(SetReferencePrice { price, instrument, _reserved: 0 })
 }
 
+/// `self_trade_mode` is a letter, or 0.
+pub fn set_firm_defaults(open_orders_max: u32, self_trade_mode: u8) -> Command {
+    operator(SetFirmDefaults { open_orders_max, self_trade_mode, _reserved: [0; 3] })
+}
+
 pub fn risk_bounds(positions_max: u32, trades_max: u32, protections_max: u32) -> Command {
     operator(SetRiskBounds { positions_max, trades_max, protections_max, _reserved: [0; 4] })
 }

@@ -8,6 +8,7 @@ mod builders;
 mod driver;
 mod events;
 pub mod flow;
+mod flow_band;
 mod flow_contracts;
 mod flow_drop_copy;
 mod flow_gateway;

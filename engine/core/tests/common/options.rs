@@ -65,6 +65,9 @@ pub const OPTIONS: &[(&str, PartTag, Form)] = &[
     ("auction-ms", PartTag::AUCTION_DURATION, Unsigned(4)),
     ("static-ticks", PartTag::STATIC_COLLAR_TICKS, Unsigned(4)),
     ("dynamic-ticks", PartTag::DYNAMIC_COLLAR_TICKS, Unsigned(4)),
+    ("first-price", PartTag::INITIAL_REFERENCE_PRICE, Signed(4)),
+    ("depth", PartTag::REFERENCE_NOTIONAL_MIN, Unsigned(8)),
+    ("drift", PartTag::REFERENCE_DRIFT_MAX, Unsigned(4)),
     ("seed", PartTag::RANDOM_SEED, Unsigned(8)),
 ];
 

@@ -333,6 +333,12 @@ impl Pair {
         if output.iter().filter(|output| is_change(output)).count() != 2 {
             return Ok(());
         }
+        let machine = &same.machine;
+        if feature.name == "corrections_0_4" && machine.instruments().any(|it| machine.collars(it.instrument).is_some())
+        {
+            // A band takes over the reference price, and cancels the orders beyond it. The rest must be gone.
+            return changed.reload();
+        }
         self.coverage.without_trace += 1;
         if content(&changed.machine) == content(&same.machine) {
             Ok(())
@@ -465,6 +471,10 @@ impl Pair {
         let wanted = self.oracle.prices(id.0);
         if prices != wanted {
             return Err(format!("{id}\nmachine: {prices:?}\noracle: {wanted:?}"));
+        }
+        let reference = machine.auction(id).and_then(|auction| auction.reference_price);
+        if reference != self.oracle.reference_price(id.0) {
+            return Err(format!("{id}: reference price {reference:?}, {:?}", self.oracle.reference_price(id.0)));
         }
         let outcome = machine.auction(id).and_then(|auction| auction.outcome);
         let outcome = outcome.map(|o| (o.price.0, o.quantity, o.imbalance, o.imbalance_side));

@@ -196,6 +196,8 @@ fn parse_operator(words: &[&str]) -> Parsed<Command> {
         ["close-day"] => Ok(close_day()),
         ["roll-day", date] => Ok(roll_day(number(date)?)),
         ["reference", instrument, at] => Ok(set_reference(number(instrument)?, price(at)?)),
+        ["defaults", open_orders_max, "-"] => Ok(set_firm_defaults(number(open_orders_max)?, 0)),
+        ["defaults", open_orders_max, mode] => Ok(set_firm_defaults(number(open_orders_max)?, letter(mode)?)),
         ["break", match_number] => Ok(break_trade(number(match_number)?)),
         ["rule", name, replacements @ ..] => {
             let replace = |source: String, word: &&str| match word.split_once('=') {

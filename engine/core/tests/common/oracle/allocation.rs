@@ -54,7 +54,6 @@ impl Oracle {
 
     /// Executes one allocation round at a price.
     pub(super) fn take_round(&mut self, order: &mut Order, at: usize, mode: u8) {
-        let party = order.session;
         let level = self.at_price_of(at);
         let shown: Vec<u32> = level.iter().map(|reference| self.orders[self.at(*reference)].shown()).collect();
         let total = shown.iter().copied().fold(0, u32::saturating_add);
@@ -66,7 +65,7 @@ impl Oracle {
         };
         for (reference, quantity) in level.iter().zip(allocated) {
             let at = self.at(*reference);
-            let own = self.same_party(party, self.orders[at].session);
+            let own = self.same_party(order, &self.orders[at]);
             if quantity == 0 || order.open == 0 || self.executions_left == 0 {
                 continue;
             }

@@ -109,12 +109,14 @@ impl Oracle {
             let wanted = instrument.auction_reference().unwrap_or(middle);
             at(if self.fault == Fault::AuctionIgnoresReference { middle } else { wanted.clamp(low.0, high.0) })
         };
+        let band = instrument.edge(false).zip(instrument.edge(true)).filter(|_| cross_type(state) == b'H');
+        let (price, bids, asks) = band.map_or((price, bids, asks), |(low, high)| at(price.clamp(low, high)));
         let side = match bids.cmp(&asks) {
             std::cmp::Ordering::Less => b'S',
             std::cmp::Ordering::Equal => b'N',
             std::cmp::Ordering::Greater => b'B',
         };
-        Some((price, bids.min(asks), bids.abs_diff(asks), side))
+        (bids.min(asks) != 0).then_some((price, bids.min(asks), bids.abs_diff(asks), side))
     }
 
     /// Returns the order that trades first on a side in an auction.
@@ -180,9 +182,13 @@ impl Oracle {
         }
         self.printed(id, price);
         let instrument = self.instruments.get_mut(&id).unwrap();
-        instrument.reference = Some(price);
         if state == b'L' {
             instrument.prices.closing_price = OptionalPrice::some(price);
+        }
+        if instrument.band.is_some() {
+            self.follow_auction(id, state, price, quantity);
+        } else {
+            instrument.reference = Some(price);
         }
         self.output.push(Output::Control(Control::Uncrossed {
             instrument: InstrumentId(id),
@@ -266,6 +272,9 @@ impl Oracle {
     /// Returns the worst price at which an order of a side may trade; `None`: any.
     pub(super) fn collar(&self, id: u32, buy: bool) -> Option<i64> {
         let instrument = &self.instruments[&id];
+        if instrument.band.is_some() {
+            return instrument.edge(buy);
+        }
         let parameters = instrument.parameters;
         let reference = instrument.reference;
         let last = instrument.prices.last_price.get().filter(|_| !instrument.is_recentred).or(reference);
@@ -298,7 +307,7 @@ impl Oracle {
 
     /// An order has traded within the collars. A static collar without a reference price gets one.
     pub(super) fn ensure_reference(&mut self, id: u32) {
-        let is_corrected = self.is_corrected();
+        let is_corrected = self.is_corrected() && !self.has_bands();
         let instrument = self.instruments.get_mut(&id).unwrap();
         if is_corrected && (instrument.parameters.static_collar != 0 || instrument.parameters.static_ticks != 0) {
             instrument.reference = instrument.reference.or(instrument.prices.last_price.get());
@@ -308,7 +317,7 @@ impl Oracle {
     /// An order that cannot rest, or an auction, would have traded beyond `collar`. Returns whether the collar has
     /// moved.
     pub(super) fn follow_breach(&mut self, id: u32, buy: bool, collar: i64) -> bool {
-        let is_corrected = self.is_corrected();
+        let is_corrected = self.is_corrected() && !self.has_bands();
         let instrument = self.instruments.get_mut(&id).unwrap();
         let tick = instrument.tick_size;
         let price = if buy { collar - collar.rem_euclid(tick) } else { collar + (-collar).rem_euclid(tick) };

@@ -246,15 +246,14 @@ impl Oracle {
             || !self.on_tick(instrument, price);
         fail((!is_market || post_only) && bad, RejectReason::InvalidPrice)?;
         fail(!self.stop_is_right(terms, options), RejectReason::InvalidPrice)?;
-        let takes = state == b'T' && !cross && price < MARKET && !instrument.parameters.calls;
+        let lacks_price = instrument.band.is_some() && instrument.reference.is_none();
+        fail(lacks_price && self.ledger.is_funded(terms.instrument), RejectReason::NoReferencePrice)?;
+        let rejects = !instrument.parameters.calls && !instrument.parameters.reprices;
+        let takes = state == b'T' && !cross && price < MARKET && rejects;
         let stop = self.stop_of(terms, options).is_some();
         let beyond = takes && self.beyond_collar(terms.instrument, is_buy(terms.side), price);
         let plain = !stop && pegs::peg_of(options).is_none();
-        let parameters = instrument.parameters;
-        let is_collared =
-            [parameters.static_collar, parameters.dynamic_collar, parameters.static_ticks, parameters.dynamic_ticks]
-                != [0; 4];
-        let evades = self.is_corrected() && is_collared && state == b'V' && is_market && !cross && !stop;
+        let evades = self.is_corrected() && instrument.is_collared() && state == b'V' && is_market && !cross && !stop;
         self.corrected[1].update(|count| count + usize::from(evades));
         fail(evades, RejectReason::InvalidPrice)?;
         fail(beyond && plain, RejectReason::InvalidPrice)

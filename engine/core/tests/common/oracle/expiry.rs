@@ -286,7 +286,7 @@ impl Oracle {
                     continue;
                 }
                 let resting = &self.orders[at];
-                let is_own = self.same_party(order.session, resting.session);
+                let is_own = self.same_party(&order, resting);
                 let is_canceled = (is_own && self.self_trade_mode(&order) == b'O')
                     || (resting.peg.is_some() && self.is_over_cap(resting, contra));
                 found += u64::from(if is_canceled { 0 } else { resting.shown() });

@@ -108,7 +108,9 @@ impl Oracle {
         let stays =
             |other: &&u32| !matches!(self.features.plans.get(other), Some((None, end, _)) if is_no_later(*end, at));
         let mut active = self.features.values.keys().filter(stays).chain(own);
-        active.any(|other| named(*other).needs == number) || self.ledger.needs(named(number))
+        active.any(|other| named(*other).needs == number)
+            || self.ledger.needs(named(number))
+            || (named(number).name == "corrections_0_4" && self.needs_bands())
     }
 
     fn is_final(&self, number: u32) -> bool {
@@ -297,6 +299,7 @@ impl Oracle {
         match at {
             None => {
                 self.change_feature(number, value, guards, FeatureChange::Activated);
+                self.enforce_bands();
                 self.withdraw();
             }
             Some(at) => {
@@ -335,6 +338,7 @@ impl Oracle {
             Some(_) if !self.has_needed(feature, 0) => Refusal::FeatureNeeds,
             Some(_) if feature.name == "price_max" => Refusal::FeatureTick,
             Some(_) => Refusal::FeatureLot,
+            None if feature.name == "corrections_0_4" && self.needs_bands() => Refusal::KeysInUse,
             None if self.ledger.needs(feature) && feature.name == "funds" => Refusal::FundsInUse,
             None if self.ledger.needs(feature) => Refusal::QuoteFeesInUse,
             None if self.is_needed(feature.number, None) => Refusal::FeatureNeeded,
@@ -399,6 +403,11 @@ impl Oracle {
         if !self.is_corrected() {
             self.instruments.values_mut().for_each(|instrument| instrument.is_recentred = false);
         }
+        if feature.name == "corrections_0_4" {
+            for id in self.instrument_ids() {
+                self.start_band(id, self.instruments[&id].market_centre());
+            }
+        }
         if self.feature("attribution") == 0 {
             self.sessions.values_mut().for_each(|session| session.level = 0);
         }
@@ -452,6 +461,9 @@ impl Oracle {
             if is_due && is_possible && self.fault != Fault::PlansIgnored {
                 self.features.plans.remove(&feature.number);
                 self.change_feature(feature.number, value, guards, FeatureChange::Activated);
+                if !with_the_day && feature.name == "corrections_0_4" {
+                    self.enforce_bands();
+                }
             } else if is_due {
                 self.refuse_plan(feature, value);
             }

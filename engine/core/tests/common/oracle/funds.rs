@@ -270,6 +270,8 @@ impl Oracle {
             ![terms.firm].into_iter().chain(terms.payee).all(|it| self.is_account(it)),
             Refusal::TransferFirmUnknown,
         )?;
+        let takes_money = terms.series != 0 && terms.direction == Direction::Withdrawal;
+        refuse(self.has_bands() && takes_money && self.is_killed(firm), Refusal::TransferFrozen)?;
         refuse(!self.ledger.assets.contains(&asset), Refusal::AssetUnknown)?;
         let decimals = terms.amount.to_string().split_once('.').map_or(0, |(_, fraction)| fraction.len());
         let is_finer = self.ledger.precisions.get(&asset).is_some_and(|most| decimals > usize::from(*most));

@@ -8,7 +8,7 @@ use lockstep_core::Feature;
 pub(super) struct InstrumentLimits {
     price_max: Option<i64>,
     position_max: Option<i128>,
-    notional_min: Option<i128>,
+    pub notional_min: Option<i128>,
 }
 
 impl Instrument {

@@ -78,6 +78,7 @@ impl Oracle {
         };
         copy.instruments = self.instruments.clone();
         copy.firms = self.firms.clone();
+        copy.firm_defaults = self.firm_defaults;
         let mut order = order.clone();
         let before = order.executed;
         let collar = collar.into_iter().chain(self.before_own_party(&order));
@@ -99,7 +100,7 @@ impl Oracle {
                 && !hidden(&other.terms)
                 && !other.waits()
                 && other.only == Only::Any
-                && self.same_party(order.session, other.session)
+                && self.same_party(order, other)
         });
         let prices = own.map(|own| own.terms.price);
         let tick = self.instruments[&order.terms.instrument].tick_size;
@@ -154,6 +155,7 @@ impl Oracle {
         } else {
             self.take_at(order, collar);
         }
+        self.follow_first_trade(order.terms.instrument);
         if self.prices.first() != self.prices.last() {
             self.count_trade_through(order, quantity);
         }
@@ -179,7 +181,7 @@ impl Oracle {
                 continue;
             }
             self.count_execution();
-            if prevented && self.same_party(order.session, self.orders[at].session) {
+            if prevented && self.same_party(order, &self.orders[at]) {
                 self.prevent(order, at, mode);
             } else {
                 self.fill(order, at);
@@ -187,7 +189,13 @@ impl Oracle {
         }
     }
 
-    pub(super) fn trade(&mut self, mut order: Order, minimum: u32) {
+    pub(super) fn trade(&mut self, order: Order, minimum: u32) {
+        let id = order.terms.instrument;
+        self.trade_or_rest(order, minimum);
+        self.watch_book(id);
+    }
+
+    fn trade_or_rest(&mut self, mut order: Order, minimum: u32) {
         let id = order.terms.instrument;
         let state = self.instruments[&id].state;
         order.only = self.only(&order.terms);
@@ -202,7 +210,8 @@ impl Oracle {
         let collar = self.collar(id, is_buy(order.terms.side));
         let collar = collar.filter(|_| self.fault != Fault::CollarIgnored);
         let post_only = order.terms.options.contains(&(12, b"P".to_vec()));
-        if post_only && self.would_take(&order) && self.fault != Fault::PostOnlyTakes {
+        let edge = self.instruments[&id].edge(is_buy(order.terms.side));
+        if post_only && self.would_take_within(&order, edge) && self.fault != Fault::PostOnlyTakes {
             return match self.quiet_price(&order).filter(|price| price.unsigned_abs() <= self.cap(&order, &[])) {
                 Some(price) => self.reprice(order, price),
                 None => self.cancel_entering(&order, CancelReason::PostOnlyContra),
@@ -220,7 +229,7 @@ impl Oracle {
             return self.cancel_entering(&order, CancelReason::BudgetSpent);
         }
         let stopped = collar.is_some() && enough && self.would_take(&order);
-        if stopped && self.instruments[&id].parameters.calls {
+        if stopped && self.may_start_auction(&order, post_only) {
             if rests(&order.terms, state) {
                 order.shown = order.floor.min(order.open);
                 self.rest_remainder(order);
@@ -229,6 +238,13 @@ impl Oracle {
                 self.cancel_entering(&order, CancelReason::MarketCollar);
             }
             return self.call_volatility_auction(id);
+        }
+        if rests(&order.terms, state) && self.instruments[&id].is_beyond_edge(is_buy(order.terms.side), order.price()) {
+            self.count_band("beyond the edge");
+            return match self.price_at_edge(&order) {
+                Some(price) => self.reprice(order, price),
+                None => self.cancel_entering(&order, CancelReason::MarketCollar),
+            };
         }
         if stopped {
             return self.cancel_entering(&order, CancelReason::MarketCollar);
@@ -309,14 +325,22 @@ impl Oracle {
         self.emit(order.session, Message::Canceled(Canceled { user_ref, quantity, reason }));
     }
 
-    pub(super) fn self_trade_mode(&self, order: &Order) -> u8 {
+    /// The mode of the order or its session.
+    fn chosen_self_trade_mode(&self, order: &Order) -> u8 {
         let own = order.terms.options.iter().find(|(tag, _)| *tag == 203);
         own.map_or(self.sessions[&order.session].self_trade_mode, |(_, mode)| mode[0])
     }
 
-    pub(super) fn same_party(&self, one: u32, other: u32) -> bool {
-        let group = |session: u32| self.sessions[&session].self_trade_group;
-        one == other || (group(one) != 0 && group(one) == group(other))
+    pub(super) fn self_trade_mode(&self, order: &Order) -> u8 {
+        Some(self.chosen_self_trade_mode(order)).filter(|mode| *mode != 0).unwrap_or(self.firm_defaults.1)
+    }
+
+    pub(super) fn same_party(&self, aggressor: &Order, resting: &Order) -> bool {
+        let group = |order: &Order| self.sessions[&order.session].self_trade_group;
+        let is_same_group =
+            aggressor.session == resting.session || (group(aggressor) != 0 && group(aggressor) == group(resting));
+        (self.firm_defaults.1 != 0 && aggressor.firm == resting.firm)
+            || (self.chosen_self_trade_mode(aggressor) != 0 && is_same_group)
     }
 
     /// Prevents a trade between two orders of one party.

@@ -59,7 +59,7 @@ impl Oracle {
             if collar.is_some_and(|collar| if buy { price > collar } else { price < collar }) {
                 break;
             }
-            let is_own = self.self_trade_mode(order) != 0 && self.same_party(order.session, contra.session);
+            let is_own = self.self_trade_mode(order) != 0 && self.same_party(order, &contra);
             if contra.peg.is_some() && !is_own && price.unsigned_abs() > self.cap(&contra, &[]) {
                 contra.open = 0;
             }
@@ -85,7 +85,7 @@ impl Oracle {
         by_round: bool,
     ) -> bool {
         let mode = self.self_trade_mode(order);
-        let is_own = |other: &Order| mode != 0 && self.same_party(order.session, other.session);
+        let is_own = |other: &Order| mode != 0 && self.same_party(order, other);
         let mut open = order.open;
         let mut found = 0;
         for bucket in buckets {

@@ -6,6 +6,7 @@
 
 mod allocation;
 mod auction;
+mod band;
 mod connection;
 mod contracts;
 mod entry;
@@ -98,6 +99,8 @@ struct Instrument {
     reference: Option<i64>,
     /// An operator or a breach has set the reference price since the last trade.
     is_recentred: bool,
+    keys: band::Keys,
+    band: Option<band::Band>,
     prices: Prices,
     /// (lowest price, tick size from this price up), by price.
     bands: Vec<(u32, u32)>,
@@ -222,6 +225,10 @@ pub struct Oracle {
     /// Moves of a collar, market orders kept out of an auction, reductions that cancelled an order, and extended
     /// auctions.
     pub corrected: [std::cell::Cell<usize>; 4],
+    /// How often each rule of the price band has applied.
+    pub band_events: BTreeMap<&'static str, usize>,
+    /// The open orders and the self-trade mode of firms without their own.
+    firm_defaults: (u32, u8),
     /// Prices at which the current order has traded.
     prices: Vec<i64>,
     output: Vec<Output>,
@@ -292,6 +299,8 @@ impl Oracle {
             after_outage: false,
             now: 0,
             deleted: BTreeSet::new(),
+            band_events: BTreeMap::new(),
+            firm_defaults: (0, 0),
             firms: BTreeMap::new(),
             sessions: BTreeMap::new(),
             instruments: BTreeMap::new(),
@@ -402,6 +411,9 @@ impl Oracle {
         self.work = 0;
         self.triggers = 0;
         self.begin_grace();
+        if after_outage && self.has_bands() {
+            self.repeat_volatility_auctions();
+        }
         self.end_due_window();
         self.change_due_features(false);
         self.after_outage = after_outage && self.fault != Fault::OutageIgnored;
@@ -425,6 +437,10 @@ impl Oracle {
     pub fn prices(&self, instrument: u32) -> Option<Prices> {
         let instrument = self.instruments.get(&instrument)?;
         Some(instrument.prices)
+    }
+
+    pub fn reference_price(&self, instrument: u32) -> Option<Price> {
+        self.instruments.get(&instrument)?.reference.map(Price)
     }
 
     pub fn state(&self, instrument: u32) -> Option<u8> {

@@ -17,6 +17,7 @@ impl Oracle {
                 || (tag == 420 && self.has_feature("funds"))
                 || ((421..=423).contains(&tag) && self.has_feature("corrections_0_3"))
                 || (430..=432).contains(&tag) && self.feature("instrument_limits") == 1
+                || (470..=472).contains(&tag) && self.has_bands()
                 || [280, 290, 291, 292, 293, 294, 300, 310, 350, 366].contains(&tag)
         };
         let unknown = |part: &&(u16, Policy, Vec<u8>)| !known(part.0) && part.1 == Policy::Reject;
@@ -63,6 +64,11 @@ impl Oracle {
             }
             Request::Transfer(body) => self.transfer(body, &command.parts),
             Request::SetPrecision(body) => self.set_precision(body),
+            Request::SetFirmDefaults(body) => {
+                if self.has_bands() && b"\0NOBD".contains(&body.self_trade_mode) {
+                    self.firm_defaults = (body.open_orders_max, body.self_trade_mode);
+                }
+            }
             Request::SetRates(body) => self.set_rates(body, &command.parts),
             Request::SetLimits(body) => self.set_limits(body, &command.parts),
             Request::SetProtection(body) => self.set_protection(body, &command.parts),
@@ -185,7 +191,8 @@ impl Oracle {
     }
 
     pub(super) fn define_instrument(&mut self, body: &DefineInstrument, parts: &[(u16, Policy, Vec<u8>)]) {
-        let Some(parameters) = AuctionParameters::of(parts) else {
+        let parameters = AuctionParameters::of(parts).filter(|it| !it.reprices || self.has_bands());
+        let Some((parameters, keys)) = parameters.zip(band::Keys::of(parts)) else {
             return;
         };
         let id = body.instrument;
@@ -295,6 +302,8 @@ impl Oracle {
             parameters,
             reference: None,
             is_recentred: false,
+            keys,
+            band: None,
             prices: Prices::default(),
             last,
             allocation,
@@ -304,6 +313,7 @@ impl Oracle {
             expires_at,
             settlement: None,
         };
+        let centre = self.instruments.get(&id).filter(|now| now.units == units).and_then(Instrument::market_centre);
         let instrument = self.instruments.entry(id).or_insert(fresh);
         instrument.symbol = body.symbol;
         instrument.tick_size = tick_size;
@@ -321,6 +331,9 @@ impl Oracle {
         instrument.allocation = allocation;
         instrument.bands = bands;
         instrument.expires_at = expires_at;
+        instrument.keys = keys;
+        self.start_band(id, centre);
+        self.enforce_band(id);
     }
 
     pub(super) fn open_day(&mut self, body: &DayOpen, parts: &[(u16, Policy, Vec<u8>)]) {

@@ -121,6 +121,9 @@ impl Oracle {
         if let Some(other) = other.filter(|_| self.fault != Fault::PegLocksQuote) {
             price = if buy { price.min(other - tick) } else { price.max(other + tick) };
         }
+        if listing.is_beyond_edge(buy, price) {
+            price = listing.edge(buy)?;
+        }
         let wants = if buy { wanted } else { -wanted };
         (lowest..=highest).contains(&price).then_some((wants, price))
     }

@@ -13,6 +13,7 @@ pub(super) struct AuctionParameters {
     pub static_ticks: u32,
     pub dynamic_ticks: u32,
     pub calls: bool,
+    pub reprices: bool,
     pub duration_ms: u32,
     pub random_end_ms: u32,
     pub interval_ms: u32,
@@ -36,11 +37,12 @@ impl AuctionParameters {
             static_ticks: number(331, u32::MAX)?,
             dynamic_ticks: number(332, u32::MAX)?,
             calls: action == b"V",
+            reprices: action == b"P",
             duration_ms: number(273, 86_400_000)?,
             random_end_ms: number(274, 3_600_000)?,
             interval_ms,
         };
-        let legal = (action == b"R" || action == b"V") && (interval_ms == 0 || interval_ms >= 10);
+        let legal = (action == b"R" || action == b"V" || action == b"P") && (interval_ms == 0 || interval_ms >= 10);
         legal.then_some(parameters)
     }
 }
@@ -158,8 +160,14 @@ impl Oracle {
             && !instrument.is_above_price_max(body.price)
             && (body.price == i64::MIN || instrument.has_price(body.price) && body.price <= price_max.cast_signed())
         {
-            instrument.reference = (body.price != i64::MIN).then_some(body.price);
-            instrument.is_recentred = recentres;
+            let price = (body.price != i64::MIN).then_some(body.price);
+            if instrument.band.is_none() {
+                instrument.reference = price;
+                instrument.is_recentred = recentres;
+            } else if price.is_some() {
+                instrument.anchor(price, self.now);
+                self.enforce_band(body.instrument);
+            }
         }
     }
 
@@ -195,6 +203,9 @@ impl Oracle {
         if to == b'C' || (to == b'T' && from == b'L') {
             self.cancel_only(id, Only::Close, reason(from == b'L'));
         }
+        if to == b'T' && self.day_open {
+            self.cancel_beyond_band(id);
+        }
         if !accumulates(to) && (uncrosses || accumulates(from)) {
             self.fold(id);
         }
@@ -209,6 +220,10 @@ impl Oracle {
             self.plan_indication(id, self.now);
             self.indicate(id);
         }
+        if (from, to) == (b'V', b'T') {
+            self.defer_next_auction(id);
+        }
+        self.watch_book(id);
     }
 
     /// Returns whether a bid crosses an ask among the orders that participate in the auction.
@@ -266,9 +281,10 @@ impl Oracle {
             let id = u64::from(instrument.locate);
             let call = instrument.call_ends.map(|(time, _)| (time, 1, id, 0));
             let planned = instrument.planned.first().map(|(time, _)| (*time, 1, id, 1));
-            let indicates = instrument.indicates.map(|time| (time, 1, id, 3));
+            let indicates = instrument.indicates.map(|time| (time, 1, id, 4));
+            let step = instrument.band.and_then(|band| band.step_at).map(|time| (time, 1, id, 3));
             let expires = instrument.expires_at.map(|time| (time, 1, id, 2));
-            [call, planned, expires, indicates].into_iter().flatten()
+            [call, planned, expires, step, indicates].into_iter().flatten()
         });
         let grace = self.protection.risk.deadline;
         let grace = (grace != 0).then_some((grace, 2, 0, 0));
@@ -290,6 +306,7 @@ impl Oracle {
                 self.enter_planned(id, time, to);
             }
             2 => self.expire_contract(id),
+            3 => self.follow_book(id),
             _ => {
                 let time = instrument.indicates.unwrap();
                 self.plan_indication(id, time);
@@ -299,7 +316,7 @@ impl Oracle {
     }
 
     fn extend_auction(&mut self, id: u32) -> bool {
-        if !self.is_corrected() || self.after_outage {
+        if !self.is_corrected() || self.has_bands() || self.after_outage {
             return false;
         }
         self.clear_auction(id, b'V', u64::MAX);
@@ -344,7 +361,8 @@ impl Oracle {
             if self.fault != Fault::DailyPricesNotReset {
                 instrument.prices = Prices { previous_close_price: close, ..Prices::default() };
             }
-            instrument.reference = close.get().filter(|_| !instrument.is_recentred).or(instrument.reference);
+            let is_kept = instrument.is_recentred || instrument.band.is_some();
+            instrument.reference = close.get().filter(|_| !is_kept).or(instrument.reference);
             let passed = instrument.plan(&self.times, self.now);
             let interrupted = instrument.interrupted;
             let state = instrument.state;
@@ -378,6 +396,7 @@ impl Oracle {
                 self.uncross(id, state);
                 self.fold(id);
             }
+            self.enforce_band(id);
         }
     }
 

@@ -57,6 +57,15 @@ impl Oracle {
         [self.protection.venue, self.protection.node, self.sessions[&session].entry, of_firm.unwrap_or(b'E')]
     }
 
+    pub(super) fn is_killed(&self, firm: u32) -> bool {
+        self.protection.venue == b'K' || self.protection.firms.get(&firm) == Some(&b'K')
+    }
+
+    pub(super) fn takes_orders(&self) -> bool {
+        let is_stopped = |state| matches!(state, b'D' | b'K');
+        !is_stopped(self.protection.venue) && !is_stopped(self.protection.node) && self.window.is_none()
+    }
+
     /// The reject reason if the operator has disabled entry for this firm on this session.
     pub(super) fn shut(&self, session: u32, firm: u32) -> Option<RejectReason> {
         match self.states(session, firm) {

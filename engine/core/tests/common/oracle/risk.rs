@@ -244,7 +244,9 @@ impl Oracle {
         };
         let count = |of_session| others(of_session).count() as i128 + 1;
         let slack = i128::from(self.fault == Fault::OpenOrdersOffByOne);
-        if may_rest && any(&|s, l| over(l.open_orders_max.into(), count(s) - slack)) {
+        let has_own_limit = limits.iter().any(|(of_session, limits)| !of_session && limits.open_orders_max != 0);
+        let is_over_default = !has_own_limit && over(self.firm_defaults.0.into(), count(false));
+        if may_rest && (is_over_default || any(&|s, l| over(l.open_orders_max.into(), count(s) - slack))) {
             return Err(RejectReason::RiskAggregateExposure);
         }
         let open_notional = |of_session| {

@@ -28,6 +28,11 @@ impl Limit {
         }
     }
 
+    /// The limit of an aggressor of `side` that must not trade beyond the tick `edge` either.
+    pub(crate) fn within(self, side: Side, edge: u32) -> Self {
+        if self.allows(side, edge) { Self::Tick(edge) } else { self }
+    }
+
     /// Whether an aggressor of `side` with this limit may trade at a price.
     pub(crate) fn allows(self, side: Side, tick: u32) -> bool {
         match (self, side) {

@@ -62,11 +62,7 @@ impl StateMachine {
 
     /// The order with its limit moved to the edge of the band, if it is beyond that.
     pub(crate) fn within_band(&self, order: &Aggressor) -> Aggressor {
-        let mut bounded = *order;
-        if let Some(band) = self.band(order.instrument) {
-            bounded.admitted.limit = band.limit(order.admitted.side, order.admitted.limit);
-        }
-        bounded
+        order.within(self.band(order.instrument).map(|band| band.edge(order.admitted.side)))
     }
 
     /// Executes an aggressor of any kind in a collared instrument. Every continuous trade under a band is made here.
@@ -81,8 +77,10 @@ impl StateMachine {
     ) -> Outcome {
         let id = order.instrument;
         let band = self.band(id);
-        let bounded = self.within_band(order);
-        if let Some((band, first)) = band.zip(self.next_tick(&bounded)) {
+        let bounded = order.within(band.map(|band| band.edge(order.admitted.side)));
+        if let Some(band) = band
+            && let Some(first) = self.next_tick(&bounded)
+        {
             // Its trades lie between the first one and its limit.
             assert!(band.contains(first), "an order rests at tick {first}, beyond {band:?}");
         }
@@ -156,7 +154,7 @@ impl StateMachine {
         self.watch_book(id, out.timestamp);
     }
 
-    /// Call it when the band has changed. It limits the prices of pegged orders, so they may cross now.
+    /// Call it when the band or the highest price has changed. They limit pegged orders, which may cross now.
     pub(super) fn reprice_pegs(&mut self, id: Locate) {
         self.pegs.clear_matched_quote(id.0);
         self.touch(id);

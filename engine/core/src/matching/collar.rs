@@ -67,19 +67,6 @@ impl StateMachine {
         if is_rejected { Err(RejectReason::InvalidPrice) } else { Ok(()) }
     }
 
-    /// The order with its limit moved to the collars, if it is beyond them.
-    pub(crate) fn within_collars(&self, order: &Aggressor) -> Aggressor {
-        let side = order.admitted.side;
-        let mut bounded = *order;
-        bounded.admitted.limit = match (side, order.admitted.limit, self.collar_tick(order.instrument, side)) {
-            (_, own, None) => own,
-            (_, Limit::Market, Some(collar)) => Limit::Tick(collar),
-            (Side::Buy, Limit::Tick(tick), Some(collar)) => Limit::Tick(tick.min(collar)),
-            (Side::Sell, Limit::Tick(tick), Some(collar)) => Limit::Tick(tick.max(collar)),
-        };
-        bounded
-    }
-
     /// Executes an order within the collars. Also returns what happens to the remainder.
     pub(crate) fn execute_in_collar<S: EventSink>(
         &mut self,
@@ -90,7 +77,7 @@ impl StateMachine {
     ) -> (Outcome, Remainder) {
         let id = order.instrument;
         let collar = self.collar_tick(id, order.admitted.side);
-        let outcome = self.execute_in_band(&self.within_collars(order), budget.as_deref_mut(), detail, out);
+        let outcome = self.execute_in_band(&order.within(collar), budget.as_deref_mut(), detail, out);
         if budget.is_some_and(|budget| self.is_spent(budget, order, &outcome)) {
             return (outcome, Remainder::Canceled(CancelReason::BudgetSpent));
         }

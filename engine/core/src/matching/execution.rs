@@ -82,6 +82,15 @@ pub(crate) struct Aggressor {
     pub self_trade: u8,
 }
 
+impl Aggressor {
+    /// This order with its limit moved to the tick `edge`, if it is beyond that.
+    pub fn within(mut self, edge: Option<u32>) -> Self {
+        let Admitted { side, limit, .. } = self.admitted;
+        self.admitted.limit = edge.map_or(limit, |edge| limit.within(side, edge));
+        self
+    }
+}
+
 /// The result of matching an aggressor.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Outcome {

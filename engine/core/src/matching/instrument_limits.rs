@@ -126,9 +126,7 @@ impl StateMachine {
             self.ensure_tracking();
         }
         if limits.price_max != self.directory.get(id).limits.price_max {
-            // Pegged orders may cross at their new prices.
-            self.pegs.clear_matched_quote(id.0);
-            self.touch(id);
+            self.reprice_pegs(id);
         }
     }
 

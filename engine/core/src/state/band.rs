@@ -97,12 +97,4 @@ impl Band {
     pub fn is_beyond_edge(self, side: Side, tick: u32) -> bool {
         !Limit::Tick(self.edge(side)).allows(side, tick)
     }
-
-    /// The limit up to which an order trades.
-    pub fn limit(self, side: Side, own: Limit) -> Limit {
-        match own {
-            Limit::Tick(tick) if !self.is_beyond_edge(side, tick) => own,
-            _ => Limit::Tick(self.edge(side)),
-        }
-    }
 }

@@ -152,13 +152,17 @@ class Site(Processes):
                    f"--web.listen-address={PROMETHEUS}")
 
     async def load(self):
-        """Starts steady trading, and sends one order that is rejected, because MSFT is halted."""
+        """Starts steady trading, and sends one order that is rejected, because MSFT is halted meanwhile."""
         addresses = ",".join(f"{host}:9001" for host in HOSTS.values())
         self.start("load", self.binary, "bench", "order", "--address", addresses, "--rate", "200", "--idle", "park",
                    "--duration", "10m", "--login", f"ALFA01:{PASSWORD}", "--login", f"BETA01:{PASSWORD}")
         await self.admin("halt", "MSFT")
-        self.start("reject", self.binary, "order", "--address", addresses, "--user", "BETA02", "buy", "1", "MSFT", "100",
-                   "--config", "node-1/venue.toml", env={"LOCKSTEP_PASSWORD": PASSWORD})
+        order = self.start("reject", self.binary, "order", "--address", addresses, "--user", "BETA02", "buy", "1", "MSFT", "100",
+                           "--config", "node-1/venue.toml", env={"LOCKSTEP_PASSWORD": PASSWORD})
+        await eventually(lambda: expect(order.poll(), 1, "exit code of the rejected order"))
+        # A halt has an alert of its own, so the cluster is healthy only after it has ended.
+        await eventually(lambda: expect("LockstepInstrumentHalted" in dict(alerts()), True, "an alert for the halt"))
+        await self.admin("resume", "MSFT")
 
     async def admin(self, *words):
         await self.lockstep("admin", "--yes", "--timeout", "50s", *words, "--config", "node-1/venue.toml")

@@ -168,8 +168,10 @@ impl Observer {
                 self.book.remove(&original);
             }
             BookEvent::HiddenTrade { price, .. } => self.handle_trade(price.0, "hidden trade"),
-            BookEvent::Uncrossed { price, cross_type: b'H', .. } => self.handle_trade(price.0, "volatility auction"),
-            BookEvent::Uncrossed { price, quantity, .. } => self.opening = Some((price.0, quantity)),
+            BookEvent::Uncrossed { price, quantity, .. } if self.state == b'O' => {
+                self.opening = Some((price.0, quantity));
+            }
+            BookEvent::Uncrossed { price, .. } => self.handle_trade(price.0, "volatility auction"),
             _ => {}
         }
     }
@@ -432,6 +434,8 @@ impl Market {
             }
             195 if self.random.below(4) == 0 => self.wait(HOUR),
             196 if self.observer.state == b'T' => self.operate(&[start_auction(1, b'V', AUCTION_MS, 0)]),
+            // A schedule without an opening auction does this overnight.
+            196 | 199 if self.observer.state == b'V' => self.operate(&[set_state(1, b'C'), set_state(1, b'T')]),
             197 => self.operate(&[set_state(1, b'H'), start_auction(1, b'O', AUCTION_MS, 0)]),
             198 if self.random.below(4) == 0 => {
                 let chosen = FIRST_PRICE * (80 + self.random.below(40).cast_signed()) / 100;

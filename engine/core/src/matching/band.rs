@@ -12,7 +12,6 @@ use crate::state::band::Band;
 use crate::state::book_kind::BookKind;
 use crate::state::machine::StateMachine;
 use crate::state::order::Detail;
-use crate::state::ouch::cross;
 use crate::state::schedule::{NEVER, NS_PER_MS, Phase, collar_action};
 use crate::state::trading_state::TradingState;
 use lockstep_record::event::{CancelReason, EventSink};
@@ -48,9 +47,10 @@ impl StateMachine {
         distances.into_iter().flatten().map(ticks)
     }
 
-    /// The band that bounds the uncrossing at the end of `state`. Opening and closing auctions may find any price.
+    /// The band that bounds the uncrossing at the end of `state`. Opening and closing auctions may find any price,
+    /// because everyone could enter orders for them.
     pub(crate) fn auction_band(&self, id: Locate, state: TradingState) -> Option<Band> {
-        self.band(id).filter(|_| state.cross_type() == cross::HALT)
+        self.band(id).filter(|_| !state.accumulates() || state == TradingState::VolatilityAuction)
     }
 
     /// Returns whether an instrument rejects all orders, because its first trade could otherwise have any price.
@@ -88,7 +88,9 @@ impl StateMachine {
         if band.is_none() && self.is_banded(id) && !outcome.traded.is_zero() {
             let last_price = self.instruments.get(id).last_price;
             self.anchor_reference(id, last_price, out.timestamp);
-            self.announce_band(id, out);
+            self.publish_listing(id, out);
+            // Two pegged orders can trade while a hidden order rests far beyond their price.
+            self.enforce_band(id, out);
         }
         outcome
     }

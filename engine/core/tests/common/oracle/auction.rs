@@ -109,7 +109,7 @@ impl Oracle {
             let wanted = instrument.auction_reference().unwrap_or(middle);
             at(if self.fault == Fault::AuctionIgnoresReference { middle } else { wanted.clamp(low.0, high.0) })
         };
-        let band = instrument.edge(false).zip(instrument.edge(true)).filter(|_| cross_type(state) == b'H');
+        let band = instrument.edge(false).zip(instrument.edge(true)).filter(|_| !b"POL".contains(&state));
         let (price, bids, asks) = band.map_or((price, bids, asks), |(low, high)| at(price.clamp(low, high)));
         let side = match bids.cmp(&asks) {
             std::cmp::Ordering::Less => b'S',

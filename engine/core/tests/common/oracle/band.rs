@@ -221,7 +221,7 @@ impl Oracle {
         if instrument.reference.is_none() {
             instrument.anchor(Some(price), self.now);
             self.watch_book(id);
-        } else if !b"VH".contains(&state) && !instrument.is_dust(quantity) {
+        } else if b"POL".contains(&state) && !instrument.is_dust(quantity) {
             self.move_reference(id, price);
         }
     }
@@ -253,7 +253,7 @@ impl Oracle {
         let instrument = self.instruments.get_mut(&id).unwrap();
         if instrument.band.is_some() && instrument.reference.is_none() && !self.prices.is_empty() {
             instrument.anchor(instrument.last, self.now);
-            self.watch_book(id);
+            self.enforce_band(id);
         }
     }
 

@@ -74,6 +74,20 @@ fn a_slow_trend_never_reaches_the_drift_limit() {
     assert!(price < 310_000);
 }
 
+/// Regression: the limits were those of the band's last move, a whole limit away from the real ones.
+#[test]
+fn the_shown_drift_limits_follow_the_anchor() {
+    let mut seller = Seller::new();
+    let range = |seller: &Seller| seller.driver.machine.collars(InstrumentId(1)).unwrap().drift_range.unwrap();
+    let reference = seller.push(b'S', 800_000, 600 * SECOND);
+    assert_eq!(range(&seller).0.0, 750_000);
+    seller.driver.timestamp += 24 * HOUR;
+    seller.driver.send(&[]);
+    let lowest = range(&seller).0.0;
+    assert!(lowest.abs_diff(reference * 3 / 4) < 100, "{lowest} for {reference}");
+    assert_eq!(seller.push(b'S', 100, 600 * SECOND), lowest);
+}
+
 #[test]
 fn the_band_stands_still_while_nobody_can_trade() {
     let mut seller = Seller::new();

@@ -165,29 +165,40 @@ impl StateMachine {
         }
     }
 
-    /// Takes the anchor's hourly steps since the reference price last moved.
+    /// Stores the anchor's hourly steps.
     fn advance_anchor(&mut self, id: Locate, now: Timestamp) {
-        let Some(drift) = self.drift(id) else {
-            return;
-        };
-        let grid = self.instruments.get(id).grid();
-        let BandState { anchor, anchored_at, .. } = &mut self.instruments.phase_mut(id).band;
+        let (anchor, anchored_at) = self.anchor_at(id, now);
+        let band = &mut self.instruments.phase_mut(id).band;
+        (band.anchor, band.anchored_at) = (anchor, anchored_at);
+    }
+
+    /// The anchor after its hourly steps since the reference price last moved, and the time of the last of them.
+    fn anchor_at(&self, id: Locate, now: Timestamp) -> (OptionalPrice, Timestamp) {
+        let BandState { anchor, anchored_at, .. } = self.instruments.phase(id).band;
         let hours = now.0.saturating_sub(anchored_at.0) / HOUR_NS;
-        anchored_at.0 += hours * HOUR_NS;
-        if !drift.is_at_limit() {
-            let distance =
-                u32::try_from(hours).unwrap_or(u32::MAX).saturating_mul((drift.max / HOURS_PER_DRIFT).max(1));
-            let tick =
-                drift.reference.clamp(drift.anchor.saturating_sub(distance), drift.anchor.saturating_add(distance));
-            *anchor = OptionalPrice::some(grid.price(tick));
-        }
+        let anchored_at = Timestamp(anchored_at.0 + hours * HOUR_NS);
+        let Some(drift) = self.drift(id).filter(|drift| !drift.is_at_limit()) else {
+            return (anchor, anchored_at);
+        };
+        let distance = u32::try_from(hours).unwrap_or(u32::MAX).saturating_mul((drift.max / HOURS_PER_DRIFT).max(1));
+        let tick = drift.reference.clamp(drift.anchor.saturating_sub(distance), drift.anchor.saturating_add(distance));
+        (OptionalPrice::some(self.instruments.get(id).grid().price(tick)), anchored_at)
+    }
+
+    /// The drift as a step at the time of the last batch would find it.
+    pub(crate) fn current_drift(&self, id: Locate) -> Option<Drift> {
+        self.drift_from(id, self.anchor_at(id, self.position.timestamp).0)
     }
 
     /// `None` if the instrument has no band.
     pub(crate) fn drift(&self, id: Locate) -> Option<Drift> {
+        self.drift_from(id, self.instruments.phase(id).band.anchor)
+    }
+
+    fn drift_from(&self, id: Locate, anchor: OptionalPrice) -> Option<Drift> {
         let grid = self.instruments.get(id).grid();
         let phase = self.instruments.phase(id);
-        let (reference, anchor) = phase.reference_price.get().zip(phase.band.anchor.get())?;
+        let (reference, anchor) = phase.reference_price.get().zip(anchor.get())?;
         let max = match phase.band.parameters.drift_max {
             0 => self.collar_widths(id, anchor).max()?.saturating_mul(ReferenceParameters::DRIFT_FACTOR),
             // Such an instrument has only positive prices, so its tick 0 is the price 0.

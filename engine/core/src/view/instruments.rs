@@ -278,7 +278,7 @@ impl StateMachine {
             static_band: edge(Side::Sell).map(price).zip(edge(Side::Buy).map(price)),
             dynamic_centre: self.collar_centres(id)[1].filter(|_| !is_banded).map(Price),
             drift_range: self
-                .drift(id)
+                .current_drift(id)
                 .map(|it| (price(it.anchor.saturating_sub(it.max)), price(it.anchor.saturating_add(it.max)))),
             notional_min: is_banded.then(|| self.reference_notional_min(id)),
         })

@@ -57,8 +57,12 @@ pub fn frozen_day(driver: Driver) -> Driver {
     assert_eq!(frozen(&mut driver), [false; 4], "without the feature");
     for (commands, wanted) in [
         (vec![activate("corrections_0_4", 1)], [true; 4]),
-        (vec![set_entry_state(b'V', 0, b'D')], [false; 4]),
+        // Regression: `disable` ended a kill, and so released the money.
+        (vec![set_entry_state(b'V', 0, b'D')], [true; 4]),
+        (vec![enable(), set_entry_state(b'V', 0, b'D')], [false; 4]),
         (vec![enable(), set_entry_state(b'F', 1, b'K')], [true, true, false, false]),
+        (vec![set_entry_state(b'F', 1, b'D')], [true, true, false, false]),
+        (vec![set_entry_state(b'F', 1, b'E')], [false; 4]),
         (vec![set_entry_state(b'F', 1, b'D'), set_entry_state(b'S', 1, b'K'), set_state(1, b'H')], [false; 4]),
         (suspension().into(), [true; 4]),
         (vec![set_entry_state(b'V', 0, b'D')], [true; 4]),

@@ -91,14 +91,23 @@ impl StateMachine {
         let (Some(scope), Some(state)) = (scope, EntryState::from_u8(body.state)) else {
             return Err(Refusal::Value);
         };
+        // A kill also freezes money, so only enabling ends it.
+        let keeps_kill = self.features.corrections_0_4 && state == EntryState::Disabled;
+        let set = |entry: &mut EntryState| {
+            let before = *entry;
+            if !(keeps_kill && before == EntryState::Killed) {
+                *entry = state;
+            }
+            *entry != before
+        };
         match scope {
             Scope::Session(id) if self.sessions.find(id).is_some() => {
-                if core::mem::replace(&mut self.sessions.get_mut(id).entry, state) != state {
+                if set(&mut self.sessions.get_mut(id).entry) {
                     self.end_drop_copy_logins(id);
                 }
             }
-            Scope::Firm(id) if self.firms.is_defined(id) => self.risk.firm_mut(id).entry = state,
-            Scope::Venue => self.risk.entry = state,
+            Scope::Firm(id) if self.firms.is_defined(id) => _ = set(&mut self.risk.firm_mut(id).entry),
+            Scope::Venue => _ = set(&mut self.risk.entry),
             // Low disk space is no reason to cancel orders.
             Scope::Node if state == EntryState::Killed => return Err(Refusal::Value),
             Scope::Node => self.risk.node_entry = state,

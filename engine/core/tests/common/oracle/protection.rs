@@ -33,6 +33,15 @@ impl Oracle {
         if !b"EDK".contains(&body.state) {
             return;
         }
+        let before = match body.scope {
+            b'S' => self.sessions.get(&body.id).map(|session| session.entry),
+            b'F' => self.protection.firms.get(&body.id).copied(),
+            b'V' => Some(self.protection.venue),
+            _ => None,
+        };
+        if self.has_bands() && (before, body.state) == (Some(b'K'), b'D') {
+            return;
+        }
         match body.scope {
             b'S' if self.sessions.contains_key(&body.id) => {
                 self.sessions.get_mut(&body.id).unwrap().entry = body.state;

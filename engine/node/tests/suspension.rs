@@ -4,7 +4,8 @@ use super::harness::Cluster;
 use super::recovery::{promote, restored};
 use super::stepped::Client;
 use super::timeline::log_in;
-use lockstep_api::admin::protocol::{AcceptedLoss, Outcome};
+use lockstep_api::admin::protocol::{AcceptedLoss, IdempotencyKey, Outcome, Request};
+use lockstep_core::EXECUTIONS_MAX;
 use lockstep_record::Price;
 use lockstep_runtime::counters::CounterId;
 use lockstep_wire::ouch::{AppendageBuffer, OptionTag};
@@ -181,5 +182,40 @@ fn a_suspension_outlasts_the_day() {
         assert_eq!((open_orders(cluster), &*state(cluster)), (2, "halted"), "{close_at:?} {outage_hours}");
         admin(cluster, r#"{"enable":{"venue":true}}"#);
         assert_eq!(state(cluster), "volatility_auction", "the opening auction is repeated");
+    }
+}
+
+/// Regression: 1,030 deposits evicted the suspension from the cache of admin commands. The status then showed an
+/// ordinary stop, and the instrument stayed halted when the venue was enabled.
+#[test]
+fn routine_commands_do_not_end_a_suspension() {
+    let corrections = ["corrections_0_3", "corrections_0_4"];
+    for (features, day_every) in [(&[][..], usize::MAX), (&[], 200), (&corrections, usize::MAX)] {
+        let mut cluster =
+            Cluster::of(&[1], |config| config.seed.features = features.iter().map(|it| it.to_string()).collect());
+        let cluster = &mut cluster;
+        admin(cluster, r#"{"start_auction":{"symbol":"AAAA","auction":"volatility","duration_ms":5000}}"#);
+        cross(cluster, b'0');
+        restore_all(cluster, Duration::from_secs(10));
+        cluster.await_leader();
+        admin(cluster, r#"{"mass_cancel":{"symbol":"AAAA"}}"#);
+        for key in 1..=EXECUTIONS_MAX + 100 {
+            // A new day repeated only the halts of instruments that could still trade.
+            if key % day_every == 0 {
+                cluster.advance(Duration::from_secs(24 * 3_600));
+                cluster.run_for(Duration::from_millis(50));
+            }
+            let command = serde_json::from_str(r#"{"set_grace":{"grace_ns":1000000000}}"#).unwrap();
+            let request = Request { idempotency_key: Some(IdempotencyKey(key as u64)), ..Request::new(command) };
+            let response = cluster.nodes[0].running.as_ref().unwrap().commands.request(request, "a test");
+            cluster.run("a response", |_| response.try_recv().is_ok_and(|it| matches!(it, Outcome::Ok(_))));
+        }
+        restart(cluster, 0);
+        assert_eq!(admin(cluster, r#""show_status""#)["suspended"], true, "{features:?}");
+        assert_eq!(state(cluster), "halted");
+
+        admin(cluster, r#"{"enable":{"venue":true}}"#);
+        assert!(admin(cluster, r#""show_status""#)["suspended"].is_null());
+        assert_eq!(state(cluster), "volatility_auction", "{features:?} {day_every}");
     }
 }

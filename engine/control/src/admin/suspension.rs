@@ -61,12 +61,8 @@ impl CommandContext {
             return Ok(());
         }
         let query = self.queries.ask(false, |machine: &StateMachine, result| *result = machine.are_markers_aging());
-        if query.await.ok_or_else(views::timed_out)?
-            && let Some(Suspended { entry, instruments }) = self.suspended().await?
-        {
-            let halted = instruments.iter().filter(|(it, marker)| it.state == TradingState::Halted && marker.is_some());
-            let halts = halted.map(|(it, marker)| halt_record(it.instrument, *marker));
-            self.submitter.push(&Vec::from_iter(halts.chain([halted_record(entry)])));
+        if query.await.ok_or_else(views::timed_out)? {
+            self.renew_suspension().await?;
         }
         Ok(())
     }
@@ -121,12 +117,13 @@ impl CommandContext {
     }
 
     /// The records that halt every instrument that could trade. That includes halted ones, which a timer may close
-    /// first.
+    /// first. They repeat the markers of all halted instruments, so that none is much older than the venue's.
     async fn halts(&mut self) -> Result<Vec<Vec<u8>>, Problem> {
         let Some(Suspended { entry, instruments }) = self.suspended().await? else {
             return Ok(Vec::new());
         };
-        let halts = instruments.iter().filter(|(it, _)| it.may_trade_without_orders).map(|(it, marker)| {
+        let needs_halt = |it: &PhaseView| it.may_trade_without_orders || it.state == TradingState::Halted;
+        let halts = instruments.iter().filter(|(it, _)| needs_halt(it)).map(|(it, marker)| {
             halt_record(it.instrument, if it.state == TradingState::Halted { *marker } else { Some(encode(it)) })
         });
         Ok(halts.chain([halted_record(entry)]).collect())

@@ -263,8 +263,8 @@ pub enum InstrumentError {
     NotionalMinWithPriceMin { value: Decimal },
     #[error("order_notional_min = {value}: the largest order is worth {max}")]
     NotionalMinTooHigh { value: Decimal, max: Decimal },
-    #[error("initial_reference_price = {value}: must be {min} to {max}, or \"none\"")]
-    InitialReferencePrice { value: Decimal, min: Decimal, max: Decimal },
+    #[error("{key} = {value}: must be {min} to {max}")]
+    ReferencePrice { key: &'static str, value: Decimal, min: Decimal, max: Decimal },
     #[error("reference_drift_max = \"{value}%\": must be at most 100%")]
     DriftMax { value: Decimal },
     #[error(

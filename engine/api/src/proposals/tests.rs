@@ -1,7 +1,7 @@
 use super::*;
 use crate::config::Config;
 use crate::config::definition::{InstrumentDefinition, SessionDefinition};
-use lockstep_core::{Capacity, StateMachine};
+use lockstep_core::{Capacity, FirmDefaults, StateMachine};
 use lockstep_record::batch::BatchKind;
 use lockstep_record::command::{DayClose, DayOpen, DefineFirm, RetireInstrument, SettleInstrument};
 use lockstep_record::event::NullSink;
@@ -116,6 +116,54 @@ fn a_new_venue_starts_with_the_features_that_its_file_needs() {
     assert_eq!(venue.0.funding(InstrumentId(1)), Some(lockstep_record::Funding::default()));
     let error = Config::parse(&format!("{NODE}[seed]\nfeatures = [\"work_max\"]")).unwrap_err().to_string();
     assert!(error.contains("\"work_max\" is not a feature that is on or off"), "{error}");
+}
+
+const BANDED: &str = "static_collar = '5%'\ncollar_action = 'reprice'\n";
+
+#[test]
+fn the_initial_reference_price_seeds_a_band_and_never_resets_it() {
+    let reference = |venue: &Venue| venue.0.collars(InstrumentId(1)).unwrap().reference_price.map(|it| it.0);
+    let mut venue = Venue::seeded(&format!("{FUNDED}{BANDED}"));
+    assert_eq!(reference(&venue), None);
+    for price in [100, 200] {
+        venue.apply(&format!("{FUNDED}initial_reference_price = '{price}'"), false);
+        assert_eq!(reference(&venue), Some(1_000_000));
+    }
+}
+
+#[test]
+fn the_keys_of_the_band_and_the_defaults_for_firms_survive_an_export_and_an_omission() {
+    let keys = "initial_reference_price = '100'\nreference_notional_min = '500'\nreference_drift_max = '25%'\n";
+    let defaults = "[firm_defaults]\nopen_orders_max = 3\nself_trade_mode = 'oldest'\n";
+    let mut venue = Venue::seeded(&format!("{FUNDED}{BANDED}{keys}{defaults}"));
+    let export = venue.definition().export();
+    assert!(venue.plan(FUNDED, false).unwrap().is_empty());
+    let removed = "initial_reference_price = 'none'\nreference_notional_min = 'none'\nreference_drift_max = '0%'\n";
+    let no_defaults = "[firm_defaults]\nopen_orders_max = 0\n";
+    assert_eq!(venue.apply(&format!("{FUNDED}{removed}{no_defaults}"), false).len(), 2);
+    assert_eq!(venue.0.firm_defaults(), FirmDefaults { open_orders_max: 0, self_trade_mode: b'O' });
+    assert_eq!(venue.apply(&export, false).len(), 2);
+    // The first line names the revision.
+    assert!(venue.definition().export().lines().skip(1).eq(export.lines().skip(1)));
+}
+
+#[test]
+fn the_keys_of_corrections_0_4_need_the_feature_and_a_legal_value() {
+    let venue = Venue::seeded(&format!("{FUNDED}[seed]\nfeatures = ['corrections_0_3']\n"));
+    for line in ["collar_action = 'reprice'", "reference_notional_min = '5'", "[firm_defaults]\nopen_orders_max = 3"] {
+        let text = format!("{FUNDED}{line}");
+        let checked = venue.plan(&text, false).unwrap().check_features(&venue.definition().settings.features);
+        let error = checked.unwrap_err().in_text(&text);
+        assert!(error.contains("run `lockstep feature activate corrections_0_4=on`"), "{error}");
+    }
+    let export = venue.definition().export();
+    for key in ["reference_", "firm_defaults"] {
+        assert!(!export.contains(key), "release 0.3.0 cannot read {key}: {export}");
+    }
+    for (key, value) in [("initial_reference_price", "'0'"), ("reference_drift_max", "'101%'")] {
+        let error = venue.plan(&format!("{FUNDED}{BANDED}{key} = {value}"), false).unwrap_err();
+        assert!(error.contains(key), "{error}");
+    }
 }
 
 /// Regression: a pair without `funded` was listed silently, and two empty accounts traded 300,000 USD.

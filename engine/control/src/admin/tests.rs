@@ -292,7 +292,7 @@ fn starts_auctions_and_reports_refusals() {
     venue.rejects(&nothing, ProblemCode::NotFound, "NONE");
     let reference = |price| format!(r#"{{"set_reference_price":{{"symbol":"MSFT","price":{price}}}}}"#);
     venue.accepts(&reference("\"1.00\""));
-    venue.refuses(&reference("\"-1.00\""), Refusal::Value);
+    venue.rejects(&reference("\"-1.00\""), ProblemCode::Malformed, "price = -1.00");
     let off_grid = "price = 1.01: must be a multiple of the tick size, 0.05";
     venue.rejects(&reference("\"1.01\""), ProblemCode::Malformed, off_grid);
     let schedule = |times: &str| format!(r#"{{"set_schedule":{{"symbol":"MSFT","schedule":{{{times}}}}}}}"#);
@@ -636,7 +636,7 @@ fn every_operators_kind_has_a_command() {
         r#"{"set_state":{"symbol":"AAPL","state":"halted"}}"#,
         r#"{"start_auction":{"symbol":"AAPL","auction":"opening","duration_ms":1}}"#,
         r#"{"set_schedule":{"symbol":"AAPL","none":true}}"#,
-        r#"{"set_reference_price":{"symbol":"AAPL","price":0}}"#,
+        r#"{"set_reference_price":{"symbol":"AAPL","price":"1"}}"#,
         r#"{"disable":{"venue":true,"duration_ms":1000}}"#,
         r#"{"enable":{"venue":true}}"#,
         r#"{"disconnect_session":{"session":1}}"#,

@@ -311,6 +311,7 @@ async fn set_reference_price(set: &SetReferencePrice, known: &impl VenueState) -
     if let Some(value) = set.price.0 {
         price = price_units(value, definition.scale())?;
         definition.check_tick(price).map_err(malformed)?;
+        definition.check_range("price", price).map_err(malformed)?;
     }
     Ok(unsigned(&body::SetReferencePrice { price, instrument: definition.id, _reserved: 0 }))
 }

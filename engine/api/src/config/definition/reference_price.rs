@@ -76,14 +76,17 @@ impl InstrumentDefinition {
         if self.price_min.is_some() && self.reference.needs_positive_prices() {
             return Err(InstrumentError::ReferenceWithPriceMin);
         }
+        self.reference.first_price.get().map_or(Ok(()), |price| self.check_range("initial_reference_price", price))
+    }
+
+    /// Checks that an order could trade at a price, which is in the instrument's units. The error names `key`.
+    pub fn check_range(&self, key: &'static str, price: i64) -> Result<(), InstrumentError> {
         let min = self.price_min.map_or(i64::from(self.tick_size), i64::from);
         let max = self.price_ceiling().min(self.entry.limits.highest_price());
-        match self.reference.first_price.get() {
-            Some(price) if !(min..=max).contains(&price) => {
-                let [value, min, max] = [price, min, max].map(|units| self.price(units));
-                Err(InstrumentError::InitialReferencePrice { value, min, max })
-            }
-            _ => Ok(()),
+        if (min..=max).contains(&price) {
+            return Ok(());
         }
+        let [value, min, max] = [price, min, max].map(|units| self.price(units));
+        Err(InstrumentError::ReferencePrice { key, value, min, max })
     }
 }

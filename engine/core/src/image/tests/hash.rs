@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::state::order::PackedOptions;
+use crate::state::suspension::Suspension;
 use crate::{DirectoryEntry, Rates};
 use lockstep_record::{Currency, InstrumentName, Isin, Quantity, Scale};
 
@@ -305,6 +306,39 @@ fn every_field_changes_the_hash() {
     let mut hashes = alloc::vec![busy().state_hash()];
     for (at, mutate) in mutations.iter().enumerate() {
         let mut machine = busy();
+        mutate(&mut machine);
+        let hash = machine.state_hash();
+        assert!(!hashes.contains(&hash), "mutation {at} does not produce a distinct hash");
+        hashes.push(hash);
+    }
+}
+
+#[test]
+fn every_field_of_corrections_0_4_changes_the_hash() {
+    fn suspension(machine: &mut StateMachine) -> &mut Suspension {
+        machine.suspension.get_or_insert_default()
+    }
+    let mutations: &[Mutation] = &[
+        |_| (),
+        |m| phase(m).band.parameters.first_price.0 += 1,
+        |m| phase(m).band.parameters.notional_min += 1,
+        |m| phase(m).band.parameters.drift_max += 1,
+        |m| phase(m).band.anchor.0 += 1,
+        |m| phase(m).band.anchored_at.0 += 1,
+        |m| phase(m).band.follows_at.0 += 1,
+        |m| phase(m).band.auction_from.0 += 1,
+        |m| m.sessions.firm_defaults.open_orders_max += 1,
+        |m| m.sessions.firm_defaults.self_trade_mode = b'O',
+        |m| _ = suspension(m),
+        |m| suspension(m).are_halts_done = true,
+        |m| _ = suspension(m).halted.insert(InstrumentId(1), 0),
+        |m| _ = suspension(m).halted.insert(InstrumentId(1), 1),
+        |m| _ = suspension(m).halted.insert(InstrumentId(2), 1),
+    ];
+    let mut hashes = Vec::new();
+    for (at, mutate) in mutations.iter().enumerate() {
+        let mut machine = busy();
+        (machine.features.corrections_0_3, machine.features.corrections_0_4) = (true, true);
         mutate(&mut machine);
         let hash = machine.state_hash();
         assert!(!hashes.contains(&hash), "mutation {at} does not produce a distinct hash");

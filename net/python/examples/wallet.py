@@ -11,8 +11,11 @@ db.executescript("""PRAGMA journal_mode = WAL; PRAGMA synchronous = FULL;
                                           CHECK (payer IS NOT payee));
     CREATE TABLE IF NOT EXISTS balances (firm INT, asset TEXT, total TEXT, PRIMARY KEY (firm, asset));
     CREATE TABLE IF NOT EXISTS due (number INTEGER PRIMARY KEY);
+    CREATE TABLE IF NOT EXISTS lost (number INTEGER PRIMARY KEY, id INT, result TEXT);
     CREATE TABLE IF NOT EXISTS cursor AS SELECT '' AS session, 1 AS number, 0 AS booked;""")
-REQUESTS = "SELECT payer, payee, amount, asset FROM transfers WHERE number >= ? ORDER BY number LIMIT ?"
+# After data loss, a transfer that was refused, or is left to an operator, only uses up its number.
+REQUESTS = """SELECT payer, payee, iif(outcome <> 'applied' OR number IN (SELECT number FROM lost), '0', amount), asset
+              FROM transfers WHERE number >= ? ORDER BY number LIMIT ?"""
 
 def pay_out() -> None:
     for number, *terms in db.execute("SELECT number, payer, amount, asset FROM due JOIN transfers USING (number)").fetchall():
@@ -37,9 +40,12 @@ async def book(wallet: Wallet) -> None:
                 db.execute("REPLACE INTO balances VALUES (?, ?, ?)", [*key, f"{change.apply(before):f}"])
             if isinstance(message, Transfer) and wallet.is_outcome(message):
                 TransferRequest(*db.execute(REQUESTS, [message.id, 1]).fetchone()).check(message)
-                db.execute("UPDATE transfers SET outcome = ? WHERE number = ?", [message.outcome, message.id])
-                if (message.direction, message.outcome) == ("withdrawal", "applied"):
+                [first] = db.execute("SELECT outcome FROM transfers WHERE number = ?", [message.id]).fetchone()
+                db.execute("UPDATE transfers SET outcome = ? WHERE number = ?", [first or message.outcome, message.id])
+                if (first, message.direction, message.outcome) == (None, "withdrawal", "applied"):
                     db.execute("INSERT INTO due VALUES (?)", [message.id])
+                elif first == "applied" and message.outcome != "applied":
+                    db.execute("INSERT OR IGNORE INTO lost (number) VALUES (?)", [message.id])
             db.execute("UPDATE cursor SET session = ?, number = ?, booked = ?", [*wallet.position, wallet.booked])
         pay_out()
 

@@ -141,7 +141,7 @@ class Wallet:
             if isinstance(message, Transfer) and self.is_outcome(message):
                 if message.id != self.booked + 1:
                     raise BooksDiffer(f"series {self._series} is booked up to {self.booked}, but drop copy continues with "
-                                      f"{message.id}: see docs/how-to/wallet.md")
+                                      f"{message.id}: see docs/how-to/recover-wallet.md")
                 self.booked = message.id
         except VenueError:
             self._stream.close()
@@ -197,7 +197,7 @@ class Wallet:
             if clock() >= deadline:
                 if rewound is not None:
                     raise BooksDiffer(f"series {self._series} is booked up to {booked}, but the venue has lost the numbers "
-                                      f"from {rewound} on: see docs/how-to/wallet.md")
+                                      f"from {rewound} on: see docs/how-to/recover-wallet.md")
                 raise Unavailable("; ".join(f"{path}: {why}" for path, why in failures.items()))
             await asyncio.sleep(backoff)
             backoff = min(2 * backoff, BACKOFF_SECONDS_MAX)

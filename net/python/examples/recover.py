@@ -1,0 +1,84 @@
+"""Recovers wallet.py after data loss (docs/how-to/recover-wallet.md). Run it in the directory of wallet.db.
+
+Usage: python3 recover.py rewind ADMIN_SOCKETS SESSION | list | apply FIRST_ID
+
+Invariant: an id is stored before it is sent, and replaced only after a final refusal, so no transfer is applied twice.
+"""
+
+import asyncio, json, sqlite3, subprocess, sys
+from decimal import Decimal
+from typing import Any
+
+from lockstep_client import Wallet
+
+db = sqlite3.connect("file:wallet.db?mode=rw", uri=True, timeout=30)
+db.execute("PRAGMA synchronous = FULL")
+#: The outcomes after which an id can never move the money.
+REFUSALS = ("insufficient_funds", "unknown_asset", "too_precise", "supply_exceeded", "conflict")
+
+
+def admin(*words: str) -> Any:
+    """Returns the reply, or None if there is none. Errors go to standard error."""
+    return json.loads(subprocess.run(["lockstep", "admin", "--json", *words], stdout=subprocess.PIPE).stdout or "null")
+
+
+def rewind(sockets: str, session: str) -> None:
+    first_lost = asyncio.run(Wallet(sockets, "unused:0", "", "").send(1, []))
+    with db:
+        # A second rewind in one session would read outcomes that are booked already.
+        if db.execute("UPDATE cursor SET session = ?, number = 1, booked = min(booked, ?) WHERE session <> ?",
+                      [session, first_lost - 1, session]).rowcount:
+            db.execute("DELETE FROM balances")
+            # The loss may include the manual transfers of an earlier recovery.
+            db.execute("UPDATE lost SET result = NULL WHERE result = 'applied'")
+
+
+def lost_transfers() -> list[tuple[int, list[str], str | None]]:
+    """The number, admin command and last result of each lost transfer. Exits if the list may be incomplete."""
+    session, booked = db.execute("SELECT session, booked FROM cursor").fetchone()
+    if session != (admin("show", "day") or sys.exit(1))["session_name"]:
+        sys.exit(f"the wallet is still in session {session}: start it, and rewind it if it reports a loss")
+    if db.execute("SELECT 1 FROM transfers WHERE number > ? AND outcome NOT NULL", [booked]).fetchone():
+        sys.exit(f"the wallet has not repeated the transfers after number {booked}: start it, and try again")
+    transfers = []
+    for number, payer, payee, amount, asset, result in db.execute(
+            "SELECT number, payer, payee, amount, asset, result FROM lost JOIN transfers USING (number) ORDER BY number"):
+        action = "deposit" if payer is None else "withdraw" if payee is None else "transfer"
+        firms = [str(firm) for firm in (payer, payee) if firm is not None]
+        transfers.append((number, [action, *firms, f"{Decimal(amount):f}", asset], result))
+    return transfers
+
+
+def list_outstanding() -> None:
+    outstanding = [f"{number}: {' '.join(command)} ({result or 'to do'})"
+                   for number, command, result in lost_transfers() if result != "applied"]
+    print("\n".join(outstanding) or "nothing is outstanding")
+
+
+def apply(first_id: str) -> None:
+    # Applied transfers are sent again too, because a later loss may have undone them before the wallet read them.
+    for number, command, _ in lost_transfers():
+        # An id that the venue has used for equal terms would be reported as applied, and move nothing.
+        used = [int(account["last_transfer_id"]) for account in admin("show", "balances") or sys.exit(1)]
+        with db:
+            db.execute(f"""UPDATE lost SET result = NULL, id = max(?, (SELECT coalesce(max(id), 0) + 1 FROM lost))
+                           WHERE number = ? AND (id IS NULL OR result IN {REFUSALS})""",
+                       [max(int(first_id), max(used) + 1), number])
+            [id] = db.execute("SELECT id FROM lost WHERE number = ?", [number]).fetchone()
+        result = (admin(*command, "--id", str(id)) or {}).get("transfer", "unknown")
+        with db:
+            db.execute("UPDATE lost SET result = ? WHERE number = ? AND id = ?", [result, number, id])
+        print(f"{number}: {' '.join(command)} --id {id} ({result})", flush=True)
+    if count := db.execute("SELECT count(*) FROM lost WHERE result IS NOT 'applied'").fetchone()[0]:
+        sys.exit(f"outstanding transfers: {count}; see docs/how-to/recover-wallet.md")
+
+
+match sys.argv[1:]:
+    case ["rewind", sockets, session] if session:
+        rewind(sockets, session)
+    case ["list"]:
+        list_outstanding()
+    case ["apply", first_id]:
+        apply(first_id)
+    case _:
+        sys.exit(__doc__)

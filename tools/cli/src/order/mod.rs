@@ -163,7 +163,7 @@ fn execute(arguments: &OrderArguments, link: &mut Link) -> Result<(), Fatal> {
             Reply::Rejected { .. } => return Err(failed("the venue rejected the order")),
             Reply::Accepted { .. } => return Ok(()),
             Reply::Canceled { .. } if is_cancel => return Ok(()),
-            Reply::Canceled { .. } | Reply::Executed { .. } => {}
+            Reply::Canceled { .. } | Reply::Executed { .. } | Reply::Repriced { .. } => {}
         }
     }
     sent.map_err(|why| unknown(user_ref, &why))?;

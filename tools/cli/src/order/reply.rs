@@ -19,6 +19,10 @@ pub enum Reply {
         time_in_force: &'static str,
         order_reference: String,
     },
+    /// The order rests at another price than its limit.
+    Repriced {
+        price: String,
+    },
     Executed {
         quantity: String,
         price: String,
@@ -68,6 +72,9 @@ impl Reply {
                 };
                 (it.user_ref_num(), accepted)
             }
+            Outbound::PriorityUpdate(it) if !it.price().is_market() => {
+                (it.user_ref_num(), Self::Repriced { price: price(it.price()) })
+            }
             Outbound::Executed(it) => {
                 let executed = Self::Executed {
                     quantity: quantity(it.quantity()),
@@ -97,6 +104,7 @@ impl Reply {
                     "accepted: {side} {quantity} {symbol} at {price}, {time_in_force}, order reference {order_reference}"
                 )
             }
+            Self::Repriced { price } => format!("repriced: it rests at {price}, the edge of the price band"),
             Self::Executed { quantity, price, match_number, fee } => {
                 let fee = fee.as_ref().map_or(String::new(), |fee| format!(", fee {} {}", fee.amount, fee.asset));
                 format!("executed: {quantity} {symbol} at {price}{fee}, match number {match_number}")

@@ -210,8 +210,12 @@ impl History {
                 self.reduce(user_ref(it.user_ref_num()), open.saturating_sub(it.quantity()), changes);
             }
             Outbound::PriorityUpdate(it) if !it.price().is_market() => {
-                if let Some(order) = self.live_mut(user_ref(it.user_ref_num())) {
-                    order.instructions.price = order.instructions.price.and(Some(it.price().0));
+                if let Some(order) = self.live_mut(user_ref(it.user_ref_num()))
+                    && order.instructions.price.is_some_and(|price| price != it.price().0)
+                {
+                    order.instructions.price = Some(it.price().0);
+                    // ccxt takes a new price from `received`, and ignores it in `change`.
+                    changes.push(Change::Received(order.id));
                 }
             }
             Outbound::BrokenTrade(it) => self.break_trade(it.match_number().0),

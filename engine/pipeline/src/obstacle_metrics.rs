@@ -12,6 +12,8 @@ const INSTRUMENTS_PER_STEP: usize = 64;
 pub(crate) struct ObstacleMetrics {
     /// In the order of [`Obstacle::ALL`].
     obstructed: Vec<Counter>,
+    /// A band can reach its limit and return between two scrapes.
+    drift_limits_reached: Counter,
     auction_age: Counter,
     pass: Pass,
     /// One instrument in an auction, and the monotonic time from which it was seen there. When that auction ends,
@@ -32,6 +34,7 @@ impl ObstacleMetrics {
     pub fn new(counters: &Counters) -> Self {
         Self {
             obstructed: counters.family(CounterId::InstrumentsObstructed),
+            drift_limits_reached: counters.counter(CounterId::DriftLimitsReached),
             auction_age: counters.counter(CounterId::AuctionAge),
             pass: Pass::default(),
             watched: None,
@@ -54,6 +57,8 @@ impl ObstacleMetrics {
             return;
         }
         let Pass { counts, in_auction, .. } = std::mem::take(&mut self.pass);
+        let at_limit = Obstacle::DriftLimit as usize;
+        self.drift_limits_reached.add(counts[at_limit].saturating_sub(self.obstructed[at_limit].get()));
         for (gauge, count) in self.obstructed.iter().zip(counts) {
             gauge.set(count);
         }

@@ -71,11 +71,16 @@ groups:
           runbook: docs/reference/alerts.md#lockstepauctiontoolong
 
       - alert: LockstepDriftLimit
-        expr: lockstep_instruments_obstructed{cause="drift_limit"} > 0 and ignoring (cause) lockstep_serving == 1
+        # The counter shows a band that has reached its limit and returned between two scrapes.
+        expr: |
+          (
+            max without (cause) (lockstep_instruments_obstructed{cause="drift_limit"}) > 0
+            or increase(lockstep_drift_limits_reached_total[5m]) > 0
+          ) and lockstep_serving == 1
         for: 30s
         labels: { severity: page }
         annotations:
-          summary: "{{ $labels.cluster }}: the price band of {{ $value }} instruments cannot follow its market any further"
+          summary: "{{ $labels.cluster }}: a price band has moved as far as it may without an operator"
           runbook: docs/reference/alerts.md#lockstepdriftlimit
 
       - alert: LockstepQuorumAtRisk

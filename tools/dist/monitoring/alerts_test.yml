@@ -151,12 +151,16 @@ tests:
       - { series: 'lockstep_instruments_obstructed{cause="drift_limit",cluster="bad",instance="bad-1",job="lockstep"}', values: 1x80 }
       - { series: 'lockstep_serving{cluster="bad",instance="bad-1",job="lockstep"}', values: 1x80 }
       - { series: 'lockstep_instruments_obstructed{cause="band_edge",cluster="edge",instance="edge-1",job="lockstep"}', values: 1x80 }
+      - { series: 'lockstep_drift_limits_reached_total{cluster="edge",instance="edge-1",job="lockstep"}', values: 3x80 }
       - { series: 'lockstep_serving{cluster="edge",instance="edge-1",job="lockstep"}', values: 1x80 }
+      - { series: 'lockstep_drift_limits_reached_total{cluster="bad-brief",instance="bad-brief-1",job="lockstep"}', values: 0x20 1x59 }
+      - { series: 'lockstep_serving{cluster="bad-brief",instance="bad-brief-1",job="lockstep"}', values: 1x80 }
     promql_expr_test:
       - expr: group by (cluster) (max_over_time(ALERTS{alertname="LockstepDriftLimit",alertstate="firing"}[1h]))
         eval_time: 20m
         exp_samples:
           - { labels: '{cluster="bad"}', value: 1 }
+          - { labels: '{cluster="bad-brief"}', value: 1 }
 
   - name: LockstepPriceBandStuck
     interval: 15s

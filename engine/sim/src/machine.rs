@@ -679,7 +679,7 @@ mod tests {
     /// violated no invariant.
     #[test]
     fn only_the_injected_panic_counts_as_a_poison_record() {
-        let config = venue::config(AcknowledgementPolicy::Durable, false, None);
+        let config = venue::config(AcknowledgementPolicy::Durable, false, None, None);
         let network = MemoryNetwork::new(1);
         let random = Random::new(1, "machine");
         let machine = Machine::new(1, config, &network, FaultPlan::default(), random).unwrap();

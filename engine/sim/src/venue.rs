@@ -139,8 +139,14 @@ pub fn on_host(number: u8, nodes: u8, policy: AcknowledgementPolicy, config: &Co
 }
 
 /// The configuration of a venue with one node, in the form that an operator writes. With `quote_fee_max`, its first
-/// instrument is funded and takes market buys.
-pub fn config(policy: AcknowledgementPolicy, has_feed: bool, quote_fee_max: Option<&str>) -> Config {
+/// instrument is funded and takes market buys. With `collar_action`, it has a price band that is narrower than the
+/// clients' prices, and the venue has the feature `corrections_0_4`.
+pub fn config(
+    policy: AcknowledgementPolicy,
+    has_feed: bool,
+    quote_fee_max: Option<&str>,
+    collar_action: Option<&str>,
+) -> Config {
     let policy = match policy {
         AcknowledgementPolicy::Local => "local",
         // `replicated` needs a cluster: see `on_host`.
@@ -186,6 +192,12 @@ pub fn config(policy: AcknowledgementPolicy, has_feed: bool, quote_fee_max: Opti
             text += "base_currency = \"BTC\"\nquote_currency = \"USD\"\nfunded = true\n\
                      maker_fee = \"0.1%\"\ntaker_fee = \"0.25%\"\n";
             text += &format!("quote_fee_max = \"{rate}\"\ndynamic_collar = \"50%\"\n");
+        }
+        if let Some(action) = collar_action
+            && id == 1
+        {
+            text += "static_collar = \"3%\"\ninitial_reference_price = \"100\"\nauction_duration = \"1s\"\n";
+            text += &format!("collar_action = \"{action}\"\n");
         }
     }
     if quote_fee_max.is_some() {

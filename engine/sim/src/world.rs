@@ -128,7 +128,10 @@ impl World {
         let has_power = policy != AcknowledgementPolicy::Durable;
         let is_funded = chosen.contains(&FaultKind::Funds);
         let quote_fee_max = is_funded.then_some(if seed.is_multiple_of(3) { "0%" } else { "0.5%" });
-        let mut config = venue::config(scenario.policy, scenario.has_feed(seed), quote_fee_max);
+        // Earlier releases have no price band.
+        let collar_action = *Random::new(seed, "band").pick(&[None, None, Some("reprice"), Some("auction")]);
+        let collar_action = collar_action.filter(|_| !scenario.faults.contains(&FaultKind::Releases));
+        let mut config = venue::config(scenario.policy, scenario.has_feed(seed), quote_fee_max, collar_action);
         let mut first_direct = 1;
         if scenario.has_gateways {
             first_direct += venue::GATEWAY_CLIENTS;

@@ -289,7 +289,7 @@ pub mod apply_raw {
 
     const KINDS: &[u16] = &[
         1, 2, 3, 16, 17, 18, 19, 20, 21, 22, 23, 64, 65, 66, 67, 68, 69, 70, 71, 72, 73, 79, 80, 81, 82, 83, 84, 85,
-        86, 87, 88, 89, 90, 91, 99, 102, 104, 131,
+        86, 87, 88, 89, 90, 91, 99, 102, 104, 131, 133,
     ];
 
     fn body_length(kind: u16) -> usize {
@@ -654,7 +654,7 @@ pub mod apply_orders {
 
         /// Returns one record of a client or of the operator.
         fn record(&mut self, run: &Run, script: &mut Script<'_>) -> Vec<u8> {
-            let kind = script.u8() % 28;
+            let kind = script.u8() % 29;
             let session = 1 + u32::from(script.u8()) % SESSIONS;
             let from = source(session, run.checker.epochs[session as usize]);
             let connection = u64::from(session);
@@ -750,6 +750,7 @@ pub mod apply_orders {
                         funded_instrument(script.pick(&[9, 6]), &parts)
                     }
                 },
+                28 => price_band(script),
                 _ => {
                     let message = self.message(session, kind, script);
                     let parsed = Inbound::parse(&message).expect("our own message");
@@ -761,6 +762,42 @@ pub mod apply_orders {
                     out.truncate(length);
                     out
                 }
+            }
+        }
+    }
+
+    /// The feature `corrections_0_4`, or a definition that uses it. Most bands are narrower than the usual prices.
+    fn price_band(script: &mut Script<'_>) -> Vec<u8> {
+        let choice = script.u8() % 8;
+        let collar = script.pick(&[5u32, 5, 1, 10, 5_000, 10_000, 0]).to_le_bytes();
+        let first_price = (price(script) as i32).to_le_bytes();
+        let notional_min = amount(script).saturating_mul(1_000_000).to_le_bytes();
+        let drift_max = script.pick(&[0u32, 1, 10, 10_000, 10_001]).to_le_bytes();
+        let parts: [(PartTag, &[u8]); 5] = [
+            (script.pick(&[PartTag::STATIC_COLLAR, PartTag::DYNAMIC_COLLAR]), &collar),
+            (PartTag::COLLAR_ACTION, script.pick(&[b"P", b"V", b"R"])),
+            (PartTag::INITIAL_REFERENCE_PRICE, &first_price),
+            (PartTag::REFERENCE_NOTIONAL_MIN, &notional_min),
+            (PartTag::REFERENCE_DRIFT_MAX, &drift_max),
+        ];
+        let parts = &parts[..if choice == 7 { 2 } else { parts.len() }];
+        match choice {
+            0 => activation("corrections_0_4"),
+            1 => {
+                let self_trade_mode = script.pick(b"\0NOBD?");
+                let body = SetFirmDefaults { open_orders_max: small(script), self_trade_mode, _reserved: [0; 3] };
+                record(&body, Source::default())
+            }
+            2..=4 => funded_instrument(9, parts),
+            _ => {
+                let body = DefineInstrument {
+                    symbol: SYMBOLS[0],
+                    instrument: 1,
+                    tick_size: TICK,
+                    lot_size: 1,
+                    _reserved: [0; 12],
+                };
+                with_parts(&body, parts)
             }
         }
     }
@@ -812,7 +849,9 @@ pub mod apply_orders {
                 count += 1;
             }
             let kind = if batch >= 0xfc { BatchKind::TermStart } else { BatchKind::Commands };
-            let applied = run.apply(kind, &records, count, 1 + u64::from(batch));
+            // A price band moves only after seconds.
+            let later = if (0xe0..0xf0).contains(&batch) { 8_000_000_000 } else { 1 + u64::from(batch) };
+            let applied = run.apply(kind, &records, count, later);
             assert_eq!(applied, Ok(()), "a client or operator stopped the venue");
         }
         run
@@ -826,6 +865,8 @@ pub mod apply_orders {
             funded_trades(),
             market_buys(false),
             market_buys(true),
+            moving_band(),
+            [moving_band(), seed(2048)].concat(),
             seed(64),
             seed(256),
             seed(1024),
@@ -847,6 +888,16 @@ pub mod apply_orders {
         let run = play(&input);
         assert_ne!(run.checker.executions_by_amount, 0, "the seed executes no order by amount");
         assert_eq!(run.machine.funding(InstrumentId(3)).map(|it| it.quote_fee_max != 0), Some(has_quote_fees));
+        input
+    }
+
+    /// Bands for two instruments, and offers below one of them that move it.
+    fn moving_band() -> Vec<u8> {
+        let define = |choice: u8| [0, 28, 0, choice, 0, 12, 0, 0, 0, 0];
+        let offer = [0xe0, 0, 0, 1, 1, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0];
+        let input = [&[0, 25, 0, 0][..], &define(0), &define(2), &define(5), &offer.repeat(3)].concat();
+        let reference = |id| play(&input).machine.collars(InstrumentId(id)).and_then(|it| it.reference_price);
+        assert_eq!([1, 3].map(reference), [1_001_000, 1_001_200].map(|it| Some(Price(it))), "the seed moves no band");
         input
     }
 

@@ -413,8 +413,8 @@ impl CommandContext {
 /// A record and its result, as the operator sees them.
 fn applied(record: &[u8], result: Option<queries::RecordResult>, reason: Option<String>) -> Applied {
     // A delisting, a roll and a disconnect cancel in slices, which continue after the result.
-    let cancels_at_once =
-        [Kind::SET_ENTRY_STATE, Kind::OPERATOR_MASS_CANCEL, Kind::DAY_CLOSE].contains(&kind_of(record));
+    let at_once = [Kind::SET_ENTRY_STATE, Kind::OPERATOR_MASS_CANCEL, Kind::DAY_CLOSE, Kind::SET_REFERENCE_PRICE];
+    let cancels_at_once = at_once.contains(&kind_of(record));
     Applied {
         kind: kind_name(record),
         sequence: result.map_or(0, |result| result.sequence.0),

@@ -187,6 +187,7 @@ fn validate(machine: &StateMachine, wanted: &FeatureValue) -> Result<Validation,
     let mut warnings = Vec::new();
     if validation.is_ok() {
         warnings.extend(warnings::of_value(machine, feature, value, instrument));
+        warnings.extend(warnings::of_corrections(machine, feature, value));
         let guards = wanted.guards.iter().map(guard_of);
         warnings.extend(guards.filter_map(|guard| warnings::of_guard(machine, feature, value, &guard)));
     }

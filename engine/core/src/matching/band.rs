@@ -31,6 +31,11 @@ impl StateMachine {
     /// The narrower collar around the reference price. `None` if the rules do not apply, or there is no such price.
     pub(crate) fn band(&self, id: Locate) -> Option<Band> {
         let reference = self.instruments.phase(id).reference_price.get().filter(|_| self.is_banded(id))?;
+        self.band_around(id, reference)
+    }
+
+    /// The band that an instrument would have with this reference price. `None` if it has no collar.
+    pub(crate) fn band_around(&self, id: Locate, reference: i64) -> Option<Band> {
         let centre = self.instruments.get(id).grid().tick(reference);
         let width = self.collar_widths(id, reference).min()?;
         Some(Band {

@@ -110,7 +110,7 @@ impl StateMachine {
 
     /// The price from which an instrument's band begins: the centre of the collar that is nearest to its market, or
     /// else its last trade on any day. Call it before [`Self::start_band`].
-    pub(super) fn market_centre(&self, id: Locate) -> OptionalPrice {
+    pub(crate) fn market_centre(&self, id: Locate) -> OptionalPrice {
         let instrument = self.instruments.get(id);
         let phase = self.instruments.phase(id);
         let is_static = phase.parameters.has_static_collar() && !phase.parameters.has_dynamic_collar();

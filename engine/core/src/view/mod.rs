@@ -22,7 +22,7 @@ pub use crate::state::trading_state::TradingState;
 pub use dry_run::DryRunResult;
 pub use funds::{AssetView, BalanceView};
 pub use instruments::{AuctionView, CollarView, InstrumentView, OrderLimits, OutcomeView, PhaseView};
-pub use obstacles::Obstacle;
+pub use obstacles::{BandEffect, Obstacle};
 pub use orders::{DepthView, LevelView, OrderView};
 pub use risk::{PositionView, ProtectionView, ThrottleView, TradeSideView, TradeView};
 pub use venue::{DayView, FirmView, SessionView};

@@ -26,7 +26,31 @@ impl Obstacle {
     pub const NAMES: [&str; 5] = ["halted", "auction", "no_reference_price", "drift_limit", "band_edge"];
 }
 
+/// What the activation of the feature `corrections_0_4` would do to an instrument.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum BandEffect {
+    /// It would reject orders until it has a reference price.
+    Closes,
+    /// It has a bid above its future band, or an offer below it.
+    CancelsOrders,
+}
+
 impl StateMachine {
+    /// `None` if the activation would leave a defined instrument's orders alone, or the feature is active.
+    pub fn band_effect(&self, id: InstrumentId) -> Option<BandEffect> {
+        let id = self.instruments.locate(id);
+        if self.features.corrections_0_4 || !self.instruments.is_live(id) || !self.instruments.get(id).collared {
+            return None;
+        }
+        let Some(centre) = self.valid_reference(id, self.market_centre(id)).get() else {
+            return self.risk.ledger.is_funded(id).then_some(BandEffect::Closes);
+        };
+        let band = self.band_around(id, centre)?;
+        let book = &self.instruments.get(id).book;
+        let is_beyond = |side| book.best_of_all(side).is_some_and(|tick| band.is_beyond_edge(side, tick));
+        [Side::Buy, Side::Sell].into_iter().any(is_beyond).then_some(BandEffect::CancelsOrders)
+    }
+
     /// The first obstacle that applies to the instrument with this locate.
     pub fn obstacle_at(&self, id: Locate) -> Option<Obstacle> {
         if !self.instruments.is_live(id) {

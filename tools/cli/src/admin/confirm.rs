@@ -7,14 +7,26 @@ use super::connection::{NodeConnection, not_found};
 use super::table::trade_text;
 use crate::prompt::{confirm_effect, is_terminal, is_yes, prompt};
 use lockstep_api::admin::protocol::{
-    BookView, ClusterView, Command, FeatureView, FirmDetail, IdOrName, InstrumentDetail, LEVELS_MAX, MassCancel,
-    SessionDetail, SessionView, ShowBook, ShowFirm, ShowInstrument, ShowSession, ShowTrade, StatusView, TradeView,
+    BandView, BookView, ClusterView, Command, FeatureView, FirmDetail, IdOrName, InstrumentDetail, LEVELS_MAX,
+    MassCancel, SessionDetail, SessionView, ShowBook, ShowFirm, ShowInstrument, ShowSession, ShowTrade, StatusView,
+    TradeView,
 };
 use lockstep_runtime::fatal::{ExitCode, Fatal};
-use lockstep_runtime::notation::escaped;
+use lockstep_runtime::notation::{Decimal, escaped};
 
 /// Prompts before an irreversible command. Returns an error if it must not be sent.
 pub fn confirm(options: &ClientOptions, command: &Command, connection: &mut NodeConnection<'_>) -> Result<(), Fatal> {
+    // A program that feeds an index price runs this without a terminal, and without `--yes` since release 0.1.0.
+    if let Command::SetReferencePrice(set) = command
+        && !options.yes
+        && is_terminal()
+        && let Ok(detail) =
+            connection.view::<InstrumentDetail>(Command::ShowInstrument(ShowInstrument { symbol: set.symbol.clone() }))
+        && let Some(preview) = set.price.0.zip(detail.band).and_then(|(price, band)| describe_jump(price, &band))
+    {
+        connection.disconnect();
+        return confirm_effect(&preview);
+    }
     let Some(effect) = command.attributes().confirmation.filter(|_| !options.yes) else {
         return Ok(());
     };
@@ -54,7 +66,12 @@ fn describe(command: &Command, effect: &str, connection: &mut NodeConnection<'_>
         }
         Command::Kill(scope) => {
             let whose = orders_of(scope.session.as_ref(), scope.firm.as_ref(), connection)?;
-            format!("it cancels {whose}, and rejects new ones until `enable`")
+            let money = if scope.session.is_some() {
+                ""
+            } else {
+                ". With corrections_0_4 it also freezes a wallet's withdrawals"
+            };
+            format!("it cancels {whose}, and rejects new ones until `enable`{money}")
         }
         Command::MassCancel(cancel) => {
             format!("it cancels {}", selected_orders(cancel, connection)?)
@@ -114,6 +131,16 @@ fn describe(command: &Command, effect: &str, connection: &mut NodeConnection<'_>
             )
         }
         _ => effect.to_owned(),
+    })
+}
+
+/// The effect of a reference price outside the present band, which may be a typing error. `None` for one inside it.
+fn describe_jump(price: Decimal, BandView { low, high, .. }: &BandView) -> Option<String> {
+    (price < *low || price > *high).then(|| {
+        format!(
+            "{price} is outside the price band of {low} to {high}. Bids above the new band and offers below it are \
+             cancelled, and the next trades are near {price}"
+        )
     })
 }
 
@@ -226,4 +253,18 @@ fn orders_in(symbol: &str, connection: &mut NodeConnection<'_>) -> Result<String
     let is_whole =
         levels().all(|level| level.orders.is_some()) && book.bids.len().max(book.asks.len()) < LEVELS_MAX as usize;
     Ok(if is_whole { counted.to_string() } else { format!("more than {counted}") })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Regression: a dropped zero cancelled every bid, and the next sell lost 90 %.
+    #[test]
+    fn only_a_reference_price_outside_the_band_needs_confirmation() {
+        let [low, high] = [9_500_000, 10_500_000].map(|cents| Decimal::new(cents, -2));
+        let band = BandView { low, high, drift_low: low, drift_high: high };
+        let prompts = |price: u64| describe_jump(price.into(), &band).is_some();
+        assert_eq!([10_000, 95_000, 105_000, 1_000_000].map(prompts), [true, false, false, true]);
+    }
 }

@@ -130,7 +130,10 @@ impl<N: Names> Effect<'_, N> {
                 format!("the schedule of {} is set{}", upper(&set.symbol), listed(&settings(&set.schedule)))
             }
             C::SetReferencePrice(set) => match set.price.0 {
-                Some(price) => format!("the reference price of {} is {price}", upper(&set.symbol)),
+                Some(price) => {
+                    let cancelled = if self.last.orders_canceled == Some(0) { "" } else { &cancelled };
+                    format!("the reference price of {} is {price}{cancelled}", upper(&set.symbol))
+                }
                 None => format!("{} has no reference price", upper(&set.symbol)),
             },
             C::RetireInstrument(retire) => {

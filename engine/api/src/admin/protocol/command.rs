@@ -62,7 +62,8 @@ commands! {
         #[command(name = "set-schedule")]
         SetSchedule(SetSchedule) -> CommandResult, OPERATE;
 
-        /// Set the reference price, which centres the static collar and breaks ties between auction prices.
+        /// Set the reference price, which centres the price band and breaks ties between auction prices. Bids above the
+        /// new band and offers below it are cancelled.
         #[command(name = "set-reference-price")]
         SetReferencePrice(SetReferencePrice) -> CommandResult, OPERATE;
 
@@ -93,7 +94,8 @@ commands! {
         #[command(name = "disable")]
         Disable(Disable) -> CommandResult, OPERATE.verify("admin show sessions");
 
-        /// Kill switch: disable order entry and cancel all open orders.
+        /// Kill switch: disable order entry and cancel all open orders. For a firm or the venue, with the feature
+        /// `corrections_0_4`, also freeze a wallet's withdrawals.
         #[command(name = "kill")]
         Kill(Scope) -> CommandResult, OPERATE.confirm("it cancels all open orders").verify("admin show sessions");
 
@@ -641,7 +643,7 @@ pub struct SetSchedule {
 pub struct SetReferencePrice {
     /// The instrument's symbol or name.
     pub symbol: String,
-    /// A multiple of the tick size; `none` removes the reference price.
+    /// A multiple of the tick size; `none` removes the reference price, unless the instrument has a price band.
     #[arg(allow_negative_numbers = true)]
     pub price: OrNone,
 }

@@ -1,7 +1,7 @@
 //! Warns about activations that the state machine accepts and that are probably a mistake.
 
 use crate::admin::views;
-use lockstep_core::inspect::InstrumentView;
+use lockstep_core::inspect::{BandEffect, InstrumentView};
 use lockstep_core::{Feature, FeatureLimits, Guard, StateMachine};
 use lockstep_record::{InstrumentId, Scale};
 use lockstep_rule::RejectCode;
@@ -64,6 +64,28 @@ pub(super) fn of_value(
         _ => return None,
     };
     Some(format!("warning: {}={} {effect}", feature.name, text(value)))
+}
+
+/// What an operator must know before activating `corrections_0_4`.
+pub(super) fn of_corrections(machine: &StateMachine, feature: &Feature, value: u64) -> Vec<String> {
+    if (feature.name, value) != ("corrections_0_4", 1) || machine.features().corrections_0_4 {
+        return Vec::new();
+    }
+    let named = |effect| {
+        let mut affected = machine.instruments().filter(|it| machine.band_effect(it.instrument) == Some(effect));
+        let symbol = views::text(&affected.next()?.symbol);
+        Some(match affected.count() {
+            0 => symbol,
+            others => format!("{symbol} and {others} more"),
+        })
+    };
+    let remedy = "first run `lockstep admin set-reference-price` with the market's price";
+    let effects = [
+        named(BandEffect::Closes).map(|it| format!("rejects all orders in {it}, for lack of a price: {remedy}")),
+        named(BandEffect::CancelsOrders).map(|it| format!("cancels orders beyond the price band in {it}: {remedy}")),
+        Some("limits no firm's open orders until you set [firm_defaults] (docs/how-to/price-band.md)".to_owned()),
+    ];
+    effects.into_iter().flatten().map(|effect| format!("warning: corrections_0_4=on {effect}")).collect()
 }
 
 /// The effect of a `quantity_max` on the instrument whose largest order it divides most. Those with the default scale

@@ -6,7 +6,7 @@ use super::{
 use lockstep_api::admin::protocol::{
     BandView, DefineInstrument, InstrumentDetail, InstrumentView, OutcomeView, Problem, ShowStatistics, StatisticsView,
 };
-use lockstep_api::config::definition::{Expiry, InstrumentDefinition};
+use lockstep_api::config::definition::{CollarAction, Expiry, InstrumentDefinition};
 use lockstep_core::inspect::{self, Schedule, Statistics};
 use lockstep_core::{FeatureLimits, StateMachine};
 use lockstep_pipeline::queries::EngineQueries;
@@ -105,6 +105,9 @@ fn collar_fault(machine: &StateMachine, id: InstrumentId) -> Option<&'static str
              `lockstep admin set-reference-price`, or open with an auction",
         ),
         (_, Some(0)) if is_funded => Some("an order of any size can move the price band; set reference_notional_min"),
+        (_, Some(_)) if is_funded && collars.parameters.collar_action == CollarAction::Reject as u8 => {
+            Some("after a gap in the market, orders at its price are rejected; set collar_action = \"reprice\"")
+        }
         _ => None,
     }
 }

@@ -67,7 +67,7 @@ fn applied_commands_are_described_with_names_and_real_values() {
         ("set-state pre-open aapl", "AAPL is in pre-open"),
         ("start-auction AAPL closing --duration 5s", "the closing auction of AAPL has started, and lasts 5s"),
         ("close-day-in 30s", "the close is scheduled; `keep-day` cancels it"),
-        ("set-reference-price BTC-USD 95000.25", "the reference price of BTC-USD is 95000.25"),
+        ("set-reference-price BTC-USD 95000.25", "the reference price of BTC-USD is 95000.25; 3 orders cancelled"),
         ("set-limits --firm 1 --long-max 0.5", "the limits of firm ALFA are changed: long max 0.5"),
         ("deposit alfa 0.50 usd --id 3", "deposit 3: 0.50 USD is credited to firm ALFA"),
         ("withdraw fee-account 2 BTC --id 4", "withdrawal 4: 2 BTC is debited from the fee account"),

@@ -104,6 +104,7 @@ class Run:
         environment = os.environ | {name.upper(): value for name, value in self.key.items()}
         output = await venue.run(sys.executable, "-c", blocks(GUIDE, "python")[0], env=environment)
         assert output.startswith("open\n") and "'used': 901.8" in output, output
+        await venue.admin("set-reference-price", "BTC-USD", "1000")
         await venue.admin("deposit", "BETA", "100", "BTC", "--id", "1")
         self.buyer, self.seller = self.client(self.key), self.client(await venue.issue("BOT2", "BETA"))
 
@@ -138,6 +139,14 @@ class Run:
         assert by_cost["id"] in [it["id"] for it in await buyer.fetch_closed_orders(MARKET)]
         fees = (await buyer.fetch_trading_fees())[MARKET]
         expect([fees["maker"], fees["taker"]], [0.001, 0.002], "fees")
+
+    async def an_order_beyond_the_price_band_reports_where_it_rests(self):
+        terms = (MARKET, "limit", "sell", 0.1, 10, {"clientOrderId": "mistyped"})
+        order = await self.seller.create_order(*terms)
+        expect([order["status"], order["price"]], ["open", 950], "the repriced order")
+        await eventually(lambda: expect([it["price"] for it in self.seller.orders if it["id"] == order["id"]], [950], "its watched price"))
+        expect((await self.seller.create_order(*terms))["id"], order["id"], "the id of its repetition")
+        await self.seller.cancel_order(order["id"])
 
     async def errors_arrive_as_the_right_exceptions(self):
         buyer = self.buyer
@@ -298,7 +307,8 @@ class Run:
         expect(await self.seller.fetch_my_trades(MARKET, await eventually(check)), [], "later fills")
 
 
-STEPS = [Run.the_guides_commands_and_bot_work, Run.every_kind_of_order_works, Run.errors_arrive_as_the_right_exceptions,
+STEPS = [Run.the_guides_commands_and_bot_work, Run.every_kind_of_order_works,
+         Run.an_order_beyond_the_price_band_reports_where_it_rests, Run.errors_arrive_as_the_right_exceptions,
          Run.a_key_reaches_no_other_keys_orders_and_ends_when_revoked, Run.ccxt_trades_through_a_leader_kill,
          Run.ccxt_trades_through_an_upgrade_of_the_api_and_of_the_nodes,
          Run.an_order_whose_answer_a_crash_of_the_api_has_lost_executes_once, Run.ccxt_trades_through_a_roll,

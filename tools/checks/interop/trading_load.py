@@ -70,6 +70,7 @@ async def run_all(binary, directory):
         await venue.serve()
         await venue.admin("deposit", "ALFA", "100000000", "USD", "--id", "1")
         await venue.admin("deposit", "BETA", "100000", "BTC", "--id", "1")
+        await venue.admin("set-reference-price", "BTC-USD", "1000")
         config = venue._config(await venue.leader())
         keys = [json.loads(await venue.lockstep("admin", "issue-key", f"K{n}", "--firm", ["ALFA", "BETA"][n % 2], "--json", *config))
                 for n in range(ALL_KEYS)]

@@ -285,26 +285,24 @@ mod tests {
 
     /// Regression: one market sell gave away 9.995 BTC at a cent each.
     #[test]
-    fn every_pair_of_the_continuous_preset_has_a_collar_that_starts_an_auction() {
+    fn every_pair_of_the_continuous_preset_has_a_price_band_from_its_first_order() {
         let document: DocumentMut = Preset::Continuous.example().parse().unwrap();
         for pair in document["instrument"].as_array_of_tables().unwrap() {
-            assert!(pair.contains_key("static_collar") && pair.contains_key("auction_duration"), "{pair}");
-            assert_eq!(pair["collar_action"].as_str(), Some("auction"));
+            assert!(pair.contains_key("static_collar") && pair.contains_key("initial_reference_price"), "{pair}");
+            assert_eq!(pair["collar_action"].as_str(), Some("reprice"));
         }
     }
 
     /// Regression: one session's orders filled the table of price levels, and the orders of all other firms were
-    /// rejected.
+    /// rejected. A limit for each session of the preset was not enough, because later sessions had none.
     #[test]
-    fn no_session_of_a_preset_can_fill_a_shared_table() {
+    fn no_firm_of_a_preset_can_fill_a_shared_table() {
         for preset in Preset::value_variants() {
             let config = Config::parse(preset.example()).unwrap();
             // Each order may need a price level of its own.
             let shared = config.capacity.open_orders_max.min(config.capacity.price_levels_max);
-            for session in &config.sessions {
-                let limit = session.limits.unwrap_or_default().open_orders_max;
-                assert!((1..=shared / 20).contains(&limit), "{}: {limit} of {shared}", session.user);
-            }
+            let limit = config.firm_defaults.open_orders_max.unwrap_or(0);
+            assert!((1..=shared / 20).contains(&limit), "{limit} of {shared}");
         }
     }
 

@@ -217,7 +217,10 @@ pub fn response_faults(counts: &Counts, measured: u64) -> Vec<String> {
         (counts.rejected, "requests were rejected"),
         (counts.out_of_order, "responses were out of order or unsolicited"),
         (counts.unreadable, "responses could not be parsed"),
-        (counts.unfilled, "marketable orders were not filled: another client trades in this market"),
+        (
+            counts.unfilled,
+            "marketable orders were not filled: another client trades in this market, or the venue prevents self-trades (firm_defaults.self_trade_mode)",
+        ),
     ] {
         if count > 0 {
             why.push(format!("{count} {what}"));

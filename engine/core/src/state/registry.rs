@@ -326,7 +326,7 @@ impl Feature {
     /// The features that every venue should have on. They are features only so that old logs replay unchanged. A
     /// release adds at most one (decision 0129).
     pub fn corrections() -> impl Iterator<Item = &'static Self> {
-        [REJECT_REASONS, MARKET_STATUS, LIVE_PRICES, CORRECTIONS_0_3].into_iter().map(Self::get)
+        [REJECT_REASONS, MARKET_STATUS, LIVE_PRICES, CORRECTIONS_0_3, CORRECTIONS_0_4].into_iter().map(Self::get)
     }
 
     /// Returns whether it is `price_max` or `quantity_max`. Their default means no limit, whatever its number is.

@@ -238,7 +238,7 @@ fn monitoring(sh: &Shell) -> Result<()> {
 fn trials(sh: &Shell) -> Result<()> {
     cmd!(sh, "python3 tools/checks/trials/checker_test.py").run()?;
     cmd!(sh, "python3 tools/checks/trials/ledger_test.py").run()?;
-    ["stop_and_start", "changing_variables", "wallet", FIX_TRIAL]
+    ["stop_and_start", "changing_variables", "wallet", "wallet_on_disk", FIX_TRIAL]
         .into_iter()
         .try_for_each(|name| run_trial(sh, name, 0))
 }

@@ -11,8 +11,8 @@ use lockstep_wire::soup::Login;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-/// The symbols of the 24/7 preset, their first prices in steps, and the ticks in a step.
-const INSTRUMENTS: [(&str, i64, i64); 3] = [("BTC-USD", 90_000, 100), ("ETH-BTC", 3_500, 1), ("SHIBUSDT", 2_400, 1)];
+/// The symbols of the 24/7 preset, their initial reference prices in steps, and the ticks in a step.
+const INSTRUMENTS: [(&str, i64, i64); 3] = [("BTC-USD", 100_000, 100), ("ETH-BTC", 3_000, 1), ("SHIBUSDT", 1_200, 1)];
 /// The firm of the market makers, and that of the sessions that take liquidity.
 pub const FIRMS: [&str; 2] = ["MAKE", "TAKE"];
 const SESSIONS: u64 = 6;

@@ -43,6 +43,7 @@ fn every_client_buys_at_the_market_within_its_budget() {
     };
     good(directory, &["deposit", "ALFA", "1000", "USD", "--id", "1"]);
     good(directory, &["deposit", "BETA", "8", "BTC", "--id", "1"]);
+    good(directory, &["--yes", "set-reference-price", "BTC-USD", "100"]);
     order(&beta, "sell 3 BTC-USD 100");
     order(&beta, "sell 5 BTC-USD 101");
 

@@ -2,7 +2,7 @@
 
 use crate::cluster::free_addresses;
 use crate::support::fixture::init_settings;
-use crate::support::guides::{free_port, run_as_written};
+use crate::support::guides::{blocks, free_port, run_as_written};
 use crate::support::process::{shell, succeed};
 use parquet::file::reader::{FileReader, SerializedFileReader};
 use parquet::record::Field;
@@ -24,6 +24,7 @@ lockstep admin deposit ALFA 100000 USDT --id 2
 lockstep admin deposit BETA 501 BTC --id 1
 lockstep admin deposit BETA 1.5 ETH --id 2
 lockstep admin deposit BETA 5000000000 SHIB --id 3
+lockstep admin --yes set-reference-price BTC-USD 250000
 trade 0.00001 BTC-USD 250000.01
 trade 500 BTC-USD 250000.01
 trade 1.5 ETH-BTC 0.03125
@@ -69,6 +70,7 @@ fn preset_shows_its_address_and_backup_and_takes_a_load_in_its_scale() {
     // Whether the measurement is valid depends on the host.
     // Regression: `format` refused a fresh file system because of its `lost+found`.
     let script = "lockstep init --preset continuous
+sed -i /^self_trade_mode/d venue.toml
 mkdir -p data/journal/lost+found
 lockstep format
 lockstep serve > serve.log 2> events.log &
@@ -79,21 +81,21 @@ lockstep admin deposit ALFA 1000 BTC --id 2
 login=ALFA01:PASSWORD_OF_ALFA01
 address=$(awk '/^listening on/ {print $3}' serve.log)
 load() { lockstep bench order --address $address --login $login --symbol BTC-USD --idle park --warm-up 0s \"$@\"; }
-load --price 95000 --quantity 0.5 --mix 0:0:0:1 --rate 100 --duration 100ms > load.log || true
-for i in $(seq 600); do lockstep admin show statistics BTC-USD | grep ' 95000.00' && break; sleep 0.1; done
+load --price 99000 --quantity 0.5 --mix 0:0:0:1 --rate 100 --duration 100ms > load.log || true
+for i in $(seq 600); do lockstep admin show statistics BTC-USD | grep ' 99000.00' && break; sleep 0.1; done
 load --price 95000.001 2>&1 || true
 kill %1 && wait %1";
     let directory = tempfile::tempdir().expect("temporary directory");
     let printed = run_as_written(&[script], directory.path(), &free_port());
-    for expected in [" 95000.00 ", "--price 95000.001 is not valid for BTC-USD: use a multiple of 0.01 from"] {
+    for expected in [" 99000.00 ", "--price 95000.001 is not valid for BTC-USD: use a multiple of 0.01 from"] {
         assert!(printed.contains(expected), "no {expected:?} in\n{printed}");
     }
 }
 
 /// Regression: on the preset, a market sell gave 9.995 BTC away at a cent each, and no command said that corrections
-/// were off.
+/// were off. A sell with a mistyped limit rested there, and lost 99 %.
 #[test]
-fn preset_stops_a_market_sell_and_names_a_correction_that_is_off() {
+fn preset_stops_a_sell_at_the_band_and_names_a_correction_that_is_off() {
     let script = r#"lockstep init --preset continuous
 lockstep doctor | grep '^pass  *corrections'
 lockstep format
@@ -106,6 +108,7 @@ alfa buy 0.01 BTC-USD 95000
 beta sell 0.005 BTC-USD 95000
 alfa buy 100 BTC-USD 0.01
 beta sell 10 BTC-USD --market || true
+beta sell 1 BTC-USD 1000
 lockstep doctor | grep '^pass  *corrections'
 lockstep feature revert market_status --yes
 lockstep feature list | grep 'corrections that are off: market_status$'
@@ -113,7 +116,9 @@ lockstep doctor | grep '^WARN  *corrections.*off: market_status$'
 kill %1 && wait %1"#;
     let directory = tempfile::tempdir().expect("temporary directory");
     let printed = run_as_written(&[script], directory.path(), &free_port());
-    assert!(printed.contains("cancelled: 9.995 BTC-USD, a price collar stopped it"), "{printed}");
+    for expected in ["cancelled: 9.995 BTC-USD, a price collar stopped it", "repriced: it rests at 95000.00,"] {
+        assert!(printed.contains(expected), "no {expected:?} in\n{printed}");
+    }
 }
 
 /// Some columns of a Parquet file, a line for each row. Decimals have no trailing zeros.
@@ -204,5 +209,39 @@ fn orders_reach_the_leader_from_the_files_of_any_node() {
     for number in 1..=3 {
         let expected = format!("order {number} accepted: buy 1 BTC-USD at 1.00");
         assert!(printed.contains(&expected), "{printed}");
+    }
+}
+
+/// Regression: the activation closed a pair and cancelled orders without a warning, and no guide set the new keys.
+#[test]
+fn the_guide_protects_a_venue_of_the_previous_preset() {
+    const BEFORE: &str = r#"lockstep init --preset continuous
+sed -i -E '/^(\[firm_defaults|open_orders_max = 10_000$|self_trade_mode|initial_reference|reference_)/d
+    s/, "corrections_0_4"//; s/"reprice"/"auction"/' venue.toml
+lockstep format
+lockstep serve > serve.log 2> events.log &
+alfa() { LOCKSTEP_PASSWORD=PASSWORD_OF_ALFA01 lockstep order --user ALFA01 "$@"; }
+lockstep admin deposit ALFA 1 BTC --id 1
+alfa sell 0.1 BTC-USD 90000
+lockstep admin set-reference-price ETH-BTC 0.03"#;
+    const AFTER: &str = "alfa sell 0.1 BTC-USD 1000
+lockstep admin set-reference-price BTC-USD 200000
+kill %1 && wait %1";
+    let guide = blocks(include_str!("../../../../docs/how-to/price-band.md"), "sh");
+    let guide = Vec::from_iter(guide.iter().map(|block| block.replace("\n   ", "\n")));
+    let script = Vec::from_iter([BEFORE].into_iter().chain(guide.iter().map(String::as_str)).chain([AFTER]));
+    let directory = tempfile::tempdir().expect("temporary directory");
+    let printed = run_as_written(&script, directory.path(), &free_port());
+    for expected in [
+        "rejects all orders in SHIBUSDT, for lack of a price",
+        "cancels orders beyond the price band in BTC-USD:",
+        "until you set [firm_defaults]",
+        "95000.00 to 105000.00",
+        "75000.00 to 125000.00",
+        "1 no reference price (SHIBUSDT)",
+        "repriced: it rests at 95000.00,",
+        "the reference price of BTC-USD is 200000; 1 order cancelled",
+    ] {
+        assert!(printed.contains(expected), "no {expected:?} in\n{printed}");
     }
 }

@@ -50,7 +50,7 @@ fn an_operator_calls_auctions_and_sees_their_results() {
     assert!(good(directory, &["show", "instrument", "AAPL"]).contains("100 at 1.0000"));
     let opening = ["start-auction", "AAPL", "opening", "--duration", "5ms"];
     refused(directory, &opening, "invalid transition from the current trading state");
-    refused(directory, &["set-reference-price", "AAPL", "0.00"], "a field has an invalid value");
+    bad(directory, &["set-reference-price", "AAPL", "0.00"], 2, "price = 0.00: must be 0.01 to 199999.99");
     let late = ["set-schedule", "AAPL", "--closed", "10:00", "--trading", "11:00"];
     bad(directory, &late, 2, "must ascend from 00:00");
     bad(directory, &["set-schedule", "AAPL"], 2, "--none");
@@ -96,7 +96,7 @@ fn in_the_journal(directory: &VenueDir) {
     for (kind, count) in [
         ("start_auction", 2),
         ("set_schedule", 1),
-        ("set_reference_price", 2),
+        ("set_reference_price", 1),
         ("set_instrument_state", 1),
         ("set_position", 1),
     ] {

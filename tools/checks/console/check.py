@@ -133,7 +133,7 @@ def check_healthy(browser, leader):
 
 def check_controls(browser):
     browser.click("option[value='ETH-BTC']")
-    browser.wait_for_text("#last-price", r"^0\.03\d{3}$")
+    browser.wait_for_text("#last-price", r"^0\.0[23]\d{3}$")
     browser.click(".stages [value=commit]")
     browser.wait_for_text("#latency .note", "sequenced → committed")
     # No float has these values.

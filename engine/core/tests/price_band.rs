@@ -98,6 +98,65 @@ fn the_band_stands_still_while_nobody_can_trade() {
     assert_eq!(seller.push(b'B', 100, 10 * SECOND), 990_000);
 }
 
+/// Each side, its opposite, and the price of a market that has left the band by 12 % through that side's edge.
+const GAPS: [(u8, u8, i64); 2] = [(b'S', b'B', 880_000), (b'B', b'S', 1_120_000)];
+
+/// A pair with this action, in which fewer than 10 units are dust.
+fn thin(action: &str) -> Seller {
+    let mut definition = banded().option(PartTag::REFERENCE_NOTIONAL_MIN, 9_000_000u64.to_le_bytes());
+    definition.parts.retain(|part| part.0 != PartTag::COLLAR_ACTION.0);
+    let mut seller = Seller::new();
+    seller.driver.send(&[definition.option(PartTag::COLLAR_ACTION, action)]);
+    seller
+}
+
+/// Regression: a repriced order stayed where it was, or every order was rejected, and the status showed nothing.
+#[test]
+fn a_band_that_its_market_has_left_is_an_obstacle_until_orders_can_trade_again() {
+    for ((side, opposite, market), action) in GAPS.into_iter().flat_map(|gap| [(gap, "P"), (gap, "R")]) {
+        let mut pair = thin(action);
+        pair.driver.send(&[command(2, 1, enter(1, opposite, 20, market))]);
+        assert_eq!(pair.obstacle(), None, "a distant order alone is no sign of a gap");
+        pair.driver.send(&[command(3, 1, enter(1, side, 20, market))]);
+        pair.push(b'B', 100, 120 * SECOND);
+        assert_eq!(pair.obstacle(), Some(Obstacle::BandEdge), "{action} to {market}");
+        assert_eq!(pair.driver.copy().machine.obstacle_at(Locate(1)), Some(Obstacle::BandEdge));
+
+        pair.driver.send(&[command(3, 1, cancel(1, 0)), set_reference(1, market)]);
+        assert_eq!(pair.obstacle(), None, "{action} to {market}");
+    }
+}
+
+/// Regression: hidden dust had every post-only order cancelled, so nothing moved the band, and the status showed nothing.
+#[test]
+fn trades_with_dust_do_not_hide_a_band_that_stops_all_takers() {
+    for (side, opposite, market) in GAPS {
+        let mut pair = thin("P");
+        pair.driver.send(&[command(2, 1, enter(1, opposite, 20, market))]);
+        for number in 1..4 {
+            let (mut dust, mut taker) = (enter(number, opposite, 1, 1_000_000), enter(number, side, 2, market));
+            (dust.display, taker.time_in_force) = (b'N', b'3');
+            pair.driver.send(&[command(1, 1, dust), command(3, 1, taker)]);
+            assert_eq!(pair.obstacle(), Some(Obstacle::BandEdge));
+        }
+        pair.driver.send(&[command(1, 1, enter(4, opposite, 1, 1_000_000)), command(3, 1, enter(4, side, 1, market))]);
+        assert_eq!(pair.obstacle(), Some(Obstacle::BandEdge));
+    }
+}
+
+#[test]
+fn a_mistyped_price_is_no_obstacle_in_a_market_within_its_band() {
+    for (side, opposite, mistyped) in GAPS {
+        let mut pair = thin("R");
+        let quote = command(2, 1, enter(1, opposite, 20, 1_000_000));
+        pair.driver.send(&[quote, command(3, 1, enter(1, side, 20, mistyped))]);
+        assert_eq!(pair.obstacle(), None);
+        pair.driver
+            .send(&[command(2, 1, enter(2, opposite, 20, mistyped)), command(3, 1, enter(2, side, 20, 1_000_000))]);
+        assert_eq!(pair.obstacle(), None, "only a distant order is left, but the pair has traded since");
+    }
+}
+
 #[test]
 fn an_idle_pair_has_no_timer() {
     let mut driver = Seller::new().driver;

@@ -60,7 +60,7 @@ impl StateMachine {
 }
 
 fn walk_band(walk: &mut impl Walk, band: &mut BandState) {
-    let BandState { parameters, anchor, anchored_at, follows_at, auction_from } = band;
+    let BandState { parameters, anchor, anchored_at, follows_at, auction_from, has_stopped } = band;
     let ReferenceParameters { first_price, notional_min, drift_max } = parameters;
     walk.i32(&mut first_price.0);
     walk.u64(notional_min);
@@ -69,6 +69,7 @@ fn walk_band(walk: &mut impl Walk, band: &mut BandState) {
     walk.u64(&mut anchored_at.0);
     walk.u64(&mut follows_at.0);
     walk.u64(&mut auction_from.0);
+    has_stopped.iter_mut().for_each(|flag| walk.flag(flag));
     if !band.parameters.is_legal() {
         walk.refuse("a drift limit is above 100 %");
     }

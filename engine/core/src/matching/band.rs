@@ -4,6 +4,7 @@
 //! protects one edge, and this invariant protects the other.
 
 use crate::book::pool::{LANES, side_of};
+use crate::matching::admission::OrderRequest;
 use crate::matching::budget::Budget;
 use crate::matching::collar::Remainder;
 use crate::matching::execution::{Aggressor, Outcome};
@@ -12,6 +13,8 @@ use crate::state::band::Band;
 use crate::state::book_kind::BookKind;
 use crate::state::machine::StateMachine;
 use crate::state::order::Detail;
+use crate::state::ouch::side;
+use crate::state::price::OptionalPrice;
 use crate::state::schedule::{NEVER, NS_PER_MS, Phase, collar_action};
 use crate::state::trading_state::TradingState;
 use lockstep_record::event::{CancelReason, EventSink};
@@ -92,12 +95,17 @@ impl StateMachine {
         let outcome = self.execute(&bounded, budget, detail, out);
         if band.is_none() && self.is_banded(id) && !outcome.traded.is_zero() {
             let last_price = self.instruments.get(id).last_price;
-            self.anchor_reference(id, last_price, out.timestamp);
-            self.publish_listing(id, out);
             // Two pegged orders can trade while a hidden order rests far beyond their price.
-            self.enforce_band(id, out);
+            self.centre_band(id, last_price, out);
         }
         outcome
+    }
+
+    /// Moves the band and its anchor to a price at once, and cancels the orders that it passes.
+    pub(super) fn centre_band<S: EventSink>(&mut self, id: Locate, price: OptionalPrice, out: &mut Outbox<'_, S>) {
+        self.anchor_reference(id, price, out.timestamp);
+        self.publish_listing(id, out);
+        self.enforce_band(id, out);
     }
 
     /// What happens to the remainder of an order after [`Self::execute_in_band`].
@@ -130,6 +138,30 @@ impl StateMachine {
                 }
             }
             _ => Remainder::Normal,
+        }
+    }
+
+    /// Keeps `BandState::has_stopped` up to date after [`Self::remainder_in_band`].
+    pub(crate) fn note_remainder(&mut self, order: &Aggressor, outcome: &Outcome, remainder: Remainder) {
+        let id = order.instrument;
+        let has_traded = !outcome.traded.is_zero() && !self.is_dust(id, outcome.traded.into());
+        let has_stopped = &mut self.instruments.phase_mut(id).band.has_stopped;
+        if has_traded {
+            *has_stopped = [false; 2];
+        }
+        has_stopped[order.admitted.side as usize] |= remainder != Remainder::Normal;
+    }
+
+    /// Keeps `BandState::has_stopped` up to date after an order was rejected for its price.
+    pub(crate) fn note_rejected_price(&mut self, symbol: [u8; 8], request: &OrderRequest) {
+        let side = if request.side == side::BUY { Side::Buy } else { Side::Sell };
+        if let Some(id) = self.instruments.find(symbol)
+            && let Some(band) = self.band(id)
+            && let instrument = self.instruments.get(id)
+            && self.is_valid_price(instrument, request.price)
+            && band.is_beyond_edge(side, instrument.grid().tick(request.price))
+        {
+            self.instruments.phase_mut(id).band.has_stopped[side as usize] = true;
         }
     }
 

@@ -82,7 +82,9 @@ impl StateMachine {
             return (outcome, Remainder::Canceled(CancelReason::BudgetSpent));
         }
         if self.features.corrections_0_4 {
-            return (outcome, self.remainder_in_band(order, &outcome, out.timestamp));
+            let remainder = self.remainder_in_band(order, &outcome, out.timestamp);
+            self.note_remainder(order, &outcome, remainder);
+            return (outcome, remainder);
         }
         let Some(collar) = collar else {
             return (outcome, Remainder::Normal);

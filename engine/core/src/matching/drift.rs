@@ -42,6 +42,7 @@ impl StateMachine {
         phase.recentred_at = None;
         phase.band.anchor = price;
         phase.band.anchored_at = now;
+        phase.band.has_stopped = [false; 2];
     }
 
     pub(crate) fn valid_reference(&self, id: Locate, price: OptionalPrice) -> OptionalPrice {
@@ -122,7 +123,7 @@ impl StateMachine {
     }
 
     /// Returns whether the displayed orders of a side at this tick or better add up to more than dust.
-    fn has_depth(&self, id: Locate, side: Side, tick: u32) -> bool {
+    pub(crate) fn has_depth(&self, id: Locate, side: Side, tick: u32) -> bool {
         let book = &self.instruments.get(id).book;
         let next = |level| self.pool.next_level(book, lane(side, false), level);
         let levels = successors(next(None), |&(level, _)| next(Some(level)));

@@ -86,6 +86,9 @@ impl StateMachine {
     ) {
         let owner = owner(session, options.user_ref_idx);
         self.reject(owner, body.user_ref_num.to_native(), reason, body.client_order_id, out);
+        if reason == RejectReason::InvalidPrice {
+            self.note_rejected_price(body.symbol, &request_of(body));
+        }
         if self.active.is_guarded {
             self.count_rejected_order(session, body, options, reason);
         }

@@ -40,9 +40,7 @@ impl StateMachine {
     /// Sets a reference price that outranks all earlier trades.
     fn recentre<S: EventSink>(&mut self, id: Locate, price: i64, out: &mut Outbox<'_, S>) {
         if self.is_banded(id) {
-            self.anchor_reference(id, OptionalPrice::some(price), out.timestamp);
-            self.publish_listing(id, out);
-            return self.enforce_band(id, out);
+            return self.centre_band(id, OptionalPrice::some(price), out);
         }
         let trade_count = self.instruments.get(id).statistics.trade_count;
         let phase = self.instruments.phase_mut(id);

@@ -61,6 +61,9 @@ pub(crate) struct BandState {
     pub follows_at: Timestamp,
     /// No order starts a volatility auction before this time.
     pub auction_from: Timestamp,
+    /// For buy and for sell orders: whether the band has rejected, repriced or cancelled one since the last trade that
+    /// was not dust. No rule depends on it: it tells operators that the market may have left the band.
+    pub has_stopped: [bool; 2],
 }
 
 impl BandState {
@@ -70,6 +73,7 @@ impl BandState {
         anchored_at: Timestamp(0),
         follows_at: Timestamp(0),
         auction_from: Timestamp(0),
+        has_stopped: [false; 2],
     };
 }
 

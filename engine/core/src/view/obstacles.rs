@@ -15,7 +15,8 @@ pub enum Obstacle {
     NoReferencePrice,
     /// Its reference price has moved as far as it may without an operator.
     DriftLimit,
-    /// A displayed bid is at the upper edge of its band, or an offer at the lower one.
+    /// A displayed bid is at the upper edge of its band, or an offer at the lower one. Or the band has stopped an order,
+    /// and apart from dust the displayed orders of the other side are all outside it.
     BandEdge,
 }
 
@@ -36,10 +37,10 @@ pub enum BandEffect {
 }
 
 impl StateMachine {
-    /// `None` if the activation would leave a defined instrument's orders alone, or the feature is active.
+    /// `None` if the activation would leave a defined instrument's orders alone. Call it while the feature is inactive.
     pub fn band_effect(&self, id: InstrumentId) -> Option<BandEffect> {
         let id = self.instruments.locate(id);
-        if self.features.corrections_0_4 || !self.instruments.is_live(id) || !self.instruments.get(id).collared {
+        if !self.instruments.is_live(id) || !self.instruments.get(id).collared {
             return None;
         }
         let Some(centre) = self.valid_reference(id, self.market_centre(id)).get() else {
@@ -92,6 +93,11 @@ impl StateMachine {
             let edge = Some(band.edge(side)).filter(|&edge| edge != 1 && edge != self.tick_max(id))?;
             Some(grid.price(best) == self.ticks.get(id).nearest(grid.price(edge), grid.tick_size, side == Side::Buy))
         };
-        [Side::Buy, Side::Sell].into_iter().any(|side| is_at_edge(side) == Some(true))
+        let is_stopped = |side: Side| {
+            self.instruments.phase(id).band.has_stopped[side as usize]
+                && instrument.book.best(side.opposite()).is_some()
+                && self.band(id).is_some_and(|band| !self.has_depth(id, side.opposite(), band.edge(side)))
+        };
+        [Side::Buy, Side::Sell].into_iter().any(|side| is_at_edge(side) == Some(true) || is_stopped(side))
     }
 }

@@ -57,7 +57,7 @@ const FOREGROUND: &[Step] = &[
         about: "metrics, alert rules and dashboard, with promtool and Prometheus",
         run: monitoring,
     },
-    Step { name: "trials", about: "the checker of the cluster trials, and four trials", run: trials },
+    Step { name: "trials", about: "the checker of the cluster trials, and five trials", run: trials },
 ];
 
 /// These steps run release builds, and only compute. They run at a low priority beside [`FOREGROUND`].

@@ -81,7 +81,8 @@ pub struct StatusView {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ObstructedView {
     /// `halted`; `auction`, which includes pre-open, unless a schedule prescribes it; `no_reference_price`;
-    /// `drift_limit`; or `band_edge`, if a bid is at the upper edge of the price band or an offer at the lower one.
+    /// `drift_limit`; or `band_edge`, if orders wait at an edge of the price band, or it has stopped some while
+    /// the other side of the book is outside it.
     pub cause: String,
     pub count: u32,
     /// The symbols of the first five.

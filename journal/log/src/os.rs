@@ -85,12 +85,11 @@ pub fn collapse(file: &File, offset: u64, length: u64) -> io::Result<()> {
     }
 }
 
-/// Writes memory to a file with one system call. The memory may change meanwhile, as a ring does. The caller keeps
-/// `length` bytes at `memory` mapped; an unmapped range gives EFAULT, not undefined behaviour.
-pub fn write_memory(file: &File, memory: *const u8, length: u64, offset: u64) -> io::Result<usize> {
-    let length = length as usize;
-    let offset = offset as libc::off_t;
-    // SAFETY: the kernel only reads the range, and checks that it is mapped; the descriptor is open.
-    let written = unsafe { libc::pwrite(file.as_raw_fd(), memory.cast(), length, offset) };
+/// Writes memory to a file with one system call. The caller keeps `parts` mapped; an unmapped range gives EFAULT, not
+/// undefined behaviour.
+pub fn write_memory(file: &File, parts: &[libc::iovec], offset: u64) -> io::Result<usize> {
+    let count = parts.len() as libc::c_int;
+    // SAFETY: the kernel only reads the ranges, and checks that they are mapped; the descriptor is open.
+    let written = unsafe { libc::pwritev(file.as_raw_fd(), parts.as_ptr(), count, offset as libc::off_t) };
     usize::try_from(written).map_err(|_| io::Error::last_os_error())
 }

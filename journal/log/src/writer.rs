@@ -5,6 +5,9 @@
 //! to [`WriterOptions::depth`] writes are in progress, never two to the same block, and the durable position follows
 //! them in order. A block that was not full is written again later with the same acknowledged bytes. Any error is
 //! final, because the content of the disk is then unknown.
+//!
+//! **Invariant:** apart from the writes in progress, a segment has only published batches, and zeros after them. Recovery
+//! relies on this to tell a torn write from damage.
 
 mod truncate;
 
@@ -131,7 +134,7 @@ pub struct JournalWriter<S: Storage> {
     next: Option<OpenSegment<S::File>>,
     /// The previous segment until its sync has completed, for policies that do not sync each write.
     retiring: Option<OpenSegment<S::File>>,
-    /// The first dropped batch, while zeros must be written over it.
+    /// The dropped batches, while zeros must be written over them.
     dropped: Option<truncate::Dropped<S::File>>,
     depth: usize,
     /// Writes in the order of the log.
@@ -328,7 +331,8 @@ impl<S: Storage> JournalWriter<S> {
             if token == SYNC_TOKEN {
                 self.retiring = None;
             } else if token == ZEROS_TOKEN || token == ZEROS_SYNC_TOKEN {
-                self.dropped = self.dropped.take().map(|dropped| dropped.after(token));
+                let dropped = self.dropped.as_mut().expect("zeros are written only over dropped batches");
+                dropped.handle_completion(token == ZEROS_TOKEN && self.mode != WriteMode::DirectSync);
             } else if let Some(flight) = self.in_flight.iter_mut().find(|f| f.token == token) {
                 flight.ended = true;
             }
@@ -371,11 +375,13 @@ impl<S: Storage> JournalWriter<S> {
             return Ok(false);
         };
         let offset = BLOCK_LENGTH + begin.offset_in_segment(self.data_length);
-        let bytes = LogBytes::new(&self.buffer, begin, end.0 - begin.0);
+        let submitted = end.min(published);
+        assert!(self.submitted < submitted, "a write up to {submitted} adds nothing to the log");
+        let bytes = LogBytes::new(&self.buffer, begin, submitted.0 - begin.0);
         let token = self.next_token;
         lane.submit_write(&current.file, offset, bytes, token).map_err(JournalError::Write)?;
         self.next_token += 1;
-        self.submitted = end.min(published);
+        self.submitted = submitted;
         self.in_flight.push_back(Flight { token, end: self.submitted, ended: false });
         self.supply.advance(end);
         self.counts.writes += 1;

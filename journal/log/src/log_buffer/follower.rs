@@ -10,7 +10,6 @@ use super::head::{Head, ResumeError};
 use super::truncation::Step;
 use super::{LogBuffer, Published};
 use crate::batch::{BATCH_HEADER_LENGTH, BATCH_MAGIC, BatchError, BatchHeader, OrderError};
-use crate::position::BLOCK_LENGTH;
 use crate::{LogPosition, LogTail, TimelineId};
 use std::sync::Arc;
 use thiserror::Error;
@@ -340,7 +339,7 @@ impl Follower {
                     self.has_rewound = true;
                 }
                 if self.head.writer.is_rewind_acknowledged() {
-                    self.zero_end(&end, buffer.truncation().first_dropped());
+                    self.zero_end(&end);
                     buffer.truncation().advance_to(Step::Zeroed);
                 }
             }
@@ -352,14 +351,10 @@ impl Follower {
         self.truncating.is_none()
     }
 
-    /// Writes zeros after the new end of the log: up to the end of its block, and over the first dropped header. The
-    /// journal's writer copies the latter to disk.
-    fn zero_end(&mut self, end: &LogTail, first_dropped: LogPosition) {
+    /// Writes zeros over the dropped batches. The journal's writer copies them to disk.
+    fn zero_end(&mut self, end: &LogTail) {
         let zeroed = end.position.block_ceil();
-        self.head.writer.zero(end.position, zeroed);
-        if first_dropped >= zeroed {
-            self.head.writer.zero(first_dropped, first_dropped.plus(BLOCK_LENGTH));
-        }
+        self.head.writer.zero(end.position, self.head.tail.position.block_ceil());
         self.head.tail = *end;
         self.head.zeroed = zeroed;
     }

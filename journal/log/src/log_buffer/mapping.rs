@@ -154,11 +154,6 @@ impl Mapping {
         unsafe { self.ring.as_ptr().add(self.offset(position)) }
     }
 
-    /// Start and length of the doubled mapping, for registration with the kernel.
-    pub fn doubled(&self) -> (*const u8, usize) {
-        (self.ring.as_ptr(), 2 * self.ring_length as usize)
-    }
-
     /// The ring as one slice, for recovery from an earlier process's log buffer.
     pub fn ring_bytes(&mut self) -> &[u8] {
         // SAFETY: mapped and initialised memory; `&mut self` excludes writers for the slice's

@@ -5,10 +5,10 @@
 //! |---|---|---|
 //! | `Wanted` | writer | once no write is in flight, rewinds the durable position |
 //! | `Quiet` | follower | rewinds the published position; once no reader holds truncated bytes, zeroes them |
-//! | `Zeroed` | writer | writes the zeros over the first dropped header, and syncs them |
+//! | `Zeroed` | writer | writes the zeros over the dropped batches, and syncs them |
 //! | `None` | follower | accepts new batches |
 //!
-//! If the process dies before the zeros are on disk, the old end is still complete; afterwards it is gone. No new batch
+//! If the process dies before the zeros are on disk, a prefix of the old end is left; afterwards it is gone. No new batch
 //! is published in between, so the end is never a mixture of old and new batches.
 
 use crate::LogPosition;

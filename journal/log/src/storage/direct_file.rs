@@ -2,6 +2,8 @@
 
 use super::lane::LogBytes;
 use super::{StorageError, StorageFile, WriteMode, write_back};
+use crate::BLOCK_LENGTH;
+use crate::aligned::AlignedBuffer;
 use std::fs::File;
 use std::io;
 use std::os::fd::{AsRawFd, RawFd};
@@ -73,7 +75,9 @@ impl StorageFile for DirectFile {
     }
 
     fn write_log(&self, offset: u64, bytes: LogBytes<'_>) -> Result<(), StorageError> {
-        let result = crate::os::write_memory(&self.file, bytes.pointer(), bytes.length(), offset);
+        let mut last_block = AlignedBuffer::new(BLOCK_LENGTH as usize);
+        let (parts, count) = bytes.gather(&mut last_block);
+        let result = crate::os::write_memory(&self.file, &parts[..count], offset);
         let written = self.check("write", result)?;
         self.whole(offset, bytes.length() as usize, written)
     }

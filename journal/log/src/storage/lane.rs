@@ -2,11 +2,12 @@
 #![allow(unsafe_code)]
 
 use super::{StorageError, StorageFile};
-use crate::{LogBuffer, LogPosition};
+use crate::aligned::AlignedBuffer;
+use crate::{BLOCK_LENGTH, LogBuffer, LogPosition};
 use std::collections::VecDeque;
 use std::os::fd::BorrowedFd;
 
-/// Bytes of a log buffer from a position on; only whole blocks.
+/// Bytes of a log buffer from the start of a block on. They are written as whole blocks, with zeros after their end.
 #[derive(Clone, Copy, Debug)]
 pub struct LogBytes<'a> {
     buffer: &'a LogBuffer,
@@ -15,36 +16,52 @@ pub struct LogBytes<'a> {
 }
 
 impl<'a> LogBytes<'a> {
-    /// `length` bytes from `position`. The caller must make sure that the ring still holds them.
+    /// `length` bytes from `position`. The caller must make sure that the ring still holds them, and that they do not
+    /// change before the write has completed.
     pub fn new(buffer: &'a LogBuffer, position: LogPosition, length: u64) -> Self {
         Self { buffer, position, length }
     }
 
-    /// The number of bytes.
+    /// The number of bytes that are written: a multiple of the block.
     pub fn length(&self) -> u64 {
-        self.length
+        self.length.next_multiple_of(BLOCK_LENGTH)
     }
 
     pub(super) fn is_of(&self, buffer: &LogBuffer) -> bool {
         std::ptr::eq(self.buffer, buffer)
     }
 
-    /// Address of the bytes. They are mapped as long as the log buffer exists.
-    pub(super) fn pointer(&self) -> *const u8 {
-        self.buffer.pointer(self.position, self.length)
+    /// The memory of one vectored write, and how many of its parts are used: the full blocks in the ring, then a copy
+    /// of the rest in `last_block`. The ring's own last block may get the next batch while the write waits for the
+    /// disk, and after a power loss that unfinished batch would look like damage.
+    pub(super) fn gather(&self, last_block: &mut AlignedBuffer) -> ([libc::iovec; 2], usize) {
+        let rest = self.length % BLOCK_LENGTH;
+        let full = self.length - rest;
+        let part = |base: *const u8, length| libc::iovec { iov_base: base.cast_mut().cast(), iov_len: length as usize };
+        let ring = part(self.buffer.pointer(self.position, full), full);
+        if rest == 0 {
+            return ([ring; 2], 1);
+        }
+        let block = last_block.get_mut();
+        let (used, unused) = block.split_at_mut(rest as usize);
+        self.copy(full, used);
+        unused.fill(0);
+        let copy = part(block.as_ptr(), BLOCK_LENGTH);
+        if full == 0 { ([copy; 2], 1) } else { ([ring, copy], 2) }
     }
 
-    /// Returns a copy. Bytes after the published position may be partially written, but they are
-    /// never read from disk either.
+    /// Returns a copy of the bytes that are written.
     pub(super) fn to_vec(self) -> Vec<u8> {
-        let length = self.length as usize;
-        let mut copy = vec![0u64; length.div_ceil(8)];
-        for (at, word) in copy.iter_mut().enumerate() {
-            // SAFETY: in the mapping (`pointer`), 8-aligned (positions and lengths are whole blocks);
-            // volatile, because the appender may store after the published position meanwhile.
-            *word = unsafe { self.pointer().cast::<u64>().add(at).read_volatile() };
-        }
-        copy.iter().flat_map(|word| word.to_ne_bytes()).take(length).collect()
+        let mut bytes = vec![0; self.length() as usize];
+        self.copy(0, &mut bytes[..self.length as usize]);
+        bytes
+    }
+
+    fn copy(&self, offset: u64, target: &mut [u8]) {
+        let source = self.buffer.pointer(self.position.plus(offset), target.len() as u64);
+        // SAFETY: `pointer` has checked that the range is mapped, and by the contract of `new` nothing stores to it.
+        // `target` is borrowed exclusively, so the two do not overlap.
+        unsafe { std::ptr::copy_nonoverlapping(source, target.as_mut_ptr(), target.len()) };
     }
 }
 

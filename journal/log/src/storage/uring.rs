@@ -7,7 +7,8 @@
 use super::direct_file::DirectFile;
 use super::lane::{Completion, LogBytes, WriteLane};
 use super::{LANE_DEPTH_MAX, StorageError};
-use crate::LogBuffer;
+use crate::aligned::AlignedBuffer;
+use crate::{BLOCK_LENGTH, LogBuffer};
 use io_uring::{IoUring, opcode, squeue, types};
 use std::fmt;
 use std::io;
@@ -18,8 +19,6 @@ use std::sync::Arc;
 /// The writes in flight, and one sync.
 const SLOTS: usize = LANE_DEPTH_MAX + 1;
 const ENTRIES: u32 = 8;
-/// Index of the one registered buffer.
-const LOG_BUFFER: u16 = 0;
 
 const _: () = assert!(SLOTS <= ENTRIES as usize);
 
@@ -33,12 +32,28 @@ struct InFlight {
     expected: u64,
 }
 
+/// What the kernel reads for one write, besides the log buffer.
+struct WriteMemory {
+    last_block: AlignedBuffer,
+    parts: [libc::iovec; 2],
+}
+
+// SAFETY: only the kernel follows the pointers, into memory that the lane owns or shares through an `Arc`.
+unsafe impl Send for WriteMemory {}
+
+impl WriteMemory {
+    fn new() -> Self {
+        let empty = libc::iovec { iov_base: std::ptr::null_mut(), iov_len: 0 };
+        Self { last_block: AlignedBuffer::new(BLOCK_LENGTH as usize), parts: [empty; 2] }
+    }
+}
+
 /// A write lane backed by io_uring.
 pub struct UringLane {
     ring: IoUring,
     in_flight: [Option<InFlight>; SLOTS],
-    /// Whether the kernel has pinned the ring's pages, which saves pinning them for each write.
-    registered: bool,
+    /// One for each slot. It is never resized, so the addresses are stable.
+    memory: Vec<WriteMemory>,
     /// Whether completions signal an eventfd. If not, the thread spins while it waits for one.
     signals: bool,
     /// Keeps the memory mapped that the kernel reads. It must outlive the operations of `ring` (see `drop`).
@@ -59,27 +74,21 @@ impl UringLane {
         builder.setup_single_issuer().setup_defer_taskrun().setup_taskrun_flag();
         // Kernels before 6.1 do not support these flags.
         let ring = builder.build(ENTRIES).or_else(|_| IoUring::new(ENTRIES))?;
-        let registered = Self::register(&ring, &source);
-        Ok(Self { ring, in_flight: Default::default(), registered, signals: false, source })
+        let memory = (0..SLOTS).map(|_| WriteMemory::new()).collect();
+        Ok(Self { ring, in_flight: Default::default(), memory, signals: false, source })
     }
 
-    /// Registers the log buffer. Whether this works depends on the limit `memlock` and on the file system.
-    fn register(ring: &IoUring, source: &LogBuffer) -> bool {
-        let (begin, length) = source.doubled();
-        let buffer = libc::iovec { iov_base: begin.cast_mut().cast(), iov_len: length };
-        // SAFETY: the range is `source`'s mapping, which outlives the ring (`drop` waits for operations, and
-        // the ring is a field before `source`); the kernel only reads it, for writes.
-        unsafe { ring.submitter().register_buffers(&[buffer]) }.is_ok()
+    fn free_slot(&self, path: &Path) -> Result<usize, StorageError> {
+        let free = self.in_flight.iter().position(Option::is_none);
+        free.ok_or_else(|| StorageError::from_code("submit a write to", path, libc::EBUSY))
     }
 
-    fn submit(&mut self, entry: squeue::Entry, operation: InFlight) -> Result<(), StorageError> {
+    fn submit(&mut self, slot: usize, entry: squeue::Entry, operation: InFlight) -> Result<(), StorageError> {
         let path = Arc::clone(&operation.path);
         let failed = |code| StorageError::from_code("submit a write to", &path, code);
-        let free = self.in_flight.iter().position(Option::is_none);
-        let slot = free.ok_or_else(|| failed(libc::EBUSY))?;
         let entry = entry.user_data(slot as u64);
-        // SAFETY: a write's memory lies in `self.source`'s mapping, which is kept until the operation has
-        // completed (`drop` waits); the kernel takes its own reference to the file at submission below.
+        // SAFETY: a write's memory lies in `self.source`'s mapping and in `self.memory[slot]`, which are kept until
+        // the operation has completed (`drop` waits); the kernel takes its own reference to the file at submission below.
         unsafe { self.ring.submission().push(&entry) }.map_err(|_| failed(libc::EBUSY))?;
         self.in_flight[slot] = Some(operation);
         loop {
@@ -112,7 +121,7 @@ impl WriteLane for UringLane {
     type File = DirectFile;
 
     fn driver(&self) -> &'static str {
-        if self.registered { "io_uring, registered buffers" } else { "io_uring" }
+        "io_uring"
     }
 
     fn submit_write(
@@ -123,23 +132,22 @@ impl WriteLane for UringLane {
         token: u64,
     ) -> Result<(), StorageError> {
         assert!(bytes.is_of(&self.source), "the bytes belong to another log buffer");
+        let slot = self.free_slot(file.path())?;
+        let memory = &mut self.memory[slot];
+        let (parts, count) = bytes.gather(&mut memory.last_block);
+        memory.parts = parts;
         let descriptor = types::Fd(file.descriptor());
-        let length = bytes.length() as u32;
-        let entry = if self.registered {
-            opcode::WriteFixed::new(descriptor, bytes.pointer(), length, LOG_BUFFER).offset(offset).build()
-        } else {
-            opcode::Write::new(descriptor, bytes.pointer(), length).offset(offset).build()
-        };
+        let entry = opcode::Writev::new(descriptor, memory.parts.as_ptr(), count as u32).offset(offset).build();
         let path = Arc::clone(file.path());
         let expected = bytes.length();
-        self.submit(entry, InFlight { token, operation: "write", path, offset, expected })
+        self.submit(slot, entry, InFlight { token, operation: "write", path, offset, expected })
     }
 
     fn submit_sync(&mut self, file: &DirectFile, token: u64) -> Result<(), StorageError> {
         // The file's timestamps need not be durable.
         let entry = opcode::Fsync::new(types::Fd(file.descriptor())).flags(types::FsyncFlags::DATASYNC).build();
         let path = Arc::clone(file.path());
-        self.submit(entry, InFlight { token, operation: "sync", path, offset: 0, expected: 0 })
+        self.submit(self.free_slot(&path)?, entry, InFlight { token, operation: "sync", path, offset: 0, expected: 0 })
     }
 
     fn poll(&mut self) -> Result<Option<Completion>, StorageError> {
@@ -181,7 +189,7 @@ impl Drop for UringLane {
                 Err(error) if error.raw_os_error() != Some(libc::EINTR) => {
                     // Waiting is impossible, so the mapping is leaked to keep its memory from being
                     // reused.
-                    std::mem::forget(Arc::clone(&self.source));
+                    std::mem::forget((Arc::clone(&self.source), std::mem::take(&mut self.memory)));
                     return;
                 }
                 _ => {}

@@ -82,6 +82,28 @@ fn durable_batches_survive_power_cut() {
     assert!(harness.buffer.durable_position().0 > 3 * DATA_LENGTH);
 }
 
+/// Regression: the rest of a write's last block came from the ring, so the records of the open batch reached the disk
+/// without their header. After a reset that changed no byte, they looked like damage.
+#[test]
+fn an_open_batch_never_reaches_the_disk() {
+    fn check<S: Storage>(storage: S) {
+        let mut harness = Harness::new(storage, AcknowledgementPolicy::Durable);
+        for length in [64, 5_000, 2_624, 8] {
+            let end = harness.append(1, &[length], 0).end();
+            harness.appender.begin(512).unwrap();
+            harness.appender.push(&[7; 512]).unwrap();
+            harness.drain().unwrap();
+            let segment = harness.storage.map(&segment_name(0)).unwrap();
+            assert!(crate::bytes::all_zero(&segment[(BLOCK_LENGTH + end.0) as usize..]), "after {length} bytes");
+            harness.appender.erase();
+        }
+        assert_eq!(harness.writer.counts().writes, 4, "one write for each batch");
+        assert_reads_back(&harness.storage, &harness);
+    }
+    check(MemoryStorage::new());
+    check(DirectStorage::open(disk_directory().path()).unwrap());
+}
+
 /// An fsync that is retried after a failure can falsely report success, so there must be no retry.
 #[test]
 fn a_failure_is_final_and_the_durable_position_stays() {

@@ -1,34 +1,34 @@
 //! The writer's part in truncating uncommitted batches (`log_buffer/truncation.rs`).
 //!
-//! Writes of the old end must finish before the zeros are written, and new batches must come after the zeros.
+//! Writes of the old end must finish before the zeros are written, and new batches must come after the zeros. The zeros
+//! are written from the old end backwards, so a power loss leaves a prefix of the old log and one torn write.
 
-use super::{JournalError, JournalWriter, ZEROS_SYNC_TOKEN, ZEROS_TOKEN};
+use super::{JournalError, JournalWriter, WRITE_LENGTH_MAX, ZEROS_SYNC_TOKEN, ZEROS_TOKEN};
 use crate::LogPosition;
 use crate::log_buffer::Step;
 use crate::position::BLOCK_LENGTH;
 use crate::segment::segment_name;
-use crate::storage::{LogBytes, Storage, StorageFile, WriteLane, WriteMode};
+use crate::storage::{LogBytes, Storage, WriteLane};
 
-/// The state of the first dropped header while it is overwritten with zeros.
+/// The dropped batches that the segments still have.
 #[derive(Debug)]
-pub(super) enum Dropped<F> {
-    /// Its segment on disk may contain it.
-    Stored,
-    Zeroing(F),
-    Zeroed(F),
-    Syncing(F),
-    /// The zeros are on disk.
-    Gone,
+pub(super) struct Dropped<F> {
+    /// The blocks from the first dropped batch to this position are still to be submitted.
+    end: LogPosition,
+    /// The last write of zeros, until it is on disk.
+    write: Option<(F, Zeros)>,
 }
 
-impl<F: StorageFile> Dropped<F> {
-    /// Returns the state after the operation with `token` has completed.
-    pub(super) fn after(self, token: u64) -> Self {
-        match (self, token) {
-            (Self::Zeroing(file), ZEROS_TOKEN) => Self::Zeroed(file),
-            (Self::Syncing(_), ZEROS_SYNC_TOKEN) => Self::Gone,
-            (other, _) => other,
-        }
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Zeros {
+    InFlight,
+    Unsynced,
+}
+
+impl<F> Dropped<F> {
+    /// Handles the completion of a write of zeros, or of its sync.
+    pub(super) fn handle_completion(&mut self, needs_sync: bool) {
+        self.write = self.write.take().filter(|_| needs_sync).map(|(file, _)| (file, Zeros::Unsynced));
     }
 }
 
@@ -45,14 +45,14 @@ impl<S: Storage> JournalWriter<S> {
                 self.buffer.truncation().advance_to(Step::Quiet);
                 Ok(1)
             }
-            Step::Zeroed => self.write_zeros(first_dropped),
+            Step::Zeroed => self.write_zeros(first_dropped.block_floor()),
             _ => Ok(0),
         }
     }
 
     fn rewind(&mut self, end: LogPosition, first_dropped: LogPosition) {
-        // A header counts as stored even if only a part of its batch was submitted.
-        self.dropped = (self.submitted > first_dropped).then_some(Dropped::Stored);
+        let dropped = Dropped { end: self.submitted.block_ceil(), write: None };
+        self.dropped = (self.submitted > first_dropped).then_some(dropped);
         self.submitted = self.submitted.min(end);
         self.seen = self.submitted;
         self.held_cycles = 0;
@@ -65,43 +65,39 @@ impl<S: Storage> JournalWriter<S> {
         }
     }
 
-    fn write_zeros(&mut self, first_dropped: LogPosition) -> Result<usize, JournalError> {
+    /// `first` is the block of the first dropped batch.
+    fn write_zeros(&mut self, first: LogPosition) -> Result<usize, JournalError> {
         let Some(lane) = &mut self.lane else {
             return Ok(0);
         };
-        match self.dropped.take() {
-            Some(Dropped::Stored) => {
-                let number = first_dropped.segment(self.data_length);
+        match &mut self.dropped {
+            Some(Dropped { write: Some((_, Zeros::InFlight)), .. }) => return Ok(0),
+            Some(Dropped { write: Some((file, zeros)), .. }) => {
+                lane.submit_sync(file, ZEROS_SYNC_TOKEN).map_err(JournalError::Write)?;
+                *zeros = Zeros::InFlight;
+            }
+            Some(Dropped { end, write }) if *end > first => {
+                let number = LogPosition(end.0 - 1).segment(self.data_length);
+                let begin =
+                    LogPosition(end.0.saturating_sub(WRITE_LENGTH_MAX).max(number * self.data_length)).max(first);
                 // A segment has one writer. If this one has it open, it is opened again after the zeros.
                 let open = [&mut self.current, &mut self.next].into_iter();
                 let mut open = open.filter_map(|s| s.take_if(|s| s.number == number));
                 let file = match open.next() {
                     Some(segment) => segment.file,
-                    None => {
-                        let opened = self.storage.open(&segment_name(number), self.mode);
-                        opened.map_err(JournalError::Write)?
-                    }
+                    None => self.storage.open(&segment_name(number), self.mode).map_err(JournalError::Write)?,
                 };
-                let begin = first_dropped.block_floor();
                 let offset = BLOCK_LENGTH + begin.offset_in_segment(self.data_length);
-                let bytes = LogBytes::new(&self.buffer, begin, BLOCK_LENGTH);
+                let bytes = LogBytes::new(&self.buffer, begin, end.0 - begin.0);
                 lane.submit_write(&file, offset, bytes, ZEROS_TOKEN).map_err(JournalError::Write)?;
-                self.dropped = Some(Dropped::Zeroing(file));
-                Ok(1)
+                *end = begin;
+                *write = Some((file, Zeros::InFlight));
             }
-            Some(Dropped::Zeroed(file)) if self.mode != WriteMode::DirectSync => {
-                lane.submit_sync(&file, ZEROS_SYNC_TOKEN).map_err(JournalError::Write)?;
-                self.dropped = Some(Dropped::Syncing(file));
-                Ok(1)
-            }
-            None | Some(Dropped::Gone | Dropped::Zeroed(_)) => {
+            _ => {
+                self.dropped = None;
                 self.buffer.truncation().advance_to(Step::None);
-                Ok(1)
-            }
-            waiting => {
-                self.dropped = waiting;
-                Ok(0)
             }
         }
+        Ok(1)
     }
 }

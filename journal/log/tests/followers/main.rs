@@ -7,7 +7,8 @@ mod restart;
 
 use lockstep_journal::directory::AcknowledgementPolicy;
 use lockstep_journal::reader::{JournalReader, ReadOptions};
-use lockstep_journal::{BATCH_HEADER_LENGTH, BatchHeader, FollowError, LogTail, TruncateError};
+use lockstep_journal::segment::SegmentSource;
+use lockstep_journal::{BATCH_HEADER_LENGTH, BatchHeader, FollowError, LogPosition, LogTail, TruncateError, all_zero};
 use replica::{Random, Replica};
 
 /// A leader with `count` batches, and a follower with none.
@@ -145,6 +146,7 @@ fn a_restart_after_a_truncation_leaves_the_leaders_bytes_on_disk() {
                 follower.write(&mut random);
                 follower.read();
             }
+            assert_zeros_after(&follower, &end);
             follower.receive(&leader.log[common..]);
             if stops_cleanly {
                 follower.stop_and_start();
@@ -159,6 +161,15 @@ fn a_restart_after_a_truncation_leaves_the_leaders_bytes_on_disk() {
         }
     }
     assert!(gaps > 0, "no new leader began with a gap");
+}
+
+/// Remains of truncated batches would look like damage after a power loss.
+fn assert_zeros_after(replica: &Replica, end: &LogTail) {
+    let mut source = SegmentSource::new(replica.storage.clone(), replica::DATA_LENGTH);
+    for number in source.numbers().unwrap().into_iter().filter(|it| *it >= end.position.segment(replica::DATA_LENGTH)) {
+        let bytes = source.log(end.position.max(LogPosition(number * replica::DATA_LENGTH))).unwrap();
+        assert!(all_zero(bytes), "segment {number} has bytes after batch {}", end.index);
+    }
 }
 
 /// A peer that is far behind needs no space in the leader's log buffer, because it gets old batches from the segments.

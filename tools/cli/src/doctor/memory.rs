@@ -30,11 +30,7 @@ fn lock_limit(host: &Host, plan: &Plan) -> Finding {
         }
         Some(limit) => Finding::warn(
             NAME,
-            format!(
-                "{} MiB: a log buffer of {} MiB cannot be locked and registered",
-                limit >> 20,
-                plan.log_buffer_bytes >> 20
-            ),
+            format!("{} MiB: a log buffer of {} MiB cannot be locked", limit >> 20, plan.log_buffer_bytes >> 20),
             "ulimit -l unlimited (systemd: LimitMEMLOCK=infinity)",
         ),
     }

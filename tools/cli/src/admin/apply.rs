@@ -57,7 +57,9 @@ impl ApplyArguments {
         let command = command(false, self.revision.or(Some(difference.revision)));
         let hint = with_verification_hint(&command);
         let result: CommandResult = connection.view(command).map_err(&hint)?;
-        print(options, &result, || outcome(&result))?;
+        // Some warnings depend on the state after the change, so the preview did not have them.
+        let warnings = result.notes.iter().filter(|note| note.starts_with("warning:") && !shown.notes.contains(note));
+        print(options, &result, || warnings.fold(outcome(&result), |text, warning| text + warning + "\n"))?;
         table::verdict(&result).map_err(hint)
     }
 

@@ -131,6 +131,10 @@ fn static_collar_without_reference_price_gets_a_warning() {
         good(directory, &arguments).contains("AAPL: the static collar limits no price")
     };
     assert!(define("10%"));
+    let file = directory.config().with_file_name("collar.toml");
+    std::fs::write(&file, "[[instrument]]\nsymbol = \"AAPL\"\nstatic_collar = \"8%\"\n").unwrap();
+    let applied = good(directory, &["--yes", "apply", file.to_str().unwrap()]);
+    assert!(applied.contains("AAPL: the static collar limits no price"), "{applied}");
     good(directory, &["set-reference-price", "AAPL", "100"]);
     assert!(!define("5%"));
     stop_cleanly(venue);

@@ -2,7 +2,8 @@
 
 use super::harness::{Cluster, Node};
 use super::stepped::TEN_O_CLOCK_NS;
-use lockstep_api::admin::protocol::{Command, TransferLeadership};
+use super::timeline::hard_state;
+use lockstep_api::admin::protocol::{Command, Outcome, TransferLeadership};
 use lockstep_api::config::{AfterOutage, AgentName};
 use lockstep_journal::storage::Storage;
 use lockstep_pipeline::status::Status;
@@ -20,6 +21,69 @@ pub fn fail_over(cluster: &mut Cluster) -> usize {
     cluster.await_leader()
 }
 
+/// Hangs the successor of a transfer once it has confirmed that its vote is stored.
+fn stop_successor_after_its_vote(cluster: &mut Cluster, successor: usize) {
+    let id = u64::from(cluster.nodes[successor].id);
+    let term = hard_state(cluster, successor).term;
+    cluster.run("the successor's vote", |cluster| {
+        let stored = hard_state(cluster, successor);
+        (stored.term, stored.vote) == (term + 1, id)
+    });
+    cluster.step();
+    cluster.nodes[successor].hanging = Some(AgentName::Consensus);
+}
+
+fn begin_transfer(cluster: &Cluster, leader: usize, successor: usize) -> impl Fn() -> Option<Outcome> + use<> {
+    let transfer = Command::TransferLeadership(TransferLeadership { to: Some(successor as u64 + 1), force: false });
+    let reply = cluster.nodes[leader].running.as_ref().unwrap().commands.give(transfer, "a test");
+    move || reply.try_recv().ok()
+}
+
+/// The longest time within the next `time` in which no node serves.
+fn longest_pause(cluster: &mut Cluster, time: Duration) -> Duration {
+    let (mut pause, mut longest) = (Duration::ZERO, Duration::ZERO);
+    for _ in 0..time.as_millis() {
+        cluster.step();
+        pause = if cluster.leader().is_some() { Duration::ZERO } else { pause + Duration::from_millis(1) };
+        longest = longest.max(pause);
+    }
+    longest
+}
+
+/// Regression: the leader stopped serving 20 ms after the command, and one sync of 130 ms stopped trading for 0.9 s.
+#[test]
+fn a_leader_serves_until_its_successor_has_stored_its_vote() {
+    for (sync_ms, succeeds) in [(130, true), (600, true), (3_000, false)] {
+        let mut cluster = Cluster::new();
+        let leader = cluster.await_leader();
+        cluster.await_convergence();
+        let successor = (leader + 1) % 3;
+        cluster.nodes[successor].hanging_worker = Some("hard-state");
+        let reply = begin_transfer(&cluster, leader, successor);
+        assert_eq!(longest_pause(&mut cluster, Duration::from_millis(sync_ms)), Duration::ZERO);
+        cluster.nodes[successor].hanging_worker = None;
+        assert!(longest_pause(&mut cluster, Duration::from_secs(1)) < Duration::from_millis(50));
+        assert_eq!(cluster.leader(), Some(if succeeds { successor } else { leader }), "{sync_ms} ms");
+        assert_eq!(matches!(reply().unwrap(), Outcome::Ok(_)), succeeds);
+    }
+}
+
+/// Regression: the old leader led again, but served only when its transfer command had timed out, after ten election
+/// timeouts.
+#[test]
+fn a_transfer_that_fails_late_stops_trading_no_longer_than_a_failover() {
+    let mut cluster = Cluster::new();
+    let leader = cluster.await_leader();
+    cluster.await_convergence();
+    let successor = (leader + 1) % 3;
+    let reply = begin_transfer(&cluster, leader, successor);
+    stop_successor_after_its_vote(&mut cluster, successor);
+    let timeout = Duration::from_millis(cluster.nodes[leader].config.cluster.election_timeout_ms);
+    let pause = longest_pause(&mut cluster, 15 * timeout);
+    assert!((timeout / 2..timeout * 3 / 2).contains(&pause), "{pause:?}");
+    assert!(matches!(reply().unwrap(), Outcome::Error(problem) if problem.message.contains("still leads")));
+}
+
 /// Regression: a transfer failed, and the leader began its term anew, which ends all connections in the log. Order
 /// entry was stalled meanwhile, and saw the same term before and after. Its clients got heartbeats, but never another
 /// response.
@@ -33,9 +97,8 @@ fn failed_transfer_disconnects_clients_even_if_order_entry_was_stalled() {
     let term = leading(&cluster);
     let successor = (leader + 1) % 3;
     cluster.nodes[leader].hanging = Some(AgentName::OrderEntry);
-    cluster.nodes[successor].hanging = Some(AgentName::Consensus);
-    let transfer = Command::TransferLeadership(TransferLeadership { to: Some(successor as u64 + 1), force: false });
-    let _reply = cluster.nodes[leader].running.as_ref().unwrap().commands.give(transfer, "a test");
+    let _reply = begin_transfer(&cluster, leader, successor);
+    stop_successor_after_its_vote(&mut cluster, successor);
     cluster.run("the sequencer to stop", |cluster| leading(cluster).is_none());
     cluster.run("the same term to resume", |cluster| leading(cluster) == term);
     cluster.nodes[leader].hanging = None;

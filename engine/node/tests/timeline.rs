@@ -203,7 +203,7 @@ fn accepted_loss_starts_timeline_and_failover_does_not() {
     }
 }
 
-fn hard_state(cluster: &Cluster, at: usize) -> HardState {
+pub fn hard_state(cluster: &Cluster, at: usize) -> HardState {
     let journal = cluster.nodes[at].disk.open_directory(JOURNAL_DIRECTORY).unwrap();
     let meta = read_meta(&journal).unwrap();
     HardStateLoad::read(&journal, &meta).unwrap().state

@@ -272,27 +272,37 @@ impl CommandContext {
         }
         let cluster = self.cluster.as_mut().ok_or_else(timed_out)?;
         let begun_ns = cluster.steps().now_ns();
+        let starts = self.status.sequencer_starts();
         match cluster.ask(AdminRequest::Transfer(requested.to.map(NodeId))).await {
             Some(AdminResponse::Transfer(Ok(()))) => {}
             Some(AdminResponse::Transfer(Err(refused))) => return Err(problem(refused)),
             _ => return Err(timed_out()),
         }
         tracing::info!(to = requested.to, identity, "cluster: leadership transfer started");
-        self.successor(&status, begun_ns).await
+        self.successor(&status, begun_ns, starts).await
     }
 
-    /// Waits until another node is leader. `status` is from before the transfer.
-    async fn successor(&mut self, status: &ClusterStatus, begun_ns: u64) -> Result<TransferView, Problem> {
+    /// Waits until another node is leader. `status` and `starts`, the count of sequencer starts, are from before the
+    /// transfer.
+    async fn successor(&mut self, status: &ClusterStatus, begun_ns: u64, starts: u64) -> Result<TransferView, Problem> {
         let from = status.consensus.node.0;
         let cluster = self.cluster.as_mut().ok_or_else(timed_out)?;
         let until_ns = begun_ns + TRANSFER_TIMEOUTS * status.silence_ns;
-        let successor = || Some(self.status.leader()).filter(|node| *node != 0 && *node != from);
+        // If this node leads again, it serves no client before this command has ended.
+        let leads_again = || self.status.leading().is_some() && self.status.sequencer_starts() != starts;
+        let leader = || Some(self.status.leader()).filter(|node| *node != 0 && (*node != from || leads_again()));
         let steps = cluster.steps();
-        let Some(to) = steps.wait_until(until_ns, TRANSFER_PAUSE, successor).await else {
-            let what = "timed out waiting for the new leader; see `lockstep cluster status`";
-            return Err(Problem::new(ProblemCode::TimedOut, what));
+        let what = match steps.wait_until(until_ns, TRANSFER_PAUSE, leader).await {
+            Some(to) if to != from => {
+                return Ok(TransferView { from, to, after_ms: (steps.now_ns() - begun_ns) / 1_000_000 });
+            }
+            _ if self.status.leading().is_some() => format!(
+                "the successor has not taken over in time, and node {from} still leads. Check the disks and links of the other voters in \
+                 `lockstep cluster status`, and repeat the command"
+            ),
+            _ => "timed out waiting for the new leader; see `lockstep cluster status`".to_owned(),
         };
-        Ok(TransferView { from, to, after_ms: (steps.now_ns() - begun_ns) / 1_000_000 })
+        Err(Problem::new(ProblemCode::TimedOut, what))
     }
 }
 

@@ -82,7 +82,7 @@ impl RaftNode {
         if self.is_leader() {
             self.track_progress(passed.min(enough) * TICK_NS);
             self.transfer_if_unhealthy();
-            self.begin_handover();
+            self.await_votes();
             // A voter gets the commit with the next append or heartbeat. A standby's clients wait for it to pay out.
             let standbys = self.membership.standbys;
             for standby in standbys.iter() {
@@ -166,13 +166,18 @@ impl RaftNode {
         if from == self.config.node || from.0 == 0 {
             return Err(Refused::FromItself);
         }
-        if message.term.0 > ours.0 + TERM_JUMP_MAX {
+        if self.is_unreachable(message.term) {
             let found = message.term;
             return Err(Refused::TermJump { ours, found });
         }
         let result = self.follow(from, message);
         self.advance();
         result
+    }
+
+    /// Whether a term is so far ahead that no elections can have led to it. A peer that reports one is faulty.
+    pub fn is_unreachable(&self, term: Term) -> bool {
+        term.0.saturating_sub(self.raft.term) > TERM_JUMP_MAX
     }
 
     fn follow(&mut self, from: NodeId, message: &Message) -> Result<Option<Batches>, Refused> {

@@ -134,6 +134,7 @@ impl RaftNode {
             self.truncate_after(common_end);
             return Ok(None);
         }
+        assert_eq!(common_end, self.log().last(), "new batches would not follow the end of the log");
         self.role.follower_mut().incoming = Some(IncomingBatches { last, term });
         Ok(Some(Batches { first: LogIndex(common_end + 1), last: append.last }))
     }
@@ -141,7 +142,8 @@ impl RaftNode {
     /// Truncates the index of the log after the batch `after`. The log buffer and the disk still
     /// have the later batches. They are not committed, so it is harmless if a crash restores them.
     fn truncate_after(&mut self, after: u64) {
-        debug_assert!(self.matched <= after, "truncation below the match index");
+        assert!(self.matched <= after, "truncation below the match index");
+        assert!(self.raft.raft_log.committed <= after, "truncation of committed batches after {after}");
         self.truncating = Some(after);
         self.truncation_requested = false;
         self.log_mut().truncate(after);
@@ -241,6 +243,7 @@ impl RaftNode {
     }
 
     fn follow_commit(&mut self) {
+        assert!(self.matched <= self.log().last(), "batch {} is matched, but not in the log", self.matched);
         let commit = self.role.follower_mut().leader_commit.min(self.matched);
         self.raft.raft_log.commit_to(commit);
         self.apply_memberships();

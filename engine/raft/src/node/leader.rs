@@ -18,9 +18,12 @@ const PROMPT_COMMIT_LAG_MAX: u64 = 64;
 /// An unhealthy leader retries a leadership transfer after this many election timeouts, because
 /// each attempt stops the sequencer.
 const TRANSFER_RETRY_TIMEOUTS: u64 = 20;
-/// In heartbeat intervals: how long a leader waits at most for the voters to store their votes for
-/// its successor. It keeps serving meanwhile.
-const HANDOVER_LEAD_HEARTBEATS: u64 = 2;
+/// In election timeouts: how long a leader waits for the voters to store their votes for its successor. It keeps
+/// serving meanwhile, and then gives the transfer up.
+const HANDOVER_LEAD_TIMEOUTS: u64 = 8;
+/// In heartbeat intervals: the same wait for a leader that is stopping or unhealthy. It may serve nobody, so it then
+/// hands over without the votes.
+const URGENT_LEAD_HEARTBEATS: u64 = 2;
 /// In election timeouts: a peer that needs longer for a catch-up round is not caught up. During a
 /// membership change, clients may have to wait that long.
 const ROUND_TIMEOUTS: u64 = 5;
@@ -50,12 +53,20 @@ pub(super) struct LeaderState {
     pub send_due: bool,
     /// Nothing of this term is committed yet.
     pub awaits_commit: bool,
-    /// The transferee, and the time at which the transfer begins.
-    successor: Option<(NodeId, u64)>,
+    /// The transferee, until the voters have stored their votes for it.
+    successor: Option<Successor>,
     /// When an unhealthy leader may next try to transfer leadership.
     next_attempt_ns: u64,
     /// The [`RaftNode::membership_at`] for which the batch that leaves the joint configuration was requested.
     pub completion_requested: Option<u64>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Successor {
+    node: NodeId,
+    chosen_ns: u64,
+    /// When the voters were last asked to store their votes.
+    announced_ns: u64,
 }
 
 /// The leader's view of a peer. The next index and the match index are in the progress tracker of
@@ -135,6 +146,7 @@ impl RaftNode {
     }
 
     pub(super) fn begin_leading(&mut self) {
+        assert!(self.log().last_term() < self.raft.term, "term {} has had another leader", self.raft.term);
         // `raft` has appended an empty entry. Here the sequencer writes the first batch of the term instead.
         let unstable = &mut self.raft.raft_log.unstable;
         unstable.entries.clear();
@@ -168,6 +180,7 @@ impl RaftNode {
     }
 
     fn count(&mut self, node: NodeId, up_to: u64) {
+        assert!(up_to <= self.log().last(), "node {node} counts for batch {up_to}, which this log does not have");
         let Some(progress) = self.raft.mut_prs().get_mut(node.0) else {
             return;
         };
@@ -372,10 +385,17 @@ impl RaftNode {
 
     /// Sends an empty append, to check whether the peer has batch `previous`.
     fn send_probe(&mut self, at: usize, previous: u64) {
-        self.send_append(at, previous, previous);
+        // Retention may have removed it since it was sent. The next append then finds that the peer needs a state sync.
+        if self.log().term(previous).is_some() {
+            self.send_append(at, previous, previous);
+        }
     }
 
     fn send_append(&mut self, at: usize, previous: u64, last: u64) {
+        assert!(
+            (previous..=previous + APPEND_BATCHES_MAX).contains(&last),
+            "an append of the batches {previous} to {last}"
+        );
         let term = |index| Term(self.log().term(index).expect("a batch of this log"));
         let commit = self.raft.raft_log.committed;
         let append = Append {
@@ -434,17 +454,21 @@ impl RaftNode {
         };
         let node = self.role.peers()[at].node;
         let is_in_progress =
-            self.raft.lead_transferee == Some(node.0) || self.role.leader().successor.is_some_and(|(to, _)| to == node);
+            self.raft.lead_transferee == Some(node.0) || self.role.leader().successor.is_some_and(|it| it.node == node);
         if !is_in_progress {
-            for at in 0..self.role.peers().len() {
-                self.role.leader_mut().peers[at].is_ready = false;
-                self.send_body(self.role.peers()[at].node, Body::Successor(node));
-            }
-            self.store_vote_early(self.raft.term + 1, node);
-            let lead_ns = HANDOVER_LEAD_HEARTBEATS * self.config.heartbeat_ns;
-            self.role.leader_mut().successor = Some((node, self.now_ns + lead_ns));
+            self.role.leader_mut().peers.iter_mut().for_each(|peer| peer.is_ready = false);
+            self.announce(Successor { node, chosen_ns: self.now_ns, announced_ns: self.now_ns });
         }
         Ok(())
+    }
+
+    /// Asks the voters to store their votes. They withdraw them unless this is repeated within an election timeout.
+    fn announce(&mut self, successor: Successor) {
+        self.role.leader_mut().successor = Some(successor);
+        for at in 0..self.role.peers().len() {
+            self.send_body(self.role.peers()[at].node, Body::Successor(successor.node));
+        }
+        self.store_vote_early(self.raft.term + 1, successor.node);
     }
 
     /// Records that a voter has stored its vote for the successor. When a quorum has, the transfer
@@ -453,7 +477,7 @@ impl RaftNode {
         if let Some(peer) = self.role.leader_mut().peers.iter_mut().find(|peer| peer.node == from) {
             peer.is_ready = true;
         }
-        let Some((to, _)) = self.role.leader().successor else {
+        let Some(Successor { node: to, .. }) = self.role.leader().successor else {
             return;
         };
         let voters = self.membership.voters;
@@ -462,22 +486,35 @@ impl RaftNode {
         let own = self.early_vote.map(|early_vote| early_vote.state) == Some(self.hard_state_stored);
         let has_successor = ready.clone().any(|peer| peer.node == to);
         if has_successor && ready.count() + usize::from(own) > voters.len() / 2 {
-            self.role.leader_mut().successor = Some((to, self.now_ns));
-            self.begin_handover();
+            self.begin_handover(to);
         }
     }
 
-    /// Stops the sequencer once the voters have had time to store their votes. `TimeoutNow` is sent
-    /// when the successor has the whole log.
-    pub(super) fn begin_handover(&mut self) {
-        let now_ns = self.now_ns;
-        if let Some((to, _)) = self.role.leader_mut().successor.take_if(|(_, at_ns)| now_ns >= *at_ns) {
-            self.raft.lead_transferee = Some(to.0);
-            self.raft.election_elapsed = 0;
-            self.notify_transferee();
-            self.role.leader_mut().send_due = true;
-            self.advance();
+    /// Repeats the request for votes, until they are overdue. Without them the venue would stop for as long as the
+    /// successor's disk takes, which may be longer than a failover.
+    pub(super) fn await_votes(&mut self) {
+        let Some(successor) = self.role.leader().successor else {
+            return;
+        };
+        let waited_ns = self.now_ns.saturating_sub(successor.chosen_ns);
+        let is_urgent = self.is_stopping || !self.health.is_healthy();
+        if is_urgent && waited_ns >= URGENT_LEAD_HEARTBEATS * self.config.heartbeat_ns {
+            self.begin_handover(successor.node);
+        } else if waited_ns >= HANDOVER_LEAD_TIMEOUTS * self.config.election_timeout_ns {
+            self.role.leader_mut().successor = None;
+        } else if self.now_ns >= successor.announced_ns + self.config.heartbeat_ns {
+            self.announce(Successor { announced_ns: self.now_ns, ..successor });
         }
+    }
+
+    /// Stops the sequencer. `TimeoutNow` is sent when the successor has the whole log.
+    fn begin_handover(&mut self, to: NodeId) {
+        self.role.leader_mut().successor = None;
+        self.raft.lead_transferee = Some(to.0);
+        self.raft.election_elapsed = 0;
+        self.notify_transferee();
+        self.role.leader_mut().send_due = true;
+        self.advance();
     }
 
     /// Whether a leadership transfer is in progress.

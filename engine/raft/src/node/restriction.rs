@@ -113,8 +113,11 @@ impl RaftNode {
     }
 
     /// Handles the term and index of a batch that some node of this timeline has reported as committed, now or before
-    /// this start.
+    /// this start. A term that no election can have reached is ignored.
     pub fn handle_known_commit(&mut self, term: Term, index: LogIndex) {
+        if self.is_unreachable(term) {
+            return;
+        }
         let commits = &mut self.doubts.commits;
         if let Some((_, known)) = commits.iter_mut().find(|(known, _)| *known == term) {
             *known = index.max(*known);

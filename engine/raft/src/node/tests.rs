@@ -169,6 +169,28 @@ fn followers_form_quorum_without_leader_disk() {
     assert_eq!(committed(&mut leader), 6);
 }
 
+/// Regression: the leader aborted when it probed a peer for a batch that retention had just removed.
+#[test]
+fn a_peer_that_lags_behind_a_trim_is_probed_for_the_oldest_batch() {
+    let mut leader = raft_node(3, AcknowledgePolicy::Durable, false);
+    lead(&mut leader, 3);
+    deliver(&mut leader, 3, 2, ack(6, 6, false));
+    leader.handle_appended(entry(7, 2));
+    sent_by(&mut leader);
+    (8..=12).for_each(|index| leader.handle_appended(entry(index, 2)));
+    leader.handle_stored(12 * 64);
+    deliver(&mut leader, 2, 2, ack(12, 12, false));
+    assert_eq!(committed(&mut leader), 12);
+    leader.handle_trimmed(LogIndex(11));
+    let reply = HeartbeatReply { commit: LogIndex(5), incarnation: 1, state: NodeState::default() };
+    deliver(&mut leader, 3, 2, Body::HeartbeatReply(reply));
+    let probed = |sent: &Outgoing| match sent.message.body {
+        Body::Append(append) if sent.to == NodeId(3) => Some(append.previous.0),
+        _ => None,
+    };
+    assert_eq!(sent_by(&mut leader).iter().filter_map(probed).next_back(), Some(leader.log().first_to_send() - 1));
+}
+
 #[test]
 fn a_node_with_data_loss_does_not_count() {
     for policy in [AcknowledgePolicy::Durable, AcknowledgePolicy::Replicated] {

@@ -3,8 +3,10 @@
 //!
 //! Both logs are identical up to the point of divergence. The rest of the old log is replayed, and
 //! every message that it produced is listed: these acknowledgements are void. Commands from
-//! operators, the schedule and the configuration are listed too, because they are also lost.
+//! operators, the schedule and the configuration are listed too, because they are also lost. Without a second log,
+//! `removed.rs` lists the records that only the node's `.cut` files or its backup have.
 
+mod removed;
 mod words;
 
 use super::arguments::JournalArguments;
@@ -31,6 +33,7 @@ use lockstep_record::{InstrumentId, Kind, Locate, PartTag, Record, Sequence};
 use lockstep_runtime::fatal::ExitCode;
 use lockstep_runtime::notation::escaped;
 use lockstep_runtime::notation::utc::Utc;
+use removed::Source;
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
@@ -39,9 +42,9 @@ use words::Names;
 
 #[derive(Args)]
 #[command(mut_arg("directory", |arg| {
-    arg.help("Data directory of a node of the old site [default: from the configuration]")
+    arg.help("Data directory of a node; with --new, that of a node of the old site, a backup or a `.cut` file [default: from the configuration]")
 }))]
-#[command(group(clap::ArgGroup::new("divergence").args(["new", "after"]).required(true)))]
+#[command(group(clap::ArgGroup::new("divergence").args(["new", "after"])))]
 pub struct LossArguments {
     #[command(flatten)]
     journal: JournalArguments,
@@ -58,8 +61,22 @@ pub struct LossArguments {
 
 pub fn run(arguments: &LossArguments, json: bool, out: &mut impl Write) -> Result<(), Failure> {
     let archive = ArchiveArguments::named(None);
+    let firm = arguments.firm.as_deref();
+    let path = arguments.journal.directory.path()?;
+    if let Some(source) = Source::at(&path) {
+        let Some(new) = &arguments.new else {
+            let message = format!("{} is no data directory: add --new with the one to compare it with", path.display());
+            return Err(Failure::new(ExitCode::Usage, message));
+        };
+        return removed::list(&journal_dir::open_with_archive(new, None, &archive)?, &[source], firm, json, out);
+    }
     let old = arguments.journal.open_with_archive(&archive)?;
-    if old.segments.is_empty() || old.hard_state.as_ref().is_some_and(|h| h.state.policy.is_none()) {
+    if arguments.new.is_none() && arguments.after.is_none() {
+        return removed::list(&old, &Source::of_node(&old)?, firm, json, out);
+    }
+    // A restored backup has a log, although no node has run with it.
+    let has_run = old.hard_state.as_ref().is_none_or(|h| h.state.policy.is_some());
+    if old.segments.is_empty() || !has_run && Cursor::new(&old).next_batch()?.is_none() {
         let message = format!(
             "{}: no node has ever run with this journal. After `lockstep join`, the old one is in `journal.aside-N` next to it",
             old.directory.display()
@@ -74,7 +91,7 @@ pub fn run(arguments: &LossArguments, json: bool, out: &mut impl Write) -> Resul
         after,
         json,
         out: &mut *out,
-        firm: arguments.firm.as_deref(),
+        firm,
         names: Names::default(),
         lists: BTreeMap::new(),
         tracker: OrderTracker::default(),

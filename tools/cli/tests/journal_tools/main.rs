@@ -12,6 +12,7 @@ mod golden;
 mod golden_files;
 mod golden_metrics;
 mod inspect;
+mod loss;
 mod pipes;
 mod rehearse;
 mod repair;

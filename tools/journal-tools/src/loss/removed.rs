@@ -1,0 +1,357 @@
+//! Lists the records that are in a node's `.cut` files or in its backup, but not in its log.
+//!
+//! They may follow a gap, so they cannot be replayed: the list has requests and commands, but not their responses.
+
+use super::words::Names;
+use crate::extent::Extent;
+use crate::fields;
+use crate::journal_dir::OpenedJournal;
+use crate::output::Failure;
+use crate::record_line::record_decimals;
+use crate::replay::replay;
+use crate::scales::scale_of_record;
+use crate::start::newest_snapshot;
+use lockstep_command::output::counted;
+use lockstep_feed::order_tracker::OrderTracker;
+use lockstep_journal::archive::{
+    Archive, ArchiveKind, LayeredStorage, MANIFEST_NAME, archive_location, is_archive_absent,
+};
+use lockstep_journal::reader::{JournalReader, ReadOptions};
+use lockstep_journal::segment::segment_number;
+use lockstep_journal::storage::{DirectStorage, Storage};
+use lockstep_journal::{BATCH_ALIGNMENT, BATCH_HEADER_LENGTH, BLOCK_LENGTH, BatchHeader, Checksum, all_zero};
+use lockstep_record::Record;
+use lockstep_record::event::NullSink;
+use lockstep_runtime::fatal::ExitCode;
+use lockstep_runtime::notation::utc::Utc;
+use serde_json::json;
+use std::collections::BTreeSet;
+use std::fmt::Display;
+use std::io::Write;
+use std::path::{Path, PathBuf};
+
+const CUT_SUFFIX: &str = ".cut";
+const OPEN_SUFFIX: &str = ".open";
+
+/// Where batches may be that the log lacks.
+#[derive(Debug)]
+pub enum Source {
+    Cut(PathBuf),
+    Backup(PathBuf),
+}
+
+impl Source {
+    /// `None` unless `path` is a `.cut` file or a backup.
+    pub fn at(path: &Path) -> Option<Self> {
+        if path.is_file() && path.to_string_lossy().ends_with(CUT_SUFFIX) {
+            return Some(Self::Cut(path.to_owned()));
+        }
+        let names = DirectStorage::open(path).and_then(|directory| directory.list()).ok()?;
+        let is_backup = names.iter().any(|name| name == MANIFEST_NAME || name.ends_with(OPEN_SUFFIX));
+        is_backup.then(|| Self::Backup(path.to_owned()))
+    }
+
+    /// The backup that a journal names, and its `.cut` files.
+    pub fn of_node(node: &OpenedJournal) -> Result<Vec<Self>, Failure> {
+        let journal = node.storage.journal();
+        let backup = archive_location(journal).map_err(unreadable(&node.directory))?;
+        let names = journal.list().map_err(unreadable(&node.directory))?;
+        let cuts = names.iter().filter(|name| name.ends_with(CUT_SUFFIX)).map(|name| node.directory.join(name));
+        Ok(backup.map(Self::Backup).into_iter().chain(cuts.map(Self::Cut)).collect())
+    }
+
+    fn path(&self) -> &Path {
+        let (Self::Cut(path) | Self::Backup(path)) = self;
+        path
+    }
+
+    /// Its batches that `log` does not have, in order.
+    fn missing(&self, log: &OpenedJournal) -> Result<Vec<Batch>, Failure> {
+        let path = self.path();
+        if matches!(self, Self::Backup(_)) {
+            return missing_in_backup(path, log);
+        }
+        let directory = DirectStorage::at(&path.with_file_name("."));
+        let name = path.file_name().unwrap_or_default().to_string_lossy();
+        let bytes = directory.map(&name).map_err(unreadable(path))?;
+        let mut batches = scan(&bytes, &mut Log::new(log));
+        // The file of a log buffer is a ring, and has no batch at its start.
+        if name.starts_with("log-buffer") {
+            batches.retain(|batch| batch.header.is_some());
+            batches.sort_by_key(|batch| batch.header.map(|header| header.index));
+        }
+        Ok(batches)
+    }
+}
+
+fn unreadable<E: Display>(path: &Path) -> impl Fn(E) -> Failure {
+    move |error| Failure::new(ExitCode::Io, format!("cannot read {}: {error}", path.display()))
+}
+
+/// Reads the segments of a backup from the last one backwards, as far as the log lacks their first batches.
+fn missing_in_backup(path: &Path, log: &OpenedJournal) -> Result<Vec<Batch>, Failure> {
+    let storage = DirectStorage::at(path);
+    if !path.is_dir() || is_archive_absent(log.storage.journal(), &storage) {
+        return Err(Failure::new(
+            ExitCode::Incomplete,
+            format!("{} is not there: is its disk mounted?", path.display()),
+        ));
+    }
+    let archive = Archive::open(storage.clone()).map_err(unreadable(path))?;
+    let names = storage.list().map_err(unreadable(path))?;
+    let open =
+        |number| names.iter().find(|name| name.strip_suffix(OPEN_SUFFIX).and_then(segment_number) == Some(number));
+    let finished =
+        archive.entries().iter().filter(|entry| entry.kind == ArchiveKind::Segment).map(|entry| entry.number);
+    let begun = names.iter().filter_map(|name| segment_number(name.strip_suffix(OPEN_SUFFIX)?));
+    let mut missing = Vec::new();
+    for number in BTreeSet::from_iter(finished.chain(begun)).into_iter().rev() {
+        let bytes = match (archive.entry(ArchiveKind::Segment, number), open(number)) {
+            (None, Some(name)) => storage.map(name).map_err(unreadable(path))?,
+            _ => archive.content(ArchiveKind::Segment, number).map_err(unreadable(path))?,
+        };
+        let bytes = bytes.get(BLOCK_LENGTH as usize..).unwrap_or_default();
+        let first = BatchHeader::decode(bytes).ok();
+        if first.is_some_and(|first| first.cluster_id != log.meta.cluster_id) {
+            return Err(Failure::new(ExitCode::CheckFailed, format!("{} belongs to another cluster", path.display())));
+        }
+        let mut batches = scan(bytes, &mut Log::new(log));
+        // The node may be appending to it.
+        batches.retain(|batch| batch.is_intact);
+        missing.splice(..0, batches);
+        if first.is_some_and(|first| Log::new(log).has(&first)) {
+            break;
+        }
+    }
+    Ok(missing)
+}
+
+/// A batch that the log does not have, or what is left of one.
+struct Batch {
+    /// `None` if it is torn or damaged.
+    header: Option<BatchHeader>,
+    /// Its records. They are words, because records are aligned.
+    body: Vec<u64>,
+    is_intact: bool,
+}
+
+impl Batch {
+    fn records(&self) -> impl Iterator<Item = Record<'_>> {
+        let first = Record::parse(zerocopy::IntoBytes::as_bytes(&self.body[..])).ok();
+        std::iter::successors(first, |(_, rest)| Record::parse(rest).ok()).map(|(record, _)| record)
+    }
+}
+
+/// Finds the batches in `bytes`, which begin where one should.
+fn scan(bytes: &[u8], log: &mut Log<'_>) -> Vec<Batch> {
+    let words = |body: &[u8]| body.as_chunks().0.iter().map(|word| u64::from_ne_bytes(*word)).collect();
+    let mut starts = (0..bytes.len()).step_by(BATCH_ALIGNMENT as usize);
+    let mut batches = Vec::new();
+    let mut end = 0;
+    loop {
+        let next = starts.find_map(|at| Some((at, BatchHeader::decode(&bytes[at..]).ok().filter(|_| at >= end)?)));
+        let between = &bytes[end.min(bytes.len())..next.map_or(bytes.len(), |(at, _)| at)];
+        if !all_zero(between) {
+            let body = words(between.get(BATCH_HEADER_LENGTH..).unwrap_or_default());
+            batches.push(Batch { header: None, body, is_intact: false });
+        }
+        let Some((at, header)) = next else {
+            return batches;
+        };
+        end = at + header.length() as usize;
+        if !log.has(&header) {
+            // The zeros at the end of a `.cut` file are left out.
+            let mut body = bytes[at + BATCH_HEADER_LENGTH..end.min(bytes.len())].to_vec();
+            body.resize(header.body_length as usize, 0);
+            let is_intact = header.verify_body(&body).is_ok();
+            batches.push(Batch { header: Some(header), body: words(&body), is_intact });
+        }
+    }
+}
+
+/// Looks batches up in the log. That is fast if they come in order.
+struct Log<'a> {
+    opened: &'a OpenedJournal,
+    reader: Option<JournalReader<LayeredStorage>>,
+}
+
+impl<'a> Log<'a> {
+    fn new(opened: &'a OpenedJournal) -> Self {
+        Self { opened, reader: None }
+    }
+
+    fn has(&mut self, header: &BatchHeader) -> bool {
+        self.checksum_of(header.index) == Some(header.header_checksum)
+    }
+
+    fn checksum_of(&mut self, index: u64) -> Option<Checksum> {
+        if self.reader.as_ref().is_none_or(|reader| reader.tail().index >= index) {
+            self.reader = self.opened.reader(ReadOptions::ALL).seek_index(index).ok();
+        }
+        let reader = self.reader.as_mut()?;
+        loop {
+            let header = reader.next_batch().ok()??.header;
+            if header.index >= index {
+                return (header.index == index).then_some(header.header_checksum);
+            }
+        }
+    }
+}
+
+#[derive(Default)]
+struct Totals {
+    records: u64,
+    committed: u64,
+    /// Batches of which some records may be unreadable.
+    incomplete: u64,
+}
+
+/// Prints the records of `sources` that `log` does not have, or only those of one firm.
+pub fn list(
+    log: &OpenedJournal,
+    sources: &[Source],
+    firm: Option<&str>,
+    json: bool,
+    out: &mut impl Write,
+) -> Result<(), Failure> {
+    let mut printer = None;
+    let mut seen = BTreeSet::new();
+    let mut totals = Totals::default();
+    let mut failure = None;
+    for source in sources {
+        // The other sources may still have what the operator is looking for.
+        let mut batches = source.missing(log).unwrap_or_else(|error| {
+            failure = Some(error);
+            Vec::new()
+        });
+        batches.retain(|it| it.header.is_none_or(|header| !it.is_intact || seen.insert(header.header_checksum.0)));
+        if !batches.is_empty() {
+            let printer = printer.get_or_insert_with(|| Printer::new(log, firm, json));
+            printer.print(source, &batches, &mut totals, out)?;
+        }
+    }
+    failure.map_or(Ok(()), Err)?;
+    let Totals { records, committed, incomplete } = totals;
+    if json {
+        let total = json!({"type": "total", "records": records, "committed": committed, "incomplete": incomplete});
+        return Ok(writeln!(out, "{total}")?);
+    }
+    if records + incomplete == 0 {
+        let cuts = sources.iter().filter(|source| matches!(source, Source::Cut(_))).count();
+        let backup = if sources.len() > cuts { "a backup" } else { "no backup" };
+        let whose = if firm.is_some() { " of this firm" } else { "" };
+        let cuts = counted(cuts as u64, "`.cut` file");
+        return Ok(writeln!(out, "Searched {cuts} and {backup}: there is no record{whose} that the log lacks.")?);
+    }
+    writeln!(
+        out,
+        "The log lacks {}, of which {committed} are known to have been committed.",
+        counted(records, "record")
+    )?;
+    if records > committed || incomplete > 0 {
+        writeln!(
+            out,
+            "No client was answered for an `uncertain` record, unless the node reported possible data loss then: power losses and \
+             failovers cut such records routinely. A `damaged` record may have wrong values."
+        )?;
+    }
+    Ok(())
+}
+
+struct Printer<'a> {
+    names: Names,
+    tracker: OrderTracker,
+    firm: Option<&'a str>,
+    json: bool,
+}
+
+impl<'a> Printer<'a> {
+    /// Takes names and scales from the last state that `log` yields. Without one, ids are printed.
+    fn new(log: &OpenedJournal, firm: Option<&'a str>, json: bool) -> Self {
+        let mut printer = Self { names: Names::default(), tracker: OrderTracker::default(), firm, json };
+        let mut extent = Extent::default();
+        extent.from_snapshot = newest_snapshot(log, &extent, |_| true);
+        if let Ok((replayed, _)) = replay(log, &extent, NullSink) {
+            printer.names.begin(&replayed.machine);
+            printer.tracker.begin(&replayed.machine);
+        }
+        printer
+    }
+
+    fn print(
+        &self,
+        source: &Source,
+        batches: &[Batch],
+        totals: &mut Totals,
+        out: &mut impl Write,
+    ) -> Result<(), Failure> {
+        let commit_index = match source {
+            Source::Backup(_) => u64::MAX,
+            Source::Cut(_) => batches.iter().filter_map(|it| Some(it.header?.commit_index)).max().unwrap_or(0),
+        };
+        if !self.json {
+            writeln!(out, "{}:", source.path().display())?;
+        }
+        for batch in batches {
+            let is_committed = batch.header.is_some_and(|header| header.index <= commit_index);
+            let mut count = 0;
+            for record in batch.records() {
+                count += 1;
+                let (firm, _) = self.names.participant(record.header().source.session.0);
+                if self.firm.is_none_or(|only| only.eq_ignore_ascii_case(&firm)) {
+                    totals.records += 1;
+                    totals.committed += u64::from(is_committed);
+                    let sequence = batch.header.map(|header| header.first_sequence + count - 1);
+                    writeln!(out, "{}", self.line(source, batch, sequence, &record, is_committed))?;
+                }
+            }
+            let unreadable = batch.header.map(|header| u64::from(header.record_count).saturating_sub(count));
+            totals.incomplete += u64::from(unreadable != Some(0));
+            match unreadable.filter(|_| !self.json) {
+                None if !self.json => writeln!(out, "  a batch has no valid header, so more records may be missing")?,
+                Some(count @ 1..) => writeln!(out, "  {} of a batch cannot be read", counted(count, "record"))?,
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    fn line(
+        &self,
+        source: &Source,
+        batch: &Batch,
+        sequence: Option<u64>,
+        record: &Record<'_>,
+        is_committed: bool,
+    ) -> String {
+        let scale = scale_of_record(record, &self.tracker);
+        let session = record.header().source.session.0;
+        let (firm, user) = self.names.participant(session);
+        let time = batch.header.map(|header| Utc(header.timestamp).to_string());
+        if self.json {
+            let object = json!({
+                "type": "record",
+                "source": source.path().to_string_lossy(),
+                "sequence": sequence,
+                "time": time,
+                "kind": fields::kind_name(record.header().kind),
+                "session": session,
+                "user": user,
+                "fields": fields::body(record).map(fields::object),
+                "decimal": record_decimals(record, scale),
+                "committed": is_committed,
+                "intact": batch.is_intact,
+            });
+            return object.to_string();
+        }
+        let mut line = format!("  {} ", time.as_deref().unwrap_or("at an unknown time"));
+        if !user.is_empty() {
+            line += &format!("firm {firm}, session {user}: ");
+        }
+        line += &self.names.command(record, scale, &[]);
+        line.extend(sequence.map(|sequence| format!(" (sequence {sequence})")));
+        line.extend((!is_committed).then_some(" [uncertain]"));
+        line.extend((!batch.is_intact).then_some(" [damaged]"));
+        line
+    }
+}

@@ -58,7 +58,7 @@ impl StorageBytes {
 
     fn read(file: &File, length: usize) -> io::Result<Self> {
         let mut blocks = MmapMut::map_anon(length.next_multiple_of(crate::BLOCK_LENGTH as usize))?;
-        let is_readable = sigbus::read_blocks(file.as_raw_fd(), 0, length, &mut blocks);
+        let is_readable = sigbus::read_blocks(file.as_raw_fd(), 0, length, &mut blocks, &sigbus::RETRY_PAUSES);
         Ok(Self::of_read(&blocks[..length], !is_readable))
     }
 

@@ -1,7 +1,7 @@
 //! Turns a read error in a mapped file, which the kernel reports as `SIGBUS`, into damaged bytes.
 //!
 //! The handler reads the pages around the fault again with direct I/O, because a large folio fails as a whole. Blocks
-//! that fail again become [`UNREADABLE_BLOCK`]. The result replaces those pages of the mapping, and the access is
+//! that still fail after a second become [`UNREADABLE_BLOCK`]. The result replaces those pages of the mapping, and the access is
 //! repeated. The handler must stay async-signal-safe: only atomics and system calls, no lock and no allocation.
 #![allow(unsafe_code)]
 
@@ -12,11 +12,17 @@ use std::fs::File;
 use std::os::fd::{AsRawFd, RawFd};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicUsize, Ordering::SeqCst};
+use std::time::Duration;
 use std::{mem, ptr};
 
 const MAPPINGS_MAX: usize = 256;
 /// Bytes that one fault replaces. Single pages would each repeat the failing read of their folio.
 const REPLACED_LENGTH: usize = HUGE_PAGE_LENGTH as usize;
+
+/// The pauses before a failed read is repeated. Recovery truncates what stays unreadable, so an error that passes, as
+/// during the failover of a storage path, must not count as damage.
+pub(super) const RETRY_PAUSES: [Duration; 4] =
+    [Duration::ZERO, Duration::from_millis(10), Duration::from_millis(100), Duration::from_millis(900)];
 
 static SLOTS: [Slot; MAPPINGS_MAX] = [const { Slot::free() }; MAPPINGS_MAX];
 static PREVIOUS_ACTION: OnceLock<libc::sigaction> = OnceLock::new();
@@ -64,7 +70,9 @@ impl Slot {
         }
         // SAFETY: `whole` bytes were just mapped, and nothing else refers to them.
         let target = unsafe { std::slice::from_raw_parts_mut(pages.cast(), whole) };
-        if !read_blocks(self.descriptor.load(SeqCst), offset, length, target) {
+        // After a permanent error, a pause for each further one would make a dead disk take minutes to read.
+        let pauses = if self.has_failed.load(SeqCst) { &[][..] } else { &RETRY_PAUSES };
+        if !read_blocks(self.descriptor.load(SeqCst), offset, length, target, pauses) {
             // Set before the pages are visible, so that a thread that sees the pattern also sees the flag.
             self.has_failed.store(true, SeqCst);
         }
@@ -109,17 +117,36 @@ impl Drop for Registration {
 }
 
 /// Reads `length` bytes from `offset` into the whole, aligned blocks of `target`. Returns whether all were readable.
-pub(super) fn read_blocks(descriptor: RawFd, offset: usize, length: usize, target: &mut [u8]) -> bool {
+/// A failed read is repeated after each of `pauses`, which all blocks share.
+pub(super) fn read_blocks(
+    descriptor: RawFd,
+    offset: usize,
+    length: usize,
+    target: &mut [u8],
+    pauses: &[Duration],
+) -> bool {
     // SAFETY: no memory is touched. If the file system has no direct I/O, the call fails and reads stay buffered.
     unsafe { libc::fcntl(descriptor, libc::F_SETFL, libc::O_DIRECT) };
-    let mut is_readable = true;
-    for (number, block) in target.chunks_exact_mut(UNREADABLE_BLOCK.len()).enumerate() {
-        let at = number * block.len();
+    read_with_retries(target, pauses, |at, block| {
         // SAFETY: the kernel writes at most the length of `block`, which is borrowed exclusively.
         let read = unsafe { libc::pread(descriptor, block.as_mut_ptr().cast(), block.len(), (offset + at) as _) };
-        if read < block.len().min(length - at) as isize {
-            block.copy_from_slice(&UNREADABLE_BLOCK);
-            is_readable = false;
+        read >= block.len().min(length - at) as isize
+    })
+}
+
+/// `read` gets the offset in `target` and the block, and returns whether it has succeeded.
+fn read_with_retries(target: &mut [u8], pauses: &[Duration], mut read: impl FnMut(usize, &mut [u8]) -> bool) -> bool {
+    let mut pauses = pauses.iter();
+    let mut is_readable = true;
+    for (number, block) in target.chunks_exact_mut(UNREADABLE_BLOCK.len()).enumerate() {
+        while !read(number * block.len(), block) {
+            let Some(pause) = pauses.next() else {
+                block.copy_from_slice(&UNREADABLE_BLOCK);
+                is_readable = false;
+                break;
+            };
+            // It is a loop around `nanosleep`, which is async-signal-safe.
+            std::thread::sleep(*pause);
         }
     }
     is_readable
@@ -199,5 +226,21 @@ mod tests {
         truncate(&storage, &segment_name(0), 0);
         assert!(batch.body() != harness.appended[0].1);
         assert!(matches!(reader.next_batch(), Err(ReadError::Storage(error)) if error.is_media_error()));
+    }
+
+    /// Regression: one failed read of a single node's last block was made permanent, and its orders were lost.
+    #[test]
+    fn a_read_error_counts_only_if_it_outlasts_the_retries() {
+        for (failures, is_readable) in [(0, true), (2, true), (3, false)] {
+            let mut target = [0; 2 * UNREADABLE_BLOCK.len()];
+            let mut attempts = 0;
+            let result = read_with_retries(&mut target, &[Duration::ZERO; 2], |at, block| {
+                block.fill(7);
+                attempts += u32::from(at == 0);
+                at != 0 || attempts > failures
+            });
+            assert_eq!((result, target.starts_with(&UNREADABLE_BLOCK)), (is_readable, !is_readable));
+            assert!(target.ends_with(&[7; UNREADABLE_BLOCK.len()]), "the next block is read");
+        }
     }
 }

@@ -288,6 +288,11 @@ impl<S: Storage> DayStreams<S> {
         unsent.into_iter().chain(sent).try_for_each(|(session, count)| self.recover_session(session, count))
     }
 
+    /// How far the streams reach after [`Self::finish_recovery`].
+    pub fn extent(&self) -> Result<StreamExtent, StorageError> {
+        StreamExtent::replayed(&self.root, self.day().directory(), self.writer.written_bytes())
+    }
+
     fn recover_session(&mut self, session: u32, count: u64) -> Result<(), Fatal> {
         let slot = match self.slot(session) {
             Some(slot) => slot,

@@ -12,7 +12,7 @@ mod start_point;
 mod stream_pipe;
 
 use crate::repair::Missing;
-use crate::streams::{DayReaders, DayStreams, StreamExtent, StreamOwner};
+use crate::streams::{DayReaders, DayStreams, StreamOwner};
 use apply::{MembersRecord, Replay, Replayed};
 use lockstep_api::config::{Config, JOURNAL_DIRECTORY, STREAM_DIRECTORY};
 use lockstep_core::StateMachine;
@@ -360,7 +360,7 @@ pub fn try_recover<S: Storage>(
     let Replayed { mut journal, machine, digests, terms, members } = replayed;
     let sent = |session: SessionView| (session.session.0, session.next_outbound.0 - 1);
     streams.finish_recovery(machine.sessions().map(sent))?;
-    let replayed = extent.is_some().then(|| StreamExtent::of(streams.root(), streams.day().directory()));
+    let replayed = extent.is_some().then(|| streams.extent());
     let replayed = replayed.transpose().map_err(|e| storage_fatal(&e))?;
     // Only committed batches reach the stream files, so no crash leaves them ahead of a log that has lost nothing.
     let is_ahead = journal.recovery.committed == journal.recovery.tail && extent > replayed;

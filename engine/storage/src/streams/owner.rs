@@ -14,6 +14,7 @@ use super::retention::days;
 use lockstep_journal::directory::{HardState, JournalMeta};
 use lockstep_journal::reader::{JournalReader, ReadOptions};
 use lockstep_journal::storage::{Storage, StorageError, StorageFile, WriteMode, remove_file};
+use lockstep_journal::stream::{intact_length, stream_name};
 use lockstep_journal::{BootId, Checksum, FORMAT_VERSION, LogBufferId};
 
 const NAME: &str = "streams.life";
@@ -25,19 +26,43 @@ const EXTENT_NAME: &str = "streams.extent";
 pub struct StreamExtent(String, u64);
 
 impl StreamExtent {
-    /// Measures the trading session `day` in the streams directory.
-    pub fn of<S: Storage>(root: &S, day: String) -> Result<Self, StorageError> {
+    /// How far intact packets prove that the trading session `day` had come. Damage proves nothing.
+    fn proven<S: Storage>(root: &S, day: String) -> Result<Self, StorageError> {
+        Self::sum(root, day, |directory, session| Ok(intact_length(directory, session).unwrap_or(0)))
+    }
+
+    /// How far a replay has come. `written_bytes` is what it has written in the trading session `day`; it writes
+    /// nothing if it begins after that session's end.
+    pub fn replayed<S: Storage>(root: &S, day: String, written_bytes: u64) -> Result<Self, StorageError> {
+        let Self(day, bytes) = Self::sum(root, day, |files, session| Ok(files.stat(&stream_name(session))?.length))?;
+        Ok(Self(day, bytes.max(written_bytes)))
+    }
+
+    fn sum<S: Storage>(
+        root: &S,
+        day: String,
+        length: impl Fn(&S, u32) -> Result<u64, StorageError>,
+    ) -> Result<Self, StorageError> {
         let directory = match root.open_directory(&day) {
             Err(StorageError::NotFound { .. }) => return Ok(Self(day, 0)),
             opened => opened?,
         };
-        let mut bytes = 0;
-        for name in directory.list()? {
-            if name.ends_with(".stream") {
-                bytes += directory.stat(&name)?.length;
-            }
-        }
+        let names = directory.list()?;
+        let sessions = names.iter().filter_map(|name| name.strip_suffix(".stream")?.parse().ok());
+        let bytes = sessions.map(|session| length(&directory, session)).sum::<Result<_, _>>()?;
         Ok(Self(day, bytes))
+    }
+
+    /// The content of the file. The checksum keeps damage from looking like a longer log.
+    fn to_text(&self) -> String {
+        let text = format!("{} {}", self.0, self.1);
+        format!("{text} {}", Checksum::of(text.as_bytes()))
+    }
+
+    fn parse(text: &str) -> Option<Self> {
+        let mut words = text.split(' ');
+        let extent = Self(words.next()?.to_owned(), words.next()?.parse().ok()?);
+        (extent.to_text() == text).then_some(extent)
     }
 }
 
@@ -125,16 +150,12 @@ impl<S: Storage> StreamOwner<S> {
     /// The extent of the files in `root` before a replay truncates them. It is stored until
     /// [`Self::clear_extent`], so that it survives an interrupted start.
     pub fn keep_extent(&self, root: &S) -> Result<StreamExtent, StorageError> {
-        let stored = || {
-            let text = self.directory.map(EXTENT_NAME).ok()?;
-            let (day, bytes) = str::from_utf8(&text).ok()?.split_once(' ')?;
-            Some(StreamExtent(day.to_owned(), bytes.parse().ok()?))
-        };
+        let stored = || StreamExtent::parse(str::from_utf8(&self.directory.map(EXTENT_NAME).ok()?).ok()?);
         let latest = days(root)?.into_iter().next();
-        let found = latest.map(|day| StreamExtent::of(root, day)).transpose()?;
+        let found = latest.map(|day| StreamExtent::proven(root, day)).transpose()?;
         let extent = found.max(stored()).unwrap_or_default();
         // A full disk must not prevent the start.
-        let _ = self.write(EXTENT_NAME, &format!("{} {}", extent.0, extent.1));
+        let _ = self.write(EXTENT_NAME, &extent.to_text());
         Ok(extent)
     }
 

@@ -24,7 +24,7 @@ pub(crate) use prefix::Prefix;
 pub use prefix::Written;
 pub use progress::StreamProgress;
 pub use reader::{StreamRead, StreamReader};
-pub use verify::{StreamScan, matches_mark, truncate_to_mark};
+pub use verify::{StreamScan, intact_length, matches_mark, truncate_to_mark};
 pub(crate) use writer::create_files;
 pub use writer::{Appended, Begin, StreamOptions, StreamSlot, StreamWriter};
 

@@ -1,7 +1,7 @@
 //! Checks that a stream file begins with the packets that its mark describes, and truncates it to them.
 
 use super::prefix::Prefix;
-use super::writer::{create_files, repair};
+use super::writer::{create_files, repair, verify_end};
 use super::{StreamError, StreamMark, stream_name, whole_packets};
 use crate::storage::{Storage, StorageError, StorageFile, WriteMode, read_tolerant};
 
@@ -96,4 +96,11 @@ pub fn truncate_to_mark<S: Storage>(directory: &S, session: u32, mark: &StreamMa
     files.index.set_length(0)?;
     let written = repair(&files, session)?;
     Ok((written.count, written.bytes) == (mark.packets, mark.stored_length()))
+}
+
+/// The offset at which the last intact packet of a session's stream ends. Unlike the file's length, no damage raises it.
+/// It reads only the end of the stream, unless its index is missing or wrong.
+pub fn intact_length<S: Storage>(directory: &S, session: u32) -> Result<u64, StreamError> {
+    let (_, verified, _) = verify_end(&create_files(directory, session)?, session)?;
+    Ok(verified.bytes)
 }

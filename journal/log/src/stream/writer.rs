@@ -418,6 +418,11 @@ impl<S: Storage> StreamWriter<S> {
         Ok(())
     }
 
+    /// The bytes that were written to the stream files of the open day, whatever the disk has made of them.
+    pub fn written_bytes(&self) -> u64 {
+        self.streams.iter().map(|stream| stream.written.bytes).sum()
+    }
+
     #[cfg(test)]
     pub(super) fn capacity(&self, slot: StreamSlot) -> (usize, usize) {
         let stream = &self.streams[slot.0];
@@ -482,6 +487,22 @@ pub(crate) fn create_files<S: Storage>(directory: &S, session: u32) -> Result<St
 /// last index entry, truncates the stream where they end, and makes the index match. The stream is
 /// written first, so the index may be missing any number of entries.
 pub(super) fn repair<F: StorageFile>(files: &StreamFiles<F>, session: u32) -> Result<Prefix, StreamError> {
+    let (start, verified, entries) = verify_end(files, session)?;
+    files.stream.set_length(verified.bytes)?;
+    let kept = start.count / STREAM_INDEX_INTERVAL * INDEX_ENTRY_LENGTH;
+    if !entries.is_empty() {
+        write_tolerant(&files.index, kept, &entries)?;
+    }
+    files.index.set_length(kept + entries.len() as u64)?;
+    Ok(verified)
+}
+
+/// Returns the prefix of the last confirmed index entry, the prefix up to the last intact packet after it, and the
+/// index entries from the first to the second.
+pub(super) fn verify_end<F: StorageFile>(
+    files: &StreamFiles<F>,
+    session: u32,
+) -> Result<(Prefix, Prefix, Vec<u8>), StreamError> {
     let end = files.stream.length()?;
     let mut start = last_indexed(files, session, end)?;
     let mut verified = start;
@@ -502,13 +523,7 @@ pub(super) fn repair<F: StorageFile>(files: &StreamFiles<F>, session: u32) -> Re
             Err(error) => return Err(error),
         }
     }
-    files.stream.set_length(verified.bytes)?;
-    let kept = start.count / STREAM_INDEX_INTERVAL * INDEX_ENTRY_LENGTH;
-    if !entries.is_empty() {
-        write_tolerant(&files.index, kept, &entries)?;
-    }
-    files.index.set_length(kept + entries.len() as u64)?;
-    Ok(verified)
+    Ok((start, verified, entries))
 }
 
 /// What lies before the last intact index entry that points into the first `end` bytes of the stream.

@@ -49,6 +49,8 @@ pub struct FileExchange<S: Storage, D> {
     membership_index: Option<u64>,
     repairs: Arc<Repairs>,
     has_new_peer: bool,
+    /// The other voters that have not connected so far.
+    absent_voters: Vec<NodeId>,
     /// Whether a peer has reported that another node leads.
     has_leader: bool,
     warnings: Warnings,
@@ -122,6 +124,7 @@ impl<S: Storage, D: Driver> FileExchange<S, D> {
             loss_term: stored.loss_term,
             repairs: Arc::clone(&parts.repairs),
             has_new_peer: false,
+            absent_voters: nodes.iter().copied().filter(|peer| membership.is_voter(*peer)).collect(),
             has_leader: false,
             warnings: Warnings::default(),
         };
@@ -164,6 +167,7 @@ impl<S: Storage, D: Driver> FileExchange<S, D> {
             }
             if matches!(event, PeerEvent::Connection(node) if self.peers.is_up(node)) {
                 self.has_new_peer = true;
+                self.absent_voters.retain(|voter| !self.peers.is_up(*voter));
                 let report = DamageReport { damaged_files: 1, is_repairing: true, ..DamageReport::default() };
                 let report = ControlMessage::Damage(report);
                 self.peers.send_control(connections, |_| Some(report));
@@ -194,6 +198,11 @@ impl<S: Storage, D: Driver> FileExchange<S, D> {
     pub fn has_acknowledged_after(&self, tail: &LogTail) -> bool {
         let seen = self.peers.seen_acknowledged;
         seen > (tail.term, tail.index) && seen.0 >= self.loss_term
+    }
+
+    /// Whether a voter has not connected since this exchange began.
+    pub fn has_absent_voter(&self) -> bool {
+        !self.absent_voters.is_empty()
     }
 
     /// Whether this node commits without any other.

@@ -75,6 +75,8 @@ pub struct SharedParts {
     pub time: ClusterTime,
     /// The members according to the recovered state machine.
     pub logged_members: Vec<NodeId>,
+    /// See [`lockstep_storage::recovery::Recovered::waited_ns`].
+    pub waited_ns: u64,
 }
 
 /// The committed end and the last end of the recovered log.
@@ -202,6 +204,7 @@ pub fn prepare<S: Storage>(
                 awaits_voters: stored.awaits_voters,
                 has_unsynced_acks: stored.policy != Some(AcknowledgementPolicy::Durable),
                 loss_term,
+                acknowledged: stored.acknowledged,
                 journals: stored.members,
                 membership: stored.membership,
                 fenced,
@@ -209,10 +212,12 @@ pub fn prepare<S: Storage>(
                 retired_keys_version,
             },
             clean_inputs: None,
+            acknowledged: stored.acknowledged,
         },
         log: state,
         truncated_end: evidence.truncated_end,
-        voter_wait_ns: stored.awaits_voters.then_some(peer_wait_ns),
+        torn_commit: stored.torn_commit,
+        voter_wait_ns: stored.awaits_voters.then_some(peer_wait_ns.saturating_sub(shared.waited_ns)),
         // The recovery of a restored node has asked no standby, because only its log names them.
         standby_wait_ns: if stored.membership.is_cluster() { 0 } else { peer_wait_ns },
         membership: MembershipState {

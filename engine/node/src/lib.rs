@@ -38,7 +38,7 @@ mod write_back;
 use crate::health::{HealthReporter, STOP_TIMEOUT};
 use crate::host::run_thread;
 use crate::pipeline::{Parts, Pipeline, WorkerParts};
-use crate::repair::RepairingNode;
+use crate::repair::{Repaired, RepairingNode};
 use crate::stage::MakeAgent;
 use crate::write_back::WriteBackWorker;
 use lockstep_api::config::{AgentName, Config, SPARE_CONNECTIONS, ThreadConfig, counters_file, journal_directory};
@@ -414,13 +414,14 @@ fn recover_and_repair(
     counters: &Counters,
     health: &HealthReporter,
 ) -> Result<Recovered, Fatal> {
-    let mut repaired_files = 0;
+    let mut repaired = Repaired::default();
     loop {
         health.set_state(NodeState::Recovering);
         let failure = match parts.try_recover(config, data) {
-            Ok(recovered) => {
+            Ok(mut recovered) => {
                 counters.counter(CounterId::DamagedFiles).set(0);
-                return Ok(Recovered { repaired_files, ..recovered });
+                repaired.pass_to(&mut recovered);
+                return Ok(recovered);
             }
             Err(failure) if failure.missing.is_none() => return Err(failure.fatal),
             Err(failure) => failure,
@@ -428,18 +429,18 @@ fn recover_and_repair(
         let default = Some(lockstep_api::config::default_archive_directory(config)).filter(|path| path.exists());
         let archive = config.archive.directory.clone().or(default);
         let archive = archive.as_deref().map(DirectStorage::at);
-        let mut node = RepairingNode::new(config, parts, data, archive, failure, counters)?;
+        let mut node = RepairingNode::new(config, parts, data, archive, (failure, repaired), counters)?;
         health.set_state(NodeState::Repairing);
-        repaired_files += loop {
+        loop {
             if parts.platform.must_stop() {
                 return Err(Fatal::stop("stopped during the repair of the journal; the next start resumes it"));
             }
             let monotonic_ns = parts.platform.monotonic_ns();
             match node.do_work(Now { monotonic_ns })? {
-                Some(count) => break count,
+                Some(result) => break repaired.add(result),
                 None => node.wait(),
             }
-        };
+        }
     }
 }
 

@@ -14,7 +14,7 @@ use crate::gauges::Gauges;
 use crate::path::OrderPath;
 use crate::stage::{MakeAgent, skip_absent_agents};
 use builder::{Builder, ClusterEnds, ControlEnds, OrderEntryEnds};
-use lockstep_api::config::{AgentName, Config};
+use lockstep_api::config::{AcknowledgementPolicy, AgentName, Config};
 use lockstep_cluster::ClusterTime;
 use lockstep_control::run::{Commands, Skips};
 use lockstep_core::{Bounds, Capacity, StateMachine};
@@ -35,6 +35,7 @@ use lockstep_runtime::worker::Worker;
 use lockstep_storage::backup::check_backup;
 use lockstep_storage::recovery::{Finish, Recovered};
 use lockstep_storage::snapshot::SnapshotRequest;
+use lockstep_storage::witness::{SharedHardState, WitnessWorker};
 use parts::setup_fatal;
 use std::sync::Arc;
 use venue::Venue;
@@ -89,11 +90,15 @@ impl<S: Storage> Pipeline<S> {
         let sleeper = Sleeper::new().map_err(setup_fatal("eventfd of the control worker"))?;
         let operator_waker = sleeper.waker();
         let cluster = time.map(|time| ClusterEnds::new(&recovered, &mut parts, time, venue.logins, sleeper.waker()));
-        let Recovered { machine, data, mut log, streams, reader, finish, unlogged, repaired_files } = recovered;
+        let Recovered { machine, data, mut log, streams, reader, finish, unlogged, repaired_files, .. } = recovered;
         let backup = worker_parts.archiver.archive.clone().filter(|_| config.archive.continuous);
-        if let Some(backup) = backup.as_ref().filter(|_| log.member.is_none()) {
-            check_backup(&mut log, backup)?;
+        let hard_state = log.member.is_none().then(|| SharedHardState::open(&log.storage, &log.meta)).transpose()?;
+        if let Some((backup, hard_state)) = backup.as_ref().zip(hard_state.as_ref()) {
+            check_backup(&mut log, backup, hard_state)?;
         }
+        let is_durable = config.acknowledge.policy == AcknowledgementPolicy::Durable;
+        let witness = hard_state.clone().filter(|_| is_durable);
+        let witness = witness.map(|hard_state| WitnessWorker::new(hard_state, Arc::clone(&log.buffer), log.term));
         let terms = (log.term, log.loss_term);
 
         let mut path = OrderPath::new(config, machine, log, 2, wakers, &platform, counters)?;
@@ -116,7 +121,10 @@ impl<S: Storage> Pipeline<S> {
         node.add_snapshots(&path.log, Arc::clone(path.engine.pages()));
         node.add_archiver(&path.log, archiver, streams.root().clone())?;
         if let Some(backup) = backup {
-            node.add_backup(&path.log, backup, terms);
+            node.add_backup(&path.log, backup, hard_state, terms);
+        }
+        if let Some(witness) = witness {
+            node.add_worker(witness);
         }
         node.add_feed(&path.log, &data, &parts, &venue.control.passwords)?;
         node.add_repair(&path.log, streams.live(), repaired_files);

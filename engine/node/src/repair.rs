@@ -18,7 +18,7 @@ use lockstep_runtime::agent::Now;
 use lockstep_runtime::counters::{CounterId, Counters};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::health::WAITING;
-use lockstep_storage::recovery::RecoveryFailure;
+use lockstep_storage::recovery::{Recovered, RecoveryFailure};
 use lockstep_storage::repair::{Missing, RepairParts, RepairProgress, StartupRepair};
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,8 +27,34 @@ use std::time::Duration;
 const RETRY_NS: [u64; 2] = [500_000_000, 30_000_000_000];
 /// How long peers get to connect before this node reports that none has a copy.
 const QUIET_NS: u64 = 3_000_000_000;
+/// How long the peers of an earlier repair get to connect again, even after the deadline.
+const RECONNECT_NS: u64 = 1_000_000_000;
 /// The longest sleep, so that connections are opened and kept alive.
 const WAIT_MAX: Duration = Duration::from_millis(20);
+
+/// What the repairs before a start have done.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Repaired {
+    files: u64,
+    duration_ns: u64,
+    /// The part of that in which a voter was absent.
+    waited_ns: u64,
+}
+
+impl Repaired {
+    /// Adds a later repair.
+    pub fn add(&mut self, later: Self) {
+        self.files += later.files;
+        self.duration_ns += later.duration_ns;
+        self.waited_ns += later.waited_ns;
+    }
+
+    /// Passes it on to the node that starts.
+    pub fn pass_to<S: Storage>(self, recovered: &mut Recovered<S>) {
+        recovered.repaired_files = self.files;
+        recovered.waited_ns = self.waited_ns;
+    }
+}
 
 /// A node that repairs its files instead of running.
 #[derive(Debug)]
@@ -43,6 +69,7 @@ pub struct RepairingNode<S: Storage, D> {
     pause_ns: u64,
     retry_ns: u64,
     report_ns: u64,
+    begun_ns: u64,
     /// Until then, no peer is taken to be absent.
     quiet_until_ns: u64,
     /// Until then, the backup and every standby are awaited. `None` once that time has passed.
@@ -54,13 +81,14 @@ pub struct RepairingNode<S: Storage, D> {
 }
 
 impl<S: Storage, D: Driver> RepairingNode<S, D> {
-    /// Returns the error of `failure` if no repair can help.
+    /// Returns the error of `failure` if no repair can help. The time of `earlier` repairs counts towards
+    /// `cluster.peer_wait`.
     pub fn new<N: Network<Driver = D>>(
         config: &Config,
         parts: &Parts<N>,
         data: &S,
         archive: Option<S>,
-        failure: RecoveryFailure,
+        (failure, earlier): (RecoveryFailure, Repaired),
         counters: &Counters,
     ) -> Result<Self, Fatal> {
         let Some(missing) = failure.missing else {
@@ -109,13 +137,15 @@ impl<S: Storage, D: Driver> RepairingNode<S, D> {
             tracing::warn!("{WAITING}{what}");
             (parts.report)(&format!("recovery: {what}"));
         }
-        let quiet_until_ns = parts.platform.monotonic_ns() + QUIET_NS;
+        let begun_ns = parts.platform.monotonic_ns();
+        let quiet_until_ns = begun_ns + QUIET_NS;
         let peer_wait_ns = config.cluster.peer_wait_ms.saturating_mul(1_000_000);
+        let peer_wait_ns = peer_wait_ns.saturating_sub(earlier.duration_ns).max(peer_wait_ns.min(RECONNECT_NS));
         let is_sole_voter = peers.as_ref().is_none_or(FileExchange::is_sole_voter);
         Ok(Self {
             absent_backup: absent.map(|archive| (files.journal.clone(), archive)),
             repair: StartupRepair::new(files, missing, is_sole_voter),
-            standbys_until_ns: Some(parts.platform.monotonic_ns().saturating_add(peer_wait_ns)),
+            standbys_until_ns: Some(begun_ns.saturating_add(peer_wait_ns)),
             has_recorded_lost_writes: false,
             peers,
             cause: failure.fatal,
@@ -125,14 +155,14 @@ impl<S: Storage, D: Driver> RepairingNode<S, D> {
             pause_ns: RETRY_NS[0],
             retry_ns: 0,
             report_ns: quiet_until_ns,
+            begun_ns,
             quiet_until_ns,
             _lock: lock,
         })
     }
 
-    /// Runs one step. When the repair is over, returns the number of repaired files; then drop this value, and recover
-    /// again.
-    pub fn do_work(&mut self, now: Now) -> Result<Option<u64>, Fatal> {
+    /// Runs one step. When the repair is over, returns its result; then drop this value, and recover again.
+    pub fn do_work(&mut self, now: Now) -> Result<Option<Repaired>, Fatal> {
         let now_ns = now.monotonic_ns;
         let progress = self.step(now_ns).map_err(|e| open_fatal(&OpenError::HardState(e)))?;
         self.is_idle = progress == RepairProgress::Waiting;
@@ -145,8 +175,13 @@ impl<S: Storage, D: Driver> RepairingNode<S, D> {
             RepairProgress::Done if self.repaired_files == 0 => {
                 return Err(Fatal::new(self.cause.code, self.cause.message.clone()));
             }
-            RepairProgress::Done => return Ok(Some(self.repaired_files)),
-            RepairProgress::NoContinuation => return Ok(Some(self.repaired_files)),
+            RepairProgress::Done | RepairProgress::NoContinuation => {
+                // A voter that has connected may still be starting, so the election waits for it in full.
+                let has_waited = self.peers.as_ref().is_some_and(FileExchange::has_absent_voter);
+                let duration_ns = now_ns.saturating_sub(self.begun_ns);
+                let waited_ns = if has_waited { duration_ns } else { 0 };
+                return Ok(Some(Repaired { files: self.repaired_files, duration_ns, waited_ns }));
+            }
             RepairProgress::Failed(why) => self.handle_failure(&why, now_ns)?,
         }
         if let Some(peers) = &mut self.peers {
@@ -167,7 +202,7 @@ impl<S: Storage, D: Driver> RepairingNode<S, D> {
                 self.repair.record_lost_writes()?;
                 self.has_recorded_lost_writes = true;
             }
-            if !tail.has_later_batch && peers.has_cluster_moved_on() {
+            if (tail.is_torn || !tail.has_later_batch) && peers.has_cluster_moved_on() {
                 return self.repair.stop_asking();
             }
         }
@@ -180,7 +215,10 @@ impl<S: Storage, D: Driver> RepairingNode<S, D> {
             return Ok(RepairProgress::Waiting);
         }
         let may_wait = self.standbys_until_ns.is_some();
+        // This node has not acknowledged the batches of a torn write, so they are worth no longer a wait.
+        let is_expendable = !may_wait && self.repair.ambiguous_tail().is_some_and(|tail| tail.is_torn);
         self.repair.step(&|asked, has_later_batch| {
+            let has_later_batch = has_later_batch && !is_expendable;
             self.peers.as_ref().is_none_or(|peers| peers.has_asked_enough(asked, has_later_batch, may_wait))
         })
     }

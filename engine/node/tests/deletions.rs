@@ -57,7 +57,9 @@ impl Service {
     fn start(&mut self) {
         let Self { config, machine, host, memory, .. } = &*self;
         let disk = &DirectStorage::at(self.data.path());
-        self.node = Some(Environment { config, disk, machine, host, memory, archive: None }.start(None, |it| it));
+        let environment =
+            Environment { config, disk, machine, host, memory, archive: None, repaired: Default::default() };
+        self.node = Some(environment.start(None, |it| it));
     }
 
     fn step(&mut self, time: Duration) {

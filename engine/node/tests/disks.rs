@@ -25,14 +25,16 @@ pub fn trading(mut cluster: Cluster) -> (Cluster, [Client; 2], [usize; 3]) {
     (cluster, clients, [0, 1, 2].map(|after| (leader + after) % 3))
 }
 
-/// Cuts the power, and flips a bit at this offset from the last byte of the log: 0 corrupts the
-/// last batch, 1,000 simulates a torn write.
-fn lose_power_and_flip(node: &mut Node, after_end: usize) {
+/// Where a bit flips: in the last byte of the log, or where the next batch would begin.
+const LAST_BATCH: usize = 0;
+const AFTER_THE_LOG: usize = 1;
+
+fn lose_power_and_flip(node: &mut Node, place: usize) {
     node.lose_power();
     let journal = node.disk.open_directory(JOURNAL_DIRECTORY).unwrap();
     let mut bytes = journal.get(&segment_name(0)).unwrap();
     let last = bytes.iter().rposition(|byte| *byte != 0).unwrap();
-    bytes[last + after_end] ^= 1;
+    bytes[if place == LAST_BATCH { last } else { (last + 1).next_multiple_of(64) }] ^= 1;
     journal.put(&segment_name(0), &bytes);
 }
 
@@ -77,7 +79,7 @@ fn a_node_that_truncated_its_tail_votes_only_when_all_voters_are_present() {
     cluster.stop(behind);
     cluster.trade(&mut clients, 2);
     cluster.nodes[leader].lose_power();
-    lose_power_and_flip(&mut cluster.nodes[damaged], 0);
+    lose_power_and_flip(&mut cluster.nodes[damaged], LAST_BATCH);
     cluster.nodes[behind].start();
     assert_waits(&mut cluster, damaged, MemberView::TRUNCATED_TAIL);
     cluster.nodes[leader].start();
@@ -105,13 +107,13 @@ fn a_node_that_is_behind_its_acknowledgements_does_not_vote() {
 }
 
 #[test]
-fn a_power_loss_with_torn_tails_and_new_device_numbers_loses_nothing_and_suspends_only_for_a_quorum() {
+fn a_power_loss_with_damaged_tails_and_new_device_numbers_loses_nothing_and_suspends_only_for_a_quorum() {
     for torn in 1..=3 {
         let (mut cluster, clients, nodes) = trading(Cluster::new());
         cluster.run_for(LONG);
         for (count, at) in nodes.into_iter().enumerate() {
             if count < torn {
-                lose_power_and_flip(&mut cluster.nodes[at], 1_000)
+                lose_power_and_flip(&mut cluster.nodes[at], AFTER_THE_LOG)
             } else {
                 cluster.nodes[at].lose_power()
             }
@@ -131,7 +133,7 @@ fn accepting_loss_recovers_without_lost_voter() {
     let (mut cluster, _, [lost, torn, other]) = trading(Cluster::new());
     cluster.nodes[lost].lose_power();
     cluster.nodes[other].lose_power();
-    lose_power_and_flip(&mut cluster.nodes[torn], 1_000);
+    lose_power_and_flip(&mut cluster.nodes[torn], AFTER_THE_LOG);
     cluster.nodes[torn].start();
     cluster.nodes[other].start();
     cluster.run_for(LONG);
@@ -297,7 +299,7 @@ fn batches_acknowledged_just_before_a_power_loss_are_kept_until_their_quorum_is_
 #[test]
 fn a_torn_write_with_an_intact_batch_after_it_needs_no_operator() {
     let (mut cluster, mut clients, [leader, first, second]) = trading(Cluster::new());
-    [first, second].into_iter().for_each(|at| lose_power_and_flip(&mut cluster.nodes[at], 1_000));
+    [first, second].into_iter().for_each(|at| lose_power_and_flip(&mut cluster.nodes[at], AFTER_THE_LOG));
     send_two_pipelined_orders(&mut cluster, &mut clients, leader);
     lose_power_and_damage(&mut cluster.nodes[leader], 1, HEADER);
     cluster.nodes.iter_mut().for_each(Node::start);

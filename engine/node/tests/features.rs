@@ -40,6 +40,7 @@ impl Venue {
             host: &host,
             memory: &memory,
             archive: None,
+            repaired: Default::default(),
         };
         let node = environment.start(None, |state| state);
         Self { node, machine, network, _memory: memory }

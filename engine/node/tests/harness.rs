@@ -41,6 +41,8 @@ pub struct Node {
     pub running: Option<SteppedNode<MemoryStorage>>,
     /// Runs instead of the node after its recovery has failed.
     pub repairing: Option<Repairing>,
+    /// What the repairs before the next start have done.
+    repaired: lockstep_node::repair::Repaired,
     /// An agent that is not stepped, as if its disk or core had hung.
     pub hanging: Option<AgentName>,
     /// The name of a worker that is not stepped.
@@ -108,6 +110,7 @@ impl Node {
             host: MemoryHost { network: network.clone(), address: host(id).into() },
             running: None,
             repairing: None,
+            repaired: Default::default(),
             hanging: None,
             hanging_worker: None,
             may_exit: false,
@@ -127,6 +130,7 @@ impl Node {
     pub fn lose_power(&mut self) {
         self.running = None;
         self.repairing = None;
+        self.repaired = Default::default();
         let memory = tempfile::tempdir().unwrap();
         let before = std::mem::replace(&mut self.memory, memory);
         let file = std::fs::read_to_string(before.path().join("venue.toml")).unwrap();
@@ -153,11 +157,15 @@ impl Node {
             host: &self.host,
             memory: &self.memory,
             archive: self.archive.clone(),
+            repaired: self.repaired,
         };
         let keys = self.config.cluster.is_enabled().then(|| self.keys.clone());
         let started = AssertUnwindSafe(|| environment.try_start(keys, change));
         (self.running, self.repairing) = match catch_unwind(started) {
-            Ok(Ok(running)) => (Some(running), None),
+            Ok(Ok(running)) => {
+                self.repaired = Default::default();
+                (Some(running), None)
+            }
             Ok(Err(repairing)) => (None, Some(repairing)),
             Err(panic) => {
                 note_poison(&self.disk, &self.machine, panic);
@@ -172,7 +180,8 @@ impl Node {
         let now = self.machine.now();
         match self.repairing.as_mut().map(|repairing| repairing.do_work(now)) {
             None | Some(Ok(None)) => {}
-            Some(Ok(Some(_))) => {
+            Some(Ok(Some(repaired))) => {
+                self.repaired.add(repaired);
                 self.repairing = None;
                 return self.start();
             }

@@ -135,8 +135,12 @@ fn faulty_or_forged_peer_loses_only_its_connection() {
     let mut damaged = frame(1, &message);
     damaged[30] ^= 1;
     let too_long = [&u32::MAX.to_le_bytes()[..], &[0; 12]].concat();
+    let mut loss_term = [0; 64];
+    loss_term[2] = 145;
+    loss_term[8..16].fill(0x7F);
     let cases = [
         ("too long", too_long),
+        ("an impossible loss term", frame(1, &loss_term)),
         ("a wrong checksum", damaged),
         ("frame 2 first", frame(2, &message)),
         ("another version", wrong(0, 9)),

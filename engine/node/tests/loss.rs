@@ -9,6 +9,7 @@ use super::stepped::Client;
 use lockstep_api::admin::protocol::Outcome;
 use lockstep_api::config::{AgentName, JOURNAL_DIRECTORY, STREAM_DIRECTORY};
 use lockstep_journal::BLOCK_LENGTH;
+use lockstep_journal::directory::{HardState, HardStateFile, read_meta};
 use lockstep_journal::segment::segment_name;
 use lockstep_journal::storage::{MemoryStorage, Storage};
 use lockstep_runtime::fatal::ExitCode;
@@ -17,18 +18,18 @@ use std::time::Duration;
 /// Shorter than the default of `cluster.peer_wait`.
 const IN_TIME: Duration = Duration::from_secs(5);
 
-fn journal(node: &Node) -> MemoryStorage {
+pub fn journal(node: &Node) -> MemoryStorage {
     node.disk.open_directory(JOURNAL_DIRECTORY).unwrap()
 }
 
 /// The bytes of the node's last batch.
-fn last_batch(node: &Node) -> Vec<u8> {
+pub fn last_batch(node: &Node) -> Vec<u8> {
     let last = newest_batches(node)[0];
     let begin = (BLOCK_LENGTH + last.position.0) as usize;
     first_segment(node)[begin..begin + last.length() as usize].to_vec()
 }
 
-fn has_in(node: &Node, suffix: &str, bytes: &[u8]) -> bool {
+pub fn has_in(node: &Node, suffix: &str, bytes: &[u8]) -> bool {
     let journal = journal(node);
     let mut names = journal.list().unwrap().into_iter().filter(|name| name.ends_with(suffix));
     names.any(|name| journal.get(&name).unwrap().windows(bytes.len()).any(|window| window == bytes))
@@ -36,28 +37,36 @@ fn has_in(node: &Node, suffix: &str, bytes: &[u8]) -> bool {
 
 /// Cuts the power of a node whose stream files were not synced, so that only its journal shows what it has
 /// acknowledged.
-fn lose_power_and_streams(node: &mut Node) {
+pub fn lose_power_and_streams(node: &mut Node) {
     node.lose_power();
     node.disk.remove_directory(STREAM_DIRECTORY).unwrap();
 }
 
 /// Replaces the node's last `count` batches by zeros, as a disk does that has dropped their writes.
-fn drop_writes(node: &Node, count: usize) {
+pub fn drop_writes(node: &Node, count: usize) {
     let first = newest_batches(node)[count - 1];
     let mut bytes = first_segment(node);
     bytes[(BLOCK_LENGTH + first.position.0) as usize..].fill(0);
     journal(node).put(&segment_name(0), &bytes);
 }
 
+/// Drops the last batch of a node that had not yet stored that it was synced.
+fn drop_last_second(node: &Node) {
+    drop_writes(node, 1);
+    let journal = journal(node);
+    let without_witness = |state| HardState { acknowledged: Default::default(), ..state };
+    HardStateFile::update(&journal, &read_meta(&journal).unwrap(), without_witness).unwrap();
+}
+
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Trading {
+pub enum Trading {
     Continues,
     Suspended,
 }
 
 /// Waits for a leader, and returns what it does. Also returns whether its log has `batch`.
 #[track_caller]
-fn outcome(cluster: &mut Cluster, batch: &[u8]) -> (Trading, bool) {
+pub fn outcome(cluster: &mut Cluster, batch: &[u8]) -> (Trading, bool) {
     cluster.await_leader();
     cluster.run_for(LONG);
     let leader = cluster.await_leader();
@@ -105,7 +114,7 @@ fn a_sole_copy_that_may_have_lost_its_end_is_suspended() {
 fn the_stream_files_of_a_sole_voter_expose_a_dropped_write() {
     let (mut cluster, last) = sole_copy(false);
     cluster.nodes[0].lose_power();
-    drop_writes(&cluster.nodes[0], 1);
+    drop_last_second(&cluster.nodes[0]);
     cluster.nodes[0].start();
     assert_eq!(outcome(&mut cluster, &last), (Trading::Suspended, false));
 }
@@ -115,7 +124,7 @@ fn the_stream_files_of_a_sole_voter_expose_a_dropped_write() {
 #[test]
 fn the_backup_is_asked_after_every_power_loss() {
     let flipped_bit: fn(&mut Node) = |node| lose_power_and_damage(node, 0, HEADER);
-    let dropped_write: fn(&mut Node) = |node| drop_writes(node, 1);
+    let dropped_write: fn(&mut Node) = |node| drop_last_second(node);
     let nothing: fn(&mut Node) = |_| ();
     for (damage, trading) in
         [(dropped_write, Trading::Suspended), (flipped_bit, Trading::Continues), (nothing, Trading::Continues)]
@@ -162,7 +171,7 @@ fn a_sole_voter_asks_all_its_standbys() {
 #[test]
 fn a_sole_voter_fetches_dropped_writes_from_a_standby() {
     let (mut cluster, last) = sole_voter_with_a_lagging_standby();
-    drop_writes(&cluster.nodes[STANDBY], 1);
+    drop_last_second(&cluster.nodes[STANDBY]);
     cluster.nodes.iter_mut().for_each(Node::start);
     assert_eq!(outcome(&mut cluster, &last), (Trading::Suspended, true));
 }
@@ -443,7 +452,7 @@ fn sole_copy_behind_its_backup(is_single: bool) -> (Cluster, Vec<u8>) {
     let mut cluster = backed_up(is_single);
     let last = last_batch(&cluster.nodes[0]);
     lose_power_and_streams(&mut cluster.nodes[0]);
-    drop_writes(&cluster.nodes[0], 1);
+    drop_last_second(&cluster.nodes[0]);
     (cluster, last)
 }
 
@@ -485,7 +494,7 @@ fn mount(node: &Node, files: &Files) {
 
 /// Runs the only node for a while, and returns what it does then.
 #[track_caller]
-fn trading_after(cluster: &mut Cluster, time: Duration) -> Trading {
+pub fn trading_after(cluster: &mut Cluster, time: Duration) -> Trading {
     cluster.run_for(time);
     let running = cluster.nodes[0].running.as_ref().expect("the node runs");
     assert!(!running.stop.is_requested(), "the node stops");

@@ -32,6 +32,7 @@ mod loss;
 mod missed_rotation;
 mod poison;
 mod policy;
+mod power;
 mod preset;
 mod promotion;
 mod quick_close;

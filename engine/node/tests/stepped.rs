@@ -10,7 +10,7 @@ use lockstep_journal::storage::{MemoryStorage, Storage};
 use lockstep_journal::{ClusterId, JournalId, TimelineId};
 use lockstep_net::{MemoryDriver, MemoryNetwork, MemoryStream};
 use lockstep_node::pipeline::{Parts, Pipeline, WorkerParts};
-use lockstep_node::repair::RepairingNode;
+use lockstep_node::repair::{Repaired, RepairingNode};
 use lockstep_node::stepped::SteppedNode;
 use lockstep_order_entry::MemoryHost;
 use lockstep_pipeline::status::FinalState;
@@ -79,6 +79,7 @@ pub struct Environment<'a, S = MemoryStorage> {
     pub host: &'a MemoryHost,
     pub memory: &'a TempDir,
     pub archive: Option<S>,
+    pub repaired: Repaired,
 }
 
 impl<S: Storage> Environment<'_, S> {
@@ -113,9 +114,18 @@ impl<S: Storage> Environment<'_, S> {
         counters.counter(lockstep_runtime::counters::CounterId::NodeId).set(self.config.cluster.node);
         let mut recovered = parts.try_recover(self.config, self.disk).map_err(|failure| {
             Box::new(
-                RepairingNode::new(self.config, &parts, self.disk, self.archive.clone(), failure, &counters).unwrap(),
+                RepairingNode::new(
+                    self.config,
+                    &parts,
+                    self.disk,
+                    self.archive.clone(),
+                    (failure, self.repaired),
+                    &counters,
+                )
+                .unwrap(),
             )
         })?;
+        self.repaired.pass_to(&mut recovered);
         recovered.log.expect_digest(answered);
         recovered.machine = change(recovered.machine);
         let mut workers = WorkerParts::none();
@@ -171,6 +181,7 @@ impl Venue {
             host: &self.host,
             memory: &self.memory,
             archive: None,
+            repaired: Repaired::default(),
         };
         self.node = Some(environment.start(None, |machine| machine));
     }

@@ -5,17 +5,15 @@ use crate::log_observer::LogObserver;
 use crate::random::Random;
 use crate::release::Installed;
 use crate::venue;
-use lockstep_api::config::{AgentName, Config, JOURNAL_DIRECTORY, STREAM_DIRECTORY};
+use lockstep_api::config::{AgentName, Config, JOURNAL_DIRECTORY};
 use lockstep_cluster::address;
 use lockstep_cluster::keys::ClusterKeys;
-use lockstep_journal::directory::{
-    self, Evidence, FormatOptions, HardState, HardStateLoad, StoredMembership, read_meta,
-};
+use lockstep_journal::directory::{self, FormatOptions, HardState, HardStateLoad, StoredMembership, read_meta};
 use lockstep_journal::storage::{Fault, FaultHit, FaultPlan, FaultyStorage, MemoryStorage, Storage};
 use lockstep_journal::{ClusterId, JournalId, TimelineId};
 use lockstep_net::{MemoryDriver, MemoryNetwork};
 use lockstep_node::pipeline::{Parts, Pipeline, WorkerParts};
-use lockstep_node::repair::RepairingNode;
+use lockstep_node::repair::{Repaired, RepairingNode};
 use lockstep_node::stepped::SteppedNode;
 use lockstep_order_entry::MemoryHost;
 use lockstep_pipeline::addresses::NodeAddress;
@@ -87,11 +85,12 @@ pub struct Machine {
     counters: Option<Counters>,
     /// Whether a start may meet damage. Otherwise that is an exit, which the run must explain.
     pub may_repair: bool,
-    /// Whether the power was cut since the last recovery that left no evidence of a loss. A node may then ask other
-    /// copies for the end of its log.
+    /// Whether the power was cut since the last recovery. A node may then ask other copies for the end of its log.
     has_lost_power: bool,
     /// Runs instead of the node after its recovery has failed.
     repairing: Option<RepairingNode<FaultyStorage, MemoryDriver>>,
+    /// What the repairs since the process began have done.
+    repaired: Repaired,
     /// The log of that node, in a cluster.
     pub log: Option<LogObserver>,
     /// Once the node has recovered a seeded venue, it starts with another definition, or with none.
@@ -126,8 +125,6 @@ pub struct Machine {
     /// The number of silent corruptions before the last start, which repaired those that the log
     /// buffer still covered.
     repaired_corruptions: usize,
-    /// The writes to stream files that the disk has dropped while a start rebuilt them.
-    lost_stream_rewrites: usize,
 }
 
 impl std::fmt::Debug for Machine {
@@ -191,6 +188,7 @@ impl Machine {
             may_repair: false,
             has_lost_power: false,
             repairing: None,
+            repaired: Repaired::default(),
             log: None,
             has_stale_file: false,
             fired: Vec::new(),
@@ -209,7 +207,6 @@ impl Machine {
             seen: (0, 0),
             ended_hangs: 0,
             repaired_corruptions: 0,
-            lost_stream_rewrites: 0,
         };
         machine.write_configuration()?;
         Ok(machine)
@@ -235,7 +232,6 @@ impl Machine {
         storage.set_now_ns(self.disk.inner().now_ns());
         self.disk = FaultyStorage::with_plan(storage, self.plan.clone());
         (self.ended_hangs, self.repaired_corruptions, self.seen) = (0, 0, (0, 0));
-        self.lost_stream_rewrites = 0;
         self.role = Role::Node;
         let journal = self.disk.inner().open_directory(JOURNAL_DIRECTORY);
         let journal = journal.map_err(std::io::Error::other)?;
@@ -327,10 +323,7 @@ impl Machine {
 
     /// Starts the node, as a supervisor does. `None`: it must repair its files first, and then be started again.
     pub fn start(&mut self) -> Result<Option<Recovery>, Fatal> {
-        let is_lost = |hit: &FaultHit| hit.fault == Fault::Lost && hit.path.starts_with(STREAM_DIRECTORY);
-        let lost_before = self.count(is_lost);
         let started = catch_unwind(AssertUnwindSafe(|| self.start_node()));
-        self.lost_stream_rewrites += self.count(is_lost) - lost_before;
         started.unwrap_or_else(|panic| Err(self.aborted(panic)))
     }
 
@@ -347,7 +340,7 @@ impl Machine {
         };
         let counters = Counters::create(&self.memory.path().join("counters"))
             .map_err(|e| Fatal::new(ExitCode::Setup, format!("counters: {e}")))?;
-        let recovered = match parts.try_recover(&self.config, &self.disk) {
+        let mut recovered = match parts.try_recover(&self.config, &self.disk) {
             Ok(recovered) => recovered,
             Err(failure) if self.may_repair || self.has_lost_power => {
                 self.repairing = Some(RepairingNode::new(
@@ -355,14 +348,15 @@ impl Machine {
                     &parts,
                     &self.disk,
                     self.archive.clone(),
-                    failure,
+                    (failure, self.repaired),
                     &counters,
                 )?);
                 return Ok(None);
             }
             Err(failure) => return Err(failure.fatal),
         };
-        self.has_lost_power &= self.hard_state().evidence() != Evidence::default();
+        self.has_lost_power = false;
+        std::mem::take(&mut self.repaired).pass_to(&mut recovered);
         let machine = &recovered.machine;
         let sessions = machine.sessions().map(|s| (s.session.0, s.next_outbound.0));
         let recovery = Recovery {
@@ -423,8 +417,9 @@ impl Machine {
 
     pub fn step_repair(&mut self) -> Result<(), Fatal> {
         if let Some(node) = &mut self.repairing
-            && node.do_work(self.platform.now())?.is_some()
+            && let Some(repaired) = node.do_work(self.platform.now())?
         {
+            self.repaired.add(repaired);
             self.repairing = None;
         }
         Ok(())
@@ -435,6 +430,7 @@ impl Machine {
         self.node = None;
         self.log = None;
         self.repairing = None;
+        self.repaired = Repaired::default();
     }
 
     /// Delays hard-state writes, so that a crash loses them. A stall of the disk cannot do that: it completes a
@@ -462,6 +458,7 @@ impl Machine {
     /// Cuts the power. The shared memory is lost too, and any part of the unsynced data.
     pub fn cut_power(&mut self) -> std::io::Result<()> {
         self.network.power_off(self.host);
+        self.disk.inner().begin_power_cut();
         self.kill();
         self.disk = self.disk.after_power_cut();
         self.has_lost_power = true;
@@ -486,14 +483,6 @@ impl Machine {
     pub fn silent_corruptions(&self) -> usize {
         let silent_corruptions = [Fault::Flip, Fault::Misdirect, Fault::Lost];
         self.count(|hit| silent_corruptions.contains(&hit.fault) && hit.path.starts_with(JOURNAL_DIRECTORY))
-    }
-
-    /// Whether the disk has lied in a way that looks like lost writes. A misdirected write lengthens a stream file,
-    /// which then reaches beyond the log. A write that is lost during a start shortens the replay's file, so that the
-    /// earlier one seems to have done so (seed 22:165010970 of `absences`).
-    pub fn has_feigned_loss(&self) -> bool {
-        let lengthened = self.count(|hit| hit.fault == Fault::Misdirect && hit.path.starts_with(STREAM_DIRECTORY));
-        self.silent_corruptions() + lengthened + self.lost_stream_rewrites != 0
     }
 
     /// Records that recovery has compared the disk with the log buffer.

@@ -9,7 +9,7 @@ use std::str::FromStr;
 
 /// The version of the simulator. Raise it with every change after which an old seed gives a
 /// different run.
-pub const VERSION: u32 = 25;
+pub const VERSION: u32 = 26;
 
 /// Everything on which a run depends.
 #[derive(Clone, Debug)]

@@ -57,6 +57,8 @@ use FaultKind::*;
 const LOSS: Scenario =
     Scenario { essential: &[Outage], kill_interval: Some(Duration::from_secs(20)), feed_every: None, ..PLAIN };
 
+const POWER: Scenario = Scenario { essential: &[PowerFailure, TornWrite], ..LOSS };
+
 const NODE_FAULTS: &[FaultKind] = &[
     Kill,
     PowerCut,
@@ -171,6 +173,26 @@ pub const SCENARIOS: &[Scenario] = &[
         essential: &[BitRot],
         nodes: 3,
         ..PLAIN
+    },
+    Scenario {
+        name: "power-alone",
+        about: "a single node loses power under load, on an honest disk; it must trade again without an operator or a loss",
+        faults: &[PowerFailure, TornWrite, Kill, Clients],
+        ..POWER
+    },
+    Scenario {
+        name: "power-cluster",
+        about: "the same with three nodes",
+        faults: &[PowerFailure, TornWrite, Kill, Clients, Transfers],
+        nodes: 3,
+        ..POWER
+    },
+    Scenario {
+        name: "power-quorum",
+        about: "the same, but only two of the three return",
+        faults: &[PowerFailure, DeadHost, TornWrite, Kill, Clients, Transfers],
+        nodes: 3,
+        ..POWER
     },
     Scenario {
         name: "blackout",

@@ -85,8 +85,13 @@ impl Survey {
         self.intact_until.unwrap_or(self.batches.last().map_or(0, |last| last.index))
     }
 
+    /// Whether some bytes are neither zeros nor a batch of the log.
+    pub fn has_invalid_bytes(&self) -> bool {
+        self.intact_until.is_some()
+    }
+
     /// Whether the log may have continued after `end`: it has a short segment, or damage and bytes beyond that
-    /// position.
+    /// position. A torn write looks the same, so ask this only about a disk that a fault has damaged.
     pub fn is_doubtful_after(&self, end: LogPosition) -> bool {
         self.has_short_segment || self.intact_until.is_some() && self.end > end
     }

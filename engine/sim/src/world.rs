@@ -16,6 +16,7 @@ mod links;
 mod loss;
 mod outage;
 mod poison;
+mod power;
 mod raft;
 mod releases;
 mod rolls;
@@ -80,6 +81,7 @@ pub struct World {
     pub(crate) has_clock_faults: bool,
     pub(crate) has_disk_faults: bool,
     has_poison: bool,
+    has_dead_hosts: bool,
     has_sites: bool,
     pub(crate) sites: sites::Sites,
     addresses: addresses::Addresses,
@@ -120,7 +122,13 @@ impl World {
         trace.note(format_args!("faults: {}", names.join(", ")));
         // In a cluster, `replicated` is safe if no host loses power.
         let has_commands = scenario.faults.contains(&FaultKind::AimedCrash);
-        let power_losses = [FaultKind::PowerCut, FaultKind::RollPowerLoss, FaultKind::Blackout, FaultKind::Outage];
+        let power_losses = [
+            FaultKind::PowerCut,
+            FaultKind::RollPowerLoss,
+            FaultKind::PowerFailure,
+            FaultKind::Blackout,
+            FaultKind::Outage,
+        ];
         let loses_power = power_losses.iter().any(|kind| chosen.contains(kind));
         let may_replicate = scenario.nodes > 1 && !loses_power && !has_commands;
         let policy =
@@ -157,6 +165,10 @@ impl World {
             config.snapshot.keep_seconds = 3_600;
             config.snapshot.every_records *= 5;
         }
+        let has_power_failures = chosen.contains(&FaultKind::PowerFailure);
+        if has_power_failures {
+            config.archive.continuous = random.happens(30);
+        }
         let (voters, spares) = scenario.hosts(seed);
         let rolls = (scenario.days_min > 0).then(|| {
             venue::never_close(&mut config, *random.pick(&[0, 17]), scenario.nodes > 1);
@@ -166,6 +178,10 @@ impl World {
             let mut plan = faults::disk_plan(seed, &chosen, has_power);
             plan.seed ^= u64::from(number - 1) << 32;
             let mut config = venue::on_host(number, if scenario.nodes > 1 { voters } else { 0 }, policy, &config);
+            // With the default, a run with a dead host would mostly wait.
+            if has_power_failures && !seed.is_multiple_of(4) {
+                config.cluster.peer_wait_ms = 2_000;
+            }
             if number > voters {
                 config.cluster.node = 0;
                 config.archive.continuous = false;
@@ -222,6 +238,7 @@ impl World {
             has_clock_faults: chosen.contains(&FaultKind::Clock),
             has_sites: scenario.faults.contains(&FaultKind::Sites),
             sites,
+            has_dead_hosts: chosen.contains(&FaultKind::DeadHost),
             has_poison: chosen.contains(&FaultKind::Poison),
             has_disk_faults: chosen.iter().any(|kind| kind.is_disk_fault()),
             network,
@@ -525,7 +542,7 @@ impl World {
         }
         let cut = self.machines[at].cut_power();
         cut.map_err(|e| Violation::new(Invariant::ExpectedExit, format!("the simulator's own memory: {e}")))?;
-        self.inspect_disk(at);
+        self.note_power_loss(at);
         self.start_ns[at] = self.now_ns + self.random.around(Duration::from_secs(1));
         Ok(())
     }

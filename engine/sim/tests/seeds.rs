@@ -115,6 +115,15 @@ fn rotten_files_are_restored() {
     }
 }
 
+/// Regression: a torn write suspended a single node, and left two nodes of three without a leader.
+#[test]
+fn torn_writes_need_no_operator() {
+    for scenario in ["power-alone", "power-quorum"] {
+        let has_torn = (1..=6).any(|seed| run(seed, scenario, 12_000).fired.contains_key(&FaultKind::TornWrite));
+        assert!(has_torn, "{scenario}: no write was torn");
+    }
+}
+
 /// A sole copy loses its last writes in each way. `cargo xtask ci sim` runs the scenarios with several hosts.
 #[test]
 fn proven_losses_suspend_a_single_node() {

@@ -8,12 +8,13 @@
 //! then never written again, because it may be their only copy.
 
 use crate::recovery::OpenLog;
+use crate::witness::SharedHardState;
 use lockstep_journal::archive::{Archive, ArchiveError, ContinuousBackup, Fork, find_fork, set_archive_location};
-use lockstep_journal::directory::{HardState, HardStateFile, JournalMeta};
+use lockstep_journal::directory::{HardState, JournalMeta};
 use lockstep_journal::segment::segment_name;
 use lockstep_journal::storage::Storage;
-use lockstep_journal::{LogBuffer, OpenError};
-use lockstep_pipeline::journal::open_fatal;
+use lockstep_journal::{LogBuffer, LogPosition};
+use lockstep_pipeline::journal::storage_fatal;
 use lockstep_pipeline::status::Status;
 use lockstep_record::{Kind, Record};
 use lockstep_runtime::agent::{Now, Stop};
@@ -39,21 +40,25 @@ const LAST_STEPS_MAX: usize = 1_000;
 
 /// What acts on a backup that proves a loss.
 #[derive(Debug)]
-pub enum LossHandler {
+pub enum LossHandler<S: Storage> {
     /// Consensus decides, and starts the term of the new timeline.
     Cluster(Arc<Status>),
     /// A single node starts a term only at its start, so it stores the loss term and stops.
-    SingleNode { term: u64, loss_term: u64, stop: Arc<Stop> },
+    SingleNode { hard_state: SharedHardState<S>, term: u64, loss_term: u64, stop: Arc<Stop> },
 }
 
 /// Makes the term of a starting single node begin a timeline if its backup proves a loss. This saves the worker's
 /// restart.
-pub fn check_backup<S: Storage>(log: &mut OpenLog<S>, archive: &S) -> Result<(), Fatal> {
+pub fn check_backup<S: Storage>(
+    log: &mut OpenLog<S>,
+    archive: &S,
+    hard_state: &SharedHardState<S>,
+) -> Result<(), Fatal> {
     // The worker reports a backup that cannot be read, and tries again.
     let fork = find_fork(&log.storage, &log.meta, archive, log.committed.index).ok().flatten();
     if let Some(fork) = fork.filter(|fork| is_loss(fork) && fork.common_term >= log.loss_term) {
         tracing::error!("archive: {}", describe_loss(&fork, archive));
-        store_loss_term(&log.storage, &log.meta, log.term)?;
+        store_loss_term(hard_state, log.term)?;
         log.loss_term = log.term;
     }
     Ok(())
@@ -75,10 +80,8 @@ fn describe_loss<S: Storage>(fork: &Fork, archive: &S) -> String {
     )
 }
 
-/// Nothing else writes the hard state of a single node between its recovery and the end of its workers.
-fn store_loss_term<S: Storage>(journal: &S, meta: &JournalMeta, loss_term: u64) -> Result<(), Fatal> {
-    HardStateFile::update(journal, meta, |state| HardState { loss_term, ..state })
-        .map_err(|e| open_fatal(&OpenError::HardState(e)))
+fn store_loss_term<S: Storage>(hard_state: &SharedHardState<S>, loss_term: u64) -> Result<(), Fatal> {
+    hard_state.update(|state| HardState { loss_term, ..state }).map_err(|e| storage_fatal(&e))
 }
 
 /// The continuous backup worker.
@@ -88,6 +91,8 @@ pub struct BackupWorker<S: Storage> {
     meta: JournalMeta,
     archive: S,
     buffer: Arc<LogBuffer>,
+    /// The commit index for the next step, and the end of the log at that time.
+    awaited_commit: Option<(u64, LogPosition)>,
     /// `None` before the first step and after an error.
     copy: Option<ContinuousBackup<S, S>>,
     /// Whether the last step has shown that the backup is a prefix of the log.
@@ -95,7 +100,7 @@ pub struct BackupWorker<S: Storage> {
     /// The commit index at the last search for a fork. A backup that is ahead is searched again only when the log has
     /// grown.
     searched_index: Option<u64>,
-    loss_handler: LossHandler,
+    loss_handler: LossHandler<S>,
     /// The kind of the error that was logged last, until a step succeeds.
     failure: Option<Discriminant<ArchiveError>>,
     /// Consecutive steps in which the backup was ahead of this node.
@@ -109,7 +114,7 @@ impl<S: Storage> BackupWorker<S> {
         meta: &JournalMeta,
         archive: S,
         buffer: Arc<LogBuffer>,
-        loss_handler: LossHandler,
+        loss_handler: LossHandler<S>,
         counters: &Counters,
     ) -> Self {
         let copied = counters.counter(CounterId::BackupSequence);
@@ -119,6 +124,7 @@ impl<S: Storage> BackupWorker<S> {
             journal: journal.clone(),
             meta: *meta,
             archive,
+            awaited_commit: None,
             buffer,
             copy: None,
             is_prefix: false,
@@ -130,9 +136,19 @@ impl<S: Storage> BackupWorker<S> {
         }
     }
 
-    /// Returns whether more work is pending.
-    fn step(&mut self) -> Result<bool, ArchiveError> {
-        let commit_index = self.buffer.commit_index();
+    /// Returns a commit index once the journal is synced up to it. Peers can commit a batch that this disk is still
+    /// writing. If the backup had it, a power loss that tears that write would look like a disk that has dropped it.
+    fn poll_synced_commit(&mut self) -> Option<u64> {
+        let buffer = &self.buffer;
+        self.awaited_commit.get_or_insert_with(|| (buffer.commit_index(), buffer.published_position()));
+        // A truncation lowers the published position, but not below the commit.
+        let is_synced =
+            |(_, end): &mut (u64, LogPosition)| buffer.published_position().min(*end) <= buffer.durable_position();
+        self.awaited_commit.take_if(is_synced).map(|(index, _)| index)
+    }
+
+    /// Copies the log up to `commit_index`. Returns whether more work is pending.
+    fn step(&mut self, commit_index: u64) -> Result<bool, ArchiveError> {
         if !std::mem::take(&mut self.is_prefix) && self.searched_index.replace(commit_index) != Some(commit_index) {
             set_archive_location(&self.journal, &self.archive)?;
             // This comes first: a step would delete the backup of a segment that the log has finished since.
@@ -165,10 +181,10 @@ impl<S: Storage> BackupWorker<S> {
             _ if !is_loss(fork) => {}
             LossHandler::Cluster(status) => status.repairs.report_lost_batch(fork.common_term, fork.header.index),
             LossHandler::SingleNode { loss_term, .. } if fork.common_term < *loss_term => {}
-            LossHandler::SingleNode { term, stop, .. } => {
+            LossHandler::SingleNode { hard_state, term, stop, .. } => {
                 let loss = describe_loss(fork, &self.archive);
                 let what = format!("{loss}. Start the node again: it begins a new timeline, with trading suspended");
-                let failure = store_loss_term(&self.journal, &self.meta, term + 1).err();
+                let failure = store_loss_term(hard_state, term + 1).err();
                 stop.request_with(failure.unwrap_or(Fatal::new(ExitCode::Io, what)));
             }
         }
@@ -189,7 +205,10 @@ impl<S: Storage> Worker for BackupWorker<S> {
     }
 
     fn do_work(&mut self, _: Now) -> Wake {
-        match self.step() {
+        let Some(commit_index) = self.poll_synced_commit() else {
+            return Wake::After(PAUSE);
+        };
+        match self.step(commit_index) {
             Ok(true) => Wake::After(PAUSE),
             Ok(false) => Wake::After(PERIOD),
             // The journal has these batches, but the node does not know yet that they are committed. Without a quorum,
@@ -213,7 +232,7 @@ impl<S: Storage> Worker for BackupWorker<S> {
 
     fn finish(&mut self, _: Now) {
         for _ in 0..LAST_STEPS_MAX {
-            match self.step() {
+            match self.step(self.buffer.commit_index()) {
                 Ok(true) => {}
                 Ok(false) => return,
                 Err(error) => return self.fail(&error),

@@ -19,3 +19,4 @@ pub mod replay;
 pub mod snapshot;
 pub mod stream_agent;
 pub mod streams;
+pub mod witness;

@@ -18,6 +18,9 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 /// The first 8 bytes of every batch.
 pub const BATCH_MAGIC: [u8; 8] = *b"LKSBATCH";
 
+/// No election reaches a higher term. A file or a peer that has one is refused, so that later terms cannot overflow.
+pub const TERM_MAX: u64 = u64::MAX / 2;
+
 /// The stored form of [`BatchHeader`].
 #[derive(Clone, Copy, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
 #[repr(C)]
@@ -287,6 +290,7 @@ impl BatchHeader {
             && raw.digest_reserved == [0; 8]
             && raw.reserved == [0; 8];
         let bounded = self.length() <= BATCH_LENGTH_MAX
+            && self.term <= TERM_MAX
             && self.index > 0
             && self.index < u64::MAX
             && self.commit_index < self.index

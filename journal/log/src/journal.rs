@@ -8,7 +8,7 @@ pub use leftover::{TakeError, own_log_buffer, take_log_buffer};
 
 use crate::directory::{
     AcknowledgementPolicy, DirectoryError, Evidence, HARD_STATE_NAME, HardState, HardStateError, HardStateFile,
-    HardStateLoad, JournalDirectory, OWED_UNKNOWN, OpenOptions,
+    HardStateLoad, JournalDirectory, LOSS_TERM_NEXT, OWED_UNKNOWN, OpenOptions,
 };
 use crate::log_buffer::{DEFAULT_DIRECTORY, Owner, PreviousLogBuffer};
 use crate::reader::{JournalReader, ReadOptions};
@@ -196,6 +196,7 @@ impl<S: Storage> Journal<S> {
             log_buffer_id,
             boot_id,
             stopped_index: 0,
+            torn: [0; 2],
             has_asked_copies: false,
             policy: Some(options.open.policy),
             ..*hard_state.state()
@@ -335,6 +336,7 @@ fn recover_and_apply<S: Storage>(
         owed_index: recovery.owed_index,
         has_truncated_tail: recovery.has_truncated_tail,
         truncated_end: recovery.truncated_end,
+        torn_commit: recovery.torn_commit,
         awaits_voters: options.commit_mode == CommitMode::Cluster
             && (recovery.hard_state.awaits_voters || !recovery.is_end_proven),
         ..recovery.hard_state
@@ -344,9 +346,13 @@ fn recover_and_apply<S: Storage>(
         tail: recovery.tail,
         cut: recovery.cut().copied(),
         truncated_end: recovery.truncated_end,
+        is_torn: recovery.is_torn,
         has_later_batch: recovery.has_later_batch,
     });
     let ambiguous = ambiguous.filter(|tail| tail.needs_copies(&state, options.has_backup));
+    if let Some(cut) = recovery.cut().filter(|_| recovery.is_torn && ambiguous.is_some()) {
+        state.torn = [recovery.tail.position.0, cut.position.0 + cut.length];
+    }
     // In a cluster the next election judges the evidence, because other voters may have what this one has lost.
     if ambiguous.is_none() && options.commit_mode == CommitMode::SingleNode {
         state = state.for_sole_copy(&recovery.tail);
@@ -360,6 +366,9 @@ fn recover_and_apply<S: Storage>(
     {
         return Err(OpenError::NotApplied);
     }
+    let stored = &recovery.hard_state;
+    assert_eq!((state.term, state.vote), (stored.term, stored.vote), "recovery has changed the term or the vote");
+    assert!(state.loss_term >= stored.loss_term || stored.loss_term == LOSS_TERM_NEXT, "the loss term decreased");
     directory.remove_unfinished()?;
     // This must be the first write of a start, because later ones erase the evidence.
     if state != recovery.hard_state {

@@ -59,7 +59,7 @@ pub mod stream;
 mod testing;
 pub mod writer;
 
-pub use batch::{BATCH_HEADER_LENGTH, BatchError, BatchHeader, BatchView, LogTail};
+pub use batch::{BATCH_HEADER_LENGTH, BatchError, BatchHeader, BatchView, LogTail, TERM_MAX};
 pub use bytes::all_zero;
 pub use checksum::Checksum;
 pub use header_block::{FORMAT_VERSION, HeaderBlockError};

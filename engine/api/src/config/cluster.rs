@@ -53,7 +53,7 @@ pub struct ClusterConfig {
     /// three heartbeats.
     #[serde(rename = "election_timeout", with = "Milliseconds")]
     pub election_timeout_ms: u64,
-    /// After a power loss, how long a node waits for absent standbys, and then for absent voters, in case a disk has
+    /// After a power loss, how long a node waits in all for absent voters, standbys and its backup, in case a disk has
     /// dropped writes that only they have. Set it to the time by which your hosts' boots can differ.
     #[serde(rename = "peer_wait", with = "Milliseconds")]
     pub peer_wait_ms: u64,

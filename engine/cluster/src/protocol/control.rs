@@ -303,6 +303,17 @@ impl Layout {
 }
 
 impl ControlMessage {
+    /// The term in this message from which the receiver may calculate a loss term; 0 if there is none.
+    pub fn term(&self) -> u64 {
+        match self {
+            Self::LossTerm(term) => *term,
+            Self::LossEvidence(evidence) => evidence.commit_term,
+            Self::Acknowledged(batch) => batch.term,
+            Self::LogReport(report) => report.term,
+            _ => 0,
+        }
+    }
+
     pub fn encode(&self) -> [u8; MESSAGE_LENGTH] {
         let layout = match *self {
             Self::LogReport(p) => {

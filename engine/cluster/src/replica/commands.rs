@@ -72,6 +72,10 @@ impl<D: Driver> Replica<D> {
         // In a term below the loss term, the next leader would start another timeline for the same loss.
         let term_min = Term(self.peers.loss_term);
         self.log.force_promote(timeline_id, id, term_min);
+        // The promotion has reset Raft's copy, and the backup may report a loss again that it covers.
+        self.log.raft.handle_loss_term(term_min);
+        // The operator has accepted the loss of whatever this disk no longer has.
+        self.persistence.acknowledged = Default::default();
         assert_eq!(self.log.raft.membership().nodes(), [self.node], "a promoted node has no peers");
         self.lifecycle.begin_promotion(Promotion::new(timeline_id, request));
         Ok(preview)

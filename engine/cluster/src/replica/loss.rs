@@ -37,8 +37,9 @@ impl<D: Driver> Replica<D> {
     /// sequenced.
     #[inline]
     pub(super) fn check_loss(&mut self) {
-        if let Some(ballot) = self.log.raft.take_unanimous_ballot() {
-            self.judge_election(&ballot);
+        let ballot = self.log.raft.take_unanimous_ballot();
+        if let Some(ballot) = &ballot {
+            self.judge_election(ballot);
         }
         let contradicted = self.log.contradicted_commit();
         if let Some(batch) = self.log.raft.poll_conflicting_commit().or(contradicted) {
@@ -50,6 +51,10 @@ impl<D: Driver> Replica<D> {
         if self.peers.loss_term != self.loss.loss_term {
             self.handle_loss_term();
         }
+        assert!(
+            ballot.is_none() || self.log.raft.missing_commit().is_none(),
+            "this node has won without a committed batch, and no loss term covers it"
+        );
     }
 
     /// Whether acknowledged batches may be missing from this log, if it wins with these votes.
@@ -85,6 +90,7 @@ impl<D: Driver> Replica<D> {
             );
             let after_missing = missing.map_or(0, |(term, _)| term.0 + 1);
             self.peers.loss_term = self.peers.loss_term.max(term).max(after_missing);
+            assert!(self.peers.loss_term >= self.log.last_tail().term, "the loss term precedes the log's last batch");
         }
     }
 
@@ -97,6 +103,7 @@ impl<D: Driver> Replica<D> {
                  records. Keep the journals and backups of all nodes: `lockstep cluster loss` lists those records"
             );
             self.peers.loss_term = self.next_loss_term();
+            assert!(self.peers.loss_term > term.0, "the loss term does not cover batch {index} of term {term}");
         }
     }
 
@@ -126,8 +133,10 @@ impl<D: Driver> Replica<D> {
     pub(super) fn next_loss_term(&self) -> u64 {
         let raft = &self.log.raft;
         let reported = self.health.peer_reports.iter().filter_map(|report| Some(report.position?.term));
-        reported.chain([raft.term().0, raft.known_commit().0.0]).fold(self.peers.loss_term.saturating_sub(1), u64::max)
-            + 1
+        let known = reported.chain([raft.term().0, raft.known_commit().0.0]);
+        let next = known.fold(self.peers.loss_term.saturating_sub(1), u64::max) + 1;
+        assert!(next > self.log.last_tail().term, "the log has a batch of term {next}, which no leader has begun");
+        next
     }
 
     /// Passes a new loss term on, and ends a leadership that has begun without it.
@@ -138,6 +147,7 @@ impl<D: Driver> Replica<D> {
             self.peers.loss_term = self.next_loss_term();
         }
         let loss_term = Term(self.peers.loss_term);
+        assert!(loss_term.0 > self.loss.loss_term, "the loss term decreased to {loss_term}");
         self.loss.loss_term = loss_term.0;
         self.peers.send_loss_term(self.driver.connections(), |_| true);
         let raft = &mut self.log.raft;
@@ -145,6 +155,7 @@ impl<D: Driver> Replica<D> {
         if raft.is_leader() && raft.term() < loss_term {
             raft.skip_to_term(loss_term);
         }
+        assert!(!raft.is_leader() || raft.term() >= loss_term, "this node leads a timeline that has ended");
     }
 
     /// Sends all peers what they need to judge an election.

@@ -92,9 +92,9 @@ impl<D: Driver> Replica<D> {
         raft.set_volatile(parts.is_volatile);
         raft.handle_loss_term(Term(stored.loss_term));
         // What a former member has reported may belong to a timeline that a promotion has ended.
-        for node in raft.membership().nodes() {
-            let acknowledged = stored.journals.acknowledged(node.0);
-            raft.handle_known_commit(Term(acknowledged.term), LogIndex(acknowledged.index));
+        let of_peers = raft.membership().nodes().into_iter().map(|node| stored.journals.acknowledged(node.0));
+        for batch in of_peers.chain([stored.acknowledged, parts.torn_commit]) {
+            raft.handle_known_commit(Term(batch.term), LogIndex(batch.index));
         }
         if let Some(wait_ns) = parts.voter_wait_ns {
             raft.await_voters(now.monotonic_ns.saturating_add(wait_ns));
@@ -197,7 +197,9 @@ impl<D: Driver> Replica<D> {
     fn check_health(&mut self, now: Now) -> Result<(), Fatal> {
         self.update_timeline_rank();
         self.update_loss_evidence(now.monotonic_ns);
-        self.peers.checkpoint_acknowledged_if_due();
+        if self.peers.is_checkpoint_due() {
+            self.checkpoint();
+        }
         self.poll_addresses(now.monotonic_ns);
         self.exchange_gateway_keys();
         self.check_gateways(now.monotonic_ns);
@@ -459,7 +461,7 @@ impl<D: Driver> Consensus for Replica<D> {
 
     fn handle_stop_requested(&mut self) {
         self.log.stop_accepting_batches();
-        self.peers.checkpoint_acknowledged();
+        self.checkpoint();
     }
 
     fn must_abandon_input(&mut self) -> bool {

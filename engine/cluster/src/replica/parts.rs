@@ -13,6 +13,7 @@ use crate::replication::catch_up::{ReadRequest, ReadResponse};
 use crate::replication::hard_state::{PersistentState, WriteResult};
 use crate::transport::{self, LinkCounters, LocalKeys};
 use lockstep_api::config::AgentName;
+use lockstep_journal::directory::Acknowledged;
 use lockstep_journal::directory::{JournalMeta, StoredMembership};
 use lockstep_journal::{Follower, LogTail};
 use lockstep_net::{Limits, Waker};
@@ -44,6 +45,8 @@ pub struct ReplicaParts {
     pub(crate) log: LogState,
     /// See [`lockstep_journal::directory::Evidence::truncated_end`].
     pub(crate) truncated_end: u64,
+    /// See [`lockstep_journal::directory::HardState::torn_commit`].
+    pub(crate) torn_commit: Acknowledged,
     /// How long to wait for all voters, if the host has lost power.
     pub(crate) voter_wait_ns: Option<u64>,
     /// How long to wait for the standbys before a loss is accepted; 0 if recovery has waited for them.
@@ -83,6 +86,8 @@ pub(crate) struct Persistence {
     /// The inputs at the last comparison that found nothing to write. While they are unchanged, the comparison is
     /// skipped.
     pub clean_inputs: Option<PersistInputs>,
+    /// What this node had acknowledged at the last checkpoint.
+    pub acknowledged: Acknowledged,
 }
 
 /// Everything that can change the hard state, apart from term, vote and fenced nodes.
@@ -98,6 +103,7 @@ pub(crate) struct PersistInputs {
     pub awaits_voters: bool,
     pub has_unsynced_acks: bool,
     pub loss_term: u64,
+    pub acknowledged: Acknowledged,
 }
 
 #[derive(Debug)]

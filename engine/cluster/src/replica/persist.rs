@@ -7,7 +7,7 @@ use super::Replica;
 use super::parts::PersistInputs;
 use crate::protocol::members;
 use crate::replication::hard_state::PersistentState;
-use lockstep_journal::directory::PeerJournals;
+use lockstep_journal::directory::{Acknowledged, PeerJournals};
 use lockstep_net::Driver;
 use lockstep_pipeline::journal::storage_fatal;
 use lockstep_raft::HardState;
@@ -41,6 +41,7 @@ impl<D: Driver> Replica<D> {
             awaits_voters: raft.doubts_its_disk(),
             has_unsynced_acks: raft.has_unsynced_acks(),
             loss_term: self.peers.loss_term,
+            acknowledged: self.persistence.acknowledged,
         };
         // The fast path: the full comparison would take a good part of each duty cycle.
         if next.is_none() && self.persistence.clean_inputs == Some(inputs) {
@@ -58,6 +59,19 @@ impl<D: Driver> Replica<D> {
             self.persistence.clean_inputs = Some(inputs);
         }
         Ok(())
+    }
+
+    /// Takes how far this node and its peers have acknowledged the log, for the next write.
+    pub(super) fn checkpoint(&mut self) {
+        self.peers.checkpoint_acknowledged();
+        // A crash undoes a promotion that is not stored yet, and truncates its batches.
+        if let Some((term, index)) = self.log.raft.acknowledged().filter(|_| self.lifecycle.may_commit()) {
+            assert!(index <= self.log.raft.last_index(), "batch {index} is acknowledged, but not in the log");
+            assert!(term <= self.log.raft.term(), "batch {index} is of term {term}, which has not begun");
+            // After a start, the commit index may be behind what the last run has stored.
+            let acknowledged = &mut self.persistence.acknowledged;
+            *acknowledged = Acknowledged { term: term.0, index: index.0 }.max(*acknowledged);
+        }
     }
 
     fn handle_persisted_state(&mut self, stored: PersistentState) {
@@ -125,6 +139,7 @@ impl<D: Driver> Replica<D> {
             awaits_voters: inputs.awaits_voters,
             has_unsynced_acks: inputs.has_unsynced_acks,
             loss_term: inputs.loss_term,
+            acknowledged: inputs.acknowledged,
             journals,
             fenced: self.fencing.nodes,
             address_revision: inputs.address_revision,

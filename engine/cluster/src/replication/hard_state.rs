@@ -4,7 +4,9 @@ use crate::address;
 use crate::fencing::fenced_nodes::FencedNodes;
 use crate::handshake::retired_keys::{self, RetiredKeys};
 use crate::mailbox::{self, Requester, Responder};
-use lockstep_journal::directory::{self, AcknowledgementPolicy, HardStateFile, PeerJournals, StoredMembership};
+use lockstep_journal::directory::{
+    self, Acknowledged, AcknowledgementPolicy, HardStateFile, PeerJournals, StoredMembership,
+};
 use lockstep_journal::storage::{Storage, StorageError};
 use lockstep_pipeline::status::Status;
 use lockstep_raft::{HardState, Restriction};
@@ -25,6 +27,8 @@ pub struct PersistentState {
     /// See [`directory::HardState::loss_term`]. A node that accepts a loss stores it in the same write as the end of
     /// its `restriction`.
     pub loss_term: u64,
+    /// See [`directory::HardState::acknowledged`].
+    pub acknowledged: Acknowledged,
     /// The journal id, incarnation and acknowledged position of each peer.
     pub journals: PeerJournals,
     /// The membership. It has no voters until this node has connected to all of them.
@@ -104,7 +108,12 @@ impl<S: Storage> HardStateWriter<S> {
             Some(Restriction::TruncatedTail) => before.owed_index,
             Some(Restriction::DataLoss) => directory::OWED_UNKNOWN,
         };
+        // By then the log has that batch, a loss term covers it, or a promotion has ended its timeline.
+        let is_settled =
+            state.acknowledged >= before.torn_commit || state.membership.timeline_id != before.membership.timeline_id;
         self.file.store(&directory::HardState {
+            acknowledged: state.acknowledged,
+            torn_commit: if is_settled { Acknowledged::default() } else { before.torn_commit },
             term: state.hard_state.term.0,
             vote: state.hard_state.vote.map_or(0, |node| node.0),
             owed_index,

@@ -279,6 +279,7 @@ impl ReplicatedLog {
         let last = self.tails.back().expect("the end of the committed log is kept");
         if last.index < tail.index {
             assert!(last.position < tail.position, "batch {} ends before its predecessor", tail.index);
+            assert!(last.term <= tail.term, "the term decreases at batch {}", tail.index);
             self.tails.push_back(tail);
         }
     }

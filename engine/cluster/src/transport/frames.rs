@@ -148,6 +148,16 @@ impl Peers {
             Content::Message(message) => {
                 log.as_mut().map(|log| log.handle_message(node, &message, frame.batches, now_ns))
             }
+            Content::Control(control)
+                if log.as_ref().is_some_and(|log| log.raft.is_unreachable(Term(control.term()))) =>
+            {
+                self.log_refusal(
+                    format_args!("node {node}"),
+                    format_args!("no election reaches term {}", control.term()),
+                );
+                to.close(id, Close::Now);
+                return ControlFlow::Break(());
+            }
             Content::Control(ControlMessage::Chunk(header)) => {
                 self.handle_fetched(node, &header, frame.batches);
                 return ControlFlow::Continue(());

@@ -460,10 +460,8 @@ impl Peers {
         }
     }
 
-    pub fn checkpoint_acknowledged_if_due(&mut self) {
-        if self.now_ns >= self.checkpoint_ns {
-            self.checkpoint_acknowledged();
-        }
+    pub fn is_checkpoint_due(&self) -> bool {
+        self.now_ns >= self.checkpoint_ns
     }
 
     /// Copies how far each peer has acknowledged into [`Self::journals`], which is then stored if it has changed.

@@ -61,6 +61,7 @@ use lockstep_storage::snapshot::{SnapshotAgent, SnapshotRequest};
 use lockstep_storage::stream_agent::StreamAgent;
 use lockstep_storage::streams::StreamHistory;
 use lockstep_storage::streams::{DayReaders, DayStreams, LiveStreams, mark_damaged};
+use lockstep_storage::witness::SharedHardState;
 use lockstep_wire::soup::Timing;
 use lockstep_xdp::BypassRequests;
 use std::sync::Arc;
@@ -82,6 +83,7 @@ pub(super) struct Builder<'a> {
 pub(super) struct ClusterEnds<N> {
     log: LogEnds,
     logged_members: Vec<NodeId>,
+    waited_ns: u64,
     time: ClusterTime,
     logins: Arc<SharedLogins>,
     control_waker: Waker,
@@ -100,6 +102,7 @@ impl<N: Network> ClusterEnds<N> {
         Ok(Self {
             log: LogEnds { committed: recovered.log.committed, tail: recovered.log.tail },
             logged_members: members.map(|member| NodeId(member.report.node)).collect(),
+            waited_ns: recovered.waited_ns,
             time,
             logins,
             control_waker,
@@ -164,6 +167,7 @@ impl<'a> Builder<'a> {
             operator: ends.control_waker,
             counters: LinkCounters::new(self.counters),
             logged_members: ends.logged_members,
+            waited_ns: ends.waited_ns,
         };
         let built = replica::build(self.config, consensus, recovered, ends.log, log, shared, ends.peers)?;
         self.agents.push((AgentName::Consensus, built.agent));
@@ -195,13 +199,18 @@ impl<'a> Builder<'a> {
         Ok(())
     }
 
-    /// Adds the continuous backup, whose disk may be mounted later. `term` and `loss_term` are those of the recovered
-    /// log.
-    pub fn add_backup<S: Storage>(&mut self, log: &LogAccess<S>, archive: S, (term, loss_term): (u64, u64)) {
-        let handler = if self.config.cluster.is_enabled() {
-            LossHandler::Cluster(Arc::clone(&self.status))
-        } else {
-            LossHandler::SingleNode { term, loss_term, stop: Arc::clone(&self.stop) }
+    /// Adds the continuous backup, whose disk may be mounted later. Only a single node has `hard_state`. `term` and
+    /// `loss_term` are those of the recovered log.
+    pub fn add_backup<S: Storage>(
+        &mut self,
+        log: &LogAccess<S>,
+        archive: S,
+        hard_state: Option<SharedHardState<S>>,
+        (term, loss_term): (u64, u64),
+    ) {
+        let handler = match hard_state {
+            None => LossHandler::Cluster(Arc::clone(&self.status)),
+            Some(hard_state) => LossHandler::SingleNode { hard_state, term, loss_term, stop: Arc::clone(&self.stop) },
         };
         let buffer = Arc::clone(&log.buffer);
         self.add_worker(BackupWorker::new(&log.storage, &log.meta, archive, buffer, handler, self.counters));

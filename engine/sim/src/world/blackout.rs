@@ -60,7 +60,9 @@ impl World {
                 let batch = batches.iter().rev().nth(*random.pick(DISTANCES));
                 is_damaged |= batch.and_then(|batch| self.damage_batch(at, batch, random)).is_some();
             }
-            self.inspect_disk(at);
+            if is_damaged {
+                self.note_damage(at);
+            }
             damaged_hosts += usize::from(is_damaged);
         }
         if damaged_hosts > self.machines.len() / 2 {

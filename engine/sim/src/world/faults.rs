@@ -188,6 +188,7 @@ fn inject(world: &mut World, kind: FaultKind, random: &mut Random) -> Result<(),
             world.rush(random.around(Duration::from_millis(1)))?;
             world.black_out(random)?;
         }
+        FaultKind::PowerFailure => world.fail_power(random)?,
         FaultKind::Outage => world.begin_outage(random)?,
         FaultKind::FullDisk => fill_disk(world, at, random),
         FaultKind::Clock => move_clock(world, at, random),

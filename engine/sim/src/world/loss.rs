@@ -54,6 +54,8 @@ pub(super) struct Loss {
 struct Disk {
     survey: Survey,
     is_timely: bool,
+    /// Whether a fault has left damage that no torn write resembles.
+    is_damaged: bool,
     /// Pairs of a term and an index that was committed by then.
     commits: Vec<(u64, u64)>,
 }
@@ -108,18 +110,28 @@ impl World {
     /// Records that a host has lost writes which it may have acknowledged.
     pub(super) fn note_lost_writes(&mut self, at: usize) {
         let last = Survey::of_disk(self.machines[at].disk.inner()).last_index();
+        self.machines[at].may_repair = true;
         self.causes.suspects.insert(at, last.max(self.auditor.index()));
         self.note_suspect_quorum();
     }
 
-    /// Checks whether a power loss has left a host in doubt about the end of its log.
-    pub(super) fn inspect_disk(&mut self, at: usize) {
+    /// Under `durable`, a power loss is no cause, whatever it does to unsynced writes.
+    pub(super) fn note_power_loss(&mut self, at: usize) {
         let machine = &self.machines[at];
-        let end = self.auditor.tail().position;
+        let durable = AcknowledgementPolicy::Durable;
+        // The operator of cluster commands changes the policy. The hard state only narrows that down to a time.
         let stored = machine.hard_state();
-        let is_volatile =
-            stored.membership.is_replicated || stored.policy.is_some_and(|it| it != AcknowledgementPolicy::Durable);
-        if is_volatile || Survey::of_disk(machine.disk.inner()).is_doubtful_after(end) {
+        let is_volatile = (machine.config.acknowledge.policy != durable || self.cluster_operator.is_some())
+            && (stored.membership.is_replicated || stored.policy.is_some_and(|it| it != durable));
+        if is_volatile {
+            self.note_lost_writes(at);
+        }
+    }
+
+    /// Records that a fault has damaged the log of a host. That is a cause only if it hides where the log ended.
+    pub(super) fn note_damage(&mut self, at: usize) {
+        self.machines[at].may_repair = true;
+        if Survey::of_disk(self.machines[at].disk.inner()).is_doubtful_after(self.auditor.tail().position) {
             self.note_lost_writes(at);
         }
     }
@@ -138,7 +150,7 @@ impl World {
     /// Checks that each timeline has a cause. Then lets the causes expire from which the venue has recovered.
     pub(super) fn audit_causes(&mut self) -> Result<(), Violation> {
         let last = self.auditor.timelines.last().filter(|last| last.batch.term > self.causes.until_term);
-        if let Some(last) = last.filter(|_| !self.machines.iter().any(Machine::has_feigned_loss)) {
+        if let Some(last) = last.filter(|_| self.machines.iter().all(|it| it.silent_corruptions() == 0)) {
             let BatchHeader { index, term, .. } = last.batch;
             return violation(format!("batch {index} of term {term} suspends trading without cause"));
         }
@@ -180,11 +192,18 @@ impl World {
         Ok(disk.copy())
     }
 
-    /// Records the copies and the proofs that the disks hold, before any node starts.
-    pub(super) fn assess(&self, voters: &[usize], is_timely: &[bool], intact: MemoryStorage) -> Loss {
+    /// Records the copies and the proofs that the disks hold, before any node starts. `damaged` are the hosts with
+    /// visible damage.
+    pub(super) fn assess(
+        &self,
+        voters: &[usize],
+        damaged: &[usize],
+        is_timely: &[bool],
+        intact: MemoryStorage,
+    ) -> Loss {
         let mut disks = Vec::new();
         let mut backups = Vec::new();
-        for (machine, &is_timely) in self.machines.iter().zip(is_timely) {
+        for (at, (machine, &is_timely)) in self.machines.iter().zip(is_timely).enumerate() {
             let survey = Survey::of_disk(machine.disk.inner());
             let stored = machine.hard_state();
             let backup = machine.backup().map(Survey::of_backup).unwrap_or_default();
@@ -192,10 +211,10 @@ impl World {
             let peers = self.machines.iter().map(|peer| stored.members.acknowledged(peer.config.cluster.node));
             let own = snapshots.into_iter().chain([stored.commit_index]).map(|index| (stored.term, index));
             let commits = own
-                .chain(peers.map(|batch| (batch.term, batch.index)))
+                .chain(peers.chain([stored.acknowledged]).map(|batch| (batch.term, batch.index)))
                 .chain(survey.batches.iter().map(|batch| (batch.term, batch.commit_index)))
                 .chain(backup.batches.iter().map(|batch| (batch.term, batch.index)));
-            disks.push(Disk { commits: commits.collect(), survey, is_timely });
+            disks.push(Disk { commits: commits.collect(), survey, is_timely, is_damaged: damaged.contains(&at) });
             backups.extend(is_timely.then_some(backup));
         }
         let copies = || disks.iter().filter(|disk| disk.is_timely).map(|disk| &disk.survey).chain(&backups);
@@ -254,7 +273,8 @@ impl World {
         if kept < loss.recoverable {
             return violation(format!("batch {} is lost, although a timely host or its backup had it", kept + 1));
         }
-        let doubtful = loss.voters.iter().filter(|at| loss.disks[**at].survey.is_doubtful_after(end));
+        let disks = loss.voters.iter().map(|at| &loss.disks[*at]);
+        let doubtful = disks.filter(|disk| disk.is_damaged && disk.survey.is_doubtful_after(end));
         let is_present = |at: &&usize| loss.disks[**at].is_timely && self.machines[**at].node.is_some();
         let is_known = doubtful.count() > loss.voters.len() / 2
             || loss.voters.iter().filter(is_present).any(|at| loss.proves(*at, kept));

@@ -16,6 +16,7 @@ use std::time::Duration;
 
 /// A host that boots within this time after the first voter must be awaited. `cluster.peer_wait` is 10 s.
 const TIMELY_NS: u64 = 7_000_000_000;
+const SECTOR_LENGTH: u64 = 512;
 /// The operator acts if the venue has not recovered this long after the last boot, or after the last intervention.
 const INTERVENTION_NS: u64 = 18_000_000_000;
 
@@ -88,6 +89,9 @@ impl World {
         let witness = random.below(self.machines.len() as u64) as usize;
         let is_aimed = voters != [witness] && self.outages.damages.contains(&DroppedWrites) && random.happens(35);
         let victims = self.damage_disks(&voters, is_aimed.then_some(witness), &image, random);
+        let visible = victims.iter().filter(|(_, kind)| ![DroppedWrites, OldImage].contains(kind));
+        let damaged: Vec<_> = visible.map(|(at, _)| *at).collect();
+        let victims: Vec<_> = victims.into_iter().map(|(at, _)| at).collect();
         for at in (0..self.machines.len()).filter(|_| self.outages.has_late_boots) {
             if is_aimed && at == witness || !is_aimed && random.happens(if victims.contains(&at) { 10 } else { 45 }) {
                 let seconds = *random.pick(&[2, 4, 14, 16]);
@@ -100,7 +104,7 @@ impl World {
         let is_timely: Vec<_> = self.start_ns.iter().map(|boot_ns| *boot_ns <= first_ns + TIMELY_NS).collect();
         self.outages.second_cut_until_ns = if random.happens(25) { first_ns + TIMELY_NS - 2_000_000_000 } else { 0 };
         self.outages.intervention_ns = self.start_ns.iter().max().expect("there is a host") + INTERVENTION_NS;
-        self.outages.current = Some(self.assess(&voters, &is_timely, intact));
+        self.outages.current = Some(self.assess(&voters, &damaged, &is_timely, intact));
         self.trace.count_fault(FaultKind::Outage);
         Ok(())
     }
@@ -128,14 +132,14 @@ impl World {
     }
 
     /// Damages the disks of no voter, one, a quorum, all, or also those of the standbys; with a `witness`, all but
-    /// its own. Returns their hosts.
+    /// its own. Returns their hosts, each with its damage.
     fn damage_disks(
         &mut self,
         voters: &[usize],
         witness: Option<usize>,
         image: &(usize, MemoryStorage),
         random: &mut Random,
-    ) -> Vec<usize> {
+    ) -> Vec<(usize, FaultKind)> {
         let damages = self.outages.damages.clone();
         let mut hosts = voters.to_vec();
         if damages.is_empty() {
@@ -149,7 +153,8 @@ impl World {
             hosts = self.others(&[witness]);
             plan.0 = DroppedWrites;
         }
-        hosts.retain(|&at| {
+        let mut victims = Vec::new();
+        for at in hosts {
             if witness.is_none() && random.happens(25) {
                 plan = (*random.pick(&damages), *random.pick(DISTANCES));
             }
@@ -161,17 +166,17 @@ impl World {
                 (kind, distance) => damage(&self.machines[at], kind, distance, random),
             };
             let Some(what) = what else {
-                return false;
+                continue;
             };
             self.trace.note(format_args!("the disk of host {at} {what}"));
             self.trace.count_fault(plan.0);
             if matches!(plan.0, DroppedWrites | EmptiedSegment | OldImage) {
                 self.note_lost_writes(at);
             }
-            self.inspect_disk(at);
-            true
-        });
-        hosts
+            self.note_damage(at);
+            victims.push((at, plan.0));
+        }
+        victims
     }
 
     /// The operator cuts the logs of nodes that wait for a copy, and restarts the others if none leads.
@@ -223,6 +228,12 @@ fn damage(machine: &Machine, kind: FaultKind, distance: usize, random: &mut Rand
     let last = batches.last()?;
     let inside = batch.position.plus(random.below(BATCH_HEADER_LENGTH as u64 + u64::from(batch.body_length)));
     let what = match kind {
+        DroppedWrites if random.happens(25) => {
+            let sector = inside.0 - inside.0 % SECTOR_LENGTH;
+            let begin = batch.position.max(LogPosition(sector));
+            change(&journal, begin, sector + SECTOR_LENGTH - begin.0, |_| 0)?;
+            "has dropped a sector of"
+        }
         DroppedWrites => {
             let zero = |batch: &BatchHeader| change(&journal, batch.position, batch.length(), |_| 0);
             batches[at..].iter().try_for_each(zero)?;

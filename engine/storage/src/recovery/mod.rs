@@ -56,6 +56,8 @@ pub struct Recovered<S: Storage = DirectStorage> {
     pub unlogged: Unlogged<S>,
     /// How many files had to be repaired before this recovery succeeded.
     pub repaired_files: u64,
+    /// How long an absent voter was awaited before this recovery, in ns. It counts towards `cluster.peer_wait`.
+    pub waited_ns: u64,
 }
 
 /// The log, ready for the agents.
@@ -399,6 +401,7 @@ pub fn try_recover<S: Storage>(
         finish: Finish { journal, owner },
         unlogged,
         repaired_files: 0,
+        waited_ns: 0,
     })
 }
 

@@ -5,7 +5,7 @@
 //! Recovery, repair and tools only store [`Evidence`]. A single node applies the rule at its start, and a cluster at
 //! each election.
 
-use super::{HardState, LOSS_TERM_NEXT, OWED_UNKNOWN};
+use super::{Acknowledged, HardState, LOSS_TERM_NEXT, OWED_UNKNOWN};
 use crate::{LogPosition, LogTail};
 
 /// What suggests that one copy of the log lacks batches that its node has acknowledged. The default value: nothing
@@ -49,8 +49,18 @@ impl HardState {
         // Nothing is acknowledged before the first term. After a restore, however, the term itself may be lost.
         let may_have_traded = term != 0 || self.loss_term == LOSS_TERM_NEXT;
         let is_lost = may_have_traded && is_possible_data_loss(&[self.evidence()], tail.position);
-        let loss_term = if is_lost { term + 1 } else { self.loss_term };
-        Self { loss_term, owed_index: 0, has_truncated_tail: false, truncated_end: 0, ..self }
+        let earlier = if self.loss_term == LOSS_TERM_NEXT { 0 } else { self.loss_term };
+        let loss_term = if is_lost { earlier.max(term + 1) } else { self.loss_term };
+        let judged = Self { loss_term, owed_index: 0, has_truncated_tail: false, truncated_end: 0, ..self };
+        assert_eq!(judged.evidence(), Evidence::default(), "the next start would judge the same evidence again");
+        assert!(!is_lost || loss_term > tail.term, "the next term would continue the timeline that has lost data");
+        judged
+    }
+
+    /// Whether this copy has acknowledged a batch after `tail`, whose loss no timeline covers.
+    pub fn has_acknowledged_after(&self, tail: &LogTail) -> bool {
+        let Acknowledged { term, index } = self.acknowledged;
+        (term, index) > (tail.term, tail.index) && term >= self.loss_term
     }
 }
 

@@ -9,15 +9,15 @@
 //! is a copy, and the log buffer belongs to the original.
 
 use super::membership::{
-    MEMBERS_MAX, PeerJournals, RawAcknowledged, RawClusterFlags, RawHistory, RawNodeSets, RawPeer, RawStart,
-    StoredMembership,
+    Acknowledged, MEMBERS_MAX, PeerJournals, RawAcknowledged, RawClusterFlags, RawHistory, RawNodeSets, RawPeer,
+    RawStart, StoredMembership,
 };
 use super::{AcknowledgementPolicy, HARD_STATE_NAME, JournalMeta};
 use crate::file_id::{FileId, RawFileId};
 use crate::header_block::{self, HeaderBlockError, Prefix};
 use crate::position::BLOCK_LENGTH;
 use crate::storage::{Storage, StorageError, StorageFile, WriteMode, exists, remove_file};
-use crate::{BootId, Checksum, LogBufferId};
+use crate::{BootId, Checksum, LogBufferId, TERM_MAX};
 use std::ffi::OsStr;
 use std::mem::offset_of;
 use std::os::unix::ffi::OsStrExt;
@@ -53,13 +53,22 @@ pub struct HardState {
     /// Until its log reaches this index again, the node is restricted: it does not count towards
     /// commits, and its vote counts only in a unanimous election.
     pub owed_index: u64,
-    /// Whether recovery has truncated the log since this replica last caught up. A torn write is
-    /// indistinguishable from damage to an acknowledged batch, so its vote is restricted.
+    /// Whether recovery has truncated damaged bytes since this replica last caught up. They may have been acknowledged
+    /// batches, so its vote is restricted.
     pub has_truncated_tail: bool,
-    /// The log position at which the invalid bytes ended that recovery has found after the log; 0 = none. They may have
+    /// The log position at which the damaged bytes ended that recovery has found after the log; 0 = none. They may have
     /// been acknowledged batches, unless an intact copy of the log reaches this position. It is cleared with
     /// `has_truncated_tail`.
     pub truncated_end: u64,
+    /// The last batch that was committed and synced here, about a second ago. If the log ends before it, the disk has
+    /// lost or damaged a synced write.
+    pub acknowledged: Acknowledged,
+    /// The log positions at which a torn write began and ended, until a start has truncated it. A repair may
+    /// overwrite a part of it meanwhile, after which the rest no longer looks torn.
+    pub torn: [u64; 2],
+    /// A batch that the cluster has committed without this replica, according to the intact batches of a torn write.
+    /// It is cleared when [`Self::acknowledged`] has passed it.
+    pub torn_commit: Acknowledged,
     /// The other copies were asked for the end of the log, or an operator has chosen that end. The next start does not
     /// ask them.
     pub has_asked_copies: bool,
@@ -353,7 +362,11 @@ struct RawSlot {
     truncated_end: U64,
     has_asked_copies: u8,
     awaits_voters: u8,
-    _reserved: [u8; 1_958],
+    _padding: [u8; 6],
+    own_acknowledged: RawAcknowledged,
+    torn: [U64; 2],
+    torn_commit: RawAcknowledged,
+    _reserved: [u8; 1_904],
     acknowledged: [RawAcknowledged; MEMBERS_MAX],
     history: RawHistory,
     starts: [RawStart; MEMBERS_MAX],
@@ -367,6 +380,7 @@ struct RawSlot {
 const _: () = assert!(size_of::<RawSlot>() == SLOT_LENGTH);
 const _: () = assert!(offset_of!(RawSlot, checksum) == header_block::CHECKSUM);
 const _: () = assert!(offset_of!(RawSlot, loss_term) == 1_192);
+const _: () = assert!(offset_of!(RawSlot, own_acknowledged) == 1_216);
 const _: () = assert!(offset_of!(RawSlot, history) == 3_376);
 const _: () = assert!(offset_of!(RawSlot, policy) == 3_600);
 
@@ -394,6 +408,9 @@ fn encode(
         truncated_end: state.truncated_end.into(),
         has_asked_copies: state.has_asked_copies.into(),
         awaits_voters: state.awaits_voters.into(),
+        own_acknowledged: state.acknowledged.into(),
+        torn: state.torn.map(U64::new),
+        torn_commit: state.torn_commit.into(),
         acknowledged,
         history,
         starts,
@@ -432,6 +449,9 @@ fn decode(bytes: &[u8], meta: &JournalMeta) -> Result<Slot, HeaderBlockError> {
         owed_index: raw.owed_index.get(),
         has_truncated_tail: raw.has_truncated_tail != 0,
         truncated_end: raw.truncated_end.get(),
+        acknowledged: (&raw.own_acknowledged).into(),
+        torn: raw.torn.map(U64::get),
+        torn_commit: (&raw.torn_commit).into(),
         has_asked_copies: raw.has_asked_copies != 0,
         awaits_voters: raw.awaits_voters != 0,
         loss_term: raw.loss_term.get(),
@@ -445,6 +465,10 @@ fn decode(bytes: &[u8], meta: &JournalMeta) -> Result<Slot, HeaderBlockError> {
         membership: StoredMembership::decode(&raw.node_sets, &raw.cluster_flags, &raw.history),
         members: PeerJournals::decode(&raw.peers, &raw.starts, &raw.acknowledged),
     };
+    // Later terms are calculated from these.
+    if state.term > TERM_MAX || state.loss_term > TERM_MAX && state.loss_term != LOSS_TERM_NEXT {
+        return Err(HeaderBlockError::Malformed);
+    }
     let path = raw.path.get(..usize::from(raw.path_length.get()));
     let path = path.ok_or(HeaderBlockError::Malformed)?;
     Ok(Slot {

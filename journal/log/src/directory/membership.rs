@@ -121,8 +121,8 @@ pub struct PeerJournals {
 }
 
 /// A batch that a node has reported as committed and synced. If its log later ends before it, its disk has lost data.
-/// Zeros: none.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+/// Zeros: none. The order is that of Raft's logs.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub struct Acknowledged {
     /// Term of the batch.
     pub term: u64,
@@ -213,9 +213,7 @@ impl PeerJournals {
     pub(super) fn encode(&self) -> ([RawPeer; MEMBERS_MAX], [RawStart; MEMBERS_MAX], [RawAcknowledged; MEMBERS_MAX]) {
         let peers = self.entries.map(|(node, journal_id)| RawPeer { node: node.into(), journal_id });
         let starts = self.starts.map(|start| RawStart { generation: start.generation.into(), id: start.id.into() });
-        let acknowledged =
-            self.acknowledged.map(|batch| RawAcknowledged { term: batch.term.into(), index: batch.index.into() });
-        (peers, starts, acknowledged)
+        (peers, starts, self.acknowledged.map(RawAcknowledged::from))
     }
 
     pub(super) fn decode(
@@ -226,9 +224,7 @@ impl PeerJournals {
         Self {
             entries: peers.each_ref().map(|peer| (peer.node.get(), peer.journal_id)),
             starts: starts.each_ref().map(|start| NodeStart { generation: start.generation.get(), id: start.id.get() }),
-            acknowledged: acknowledged
-                .each_ref()
-                .map(|batch| Acknowledged { term: batch.term.get(), index: batch.index.get() }),
+            acknowledged: acknowledged.each_ref().map(Acknowledged::from),
         }
     }
 }
@@ -259,3 +255,15 @@ pub(super) struct RawAcknowledged {
     index: U64,
 }
 const _: () = assert!(size_of::<RawAcknowledged>() == 16);
+
+impl From<Acknowledged> for RawAcknowledged {
+    fn from(batch: Acknowledged) -> Self {
+        Self { term: batch.term.into(), index: batch.index.into() }
+    }
+}
+
+impl From<&RawAcknowledged> for Acknowledged {
+    fn from(batch: &RawAcknowledged) -> Self {
+        Self { term: batch.term.get(), index: batch.index.get() }
+    }
+}

@@ -12,6 +12,7 @@ use crate::position::BLOCK_LENGTH;
 use crate::segment::segment_number;
 use crate::segment::{SegmentHeader, prepare_now, segment_file_length, segment_name};
 use crate::storage::{Storage, StorageError, StorageFile, WriteMode, read_tolerant, write_tolerant};
+use crate::writer::WRITE_LENGTH_MAX;
 
 const COPY_LENGTH: u64 = 256 << 10;
 /// Maximum number of `.cut` files per position. Beyond that, truncated bytes are not saved.
@@ -183,6 +184,10 @@ pub(super) fn for_each_segment<S: Storage>(
                     let offset = BLOCK_LENGTH + at.offset_in_segment(data_length);
                     work(&file, Piece { position: at, offset, length })?;
                     at = at.plus(length);
+                    // After a power loss, more unsynced bytes than the writer has would not look like a torn write.
+                    if (at.0 - position.0) % WRITE_LENGTH_MAX < length {
+                        file.sync()?;
+                    }
                 }
                 file.sync()?;
             }

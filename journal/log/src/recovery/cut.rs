@@ -24,6 +24,8 @@ pub struct AmbiguousTail {
     pub cut: Option<Cut>,
     /// See [`HardState::truncated_end`]. It also covers bytes that an earlier start has truncated.
     pub truncated_end: u64,
+    /// See [`super::Recovery::is_torn`].
+    pub is_torn: bool,
     /// Whether they include an intact batch that may belong to the log. This disk may have its only copy.
     pub has_later_batch: bool,
 }
@@ -31,13 +33,13 @@ pub struct AmbiguousTail {
 impl AmbiguousTail {
     fn describe(&self) -> String {
         let sequence = self.tail.next_sequence;
-        let Some(cut) = &self.cut else {
+        let Some(cut) = self.cut.filter(|_| !self.is_torn) else {
             return format!(
                 "the backup or a standby may have records from {sequence} on; a start of the node asks them"
             );
         };
         format!(
-            "the log has invalid bytes at segment {} offset {} ({}): a torn write, or damage to acknowledged batches. If the nodes that may \
+            "the log has invalid bytes at segment {} offset {} ({}): acknowledged batches may be damaged. If the nodes that may \
              have a copy are lost, give up the rest of the log with `lockstep journal repair {} --cut-at {sequence}`",
             cut.segment, cut.offset, cut.reason, self.directory
         )

@@ -48,6 +48,15 @@ pub enum Finding {
         .0.length, .0.segment, .0.offset, .0.reason, .0.last_sequence, .0.last_index
     )]
     TailCut(Cut),
+    /// The truncated bytes are a torn write (R34).
+    #[error("those bytes are the write that was in progress when the power failed; it was not acknowledged")]
+    TornWrite,
+    /// The log ends without a trace of batches that were synced (R35).
+    #[error("batch {index} was committed and synced here, but the log ends before it: the disk has lost writes")]
+    SyncedWritesLost {
+        /// Index of the last batch that is known to have been synced.
+        index: u64,
+    },
     /// A damaged batch was rewritten from the log buffer (R5).
     #[error("segment {segment} offset {offset}, sequence {sequence}: {reason}; repaired from the log buffer")]
     Repaired {

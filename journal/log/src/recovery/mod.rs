@@ -12,6 +12,7 @@ mod finding;
 mod log_end;
 mod remains;
 mod ring;
+mod torn;
 mod verified;
 mod walk;
 
@@ -22,7 +23,9 @@ pub use finding::{Cut, Damage, Finding, RecoveryError, Witness};
 pub use log_end::LogEnd;
 pub use verified::VerifiedPosition;
 
-use crate::directory::{HARD_STATE_NAME, HardState, HardStateError, HardStateLoad, JournalMeta, OWED_UNKNOWN};
+use crate::directory::{
+    Acknowledged, HARD_STATE_NAME, HardState, HardStateError, HardStateLoad, JournalMeta, OWED_UNKNOWN,
+};
 use crate::header_block::HeaderBlockError;
 use crate::log_buffer::LogBufferImage;
 use crate::position::{BATCH_LENGTH_MAX, BLOCK_LENGTH};
@@ -92,6 +95,10 @@ pub struct Recovery {
     pub has_truncated_tail: bool,
     /// See [`HardState::truncated_end`]. It includes what this recovery truncates.
     pub truncated_end: u64,
+    /// Whether the truncated bytes are a write that a power loss has torn. They are then no evidence of a loss.
+    pub is_torn: bool,
+    /// See [`HardState::torn_commit`]. It includes what this recovery truncates.
+    pub torn_commit: Acknowledged,
     /// Whether the log buffer or a clean stop proves where the log ended, or no node has run on it. False after a power
     /// loss.
     pub is_end_proven: bool,
@@ -185,6 +192,12 @@ pub(crate) fn recover_with_progress<S: Storage>(
     let hard_state = hard_state_or_default(hard_state, &recovery, &remains)?;
     recovery.hard_state = hard_state;
     recovery.has_lost_log_buffer = had_log_buffer && ring.is_none();
+    // The log buffer or a clean stop proves where the synced log ended, so bytes after that were never acknowledged as
+    // durable.
+    recovery.is_end_proven = ring.is_some() || recovery.is_clean_stop();
+    recovery.is_torn =
+        !recovery.is_end_proven && torn::is_torn_write(&mut source, &recovery.tail, &remains, &hard_state)?;
+    recovery.torn_commit = hard_state.torn_commit;
     let witness = witness(&mut recovery, ring.as_ref(), &remains, options);
     let damage = witness.map(|witness| {
         let (segment, offset) = locate(stop.position, meta);
@@ -205,18 +218,7 @@ pub(crate) fn recover_with_progress<S: Storage>(
         }
     });
     decide(&mut recovery, meta, &numbers, &remains, stop, damage)?;
-    // The log buffer or a clean stop proves where the synced log ended, so bytes after that were never acknowledged as
-    // durable.
-    let is_end_proven = ring.is_some() || recovery.is_clean_stop();
-    recovery.has_truncated_tail = hard_state.has_truncated_tail
-        || options.commit_mode == CommitMode::Cluster && recovery.cut.is_some() && !is_end_proven;
-    // No damage yields a valid batch. If a stale one is at the tail, the next batch was never written.
-    let is_unwritten = stop.position == recovery.tail.position && matches!(stop.reason, EndReason::DoesNotFollow(_));
-    let ambiguous = recovery.cut.filter(|_| !is_end_proven && !is_unwritten);
-    let truncated_end = ambiguous.map_or(0, |cut| cut.position.0 + cut.length);
-    recovery.truncated_end = hard_state.truncated_end.max(truncated_end);
-    recovery.has_later_batch = ambiguous.is_some() && remains.has_later_batch;
-    recovery.is_end_proven = is_end_proven || hard_state.policy.is_none() && ambiguous.is_none();
+    collect_evidence(&mut recovery, &remains, stop, options.commit_mode);
     if !recovery.is_end_proven && is_end_missing(&mut source, meta, &recovery)? {
         recovery.owed_index = OWED_UNKNOWN;
     }
@@ -228,7 +230,32 @@ pub(crate) fn recover_with_progress<S: Storage>(
         recovery.findings.push(behind);
     }
     recovery.segments_to_repair = segments_to_repair;
+    recovery.assert_consistent(&options.from);
     Ok(recovery)
+}
+
+/// Adds to the stored evidence what the end of the log shows.
+fn collect_evidence(recovery: &mut Recovery, remains: &Remains, stop: Stop, commit_mode: CommitMode) {
+    let stored = recovery.hard_state;
+    let tail = recovery.tail;
+    let unproven = recovery.cut.filter(|_| !recovery.is_end_proven);
+    let is_damaged = unproven.is_some() && !recovery.is_torn;
+    recovery.has_truncated_tail = stored.has_truncated_tail || commit_mode == CommitMode::Cluster && is_damaged;
+    // No damage yields a valid batch. If a stale one is at the tail, the next batch was never written.
+    let is_unwritten = stop.position == tail.position && matches!(stop.reason, EndReason::DoesNotFollow(_));
+    let ambiguous = unproven.filter(|_| !is_unwritten);
+    let damaged_end = ambiguous.filter(|_| is_damaged).map_or(0, |cut| cut.position.0 + cut.length);
+    recovery.truncated_end = stored.truncated_end.max(damaged_end);
+    recovery.has_later_batch = ambiguous.is_some() && remains.has_later_batch;
+    // No damaged bytes explain the missing batch, so nothing limits how many the disk has dropped.
+    if !recovery.is_end_proven && stored.has_acknowledged_after(&tail) && recovery.truncated_end <= tail.position.0 {
+        recovery.owed_index = OWED_UNKNOWN;
+        recovery.findings.push(Finding::SyncedWritesLost { index: stored.acknowledged.index });
+    }
+    recovery.is_end_proven |= stored.policy.is_none() && ambiguous.is_none();
+    if recovery.is_torn {
+        recovery.findings.push(Finding::TornWrite);
+    }
 }
 
 /// Whether a file that would hold the batch after the tail is short or missing. No crash causes that, because a segment
@@ -262,14 +289,18 @@ fn witness(
     remains: &Remains,
     options: &RecoveryOptions<'_>,
 ) -> Option<Witness> {
-    // A quorum of a `durable` cluster has stored each committed batch, so it can be restored even if this node's write
-    // was torn.
+    // A quorum of a `durable` cluster has stored each committed batch, so it can be restored.
     let membership = &recovery.hard_state.membership;
     let is_stored = membership.is_cluster() && !membership.is_replicated;
     let (later, owed_index) = match (options.commit_mode, remains.witness) {
         // Otherwise the batch may never have been complete on any disk.
         (CommitMode::Cluster, Some(_)) if !is_stored && !remains.is_beyond_last_write(&recovery.tail) => {
             (None, remains.last_index)
+        }
+        // Its peers can commit a batch that this node is still writing. An election must find that batch.
+        (CommitMode::Cluster, Some(_)) if recovery.is_torn && !recovery.hard_state.is_only_copy() => {
+            recovery.torn_commit = recovery.torn_commit.max(remains.last_committed(&recovery.tail).unwrap_or_default());
+            (None, 0)
         }
         (_, later) => (later, 0),
     };
@@ -312,6 +343,26 @@ fn decide(
 }
 
 impl Recovery {
+    /// Checks what recovery has computed from verified batches. `from` is where it began.
+    fn assert_consistent(&self, from: &LogTail) {
+        for (earlier, later) in [(from, &self.committed), (&self.committed, &self.tail)] {
+            assert!(earlier.index <= later.index, "batch {} precedes batch {}", earlier.index, later.index);
+            assert!(earlier.position <= later.position, "the position decreases after batch {}", earlier.index);
+            assert!(earlier.term <= later.term, "the term decreases after batch {}", earlier.index);
+        }
+        assert!(self.pending_batches <= self.batch_count, "more batches are rewritten than the log has");
+        assert!(self.cut.is_none_or(|cut| cut.position >= self.tail.position), "the truncation begins within the log");
+        let stored = &self.hard_state;
+        assert!(self.tail.index >= stored.commit_index.max(stored.stopped_index), "the log ends before its witness");
+        assert!(self.owed_index >= stored.owed_index, "recovery has dropped a restriction");
+        assert!(self.truncated_end >= stored.truncated_end, "recovery has dropped evidence");
+        if self.is_torn {
+            assert!(self.cut.is_some(), "a torn write is not truncated");
+            let evidence = (self.has_truncated_tail, self.truncated_end);
+            assert_eq!(evidence, (stored.has_truncated_tail, stored.truncated_end), "a torn write is evidence");
+        }
+    }
+
     fn cut_tail(
         &mut self,
         (position, end): (LogPosition, LogPosition),

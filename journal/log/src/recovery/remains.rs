@@ -4,18 +4,21 @@
 use super::Witness;
 use crate::batch::BATCH_MAGIC;
 use crate::bytes::all_zero;
-use crate::directory::JournalMeta;
+use crate::directory::{Acknowledged, JournalMeta};
 use crate::position::{BATCH_ALIGNMENT, BATCH_LENGTH_MAX, BLOCK_LENGTH};
 use crate::segment::SegmentSource;
 use crate::storage::{LANE_DEPTH_MAX, Storage, StorageError, UNREADABLE_BLOCK};
 use crate::writer::WRITE_LENGTH_MAX;
 use crate::{BatchView, LogPosition, LogTail};
+use std::ops::RangeInclusive;
 
-/// How far after a proven end of the log its remains can begin. They are batches that consensus has truncated, and
-/// those are contiguous. The longest run of zeros among them is a zeroed header block, the rest of that batch, and a
+/// How far after a proven end of the log its remains can begin. They are batches that consensus has truncated and
+/// that were not zeroed, as before 0.4.0, and those are contiguous. The longest run of zeros among them is a zeroed header block, the rest of that batch, and a
 /// gap.
 pub(super) const SEARCH_LENGTH: u64 = 4 << 20;
 const _: () = assert!(SEARCH_LENGTH > BLOCK_LENGTH + 2 * BATCH_LENGTH_MAX);
+/// How far after the start of its first incomplete batch the writes in progress can end.
+pub(super) const IN_FLIGHT_LENGTH_MAX: u64 = LANE_DEPTH_MAX as u64 * WRITE_LENGTH_MAX + BATCH_LENGTH_MAX;
 /// Bytes that a scan reads between two pauses.
 const PACED_LENGTH: usize = 4 << 20;
 
@@ -25,6 +28,8 @@ pub(super) struct Remains {
     pub(super) range: Option<(LogPosition, LogPosition)>,
     /// Unreadable blocks that cannot hide a batch of the log. Empty if `range` is set, which then includes them.
     pub(super) unreadable: Vec<LogPosition>,
+    /// Whether `range` includes an unreadable block.
+    pub(super) has_unreadable_block: bool,
     /// The number of valid batches of this cluster at any position, including stale ones.
     pub(super) valid_batches: u64,
     /// The highest index of these batches.
@@ -36,6 +41,8 @@ pub(super) struct Remains {
     pub(super) has_later_segment: bool,
     /// A valid batch would continue the log if the missing ones before it were restored.
     pub(super) has_later_batch: bool,
+    /// The term and the indices of the last batch of the log and of those later batches, for each term in order.
+    terms: Vec<(u64, RangeInclusive<u64>)>,
 }
 
 impl Remains {
@@ -65,7 +72,7 @@ impl Remains {
         tail: &LogTail,
         numbers: &[u64],
     ) -> Result<Self, StorageError> {
-        let mut remains = Self::default();
+        let mut remains = Self { terms: vec![(tail.term, tail.index..=tail.index)], ..Self::default() };
         let mut proven_index = tail.index;
         let first = tail.position.segment(meta.segment_data_length);
         for &number in numbers.iter().filter(|number| **number >= first) {
@@ -96,14 +103,31 @@ impl Remains {
             let (begin, end) = self.range.unwrap_or((first, last));
             self.range = Some((begin.min(first), end.max(last.plus(BLOCK_LENGTH))));
             self.unreadable.clear();
+            self.has_unreadable_block = true;
+        }
+    }
+
+    /// The last batch after `tail` that [`Self::witness`] covers, and whose term follows from the valid batches.
+    pub(super) fn last_committed(&self, tail: &LogTail) -> Option<Acknowledged> {
+        let Some(Witness::LaterBatch { commit_index, .. }) = self.witness else {
+            return None;
+        };
+        let (term, indices) = self.terms.iter().rfind(|(_, indices)| *indices.start() <= commit_index)?;
+        Some(Acknowledged { term: *term, index: commit_index.min(*indices.end()) }).filter(|it| it.index > tail.index)
+    }
+
+    fn note_term(&mut self, term: u64, index: u64) {
+        match self.terms.last_mut() {
+            Some((last, indices)) if term < *last || index <= *indices.end() => {}
+            Some((last, indices)) if term == *last => *indices = *indices.start()..=index,
+            _ => self.terms.push((term, index..=index)),
         }
     }
 
     /// Whether the bytes at `tail` were written completely before the later ones, so that they cannot be a torn write.
     /// The writer has a limited number of bytes in flight, and all in one segment.
     pub(super) fn is_beyond_last_write(&self, tail: &LogTail) -> bool {
-        let in_flight_max = LANE_DEPTH_MAX as u64 * WRITE_LENGTH_MAX + BATCH_LENGTH_MAX;
-        let is_far = matches!(self.witness, Some(Witness::LaterBatch { position, .. }) if position > tail.position.plus(in_flight_max));
+        let is_far = matches!(self.witness, Some(Witness::LaterBatch { position, .. }) if position > tail.position.plus(IN_FLIGHT_LENGTH_MAX));
         is_far || self.has_later_segment
     }
 
@@ -137,6 +161,7 @@ impl Remains {
                 let index = view.header.index;
                 let commit_index = view.header.commit_index;
                 self.valid_batches += 1;
+                self.note_term(view.header.term, index);
                 self.last_index = self.last_index.max(index);
                 self.has_later_batch |= index > tail.index + 1 && view.header.term >= tail.term;
                 if commit_index > *proven_index {

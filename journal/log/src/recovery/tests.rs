@@ -15,6 +15,7 @@ mod every_byte;
 mod faults;
 mod files;
 mod garbage;
+mod torn;
 mod unreadable;
 mod unused;
 

@@ -6,7 +6,7 @@
 use super::ring::Ring;
 use super::{Finding, Recovery, Rewrite, VerifiedPosition};
 use crate::batch::BATCH_HEADER_LENGTH;
-use crate::directory::{HardState, JournalMeta};
+use crate::directory::{Acknowledged, HardState, JournalMeta};
 use crate::position::BLOCK_LENGTH;
 use crate::reader::{EndReason, check};
 use crate::segment::SegmentSource;
@@ -192,6 +192,8 @@ impl<'a, S: Storage> Walk<'a, S> {
             owed_index: 0,
             has_truncated_tail: false,
             truncated_end: 0,
+            is_torn: false,
+            torn_commit: Acknowledged::default(),
             is_end_proven: false,
             has_later_batch: false,
             has_lost_log_buffer: false,

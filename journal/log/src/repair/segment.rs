@@ -58,6 +58,8 @@ pub struct SegmentCheck<S: Storage> {
 /// The state of a check that continues an [`AmbiguousTail`].
 #[derive(Clone, Copy, Debug)]
 struct Continuation {
+    /// The end of the intact log before the repair.
+    begin: LogPosition,
     /// See [`AmbiguousTail::written_end`].
     written_end: LogPosition,
     /// No batch is committed before this disk has it.
@@ -105,7 +107,9 @@ impl<S: Storage> SegmentCheck<S> {
     /// a write, that is stored too, before the repair hides it: no asynchronous copy can show that it has all that was
     /// dropped.
     pub fn continuing(self, tail: &AmbiguousTail, is_sole_voter: bool) -> Self {
-        let continuation = Continuation { written_end: tail.written_end(), is_sole_voter, has_lost_writes: false };
+        let begin = tail.tail.position;
+        let continuation =
+            Continuation { begin, written_end: tail.written_end(), is_sole_voter, has_lost_writes: false };
         Self { continuation: Some(continuation), ..self }
     }
 
@@ -345,6 +349,13 @@ impl<S: Storage> SegmentCheck<S> {
             HardStateFile::update(&self.journal, &self.meta, HardState::with_lost_writes)?;
         } else if self.accepts_uncommitted && self.continuation.is_none() {
             HardStateFile::update(&self.journal, &self.meta, |state| HardState { has_truncated_tail: true, ..state })?;
+        }
+        // Nothing of this write is acknowledged, and it is longer than the writer's, or lies on other bytes. So a power
+        // loss leaves more than recovery would take for torn by itself.
+        if let Some(Continuation { begin, .. }) = self.continuation {
+            let end = self.position().0;
+            let tear = |state: HardState| HardState { torn: [begin.0, state.torn[1].max(end)], ..state };
+            HardStateFile::update(&self.journal, &self.meta, tear)?;
         }
         let name = segment_name(self.number);
         match self.length {

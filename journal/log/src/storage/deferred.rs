@@ -1,8 +1,9 @@
 //! A write lane for tests, whose operations complete late and in any order, like those of a disk
 //! with a queue.
 //!
-//! An operation takes effect when it completes; a power cut before that loses all of it. Two writes
-//! in flight to the same block are a bug of the caller, and panic.
+//! An operation takes effect when it completes. Before that, a power cut loses all of it or, after
+//! `MemoryStorage::begin_power_cut`, any of its sectors. Two writes in flight to the same block are a bug of the caller,
+//! and panic.
 
 use super::lane::{BlockingLane, Completion, LogBytes, WriteLane};
 use super::{StorageError, StorageFile};
@@ -30,7 +31,7 @@ struct Pending<F> {
 
 /// A lane that completes its operations in a seeded random order.
 #[derive(Debug)]
-pub struct DeferredLane<F> {
+pub struct DeferredLane<F: SharedFile> {
     pending: Vec<Pending<F>>,
     random: u64,
     /// The number of unfinished operations in all lanes of the disk.
@@ -40,8 +41,13 @@ pub struct DeferredLane<F> {
 }
 
 /// If the process is killed, pending operations never take effect.
-impl<F> Drop for DeferredLane<F> {
+impl<F: SharedFile> Drop for DeferredLane<F> {
     fn drop(&mut self) {
+        for pending in &self.pending {
+            if let Operation::Write { offset, bytes } = &pending.operation {
+                pending.file.abandon_write(*offset, bytes);
+            }
+        }
         self.all_pending.fetch_sub(self.pending.len(), Ordering::Relaxed);
     }
 }
@@ -50,6 +56,8 @@ impl<F> Drop for DeferredLane<F> {
 pub trait SharedFile: StorageFile + Clone {
     /// A name that identifies the file, for detecting overlapping writes.
     fn name(&self) -> &str;
+    /// Handles a write that will never complete. If the disk is losing power, any of its sectors may arrive.
+    fn abandon_write(&self, offset: u64, bytes: &[u8]);
 }
 
 impl<F: SharedFile> DeferredLane<F> {
@@ -110,7 +118,7 @@ impl<F: SharedFile> DeferredLane<F> {
 
 /// The lane of in-memory storage.
 #[derive(Debug)]
-pub enum MemoryLane<F> {
+pub enum MemoryLane<F: SharedFile> {
     /// Operations complete at submission.
     Blocking(BlockingLane<F>),
     /// Operations complete later, in random order.

@@ -311,6 +311,10 @@ impl SharedFile for FaultyFile {
     fn name(&self) -> &str {
         &self.path
     }
+
+    fn abandon_write(&self, offset: u64, bytes: &[u8]) {
+        self.inner.abandon_write(offset, bytes);
+    }
 }
 
 impl StorageFile for FaultyFile {

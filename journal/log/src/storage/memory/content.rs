@@ -81,6 +81,10 @@ impl Content {
         &self.bytes
     }
 
+    pub fn is_losing_power(&self) -> bool {
+        self.disk.is_losing_power.load(std::sync::atomic::Ordering::Relaxed)
+    }
+
     /// Returns false if the file ends before `offset`.
     pub fn make_unreadable(&mut self, offset: usize) -> bool {
         if offset >= self.bytes.len() {

@@ -2,7 +2,7 @@
 
 use super::super::DiskSpace;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 /// More than any test writes.
 const SIZE_DEFAULT: u64 = 1 << 40;
@@ -22,6 +22,7 @@ pub(super) struct Disk {
     device: AtomicU64,
     /// The number of unfinished operations in such lanes.
     pub deferred: Arc<AtomicUsize>,
+    pub is_losing_power: AtomicBool,
 }
 
 impl Default for Disk {
@@ -35,6 +36,7 @@ impl Default for Disk {
             inode: AtomicU64::new(0),
             device: AtomicU64::new(0),
             deferred: Arc::default(),
+            is_losing_power: AtomicBool::new(false),
         }
     }
 }
@@ -53,6 +55,7 @@ impl Disk {
             inode: copy(&self.inode),
             device: copy(&self.device),
             deferred: Arc::default(),
+            is_losing_power: AtomicBool::new(false),
         }
     }
 

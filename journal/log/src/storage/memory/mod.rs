@@ -132,6 +132,11 @@ impl MemoryStorage {
         Self::on(self.disk.another(), |disk| guard(&self.directory).after_power_cut(disk, &mut keep))
     }
 
+    /// Call it before the lanes are dropped for a [`Self::power_cut`], so that it tears their writes in flight.
+    pub fn begin_power_cut(&self) {
+        self.disk.is_losing_power.store(true, Ordering::Relaxed);
+    }
+
     /// The files that survive a power cut at this moment, by their paths below this directory.
     pub fn synced_files(&self) -> BTreeMap<String, SyncedFile> {
         let mut files = BTreeMap::new();
@@ -343,6 +348,13 @@ impl MemoryFile {
 impl SharedFile for MemoryFile {
     fn name(&self) -> &str {
         &self.name
+    }
+
+    fn abandon_write(&self, offset: u64, bytes: &[u8]) {
+        if guard(&self.content).is_losing_power() {
+            // Nobody is left to receive an error.
+            let _ = self.write_unsynced(offset, bytes);
+        }
     }
 }
 

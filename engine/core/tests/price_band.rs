@@ -127,7 +127,8 @@ fn a_band_that_its_market_has_left_is_an_obstacle_until_orders_can_trade_again()
     }
 }
 
-/// Regression: hidden dust had every post-only order cancelled, so nothing moved the band, and the status showed nothing.
+/// Regression: hidden dust had every post-only order cancelled, so nothing moved the band, and the status showed
+/// nothing.
 #[test]
 fn trades_with_dust_do_not_hide_a_band_that_stops_all_takers() {
     for (side, opposite, market) in GAPS {

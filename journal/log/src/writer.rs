@@ -6,8 +6,8 @@
 //! them in order. A block that was not full is written again later with the same acknowledged bytes. Any error is
 //! final, because the content of the disk is then unknown.
 //!
-//! **Invariant:** apart from the writes in progress, a segment has only published batches, and zeros after them. Recovery
-//! relies on this to tell a torn write from damage.
+//! **Invariant:** apart from the writes in progress, a segment has only published batches, and zeros after them.
+//! Recovery relies on this to tell a torn write from damage.
 
 mod truncate;
 

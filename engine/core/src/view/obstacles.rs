@@ -15,8 +15,8 @@ pub enum Obstacle {
     NoReferencePrice,
     /// Its reference price has moved as far as it may without an operator.
     DriftLimit,
-    /// A displayed bid is at the upper edge of its band, or an offer at the lower one. Or the band has stopped an order,
-    /// and apart from dust the displayed orders of the other side are all outside it.
+    /// A displayed bid is at the upper edge of its band, or an offer at the lower one. Or the band has stopped an
+    /// order, and apart from dust the displayed orders of the other side are all outside it.
     BandEdge,
 }
 

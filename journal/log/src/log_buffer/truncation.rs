@@ -8,8 +8,8 @@
 //! | `Zeroed` | writer | writes the zeros over the dropped batches, and syncs them |
 //! | `None` | follower | accepts new batches |
 //!
-//! If the process dies before the zeros are on disk, a prefix of the old end is left; afterwards it is gone. No new batch
-//! is published in between, so the end is never a mixture of old and new batches.
+//! If the process dies before the zeros are on disk, a prefix of the old end is left; afterwards it is gone. No new
+//! batch is published in between, so the end is never a mixture of old and new batches.
 
 use crate::LogPosition;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};

@@ -13,8 +13,8 @@ use crate::{BatchView, LogPosition, LogTail};
 use std::ops::RangeInclusive;
 
 /// How far after a proven end of the log its remains can begin. They are batches that consensus has truncated and
-/// that were not zeroed, as before 0.4.0, and those are contiguous. The longest run of zeros among them is a zeroed header block, the rest of that batch, and a
-/// gap.
+/// that were not zeroed, as before 0.4.0, and those are contiguous. The longest run of zeros among them is a zeroed
+/// header block, the rest of that batch, and a gap.
 pub(super) const SEARCH_LENGTH: u64 = 4 << 20;
 const _: () = assert!(SEARCH_LENGTH > BLOCK_LENGTH + 2 * BATCH_LENGTH_MAX);
 /// How far after the start of its first incomplete batch the writes in progress can end.

@@ -2,8 +2,8 @@
 //! with a queue.
 //!
 //! An operation takes effect when it completes. Before that, a power cut loses all of it or, after
-//! `MemoryStorage::begin_power_cut`, any of its sectors. Two writes in flight to the same block are a bug of the caller,
-//! and panic.
+//! `MemoryStorage::begin_power_cut`, any of its sectors. Two writes in flight to the same block are a bug of the
+//! caller, and panic.
 
 use super::lane::{BlockingLane, Completion, LogBytes, WriteLane};
 use super::{StorageError, StorageFile};

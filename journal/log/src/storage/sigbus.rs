@@ -1,8 +1,9 @@
 //! Turns a read error in a mapped file, which the kernel reports as `SIGBUS`, into damaged bytes.
 //!
 //! The handler reads the pages around the fault again with direct I/O, because a large folio fails as a whole. Blocks
-//! that still fail after a second become [`UNREADABLE_BLOCK`]. The result replaces those pages of the mapping, and the access is
-//! repeated. The handler must stay async-signal-safe: only atomics and system calls, no lock and no allocation.
+//! that still fail after a second become [`UNREADABLE_BLOCK`]. The result replaces those pages of the mapping, and the
+//! access is repeated. The handler must stay async-signal-safe: only atomics and system calls, no lock and no
+//! allocation.
 #![allow(unsafe_code)]
 
 use super::UNREADABLE_BLOCK;

@@ -88,7 +88,8 @@ impl UringLane {
         let failed = |code| StorageError::from_code("submit a write to", &path, code);
         let entry = entry.user_data(slot as u64);
         // SAFETY: a write's memory lies in `self.source`'s mapping and in `self.memory[slot]`, which are kept until
-        // the operation has completed (`drop` waits); the kernel takes its own reference to the file at submission below.
+        // the operation has completed (`drop` waits); the kernel takes its own reference to the file at submission
+        // below.
         unsafe { self.ring.submission().push(&entry) }.map_err(|_| failed(libc::EBUSY))?;
         self.in_flight[slot] = Some(operation);
         loop {

@@ -34,7 +34,8 @@ enum Subcommands {
     Protocol(ClusterCommand),
     /// Check that all nodes have the same state and the same bytes for clients
     Digest,
-    /// List the records that only a node's `.cut` files or backup have; with --new, the messages that a forced promotion lost. Needs no running node
+    /// List the records that only a node's `.cut` files or backup have; with --new, the messages that a forced
+    /// promotion lost. Needs no running node
     Loss(LossArguments),
     /// Bring the machines of fenced nodes back as standbys, under new ids; prints a command for each of them
     Rejoin(RejoinArguments),

@@ -231,7 +231,7 @@ impl<D: Driver> Replica<D> {
         let node = self.node;
         let what = format!(
             "node {node} has applied records that its cluster has lost: the other nodes continued without them, after a disk fault or \
-             `lockstep cluster recover`. `lockstep cluster loss` lists them. To bring this machine back, run `lockstep cluster replace \
+             `lockstep cluster recover`. `lockstep cluster loss --new` with the leader's data lists them. To bring this machine back, run `lockstep cluster replace \
              {node}` on the cluster (docs/how-to/no-leader.md, \"A node is ahead of a recovered cluster\")"
         );
         Err(Fatal::new(ExitCode::Removed, what))

@@ -49,7 +49,7 @@ pub enum Finding {
     )]
     TailCut(Cut),
     /// The truncated bytes are a torn write (R34).
-    #[error("those bytes are the write that was in progress when the power failed; it was not acknowledged")]
+    #[error("those bytes look like a write that the power loss has torn, and nothing shows that it was acknowledged")]
     TornWrite,
     /// The log ends without a trace of batches that were synced (R35).
     #[error("batch {index} was committed and synced here, but the log ends before it: the disk has lost writes")]

@@ -2,6 +2,7 @@
 
 use crate::support::fixture::{BatchLocation, ClosedJournal, copy, killed, run_tool};
 use lockstep_journal::archive::{Archive, ContinuousBackup, set_archive_location};
+use lockstep_journal::directory::{HardState, HardStateFile};
 use lockstep_journal::storage::DirectStorage;
 use serde_json::Value;
 use std::fs;
@@ -62,6 +63,24 @@ fn lists_the_records_of_cut_files_that_the_log_lacks() {
     let (records, total) = loss(&fixture, &["{dir}"]);
     assert_eq!((records.len(), &total["incomplete"]), (removed.len(), &1.into()));
     assert_eq!((&records[0]["intact"], &records.last().unwrap()["intact"]), (&false.into(), &true.into()));
+
+    // Neither does a missing sector. Regression: only the records before it were listed.
+    bytes[batches[0].header.length() as usize..][..512].fill(0);
+    fs::write(&cut, &bytes).unwrap();
+    let (records, _) = loss(&fixture, &["{dir}"]);
+    assert!(records[0]["sequence"].is_null() && records.len() < removed.len(), "{}", records[0]);
+    assert!(text().contains("lacks at least"), "{}", text());
+}
+
+/// Regression: a node whose disk had dropped committed records printed an all-clear, because it had no copy of them.
+#[test]
+fn a_node_that_has_lost_data_says_so_even_without_a_copy() {
+    let fixture = copy(&killed());
+    let warns = || run_tool(fixture.directory.path(), &["cluster", "loss", "{dir}"]).out.contains("POSSIBLE DATA LOSS");
+    assert!(!warns());
+    let journal = DirectStorage::open(&fixture.journal()).unwrap();
+    HardStateFile::update(&journal, &fixture.meta(), HardState::with_lost_writes).unwrap();
+    assert!(warns());
 }
 
 #[test]

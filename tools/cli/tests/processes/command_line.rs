@@ -203,7 +203,6 @@ fn an_omitted_argument_selects_nothing_destructive() {
         ("admin define instrument --id 1 --tick-bands", "a value is required"),
         ("admin define session --id 1 --permitted-firms=", "`none`"),
         ("admin set-schedule AAPL --random-end 1s", "--trading"),
-        ("cluster loss old-data", "--after"),
     ] {
         let (code, text) = run_in(config.parent().expect("a directory"), "", line);
         assert!(code == 2 && text.contains(remedy), "{line}: {text}");

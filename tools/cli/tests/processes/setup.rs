@@ -398,7 +398,9 @@ fn a_lost_site_takes_over_again() {
     wait_until("the standby loses its leader", || machines.status("node-4").leader.is_none());
     let mut page = machines.page("Site A is lost");
     succeed(&mut page.next_in("node 4", &site_b));
-    succeed(&mut machines.page("Resume trading").next_in("any node", &site_b));
+    let mut resuming = machines.page("Resume trading");
+    succeed(&mut resuming.next_in("each node", &site_b));
+    succeed(&mut resuming.next_in("any node", &site_b));
     machines.trade("node-4");
     succeed(&mut shell("cp -r ../node-1/data old-data", &site_b));
     succeed(&mut page.next_in("node 4", &site_b));

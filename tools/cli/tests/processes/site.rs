@@ -178,7 +178,10 @@ fn two_site_runbooks_work_as_written() {
     assert!(printed.contains("node 4 is promoted") && printed.contains("admin enable --venue"), "{printed}");
     let shown = succeed(&mut cluster_command(&promoted, &["status"]));
     assert!(shown.contains("CANCEL-ONLY"), "{shown}");
-    succeed(&mut Page::open("Resume trading").next("any node", &promoted));
+    let mut resuming = Page::open("Resume trading");
+    let listed = succeed(&mut resuming.next("each node", &promoted));
+    assert!(listed.contains("add --new"), "{listed}");
+    succeed(&mut resuming.next("any node", &promoted));
 
     // Only the disk was recovered. No later batch records the commit of its last batches.
     let copy = promoted.path.join("old-data");

@@ -16,6 +16,7 @@ use lockstep_feed::order_tracker::OrderTracker;
 use lockstep_journal::archive::{
     Archive, ArchiveKind, LayeredStorage, MANIFEST_NAME, archive_location, is_archive_absent,
 };
+use lockstep_journal::directory::Evidence;
 use lockstep_journal::reader::{JournalReader, ReadOptions};
 use lockstep_journal::segment::segment_number;
 use lockstep_journal::storage::{DirectStorage, Storage};
@@ -136,9 +137,21 @@ struct Batch {
 }
 
 impl Batch {
-    fn records(&self) -> impl Iterator<Item = Record<'_>> {
-        let first = Record::parse(zerocopy::IntoBytes::as_bytes(&self.body[..])).ok();
-        std::iter::successors(first, |(_, rest)| Record::parse(rest).ok()).map(|(record, _)| record)
+    /// Its records, each with its sequence if that is known. After damage, it searches for the next known record.
+    fn records(&self) -> Vec<(Option<u64>, Record<'_>)> {
+        let mut rest = zerocopy::IntoBytes::as_bytes(&self.body[..]);
+        let mut sequence = self.header.map(|header| header.first_sequence);
+        let mut records = Vec::new();
+        while !rest.is_empty() {
+            match Record::parse(rest) {
+                Ok((record, next)) if sequence.is_some() || fields::body(&record).is_some() => {
+                    records.push((sequence, record));
+                    (sequence, rest) = (sequence.map(|it| it.saturating_add(1)), next);
+                }
+                _ => (sequence, rest) = (None, &rest[size_of::<u64>()..]),
+            }
+        }
+        records
     }
 }
 
@@ -152,8 +165,7 @@ fn scan(bytes: &[u8], log: &mut Log<'_>) -> Vec<Batch> {
         let next = starts.find_map(|at| Some((at, BatchHeader::decode(&bytes[at..]).ok().filter(|_| at >= end)?)));
         let between = &bytes[end.min(bytes.len())..next.map_or(bytes.len(), |(at, _)| at)];
         if !all_zero(between) {
-            let body = words(between.get(BATCH_HEADER_LENGTH..).unwrap_or_default());
-            batches.push(Batch { header: None, body, is_intact: false });
+            batches.push(Batch { header: None, body: words(between), is_intact: false });
         }
         let Some((at, header)) = next else {
             return batches;
@@ -231,9 +243,27 @@ pub fn list(
         }
     }
     failure.map_or(Ok(()), Err)?;
-    let Totals { records, committed, incomplete } = totals;
+    print_totals(log, sources, &totals, firm, json, out)
+}
+
+fn print_totals(
+    log: &OpenedJournal,
+    sources: &[Source],
+    &Totals { records, committed, incomplete }: &Totals,
+    firm: Option<&str>,
+    json: bool,
+    out: &mut impl Write,
+) -> Result<(), Failure> {
+    let stored = log.hard_state.as_ref().map(|load| load.state).unwrap_or_default();
+    let has_known_loss = stored.loss_term != 0 || stored.evidence() != Evidence::default();
     if json {
-        let total = json!({"type": "total", "records": records, "committed": committed, "incomplete": incomplete});
+        let total = json!({
+            "type": "total",
+            "records": records,
+            "committed": committed,
+            "incomplete": incomplete,
+            "possible_data_loss": has_known_loss,
+        });
         return Ok(writeln!(out, "{total}")?);
     }
     if records + incomplete == 0 {
@@ -241,18 +271,30 @@ pub fn list(
         let backup = if sources.len() > cuts { "a backup" } else { "no backup" };
         let whose = if firm.is_some() { " of this firm" } else { "" };
         let cuts = counted(cuts as u64, "`.cut` file");
-        return Ok(writeln!(out, "Searched {cuts} and {backup}: there is no record{whose} that the log lacks.")?);
+        writeln!(out, "Searched {cuts} and {backup}: they have no record{whose} that the log lacks.")?;
+    } else {
+        let at_least = if incomplete > 0 { "at least " } else { "" };
+        let lacking = counted(records, "record");
+        writeln!(out, "The log lacks {at_least}{lacking}. These files show that {committed} were committed.")?;
     }
-    writeln!(
-        out,
-        "The log lacks {}, of which {committed} are known to have been committed.",
-        counted(records, "record")
-    )?;
     if records > committed || incomplete > 0 {
         writeln!(
             out,
             "No client was answered for an `uncertain` record, unless the node reported possible data loss then: power losses and \
              failovers cut such records routinely. A `damaged` record may have wrong values."
+        )?;
+    }
+    if has_known_loss {
+        writeln!(
+            out,
+            "THIS NODE HAS SEEN POSSIBLE DATA LOSS, now or earlier. Records that a disk has dropped may have no copy, and cannot be \
+             listed: have the participants reconcile."
+        )?;
+    }
+    if stored.membership.is_cluster() {
+        writeln!(
+            out,
+            "To list what this log has and its cluster has lost, add --new with the leader's data directory."
         )?;
     }
     Ok(())
@@ -295,13 +337,12 @@ impl<'a> Printer<'a> {
         for batch in batches {
             let is_committed = batch.header.is_some_and(|header| header.index <= commit_index);
             let mut count = 0;
-            for record in batch.records() {
+            for (sequence, record) in batch.records() {
                 count += 1;
                 let (firm, _) = self.names.participant(record.header().source.session.0);
                 if self.firm.is_none_or(|only| only.eq_ignore_ascii_case(&firm)) {
                     totals.records += 1;
                     totals.committed += u64::from(is_committed);
-                    let sequence = batch.header.map(|header| header.first_sequence + count - 1);
                     writeln!(out, "{}", self.line(source, batch, sequence, &record, is_committed))?;
                 }
             }

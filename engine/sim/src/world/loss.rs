@@ -378,8 +378,9 @@ mod tests {
             }
             panic!("no violation: {:#?}", world.trace.last_events());
         };
-        // After a false proof the clients keep their sessions, so one of them may miss a message first.
-        let violation = (1..=10).map(violation_of).find(|it| it.invariant != Invariant::Durability).expect("another");
+        // After a false proof the clients keep their sessions, so one of them may notice the loss first.
+        let is_noticed = |it: &Violation| [Invariant::Durability, Invariant::Streams].contains(&it.invariant);
+        let violation = (1..=30).map(violation_of).find(|it| !is_noticed(it)).expect("clients always notice first");
         assert_eq!(violation.invariant, Invariant::DataLoss, "{violation}");
         violation.what
     }

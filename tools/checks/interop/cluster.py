@@ -152,10 +152,10 @@ class Processes:
     def log(self, name):
         return (self.directory / f"{name}.log").read_text()
 
-    async def run(self, *words, **options):
+    async def run(self, *words, timeout=WAIT_SECONDS_MAX, **options):
         """Returns a command's output. The event loop keeps running, because the clients need it."""
         done = await asyncio.to_thread(subprocess.run, words, cwd=self.directory, capture_output=True, text=True,
-                                       timeout=WAIT_SECONDS_MAX, **options)
+                                       timeout=timeout, **options)
         assert done.returncode == 0, f"{words} exited with {done.returncode}: {done.stdout}{done.stderr}"
         return done.stdout
 

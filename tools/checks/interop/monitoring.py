@@ -28,6 +28,8 @@ TOKEN = os.urandom(24).hex()
 # What Grafana substitutes for the dashboard's variables.
 VARIABLES = {"$cluster": "production", "$__rate_interval": "10s"}
 HEALTHY_SECONDS = 8
+# They compute for about 15 s, and much longer on a loaded host.
+RULE_TESTS_SECONDS_MAX = 300
 # This alert asserts a time, which a loaded test host may miss. Only its unit test covers it.
 TIMED = "LockstepHighLatency"
 
@@ -178,7 +180,7 @@ class Site(Processes):
 
 async def rules_pass_their_unit_tests(site):
     await site.run("promtool", "check", "rules", "--lint-fatal", SHIPPED / "alerts.yml")
-    await site.run("promtool", "test", "rules", SHIPPED / "alerts_test.yml")
+    await site.run("promtool", "test", "rules", *sorted(SHIPPED.glob("*_test.yml")), timeout=RULE_TESTS_SECONDS_MAX)
 
 
 async def prometheus_scrapes_a_loaded_cluster(site):

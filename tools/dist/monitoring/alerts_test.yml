@@ -1,4 +1,4 @@
-# Unit tests of alerts.yml: promtool test rules alerts_test.yml
+# Unit tests of alerts.yml: promtool test rules alerts_test.yml alerts_day_test.yml
 #
 # In the test of an alert, the clusters named `bad…` must raise it. Every other cluster is a near miss, and must not.
 # Samples are 15 s apart: `1x8 0x40` is 1 for two minutes, then 0 for ten.
@@ -667,18 +667,6 @@ tests:
         exp_samples:
           - { labels: '{cluster="bad"}', value: 1 }
           - { labels: '{cluster="bad-state"}', value: 1 }
-
-  - name: LockstepFixStillDraining
-    interval: 4m
-    input_series:
-      - { series: 'lockstep_fix_sessions{cluster="bad",instance="bad-1",job="lockstep-fix",draining="7"}', values: 1x400 }
-      - { series: 'lockstep_fix_sessions{cluster="overnight",instance="overnight-1",job="lockstep-fix",draining="7"}', values: 1x300 }
-      - { series: 'lockstep_fix_sessions{cluster="serving",instance="serving-1",job="lockstep-fix"}', values: 1x400 }
-    promql_expr_test:
-      - expr: group by (cluster) (max_over_time(ALERTS{alertname="LockstepFixStillDraining",alertstate="firing"}[1h]))
-        eval_time: 26h
-        exp_samples:
-          - { labels: '{cluster="bad"}', value: 1 }
 
   - name: a gateway raises no alert of a node
     interval: 15s

@@ -5,7 +5,10 @@ use lockstep_runtime::counters::{COUNTERS, MetricType};
 use std::collections::BTreeSet;
 
 const RULES: &str = include_str!("../../../dist/monitoring/alerts.yml");
-const RULE_TESTS: &str = include_str!("../../../dist/monitoring/alerts_test.yml");
+const RULE_TESTS: &str = concat!(
+    include_str!("../../../dist/monitoring/alerts_test.yml"),
+    include_str!("../../../dist/monitoring/alerts_day_test.yml")
+);
 const DASHBOARD: &str = include_str!("../../../dist/monitoring/dashboard.json");
 const RUNBOOK: &str = include_str!("../../../../docs/reference/alerts.md");
 /// A test of the translator checks that this page has all its metrics.

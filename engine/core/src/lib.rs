@@ -93,6 +93,7 @@ pub use state::guard::{FirmCount, GUARD_FIRMS_MAX, GUARDS_MAX, Guard, Guarded, G
 pub use state::handover::Handover;
 pub use state::instrument_limits::InstrumentLimits;
 pub use state::machine::{Counters, StateMachine};
+pub use state::member::BACK_OUT_COMMAND;
 pub use state::member::{FEATURES_MAX, MEMBERS_MAX, Member, supported_features};
 pub use state::order_rule::{RULES_MAX, RuleStatus, StoredRule};
 pub use state::registry::{Feature, FeatureType, REGISTRY};

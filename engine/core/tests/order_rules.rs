@@ -524,6 +524,39 @@ fn the_day_update_runs_at_a_roll_and_an_opening_but_not_when_a_date_is_reopened(
     assert_eq!([venue.state(), venue.firm_state(1)], ["1: prints=0 volume=0 days=2", "orders=2 bought=0"]);
 }
 
+/// Regression: after a reopening, SEC Rule 201 compared with the close of the same date.
+#[test]
+fn the_previous_close_outlasts_a_reopening_and_follows_the_next_date() {
+    const RULE: &str = "version 2 state seen: number = 0 next seen = if has_previous_close then previous_close else 0";
+    for (is_corrected, after_reopening) in [(false, "1: seen=0.9"), (true, "1: seen=1")] {
+        let mut venue = Venue::with(RULE);
+        let mut epochs = 2..;
+        let mut trade = |venue: &mut Venue, price| {
+            let epoch = epochs.next().unwrap();
+            let order = |side: u8| command(1, epoch, enter(side.into(), side, 1, price));
+            venue.driver.send(&[login(1, &USERS[0], 1), order(b'B'), order(b'S')]);
+            venue.state()
+        };
+        trade(&mut venue, 10_000);
+        venue.apply(close_day());
+        venue.apply(open_day(20_250_103));
+        if is_corrected {
+            ["corrections_0_3", "corrections_0_4"].into_iter().for_each(|name| venue.apply(activate(name, 1)));
+        }
+        assert_eq!(trade(&mut venue, 9_000), "1: seen=1");
+        let mut reopening = open_day(20_250_103);
+        if let Request::DayOpen(body) = &mut reopening.request {
+            body.session_name = *b" 20250103B";
+        }
+        venue.apply(close_day());
+        venue.apply(reopening);
+        assert_eq!(trade(&mut venue, 8_000), after_reopening);
+        venue.apply(close_day());
+        venue.apply(open_day(20_250_104));
+        assert_eq!(trade(&mut venue, 7_000), "1: seen=0.8");
+    }
+}
+
 #[test]
 fn a_firm_keeps_its_state_under_a_new_code_and_a_new_firm_begins_with_the_initial_one() {
     let mut venue = Venue::with(TALLY);

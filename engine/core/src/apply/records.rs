@@ -7,6 +7,7 @@ use crate::matching::outbox::Outbox;
 use crate::matching::staging::{is_definition, is_staged};
 use crate::state::bounds::Bounds;
 use crate::state::machine::StateMachine;
+use crate::state::member::BACK_OUT_COMMAND;
 use lockstep_record::command::{
     AccountQuery, ActivateFeature, BreakTrade, CancelOrder, CommitDefinition, ConfirmFeature, DayClose, DayOpen,
     DayRoll, DefineFirm, DefineInstrument, DefineRule, DefineSession, DisableEntry, Disconnect, EnableEntry,
@@ -166,6 +167,13 @@ impl StateMachine {
             Kind::HANDOVER => self.operator::<Handover, S>(record, out, Self::set_handover),
             Kind::SET_MEMBERS => self.operator::<SetMembers, S>(record, out, Self::set_members),
             Kind::REPORT_MEMBER => self.operator::<ReportMember, S>(record, out, Self::report_member),
+            Kind::CLUSTER_COMMAND => {
+                let command = record.parts().find(PartTag::COMMAND);
+                if command.is_some_and(|part| part.value.starts_with(BACK_OUT_COMMAND.as_bytes())) {
+                    self.back_out_index = self.position.index;
+                }
+                self.unknown(record, out)
+            }
             Kind::SKIP_RECORD => self.operator::<SkipRecord, S>(record, out, Self::skip_record),
             Kind::ACTIVATE_FEATURE => self.fallible_command::<ActivateFeature, S>(record, out, Self::activate_or_defer),
             Kind::CONFIRM_FEATURE => self.fallible_command::<ConfirmFeature, S>(record, out, Self::confirm_feature),
@@ -195,6 +203,13 @@ impl StateMachine {
             Kind::FINALISE_FEATURE => self.operator::<FinaliseFeature, S>(record, out, Self::finalise_or_defer),
             _ => self.unknown(record, out),
         }
+    }
+
+    /// The last batch with a [`BACK_OUT_COMMAND`] that this process has applied; 0 = none.
+    /// It is no part of the state, so a snapshot does not have it.
+    #[inline]
+    pub fn back_out_index(&self) -> lockstep_record::LogIndex {
+        self.back_out_index
     }
 
     /// If the first record of a term starts a timeline, applies it and returns the remaining

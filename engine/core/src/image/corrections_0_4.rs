@@ -13,6 +13,7 @@ impl StateMachine {
     pub(super) fn write_corrections_0_4(&self, writer: &mut Writer<'_>) {
         for id in self.instruments.defined() {
             walk_band(writer, &mut self.instruments.phase(id).band.clone());
+            writer.i32(&mut self.instruments.phase(id).close_before_date.0.clone());
         }
         walk_firm_defaults(writer, &mut self.firm_defaults());
         writer.flag(&mut self.suspension.is_some());
@@ -30,6 +31,7 @@ impl StateMachine {
         for id in (1..self.instruments.id_end()).map(Locate) {
             if self.instruments.is_defined(id) {
                 walk_band(reader, &mut self.instruments.phase_mut(id).band);
+                reader.i32(&mut self.instruments.phase_mut(id).close_before_date.0);
                 self.arm(id);
             }
         }

@@ -98,7 +98,8 @@ pub(super) fn walk_phase(walk: &mut impl Walk, phase: &mut Phase) {
         parameters,
         reference_price,
         recentred_at,
-        band: _, // written by write_corrections_0_4
+        band: _,              // written by write_corrections_0_4
+        close_before_date: _, // written by write_corrections_0_4
         contract,
         call: _, // written level by level after the instrument's own book
         close: _,

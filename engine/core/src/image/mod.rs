@@ -214,8 +214,9 @@ impl StateMachine {
             random_seed,
             last,
             counters,
-            digest: _,  // written by write_image
-            stopped: _, // such a state is never written
+            digest: _,         // written by write_image
+            stopped: _,        // such a state is never written
+            back_out_index: _, // belongs to the process, not to the log
         } = self;
         writer.section(Section::Venue);
         walk_bounds(writer, &mut bounds.clone());

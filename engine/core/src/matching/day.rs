@@ -154,6 +154,7 @@ impl StateMachine {
         }
         self.end_retired_values(out);
         if is_next {
+            self.keep_previous_closes();
             self.change_due_features(true, out);
             self.begin_rule_day();
         }

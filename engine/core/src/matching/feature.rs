@@ -476,6 +476,7 @@ impl StateMachine {
         }
         if feature.number == CORRECTIONS_0_4 && (before, after) == (0, 1) {
             self.adopt_markers();
+            self.keep_previous_closes();
         }
         if feature.number == CORRECTIONS_0_4 && after == 0 {
             self.remove_corrections_0_4_state();

@@ -11,6 +11,9 @@ use lockstep_record::command::ArchivedModifyOrder;
 use lockstep_record::event::{CancelReason, Event, EventSink, Modified};
 use lockstep_record::{Quantity, SessionId};
 
+/// Tests with real processes build a wrong release by changing the last byte in a copy of a debug binary.
+static WRONG_RELEASE: [u8; 26] = *b"lockstep:ignore-modifies=0";
+
 impl StateMachine {
     pub(crate) fn modify_order<S: EventSink>(
         &mut self,
@@ -21,7 +24,8 @@ impl StateMachine {
     ) {
         let owner = owner(session, options.user_ref_idx);
         let slot = self.pool.find(owner, body.user_ref_num.to_native());
-        if slot == NONE || options.faulty {
+        let is_wrong_release = cfg!(debug_assertions) && core::hint::black_box(&WRONG_RELEASE).ends_with(b"1");
+        if slot == NONE || options.faulty || is_wrong_release {
             self.counters.silent += 1;
             return;
         }

@@ -130,7 +130,7 @@ impl StateMachine {
             quantity_exponent: scale.quantity_exponent(),
             symbol: instrument.symbol,
             time_ns: self.position.timestamp.0,
-            previous_close: instrument.statistics.previous_close_price.get(),
+            previous_close: self.close_before_day(id).get(),
             ..Inputs::default()
         }
     }

@@ -91,6 +91,26 @@ impl StateMachine {
         }
     }
 
+    /// Sets each instrument's `close_before_date`. Call it when a later date begins, and when the feature
+    /// `corrections_0_4` is activated.
+    pub(super) fn keep_previous_closes(&mut self) {
+        for id in (1..self.instruments.id_end()).map(Locate) {
+            let close = self.instruments.get(id).statistics.previous_close_price;
+            self.instruments.phase_mut(id).close_before_date = close;
+        }
+    }
+
+    /// The close of the last day that had one. Without the feature `corrections_0_4`, and while no day is open, that
+    /// can be a close of the current date.
+    #[inline]
+    pub(crate) fn close_before_day(&self, id: Locate) -> OptionalPrice {
+        if self.features.corrections_0_4 && self.day.open {
+            self.instruments.phase(id).close_before_date
+        } else {
+            self.instruments.get(id).statistics.previous_close_price
+        }
+    }
+
     /// Resets an instrument's daily statistics. The previous close becomes its reference price, unless that is newer
     /// or centres a band.
     pub(super) fn begin_statistics(&mut self, id: Locate) {

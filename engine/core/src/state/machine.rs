@@ -202,6 +202,8 @@ pub struct StateMachine {
     pub(crate) digest: Digest,
     /// True if a batch failed half-way. The state must then not be used.
     pub(crate) stopped: bool,
+    /// See [`Self::back_out_index`].
+    pub(crate) back_out_index: LogIndex,
 }
 
 impl StateMachine {
@@ -254,6 +256,7 @@ impl StateMachine {
             counters: Counters::default(),
             digest: Digest::START,
             stopped: false,
+            back_out_index: LogIndex(0),
         }
     }
 }

@@ -8,6 +8,10 @@ use crate::state::bounds::Capacity;
 use crate::state::registry::{Feature, REGISTRY};
 use lockstep_record::command::{ActivateFeature, ReportMember, SetMembers};
 
+/// The start of the text of a `ClusterCommand` record after which a backed-out release applies nothing. The record
+/// changes no state.
+pub const BACK_OUT_COMMAND: &str = "back_out ";
+
 /// Maximum number of nodes: voters, outgoing voters and learners.
 pub const MEMBERS_MAX: usize = 21;
 /// Maximum number of features in a report.

@@ -282,6 +282,9 @@ pub(crate) struct Phase {
     /// path.
     pub recentred_at: Option<u32>,
     pub band: BandState,
+    /// The official close before the current date. Unlike the one in the statistics, it outlasts a close after which
+    /// the date is reopened. Valid only with the feature `corrections_0_4`.
+    pub close_before_date: OptionalPrice,
     pub contract: Contract,
     /// Auction-only orders for the current or the next auction.
     pub call: Book,
@@ -303,6 +306,7 @@ impl Phase {
             reference_price: OptionalPrice::NONE,
             recentred_at: None,
             band: BandState::NONE,
+            close_before_date: OptionalPrice::NONE,
             contract: Contract { expires_at: None, settlement_price: None },
             call: Book::new(BookKind::Call.book_id(id)),
             close: Book::new(BookKind::Close.book_id(id)),

@@ -254,6 +254,12 @@ impl StateMachine {
         defined.then(|| self.instruments.get(id).statistics)
     }
 
+    /// [`Self::statistics`], with the previous close that order rules read. The two differ on a reopened day.
+    pub fn statistics_of_date(&self, id: InstrumentId) -> Option<Statistics> {
+        let statistics = self.statistics(id)?;
+        Some(Statistics { previous_close_price: self.close_before_day(self.instruments.locate(id)), ..statistics })
+    }
+
     /// Collars and auction parameters in an instrument's definition.
     pub fn auction_parameters(&self, id: InstrumentId) -> Option<AuctionParameters> {
         let id = self.instruments.locate(id);

@@ -87,7 +87,7 @@ fn details(machine: &StateMachine, id: InstrumentId) -> Option<Details> {
         listing: machine.instrument(id)?,
         auction: machine.auction(id)?,
         collars: machine.collars(id),
-        statistics: machine.statistics(id)?,
+        statistics: machine.statistics_of_date(id)?,
     })
 }
 
@@ -173,7 +173,7 @@ type Day = ([u8; 8], Scale, Statistics);
 
 fn day_of(machine: &StateMachine, id: InstrumentId) -> Option<Day> {
     let instrument = machine.instrument(id)?;
-    Some((instrument.symbol, instrument.scale, machine.statistics(id)?))
+    Some((instrument.symbol, instrument.scale, machine.statistics_of_date(id)?))
 }
 
 pub async fn statistics(

@@ -329,6 +329,7 @@ fn every_field_of_corrections_0_4_changes_the_hash() {
         |m| phase(m).band.auction_from.0 += 1,
         |m| phase(m).band.has_stopped[0] = true,
         |m| phase(m).band.has_stopped[1] = true,
+        |m| phase(m).close_before_date.0 += 1,
         |m| m.sessions.firm_defaults.open_orders_max += 1,
         |m| m.sessions.firm_defaults.self_trade_mode = b'O',
         |m| _ = suspension(m),

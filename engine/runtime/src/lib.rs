@@ -24,6 +24,7 @@ pub mod histogram;
 pub mod host_memory;
 pub mod host_port;
 pub mod housekeeping;
+pub mod injected;
 pub mod keyed_hash;
 pub mod mlock;
 pub mod notation;

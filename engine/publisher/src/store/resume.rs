@@ -159,12 +159,13 @@ impl<S: Storage> FeedStore<S> {
     }
 }
 
-/// The points after which the journal has the whole log, newest first.
+/// The points from the replay floor on after which the journal has the whole log, newest first.
 fn starts<S: Storage>(journal: &S, meta: &JournalMeta) -> Result<Vec<Start>, StoreError> {
     let indices = snapshot::list(journal)?;
     // A journal without a batch continues its newest snapshot.
     let newest = indices.last().copied().unwrap_or(0);
     let index_min = oldest_index(journal, meta)?.map_or(newest, |oldest| oldest.saturating_sub(1));
+    let index_min = index_min.max(snapshot::floor(journal)?);
     let snapshots = indices.into_iter().rev().filter_map(|index| {
         let file = SnapshotFile::open(journal, index, meta.cluster_id).ok()?;
         Some(Start {

@@ -2,7 +2,7 @@
 //! (docs/reference/journal-format.md, rows R21 to R27).
 
 use crate::replay::Replayer;
-use crate::snapshot::{LoadedSnapshot, STREAMS_TAG, Unusable, load};
+use crate::snapshot::{LoadedSnapshot, STREAMS_TAG, Unusable, check_no_floor, load};
 use crate::streams::DayStreams;
 use lockstep_core::{Capacity, StateMachine};
 use lockstep_journal::directory::JournalMeta;
@@ -52,7 +52,8 @@ fn rebuild_from<S: Storage>(
     report: &dyn Fn(&str),
 ) -> Result<u64, Fatal> {
     let first = first.unwrap_or(0);
-    let indices = snapshot::list(storage).map_err(|e| storage_fatal(&e))?;
+    let floor = snapshot::floor(storage).map_err(|e| storage_fatal(&e))?;
+    let indices = snapshot::list_from_floor(storage).map_err(|e| storage_fatal(&e))?;
     // Newest first, opened lazily: usually only the first is needed.
     let snapshots = || {
         indices.iter().rev().filter_map(|index| {
@@ -66,7 +67,7 @@ fn rebuild_from<S: Storage>(
         return Ok(u64::MAX);
     };
     for day in streams.incomplete_days(newest.day())? {
-        let mut from = (first == 0).then_some(0);
+        let mut from = (first == 0 && floor == 0).then_some(0);
         for (index, marks) in snapshots() {
             let its_day = marks.day().directory();
             if its_day == day {
@@ -102,7 +103,7 @@ fn choose_at_most<S: Storage>(
     let mut cause = None;
     // The last batch that is known to have opened or rolled a day.
     let mut day_index = 0;
-    let indices = snapshot::list(storage).map_err(|e| storage_fatal(&e))?;
+    let indices = snapshot::list_from_floor(storage).map_err(|e| storage_fatal(&e))?;
     for index in indices.into_iter().rev() {
         let opened = SnapshotFile::open(storage, index, meta.cluster_id);
         if let Ok(file) = &opened {
@@ -141,6 +142,9 @@ fn choose_at_most<S: Storage>(
             }
             Ok(Err(fatal)) => return Err(fatal),
         }
+    }
+    if let Err(fatal) = check_no_floor(storage) {
+        return Err(cause.unwrap_or(fatal));
     }
     from_log_start(first, meta, capacity, witness_index, cause)
 }

@@ -62,6 +62,13 @@ impl<S: Storage> Rebuild<S> {
                 (replayer, sink, LogTail::EMPTY, meta.timeline_id)
             }
         };
+        match snapshot::floor(&parts.journal) {
+            Ok(floor) if from.index >= floor => {}
+            Ok(floor) => {
+                return Some(Err(format!("the release that applied the log up to batch {floor} was backed out")));
+            }
+            Err(error) => return Some(Err(error.to_string())),
+        }
         let options = ReadOptions { from, ..ReadOptions::ALL };
         let exclusions = Exclusions::read(&parts.journal).map_err(|fatal| fatal.message);
         Some(exclusions.map(|exclusions| Self {

@@ -10,6 +10,7 @@ use lockstep_journal::snapshot::{self, SnapshotError, SnapshotFile, SnapshotHead
 use lockstep_journal::storage::{Storage, StorageError};
 use lockstep_journal::stream::StreamMarks;
 use lockstep_journal::{ClusterId, LogTail, TimelineId};
+use lockstep_pipeline::journal::storage_fatal;
 use lockstep_pipeline::poison::mark;
 use lockstep_record::event::{Control, Delivery, Event, EventSink};
 use lockstep_record::{Record, Sequence};
@@ -277,6 +278,22 @@ fn agree(marks: &StreamMarks, machine: &StateMachine) -> bool {
     all_known && ((none_kept && !day.open) || (name_is_same && machine.sessions().all(same)))
 }
 
+/// For a replay that has found no usable snapshot: fails if it must not begin at the start of the log either.
+pub fn check_no_floor<S: Storage>(storage: &S) -> Result<(), Fatal> {
+    let floor = snapshot::floor(storage).map_err(|e| storage_fatal(&e))?;
+    if floor == 0 {
+        return Ok(());
+    }
+    let what = format!(
+        "a release was backed out after batch {floor}, and no snapshot from there on is usable. This release may replay the \
+         earlier batches differently: replace this node. If it is the last copy, remove {}/{} and start it; a difference is \
+         then reported (docs/how-to/wrong-release.md)",
+        storage.describe(),
+        snapshot::floor_name(floor)
+    );
+    Err(Fatal::new(ExitCode::JournalDamaged, what))
+}
+
 /// Loads the newest usable snapshot, for callers that do not need stream files. `report` is called
 /// for each unusable one.
 pub fn open_newest<S: Storage>(
@@ -285,7 +302,7 @@ pub fn open_newest<S: Storage>(
     capacity: Capacity,
     report: &mut dyn FnMut(&Unusable),
 ) -> Result<Option<LoadedSnapshot>, StorageError> {
-    for index in snapshot::list(storage)?.into_iter().rev() {
+    for index in snapshot::list_from_floor(storage)?.into_iter().rev() {
         let file = SnapshotFile::open(storage, index, cluster_id).map_err(Unusable::from);
         match file.and_then(|file| load(&file, capacity)) {
             Ok(loaded) => return Ok(Some(loaded)),

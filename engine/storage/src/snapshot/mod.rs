@@ -18,10 +18,11 @@ mod trial;
 pub use agent::{SnapshotAgent, SnapshotRequest};
 pub use backoff::Backoff;
 pub use content::{
-    FEED_TAG, LoadedSnapshot, STREAMS_TAG, StreamMarkSink, Unusable, load, open_newest, read_checkpoint, save,
+    FEED_TAG, LoadedSnapshot, STREAMS_TAG, StreamMarkSink, Unusable, check_no_floor, load, open_newest,
+    read_checkpoint, save,
 };
 pub use coverage::{EndedDay, MessageTypes};
-pub use process::{FollowOptions, follow, take};
+pub use process::{FollowOptions, follow, take, take_floor};
 pub(super) use roll::RollSnapshots;
 pub use shadow::Shadow;
 pub use sink::SnapshotSink;

@@ -11,11 +11,11 @@ use lockstep_journal::directory::{HardStateLoad, JournalMeta, read_meta};
 use lockstep_journal::journal::own_log_buffer;
 use lockstep_journal::log_buffer::ObservedLogBuffer;
 use lockstep_journal::reader::{JournalReader, ReadOptions};
-use lockstep_journal::snapshot::SnapshotHeader;
+use lockstep_journal::snapshot::{self, SnapshotHeader};
 use lockstep_journal::storage::Storage;
 use lockstep_journal::{BootId, LogTail};
-use lockstep_pipeline::journal::{directory_fatal, read_fatal};
-use lockstep_runtime::fatal::Fatal;
+use lockstep_pipeline::journal::{directory_fatal, read_fatal, storage_fatal};
+use lockstep_runtime::fatal::{ExitCode, Fatal};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -103,6 +103,21 @@ pub fn take<S: Storage>(
         return Ok(None);
     }
     shadow.save().map(Some)
+}
+
+/// Takes the snapshot after exactly batch `index`, the last one that a backed-out release applies. Removes its later
+/// snapshots, which the snapshot agent may have written because it runs ahead of the engine. The node must be stopped.
+pub fn take_floor<S: Storage>(storage: &S, index: u64, report: &mut dyn FnMut(&str)) -> Result<(), Fatal> {
+    let meta = read_meta(storage).map_err(|e| directory_fatal(&e))?;
+    let later = snapshot::list(storage).map_err(|e| storage_fatal(&e))?.into_iter().filter(|it| *it > index);
+    later.rev().try_for_each(|it| storage.delete(&snapshot::snapshot_name(it))).map_err(|e| storage_fatal(&e))?;
+    let mut shadow = start_shadow(storage, &meta, report)?;
+    while shadow.follow(index, BATCHES_MAX)? > 0 {}
+    if shadow.tail().index != index {
+        let what = format!("the log ends after batch {}, before batch {index}", shadow.tail().index);
+        return Err(Fatal::new(ExitCode::Incomplete, what));
+    }
+    if shadow.last_saved() == index { Ok(()) } else { shadow.save().map(drop) }
 }
 
 /// Follows the log and takes snapshots until `stop` returns true. A failed snapshot is reported and

@@ -3,7 +3,7 @@
 //! It never applies an uncommitted batch, and its snapshots never cover more than what is durable. It compares its
 //! digests with those in the log, and writes no snapshot if they differ, or if the ledger does not conserve its assets.
 
-use super::content::{LoadedSnapshot, StreamMarkSink, Unusable, load, open_newest, save};
+use super::content::{LoadedSnapshot, StreamMarkSink, Unusable, check_no_floor, load, open_newest, save};
 use super::sink::SnapshotSink;
 use crate::replay::Replayer;
 use lockstep_core::{Capacity, StateMachine};
@@ -18,11 +18,14 @@ use lockstep_journal::{LogTail, TimelineId};
 use lockstep_pipeline::journal::{read_fatal, storage_fatal};
 use lockstep_pipeline::poison::Exclusions;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
+use lockstep_runtime::injected;
 use std::cmp::Reverse;
 
 #[derive(Debug)]
 pub struct Shadow<S: Storage> {
     storage: S,
+    /// Where it writes snapshots.
+    target: S,
     meta: JournalMeta,
     replayer: Replayer,
     sink: SnapshotSink,
@@ -51,13 +54,14 @@ impl<S: Storage> Shadow<S> {
 
     /// Starts as early as the segments allow, but not before the log time `since_ns`: at the beginning of the log, or
     /// else from the oldest usable snapshot. If all of those are before `since_ns`, it starts from the latest of them.
+    /// It never starts before the [replay floor](snapshot::floor).
     pub fn start_since(storage: &S, meta: &JournalMeta, capacity: Capacity, since_ns: u64) -> Result<Self, Fatal> {
         let first = first_segment(storage)?;
-        if first == 0 && begins_since(storage, meta, since_ns)? {
+        if first == 0 && check_no_floor(storage).is_ok() && begins_since(storage, meta, since_ns)? {
             return Self::after(storage, meta, capacity, None);
         }
         let mut what = format!("the log is trimmed to segment {first}, and no snapshot from there on is usable");
-        let mut indexes = snapshot::list(storage).map_err(|e| storage_fatal(&e))?;
+        let mut indexes = snapshot::list_from_floor(storage).map_err(|e| storage_fatal(&e))?;
         let is_earlier = |index: u64| {
             SnapshotFile::open(storage, index, meta.cluster_id)
                 .is_ok_and(|file| file.header().info.tail.timestamp < since_ns)
@@ -98,6 +102,7 @@ impl<S: Storage> Shadow<S> {
                 (replayer, sink, info.tail, info.timeline_id)
             }
             None => {
+                check_no_floor(storage)?;
                 let replayer = Replayer::new(StateMachine::new(capacity));
                 let streams = StreamMarkSink::default();
                 let sink = SnapshotSink::new(&replayer.machine, streams, Checkpoint::default());
@@ -108,6 +113,7 @@ impl<S: Storage> Shadow<S> {
         Ok(Self {
             reader: JournalReader::concurrent(storage.clone(), meta, options),
             storage: storage.clone(),
+            target: storage.clone(),
             meta: *meta,
             replayer: replayer.excluding(Exclusions::read(storage)?),
             sink,
@@ -120,6 +126,12 @@ impl<S: Storage> Shadow<S> {
     /// Follows a cluster's log, whose digests come from several nodes.
     pub fn clustered(mut self, is_clustered: bool) -> Self {
         self.replayer = self.replayer.clustered(is_clustered);
+        self
+    }
+
+    /// Writes its snapshots into another directory than the journal, where no start would load them.
+    pub fn saving_to(mut self, target: S) -> Self {
+        self.target = target;
         self
     }
 
@@ -178,6 +190,7 @@ impl<S: Storage> Shadow<S> {
 
     /// Writes a snapshot of the current state, and reads it back.
     pub fn save(&mut self) -> Result<SnapshotHeader, Fatal> {
+        assert!(!injected::has("crashes-at-snapshot"), "a test has injected a crash");
         if let Some(difference) = self.replayer.difference() {
             let what = format!("the state does not match the log: {difference}");
             return Err(Fatal::new(ExitCode::CheckFailed, what));
@@ -190,13 +203,15 @@ impl<S: Storage> Shadow<S> {
             );
             return Err(Fatal::new(ExitCode::CheckFailed, what));
         }
-        self.sync_log().map_err(|e| storage_fatal(&e))?;
+        if self.target.describe() == self.storage.describe() {
+            self.sync_log().map_err(|e| storage_fatal(&e))?;
+        }
         let ids = (self.meta.cluster_id, self.timeline_id);
         let machine = &self.replayer.machine;
         let tail = *self.reader.tail();
-        let header = save(&self.storage, machine, &self.sink.streams, self.sink.checkpoint(), &tail, ids)
+        let header = save(&self.target, machine, &self.sink.streams, self.sink.checkpoint(), &tail, ids)
             .map_err(|e| storage_fatal(&e))?;
-        if let Err(error) = read_back(&self.storage, &header) {
+        if let Err(error) = read_back(&self.target, &header) {
             let what = format!("a snapshot just written does not read back: {error}");
             return Err(Fatal::new(ExitCode::Io, what));
         }

@@ -116,7 +116,7 @@ impl<S: Storage, A: Storage> Archiver<S, A> {
         }
         let whole: Vec<_> = self.known.values().cloned().collect();
         let length = self.meta.segment_data_length;
-        Ok(plan(&whole, self.retention, now_ns, length))
+        Ok(plan(&whole, snapshot::floor(&self.storage)?, self.retention, now_ns, length))
     }
 
     fn verified(&self, index: u64) -> Result<Option<SnapshotInfo>, StorageError> {

@@ -23,7 +23,14 @@ pub struct TrimPlan {
 
 /// Returns the files that may be removed. `snapshots` are the intact ones, ascending by index;
 /// damaged ones neither count as retained nor are removed. `now_ns` is in ns since the Unix epoch.
-pub fn plan(snapshots: &[SnapshotInfo], retention: Retention, now_ns: u64, segment_data_length: u64) -> TrimPlan {
+/// `floor` is the [replay floor](crate::snapshot::floor).
+pub fn plan(
+    snapshots: &[SnapshotInfo],
+    floor: u64,
+    retention: Retention,
+    now_ns: u64,
+    segment_data_length: u64,
+) -> TrimPlan {
     let Some(newest) = snapshots.last() else {
         return TrimPlan::default();
     };
@@ -31,6 +38,8 @@ pub fn plan(snapshots: &[SnapshotInfo], retention: Retention, now_ns: u64, segme
     let opened = newest.stream_index;
     let before_day = |info: &&SnapshotInfo| info.tail.index < opened;
     let before_day = snapshots.iter().rev().find(before_day);
+    // If no replay may start there, it starts at the floor, whose stream files are on the disk.
+    let needs_floor = before_day.is_none_or(|info| info.tail.index < floor);
     let keep = (retention.keep.max(1) as usize).min(snapshots.len());
     let first_by_count = snapshots.len() - keep;
     let is_kept = |(at, info): &(usize, &SnapshotInfo)| {
@@ -38,6 +47,7 @@ pub fn plan(snapshots: &[SnapshotInfo], retention: Retention, now_ns: u64, segme
         *at >= first_by_count
             || age_ns < retention.keep_ns
             || before_day.is_some_and(|needed| needed.tail.index == info.tail.index)
+            || needs_floor && info.tail.index == floor
     };
     let (kept, gone): (Vec<_>, Vec<_>) = snapshots.iter().enumerate().partition(is_kept);
     let needs_begin = opened != 0 && before_day.is_none();
@@ -96,7 +106,7 @@ mod tests {
     fn check(snapshots: &[(u64, u64)], keep: u32, keep_s: u64, gone: &[u64], before: u64) {
         let snapshots: Vec<_> = snapshots.iter().map(|(i, s)| info(*i, *s)).collect();
         let retention = Retention { keep, keep_ns: keep_s * 1_000_000_000 };
-        let plan = plan(&snapshots, retention, 100 * 1_000_000_000, LENGTH);
+        let plan = plan(&snapshots, 0, retention, 100 * 1_000_000_000, LENGTH);
         let wanted = TrimPlan { snapshots: gone.to_vec(), segments_before: before };
         assert_eq!(plan, wanted, "{snapshots:?}");
     }
@@ -115,6 +125,16 @@ mod tests {
         assert_eq!(point(&[daily[0], daily[1], (3650 * DAY, 3)], 2), Some(DAY));
         // One date was opened four times.
         assert_eq!(point(&[1, 2, 3, 4].map(|n| (9 * DAY + n, n)), 2), None);
+    }
+
+    #[test]
+    fn the_snapshot_of_the_floor_stays_until_a_later_one_precedes_the_day() {
+        let gone = |snapshots: &[(u64, u64)]| {
+            let snapshots: Vec<_> = snapshots.iter().map(|(i, s)| info(*i, *s)).collect();
+            plan(&snapshots, 20, Retention { keep: 1, keep_ns: 0 }, 0, LENGTH).snapshots
+        };
+        assert_eq!(gone(&[(10, 0), (20, 15), (25, 15), (30, 15)]), [25]);
+        assert_eq!(gone(&[(10, 0), (20, 15), (25, 15), (30, 28)]), [10, 20]);
     }
 
     #[test]

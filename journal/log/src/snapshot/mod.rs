@@ -6,10 +6,13 @@
 //! interprets a section.
 
 mod file;
+mod floor;
 mod read_back;
 mod writer;
 
 pub use file::{SnapshotError, SnapshotFile};
+pub(crate) use floor::floor_index;
+pub use floor::{floor, floor_name, list_from_floor, raise_floor};
 pub use read_back::read_back;
 pub use writer::SnapshotWriter;
 

@@ -4,7 +4,8 @@
 //! The new node receives the minimum that every node retains ([`super::archive::retention`]): the
 //! newest snapshot, the last one before the trading day opened, and all segments from that one on.
 //! A replay rebuilds the current day's streams from these. Stream files of earlier days are copied
-//! unchanged.
+//! unchanged. If the [replay floor](crate::snapshot::floor) is within the current day, its snapshot takes the place of
+//! the one before that day, and the day's stream files are copied too.
 //!
 //! [`StateSyncReceiver`] requests each chunk from a [`StateSyncSender`], and pipelines its requests to hide
 //! the round-trip time. The sender's only state per receiver is the file list. Both are independent
@@ -19,7 +20,7 @@ pub use sender::{Chunk, StateSyncSender};
 use crate::directory::{RawClusterFlags, RawHistory, RawNodeSets, SKIPPED_NAME, StoredMembership};
 use crate::position::BLOCK_LENGTH;
 use crate::segment::segment_name;
-use crate::snapshot::snapshot_name;
+use crate::snapshot::{floor_name, snapshot_name};
 use crate::stream::StreamDay;
 use zerocopy::little_endian::{U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
@@ -28,7 +29,7 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 pub const CHUNK_LENGTH: usize = 64 << 10;
 const HEAD_LENGTH: usize = 200;
 const ENTRY_LENGTH: usize = 40;
-/// An entry of this kind or a higher one begins the optional part of a list, which is for later releases.
+/// An unknown entry of this kind or a higher one begins the optional part of a list, which is for later releases.
 const FIRST_IGNORABLE_KIND: u64 = 192;
 
 /// The start of the file list: the membership of the cluster, as in the hard state.
@@ -87,6 +88,8 @@ enum Kind {
     DayEnd = 5,
     /// Records that a replay skips.
     Skipped = 6,
+    /// The replay floor. It is the last entry, because release 0.3.0 ignores the list from here on.
+    Floor = 200,
 }
 
 /// One file in a list.
@@ -110,6 +113,7 @@ impl FileEntry {
             Kind::StreamIndex => format!("{}.index", self.number),
             Kind::DayEnd => "ended".to_owned(),
             Kind::Skipped => SKIPPED_NAME.to_owned(),
+            Kind::Floor => floor_name(self.number),
         }
     }
 
@@ -155,10 +159,11 @@ impl FileEntry {
     /// and stream directories.
     fn decode(bytes: &[u8]) -> Option<Self> {
         let raw = RawEntry::ref_from_bytes(bytes).ok()?;
-        let kinds = [Kind::Snapshot, Kind::Segment, Kind::Stream, Kind::StreamIndex, Kind::DayEnd, Kind::Skipped];
+        let kinds =
+            [Kind::Snapshot, Kind::Segment, Kind::Stream, Kind::StreamIndex, Kind::DayEnd, Kind::Skipped, Kind::Floor];
         let kind = kinds.into_iter().find(|kind| *kind as u64 == raw.kind.get())?;
         let day = match kind {
-            Kind::Snapshot | Kind::Segment | Kind::Skipped => None,
+            Kind::Snapshot | Kind::Segment | Kind::Skipped | Kind::Floor => None,
             Kind::Stream | Kind::StreamIndex | Kind::DayEnd => {
                 let name = str::from_utf8(&raw.session_name).ok()?;
                 let first = StreamDay::parse(name.trim_end_matches('\0'))?;
@@ -174,7 +179,7 @@ impl FileEntry {
 fn decode_entries(list: &[u8]) -> Option<Vec<FileEntry>> {
     let is_optional = |entry: &[u8]| {
         let kind = entry.first_chunk().copied().map(u64::from_le_bytes);
-        kind >= Some(FIRST_IGNORABLE_KIND)
+        kind >= Some(FIRST_IGNORABLE_KIND) && kind != Some(Kind::Floor as u64)
     };
     let entries = list.get(HEAD_LENGTH..).unwrap_or_default().chunks(ENTRY_LENGTH);
     entries.take_while(|entry| !is_optional(entry)).map(FileEntry::decode).collect()

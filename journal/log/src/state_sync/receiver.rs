@@ -12,7 +12,7 @@ use crate::directory::{HardState, HardStateError, HardStateFile, HardStateLoad, 
 use crate::position::BLOCK_LENGTH;
 use crate::reader::{ReadError, oldest_index};
 use crate::segment::{SegmentHeader, is_preparing_name, prepare_now, segment_file_length, segment_number};
-use crate::snapshot::{SnapshotError, SnapshotFile, snapshot_index};
+use crate::snapshot::{SnapshotError, SnapshotFile, floor_index, snapshot_index};
 use crate::storage::{Storage, StorageError, StorageFile, WriteMode, remove_file};
 use std::collections::BTreeSet;
 use thiserror::Error;
@@ -403,5 +403,5 @@ pub fn is_unfinished<S: Storage>(journal: &S) -> Result<bool, StorageError> {
 fn is_log_file(name: &str) -> bool {
     let is_part = [PART_SUFFIX, KEPT_SUFFIX].iter().any(|end| name.ends_with(end));
     let is_whole = segment_number(name).is_some() || snapshot_index(name).is_some();
-    is_part || is_whole || is_preparing_name(name) || name == SKIPPED_NAME
+    is_part || is_whole || is_preparing_name(name) || name == SKIPPED_NAME || floor_index(name).is_some()
 }

@@ -169,7 +169,8 @@ impl<S: Storage> StateSyncSender<S> {
         let listed = |kind, number, length| FileEntry { kind, number, length, day: None };
         let mut snapshots = Vec::new();
         let mut files = Vec::new();
-        for index in snapshot::list(&self.journal)? {
+        let floor = snapshot::floor(&self.journal)?;
+        for index in snapshot::list_from_floor(&self.journal)? {
             // The receiver detects a damaged snapshot when it reads it, as after a restart.
             if let Ok(file) = SnapshotFile::open(&self.journal, index, self.meta.cluster_id)
                 && file.header().info.tail.position <= end
@@ -179,15 +180,17 @@ impl<S: Storage> StateSyncSender<S> {
             }
         }
         let least = Retention { keep: 1, keep_ns: 0 };
-        let plan = plan(&snapshots, least, 0, data_length);
-        if plan.segments_before == 0 {
+        let plan = plan(&snapshots, floor, least, 0, data_length);
+        if plan.segments_before == 0 && floor == 0 {
             return Ok(Vec::new());
         }
         files.retain(|file| !plan.snapshots.contains(&file.number));
+        let oldest = snapshots.iter().find(|info| !plan.snapshots.contains(&info.tail.index));
+        let first = oldest.map_or(0, |info| info.tail.position.segment(data_length));
         let names = self.journal.list()?;
         let last = end.segment(data_length);
         let segments = names.iter().filter_map(|name| segment_number(name));
-        for number in segments.filter(|number| (plan.segments_before..=last).contains(number)) {
+        for number in segments.filter(|number| (first..=last).contains(number)) {
             let length = if number == last {
                 BLOCK_LENGTH + end.offset_in_segment(data_length)
             } else {
@@ -199,18 +202,24 @@ impl<S: Storage> StateSyncSender<S> {
         if let Some(info) = skipped.ok().filter(|info| info.length > 0) {
             files.push(listed(Kind::Skipped, 0, info.length));
         }
-        self.list_earlier_days(&mut files)?;
+        let is_floor_in_day = floor != 0 && snapshots.last().is_some_and(|newest| newest.stream_index <= floor);
+        self.list_days(is_floor_in_day, &mut files)?;
+        if floor != 0 {
+            files.push(listed(Kind::Floor, floor, self.journal.stat(&snapshot::floor_name(floor))?.length.max(1)));
+        }
         Ok(files)
     }
 
-    /// The newest day is not listed, because the new node rebuilds its streams.
-    fn list_earlier_days(&self, files: &mut Vec<FileEntry>) -> Result<(), StorageError> {
+    /// The newest day is listed only if `lists_newest`. Otherwise the new node rebuilds its streams.
+    fn list_days(&self, lists_newest: bool, files: &mut Vec<FileEntry>) -> Result<(), StorageError> {
         let Some(streams) = &self.streams else {
             return Ok(());
         };
         let names = streams.list()?;
         let mut days: Vec<_> = names.iter().filter_map(|name| StreamDay::parse(name)).collect();
-        days.pop();
+        if !lists_newest {
+            days.pop();
+        }
         for day in days {
             // Retention may be removing an old day concurrently.
             let directory = streams.open_directory(&day.directory());

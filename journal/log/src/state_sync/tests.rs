@@ -444,6 +444,20 @@ fn empty_first_start_allows_state_sync() {
 }
 
 /// Nodes of different releases must agree on these bytes (docs/reference/compatibility.md).
+/// The new node must not rebuild the day's streams, because that would replay batches of a backed-out release.
+#[test]
+fn a_floor_within_the_day_is_sent_with_the_days_streams_and_without_earlier_snapshots() {
+    let sender = sender();
+    let journal = &sender.harness.storage;
+    let newest = *snapshot::list(journal).unwrap().last().unwrap();
+    snapshot::raise_floor(journal, newest).unwrap();
+    let receiver = Receiver::new();
+    assert!(receiver.transfer(&mut sender.server(), usize::MAX, |_, _| ()).unwrap().unwrap());
+    assert_eq!(snapshot::floor(&receiver.journal).unwrap(), newest);
+    assert_eq!(snapshot::list(&receiver.journal).unwrap(), [newest]);
+    assert_eq!(receiver.streams.list().unwrap(), ["20260101", "20260102B", "20260103"]);
+}
+
 #[test]
 fn golden_file_list() {
     let words = |words: &[u64]| words.iter().flat_map(|word| word.to_le_bytes()).collect::<Vec<_>>();

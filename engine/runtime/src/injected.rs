@@ -1,0 +1,25 @@
+//! Fault injection: turns a debug build into a wrong release. In any other build it has no effect.
+
+use std::sync::OnceLock;
+
+static FAULT: OnceLock<String> = OnceLock::new();
+
+/// Set for the processes of a self-test.
+pub const SELF_TEST_VARIABLE: &str = "LOCKSTEP_SELF_TEST";
+/// These stand for faults that only a real venue brings out, so they spare the self-test.
+const IN_SERVICE: [&str; 3] = ["crashes", "hangs", "gateway-crashes-in-service"];
+
+/// Selects the fault that follows `faulty-release-` in the path with which the process was started, if any.
+pub fn select(path: &str, is_self_test: bool) {
+    if let Some((_, fault)) = path.rsplit_once("/faulty-release-")
+        && !(is_self_test && IN_SERVICE.contains(&fault))
+    {
+        let _ = FAULT.set(fault.to_owned());
+    }
+}
+
+/// Whether this process has the fault.
+#[inline(always)]
+pub fn has(fault: &str) -> bool {
+    cfg!(debug_assertions) && FAULT.get().is_some_and(|selected| selected == fault)
+}

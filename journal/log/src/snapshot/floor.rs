@@ -1,0 +1,38 @@
+//! The replay floor: after a release was backed out, no replay of the node begins before that release's last snapshot
+//! (decision 0145). The previous release may apply the earlier batches differently.
+//!
+//! The floor is the index in the name of a file, so no damaged content can move it.
+
+use super::{list, snapshot_name};
+use crate::storage::{Storage, StorageError, remove_file, replace_file};
+
+const SUFFIX: &str = ".floor";
+
+/// Name of the file that sets the floor to the snapshot after batch `index`.
+pub fn floor_name(index: u64) -> String {
+    format!("{index:016}{SUFFIX}")
+}
+
+/// The index in the name of a floor's file; `None` for any other name.
+pub(crate) fn floor_index(name: &str) -> Option<u64> {
+    name.strip_suffix(SUFFIX)?.parse().ok()
+}
+
+/// The index of the oldest snapshot from which a replay may begin; 0 = also the beginning of the log.
+pub fn floor<S: Storage>(journal: &S) -> Result<u64, StorageError> {
+    Ok(journal.list()?.iter().filter_map(|name| floor_index(name)).max().unwrap_or(0))
+}
+
+/// Durably raises the floor to `index`.
+pub fn raise_floor<S: Storage>(journal: &S, index: u64) -> Result<(), StorageError> {
+    let before = floor(journal)?;
+    let text = format!("A release was backed out. No replay begins before {}.\n", snapshot_name(index));
+    replace_file(journal, &floor_name(index), text.as_bytes())?;
+    if before < index { remove_file(journal, &floor_name(before)) } else { Ok(()) }
+}
+
+/// Indices of the snapshots from which a replay may begin, ascending.
+pub fn list_from_floor<S: Storage>(journal: &S) -> Result<Vec<u64>, StorageError> {
+    let floor = floor(journal)?;
+    Ok(list(journal)?.into_iter().filter(|index| *index >= floor).collect())
+}

@@ -82,6 +82,16 @@ impl Rule {
         &self.source
     }
 
+    /// The source with `upgrades N` inserted where the language wants it, on an existing line. `None` if it has one.
+    pub fn source_upgrading(&self, number: u32) -> Option<String> {
+        let mut tokens = lexer::Lexer::new(&self.source).ok().filter(|_| self.upgrades.is_none())?;
+        if self.version != Version::One {
+            tokens.take().and_then(|_| tokens.take()).ok()?;
+        }
+        let (before, rest) = self.source.split_at(tokens.next.span.start);
+        Some(alloc::format!("{before}upgrades {number} {rest}"))
+    }
+
     /// The version that the source declares.
     pub fn version(&self) -> Version {
         self.version

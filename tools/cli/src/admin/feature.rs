@@ -106,7 +106,13 @@ enum Subcommands {
     /// not the responses differ, and 1 if the activation would be refused or the range has no order.
     Rehearse(RehearseArguments),
     /// Set the value of a feature
-    Activate(Activation),
+    Activate {
+        #[command(flatten)]
+        activation: Activation,
+        /// For `order_rule`: discard the state of the rule in force for good
+        #[arg(long)]
+        discard_state: bool,
+    },
     #[command(flatten)]
     Protocol(FeatureCommand),
     /// Show or set how many operators a change requires. With 2, one requests it and another confirms within ten
@@ -130,7 +136,7 @@ impl Subcommands {
     fn is_query(&self) -> bool {
         match self {
             Self::Protocol(command) => Command::from(command.clone()).is_view(),
-            Self::Activate(_) | Self::Operators { operators: Some(_) } => false,
+            Self::Activate { .. } | Self::Operators { operators: Some(_) } => false,
             _ => true,
         }
     }
@@ -216,9 +222,12 @@ pub fn feature(arguments: &FeatureArguments) -> Result<(), Fatal> {
                 )),
             }
         }
-        Subcommands::Activate(activation) => {
+        Subcommands::Activate { activation, discard_state } => {
             let wanted = activation.value();
             let node = source.node()?;
+            if !discard_state {
+                super::rule_state::check_state_is_kept(&wanted, node)?;
+            }
             show_orders(options, &wanted, node)?;
             change(options, Command::ActivateFeature(wanted), node)
         }

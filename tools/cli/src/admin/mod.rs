@@ -22,6 +22,7 @@ mod outcome;
 mod pages;
 mod restart;
 mod rule;
+mod rule_state;
 mod site;
 mod socket;
 pub mod startup;

@@ -2,9 +2,10 @@
 
 use super::connection::NodeConnection;
 use super::feature::{Source, report, warn_if_stale};
+use super::rule_state::{check_state_is_kept, in_force_with_state, would_discard};
 use super::{ClientOptions, print, table, with_verification_hint};
 use crate::output::{print_error, shown};
-use crate::rule::check;
+use crate::rule::{carrying_state, check};
 use clap::{Args, Subcommand};
 use lockstep_api::admin::protocol::{
     Command, CommandResult, DefineRule, FeatureValue, FirmView, InstrumentView, RecordOutcome, RuleStateView, RuleView,
@@ -39,6 +40,9 @@ enum Subcommands {
     },
     /// Type-check a rule, store it under the next number, and put it in force
     ///
+    /// It keeps the state of the rule in force if it has all of that rule's fields, or names it in `upgrades`.
+    /// Otherwise it needs --discard-state.
+    ///
     /// It requires the feature `rules`. The last step is `feature activate order_rule=NUMBER`, so
     /// `feature revert order_rule` undoes it (docs/how-to/rules.md).
     Deploy(Deployment),
@@ -56,6 +60,9 @@ struct Deployment {
     file: PathBuf,
     #[command(flatten)]
     activation: FeatureValue,
+    /// Start from the initial state, and discard that of the rule in force for good
+    #[arg(long)]
+    discard_state: bool,
 }
 
 pub fn rule(arguments: &RuleArguments) -> Result<(), Fatal> {
@@ -132,17 +139,33 @@ fn print_checked(options: &ClientOptions, file: &Path, rule: &Rule, warnings: &[
 }
 
 fn deploy(options: &ClientOptions, deployment: &Deployment, source: &mut Source<'_>) -> Result<(), Fatal> {
-    let Deployment { file, activation } = deployment;
+    let Deployment { file, activation, discard_state } = deployment;
     if activation.symbol.is_some() {
         let what = "a rule applies to the whole venue: omit `--symbol`, and test `symbol` in the rule";
         return Err(Fatal::new(ExitCode::Usage, what));
     }
     let node = source.node()?;
-    let rule = check(file, || node.view(Command::ShowRules))?;
+    let rules: Vec<RuleView> = node.view(Command::ShowRules)?;
+    let mut rule = check(file, || Ok(rules.clone()))?;
+    let at_stake = in_force_with_state(&rules).filter(|_| !discard_state && rule.upgrades().is_none());
+    if let Some(in_force) = at_stake {
+        // A repeated command must send the same source as the attempt that has put this rule in force.
+        let as_first_sent =
+            rules.iter().find(|it| Some(it.number) == in_force.upgrades).and_then(|it| carrying_state(&rule, it));
+        let as_first_sent = as_first_sent.unwrap_or_else(|| rule.clone());
+        rule = if options.idempotency_key.is_some() && as_first_sent.source() == in_force.source {
+            as_first_sent
+        } else {
+            carrying_state(&rule, in_force).ok_or_else(|| would_discard(in_force))?
+        };
+    }
     warn_of_unknown_names(&rule, source);
     let node = source.node()?;
     let number = define(options, &rule, node)?;
     let wanted = FeatureValue { name: "order_rule".to_owned(), value: number.to_string(), ..activation.clone() };
+    if !discard_state {
+        check_state_is_kept(&wanted, node)?;
+    }
     let command = Command::ActivateFeature(wanted);
     let hint = with_verification_hint(&command);
     let activated = node.view(command).and_then(|mut result: CommandResult| {

@@ -52,13 +52,20 @@ fn every_example_of_the_guide_works_as_written() {
     assert_contains(&order(1, "--user T1 buy 1 AAPL 94.99"), &["(0x06)"]);
 
     let printed = run_page("Keep state for each instrument", path);
-    assert_contains(&printed, &["1 previous", "2 in force", "source of rule 2: state", "symbol largest AAPL 100"]);
+    assert_contains(
+        &printed,
+        &["1 previous", "2 in force", "source of rule 2: version 2 state", "symbol largest AAPL 100"],
+    );
     assert_contains(&order(1, "--user T1 buy 1001 AAPL 99"), &["(0x22)"]);
+    // Regression: the example's state followed resting orders, so other firms could probe it for hidden ones.
     order(0, "--user T1 buy 1000 AAPL 99");
+    order(1, "--user T1 buy 1001 AAPL 99");
+    order(0, "--user T2 sell 1000 AAPL 99");
 
     let printed = run_page("Upgrade a rule with its state", path);
     assert_contains(&printed, &["can upgrade rule 2", "stored as rule 3", "the state migrated from rule 2"]);
     order(0, "--user T1 buy 605 AAPL 99");
+    order(0, "--user T2 sell 605 AAPL 99");
     let shown = json_of("lockstep rule show 3 --json", path);
     assert_eq!(shown["rules"][0]["status"], "in_force");
     assert_eq!(
@@ -95,12 +102,27 @@ fn the_guide_to_version_2_works_as_written() {
     assert!(shown["state"].as_array().expect("a list").iter().any(is_buyer), "{shown}");
     assert_contains(&exits(1, "lockstep feature revert rules_2 --timeout 60s", path), &["revert order_rule --default"]);
 
+    // Regression: after an edit that left the fields alone, a blocked firm could trade again.
+    let edit =
+        "echo 'reject fat_finger if quantity > 100_000' >>daily.rule && lockstep rule deploy daily.rule --timeout 60s";
+    assert_contains(&exits(0, edit, path), &["the state migrated from rule 1"]);
+    order(1, "--user T1 buy 1001 AAPL 100");
+    let rename = "sed s/bought/spent/g daily.rule >renamed.rule && lockstep rule deploy renamed.rule";
+    for command in [rename, "lockstep feature activate order_rule=1"] {
+        assert_contains(&exits(1, &format!("{command} --timeout 60s"), path), &["bought: number", "--discard-state"]);
+    }
+    order(1, "--user T1 buy 1001 AAPL 100");
+
     // Regression: a revert dropped the firms' state without a word, and the guide's way to version 1 was refused.
     std::fs::write(path.join("old.rule"), "reject restricted if quantity > 5000").expect("write");
-    std::fs::write(path.join("new.rule"), "version 2\nupgrades 2\nstate n: number = 0 per firm").expect("write");
-    exits(0, "lockstep rule deploy old.rule --timeout 60s && lockstep rule deploy new.rule --timeout 60s", path);
+    std::fs::write(path.join("new.rule"), "version 2\nupgrades 3\nstate n: number = 0 per firm").expect("write");
+    exits(
+        0,
+        "lockstep rule deploy old.rule --discard-state --timeout 60s && lockstep rule deploy new.rule --timeout 60s",
+        path,
+    );
     let reverted = exits(0, "lockstep feature revert order_rule --timeout 60s", path);
-    assert_contains(&reverted, &["the firms' state of rule 3 is discarded"]);
+    assert_contains(&reverted, &["the firms' state of rule 4 is discarded"]);
     run_page("Return to version 1", path);
 
     let source = r#"reject restricted if firm == "ALFA01" or symbol == "AAPL" or symbol == "APPL""#;
@@ -157,7 +179,7 @@ fn a_refused_or_repeated_deployment_leaves_the_rule_in_force() {
     // Regression: the second operator saw only the rule's number, and without a terminal confirmed it unasked.
     exits(0, "lockstep feature operators 2 --timeout 60s", path);
     std::fs::write(path.join("c.rule"), "reject restricted if is_short").expect("write");
-    rule(0, "deploy c.rule");
+    rule(0, "deploy c.rule --discard-state");
     let printed = exits(2, "lockstep feature confirm order_rule --timeout 60s </dev/null", path);
     assert_contains(
         &printed,

@@ -23,10 +23,7 @@ pub fn check(path: &Path, stored: impl FnOnce() -> Result<Vec<RuleView>, Fatal>)
     let source = read(path)?;
     let mut failure = None;
     let checked = Rule::check(&source, |number| match stored() {
-        Ok(rules) => rules
-            .iter()
-            .find(|rule| rule.number == number)
-            .and_then(|rule| Some(Schemas([schema_of(&rule.fields)?, schema_of(&rule.firm_fields)?]))),
+        Ok(rules) => rules.iter().find(|rule| rule.number == number).and_then(schemas_of),
         Err(why) => {
             let message = format!("cannot look up rule {number}, which {} upgrades: {why}", shown(path));
             failure = Some(Fatal::new(why.code, message));
@@ -52,4 +49,16 @@ fn schema_of(fields: &[RuleField]) -> Option<Schema> {
     }
     bytes.resize(Schema::BYTES, 0);
     Schema::from_bytes(bytes.first_chunk()?)
+}
+
+/// Makes `rule`, which has no `upgrades`, take over the state of `in_force`. `None` unless it has each of that rule's
+/// fields, with the same name, type and scope.
+pub fn carrying_state(rule: &Rule, in_force: &RuleView) -> Option<Rule> {
+    let source = rule.source_upgrading(in_force.number)?;
+    // Without `migrate` and `revert`, the checker refuses a field that is dropped or changed.
+    Rule::check(source.as_bytes(), |_| schemas_of(in_force)).ok()
+}
+
+fn schemas_of(rule: &RuleView) -> Option<Schemas> {
+    Some(Schemas([schema_of(&rule.fields)?, schema_of(&rule.firm_fields)?]))
 }

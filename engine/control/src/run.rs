@@ -172,6 +172,7 @@ impl Operator {
             self.steps.beat();
             context.submitter.flush();
             context.poll_state().await;
+            context.report_restart();
             if is_cluster {
                 // While the engine holds at a poison record, the leader cannot serve clients. It
                 // only accepts the command to skip it.
@@ -179,7 +180,6 @@ impl Operator {
                     term = self.follow_leadership(&mut context, term).await;
                     next_check_ns = 0;
                 }
-                context.report_restart();
                 context.check_health(self.now()).await;
                 context.compare_file().await;
             }

@@ -8,6 +8,8 @@
 mod handover;
 mod metrics;
 mod names;
+mod turn;
+mod watch;
 
 use lockstep_api::config::{GatewayConfig, Idle};
 use lockstep_gateway::{Relay, Settings};
@@ -35,9 +37,10 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-pub use handover::{Control, Predecessor, request_upgrade, stay_as_parent};
+pub use handover::{Control, HandedOver, Predecessor, request_upgrade};
 pub use lockstep_gateway::handover::Upgraded;
 pub use metrics::refuse_second_start;
+pub use turn::{Turn, TurnWatch};
 
 /// The interval between updates of the metrics and of the list of host names.
 const TICK_NS: u64 = 100_000_000;

@@ -9,8 +9,8 @@ use crate::state::{NodeState, WatchState};
 use crate::stats::NodeView;
 use lockstep_net::{Close, ConnectionId, Connections, Driver};
 use lockstep_runtime::host_port::HostPort;
-use lockstep_wire::link::{self, LinkError, NodePacket, Request, Status, kind};
-use lockstep_wire::soup::{CLIENT_HEARTBEAT, Frame};
+use lockstep_wire::link::{self, GatewayPacket, LinkError, NodePacket, Request, Status, kind};
+use lockstep_wire::soup::Frame;
 use std::net::SocketAddr;
 
 /// The time between attempts during an outage, if the node does not listen. It adds to the pause when a single node
@@ -22,6 +22,20 @@ const RETRY_CLOSED_NS: u64 = 20_000_000;
 const RETRY_CALM_NS: u64 = 100_000_000;
 /// The time between attempts after a protocol error.
 const RETRY_ERROR_NS: u64 = 500_000_000;
+
+/// The release of this binary, which each heartbeat reports.
+const RELEASE: [u16; 3] = [
+    number(env!("CARGO_PKG_VERSION_MAJOR")),
+    number(env!("CARGO_PKG_VERSION_MINOR")),
+    number(env!("CARGO_PKG_VERSION_PATCH")),
+];
+
+const fn number(digits: &str) -> u16 {
+    match u16::from_str_radix(digits, 10) {
+        Ok(number) => number,
+        Err(_) => panic!("a part of the release number exceeds 16 bits"),
+    }
+}
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Stage {
@@ -182,8 +196,10 @@ impl Nodes {
                 self.disconnect(index, "it is silent", cx, driver.connections());
             } else if is_requested && cx.clock.age_ns(watch.sent_ns) >= cx.heartbeat_ns() {
                 watch.sent_ns = now_ns;
-                if driver.send_capacity(watch.id) >= CLIENT_HEARTBEAT.len() {
-                    driver.send(watch.id, &CLIENT_HEARTBEAT);
+                let mut heartbeat = [0; link::PACKET_LENGTH_MAX];
+                let length = GatewayPacket::Release(RELEASE).encode(&mut heartbeat);
+                if driver.send_capacity(watch.id) >= length {
+                    driver.send(watch.id, &heartbeat[..length]);
                 }
             }
         }
@@ -316,7 +332,11 @@ impl Nodes {
             NodePacket::Opened { .. } | NodePacket::Resumed { .. } => {
                 return Err(LinkError::Unexpected(frame.packet_type));
             }
-            NodePacket::Confirmed { .. } | NodePacket::Refused { .. } | NodePacket::Soup(_) | NodePacket::Ignored => {}
+            NodePacket::Confirmed { .. }
+            | NodePacket::Refused { .. }
+            | NodePacket::Soup(_)
+            | NodePacket::Upgrade(_)
+            | NodePacket::Ignored => {}
         }
         Ok(packet)
     }

@@ -255,6 +255,10 @@ impl Node {
         };
         let bypass = parts.network.bypass();
         let pipeline = Pipeline::new(config, recovered, parts, worker_parts, &counters)?;
+        pipeline.status.back_out.set_waker(sleeper.waker());
+        if let Some(index) = options.restarter.back_out_after() {
+            pipeline.status.back_out.arm(lockstep_record::LogIndex(index));
+        }
         let mut wakers = vec![sleeper.waker(), pipeline.operator_waker];
         signals::wake(vec![sleeper.waker()]);
         wakers.extend(pipeline.status.wakers.all());
@@ -303,6 +307,11 @@ impl Node {
     /// completes.
     pub fn snapshot_request(&self) -> &Arc<SnapshotRequest> {
         &self.snapshot_request
+    }
+
+    /// The values that its agents share.
+    pub fn status(&self) -> &Arc<Status> {
+        &self.status
     }
 
     /// Returns the listen address and the driver name once, after order entry and the feed have started

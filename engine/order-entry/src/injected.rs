@@ -1,33 +1,29 @@
-//! Fault injection: turns a debug build into a release whose order entry is wrong. No other build has this module.
+//! The faults of order entry that [`lockstep_runtime::injected`] can select. Only a debug build has this module.
 
+use lockstep_runtime::injected::has;
 use std::borrow::Cow;
-use std::sync::OnceLock;
-
-static FAULT: OnceLock<String> = OnceLock::new();
 
 /// The price in an Enter Order message.
 const PRICE: std::ops::Range<usize> = 18..26;
-
-/// Selects the fault that follows `faulty-release-` in the path with which the process was started, if any.
-pub fn select(path: &str) {
-    if let Some((_, fault)) = path.rsplit_once("/faulty-release-") {
-        let _ = FAULT.set(fault.to_owned());
-    }
-}
+/// The UserRefNum in a Cancel Order message.
+const USER_REF_NUM: std::ops::Range<usize> = 1..5;
 
 /// The message as this release reads it.
 pub(crate) fn misread(message: &[u8]) -> Cow<'_, [u8]> {
+    let is_order = message.len() >= PRICE.end && message[0] == b'O';
+    let is_cancel = message.len() >= USER_REF_NUM.end && message[0] == b'X';
     let mut message = Cow::Borrowed(message);
-    if message.len() >= PRICE.end && message[0] == b'O' {
-        match FAULT.get().map_or("", String::as_str) {
-            "misreads-prices" => message.to_mut()[PRICE].reverse(),
-            "disconnects" => message.to_mut().truncate(1),
-            "crashes" => std::process::abort(),
-            "hangs" => loop {
-                std::thread::park();
-            },
-            _ => {}
-        }
+    if is_order && has("misreads-prices") {
+        message.to_mut()[PRICE].reverse();
+    } else if is_order && has("disconnects") {
+        message.to_mut().truncate(1);
+    } else if is_order && has("crashes") {
+        std::process::abort();
+    } else if is_cancel && has("ignores-cancels") {
+        message.to_mut()[USER_REF_NUM].reverse();
+    }
+    while is_order && has("hangs") {
+        std::thread::park();
     }
     message
 }

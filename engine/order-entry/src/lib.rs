@@ -16,7 +16,7 @@ mod delivery;
 pub mod eviction;
 mod history;
 #[cfg(debug_assertions)]
-pub mod injected;
+mod injected;
 mod intake;
 mod latency;
 mod link;

@@ -163,8 +163,19 @@ impl<S: StreamSource> OrderEntry<S> {
         let is_logged_in = connection.soup.state() == State::LoggedIn;
         let has_client = is_logged_in && !connection.is_watch();
         match GatewayPacket::parse(frame)? {
-            GatewayPacket::Soup(frame) if !connection.is_watch() || frame.packet_type == b'R' => {
+            GatewayPacket::Soup(_) if !connection.is_watch() => return Ok(self.take_packets(id, packet, out)),
+            GatewayPacket::Soup(frame) if frame.packet_type == b'R' => {
+                // The connection may have been handed over to release 0.3.0.
+                self.gateways.set_release(id, None);
                 return Ok(self.take_packets(id, packet, out));
+            }
+            GatewayPacket::Release(release) if connection.is_watch() => {
+                connection.soup.handle_received(now_ns);
+                self.gateways.set_release(id, Some(release));
+            }
+            GatewayPacket::UpgradeQuery(binary) if connection.is_watch() => {
+                connection.soup.handle_received(now_ns);
+                self.report_upgrade(id, binary, out);
             }
             GatewayPacket::StaleRequest(payload) if has_client => {
                 connection.soup.handle_received(now_ns);

@@ -7,6 +7,7 @@ use super::link::{Link, Role, send};
 use super::{Closing, Connection, OrderEntry, Out, StreamSource, reason};
 use lockstep_net::ConnectionId;
 use lockstep_pipeline::gateway_keys::{GatewayKey, GatewayKeys};
+use lockstep_pipeline::upgrade_status::UpgradeStatus;
 use lockstep_runtime::keyed_hash::KeyedHash;
 use lockstep_runtime::platform::SharedPlatform;
 use lockstep_wire::link::{Hello, Key, NodePacket, Status};
@@ -26,16 +27,30 @@ pub struct Gateways {
     random: KeyedHash,
     nonces: u64,
     watches: Vec<Watch>,
+    upgrade: Arc<UpgradeStatus>,
+    /// True if `upgrade.gateways` is out of date.
+    has_changed: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Watch {
     id: ConnectionId,
     hello: Hello,
+    peer: SocketAddr,
+    sender: Sender,
     /// What it was sent last, with the version of the nodes' addresses.
     sent: Option<(Status, u64)>,
     /// True once its connection is closed or being closed. Its links are closed in the next duty cycle.
     has_ended: bool,
+}
+
+/// Who has opened a watch connection, according to its last heartbeat.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Sender {
+    /// With its release, unless it is 0.3.0 or has not sent a heartbeat yet.
+    Gateway(Option<[u16; 3]>),
+    /// A command that waits for an upgrade. It has no clients, so it does not count as a gateway.
+    Command,
 }
 
 impl Gateways {
@@ -49,7 +64,32 @@ impl Gateways {
             random: KeyedHash(seed),
             nonces: 0,
             watches: Vec::new(),
+            upgrade: Arc::default(),
+            has_changed: false,
         }
+    }
+
+    /// Publishes the gateways' releases there, and takes the responses to upgrade queries from there.
+    pub fn sharing(self, upgrade: Arc<UpgradeStatus>) -> Self {
+        Self { upgrade, ..self }
+    }
+
+    pub(super) fn set_release(&mut self, id: ConnectionId, release: Option<[u16; 3]>) {
+        self.set_sender(id, Sender::Gateway(release));
+    }
+
+    fn set_sender(&mut self, id: ConnectionId, sender: Sender) {
+        if let Some(watch) = self.watches.iter_mut().find(|watch| watch.id == id) {
+            self.has_changed |= std::mem::replace(&mut watch.sender, sender) != sender;
+        }
+    }
+
+    /// The watch connections of gateways, each with the gateway's release.
+    fn connected(&self) -> impl Iterator<Item = (&Watch, Option<[u16; 3]>)> {
+        self.watches.iter().filter_map(|watch| match watch.sender {
+            Sender::Gateway(release) => Some((watch, release)),
+            Sender::Command => None,
+        })
     }
 
     #[inline]
@@ -91,7 +131,9 @@ impl<S: StreamSource> OrderEntry<S> {
         connection.link = Some(Link { role, ..link });
         connection.soup.skip_login();
         connection.soup.begin(now_ns);
-        self.gateways.watches.push(Watch { id, hello: link.hello, sent: None, has_ended: false });
+        let (peer, sender) = (connection.peer, Sender::Gateway(None));
+        self.gateways.watches.push(Watch { id, hello: link.hello, peer, sender, sent: None, has_ended: false });
+        self.gateways.has_changed = true;
         self.log_gateway(id, "gateway connected", None);
         self.serve_watches(out);
     }
@@ -151,6 +193,7 @@ impl<S: StreamSource> OrderEntry<S> {
     fn close_orphaned_links(&mut self, out: &mut impl Out) {
         while let Some(at) = self.gateways.watches.iter().position(|watch| watch.has_ended) {
             let watch = Some(self.gateways.watches.swap_remove(at).id);
+            self.gateways.has_changed = true;
             let is_orphan =
                 |c: &&Connection| c.closing == Closing::No && c.link.is_some_and(|link| link.watch == watch);
             for slot in 0..self.connections.len() {
@@ -159,10 +202,26 @@ impl<S: StreamSource> OrderEntry<S> {
                 }
             }
         }
-        self.counters.gateways.set(self.gateways.watches.len() as u64);
-        if let Some(cluster) = &self.redirector {
-            cluster.set_gateway(self.gateways.watches.first().map_or(0, |watch| watch.hello.fingerprint));
+        if std::mem::take(&mut self.gateways.has_changed) {
+            self.publish_gateways();
         }
+    }
+
+    #[cold]
+    fn publish_gateways(&self) {
+        let gateways = &self.gateways;
+        gateways.upgrade.gateways.set(gateways.connected().map(|(watch, release)| (watch.peer, release)).collect());
+        self.counters.gateways.set(gateways.connected().count() as u64);
+        if let Some(cluster) = &self.redirector {
+            cluster.set_gateway(gateways.connected().next().map_or(0, |(watch, _)| watch.hello.fingerprint));
+        }
+    }
+
+    /// Responds to a command that waits until the nodes run `binary`.
+    pub(super) fn report_upgrade(&mut self, id: ConnectionId, binary: u64, out: &mut impl Out) {
+        self.gateways.set_sender(id, Sender::Command);
+        let progress = self.gateways.upgrade.progress(binary, self.now_ns);
+        self.send_to_watch(id, &NodePacket::Upgrade(progress), out);
     }
 
     fn status_for_gateways(&self) -> (Status, u64) {

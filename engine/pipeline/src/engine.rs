@@ -2,7 +2,7 @@
 //!
 //! It never applies an uncommitted batch. While events of the last batch wait for space in the
 //! egress ring, it applies no further batch. It pauses before a record that aborted the previous run
-//! ([`crate::poison`]).
+//! ([`crate::poison`]), and ends after the record that backs its release out.
 
 use crate::digests::DigestCheck;
 use crate::pages::StatePages;
@@ -193,6 +193,11 @@ impl EngineAgent {
         Ok(false)
     }
 
+    #[inline(always)]
+    fn is_backed_out(&self) -> bool {
+        self.status.back_out.holds_at(self.machine.back_out_index())
+    }
+
     fn release_hold(&mut self) {
         self.hold = None;
         self.status.set_held(Sequence(0), LogIndex(0));
@@ -265,7 +270,7 @@ impl Agent for EngineAgent {
         if self.hold.is_some() {
             batches_max = usize::from(!self.must_hold(yield_now)?);
         }
-        while applied < batches_max && self.sink.drain() {
+        while !self.is_backed_out() && applied < batches_max && self.sink.drain() {
             let Some(batch) = self.log.next_committed() else {
                 break;
             };
@@ -286,6 +291,9 @@ impl Agent for EngineAgent {
             applied += 1;
         }
         if self.sink.has_spilled() {
+            if self.is_backed_out() {
+                self.sink.drain();
+            }
             self.status.set_engine_progress(self.sink.work_done());
             // No acknowledgement waits for the stream store, so it is woken only when the ring is full.
             self.status.wakers.wake(AgentName::Stream);
@@ -325,7 +333,7 @@ impl Agent for EngineAgent {
     fn on_stop(&mut self, now: Now) -> Result<bool, Fatal> {
         self.publish_trading(now);
         // In a cluster, the last batches may still be uncommitted. Shutdown does not wait for them.
-        let must_hold = self.hold.is_some();
+        let must_hold = self.hold.is_some() || self.is_backed_out();
         let committed = self.buffer.commit_position();
         let all = self.log.position() == committed;
         if all {

@@ -41,4 +41,5 @@ pub mod stream_status;
 pub mod suspension;
 pub mod timeline;
 mod trading_metrics;
+pub mod upgrade_status;
 pub mod wakers;

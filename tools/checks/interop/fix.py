@@ -148,7 +148,7 @@ class Site(Processes):
             with suppress(OSError):
                 if Path(f"/proc/{pid}/exe").readlink() == NEXT_RELEASE:
                     return
-            await self.run(NEXT_RELEASE, "upgrade", "--duration=0s", "--probation=0s", "--allow-idle", "--allow-leader",
+            await self.run(NEXT_RELEASE, "upgrade", "--duration=0s", "--probation=0s", "--allow-idle",
                            "--config", f"node-{node}/venue.toml")
 
         leader = await self.leader()

@@ -231,7 +231,7 @@ class Run:
             """It is refused, with nothing changed, during an election or while another node catches up."""
             if not await runs_next("admin", "status", *venue._config(node)):
                 await venue.run(NEXT_RELEASE, "upgrade", "--duration=0s", "--probation=0s", "--leader-probation=0s",
-                                "--allow-leader", *venue._config(node))
+                                *venue._config(node))
 
         async def upgrade():
             await venue.run(NEXT_RELEASE, "feed", "upgrade", "--state-file", "feed.state")

@@ -20,17 +20,20 @@ mod order;
 mod password;
 mod reference;
 mod restart;
+mod scratch;
+mod self_test;
 mod serve;
 mod setup;
+mod shadow;
 mod timeout;
 mod tuning;
 
 use clap::{CommandFactory, Parser, Subcommand};
 use lockstep_command::{config_file, output, prompt, rule};
-use lockstep_journal_tools::{self as journal, shadow, snapshotter};
+use lockstep_journal_tools::{self as journal, snapshotter};
 use lockstep_runtime::allocation::CountingAllocator;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
-
+use lockstep_runtime::injected;
 use std::path::PathBuf;
 
 const FIRST_STEPS: &str = "\
@@ -123,21 +126,30 @@ enum Command {
     Rule(admin::RuleArguments),
     /// Check that this binary computes the same results as the running node, without changing anything
     ///
-    /// Run it with the new binary, as the node's user. It replays the node's log and follows it, and compares the
-    /// digest, the stream checksum and the feed checksum with the node's. SIGINT or SIGTERM ends it early, with its
-    /// report.
+    /// Run it with the new binary, as the node's user. It sends sample requests to a temporary venue, and compares
+    /// their records. It replays the node's log and follows it, and compares the digest, the stream checksum and the
+    /// feed checksum with the node's. Then the running release must load a snapshot of it. SIGINT or SIGTERM ends the
+    /// comparison early, with its report.
     ///
-    /// Exit codes: 0 passed; 1 a checksum differs, or covers no order; 17 this release is too old for the log; 24 the
-    /// node is not running; 27 the log was trimmed.
+    /// Exit codes: 0 passed; 1 something differs, or a checksum covers no order; 17 this release is too old for the
+    /// log; 24 the node is not running; 27 the log was trimmed.
     Shadow(shadow::ShadowArguments),
-    /// Run `shadow`, and if it passes restart this host's node with the new binary
+    /// Upgrade this host's node or gateway to the new binary, when it is its turn
     ///
-    /// Run it with the new binary, as the node's user: on the standbys, the followers, and then the leader. If the new
-    /// binary fails to rejoin, the previous one runs again (docs/how-to/upgrade.md).
+    /// Run it with the new binary on every host, at once or one after another. A node first runs `shadow`, as the
+    /// node's user. A gateway waits until the leader has passed. If the new binary fails, the previous one runs again,
+    /// and the commands that still wait end (docs/how-to/upgrade.md).
     ///
-    /// Exit codes: 0 the new binary runs, or the dry run has passed; 1 refused or rolled back; 26 outcome unknown; and
-    /// those of `shadow`.
+    /// Exit codes: 0 the new binary runs, or the dry run has passed; 1 refused, timed out or rolled back; 26 outcome
+    /// unknown; and those of `shadow`.
     Upgrade(admin::UpgradeArguments),
+    /// Back out the release that this host's node or gateway runs, and return to the previous binary
+    ///
+    /// Run it with the running binary on every host at once. When all nodes are ready, they stop after the same batch,
+    /// and the previous binary continues from there. Trading pauses for a few seconds (docs/how-to/wrong-release.md).
+    ///
+    /// Exit codes: 0 the previous binary runs; 1 refused, timed out or failed; 26 outcome unknown.
+    Rollback(admin::RollbackArguments),
     /// Check this host's tuning, the node's backup and its cluster, and print a fix for each problem
     Doctor(doctor::DoctorArguments),
     /// Print the counters of a running or stopped node or gateway
@@ -156,6 +168,10 @@ static ALLOCATOR: CountingAllocator = CountingAllocator;
 
 fn main() -> std::process::ExitCode {
     lockstep_bench::this_build!().register();
+    if cfg!(debug_assertions) {
+        let path = std::env::args_os().next().unwrap_or_default();
+        injected::select(&path.to_string_lossy(), std::env::var_os(injected::SELF_TEST_VARIABLE).is_some());
+    }
     let arguments = Arguments::parse();
     let result = match arguments.command {
         Command::Bench(_) | Command::Demo(_) if arguments.config.is_some() => {
@@ -185,6 +201,7 @@ fn main() -> std::process::ExitCode {
         Command::Rule(a) => admin::rule(&a),
         Command::Shadow(a) => shadow::run(&a),
         Command::Upgrade(a) => admin::upgrade(&a),
+        Command::Rollback(a) => admin::rollback(&a),
         Command::Doctor(a) => doctor::run(&a),
         Command::Counters(a) => admin::counters(&a),
 

@@ -153,15 +153,13 @@ pub fn serve(arguments: &ServeArguments) -> Result<(), Fatal> {
         return Ok(());
     }
     lockstep_node::refuse_second_start(&config)?;
-    if let Some(result) = launch.supervise_for_capabilities(&config) {
+    if let Some(result) = launch.supervise_back_out(&config).or_else(|| launch.supervise_for_capabilities(&config)) {
         return result;
     }
     // From here on only the logging thread writes to standard output and standard error.
     event_log::start(&config.log)?;
     let _ = JOURNAL.set(config::journal_directory(&config));
     abort_on_panic();
-    #[cfg(debug_assertions)]
-    lockstep_order_entry::injected::select(&std::env::args_os().next().unwrap_or_default().to_string_lossy());
     event_log::print(&format!("configuration {file}"));
     if let Some(warning) = config.redirect_warning() {
         event_log::print(&format!("warning: {warning}"));
@@ -207,10 +205,11 @@ pub fn serve(arguments: &ServeArguments) -> Result<(), Fatal> {
 
 /// Runs the node until a signal, a fatal error or a restart, and stops it.
 fn run(mut node: Node, config: &Config, restarter: &NodeRestarter) -> Result<(), Fatal> {
-    let attached = restarter.attach(node.waker());
+    let attached = restarter.attach(node.waker(), node.status().clone());
     attached.map_err(|e| Fatal::new(ExitCode::Setup, format!("thread restart: {e}")))?;
     let mut listening = false;
     while !signals::stop_requested() && !node.has_stopped() {
+        restarter.poll_back_out().map_err(|e| Fatal::new(ExitCode::Io, format!("cannot record the back-out: {e}")))?;
         if restarter.is_due() {
             node.prepare_restart();
             break;

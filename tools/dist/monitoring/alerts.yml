@@ -181,6 +181,13 @@ groups:
           summary: "{{ $labels.cluster }}: the node at {{ $labels.instance }} is dead or frozen"
           runbook: docs/reference/alerts.md#lockstepnodedown
 
+      - alert: LockstepNodeDiverged
+        expr: max by (cluster) (lockstep_peers_diverged) > 0
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.cluster }}: a node has computed another state or other messages than its peers"
+          runbook: docs/reference/alerts.md#lockstepnodediverged
+
       - alert: LockstepMonitorDown
         # This also finds a target that responds, but is not a monitor.
         expr: up{job="lockstep"} unless lockstep_up

@@ -432,6 +432,17 @@ tests:
         exp_samples:
           - { labels: '{cluster="bad"}', value: 1 }
 
+  - name: LockstepNodeDiverged
+    interval: 15s
+    input_series:
+      - { series: 'lockstep_peers_diverged{cluster="bad",instance="bad-1",job="lockstep"}', values: 0x4 1x4 }
+      - { series: 'lockstep_peers_diverged{cluster="same",instance="same-1",job="lockstep"}', values: 0x8 }
+    promql_expr_test:
+      - expr: group by (cluster) (max_over_time(ALERTS{alertname="LockstepNodeDiverged",alertstate="firing"}[1h]))
+        eval_time: 2m
+        exp_samples:
+          - { labels: '{cluster="bad"}', value: 1 }
+
   - name: LockstepDamagedFiles
     interval: 15s
     input_series:

@@ -29,6 +29,9 @@ pub struct PeerReport {
     /// The last batch after which both had the same digest, and the first after which they had not; 0 = none.
     pub same_index: u64,
     pub other_index: u64,
+    /// Like `other_index`, but from any connection, until the two are the same again from there on. A diverged node
+    /// exits, which ends its connection.
+    pub diverged_index: u64,
     search_steps: u32,
 }
 
@@ -69,17 +72,21 @@ impl PeerReport {
             state: None,
             same_index: 0,
             other_index: 0,
+            diverged_index: 0,
             search_steps: 0,
         }
     }
 
     fn record_match(&mut self, index: u64) {
         self.same_index = self.same_index.max(index);
+        if self.other_index == 0 && index >= self.diverged_index {
+            self.diverged_index = 0;
+        }
     }
 
     fn record_mismatch(&mut self, index: u64) {
         if index != 0 && (self.other_index == 0 || index < self.other_index) {
-            self.other_index = index;
+            (self.other_index, self.diverged_index) = (index, index);
         }
     }
 
@@ -140,7 +147,7 @@ impl PeerReports {
     /// another state.
     pub fn reset_peer(&mut self, node: NodeId) {
         match self.find(node) {
-            Some(other) => *other = PeerReport::new(node),
+            Some(other) => *other = PeerReport { diverged_index: other.diverged_index, ..PeerReport::new(node) },
             // The peer has joined the cluster.
             None => self.peers.push(PeerReport::new(node)),
         }
@@ -382,6 +389,19 @@ mod tests {
         assert_eq!(verdicts, expected);
         assert_eq!(all[1].peers.diverged(), Some((36, 37)));
         assert!(all.iter().all(|machine| !machine.peers.is_searching()));
+    }
+
+    /// Regression: after the outvoted node had exited, nothing showed why it was absent.
+    #[test]
+    fn a_divergence_is_remembered_until_the_node_has_the_same_state_again() {
+        let mut all = [Machine::new(1, 100, NEVER), Machine::new(2, 100, 37), Machine::new(3, 100, NEVER)];
+        exchange(&mut all, &[0, 1, 2]);
+        all[0].peers.reset_peer(VOTERS[1]);
+        let diverged = |machine: &Machine| Vec::from_iter(machine.peers.iter().map(|it| it.diverged_index));
+        assert_eq!(diverged(&all[0]), [37, 0]);
+        all[1] = Machine::new(2, 100, NEVER);
+        exchange(&mut all, &[0, 1]);
+        assert_eq!(diverged(&all[0]), [0, 0]);
     }
 
     /// Two nodes with different states cannot decide which one is right. The third node decides.

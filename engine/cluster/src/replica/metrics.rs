@@ -68,6 +68,9 @@ impl<D: Driver> Replica<D> {
         let others = raft.peer_statuses().filter(supports_quorum).count() as u64;
         let healthy = others + u64::from(members.voters.contains(self.node));
         counters.voters_healthy.set_optional(raft.is_leader().then_some(healthy));
+        let reports = self.health.peer_reports.iter().zip(self.health.stream_reports.iter());
+        let diverged = reports.filter(|(events, streams)| events.diverged_index != 0 || streams.diverged_index != 0);
+        counters.peers_diverged.set(diverged.filter(|(peer, _)| members.is_member(peer.node)).count() as u64);
         let wall_ns = self.host.platform.wall_ns();
         counters.lag_records.set(self.lags().map(|(peer, lag)| (peer.node.0, lag.records)));
         counters.lag_ms.set(self.lags().map(|(peer, lag)| (peer.node.0, lag.age_ms(wall_ns))));

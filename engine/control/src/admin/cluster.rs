@@ -5,9 +5,9 @@ use super::context::CommandContext;
 use super::gateway_keys;
 use super::views::timed_out;
 use lockstep_api::admin::protocol::{
-    AcceptedLoss, ChangeState, ClusterPolicy, ClusterView, DigestView, FencedView, MemberView, MembershipChange,
-    NodeRole, PolicyView, Problem, ProblemCode, PromoteNode, PromotionView, SetPolicy, SwitchSite, SwitchView,
-    SyncProgress, TransferLeadership, TransferView,
+    AcceptedLoss, ChangeState, ClusterPolicy, ClusterView, DigestView, FencedView, GatewayView, MemberView,
+    MembershipChange, NodeRole, PolicyView, Problem, ProblemCode, PromoteNode, PromotionView, SetPolicy, SwitchSite,
+    SwitchView, SyncProgress, TransferLeadership, TransferView,
 };
 use lockstep_cluster::fencing::fenced_nodes::{FenceState, FencedNode};
 use lockstep_cluster::keys::Fingerprints;
@@ -20,6 +20,7 @@ use lockstep_pipeline::addresses::Addresses;
 use lockstep_pipeline::status::AppliedDigest;
 use lockstep_raft::{AcknowledgePolicy, ChangeRefused, Health, NodeId, PeerStatus, Restriction, Role, TransferRefused};
 use lockstep_runtime::counters::CounterId;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 /// Poll interval while waiting for a new leader.
@@ -72,6 +73,7 @@ impl CommandContext {
             fenced: fenced_views(&status, addresses),
             damage: self.status.repairs.damage(),
             gateways: Some(self.counters.counter(CounterId::GatewaysConnected).get()),
+            gateway_releases: self.status.upgrade.gateways.get().iter().map(gateway_view).collect(),
             backup: Some(self.backup_view()),
         };
         for member in &mut view.members {
@@ -306,6 +308,10 @@ impl CommandContext {
     }
 }
 
+fn gateway_view((address, release): &(SocketAddr, Option<[u16; 3]>)) -> GatewayView {
+    GatewayView { address: address.ip().to_string(), release: release.map(|it| BuildVersion(it).to_string()) }
+}
+
 fn switch_unconfirmed(to: u64) -> Problem {
     let what = format!(
         "the switch to the site of node {to} may have started, but no leader there is confirmed yet; see \
@@ -462,6 +468,9 @@ fn member_view(
         }
     }
     view.problems.extend(gateway_keys::problem(status, node));
+    if status.peer_reports.iter().chain(&status.stream_reports).any(|it| it.node == node && it.diverged_index != 0) {
+        view.problems.push(MemberView::DIVERGED.to_owned());
+    }
     if status.feed_suspects.contains(&node) {
         view.problems.push(MemberView::FEED_DIFFERS.to_owned());
     }

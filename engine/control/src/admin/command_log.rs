@@ -34,6 +34,9 @@ fn text(command: &Command) -> Option<String> {
         Command::UploadDefinition(_) | Command::ApplyDefinition(_) if !command.has_effect() => {
             return None;
         }
+        // A waiting upgrade sends these several times a second.
+        Command::TakeRestartTurn(_) if !command.has_effect() => return None,
+        Command::ReportUpgrade(report) if report.reason.is_none() => return None,
         // A wallet may send many requests a second. The journal and drop copy have each transfer.
         Command::Transfers(_) => return None,
         // The changes are logged instead of the file.

@@ -146,6 +146,7 @@ impl CommandContext {
             Command::ShowRestart | Command::ShowLeaderRestart => self.show_restart().await?.into(),
             Command::TakeRestartTurn(turn) => Reply::Empty(self.take_restart_turn(turn, identity).await?),
             Command::ReturnRestartTurn(turn) => Reply::Empty(self.return_restart_turn(turn.node).await?),
+            Command::ReportUpgrade(report) => self.report_upgrade(report, identity).await?.into(),
             Command::SetBypass(set) => self.set_bypass(set, identity).await?.into(),
             Command::CapturePackets => self.capture_packets(identity).await?.into(),
             Command::ShowCluster | Command::ShowLeaderView => self.show_cluster().await?.into(),

@@ -47,6 +47,7 @@ mod term;
 mod transfer;
 mod transfer_batch;
 pub mod translate;
+mod upgrade;
 mod uploads;
 mod views;
 

@@ -13,6 +13,7 @@ use lockstep_api::admin::protocol::{
     TransferLeadership,
 };
 use lockstep_cluster::ClusterStatus;
+use lockstep_pipeline::upgrade_status::short_hash;
 use lockstep_raft::{NodeId, Role};
 
 const MS: u64 = 1_000_000;
@@ -137,11 +138,13 @@ fn check_range(field: &str, value_ms: u32, min_ms: u32, max_ms: u32) -> Result<(
 }
 
 impl CommandContext {
-    /// Lets consensus report to the peers whether this node has a turn.
+    /// Lets consensus report to the peers whether this node has a turn, and order entry to a gateway's host.
     pub(crate) fn report_restart(&self) {
         let Some(restarter) = &self.restarts.restarter else { return };
         let has_turn = |it: &RestartView| matches!(it.state, RestartState::Starting | RestartState::RollingBack);
-        self.status.set_restart_id(restarter.last().filter(has_turn).map_or(0, |it| it.id));
+        let id = restarter.last().filter(has_turn).map_or(0, |it| it.id);
+        self.status.set_restart_id(id);
+        self.status.upgrade.set_binary(short_hash(&self.platform.binary_hash()), id != 0);
     }
 
     /// The admin server has checked the caller's user.
@@ -159,11 +162,16 @@ impl CommandContext {
         let has_rejoined = self.cluster.is_none() || self.has_rejoined().await?;
         let rejoined = has_rejoined && self.status.listening().is_some();
         let probation = self.restarts.restarter.as_ref().map(|it| it.probation()).unwrap_or_default();
+        let restarter = self.restarts.restarter.as_ref();
+        let last = restarter.and_then(|it| it.last());
+        let is_earlier = |executed: &RestartView| last.as_ref().is_some_and(|last| last.id != executed.id);
         Ok(RestartStatus {
             ready: rejoined && probation != ProbationState::Pending,
             rejoined,
-            probation: if let ProbationState::Passed(verdict) = probation { Some(verdict) } else { None },
-            last: self.restarts.restarter.as_ref().and_then(|it| it.last()),
+            has_led_on_probation: probation == ProbationState::Passed,
+            probation: None,
+            earlier: restarter.and_then(|it| it.last_executed()).filter(is_earlier),
+            last,
         })
     }
 

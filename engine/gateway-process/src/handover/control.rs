@@ -7,6 +7,7 @@ use super::channel::Channel;
 use super::old_process::{self, Failure, Successor};
 use super::preflight::Upstream;
 use super::socket_file::SocketFile;
+use super::{parent, probation};
 use crate::Host;
 use lockstep_control::admin::os::{has_hung_up, own_uid, peer_of};
 use lockstep_gateway::handover::{Message, Upgraded};
@@ -16,7 +17,7 @@ use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::signals;
 use std::io;
 use std::net::SocketAddr;
-use std::os::unix::net::UnixListener;
+use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -29,15 +30,42 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(5);
 /// The command waits this much longer than the gateway does for the new process.
 const RESULT_MARGIN: Duration = Duration::from_secs(30);
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
+const STOPPING: &str = "the gateway is stopping";
 
 /// The relay thread's end of the control thread.
 #[derive(Debug)]
 pub struct Control {
-    start: Sender<(UnixListener, SocketAddr)>,
+    start: Sender<(UnixListener, SocketAddr, Option<UnixStream>)>,
     jobs: Receiver<Job>,
     has_job: Arc<AtomicBool>,
-    thread: JoinHandle<()>,
+    thread: JoinHandle<Result<Upgraded, String>>,
     socket_file: SocketFile,
+}
+
+/// A gateway whose sockets another process has now. Its control thread watches that process.
+#[derive(Debug)]
+pub struct HandedOver {
+    successor: u32,
+    thread: JoinHandle<Result<Upgraded, String>>,
+}
+
+impl HandedOver {
+    /// Frees the host, and waits for the successor's probation. Calls `passed` after that.
+    ///
+    /// If this process must stay as the parent, it returns only when the last gateway has ended, with its exit code.
+    pub fn retire(self, host: Host, passed: impl FnOnce(&Upgraded)) -> Result<Option<i32>, Fatal> {
+        let sleep = lockstep_net::WaitSet::new(host.waker());
+        host.is_retired.store(true, Ordering::Release);
+        drop(host);
+        let successor = self.successor;
+        passed(&self.outcome()?);
+        Ok(parent::stay(successor, sleep))
+    }
+
+    /// Returns when the successor has passed. If it fails, the control thread replaces this process.
+    fn outcome(self) -> Result<Upgraded, Fatal> {
+        self.thread.join().expect("a panic aborts").map_err(|why| Fatal::new(ExitCode::Setup, why))
+    }
 }
 
 /// A step that needs the driver or the relay, with the way back for its result.
@@ -46,21 +74,22 @@ enum Job {
     /// The result is whether there was a bypass.
     DetachBypass(Sender<Result<bool, Failure>>),
     DescribeUpstream(Sender<Result<Upstream, Failure>>),
-    Transfer(Successor, Sender<Result<Upgraded, Failure>>),
+    /// The result has the number of connections.
+    Transfer(Successor, Sender<Result<(Successor, u32), Failure>>),
 }
 
 impl Control {
     /// Starts the thread, which waits for its socket. Call it between [`Host::prepare`] and [`Host::begin`].
     pub fn start(host: &Host) -> Result<Self, Fatal> {
-        let (start, started) = channel();
+        let (start, started) = channel::<(_, _, Option<UnixStream>)>();
         let (submit, jobs) = channel();
         let has_job = Arc::<AtomicBool>::default();
         let server =
             Server { config: host.config.file.clone(), submit, has_job: Arc::clone(&has_job), waker: host.waker() };
         let serve = move || {
-            if let Ok((listener, listen)) = started.recv() {
-                server.run(&listener, listen);
-            }
+            let (listener, listen, predecessor) = started.recv().map_err(|_| STOPPING.to_owned())?;
+            predecessor.into_iter().for_each(await_end_of_probation);
+            server.run(&listener, listen)
         };
         let thread = std::thread::Builder::new().name("control".to_owned()).spawn(serve);
         let thread = thread.map_err(|error| thread_fatal("control", &error))?;
@@ -70,7 +99,7 @@ impl Control {
     /// Binds the control socket of a gateway that listens on `listen`. The socket is not a condition of service.
     pub fn bind(&self, listen: SocketAddr) {
         match self.socket_file.bind() {
-            Ok(listener) => self.serve(listener, listen),
+            Ok(listener) => self.serve(listener, listen, None),
             Err(error) => tracing::warn!(
                 %error,
                 "cannot create the control socket, so `lockstep gateway upgrade` will not work. Let the gateway's user write one of \
@@ -85,15 +114,16 @@ impl Control {
         if self.socket_file.has_links() { self.socket_file.bind().unwrap_or(inherited) } else { inherited }
     }
 
-    pub(super) fn serve(&self, listener: UnixListener, listen: SocketAddr) {
-        let _ = self.start.send((listener, listen));
+    /// `predecessor` is the channel to the process from which this one has taken over.
+    pub(super) fn serve(&self, listener: UnixListener, listen: SocketAddr, predecessor: Option<UnixStream>) {
+        let _ = self.start.send((listener, listen, predecessor));
     }
 
     /// Runs the relay until a stop signal (`None`), or until a new process has taken over.
     ///
     /// # Errors
-    /// If the new process took over and did not report that it runs.
-    pub fn run(self, host: &mut Host) -> Result<Option<Upgraded>, Fatal> {
+    /// If a failed upgrade has cost this process its sockets.
+    pub fn run(self, host: &mut Host) -> Result<Option<HandedOver>, Fatal> {
         loop {
             host.run(|| self.has_job.load(Ordering::Acquire));
             if signals::stop_requested() {
@@ -101,7 +131,7 @@ impl Control {
                 return Ok(None);
             }
             self.has_job.store(false, Ordering::Release);
-            let (successor, reply) = match self.jobs.recv().expect("the flag follows a job") {
+            let (mut successor, reply) = match self.jobs.recv().expect("the flag follows a job") {
                 Job::Transfer(successor, reply) => (successor, reply),
                 Job::DescribeUpstream(reply) => {
                     let _ = reply.send(Ok(Upstream::of(host)));
@@ -113,19 +143,24 @@ impl Control {
                 }
             };
             let result = successor.transfer(host);
-            let end = match &result {
-                Ok(upgraded) => Some(Ok(Some(upgraded.clone()))),
-                Err(Failure::Lost(why)) => Some(Err(Fatal::new(ExitCode::Setup, why))),
-                Err(Failure::Aborted(_)) => None,
-            };
-            let _ = reply.send(result);
-            if let Some(end) = end {
-                // It ends after it has responded to the command.
-                let _ = self.thread.join();
-                return end;
+            let (pid, is_aborted) = (successor.id(), matches!(result, Err(Failure::Aborted(_))));
+            let is_lost = result.is_err();
+            let _ = reply.send(result.map(|connections| (successor, connections)));
+            if is_aborted {
+                continue;
             }
+            let handed_over = HandedOver { successor: pid, thread: self.thread };
+            // The thread ends after it has responded to the command.
+            return if is_lost { handed_over.outcome().map(|_| None) } else { Ok(Some(handed_over)) };
         }
     }
+}
+
+/// The predecessor closes the channel when this process has passed. A further upgrade must wait for that, because only
+/// the main process can name its successor to systemd.
+fn await_end_of_probation(mut channel: UnixStream) {
+    let _ = channel.set_read_timeout(Some(2 * probation::PROBATION));
+    let _ = io::Read::read(&mut channel, &mut [0]);
 }
 
 struct Server {
@@ -137,7 +172,7 @@ struct Server {
 
 impl Server {
     /// Serves one command at a time. Those in the backlog pass to the new process with the socket.
-    fn run(&self, listener: &UnixListener, listen: SocketAddr) {
+    fn run(&self, listener: &UnixListener, listen: SocketAddr) -> Result<Upgraded, String> {
         loop {
             let Ok((stream, _)) = listener.accept() else {
                 std::thread::sleep(ACCEPT_BACKOFF);
@@ -149,17 +184,27 @@ impl Server {
                 Ok((binary, timeout)) => self.upgrade(&binary, timeout, listener, listen),
                 Err(error) => Err(Failure::Aborted(error.to_string())),
             };
-            let continues = matches!(result, Err(Failure::Aborted(_)));
+            let failed = |reason| Message::Failed { reason };
             command.allow(COMMAND_TIMEOUT);
-            let _ = command.send(&match result {
-                Ok(upgraded) => Message::Upgraded(upgraded),
-                Err(Failure::Lost(reason)) => Message::Failed { reason },
-                Err(Failure::Aborted(why)) => {
-                    Message::Failed { reason: format!("{why}; the running gateway continues") }
+            match result {
+                Ok(upgraded) => {
+                    let _ = command.send(&Message::Upgraded(upgraded.clone()));
+                    return Ok(upgraded);
                 }
-            });
-            if !continues {
-                return;
+                Err(Failure::Aborted(why)) => {
+                    let _ = command.send(&failed(format!("{why}; the running gateway continues")));
+                }
+                Err(Failure::Lost(why)) => {
+                    let _ = command.send(&failed(why.clone()));
+                    return Err(why);
+                }
+                Err(Failure::RolledBack(why)) => {
+                    tracing::error!("the upgrade failed, and this binary starts again: {why}");
+                    let _ = command.send(&failed(format!(
+                        "{why}; its clients were disconnected, and the previous binary runs again"
+                    )));
+                    return Err(format!("{why}; cannot start this binary again: {}", probation::start_again()));
+                }
             }
         }
     }
@@ -173,12 +218,14 @@ impl Server {
     ) -> Result<Upgraded, Failure> {
         let mut has_detached = false;
         let mut steps = || {
+            probation::check_way_back(binary, &self.config).map_err(Failure::Aborted)?;
             let mut successor = Successor::start(binary, &self.config, timeout)?;
             let upstream = self.on_relay_thread(Job::DescribeUpstream)?;
             successor.check(listener, listen, upstream)?;
             has_detached = self.on_relay_thread(Job::DetachBypass)?;
             successor.prepare()?;
-            self.on_relay_thread(|reply| Job::Transfer(successor, reply))
+            let (mut successor, connections) = self.on_relay_thread(|reply| Job::Transfer(successor, reply))?;
+            successor.finish(connections, &self.config)
         };
         let mut result = steps();
         if let Err(Failure::Aborted(why)) = &mut result {
@@ -196,7 +243,7 @@ impl Server {
             self.has_job.store(true, Ordering::Release);
             self.waker.wake();
         }
-        let stopping = |_| Failure::Lost("the gateway is stopping".to_owned());
+        let stopping = |_| Failure::Lost(STOPPING.to_owned());
         result.recv().map_err(stopping)?
     }
 }
@@ -244,7 +291,7 @@ pub fn request_upgrade(config: &Path, binary: PathBuf, timeout_ms: u32) -> Resul
         let what = format!("no gateway with {config:?} runs, or it has no control socket ({error})");
         Fatal::new(ExitCode::NotRunning, what)
     })?);
-    gateway.allow(Duration::from_millis(timeout_ms.into()) + RESULT_MARGIN);
+    gateway.allow(Duration::from_millis(timeout_ms.into()) + RESULT_MARGIN + 2 * probation::PROBATION);
     // A refusal may come before the request is sent.
     let sent = gateway.send(&Message::Upgrade { binary, timeout_ms });
     let is_refused = peer_of(&gateway.stream).is_ok_and(|peer| !may_upgrade(own_uid(), peer.uid));

@@ -10,7 +10,8 @@
 //!                                    releases the sockets                              ┐
 //!                                    Connections…, State ───────▶ adopts, without I/O  │ pause
 //!                                    closes its copies ◀────────  Commit               ┘
-//!  Upgraded ◀──────────────────────  exits ◀────────────────────  Running
+//!                                    frees its memory ◀─────────  Running
+//!  Upgraded ◀─ the new process has survived its probation; exits
 //! ```
 //! **Invariant:** at most one process uses the sockets. The kernel decides which. The old process gives up by shutting
 //! down its end of the channel for reading: `Commit` is then either in its queue, or its `send` fails. It kills the new
@@ -22,15 +23,17 @@ mod new_process;
 mod old_process;
 mod parent;
 mod preflight;
+mod probation;
 mod socket_file;
 
-pub use control::{Control, request_upgrade};
+pub use control::{Control, HandedOver, request_upgrade};
 pub use new_process::Predecessor;
-pub use parent::stay_as_parent;
 
 use lockstep_cluster::BuildVersion;
 use lockstep_runtime::signals;
 use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
 
 const RELEASE: &str = env!("CARGO_PKG_VERSION");
 
@@ -46,6 +49,12 @@ fn check_release(other: &str) -> io::Result<()> {
             "releases {release} and {RELEASE} are not adjacent minor releases: go through release {skipped}, or restart the gateway"
         ))),
     }
+}
+
+/// Whether `binary` is the file that this process runs. Then only the configuration changes.
+fn is_this_binary(binary: &Path) -> bool {
+    let id = |path: &Path| path.metadata().ok().map(|file| (file.dev(), file.ino()));
+    id(binary).is_some_and(|theirs| id("/proc/self/exe".as_ref()) == Some(theirs))
 }
 
 fn reach(step: &str) {

@@ -40,6 +40,11 @@ impl Predecessor {
         Ok(Self { channel: Channel::new(stream.map_err(|_| Fatal::new(ExitCode::Usage, what))?), pid: parent_id() })
     }
 
+    /// Whether it runs another binary than this process, as far as this one can tell.
+    pub fn has_other_binary(&self) -> bool {
+        !super::is_this_binary(format!("/proc/{}/exe", self.pid).as_ref())
+    }
+
     /// Sends the reason for which this process cannot take over, which the operator's command prints.
     pub fn report(&self, failure: &Fatal) {
         let reason = failure.message.clone();
@@ -72,7 +77,7 @@ impl Predecessor {
         let control_socket = control.rebind(control_socket);
         let _ = self.channel.send(&Message::Running { pause_us });
         tracing::info!(old_release, old_pid = self.pid, connections, pause_us, "took over");
-        control.serve(control_socket, listen);
+        control.serve(control_socket, listen, self.channel.stream.try_clone().ok());
         Ok((host, control, listen))
     }
 

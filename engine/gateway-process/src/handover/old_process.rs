@@ -2,7 +2,7 @@
 
 use super::channel::Channel;
 use super::preflight::Upstream;
-use super::{RELEASE, parent, reach};
+use super::{RELEASE, is_this_binary, parent, probation, reach};
 use crate::Host;
 use lockstep_gateway::handover::{DESCRIPTORS_MAX, Message, Upgraded, VERSIONS, encode_connections};
 use lockstep_net::{Handover, Sockets};
@@ -31,6 +31,8 @@ pub(super) enum Failure {
     Aborted(String),
     /// This process has no sockets any more, and must exit.
     Lost(String),
+    /// The new process has failed after it took over, and is gone. This process must start again as a gateway.
+    RolledBack(String),
 }
 
 /// The new process. Dropping it before its commit kills it.
@@ -43,6 +45,8 @@ pub(super) struct Successor {
     release: String,
     version: u32,
     has_committed: bool,
+    /// False if it runs this process's own binary.
+    needs_probation: bool,
 }
 
 /// Frees the NIC for the new process. Returns whether this one has kernel bypass.
@@ -81,6 +85,7 @@ impl Successor {
             release: String::new(),
             version: 0,
             has_committed: false,
+            needs_probation: !is_this_binary(binary),
         };
         successor.channel.allow(timeout);
         reach("spawned");
@@ -129,8 +134,8 @@ impl Successor {
         sent.and_then(|()| self.expect(&Message::Ready)).map_err(|error| self.abort("did not become ready", &error))
     }
 
-    /// Pauses the relay, and passes its sockets and state.
-    pub fn transfer(mut self, host: &mut Host) -> Result<Upgraded, Failure> {
+    /// Pauses the relay, and passes its sockets and state. Returns their number; [`Self::finish`] must follow.
+    pub fn transfer(&mut self, host: &mut Host) -> Result<u32, Failure> {
         let paused_at_ns = heartbeat_clock_ns();
         host.run_cycle();
         let sockets = host.driver.release();
@@ -151,7 +156,7 @@ impl Successor {
         // Until now, a close in the new process has no effect on the wire.
         drop(sockets);
         reach("relieved");
-        self.finish(connections)
+        Ok(connections)
     }
 
     fn send_state(&self, host: &Host, sockets: &Sockets<TcpStream, OwnedFd>, paused_at_ns: u64) -> io::Result<()> {
@@ -186,25 +191,39 @@ impl Successor {
         Some(error)
     }
 
-    /// The new process is not waited for here, so that systemd or the first process gets its exit status.
-    fn finish(&mut self, connections: u32) -> Result<Upgraded, Failure> {
+    pub fn id(&self) -> u32 {
+        self.child.id()
+    }
+
+    /// Waits until the new process runs and has passed its probation, and makes it the service's main process. It is
+    /// not waited for here, so that systemd or the first process gets its exit status.
+    pub fn finish(&mut self, connections: u32, config: &Path) -> Result<Upgraded, Failure> {
         let pid = self.child.id();
-        if let Err(error) = sd_notify::notify(&[NotifyState::MainPid(pid)]) {
-            tracing::warn!(%error, "cannot report the new process to the service manager");
+        if !self.needs_probation {
+            report_main_process(pid);
         }
         self.channel.allow(RUNNING_TIMEOUT);
         let report = self.channel.receive_known().and_then(|frame| match frame.message {
             Message::Running { pause_us } => Ok(pause_us),
             _ => Err(frame.unexpected()),
         });
+        let report = report.map_err(|error| format!("did not report that it runs ({error})"));
+        if self.needs_probation {
+            let verdict = report.clone().map_err(|why| format!("it {why}"));
+            if let Err(why) = verdict.and_then(|_| probation::watch(&self.child, config))
+                && !signals::stop_requested()
+            {
+                self.kill();
+                return Err(Failure::RolledBack(format!("{:?} took over, but {why}", self.binary)));
+            }
+            report_main_process(pid);
+        }
         if signals::stop_requested() {
             // The signal was meant for the gateway.
             let _ = signals::terminate(pid);
         }
-        let pause_us = report.map_err(|error| {
-            Failure::Lost(format!(
-                "process {pid} took over, but did not report that it runs ({error}); if it has ended, start the gateway again"
-            ))
+        let pause_us = report.map_err(|why| {
+            Failure::Lost(format!("process {pid} took over, but {why}; if it has ended, start the gateway again"))
         })?;
         Ok(Upgraded { old_release: RELEASE.to_owned(), new_release: self.release.clone(), pid, connections, pause_us })
     }
@@ -230,6 +249,12 @@ impl Successor {
                 status => return status.ok().flatten(),
             }
         }
+    }
+}
+
+fn report_main_process(pid: u32) {
+    if let Err(error) = sd_notify::notify(&[NotifyState::MainPid(pid)]) {
+        tracing::warn!(%error, "cannot report the new process to the service manager");
     }
 }
 

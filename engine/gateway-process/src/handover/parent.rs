@@ -4,13 +4,11 @@
 //! successor. The successors share a process group, so the parent need not know which of them serves, and they may be
 //! of any release.
 
-use crate::Host;
 use lockstep_net::WaitSet;
 use lockstep_runtime::{event_log, signals};
 use rustix::process::{self, Pid, Signal, WaitOptions};
 use std::os::unix::process::CommandExt;
 use std::process::Command;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 use std::{env, io};
 
@@ -33,13 +31,10 @@ pub(super) fn prepare(successor: &mut Command) -> io::Result<()> {
     Ok(())
 }
 
-/// Frees the host that has handed over to `successor`. If this process must stay, forwards signals until the last
-/// gateway has ended, and returns its exit code.
-pub fn stay_as_parent(host: Host, successor: u32) -> Option<i32> {
+/// If this process must stay, forwards signals to `successor` and its descendants until the last gateway has ended, and
+/// returns its exit code.
+pub(super) fn stay(successor: u32, mut sleep: WaitSet) -> Option<i32> {
     let group = Pid::from_raw(successor.cast_signed()).filter(|_| !is_followed())?;
-    let mut sleep = WaitSet::new(host.waker());
-    host.is_retired.store(true, Ordering::Release);
-    drop(host);
     let _ = rustix::thread::set_name(c"gateway-parent");
     // Without it, an exit is noticed after `SLEEP_MAX`.
     let _ = signals::wake_on_child_exit();

@@ -5,20 +5,17 @@
 //! connections are not affected. Without a change nothing is checked, and an upgrade also works during an outage.
 
 use crate::Host;
+use crate::watch::Watch;
 use lockstep_api::config::HostPort;
 use lockstep_gateway::Settings;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::platform::ThisMachine;
-use lockstep_wire::link::{
-    self, FRAME_LENGTH_MAX, Hello, Key, LinkError, NodePacket, PACKET_LENGTH_MAX, Refusal, Transcript, kind,
-};
+use lockstep_wire::link::{Key, LinkError, NodePacket, Refusal, Transcript, kind};
 use std::collections::BTreeSet;
-use std::io::{self, Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::io;
+use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-/// For a connection, and for the response.
-const TIMEOUT: Duration = Duration::from_secs(2);
 /// A refusal is final only after this time, because a node reads its keys once a second.
 const RELOAD_TIMEOUT: Duration = Duration::from_secs(2);
 const RETRY: Duration = Duration::from_millis(250);
@@ -126,32 +123,9 @@ fn probe(node: &HostPort, settings: &Settings) -> Response {
 
 fn is_accepted(address: SocketAddr, settings: &Settings) -> io::Result<bool> {
     let key = &settings.key;
-    let hello = Hello {
-        fingerprint: key.fingerprint(),
-        nonce: ThisMachine::shared().random_id()?,
-        instance: 0,
-        stale_after_ns: TIMEOUT.as_nanos() as u64,
-        partition: settings.partition.into(),
-    };
-    let mut stream = TcpStream::connect_timeout(&address, TIMEOUT)?;
-    stream.set_read_timeout(Some(TIMEOUT))?;
-    let mut packet = [0; PACKET_LENGTH_MAX];
-    let length = hello.encode(&mut packet);
-    stream.write_all(&packet[..length])?;
-    let mut bytes = [0; FRAME_LENGTH_MAX];
-    let mut length = 0;
-    let frame = loop {
-        if let Some(frame) = link::split(&bytes[..length]).map_err(io::Error::other)? {
-            break frame;
-        }
-        length += match stream.read(&mut bytes[length..]) {
-            Ok(0) => return Err(io::Error::other("it closed the connection")),
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                return Err(io::Error::other(format!("no response within {TIMEOUT:?}")));
-            }
-            read => read?,
-        };
-    };
+    let mut watch = Watch::connect(address, settings)?;
+    let hello = watch.hello;
+    let frame = watch.challenge()?;
     if frame.packet_type == kind::REFUSED
         && let Ok(NodePacket::Refused { reason, text }) = NodePacket::parse(&frame)
     {

@@ -266,6 +266,9 @@ impl Client {
         cx: &mut Context,
         net: &mut Connections,
     ) {
+        let crashes =
+            ["gateway-crashes", "gateway-crashes-in-service"].into_iter().any(lockstep_runtime::injected::has);
+        assert!(!crashes, "a test has injected a crash");
         let packet = packet.try_into().expect("the session has checked the length");
         self.phase = Phase::LoggingIn { packet: LoginPacket(Zeroizing::new(packet)), received_ns, session: None };
         if cx.is_stale(received_ns) {

@@ -210,7 +210,7 @@ impl Venue {
         let peer = &mut self.peers[at];
         match (GatewayPacket::parse(frame).unwrap(), frame.packet_type) {
             _ if peer.end.is_closed => {}
-            (_, b'R') => {}
+            (_, b'R') | (GatewayPacket::Release(_), _) => {}
             (_, b'L') => {
                 let mut accepted = [0; soup::LOGIN_ACCEPTED_FRAME_LENGTH];
                 soup::encode_login_accepted(b"  20261121", 1, &mut accepted);

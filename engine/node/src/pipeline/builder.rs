@@ -416,7 +416,8 @@ impl<'a> Builder<'a> {
             flush_wanted,
             hash: KeyedHash(hash_key),
             redirector: config.cluster.is_enabled().then(redirect),
-            gateways: Gateways::new(self.config.cluster.partition, gateway_keys, Arc::clone(&self.platform), nonce_key),
+            gateways: Gateways::new(self.config.cluster.partition, gateway_keys, Arc::clone(&self.platform), nonce_key)
+                .sharing(Arc::clone(&self.status.upgrade)),
         };
         let order_entry = OrderEntry::new(order_entry, self.counters);
         let setup = OrderEntrySetup {

@@ -18,6 +18,7 @@ use crate::leader_history::LeaderHistory;
 use crate::repairs::Repairs;
 use crate::stream_status::StreamStatus;
 use crate::suspension::SuspensionStatus;
+use crate::upgrade_status::{BackOutSignal, UpgradeStatus};
 use crate::wakers::Wakers;
 use crossbeam_utils::CachePadded;
 use lockstep_api::config::AgentName;
@@ -62,6 +63,8 @@ pub struct Status {
     pub feed: CachePadded<FeedStatus>,
     /// For the latency histograms.
     pub batch_times: BatchTimes,
+    pub upgrade: Arc<UpgradeStatus>,
+    pub back_out: BackOutSignal,
     /// Wake the threads that park.
     pub wakers: Wakers,
 }
@@ -88,6 +91,8 @@ impl Status {
             suspension: SuspensionStatus::default(),
             feed: CachePadded::default(),
             batch_times: BatchTimes::new(None),
+            upgrade: Arc::default(),
+            back_out: BackOutSignal::default(),
             wakers: Wakers::default(),
         }
     }

@@ -276,6 +276,7 @@ metrics! {
     Voters = 250, "cluster_voters", GAUGE, "Voters of the cluster; 1 on a single node";
     Quorum = 251, "cluster_quorum", GAUGE, "Voters that a commit needs";
     VotersHealthy = 252, "voters_healthy", OPTIONAL, "Voters that are connected, make progress and count towards a quorum, including this one; on the leader";
+    PeersDiverged = 256, "peers_diverged", GAUGE, "Members whose digest or stream checksum last differed from this node's, also if they have exited since";
     PeersConnected = 31, "peers_connected", GAUGE, "Cluster peers currently connected";
     PeerRejections = 32, "peer_rejections_total", COUNTER, "Peer handshakes and messages rejected";
     ReplicationLag = 253, "replication_lag_records", OPTIONAL.by_peer(), "Records that a peer's log lacks; on the leader, for peers that have responded in its term";

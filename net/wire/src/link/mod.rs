@@ -21,7 +21,7 @@ mod packets;
 mod tests;
 
 pub use handshake::{Hello, Key, Mac, Request, Transcript};
-pub use packets::{Departure, GatewayPacket, NodePacket, Refusal, Status};
+pub use packets::{Departure, GatewayPacket, NodePacket, Refusal, Status, Upgrade};
 
 use crate::soup::{CLIENT_FRAME_LENGTH_MAX, FRAME_HEADER_LENGTH, Frame, FrameError};
 use thiserror::Error;
@@ -71,6 +71,12 @@ pub mod kind {
     pub const ADDRESS: u8 = 0x8b;
     /// Node: [`NodePacket::Confirmed`](super::NodePacket::Confirmed).
     pub const CONFIRMED: u8 = 0x8c;
+    /// Gateway: [`GatewayPacket::Release`](super::GatewayPacket::Release).
+    pub const RELEASE: u8 = 0xc1;
+    /// Gateway: [`GatewayPacket::UpgradeQuery`](super::GatewayPacket::UpgradeQuery).
+    pub const UPGRADE_QUERY: u8 = 0xc2;
+    /// Node: [`NodePacket::Upgrade`](super::NodePacket::Upgrade).
+    pub const UPGRADE: u8 = 0xc3;
 }
 
 /// Why the other side's bytes are refused. The connection must be closed.

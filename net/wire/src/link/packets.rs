@@ -44,6 +44,17 @@ pub struct Status {
     pub term: u64,
 }
 
+/// How far a node is with the upgrade to a binary.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Upgrade {
+    /// The first 8 bytes of the SHA-256 of the binary that it runs.
+    pub binary: u64,
+    /// It may still be rolled back from that binary.
+    pub is_on_probation: bool,
+    /// The time since it has learned, as the leader, that an upgrade to the queried binary has failed.
+    pub failed_ms_ago: Option<u32>,
+}
+
 /// A packet from a node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum NodePacket<'a> {
@@ -87,6 +98,8 @@ pub enum NodePacket<'a> {
         /// As in [`NodePacket::Resumed`].
         applied: u64,
     },
+    /// The response to [`GatewayPacket::UpgradeQuery`]. Release 0.3.0 sends none.
+    Upgrade(Upgrade),
     /// An ignorable packet of a later release.
     Ignored,
 }
@@ -116,6 +129,11 @@ impl<'a> NodePacket<'a> {
                 Self::Address { index: fields.u8()?, count: fields.u8()?, node: fields.u64()?, address: fields.text()? }
             }
             kind::CONFIRMED => Self::Confirmed { token: fields.u64()?, applied: fields.u64()? },
+            kind::UPGRADE => Self::Upgrade(Upgrade {
+                binary: fields.u64()?,
+                is_on_probation: fields.u8()? != 0,
+                failed_ms_ago: Some(fields.u32()?).filter(|ms| *ms != u32::MAX),
+            }),
             IGNORABLE_MIN.. => Self::Ignored,
             other => return Err(LinkError::Unexpected(other)),
         })
@@ -144,6 +162,10 @@ impl<'a> NodePacket<'a> {
                 Writer::new(kind::ADDRESS, out).u8(index).u8(count).u64(node).text(address)
             }
             Self::Confirmed { token, applied } => Writer::new(kind::CONFIRMED, out).u64(token).u64(applied),
+            Self::Upgrade(Upgrade { binary, is_on_probation, failed_ms_ago }) => Writer::new(kind::UPGRADE, out)
+                .u64(binary)
+                .u8(is_on_probation.into())
+                .u32(failed_ms_ago.unwrap_or(u32::MAX)),
             Self::Ignored => Writer::new(u8::MAX, out),
         };
         packet.finish()
@@ -159,6 +181,12 @@ pub enum GatewayPacket<'a> {
     StaleRequest(&'a [u8]),
     /// The client is gone. This ends its session's connection in the log, and the node closes the link.
     ClientGone(Departure),
+    /// The heartbeat of a watch connection from release 0.4.0 on, with the three numbers of the gateway's release. The
+    /// handshake cannot have them, because the connection outlasts an upgrade.
+    Release([u16; 3]),
+    /// The heartbeat of a watch connection that is no gateway's, but that of a command which waits until the nodes run
+    /// a binary: the first 8 bytes of its SHA-256.
+    UpgradeQuery(u64),
     /// An ignorable packet of a later release.
     Ignored,
 }
@@ -175,6 +203,11 @@ impl<'a> GatewayPacket<'a> {
                 4 => Departure::GatewayStop,
                 _ => Departure::Lost,
             }),
+            kind::RELEASE => {
+                let mut fields = Reader::new(frame);
+                Self::Release([fields.u16()?, fields.u16()?, fields.u16()?])
+            }
+            kind::UPGRADE_QUERY => Self::UpgradeQuery(Reader::new(frame).u64()?),
             IGNORABLE_MIN.. => Self::Ignored,
             other => return Err(LinkError::Unexpected(other)),
         })
@@ -186,6 +219,8 @@ impl<'a> GatewayPacket<'a> {
             Self::Soup(frame) => Writer::new(frame.packet_type, out).bytes(frame.payload),
             Self::StaleRequest(payload) => Writer::new(kind::STALE_REQUEST, out).bytes(payload),
             Self::ClientGone(why) => Writer::new(kind::CLIENT_GONE, out).u8(why as u8),
+            Self::Release([major, minor, patch]) => Writer::new(kind::RELEASE, out).u16(major).u16(minor).u16(patch),
+            Self::UpgradeQuery(binary) => Writer::new(kind::UPGRADE_QUERY, out).u64(binary),
             Self::Ignored => Writer::new(u8::MAX, out),
         };
         packet.finish()

@@ -61,6 +61,7 @@ fn packets_have_the_bytes_of_version_1_and_tolerate_more_fields() {
     let status = NodePacket::Status(Status { node: 1, promotions: 2, term: 3 });
     let address = NodePacket::Address { index: 1, count: 2, node: 3, address: "a:1" };
     let confirmed = NodePacket::Confirmed { token: 1, applied: 2 };
+    let upgrade = NodePacket::Upgrade(Upgrade { binary: 1, is_on_probation: true, failed_ms_ago: Some(2) });
     for (packet, bytes) in [
         (refused(Refusal::Session(7)), "0007 87 0107 0002 6e6f"),
         (refused(Refusal::NotLeader), "0007 87 0200 0002 6e6f"),
@@ -71,6 +72,8 @@ fn packets_have_the_bytes_of_version_1_and_tolerate_more_fields() {
         (status, "0013 8a 0000000000000001 0002 0000000000000003"),
         (address, "0010 8b 01 02 0000000000000003 0003 613a31"),
         (confirmed, "0011 8c 0000000000000001 0000000000000002"),
+        (NodePacket::Upgrade(Upgrade::default()), "000e c3 0000000000000000 00 ffffffff"),
+        (upgrade, "000e c3 0000000000000001 01 00000002"),
     ] {
         let bytes = hex(bytes);
         assert_eq!(encoded(|out| packet.encode(out)), bytes);
@@ -83,6 +86,8 @@ fn packets_have_the_bytes_of_version_1_and_tolerate_more_fields() {
         (GatewayPacket::ClientGone(Departure::TimedOut), "0002 86 02"),
         (GatewayPacket::ClientGone(Departure::Violation), "0002 86 03"),
         (GatewayPacket::ClientGone(Departure::GatewayStop), "0002 86 04"),
+        (GatewayPacket::Release([1, 2, 3]), "0007 c1 0001 0002 0003"),
+        (GatewayPacket::UpgradeQuery(1), "0009 c2 0000000000000001"),
     ] {
         let bytes = hex(bytes);
         assert_eq!(encoded(|out| packet.encode(out)), bytes);

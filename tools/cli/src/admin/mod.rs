@@ -21,18 +21,21 @@ mod membership;
 mod outcome;
 mod pages;
 mod restart;
+mod rollback;
 mod rule;
 mod rule_state;
 mod site;
 mod socket;
 pub mod startup;
 mod upgrade;
+mod upgrade_peers;
 
 pub mod table;
 
 pub use cluster::ClusterArguments;
 pub use counters::{CountersArguments, counters};
 pub use feature::FeatureArguments;
+pub use rollback::RollbackArguments;
 pub use rule::RuleArguments;
 pub use upgrade::UpgradeArguments;
 
@@ -169,6 +172,10 @@ pub fn rule(arguments: &RuleArguments) -> Result<(), Fatal> {
 
 pub fn upgrade(arguments: &UpgradeArguments) -> Result<(), Fatal> {
     upgrade::upgrade(arguments).map_err(|why| with_prefix("upgrade", why))
+}
+
+pub fn rollback(arguments: &RollbackArguments) -> Result<(), Fatal> {
+    rollback::rollback(arguments).map_err(|why| with_prefix("rollback", why))
 }
 
 /// Names `command` in an error from the code that it shares with `lockstep admin`.

@@ -210,6 +210,7 @@ impl<N: Names> Effect<'_, N> {
             | C::CapturePackets
             | C::TakeSnapshot
             | C::RestartNode(_)
+            | C::ReportUpgrade(_)
             | C::TakeRestartTurn(_)
             | C::ReturnRestartTurn(_) => return None,
         })

@@ -12,7 +12,7 @@ use lockstep_runtime::signals;
 use std::time::{Duration, Instant};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// The node's checks and its snapshot, before its turn begins.
+/// The node's checks, before its turn begins.
 const CHECKS_TIMEOUT: Duration = Duration::from_secs(210);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -23,7 +23,7 @@ pub fn restart(
 ) -> Result<(), Fatal> {
     catch_signals()?;
     check_releases_for_old_node(connection, &request)?;
-    let (restart, outcome) = execute(connection, request)?;
+    let (restart, outcome) = execute(connection, request, &mut || ())?;
     print(options, &restart, || if outcome.is_ok() { summary::restart(&restart) + "\n" } else { String::new() })?;
     outcome
 }
@@ -75,20 +75,35 @@ pub fn interrupted() -> Fatal {
 }
 
 /// Returns the last state of the restart, and whether it has succeeded. Fails if the node does not accept the request.
+/// It calls `waiting` often while the node makes its checks.
 pub fn execute(
     connection: &mut NodeConnection<'_>,
     mut request: RestartNode,
+    waiting: &mut dyn FnMut(),
 ) -> Result<(RestartView, Result<(), Fatal>), Fatal> {
     if signals::stop_requested() {
         return Err(interrupted());
     }
-    let is_dry_run = request.dry_run;
+    let changes_nothing = request.dry_run || request.back_out;
     // The node has another working directory.
     let binary = std::path::absolute(&request.binary).ok();
     let binary = binary.and_then(|path| path.into_os_string().into_string().ok());
     request.binary = binary.unwrap_or(request.binary);
-    let until = Instant::now() + CHECKS_TIMEOUT + Duration::from_millis(request.lease_ms().into());
-    let mut restart: RestartView = connection.view(Command::RestartNode(request))?;
+    // The node's snapshot may take as long as a start.
+    let limit_ms = request.lease_ms().saturating_add(request.start_timeout_ms);
+    let until = Instant::now() + CHECKS_TIMEOUT + Duration::from_millis(limit_ms.into());
+    let restart = connection.view(Command::RestartNode(request))?;
+    Ok(await_outcome(connection, restart, until, changes_nothing, waiting))
+}
+
+/// Follows a restart that the node has accepted.
+pub fn await_outcome(
+    connection: &mut NodeConnection<'_>,
+    mut restart: RestartView,
+    until: Instant,
+    changes_nothing: bool,
+    waiting: &mut dyn FnMut(),
+) -> (RestartView, Result<(), Fatal>) {
     let process = connection.peer_pid().and_then(MainProcess::of_node);
     let has_exited = || process.as_ref().is_some_and(MainProcess::has_exited);
     let mut reported = Instant::now();
@@ -101,6 +116,9 @@ pub fn execute(
                 summary::restart(&restart)
             ));
         }
+        if restart.state == RestartState::Checking {
+            waiting();
+        }
         std::thread::sleep(POLL_INTERVAL);
         match connection.view(Command::ShowRestart) {
             Ok(RestartStatus { last: Some(last), .. }) if last.id == restart.id => restart = last,
@@ -111,7 +129,7 @@ pub fn execute(
     }
     let text = summary::restart(&restart);
     let failure = match restart.state {
-        RestartState::Done | RestartState::Checked => return Ok((restart, Ok(()))),
+        RestartState::Done | RestartState::Checked => return (restart, Ok(())),
         state if state.is_outcome() => Fatal::new(ExitCode::CheckFailed, format!("admin: {text}")),
         _ if has_exited() => Fatal::new(
             ExitCode::Unconfirmed,
@@ -120,7 +138,7 @@ pub fn execute(
                  event log and its standard error, and start it again unless its service manager does"
             ),
         ),
-        _ if signals::stop_requested() && is_dry_run => interrupted(),
+        _ if signals::stop_requested() && changes_nothing => interrupted(),
         _ if signals::stop_requested() => Fatal::new(
             ExitCode::Unconfirmed,
             format!(
@@ -135,5 +153,5 @@ pub fn execute(
             ),
         ),
     };
-    Ok((restart, Err(failure)))
+    (restart, Err(failure))
 }

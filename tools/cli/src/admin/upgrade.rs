@@ -1,35 +1,37 @@
-//! `lockstep upgrade`: runs the new binary's shadow, and only then requests the restart (decision 0114).
+//! `lockstep upgrade`: runs the new binary's shadow, waits for the node's turn, and only then requests the restart
+//! (decisions 0114 and 0144). On a gateway's host it waits for the leader, and requests a handover.
 //!
 //! The running node executes the restart, and lacks the checks that later releases have added. So every check is made
 //! here, in the client.
 
 use super::connection::NodeConnection;
+use super::table::feature::{CORRECTIONS_REMEDY, corrections_off};
+use super::upgrade_peers::{POLL_INTERVAL, Peers, Wait, is_busy, names};
 use super::{ClientOptions, print, restart};
 use crate::config_file::ConfigFile;
+use crate::gateway;
+use crate::journal::shadow::{Report, ShadowOptions, WayBack, open_metrics};
 use crate::output::print_error;
 use crate::restart::{Binary, probation, releases, shown, summary};
-use crate::shadow::{Report, ShadowOptions, open_metrics};
+use crate::timeout::parse_timeout;
 use clap::Args;
 use lockstep_api::admin::protocol::{
-    ClusterView, Command, NodeCapabilities, NodeRole, ProbationView, RESTART_WAIT_MS_MAX, RestartNode, RestartStatus,
-    StatusView, TakeRestartTurn, parse,
+    ClusterView, Command, FeatureView, RESTART_WAIT_MS_MAX, RestartNode, RestartState, RestartStatus, RestartView,
+    StatusView, UpgradeStage, parse,
 };
-use lockstep_api::config::JOURNAL_DIRECTORY;
+use lockstep_api::config::{GatewayConfig, JOURNAL_DIRECTORY};
+use lockstep_gateway_process::{Turn, TurnWatch, request_upgrade};
+use lockstep_pipeline::upgrade_status::short_hash;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::signals;
-use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::fs::{File, TryLockError};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
-/// How long a restarted node's report may take to reach the log.
-const REPORT_TIMEOUT: Duration = Duration::from_secs(10);
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
-const TURN_POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// Part of the refusal of a turn that another node holds, in every release.
-const TURN_IS_TAKEN: &str = "is restarting";
+pub(super) const ACTIVATE: &str =
+    "To keep it after a crash or a reboot, change the service's command; the package's `lockstep-release` does that\n";
 
 #[derive(Args)]
 pub struct UpgradeArguments {
@@ -40,8 +42,11 @@ pub struct UpgradeArguments {
     binary: Option<PathBuf>,
     #[command(flatten)]
     shadow: ShadowOptions,
-    /// Upgrade the leader although other nodes report another binary
-    #[arg(long)]
+    /// How long to wait for the shadow beyond --duration, and then for this host's turn
+    #[arg(long, value_name = "DURATION", value_parser = parse_timeout, default_value = "30m")]
+    wait: Duration,
+    /// Has no effect: the leader may be upgraded at any time
+    #[arg(long, hide = true)]
     allow_leader: bool,
     /// Upgrade a single node or the only voter, although trading stops during its restart
     #[arg(long)]
@@ -52,8 +57,7 @@ pub struct UpgradeArguments {
     /// How long it must then keep running before the upgrade is final; at most one hour
     #[arg(long = "probation", value_name = "DURATION", value_parser = parse::milliseconds::<u32>, default_value = "2s")]
     probation_ms: u32,
-    /// How long the first upgraded voter leads on probation, after following for half as long; 0s: it does not take the
-    /// leadership
+    /// How long the first upgraded voter leads on probation; 0s: it does not take the leadership
     #[arg(long = "leader-probation", value_name = "DURATION", value_parser = leader_probation_ms, default_value = "10s")]
     leader_probation_ms: u32,
     /// Run the checks and the shadow, but do not restart the node
@@ -69,82 +73,183 @@ fn leader_probation_ms(text: &str) -> Result<u32, String> {
 
 pub fn upgrade(arguments: &UpgradeArguments) -> Result<(), Fatal> {
     restart::catch_signals()?;
+    let path = arguments.binary.as_ref().map_or_else(std::env::current_exe, std::path::absolute).map_err(refused)?;
+    if let Some(config) = arguments.config.find_gateway() {
+        return upgrade_gateway(arguments, &config, path);
+    }
     let config = arguments.config.path()?;
     let json = arguments.shadow.json;
     let client = || ClientOptions { config: ConfigFile::at(config.clone()), json, ..ClientOptions::default() };
     let say = |text: String| if json { Ok(()) } else { crate::output::print(&text) };
-    let path = arguments.binary.as_ref().map_or_else(std::env::current_exe, std::path::absolute).map_err(refused)?;
     // The shadow runs from this descriptor, and the node starts only a file with the same SHA-256.
     let binary = Binary::open(&path, false).map_err(refused)?;
     let sha256 = binary.verify(None).map_err(refused)?;
-    // The node refuses a --start-timeout that is too long by itself.
-    let extended_ms = arguments.start_timeout_ms.saturating_add(probation::delay_ms(arguments.leader_probation_ms));
-    let start_timeout_ms = extended_ms.min(RESTART_WAIT_MS_MAX).max(arguments.start_timeout_ms);
-    let request = |dry_run| RestartNode {
-        binary: path.to_string_lossy().into_owned(),
-        sha256: Some(sha256.clone()),
-        start_timeout_ms,
-        probation_ms: arguments.probation_ms,
-        allow_downtime: arguments.allow_downtime,
-        dry_run,
-    };
+    let request = |dry_run| restart_request(arguments, &path, &sha256, dry_run);
 
     let checks = client();
     let mut node = NodeConnection::new(&checks);
-    let _lock = lock(&arguments.config, &mut node)?;
+    let (_lock, status) = lock(&arguments.config, &mut node)?;
     let candidate = binary.version().and_then(|printed| releases::of_binary(&printed)).map_err(refused)?;
     releases::check(candidate, &restart::running_releases(&mut node)?).map_err(refused)?;
-    let mut upgraded = BTreeSet::new();
-    await_other_restart(&mut node, &request(true), &sha256, &mut upgraded)?;
-    check_leader_is_last(&mut node, &sha256, arguments.allow_leader)?;
-    restart::execute(&mut node, request(true))?.1?;
-    if runs(&mut node, &sha256)? {
+    let mut peers = Peers::new(arguments.config.admin_socket()?, status.node, &sha256, arguments.allow_downtime);
+    if peers.upgraded().is_ok_and(|nodes| nodes.contains(&status.node)) {
         print_error("lockstep: the node already runs a binary with this SHA-256, and is compared with itself");
     }
-    node.disconnect();
-
-    say(format!("running the shadow of {}\n", shown(&path)))?;
-    let report = run_shadow(&binary, &path, &config, &arguments.shadow)?;
-    say(report.to_string())?;
-    // There may have been another restart or an election meanwhile.
-    await_other_restart(&mut node, &request(true), &sha256, &mut upgraded)?;
-    releases::check(candidate, &restart::running_releases(&mut node)?).map_err(refused)?;
-    check_leader_is_last(&mut node, &sha256, arguments.allow_leader)?;
-    let earlier = leader_verdict(&mut node, &sha256);
-    earlier.iter().try_for_each(|verdict| say(summary::probation(verdict) + "\n"))?;
+    let mut check = || {
+        let checked = check_restart(&mut node, request(true), &mut peers)?;
+        say(format!("running the shadow of {}\n", shown(&path)))?;
+        let report = run_shadow(&binary, &path, &config, arguments, &mut peers)?;
+        say(report.to_string())?;
+        if !arguments.dry_run {
+            peers.take_turn(&mut Wait::new(arguments.wait)).map_err(refused)?;
+            // There may have been another restart meanwhile.
+            let running = restart::running_releases(&mut node);
+            running
+                .and_then(|it| releases::check(candidate, &it).map_err(refused))
+                .inspect_err(|_| peers.return_turn())?;
+        }
+        Ok((checked, report))
+    };
+    let checked: Result<_, Fatal> = check();
+    if peers.report.stage != UpgradeStage::Failed {
+        peers.report(UpgradeStage::Ended);
+    }
+    let (checked, report) = checked?;
+    if arguments.dry_run {
+        let reply = serde_json::json!({ "shadow": report, "restart": checked });
+        return print(&checks, &reply, || summary::restart(&checked) + "\n");
+    }
 
     // Only from here on can a failure leave the outcome unknown.
     let options = ClientOptions { note: Some(probation::note(arguments.leader_probation_ms)), ..client() };
-    let mut node = NodeConnection::new(&options);
-    let result = restart::execute(&mut node, request(arguments.dry_run)).and_then(|(restart, outcome)| {
-        let mut text = outcome.as_ref().map_or_else(|_| String::new(), |()| summary::restart(&restart) + "\n");
-        let mut own = None;
-        if outcome.is_ok() && !arguments.dry_run {
-            own = node.view::<RestartStatus>(Command::ShowRestart).ok().and_then(|status| status.probation);
-            match &own {
-                Some(verdict) => text += &(summary::probation(verdict) + "\n"),
-                None if earlier.is_none() => text += "it has not led on probation, so no verdict covers its order entry\n",
-                None => {}
+    let result = execute(&options, request(false), &mut peers).and_then(|(restart, outcome)| {
+        let has_led = |command| {
+            peers.ask::<RestartStatus>(command).is_ok_and(|it| it.has_led_on_probation || it.probation.is_some())
+        };
+        let has_led = outcome.is_ok() && has_led(Command::ShowRestart);
+        let reply = serde_json::json!({ "shadow": report, "restart": restart, "has_led_on_probation": has_led });
+        print(&options, &reply, || match outcome {
+            Ok(()) if has_led => {
+                format!("{}\n{}\n{ACTIVATE}{}", summary::restart(&restart), summary::PASSED, what_remains(&peers))
             }
-            await_report(&mut node, &sha256);
-            text += "To keep it after a crash or a reboot, change the service's command; the package has `lockstep-release activate`\n";
-        }
-        let reply = serde_json::json!({ "shadow": report, "restart": restart, "probation": own.or(earlier) });
-        print(&options, &reply, || text)?;
+            Ok(()) => format!("{}\n{ACTIVATE}{}", summary::restart(&restart), what_remains(&peers)),
+            Err(_) => String::new(),
+        })?;
         outcome
     });
-    if arguments.dry_run { result } else { options.qualify_error(result) }
+    options.qualify_error(result)
 }
 
-fn refused(why: impl Display) -> Fatal {
-    Fatal::new(ExitCode::CheckFailed, format!("upgrade: {why}; nothing was changed"))
+fn restart_request(arguments: &UpgradeArguments, path: &Path, sha256: &str, dry_run: bool) -> RestartNode {
+    // The node refuses a --start-timeout that is too long by itself.
+    let extended_ms = arguments.start_timeout_ms.saturating_add(probation::delay_ms(arguments.leader_probation_ms));
+    RestartNode {
+        binary: path.to_string_lossy().into_owned(),
+        sha256: Some(sha256.to_owned()),
+        start_timeout_ms: extended_ms.min(RESTART_WAIT_MS_MAX).max(arguments.start_timeout_ms),
+        probation_ms: arguments.probation_ms,
+        allow_downtime: arguments.allow_downtime,
+        dry_run,
+        back_out: false,
+    }
+}
+
+/// Makes the node's checks before the shadow, so that an operator need not wait for a refusal.
+fn check_restart(node: &mut NodeConnection<'_>, request: RestartNode, peers: &mut Peers) -> Result<RestartView, Fatal> {
+    peers.poll(UpgradeStage::Checking).map_err(refused)?;
+    // The poll has checked the quorum, and knows better whether a voter is absent only for its restart.
+    let request = RestartNode { allow_downtime: true, ..request };
+    let (restart, outcome) = restart::execute(node, request, &mut || drop(peers.report(UpgradeStage::Checking)))?;
+    node.disconnect();
+    match outcome {
+        Err(_) if restart.reason.as_deref().is_some_and(is_busy) => {
+            Ok(RestartView { state: RestartState::Checked, reason: None, ..restart })
+        }
+        outcome => outcome.map(|()| restart),
+    }
+}
+
+/// Restarts the node, whose turn this command holds. A failure ends the commands that still wait.
+pub(super) fn execute(
+    options: &ClientOptions,
+    request: RestartNode,
+    peers: &mut Peers,
+) -> Result<(RestartView, Result<(), Fatal>), Fatal> {
+    let executed = restart::execute(&mut NodeConnection::new(options), request, &mut || peers.renew_turn());
+    match &executed {
+        Ok((_, Ok(()))) => peers.await_own_report(),
+        Ok((restart, Err(why))) if restart.state.is_outcome() => {
+            peers.report_failure(why.message.trim_start_matches("admin: "));
+            if restart.state == RestartState::Refused {
+                peers.return_turn();
+            }
+        }
+        Ok(_) => {}
+        Err(_) => peers.return_turn(),
+    }
+    executed
+}
+
+/// The nodes that have yet to be upgraded, or after the last one the corrections that are off.
+fn what_remains(peers: &Peers) -> String {
+    let upgraded = peers.upgraded().unwrap_or_default();
+    let members = peers.ask::<ClusterView>(Command::ShowCluster).map(|view| view.members).unwrap_or_default();
+    let remaining = members.iter().filter(|it| !upgraded.contains(&it.node));
+    let (present, absent): (Vec<_>, Vec<_>) = remaining.partition(|it| it.connected);
+    let mut text = String::new();
+    for (what, nodes) in [("still to be upgraded", &present), ("not connected, and not upgraded", &absent)] {
+        if !nodes.is_empty() {
+            text += &format!("{what}: {}\n", names(nodes.iter().map(|it| it.node)));
+        }
+    }
+    let features = peers.ask::<Vec<FeatureView>>(Command::ShowFeatures).ok().filter(|_| present.is_empty());
+    if let Some(off) = features.map(|all| corrections_off(&all)).filter(|off| !off.is_empty()) {
+        text += &format!("these corrections are still off: {}; {CORRECTIONS_REMEDY}\n", off.join(", "));
+    }
+    text
+}
+
+/// The nodes go first, because only they can compare a binary with the log.
+fn upgrade_gateway(arguments: &UpgradeArguments, config: &Path, path: PathBuf) -> Result<(), Fatal> {
+    if arguments.dry_run {
+        return Err(Fatal::new(
+            ExitCode::Usage,
+            "upgrade: --dry-run needs a node's configuration, and this is a gateway's",
+        ));
+    }
+    let sha256 = File::open(&path).and_then(|file| lockstep_runtime::binary_hash::sha256_of(&file));
+    let binary = short_hash(&sha256.map_err(|error| refused(format!("{}: {error}", shown(&path))))?);
+    let mut watch = TurnWatch::new(lockstep_gateway_process::settings(&GatewayConfig::load(config)?)?, binary);
+    let mut wait = Wait::new(arguments.wait);
+    loop {
+        match watch.poll() {
+            Turn::Due => break,
+            Turn::Waiting(what) => wait.pause(&what).map_err(refused)?,
+            Turn::Failed(why) => return Err(refused(why)),
+        }
+    }
+    drop(watch);
+    hand_over(config, path, arguments.shadow.json)
+}
+
+/// Makes the gateway of `config` hand over to the binary at the absolute `path`.
+pub(super) fn hand_over(config: &Path, path: PathBuf, json: bool) -> Result<(), Fatal> {
+    let upgraded = request_upgrade(config, path, gateway::upgrade::TIMEOUT_MS)?;
+    let options = ClientOptions { json, ..ClientOptions::default() };
+    print(&options, &serde_json::json!({ "gateway": upgraded }), || {
+        format!("{}\n{ACTIVATE}", gateway::upgrade::describe(&upgraded))
+    })
+}
+
+pub(super) fn refused(why: impl Display) -> Fatal {
+    Fatal::new(ExitCode::CheckFailed, format!("admin: {why}; nothing was changed"))
 }
 
 /// Checks that the node at the admin socket is the one whose log the shadow reads, and excludes another upgrade of it.
 ///
 /// The lock is on the journal's directory, so no file is created. A lock on the data directory would keep the node from
 /// starting.
-fn lock(config: &ConfigFile, node: &mut NodeConnection<'_>) -> Result<File, Fatal> {
+pub(super) fn lock(config: &ConfigFile, node: &mut NodeConnection<'_>) -> Result<(File, StatusView), Fatal> {
     let (data, metrics) = config.counters_file()?;
     let status: StatusView = node.view(Command::ShowStatus)?;
     let process = open_metrics(&data, &metrics)?.sample().map_err(refused)?.process;
@@ -159,7 +264,7 @@ fn lock(config: &ConfigFile, node: &mut NodeConnection<'_>) -> Result<File, Fata
     let failed = |error| refused(format!("{}: {error}; run the command as the node's user", shown(&journal)));
     let directory = File::open(&journal).map_err(failed)?;
     match directory.try_lock() {
-        Ok(()) => Ok(directory),
+        Ok(()) => Ok((directory, status)),
         Err(TryLockError::WouldBlock) => {
             Err(refused("another upgrade of this node is running; wait until it has ended"))
         }
@@ -167,101 +272,16 @@ fn lock(config: &ConfigFile, node: &mut NodeConnection<'_>) -> Result<File, Fata
     }
 }
 
-/// Waits while another node has the turn, as during its probation. Refuses to continue with a binary that was rolled
-/// back there.
-///
-/// `upgraded` collects the nodes that have reported this binary. Any other obstacle is left to the checks of the
-/// restart.
-fn await_other_restart(
-    node: &mut NodeConnection<'_>,
-    request: &RestartNode,
-    sha256: &str,
-    upgraded: &mut BTreeSet<u64>,
-) -> Result<(), Fatal> {
-    let status: StatusView = node.view(Command::ShowStatus)?;
-    let turn = TakeRestartTurn { node: status.node, lease_ms: 1, allow_downtime: true, dry_run: true };
-    let mut until = None;
-    loop {
-        let refusal = node.execute(Command::TakeRestartTurn(turn)).err();
-        let is_taken = refusal.as_ref().is_some_and(|why| why.message.contains(TURN_IS_TAKEN));
-        for other in node.view::<Vec<NodeCapabilities>>(Command::ShowFeatureNodes)? {
-            if has_binary(&other, sha256) {
-                upgraded.insert(other.node);
-            } else if upgraded.contains(&other.node) {
-                let id = other.node;
-                return Err(refused(format!(
-                    "node {id} has just been rolled back from this binary; `lockstep admin show restart` there has the reason"
-                )));
-            }
-        }
-        if is_taken && until.is_none() {
-            print_error("lockstep: waiting for the outcome of another node's restart and probation");
-        }
-        // The holder of a turn is down during its rollback, and the refusal then has another reason.
-        if is_taken {
-            until = Some(Instant::now() + Duration::from_millis(request.start_timeout_ms.into()));
-        }
-        if refusal.is_none() || until.is_none_or(|until| Instant::now() >= until) {
-            return Ok(());
-        }
-        if signals::stop_requested() {
-            return Err(restart::interrupted());
-        }
-        std::thread::sleep(TURN_POLL_INTERVAL);
-    }
-}
-
-/// The leader's verdict, if it has led on probation with this binary.
-fn leader_verdict(node: &mut NodeConnection<'_>, sha256: &str) -> Option<ProbationView> {
-    let verdict = node.view::<RestartStatus>(Command::ShowLeaderRestart).ok()?.probation?;
-    let leader = node.view::<ClusterView>(Command::ShowCluster).ok()?.leader?;
-    let nodes: Vec<NodeCapabilities> = node.view(Command::ShowFeatureNodes).ok()?;
-    nodes.iter().any(|it| it.node == leader && has_binary(it, sha256)).then_some(verdict)
-}
-
-/// A leader that goes earlier passes leadership to a node that has yet to restart, and clients would see a second
-/// pause.
-fn check_leader_is_last(node: &mut NodeConnection<'_>, sha256: &str, is_allowed: bool) -> Result<(), Fatal> {
-    let status: StatusView = node.view(Command::ShowStatus)?;
-    if is_allowed || status.role != NodeRole::Leader {
-        return Ok(());
-    }
-    let nodes: Vec<NodeCapabilities> = node.view(Command::ShowFeatureNodes)?;
-    // A node without a report has never connected, so it cannot become the leader.
-    let others =
-        nodes.iter().filter(|it| it.node != status.node && it.binary_hash.is_some() && !has_binary(it, sha256));
-    let others = Vec::from_iter(others.map(|it| format!("node {}", it.node))).join(", ");
-    if others.is_empty() {
-        return Ok(());
-    }
-    Err(refused(format!(
-        "upgrade the leader last: another binary is reported by {others}. If that must stay so, pass --allow-leader"
-    )))
-}
-
-fn has_binary(node: &NodeCapabilities, sha256: &str) -> bool {
-    node.binary_hash.as_ref().is_some_and(|hash| sha256.starts_with(hash))
-}
-
-/// Whether the log says that the node runs this binary.
-fn runs(node: &mut NodeConnection<'_>, sha256: &str) -> Result<bool, Fatal> {
-    let status: StatusView = node.view(Command::ShowStatus)?;
-    let nodes: Vec<NodeCapabilities> = node.view(Command::ShowFeatureNodes)?;
-    Ok(nodes.iter().any(|it| it.node == status.node && has_binary(it, sha256)))
-}
-
-/// Waits until the log has the new binary, so that the leader's upgrade can follow at once. The upgrade has succeeded
-/// anyway.
-fn await_report(node: &mut NodeConnection<'_>, sha256: &str) {
-    let until = Instant::now() + REPORT_TIMEOUT;
-    while runs(node, sha256).is_ok_and(|runs| !runs) && Instant::now() < until && !signals::stop_requested() {
-        std::thread::sleep(POLL_INTERVAL);
-    }
-}
-
 /// The shadow prints its own error. It has passed only if it has run for its duration, exits with 0 and has printed a
-/// report.
-fn run_shadow(binary: &Binary, path: &Path, config: &Path, options: &ShadowOptions) -> Result<Report, Fatal> {
+/// report. If it has not, the commands on the other hosts end too.
+fn run_shadow(
+    binary: &Binary,
+    path: &Path,
+    config: &Path,
+    arguments: &UpgradeArguments,
+    peers: &mut Peers,
+) -> Result<Report, Fatal> {
+    let options = &arguments.shadow;
     let failed = |why: &dyn Display| refused(format!("the shadow of {} has not passed ({why})", shown(path)));
     let mut command = binary.command().map_err(|error| failed(&error))?;
     command.args(["shadow", "--json", "--duration", &format!("{}ms", options.duration_ms), "--config"]).arg(config);
@@ -270,20 +290,39 @@ fn run_shadow(binary: &Binary, path: &Path, config: &Path, options: &ShadowOptio
     let end = Instant::now() + Duration::from_millis(options.duration_ms.into());
     let mut shadow = command.stdout(Stdio::piped()).spawn().map_err(|error| failed(&error))?;
     // The report fits into the pipe.
-    while matches!(shadow.try_wait(), Ok(None)) && !signals::stop_requested() {
+    while matches!(shadow.try_wait(), Ok(None)) || signals::stop_requested() {
+        let obstacle = if signals::stop_requested() {
+            Some(restart::interrupted())
+        } else if Instant::now() >= end + arguments.wait {
+            Some(failed(&format!(
+                "it has not ended within {:?}: choose a longer --wait, or a shorter --history",
+                arguments.wait
+            )))
+        } else {
+            peers.poll(UpgradeStage::Checking).err().map(refused)
+        };
+        if let Some(obstacle) = obstacle {
+            // It holds nothing of the node. These fail only if it is gone already.
+            let _ = shadow.kill();
+            let _ = shadow.wait();
+            return Err(obstacle);
+        }
         std::thread::sleep(POLL_INTERVAL);
     }
-    if signals::stop_requested() {
-        // It holds nothing of the node. These fail only if it is gone already.
-        let _ = shadow.kill();
-        let _ = shadow.wait();
-        return Err(restart::interrupted());
-    }
     let output = shadow.wait_with_output().map_err(|error| failed(&error))?;
-    match ExitCode::ALL.iter().copied().find(|code| Some(*code as i32) == output.status.code()) {
+    let report = match ExitCode::ALL.iter().copied().find(|code| Some(*code as i32) == output.status.code()) {
         // A signal makes a shadow report what it has compared so far.
         Some(ExitCode::Success) if Instant::now() < end => Err(failed(&"it ended before --duration")),
-        Some(ExitCode::Success) => serde_json::from_slice(&output.stdout).map_err(|error| failed(&error)),
+        Some(ExitCode::Success) => serde_json::from_slice::<Report>(&output.stdout).map_err(|error| failed(&error)),
         code => Err(Fatal { code: code.unwrap_or(ExitCode::CheckFailed), ..failed(&output.status) }),
+    };
+    let report = report.inspect_err(|_| {
+        if !arguments.dry_run {
+            peers.report_failure("the shadow has not passed; the command there has the reason");
+        }
+    })?;
+    match &report.way_back {
+        Some(WayBack::NotChecked(why)) => Err(refused(format!("the way back cannot be checked: {why}"))),
+        _ => Ok(report),
     }
 }

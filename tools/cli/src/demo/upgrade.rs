@@ -29,7 +29,7 @@ const STEPS: &[Step] = &[
         "Replace the nodes, one at a time",
         "The new binary first runs as a shadow: it replays the node's log, and must compute the same results as the running\n\
          binary. Only then does the node restart, while the other two continue. The first one takes the leadership on\n\
-         probation: if it crashed or rejected far more orders, it would be rolled back. It keeps it, so the leader changes once.",
+         probation: if it crashed or hung, it would be rolled back. It keeps it, so the leader changes once.",
         upgrade_nodes,
     ),
     ("Replace the gateway", "The old process passes its open connections to the new one.", upgrade_gateway),

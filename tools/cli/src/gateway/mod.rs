@@ -1,6 +1,6 @@
 //! `lockstep gateway`: holds the clients' connections, and follows the leader.
 
-mod upgrade;
+pub mod upgrade;
 
 use crate::config_file::ConfigFile;
 use clap::{Args, Subcommand};
@@ -34,8 +34,9 @@ enum GatewayCommand {
     /// Replace the running gateway with a new process, without disconnecting a client
     ///
     /// The gateway starts the binary, which reads the configuration file again, and passes it all sockets. If the new
-    /// process fails before it has taken over, the old one continues. Only root and the gateway's own user may run this
-    /// command.
+    /// process fails before it has taken over, the old one continues. Another binary must first pass a self-test; if it
+    /// crashes or hangs within 10 s afterwards, the previous one starts again. Only root and the gateway's own user may
+    /// run this command.
     Upgrade(upgrade::UpgradeArguments),
 }
 
@@ -62,8 +63,14 @@ fn serve(arguments: &GatewayArguments, predecessor: Option<&Predecessor>) -> Res
         gateway::settings(&config)?;
         return crate::output::print(&format!("# effective configuration, from {file}\n{}", config.effective()));
     }
-    if predecessor.is_none() {
-        gateway::refuse_second_start(&config)?;
+    match predecessor {
+        None => gateway::refuse_second_start(&config)?,
+        Some(predecessor) if predecessor.has_other_binary() => drop(crate::self_test::run()?),
+        Some(_) => {}
+    }
+    // After a rollback, the kernel has named the process after /proc/self/exe.
+    if rustix::thread::name().is_ok_and(|name| name.as_c_str() == c"exe") {
+        let _ = rustix::thread::set_name(c"lockstep");
     }
     // From here on only the logging thread writes to standard output and standard error.
     event_log::start(&config.log)?;
@@ -79,9 +86,8 @@ fn serve(arguments: &GatewayArguments, predecessor: Option<&Predecessor>) -> Res
     };
     let driver = host.driver.name();
     event_log::print(&format!("listening on {address} driver {driver}"));
-    if let Some(upgraded) = control.run(&mut host)? {
-        event_log::print(&upgrade::describe(&upgraded));
-        if let Some(code) = gateway::stay_as_parent(host, upgraded.pid) {
+    if let Some(handed_over) = control.run(&mut host)? {
+        if let Some(code) = handed_over.retire(host, |upgraded| event_log::print(&upgrade::describe(upgraded)))? {
             event_log::finish(event_log::FLUSH_TIMEOUT);
             std::process::exit(code);
         }

@@ -18,6 +18,9 @@ pub struct UpgradeArguments {
     timeout: Duration,
 }
 
+/// The default of `--timeout`.
+pub const TIMEOUT_MS: u32 = 30_000;
+
 pub fn run(config: &Path, arguments: &UpgradeArguments) -> Result<(), Fatal> {
     let usage = |what: String| Fatal::new(ExitCode::Usage, what);
     let binary = arguments.binary.as_ref().map_or_else(std::env::current_exe, std::path::absolute);

@@ -8,6 +8,7 @@ use std::ffi::{CStr, OsStr};
 use std::fs::{self, File};
 use std::io::{self, Read};
 use std::os::fd::OwnedFd;
+use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
@@ -23,7 +24,9 @@ pub const PROCESS_NAME: &CStr = c"0";
 const CHECK_TIMEOUT: Duration = Duration::from_secs(30);
 const CHECK_POLL: Duration = Duration::from_millis(5);
 /// How much of their output is kept.
-const OUTPUT_BYTES_MAX: usize = 1024;
+const OUTPUT_BYTES_MAX: usize = 1 << 14;
+/// How much of it an error quotes.
+const QUOTED_CHARACTERS_MAX: usize = 1024;
 /// The kernel's limit of nested symbolic links (path_resolution(7)).
 const LINKS_MAX: u32 = 40;
 
@@ -37,6 +40,29 @@ impl Binary {
     /// The binary of this process, even if its file was replaced or removed.
     pub fn running() -> io::Result<Self> {
         Ok(Self { file: File::open("/proc/self/exe")?, path: std::env::args_os().next().unwrap_or_default().into() })
+    }
+
+    /// The binary of a node's process, which must belong to this user.
+    pub fn of_node(process: u64) -> Result<Self, String> {
+        let read = |name: &str| fs::read(format!("/proc/{process}/{name}")).unwrap_or_default();
+        let command_line = read("cmdline");
+        let mut words = command_line.split(|byte| *byte == 0).map(OsStr::from_bytes);
+        let path = PathBuf::from(words.next().unwrap_or_default());
+        // In another PID namespace, the id is that of another process.
+        if !words.any(|word| word == "serve" || word == "join") {
+            return Err(format!("the node's process {process} is not visible: run this in its PID namespace"));
+        }
+        let owner = fs::metadata(format!("/proc/{process}")).map(|found| found.uid());
+        if owner.is_ok_and(|owner| ![0, geteuid().as_raw()].contains(&owner)) {
+            return Err("the node runs as another user: run this as the node's user".to_owned());
+        }
+        match File::open(format!("/proc/{process}/exe")) {
+            Ok(file) => Ok(Self { file, path }),
+            // The kernel hides the binary of a process with file capabilities.
+            Err(error) => {
+                Self::open(&path, false).map_err(|why| format!("cannot open the node's binary ({error}): {why}"))
+            }
+        }
     }
 
     /// Opens a binary that no user can replace but root and, unless `is_privileged`, the user of this process.
@@ -94,12 +120,45 @@ impl Binary {
         }
     }
 
+    /// Checks that it loads the snapshot after batch `index`, in a directory with a journal's identity.
+    pub fn load_snapshot(&self, directory: &Path, index: u64, timeout: Duration) -> Result<(), String> {
+        let snapshot = format!("--snapshot={index}");
+        let [command, show, snapshot] = ["snapshot", "show", &snapshot].map(OsStr::new);
+        self.run_tool(&[command, show, directory.as_os_str(), snapshot], timeout).map(drop)
+    }
+
+    /// Runs a command that must succeed. Returns its standard output and standard error, as they came.
+    pub fn run_tool(&self, arguments: &[&OsStr], timeout: Duration) -> Result<String, String> {
+        let (status, text) = self.execute(arguments, [true, true], timeout)?;
+        if status.success() {
+            return Ok(text);
+        }
+        let command = Vec::from_iter(arguments.iter().take(2).map(|word| word.to_string_lossy())).join(" ");
+        let why = quoted(text.lines().rfind(|line| !line.starts_with('{')).unwrap_or_default());
+        Err(format!("`{} {command}` has failed ({status}): {why}", shown(&self.path)))
+    }
+
+    /// Returns the start of its standard output or standard error, on one line.
     fn run(&self, arguments: &[&OsStr], keeps_stdout: bool) -> Result<(ExitStatus, String), String> {
+        let (status, text) = self.execute(arguments, [keeps_stdout, !keeps_stdout], CHECK_TIMEOUT)?;
+        Ok((status, quoted(&text)))
+    }
+
+    fn execute(
+        &self,
+        arguments: &[&OsStr],
+        keeps: [bool; 2],
+        timeout: Duration,
+    ) -> Result<(ExitStatus, String), String> {
         let cannot_run = |error: io::Error| format!("cannot execute {}: {error}", shown(&self.path));
         let mut command = self.command().map_err(cannot_run)?;
         command.args(arguments).env_remove("NOTIFY_SOCKET");
-        output(command, keeps_stdout, CHECK_TIMEOUT).map_err(cannot_run)
+        output(command, keeps, timeout).map_err(cannot_run)
     }
+}
+
+fn quoted(text: &str) -> String {
+    escaped(&String::from_iter(text.trim().chars().take(QUOTED_CHARACTERS_MAX)).replace('\n', " ")).into_owned()
 }
 
 pub fn shown(path: &Path) -> String {
@@ -150,17 +209,14 @@ fn check_path(path: &Path, user: u32, links_left: &mut u32) -> Result<(), String
     Ok(())
 }
 
-/// Runs a command. Returns its exit status, and the start of its output on one line: standard output or standard error.
-fn output(mut command: Command, is_stdout: bool, timeout: Duration) -> io::Result<(ExitStatus, String)> {
+/// Runs a command. Returns its exit status, and the start of its standard output and standard error, as far as `keeps`
+/// selects them.
+fn output(mut command: Command, keeps: [bool; 2], timeout: Duration) -> io::Result<(ExitStatus, String)> {
     let (mut reader, writer) = UnixStream::pair()?;
     reader.set_nonblocking(true)?;
-    let kept = Stdio::from(OwnedFd::from(writer));
-    let ignored = Stdio::null();
-    if is_stdout {
-        command.stdout(kept).stderr(ignored);
-    } else {
-        command.stdout(ignored).stderr(kept);
-    }
+    let target =
+        |is_kept| io::Result::Ok(if is_kept { OwnedFd::from(writer.try_clone()?).into() } else { Stdio::null() });
+    command.stdout(target(keeps[0])?).stderr(target(keeps[1])?);
     let mut child = command.process_group(0).spawn()?;
     let until = Instant::now() + timeout;
     let mut bytes = Vec::new();
@@ -171,8 +227,7 @@ fn output(mut command: Command, is_stdout: bool, timeout: Duration) -> io::Resul
         bytes.extend_from_slice(&buffer[..length]);
         bytes.truncate(OUTPUT_BYTES_MAX);
         if let Some(status) = status {
-            let text = String::from_utf8_lossy(&bytes).trim().replace('\n', " ");
-            return Ok((status, escaped(&text).into_owned()));
+            return Ok((status, String::from_utf8_lossy(&bytes).into_owned()));
         }
         if Instant::now() >= until {
             kill_process_group(Pid::from_child(&child), Signal::KILL)?;
@@ -238,7 +293,7 @@ mod tests {
     fn a_check_that_hangs_is_killed() {
         let mut command = Command::new("sleep");
         command.arg("3600");
-        let error = output(command, true, Duration::from_millis(1)).unwrap_err();
+        let error = output(command, [true, false], Duration::from_millis(1)).unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::TimedOut);
     }
 }

@@ -1,13 +1,14 @@
 //! Restarts a node with another binary, and runs the previous one again if that fails (decision 0105).
 //!
 //! ```text
-//! node        checks the binary, takes its turn, stops cleanly, and executes its own binary as the supervisor   request.rs
-//! supervisor  starts the new binary as its child; if that fails, executes its own binary as the node again     supervisor.rs
-//! new binary  in an upgrade, leads on probation before it is ready, and exits if clients fare worse            probation.rs
+//! node        checks the binary, takes its turn, stops, and executes its own binary as the supervisor   request.rs
+//! supervisor  starts the new binary as its child; if that fails, executes its own binary as the node    supervisor.rs
+//! new binary  in an upgrade, leads on probation before it is ready, and exits if it fails               probation.rs
 //! ```
 //! The process id never changes, so a restart works under every service manager. What a supervisor and a node of
 //! different releases expect of each other is frozen: docs/reference/compatibility.md, "Restart".
 
+mod back_out;
 mod binary;
 pub mod probation;
 mod record;
@@ -15,13 +16,13 @@ pub mod releases;
 mod request;
 pub mod summary;
 mod supervisor;
-mod verdict;
 
 pub use binary::{Binary, shown};
 pub use request::NodeRestarter;
 pub use supervisor::MainProcess;
 
 use crate::config_file::ConfigFile;
+use lockstep_api::admin::protocol::RestartState;
 use lockstep_api::config::{BypassChoice, Config, SOCKET_PATH_MAX};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::signals;
@@ -31,6 +32,7 @@ use std::os::unix::net::UnixDatagram;
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::Command;
+use std::time::Duration;
 
 /// If set, `serve` supervises the restart in the data directory's record.
 const RESTART_VARIABLE: &str = "LOCKSTEP_RESTART";
@@ -45,6 +47,8 @@ const CANDIDATE_VARIABLE: &str = "LOCKSTEP_CANDIDATE";
 const RESTART_EXIT_CODE: i32 = 100;
 /// The prefix of the notification in which a node passes its fatal error to its supervisor.
 const FAILURE_PREFIX: &str = "X_LOCKSTEP_FAILURE=";
+/// The prefix of the notification that extends the start timeout (sd_notify(3)).
+const EXTEND_PREFIX: &str = "EXTEND_TIMEOUT_USEC=";
 
 /// How this process was started, as far as the next binary must be started in the same way.
 #[derive(Clone, Debug)]
@@ -74,6 +78,28 @@ impl Launch {
         let supervise = || {
             self.install_signals()?;
             supervisor::restart(self, &file.data_directory()?, &file.admin_socket()?)
+        };
+        Some(supervise())
+    }
+
+    /// Runs the previous binary instead of this one, if this one was backed out on this node. The service manager may
+    /// still name it. `None`: this process is to be a node.
+    pub fn supervise_back_out(&self, config: &Config) -> Option<Result<(), Fatal>> {
+        let data = &config.data.directory;
+        let restart =
+            record::read(data).ok().filter(|it| back_out::has_replaced_this_binary(it) && !is_supervised())?;
+        match back_out::arm_again_without_floor(data, &restart) {
+            Ok(true) => return None,
+            Ok(false) => {}
+            Err(why) => return Some(Err(Fatal::new(ExitCode::Io, format!("cannot continue the back-out: {why}")))),
+        }
+        let socket = config.admin.socket_path(data);
+        let supervise = || {
+            self.install_signals()?;
+            match restart.state {
+                RestartState::Starting => supervisor::restart(self, data, &socket),
+                _ => supervisor::start_previous(self, &restart, data, &socket),
+            }
         };
         Some(supervise())
     }
@@ -155,10 +181,17 @@ fn supervisor_socket() -> Option<std::ffi::OsString> {
 
 /// Passes the reason why this node ends to its supervisor, which passes it to the operator who requested the restart.
 pub fn report_failure(fatal: &Fatal) {
-    let socket = supervisor_socket();
-    if let Some(Ok(mut notifier)) = socket.map(|it| lockstep_node::health::Notifier::new(&it)) {
-        let line = format!("{FAILURE_PREFIX}{}", fatal.message.replace('\n', " "));
-        notifier.send(&NotifyState::Custom(&line));
+    notify_supervisor(&format!("{FAILURE_PREFIX}{}", fatal.message.replace('\n', " ")));
+}
+
+/// Asks the supervisor not to kill this node within `time`, although it is not ready.
+fn extend_start_timeout(time: Duration) {
+    notify_supervisor(&format!("{EXTEND_PREFIX}{}", time.as_micros()));
+}
+
+fn notify_supervisor(line: &str) {
+    if let Some(Ok(mut notifier)) = supervisor_socket().map(|it| lockstep_node::health::Notifier::new(&it)) {
+        notifier.send(&NotifyState::Custom(line));
     }
 }
 

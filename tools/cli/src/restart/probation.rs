@@ -1,5 +1,5 @@
-//! The new binary of an upgrade takes the leadership, and judges itself while the previous binary can take over
-//! (decision 0128).
+//! The new binary of an upgrade takes the leadership, and must not crash or hang while the previous binary can take
+//! over (decisions 0128 and 0144). What clients send has no part in the verdict.
 //!
 //! The supervisor may be of any release. It rolls back a candidate that exits, and concludes nothing until that is
 //! ready.
@@ -7,27 +7,25 @@
 //! **Invariant:** the node is not ready until it has passed or needs no probation, so its turn excludes every other
 //! restart.
 
-use super::verdict::{Baseline, EXTENSION, Observed, Verdict};
 use crate::config_file::ConfigFile;
 use lockstep_api::admin::client::{AdminClient, ClientError};
 use lockstep_api::admin::protocol::{
-    ClusterView, Command, NodeCapabilities, OrderTally, ProbationView, ProblemCode, Reply, RestartStatus, RestartView,
-    StatusView, TransferLeadership, TransferView, UnexpectedReply,
+    ClusterView, Command, NodeCapabilities, ProblemCode, Reply, RestartStatus, RestartView, TransferLeadership,
+    TransferView, UnexpectedReply,
 };
-use lockstep_runtime::counters::{CounterId, CountersView, Sample};
+use lockstep_runtime::counters::{CounterId, CountersView};
 use lockstep_runtime::event_log;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::health::{Health, NodeState};
 use lockstep_runtime::platform::ThisMachine;
 use lockstep_runtime::signals::{self, KillTimer};
-use std::collections::VecDeque;
+use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-/// The engine publishes its counts at this interval.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// The samples that make up [`Baseline::recent`].
-const RECENT_SAMPLES: usize = 10;
+/// How long order entry may take to accept a connection.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Two requests fit into [`HANG_TIMEOUT`].
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
 /// After this time without a poll the kernel kills the process, even if it is stopped.
@@ -47,8 +45,7 @@ pub fn note(duration_ms: u32) -> String {
 
 /// How long the probation may delay the readiness of a healthy node.
 pub fn delay_ms(duration_ms: u32) -> u32 {
-    let extension_ms = if duration_ms == 0 { 0 } else { EXTENSION.as_millis() as u32 };
-    duration_ms.saturating_add(duration_ms / 2).saturating_add(extension_ms)
+    duration_ms.saturating_add(if duration_ms == 0 { 0 } else { PROBE_TIMEOUT.as_millis() as u32 })
 }
 
 /// How long this restart is to lead on probation, if at all.
@@ -57,18 +54,32 @@ pub(super) fn requested(restart: &RestartView) -> Option<Duration> {
     (duration_ms != 0).then(|| Duration::from_millis(duration_ms.into()))
 }
 
-/// Returns the verdict, or `None` if the node needs no probation. Ends the process if it fails.
-pub(super) fn run(config: &Path, socket: &Path, node: u64, duration: Duration) -> Option<ProbationView> {
+/// Returns whether the node has led, which it need not. Ends the process if it fails, but first calls `failed` with the
+/// reason. `listen` is its order port.
+pub(super) fn run(
+    config: &Path,
+    socket: &Path,
+    listen: &dyn Fn() -> Option<SocketAddr>,
+    node: u64,
+    duration: Duration,
+    failed: impl FnOnce(String),
+) -> bool {
     let path = ConfigFile::at(config.to_owned()).counters_file().map_err(|fatal| fatal.message);
     let metrics = path.and_then(|(_, path)| CountersView::open(&path).map_err(unreadable));
     let verdict = metrics.and_then(|metrics| {
-        let probation = Probation { socket, node, duration, metrics };
+        let probation = Probation { socket, listen, node, duration, metrics };
         probation.serve().inspect_err(|why| {
             event_log::print(&format!("warning: restart: the probation has failed: {why}"));
+            super::report_failure(&failure(why));
+            failed(format!("{}. It is rolled back as soon as the quorum can spare it", failure(why).message));
             probation.step_down();
         })
     });
     verdict.unwrap_or_else(|why| exit(&why))
+}
+
+fn failure(why: &str) -> Fatal {
+    Fatal::new(ExitCode::CheckFailed, format!("it failed its probation as the leader: {why}"))
 }
 
 /// A clean stop would wait for a thread that hangs. The next start recovers as after a kill by the supervisor.
@@ -77,7 +88,7 @@ fn exit(why: &str) -> ! {
     while signals::stop_requested() {
         std::thread::park();
     }
-    let fatal = Fatal::new(ExitCode::CheckFailed, format!("it failed its probation as the leader: {why}"));
+    let fatal = failure(why);
     super::report_failure(&fatal);
     event_log::exit_message(&fatal.message);
     std::process::exit(fatal.code as i32)
@@ -85,13 +96,14 @@ fn exit(why: &str) -> ! {
 
 struct Probation<'a> {
     socket: &'a Path,
+    listen: &'a dyn Fn() -> Option<SocketAddr>,
     node: u64,
     duration: Duration,
     metrics: CountersView,
 }
 
 impl Probation<'_> {
-    fn serve(&self) -> Result<Option<ProbationView>, String> {
+    fn serve(&self) -> Result<bool, String> {
         // The supervisor's start timeout limits this wait.
         let is_needed = loop {
             match self.is_needed() {
@@ -100,26 +112,37 @@ impl Probation<'_> {
             }
         };
         if !is_needed {
-            return Ok(None);
+            return Ok(false);
         }
-        let baseline = self.follow()?;
         event_log::print(&format!("restart: taking the leadership, on probation for {:?}", self.duration));
         let timer = KillTimer::new().map_err(|error| format!("cannot create a timer: {error}"))?;
         let term = self.take_over(&timer)?;
         let begun = Instant::now();
+        let accepted = self.accepted()?;
         loop {
             self.pause(&timer)?;
             let view = self.view()?;
             if view.term != term || view.leader != Some(self.node) {
                 return Err("it lost the leadership".to_owned());
             }
-            let observed = observe(&self.metrics.sample().map_err(unreadable)?);
-            match baseline.judge(observed, begun.elapsed(), self.duration) {
-                Verdict::Pending => {}
-                Verdict::Passed => return Ok(Some(ProbationView { leader: observed.tally, previous: baseline.all })),
-                Verdict::Failed(why) => return Err(why),
+            // Any connection counts, so that clients which crowd out the probe cannot fail it.
+            let accepts = self.accepted()? > accepted;
+            if accepts && begun.elapsed() >= self.duration {
+                return Ok(true);
+            }
+            if !accepts && begun.elapsed() >= PROBE_TIMEOUT {
+                return Err(format!(
+                    "its order entry has accepted no connection in {PROBE_TIMEOUT:?}, not even from its own host"
+                ));
+            }
+            if let Some(address) = (self.listen)().filter(|_| !accepts) {
+                let _ = TcpStream::connect_timeout(&address, POLL_INTERVAL);
             }
         }
+    }
+
+    fn accepted(&self) -> Result<u64, String> {
+        Ok(self.metrics.sample().map_err(unreadable)?.value(CounterId::ConnectionsAccepted).unwrap_or(0))
     }
 
     /// Whether this binary has yet to lead, and another voter could take over. `None` until the node has rejoined.
@@ -139,32 +162,6 @@ impl Probation<'_> {
             leader if leader == self.node => others.into_iter().all(has_another),
             leader => has_another(leader),
         })
-    }
-
-    /// Counts the orders under the previous leader, for half of the duration or until this node wins an election.
-    fn follow(&self) -> Result<Baseline, String> {
-        let until = Instant::now() + self.duration / 2;
-        let mut samples = VecDeque::new();
-        let mut baseline = Baseline::default();
-        loop {
-            if let Ok(status) = self.ask::<StatusView>(Command::ShowStatus) {
-                baseline.sessions = status.sessions_connected.into();
-            }
-            let sample = self.metrics.sample().map_err(unreadable)?;
-            if sample.value(CounterId::Serving) == Some(1) {
-                return Ok(baseline);
-            }
-            let orders = sample.value(CounterId::OrdersApplied).unwrap_or(0);
-            let failed = labelled(&sample, CounterId::OrdersApplied, "rejected");
-            baseline.all = OrderTally { orders, failed };
-            samples.push_back(baseline.all);
-            samples.drain(..samples.len().saturating_sub(RECENT_SAMPLES + 1));
-            baseline.recent = OrderTally { orders: orders - samples[0].orders, failed: failed - samples[0].failed };
-            if Instant::now() >= until {
-                return Ok(baseline);
-            }
-            std::thread::sleep(POLL_INTERVAL);
-        }
     }
 
     /// Returns the term in which this node serves. It does not ask again for a leadership that it has had.
@@ -195,7 +192,8 @@ impl Probation<'_> {
 
     /// Returns once another node leads and the quorum survives this one's exit, or if that cannot be arranged.
     ///
-    /// While a voter is down, this node stays as a follower until the supervisor's start timeout.
+    /// While a voter is down, this node stays as a follower. A supervisor of release 0.3.0 kills it at its start
+    /// timeout.
     fn step_down(&self) {
         let (Ok(timer), mut failures) = (KillTimer::new(), 0) else { return };
         while failures < TRANSFERS_MAX && !signals::stop_requested() && self.pause(&timer).is_ok() {
@@ -204,6 +202,7 @@ impl Probation<'_> {
                     failures += u32::from(self.transfer(None).is_err());
                 }
                 Ok(view) if view.members.iter().any(|it| it.node == self.node && it.quorum_survives == Some(false)) => {
+                    super::extend_start_timeout(HANG_TIMEOUT);
                 }
                 Ok(_) => return,
                 Err(_) => failures += 1,
@@ -236,22 +235,4 @@ impl Probation<'_> {
 
 fn unreadable(error: impl std::fmt::Display) -> String {
     format!("cannot read its metrics file: {error}")
-}
-
-fn labelled(sample: &Sample, id: CounterId, label: &str) -> u64 {
-    sample.series(id, label).map_or(0, |series| series.value)
-}
-
-/// These metrics count only while this process leads. None of them can be raised without a login.
-fn observe(sample: &Sample) -> Observed {
-    let total = |id| sample.value(id).unwrap_or(0);
-    let disconnects =
-        |causes: &[&str]| causes.iter().map(|it| labelled(sample, CounterId::Disconnects, it)).sum::<u64>();
-    // A slow change of leader makes orders stale under any binary.
-    let stale = labelled(sample, CounterId::OrdersRejected, "stale");
-    let rejected = total(CounterId::OrdersRejected) - stale;
-    let failed = rejected + total(CounterId::RecordsMalformed) + disconnects(&["violation", "timeout", "too_slow"]);
-    let orders = total(CounterId::OrdersAccepted) + total(CounterId::OrdersReplaced) + failed;
-    let sessions = total(CounterId::SessionsLoggedIn) + disconnects(&["logged_out", "client_closed", "operator"]);
-    Observed { tally: OrderTally { orders, failed }, sessions }
 }

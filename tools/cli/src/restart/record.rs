@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use std::path::Path;
 use std::{fs, io};
 
-const NAME: &str = "restart.json";
+pub const NAME: &str = "restart.json";
 /// A reader ignores unknown fields, so only an incompatible change raises it.
 const FORMAT: u32 = 1;
 

@@ -5,20 +5,22 @@
 
 use super::binary::{Binary, shown};
 use super::probation;
-use super::{CANDIDATE_VARIABLE, PRIVILEGED, SUPERVISOR_VARIABLE, record, releases, summary};
-use crate::journal::snapshots::await_snapshot;
+use super::{CANDIDATE_VARIABLE, PRIVILEGED, SUPERVISOR_VARIABLE, back_out, record, releases, summary};
 use lockstep_api::admin::client::{AdminClient, ClientError};
 use lockstep_api::admin::protocol::{
     Command, Reply, RestartNode, RestartState, RestartStatus, RestartView, ReturnRestartTurn, TakeRestartTurn,
 };
-use lockstep_api::config::{AgentName, Config, JOURNAL_DIRECTORY};
+use lockstep_api::config::{Config, STREAM_DIRECTORY};
 use lockstep_cluster::BuildVersion;
 use lockstep_control::admin::{ProbationState, Restarter};
 use lockstep_journal::storage::DirectStorage;
 use lockstep_net::Waker;
+use lockstep_pipeline::status::Status;
+use lockstep_record::LogIndex;
 use lockstep_runtime::event_log;
 use lockstep_runtime::platform::system_time_ns;
-use lockstep_storage::snapshot;
+use lockstep_storage::streams::mark_damaged;
+use std::ffi::OsStr;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -27,9 +29,8 @@ use std::time::{Duration, Instant};
 
 /// The limit of one admin request, and of the attempts to take or return the turn.
 const TURN_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a restart waits for its snapshot.
-const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(60);
-/// The previous binary has at least this time to rejoin, however short the start timeout of the new one was.
+/// The running binary has at least this time for a snapshot, and to rejoin, however short the start timeout of the new
+/// one was.
 const REJOIN_TIMEOUT_MIN: Duration = Duration::from_secs(60);
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -41,18 +42,22 @@ pub struct NodeRestarter {
     data: PathBuf,
     socket: PathBuf,
     node: u64,
-    has_snapshot_agent: bool,
     log_buffer: Option<PathBuf>,
     /// It has an outcome only after the turn was returned, so that the caller can go on to the next node.
     last: Mutex<Option<RestartView>>,
+    /// The last restart that has stopped the node.
+    executed: Mutex<Option<RestartView>>,
+    /// The back-out for which the engine is armed.
+    armed: Mutex<Option<RestartView>>,
     probation: Mutex<ProbationState>,
     is_due: AtomicBool,
-    main_thread: OnceLock<Waker>,
+    /// The main thread, and what the agents share.
+    node_parts: OnceLock<(Waker, Arc<Status>)>,
 }
 
 impl Restarter for NodeRestarter {
     fn begin(&self, request: &RestartNode, identity: &str) -> Result<RestartView, String> {
-        let mut last = self.lock();
+        let mut last = lock(&self.last);
         if let Some(last) = last.as_ref().filter(|last| !last.state.is_outcome()) {
             return Err(format!(
                 "this node is already restarting with {}, at the request of {}",
@@ -72,7 +77,12 @@ impl Restarter for NodeRestarter {
             previous_version: None,
             start_timeout_ms: request.start_timeout_ms,
             probation_ms: request.probation_ms,
+            back_out: None,
         };
+        let has_stopped = |it: &RestartView| !matches!(it.state, RestartState::Checked | RestartState::Refused);
+        if let Some(executed) = last.clone().filter(has_stopped) {
+            *lock(&self.executed) = Some(executed);
+        }
         let request = request.clone();
         let begun = restart.clone();
         self.spawn(move |this| this.run(&request, begun)).map_err(|error| format!("cannot start a thread: {error}"))?;
@@ -80,12 +90,24 @@ impl Restarter for NodeRestarter {
     }
 
     fn last(&self) -> Option<RestartView> {
-        self.lock().clone()
+        lock(&self.last).clone()
+    }
+
+    fn last_executed(&self) -> Option<RestartView> {
+        lock(&self.executed).clone()
     }
 
     fn probation(&self) -> ProbationState {
-        *self.probation.lock().unwrap_or_else(PoisonError::into_inner)
+        *lock(&self.probation)
     }
+
+    fn back_out_after(&self) -> Option<u64> {
+        Some(lock(&self.armed).as_ref()?.back_out.as_ref()?.checked_index)
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl NodeRestarter {
@@ -101,7 +123,7 @@ impl NodeRestarter {
         // The outcome has to wait until the node has rejoined, which needs a quorum.
         let is_candidate = std::env::var_os(CANDIDATE_VARIABLE).is_some();
         if let Some(restart) = last.as_mut().filter(|it| it.state == RestartState::Starting && !is_candidate) {
-            restart.reason = Some("the node was stopped or killed".to_owned());
+            restart.reason = Some(summary::INTERRUPTED.to_owned());
         }
         let is_requested = |it: &RestartView| it.state == RestartState::Starting && probation::requested(it).is_some();
         let is_pending = is_candidate && config.cluster.is_enabled() && last.as_ref().is_some_and(is_requested);
@@ -111,18 +133,19 @@ impl NodeRestarter {
             data: data.clone(),
             socket: config.admin.socket_path(data),
             node: config.cluster.node,
-            has_snapshot_agent: config.threads.iter().any(|thread| thread.agents.contains(&AgentName::Snapshot)),
             log_buffer: config.data.log_buffer.clone(),
+            executed: Mutex::default(),
+            armed: Mutex::new(last.clone().filter(back_out::is_armed)),
             last: Mutex::new(last),
             probation: Mutex::new(if is_pending { ProbationState::Pending } else { ProbationState::NotNeeded }),
             is_due: AtomicBool::new(false),
-            main_thread: OnceLock::new(),
+            node_parts: OnceLock::new(),
         })
     }
 
     /// Call it when the node has started. Concludes the restart that has led to this start, if any.
-    pub fn attach(&self, main_thread: Waker) -> io::Result<()> {
-        let _ = self.main_thread.set(main_thread);
+    pub fn attach(&self, main_thread: Waker, status: Arc<Status>) -> io::Result<()> {
+        let _ = self.node_parts.set((main_thread, status));
         let is_earlier =
             |it: &RestartView| matches!(it.state, RestartState::Starting | RestartState::RollingBack) && !self.is_due();
         match self.last().filter(is_earlier) {
@@ -136,8 +159,22 @@ impl NodeRestarter {
         self.is_due.load(Ordering::SeqCst)
     }
 
-    fn lock(&self) -> MutexGuard<'_, Option<RestartView>> {
-        self.last.lock().unwrap_or_else(PoisonError::into_inner)
+    /// Makes the restart due if the engine has applied a back-out record. Call it on the main thread whenever that
+    /// wakes.
+    pub fn poll_back_out(&self) -> io::Result<()> {
+        let Some((_, status)) = self.node_parts.get() else { return Ok(()) };
+        let Some(index) = status.back_out.reached() else { return Ok(()) };
+        let mut restart = lock(&self.armed).clone().expect("only an armed engine holds");
+        restart.state = RestartState::Starting;
+        restart.back_out.iter_mut().for_each(|it| it.last_index = Some(index.0));
+        if status.applied_index() > index {
+            // A recovery has replayed later batches too. The previous binary must write their messages itself.
+            mark_damaged(&DirectStorage::at(&self.data.join(STREAM_DIRECTORY))).map_err(io::Error::other)?;
+        }
+        record::write(&self.data, &restart)?;
+        self.is_due.store(true, Ordering::SeqCst);
+        self.publish(restart);
+        Ok(())
     }
 
     fn spawn(&self, work: impl FnOnce(&Self) + Send + 'static) -> io::Result<()> {
@@ -148,7 +185,7 @@ impl NodeRestarter {
 
     fn publish(&self, restart: RestartView) {
         event_log::print(&format!("restart: {}", summary::restart(&restart)));
-        *self.lock() = Some(restart);
+        *lock(&self.last) = Some(restart);
     }
 
     fn run(&self, request: &RestartNode, mut restart: RestartView) {
@@ -160,9 +197,9 @@ impl NodeRestarter {
                 let _ = record::write(&self.data, &restart);
             }
         }
-        self.is_due.store(restart.state == RestartState::Starting, Ordering::SeqCst);
+        self.is_due.fetch_or(restart.state == RestartState::Starting, Ordering::SeqCst);
         self.publish(restart);
-        self.main_thread.get().into_iter().for_each(Waker::wake);
+        self.node_parts.get().into_iter().for_each(|(main_thread, _)| main_thread.wake());
     }
 
     /// The turn comes last, so that the node stops as soon as it is granted.
@@ -176,6 +213,11 @@ impl NodeRestarter {
         restart.previous_version =
             Some(previous.map_err(|why| format!("the running binary could not start again: {why}"))?);
         self.check_releases(candidate)?;
+        let timeout = Duration::from_millis(request.start_timeout_ms.into()).max(REJOIN_TIMEOUT_MIN);
+        if request.back_out {
+            restart.state = RestartState::Checked;
+            return if request.dry_run { Ok(()) } else { self.arm(&binary, restart, timeout) };
+        }
         let mut turn = TakeRestartTurn {
             node: self.node,
             lease_ms: request.lease_ms(),
@@ -189,7 +231,7 @@ impl NodeRestarter {
         }
         // The restart may be the remedy for failing snapshots. If the new binary needed this one, the previous one runs
         // again.
-        if let Err(why) = self.take_snapshot() {
+        if let Err(why) = self.take_snapshot(timeout) {
             event_log::print(&format!("warning: restart: continuing without a new snapshot: {why}"));
         }
         restart.state = RestartState::Starting;
@@ -198,6 +240,24 @@ impl NodeRestarter {
         turn.dry_run = false;
         // The successor of a leader needs a moment until every voter has responded to it.
         self.send_until_accepted(&Command::TakeRestartTurn(turn))
+    }
+
+    /// Prepares a back-out to `previous`. The record lasts, so that a node which is killed still takes part.
+    fn arm(&self, previous: &Binary, restart: &mut RestartView, timeout: Duration) -> Result<(), String> {
+        let (_, status) = self.node_parts.get().ok_or("the node is still starting")?;
+        self.take_snapshot(timeout).map_err(|why| format!("{why}. `lockstep admin restart` needs no snapshot"))?;
+        let view = back_out::prepare(previous, &self.data, timeout).map_err(|why| why.to_string())?;
+        let after = LogIndex(view.checked_index);
+        restart.back_out = Some(view);
+        let mut armed = lock(&self.armed);
+        if status.back_out.reached().is_some() {
+            return Err("the node is already backing out".to_owned());
+        }
+        record::write(&self.data, restart)
+            .map_err(|error| format!("cannot write to {}: {error}", shown(&self.data)))?;
+        *armed = Some(restart.clone());
+        status.back_out.arm(after);
+        Ok(())
     }
 
     /// A restart within the running minor release always passes, because it may be the remedy for an incident.
@@ -217,15 +277,13 @@ impl NodeRestarter {
     /// An older binary stops at the activation of a feature that it lacks, even if a revert follows. It can only start
     /// from a snapshot after the revert. A binary that matches differently must not replay what this one has answered
     /// either.
-    fn take_snapshot(&self) -> Result<(), String> {
-        if !self.has_snapshot_agent {
-            let journal = DirectStorage::open(&self.data.join(JOURNAL_DIRECTORY)).map_err(|error| error.to_string())?;
-            let taken = snapshot::take(&journal, self.log_buffer.clone(), &mut event_log::print);
-            return taken.map(drop).map_err(|fatal| fatal.message);
-        }
-        let mut client = AdminClient::connect_within(&self.socket, TURN_TIMEOUT).map_err(|error| error.to_string())?;
-        let view = client.ask(Command::TakeSnapshot, Some("restart")).map_err(|error| error.to_string())?;
-        await_snapshot(&mut client, view, SNAPSHOT_TIMEOUT).map(drop).map_err(|why| why.to_string())
+    ///
+    /// Another process takes it, so that a release which crashes there can still be replaced.
+    fn take_snapshot(&self, timeout: Duration) -> Result<(), String> {
+        let mut arguments = ["snapshot", "take", "--in-process"].map(OsStr::new).to_vec();
+        arguments.push(self.data.as_os_str());
+        arguments.extend(self.log_buffer.iter().flat_map(|path| ["--log-buffer".as_ref(), path.as_os_str()]));
+        Binary::running().map_err(|error| error.to_string())?.run_tool(&arguments, timeout).map(drop)
     }
 
     /// Returns the version of the running binary.
@@ -258,12 +316,13 @@ impl NodeRestarter {
     fn serve_probation(&self, restart: &RestartView) {
         let is_pending = self.probation() == ProbationState::Pending;
         let Some(duration) = probation::requested(restart).filter(|_| is_pending) else { return };
-        let verdict = probation::run(&self.config, &self.socket, self.node, duration);
-        if let Some(verdict) = &verdict {
-            event_log::print(&format!("restart: {}", summary::probation(verdict)));
+        let listen = || Some(self.node_parts.get()?.1.listening()?.0);
+        let failed = |why| *lock(&self.last) = Some(RestartView { reason: Some(why), ..restart.clone() });
+        let has_led = probation::run(&self.config, &self.socket, &listen, self.node, duration, failed);
+        if has_led {
+            event_log::print(&format!("restart: {}", summary::PASSED));
         }
-        let state = verdict.map_or(ProbationState::NotNeeded, ProbationState::Passed);
-        *self.probation.lock().unwrap_or_else(PoisonError::into_inner) = state;
+        *lock(&self.probation) = if has_led { ProbationState::Passed } else { ProbationState::NotNeeded };
     }
 
     /// Waits for the outcome, and returns the turn.

@@ -1,7 +1,12 @@
 //! One-line descriptions of a restart, for the node's event log and for the admin commands.
 
-use lockstep_api::admin::protocol::{ProbationView, RestartState, RestartView};
+use lockstep_api::admin::protocol::{RestartState, RestartView};
 use lockstep_runtime::notation::escaped;
+
+/// The verdict of a probation as the leader.
+pub const PASSED: &str = "the new binary has passed its probation as the leader";
+/// The reason of a restart that is still `starting` when the node starts without its supervisor, in every release.
+pub const INTERRUPTED: &str = "the node was stopped or killed";
 
 /// The state of a restart, on one line.
 pub fn restart(restart: &RestartView) -> String {
@@ -13,8 +18,15 @@ pub fn restart(restart: &RestartView) -> String {
     let binary = escaped(&restart.binary);
     match restart.state {
         RestartState::Checking => format!("checking {binary}"),
-        RestartState::Starting if restart.reason.is_some() => {
+        RestartState::Starting if reason == INTERRUPTED => {
             format!("the restart with {binary} was interrupted, and the node is rejoining")
+        }
+        RestartState::Starting if restart.reason.is_some() => format!("{binary} still runs, but {reason}"),
+        RestartState::Starting if restart.back_out.is_some() => {
+            format!("backing out from {previous} to {binary}, {new}")
+        }
+        RestartState::Checked if restart.back_out.is_some() => {
+            format!("the node is prepared to back out to {binary}, {new}, if all other nodes are")
         }
         RestartState::Starting => {
             format!("replacing {previous} with {binary}, {new}, which must rejoin and pass its probation")
@@ -34,12 +46,4 @@ pub fn restart(restart: &RestartView) -> String {
             "the node was stopped or killed during its restart with {binary}, and runs the binary with which it was started since"
         ),
     }
-}
-
-/// The verdict of a probation as the leader, on one line.
-pub fn probation(ProbationView { leader, previous }: &ProbationView) -> String {
-    format!(
-        "the new binary has passed its probation as the leader: the verdict rests on {} orders, of which {} failed ({} of {} before)",
-        leader.orders, leader.failed, previous.failed, previous.orders
-    )
 }

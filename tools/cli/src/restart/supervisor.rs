@@ -6,16 +6,17 @@
 //! **Invariant:** until the new binary has passed its probation, nothing that it does or omits ends or blocks this
 //! process, and no notification of it reaches the service manager but its status line.
 
-use super::binary::Binary;
+use super::binary::{Binary, shown};
 use super::request::{POLL_INTERVAL, is_ready};
 use super::{
-    CANDIDATE_VARIABLE, FAILURE_PREFIX, Launch, PRIVILEGED, RESTART_EXIT_CODE, SUPERVISOR_VARIABLE, record, setup_fatal,
+    CANDIDATE_VARIABLE, EXTEND_PREFIX, FAILURE_PREFIX, Launch, PRIVILEGED, RESTART_EXIT_CODE, SUPERVISOR_VARIABLE,
+    back_out, record, setup_fatal,
 };
 use crate::output::print_error;
 use lockstep_api::admin::protocol::{RestartState, RestartView};
 use lockstep_api::config::Config;
 use lockstep_node::health::Notifier;
-use lockstep_runtime::fatal::Fatal;
+use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::notation::escaped;
 use lockstep_runtime::{affinity, signals};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -67,6 +68,24 @@ pub fn start(launch: &Launch, admin_socket: &Path) -> Result<(), Fatal> {
     child.map_err(setup_fatal("cannot start the node's process"))?.supervise(launch)
 }
 
+/// Supervises the binary to which this one was backed out.
+pub fn start_previous(launch: &Launch, restart: &RestartView, data: &Path, admin_socket: &Path) -> Result<(), Fatal> {
+    let name = shown(restart.binary.as_ref());
+    let binary = open(restart).map_err(|why| {
+        let what = format!(
+            "this binary was backed out, and the previous one cannot start: {why}. Start that release. To run this one \
+             nevertheless, remove {}",
+            shown(&data.join(record::NAME))
+        );
+        Fatal::new(ExitCode::Configuration, what)
+    })?;
+    print_error(format_args!(
+        "lockstep: warning: this binary was backed out, so {name} runs instead; point the service at that"
+    ));
+    let child = Child::spawn(launch, binary, admin_socket, false);
+    child.map_err(setup_fatal("cannot start the node's process"))?.supervise(launch)
+}
+
 /// Starts the binary in the record, and supervises it if it passes its probation. Otherwise this process becomes the
 /// node again.
 pub fn restart(launch: &Launch, data: &Path, admin_socket: &Path) -> Result<(), Fatal> {
@@ -77,7 +96,7 @@ pub fn restart(launch: &Launch, data: &Path, admin_socket: &Path) -> Result<(), 
             return Err(launch.execute(Binary::running(), false));
         }
     };
-    let why = match spawn_candidate(launch, &restart, admin_socket) {
+    let why = match spawn_candidate(launch, &restart, data, admin_socket) {
         Ok(mut child) => match child.await_probation(&restart, data, admin_socket) {
             Ok(()) => return child.supervise(launch),
             Err(why) => {
@@ -109,10 +128,35 @@ fn await_journal_lock(launch: &Launch) {
 }
 
 /// The path is checked again: a node that has been compromised must not obtain this process's capabilities.
-fn spawn_candidate(launch: &Launch, restart: &RestartView, admin_socket: &Path) -> Result<Child, String> {
+fn open(restart: &RestartView) -> Result<Binary, String> {
     let binary = Binary::open(restart.binary.as_ref(), is_privileged())?;
     binary.verify(restart.sha256.as_deref())?;
+    Ok(binary)
+}
+
+fn spawn_candidate(launch: &Launch, restart: &RestartView, data: &Path, admin_socket: &Path) -> Result<Child, String> {
+    let binary = open(restart)?;
+    if let Some(last_index) = restart.back_out.as_ref().and_then(|it| it.last_index) {
+        // The command that waits for the outcome finds this process by its name.
+        let _ = rustix::thread::set_name(PROCESS_NAME);
+        let raised = feeding_watchdog(|| back_out::raise_floor(data, last_index).map_err(|why| why.to_string()));
+        raised.map_err(|why| format!("no snapshot could be taken for it: {why}"))?;
+    }
     Child::spawn(launch, binary, admin_socket, true).map_err(|error| format!("cannot execute it: {error}"))
+}
+
+/// Runs `work`, which may take longer than the service manager's watchdog allows.
+fn feeding_watchdog<T: Send>(work: impl FnOnce() -> T + Send) -> T {
+    std::thread::scope(|scope| {
+        let worker = scope.spawn(work);
+        while !worker.is_finished() {
+            if sd_notify::watchdog_enabled().is_some() {
+                let _ = sd_notify::notify(&[NotifyState::Watchdog]);
+            }
+            std::thread::sleep(POLL_INTERVAL);
+        }
+        worker.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    })
 }
 
 /// Whether a child inherits a capability that the node drops.
@@ -164,6 +208,8 @@ struct Child {
     is_on_probation: bool,
     /// The fatal error that it has reported.
     failure: Option<String>,
+    /// It has asked not to be killed before this time.
+    needed_until: Instant,
     is_terminated: bool,
 }
 
@@ -197,6 +243,7 @@ impl Child {
             manager: manager.and_then(|address| Notifier::new(&address).ok()),
             is_on_probation: is_candidate,
             failure: None,
+            needed_until: Instant::now(),
             is_terminated: false,
         })
     }
@@ -209,20 +256,30 @@ impl Child {
         let has_passed = probe(admin_socket, probation).map_err(|error| format!("cannot start a thread: {error}"))?;
         let until = Instant::now() + timeout + probation;
         loop {
-            if let Some(status) = self.wait(POLL_INTERVAL) {
-                let failure = self.failure.as_ref().map(|it| format!(": {}", escaped(it)));
-                return Err(format!("it ended with {status}{}", failure.unwrap_or_default()));
+            let status = self.wait(POLL_INTERVAL);
+            let failure = self.failure.as_ref().map(|it| format!(": {}", escaped(it))).unwrap_or_default();
+            if let Some(status) = status {
+                return Err(format!("it ended with {status}{failure}"));
             }
             if has_passed.load(Ordering::Acquire) {
                 let done = RestartView { state: RestartState::Done, ..restart.clone() };
                 record::write(data, &done).map_err(|error| format!("cannot record the outcome: {error}"))?;
                 self.is_on_probation = false;
+                // The service may have started in the middle of a back-out, and the child's own notification was
+                // withheld.
+                if let Some(manager) = self.manager.as_mut().filter(|_| restart.back_out.is_some()) {
+                    manager.send(&NotifyState::Ready);
+                }
                 return Ok(());
             }
-            if Instant::now() >= until {
-                return Err(format!(
-                    "it did not recover and rejoin within {timeout:?} (--start-timeout), and was killed"
-                ));
+            // After a back-out, a node that waits for its peers must not return to the wrong release.
+            if Instant::now() >= until.max(self.needed_until) && restart.back_out.is_none() {
+                return Err(match self.failure {
+                    Some(_) => format!("it was killed{failure}"),
+                    None => {
+                        format!("it did not recover and rejoin within {timeout:?} (--start-timeout), and was killed")
+                    }
+                });
             }
         }
     }
@@ -298,6 +355,8 @@ impl Child {
             for line in String::from_utf8_lossy(&bytes[..length]).lines() {
                 if let Some(failure) = line.strip_prefix(FAILURE_PREFIX) {
                     self.failure = Some(failure.to_owned());
+                } else if let Some(time) = line.strip_prefix(EXTEND_PREFIX).filter(|_| self.is_on_probation) {
+                    self.needed_until = Instant::now() + Duration::from_micros(time.parse::<u32>().unwrap_or(0).into());
                 } else if !self.is_on_probation || line.starts_with("STATUS=") {
                     send(NotifyState::Custom(line));
                 }

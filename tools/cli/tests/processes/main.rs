@@ -65,6 +65,7 @@ mod rule;
 mod setup;
 mod shadow;
 mod site;
+mod site_upgrade;
 mod slow;
 mod snapshots;
 mod standbys;

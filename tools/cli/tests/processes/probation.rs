@@ -1,12 +1,12 @@
-//! `lockstep upgrade`: the first upgraded voter leads on probation, and a wrong release is rolled back without an
-//! operator.
+//! `lockstep upgrade`: a wrong release is refused before clients meet it, or else rolled back from its probation as the
+//! leader.
 //!
 //! Regression: a release that misread prices passed on all three nodes, because it first led when no old node was left.
 
 use crate::cluster::Cluster;
 use crate::flow::Flow;
-use crate::support::admin::json;
-use crate::support::cluster::{CLUSTER, NODES, await_leader, status};
+use crate::support::admin::{good, json};
+use crate::support::cluster::{CLUSTER, NODES, await_leader, cluster_command, status};
 use crate::support::fixture::plan;
 use crate::support::process::{binary, succeed};
 use crate::support::restart::{Binaries, executable, node_process};
@@ -88,6 +88,10 @@ impl Venue {
     fn assert_rolled_back(&mut self, command: Running, why: &str) {
         let error = self.finish(command).expect_err("a rollback");
         assert!(error.contains(why) && error.contains("runs again"), "{error}");
+        self.assert_unharmed();
+    }
+
+    fn assert_unharmed(&mut self) {
         let node = &self.cluster.nodes[self.order[1]].directory;
         assert!(!executable(node).starts_with(self.binaries.path("")));
         assert!(!status(node).suspended);
@@ -101,38 +105,75 @@ impl Venue {
     }
 }
 
-/// The faults are in `engine/order-entry/src/injected.rs`. Returns the number of clients that were disconnected.
-fn assert_survived(fault: &str, why: &str) -> u64 {
-    if !cfg!(debug_assertions) {
-        println!("SKIP: only debug builds can inject a faulty release");
-        return 0;
-    }
+/// Makes one attempt with each of the `faults` of `engine/runtime/src/injected.rs`. Each must fail with the `whys`.
+fn assert_survived(faults: &[(&str, [&str; 2])], changes_leader: bool) {
     let mut venue = Venue::start();
-    let release = venue.binaries.path(&format!("faulty-release-{fault}"));
-    std::fs::rename(venue.binaries.next_release(), &release).expect("a rename");
-    let command = venue.upgrade(venue.order[1], &release, PROBATION);
-    venue.assert_rolled_back(command, why);
-    venue.gateway.counter(CounterId::GatewayDropped)
+    for (fault, whys) in faults {
+        let Some(release) = venue.binaries.faulty_release(fault) else { return };
+        let node = venue.cluster.nodes[venue.order[1]].directory.clone();
+        let process = node_process(&node);
+        let error = venue.finish(venue.upgrade(venue.order[1], &release, PROBATION)).expect_err(fault);
+        assert!(whys.iter().all(|why| error.contains(why)), "{fault}: {error}");
+        assert_eq!(
+            node_process(&node) == process && json(&node, &["show", "restart"])["last"]["state"] == "checked",
+            !changes_leader
+        );
+    }
+    venue.assert_unharmed();
+    assert_eq!(venue.gateway.counter(CounterId::GatewayDropped), 0);
 }
 
+/// Regression: probation counted rejects, so a release that ignored every cancel passed on all nodes.
 #[test]
-fn a_release_that_misreads_prices_is_rolled_back() {
-    assert_eq!(assert_survived("misreads-prices", "orders were rejected"), 0);
+fn a_release_that_misreads_requests_is_refused_before_any_client_meets_it() {
+    let faults = [
+        ("misreads-prices", ["(type O) has become the record", "nothing was changed"]),
+        ("ignores-cancels", ["(type X) has become the record", "nothing was changed"]),
+        ("disconnects", ["failed its self-test", "nothing was changed"]),
+    ];
+    assert_survived(&faults, false);
+}
+
+/// Regression: it passed, killed all nodes at the day roll, and also crashed in the snapshot of its own rollback.
+#[test]
+fn a_release_that_crashes_while_it_writes_a_snapshot_is_refused() {
+    assert_survived(&[("crashes-at-snapshot", ["injected a crash", "nothing was changed"])], false);
 }
 
 #[test]
 fn a_release_that_crashes_only_as_leader_is_rolled_back() {
-    assert_eq!(assert_survived("crashes", "SIGABRT"), 0);
+    assert_survived(&[("crashes", ["SIGABRT", "runs again"])], true);
 }
 
 #[test]
 fn a_release_whose_order_entry_hangs_is_rolled_back() {
-    assert_eq!(assert_survived("hangs", "failed its probation"), 0);
+    assert_survived(&[("hangs", ["failed its probation", "runs again"])], true);
 }
 
+/// Regression: the node was killed at its start timeout although the quorum needed it, and a repeated command erased
+/// the reason.
 #[test]
-fn a_release_that_disconnects_its_clients_is_rolled_back() {
-    assert_survived("disconnects", "failed its probation");
+fn a_node_that_fails_while_a_voter_is_down_stays_until_the_quorum_can_spare_it() {
+    let mut venue = Venue::start();
+    let [previous, first, second] = venue.order;
+    let node = venue.cluster.nodes[first].directory.clone();
+    let new = venue.binaries.next_release();
+    let command = venue.upgrade(first, &new, "30m");
+    venue.await_takeover();
+    venue.cluster.kill(previous).expect("an exit");
+    let transfer = ["transfer", &(second + 1).to_string(), "--force"];
+    venue.trade_until("the verdict", |_| {
+        cluster_command(&node, &transfer).output_in_time().expect("an exit");
+        good(&node, &["show", "restart"]).contains("as soon as the quorum can spare it")
+    });
+    assert_eq!(executable(&node), Path::new(&new));
+    venue.cluster.start(previous).expect("the node listens");
+    venue.assert_rolled_back(command, "lost the leadership");
+
+    let mut again = Command::new(&new);
+    again.args("upgrade --dry-run --duration 0s --config".split(' '));
+    succeed(again.arg(node.config()));
+    assert!(good(&node, &["show", "restart"]).contains("lost the leadership"));
 }
 
 #[test]
@@ -149,7 +190,7 @@ fn the_next_upgrade_waits_for_the_verdict_and_the_leader_changes_once() {
     let mut venue = Venue::start();
     let [previous, first, second] = venue.order;
     let new = venue.binaries.next_release();
-    let mut command = venue.upgrade(first, &new, "4s");
+    let mut command = venue.upgrade(first, &new, "15s");
     venue.await_takeover();
     // The probation does not depend on the command.
     signals::kill(command.id()).expect("SIGKILL");
@@ -157,26 +198,26 @@ fn the_next_upgrade_waits_for_the_verdict_and_the_leader_changes_once() {
     let term = status(&venue.cluster.nodes[first].directory).term;
     let waited = venue.finish(venue.upgrade(second, &new, "30m")).expect("the second upgrade");
     let last = venue.finish(venue.upgrade(previous, &new, "30m")).expect("the third upgrade");
-    let orders = &json(&venue.cluster.nodes[first].directory, &["show", "restart"])["probation"]["leader"]["orders"];
-    assert!(orders.as_u64() > Some(0), "{orders}");
-    let verdict = format!("the verdict rests on {orders} orders");
-    assert!(waited.contains("waiting") && waited.contains(&verdict) && last.contains(&verdict), "{waited}{last}");
+    assert_eq!(json(&venue.cluster.nodes[first].directory, &["show", "restart"])["has_led_on_probation"], true);
+    let remaining = format!("still to be upgraded: node {}\n", previous + 1);
+    assert!(waited.contains("waiting for the restart") && waited.contains(&remaining), "{waited}");
+    assert!(!last.contains("still to be upgraded") && last.contains("these corrections are still off"), "{last}");
     assert_eq!((await_leader(&venue.cluster), status(&venue.cluster.nodes[first].directory).term), (first, term));
     assert!(venue.cluster.nodes.iter().all(|node| executable(&node.directory) == Path::new(&new)));
     assert_eq!(venue.gateway.counter(CounterId::GatewayDropped), 0);
 }
 
 #[test]
-fn rejects_that_were_going_on_and_the_loss_of_the_old_leader_cause_no_rollback() {
+fn rejects_and_the_loss_of_the_old_leader_cause_no_rollback() {
     let mut venue = Venue::start();
     let [previous, first, _] = venue.order;
-    crate::support::admin::good(&venue.cluster.nodes[previous].directory, &["disable", "--venue", "--yes"]);
     let command = venue.upgrade(first, &venue.binaries.next_release(), "3s");
     venue.await_takeover();
+    good(&venue.cluster.nodes[first].directory, &["disable", "--venue", "--yes"]);
+    venue.flow.take_responses();
     venue.cluster.kill(previous).expect("an exit");
     venue.finish(command).expect("an upgrade");
-    let verdict = &json(&venue.cluster.nodes[first].directory, &["show", "restart"])["probation"];
-    assert!(verdict["leader"]["failed"].as_u64() > Some(10), "{verdict}");
+    assert!(venue.flow.take_responses().iter().filter(|it| it.is_rejected).count() > 10);
 }
 
 #[test]
@@ -185,12 +226,12 @@ fn an_idle_venue_passes_and_admin_restart_does_not_lead() {
     let [previous, first, second] = venue.order;
     let new = venue.binaries.next_release();
     venue.flow.log_out(TIMEOUT).expect("logout");
-    crate::support::admin::good(&venue.cluster.nodes[second].directory, &["restart", &new, "--probation", "0s"]);
+    good(&venue.cluster.nodes[second].directory, &["restart", &new, "--probation", "0s"]);
     assert_eq!(await_leader(&venue.cluster), previous);
     let mut command = Command::new(&new);
     command.args("upgrade --duration 0s --probation 0s --leader-probation 1s --allow-idle --json --config".split(' '));
     let outcome = succeed(command.arg(venue.cluster.nodes[first].directory.config()));
     let outcome: Value = serde_json::from_str(&outcome).expect("JSON");
-    assert_eq!(outcome["probation"]["leader"]["orders"], 0, "{outcome}");
+    assert_eq!(outcome["has_led_on_probation"], true, "{outcome}");
     assert_eq!(await_leader(&venue.cluster), first);
 }

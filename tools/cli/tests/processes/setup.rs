@@ -286,7 +286,7 @@ fn the_clients_of_one_partition_notice_nothing_of_the_other() {
     client.through(|| {
         ONE.iter().for_each(|name| machines.kill(name));
         ONE.iter().for_each(|name| machines.start(name, &serve));
-        // The leader refuses until it is the last.
+        // A command is refused while the nodes start.
         let mut old = ONE.to_vec();
         wait_until("three upgrades", || {
             old.retain(|name| !shell(&upgrade, &machines.at(name)).output_in_time().expect("bash").status.success());

@@ -108,6 +108,11 @@ fn an_upgrade_is_refused_until_all_three_checksums_are_equal_for_some_orders() {
     let outcome: Value = serde_json::from_str(&outcome).expect("JSON");
     assert_eq!([0, 1, 2].map(|kind| outcome["shadow"]["checksums"][kind]["orders"].as_u64()), [Some(4); 3]);
     assert_eq!(outcome["restart"]["state"], "done");
+    let speed = &outcome["shadow"]["way_back"]["proven"]["speed"];
+    assert!(
+        ["records_per_second", "running_records_per_second"].iter().all(|key| speed[key].as_u64() > Some(0)),
+        "{outcome}"
+    );
     assert_eq!(executable(node), Path::new(&new));
     stop_cleanly(venue);
 }
@@ -326,7 +331,7 @@ fn a_shadow_follows_a_day_roll_and_a_restart_and_says_that_the_node_has_no_feed(
 }
 
 #[test]
-fn a_shadow_follows_a_change_of_leader_and_the_leader_is_upgraded_last() {
+fn a_shadow_follows_a_change_of_leader_and_the_leader_may_be_upgraded_first() {
     let binaries = Binaries::new();
     let mut trading = Trading::start(binary());
     let new = binaries.next_release();
@@ -338,22 +343,12 @@ fn a_shadow_follows_a_change_of_leader_and_the_leader_is_upgraded_last() {
     });
     let index = trading.cluster.nodes[first].counter(CounterId::AppliedIndex);
     let [report, _] = shadows.map(report);
-    let last = report.split_once(" and ").and_then(|(_, rest)| rest.split(',').next()?.parse::<u64>().ok());
+    let last = report.rsplit_once(" and ").and_then(|(_, rest)| rest.split(',').next()?.parse::<u64>().ok());
     assert!(last >= Some(index), "{report}");
 
-    // Upgrades a follower among `pending`, or else the leader.
-    let mut upgrade = |pending: &[usize], flags: &str| {
-        let order = trading.order();
-        let at = order.into_iter().find(|at| pending.contains(at)).unwrap_or(order[2]);
-        let command = lockstep(&new, trading.node(at), &format!("{UPGRADE}{flags}")).start();
-        trading.finish(command.expect("a process")).map(|()| at)
-    };
-    // Each attempt looks for the leader again, because there may be an unplanned election.
-    wait_until("the leader's refusal", || upgrade(&[], " --dry-run").is_err_and(|why| why.contains("leader last")));
-    wait_until("--allow-leader", || upgrade(&[], " --dry-run --allow-leader").is_ok());
-    let mut pending = vec![0, 1, 2];
-    while !pending.is_empty() {
-        wait_until("an upgrade", || upgrade(&pending, "").map(|at| pending.retain(|it| *it != at)).is_ok());
+    for at in trading.order().into_iter().rev() {
+        let command = lockstep(&new, trading.node(at), UPGRADE).start();
+        trading.finish(command.expect("a process")).expect("an upgrade");
     }
     assert!((0..3).all(|at| executable(trading.node(at)) == Path::new(&new)));
     trading.verify();

@@ -162,7 +162,14 @@ impl Comparison {
             releases: self.releases.clone(),
             checksums: ChecksumKind::ALL.map(compared).into(),
             coverage: Coverage::new(self.past_days.report(), types(ChecksumKind::Streams), types(ChecksumKind::Feed)),
+            requests: None,
+            way_back: None,
         }
+    }
+
+    /// Returns the state, and the id of the node's process.
+    pub fn finish(self) -> (Shadow<DirectStorage>, u64) {
+        (self.shadow, self.node.sample().map_or(0, |sample| sample.process))
     }
 
     fn frontier(&self) -> u64 {

@@ -1,5 +1,5 @@
-//! `lockstep shadow`: compares this binary's replay of a node's log with the checksums of the running node (decision
-//! 0114).
+//! The main part of `lockstep shadow`: compares this binary's replay of a node's log with the checksums of the running
+//! node (decision 0114).
 //!
 //! It only reads the segments, the stream files and the metrics file. It sends the node no request, and holds nothing
 //! that the node waits for.
@@ -10,19 +10,20 @@ mod report;
 #[cfg(test)]
 mod tests;
 
-pub use report::Report;
+pub use report::{ReplaySpeed, Report, WayBack};
 
 use clap::Args;
 use comparison::{Comparison, Step};
 use lockstep_api::admin::protocol::parse;
 use lockstep_api::config::{Config, counters_file, journal_directory, stream_directory};
-use lockstep_command::config_file::ConfigFile;
 use lockstep_command::output::shown;
 use lockstep_command::output::{print, print_error};
+use lockstep_journal::storage::DirectStorage;
 use lockstep_runtime::counters::CountersView;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::health::Health;
 use lockstep_runtime::{affinity, signals};
+use lockstep_storage::snapshot::Shadow;
 use std::io::ErrorKind;
 use std::path::Path;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -33,14 +34,6 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// At the lowest priority, a shadow on a busy host would never catch up.
 const NICE: i32 = 5;
-
-#[derive(Args)]
-pub struct ShadowArguments {
-    #[command(flatten)]
-    config: ConfigFile,
-    #[command(flatten)]
-    options: ShadowOptions,
-}
 
 /// The options that `upgrade` passes on to its shadow.
 #[derive(Args)]
@@ -59,29 +52,26 @@ pub struct ShadowOptions {
     pub json: bool,
 }
 
-pub fn run(arguments: &ShadowArguments) -> Result<(), Fatal> {
-    let report = shadow(arguments).map_err(|why| Fatal::new(why.code, format!("shadow: {}", why.message)))?;
-    if !arguments.options.json {
-        return print(&report.to_string());
-    }
-    let json = serde_json::to_string(&report).map_err(|e| Fatal::new(ExitCode::Io, e.to_string()))?;
-    print(&(json + "\n"))
+/// A comparison that has found no difference.
+pub struct Passed {
+    pub report: Report,
+    /// The state after the last compared batch.
+    pub shadow: Shadow<DirectStorage>,
+    /// The id of the node's process.
+    pub process: u64,
 }
 
-/// Returns a report only if the shadow has passed.
-fn shadow(arguments: &ShadowArguments) -> Result<Report, Fatal> {
-    let options = &arguments.options;
+/// Replays the log of the node of `config`, and follows it until the end of `options.duration_ms` or a signal.
+pub fn compare(config: &Config, options: &ShadowOptions) -> Result<Passed, Fatal> {
     let end = Instant::now() + Duration::from_millis(options.duration_ms.into());
-    let config = arguments.config.load()?;
     signals::install().map_err(|e| Fatal::new(ExitCode::Setup, format!("signal handlers: {e}")))?;
-    yield_to_node(&config);
-    let metrics = counters_file(&config);
+    let metrics = counters_file(config);
     let node = open_metrics(&config.data.directory, &metrics)?;
     let history = options.history_ms.map_or(Duration::MAX, Duration::from_millis);
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().saturating_sub(history);
     let mut comparison = Comparison::start(
-        &journal_directory(&config),
-        stream_directory(&config),
+        &journal_directory(config),
+        stream_directory(config),
         metrics.clone(),
         node,
         since.as_nanos() as u64,
@@ -111,7 +101,11 @@ fn shadow(arguments: &ShadowArguments) -> Result<Report, Fatal> {
             })?;
         }
         match step {
-            Step::Done => return comparison.report().passed(options.allow_idle),
+            Step::Done => {
+                let report = comparison.report().passed(options.allow_idle)?;
+                let (shadow, process) = comparison.finish();
+                return Ok(Passed { report, shadow, process });
+            }
             Step::Waiting if is_ending && now > progressed + STALL_TIMEOUT => {
                 let what = format!("no progress for {STALL_TIMEOUT:?}: {}", comparison.awaited());
                 return Err(Fatal::new(ExitCode::CheckFailed, what));
@@ -150,7 +144,7 @@ pub fn open_metrics(data: &Path, metrics: &Path) -> Result<CountersView, Fatal> 
 
 /// Leaves the cores to the node, and makes this process the first that the kernel kills for memory. Each step is
 /// optional.
-fn yield_to_node(config: &Config) {
+pub fn yield_to_node(config: &Config) {
     let _ = affinity::keep_off(&config.pinned_cores());
     let _ = rustix::process::nice(NICE);
     let _ = std::fs::write("/proc/self/oom_score_adj", "1000");

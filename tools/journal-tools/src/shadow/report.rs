@@ -17,6 +17,30 @@ pub struct Report {
     pub releases: Vec<String>,
     pub checksums: Vec<Compared>,
     pub coverage: Coverage,
+    /// The sample requests that order entry has turned into the expected records. Absent in release 0.3.0.
+    #[serde(default)]
+    pub requests: Option<u64>,
+    /// Absent in release 0.3.0.
+    #[serde(default)]
+    pub way_back: Option<WayBack>,
+}
+
+/// Whether the running release could continue from a snapshot of this binary.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum WayBack {
+    /// It has loaded the snapshot after [`Report::to_index`], and its own replay gives the same state hash.
+    Proven { speed: ReplaySpeed },
+    /// This process cannot execute the running release, for this reason.
+    NotChecked(String),
+}
+
+/// Each binary has replayed the same records once, one after the other.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct ReplaySpeed {
+    pub records: u64,
+    pub records_per_second: u64,
+    pub running_records_per_second: u64,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -134,6 +158,25 @@ impl fmt::Display for Report {
         let from = self.from_index;
         let to = self.to_index;
         let releases = self.releases.join(", ");
+        if let Some(count) = self.requests {
+            writeln!(f, "order entry      equal for {count} sample requests, directly and through a gateway")?;
+        }
+        match &self.way_back {
+            Some(WayBack::Proven {
+                speed: ReplaySpeed { records, records_per_second, running_records_per_second },
+            }) => {
+                writeln!(
+                    f,
+                    "way back         the running release loads this binary's snapshot, and has the same state"
+                )?;
+                writeln!(
+                    f,
+                    "replay speed     {records_per_second} records/s; the running release: {running_records_per_second} (over {records} records)"
+                )?;
+            }
+            Some(WayBack::NotChecked(why)) => writeln!(f, "way back         NOT CHECKED, nor the replay speed: {why}")?,
+            None => {}
+        }
         write!(f, "passed: no difference from release {releases} between batches {from} and {to}")?;
         let days = self.coverage.past_days.iter();
         let missed: u64 = days.filter(|it| it.not_compared.is_some()).map(|it| it.count).sum();

@@ -338,6 +338,9 @@ pub struct ClusterView {
     /// The gateways that are connected to the responding node. Absent in release 0.1.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gateways: Option<u64>,
+    /// Each of them. Absent before release 0.4.0.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub gateway_releases: Vec<GatewayView>,
     /// The responding node's continuous backup. Absent in release 0.1.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup: Option<super::BackupView>,
@@ -354,6 +357,17 @@ impl ClusterView {
         let mut peers = self.members.iter().filter(|member| member.node != self.node);
         self.leader.is_none() && !self.drill && peers.clone().count() > 0 && peers.all(|member| !member.connected)
     }
+}
+
+/// A gateway that is connected to the responding node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct GatewayView {
+    /// The IP address from which it has connected.
+    pub address: String,
+    /// Absent if it reports none, as release 0.3.0 does.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub release: Option<String>,
 }
 
 /// The Raft role of a node.
@@ -466,7 +480,7 @@ pub struct MemberView {
     /// Failed health checks, such as `engine lagging`, `disk stalled`, `disk nearly full`, `client interface down`,
     /// `no progress`, `control thread stalled`, `clock skew`, `no cluster time`, `catching up`, `waiting for peers`,
     /// `bootstrapping`, `possible data loss`, `log tail truncated`, `damaged files`, `repairing`, `feed differs`,
-    /// `behind the leader's oldest batch`, or `lacks gateway key` with the fingerprints.
+    /// `diverged`, `behind the leader's oldest batch`, or `lacks gateway key` with the fingerprints.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub problems: Vec<String>,
     /// The files that it has repaired since its start.
@@ -515,6 +529,8 @@ impl MemberView {
     pub const DAMAGED_FILES: &str = "damaged files";
     /// The node's market data differs from another node's, and no majority shows that it is right.
     pub const FEED_DIFFERS: &str = "feed differs";
+    /// The node's digest or stream checksum last differed from the responding node's. It has exited if it was outvoted.
+    pub const DIVERGED: &str = "diverged";
     /// Another node accepts gateway keys that this one does not. Their fingerprints follow this text.
     pub const LACKS_GATEWAY_KEY: &str = "lacks gateway key";
     /// The remedy for [`Self::LACKS_GATEWAY_KEY`].

@@ -233,6 +233,11 @@ commands! {
         /// End a node's turn before it expires. Refused until the node has rejoined the cluster.
         #[command(skip)]
         ReturnRestartTurn(ReturnRestartTurn) -> (), OPERATE;
+
+        /// Report the progress of `lockstep upgrade` or `rollback` on one host, and get that on the others. Repeat it
+        /// at least once a second. When all members are `ready`, the leader writes the back-out record.
+        #[command(skip)]
+        ReportUpgrade(ReportUpgrade) -> UpgradeView, OPERATE;
     }
 
     /// The subcommands of `lockstep admin show`.
@@ -491,6 +496,8 @@ impl Command {
             Self::SetPolicy(set) => !set.dry_run,
             Self::PromoteNode(promote) => !promote.dry_run,
             Self::RestartNode(restart) => !restart.dry_run,
+            Self::TakeRestartTurn(turn) => !turn.dry_run,
+            Self::ReportUpgrade(report) => report.stage == UpgradeStage::Ready,
             _ => !self.is_view(),
         }
     }

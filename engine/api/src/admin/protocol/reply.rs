@@ -65,6 +65,7 @@ replies! {
     Snapshot(SnapshotView),
     Restart(RestartView),
     RestartStatus(RestartStatus),
+    Upgrade(UpgradeView),
     Bypass(BypassStatus),
     Packets(PacketsView),
     Cluster(ClusterView),

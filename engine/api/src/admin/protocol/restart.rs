@@ -33,6 +33,11 @@ pub struct RestartNode {
     #[arg(long)]
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub dry_run: bool,
+    /// Do not restart now. Take a snapshot, check that the binary loads it, and restart at the log's next back-out
+    /// record, together with all other nodes (`lockstep rollback`). The outcome of this step is `checked`.
+    #[arg(skip)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub back_out: bool,
 }
 
 impl RestartNode {
@@ -69,6 +74,66 @@ pub struct ReturnRestartTurn {
     pub node: u64,
 }
 
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Args)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct ReportUpgrade {
+    /// The node on whose host the command runs.
+    pub node: u64,
+    /// The SHA-256 of the binary that the node is to run, in hexadecimal.
+    pub sha256: String,
+    pub stage: UpgradeStage,
+    /// The command is `rollback`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub back_out: bool,
+    /// With `ready`: [`BackOutView::feature_set`].
+    #[serde(default)]
+    pub feature_set: u64,
+    /// With `failed`: why.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
+}
+
+/// How far the command on one node's host has come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+pub enum UpgradeStage {
+    /// Its shadow runs.
+    Checking,
+    /// It waits for its turn, or for the commands on the other hosts.
+    Waiting,
+    /// Its node will restart at a back-out record.
+    Ready,
+    /// The binary has failed a check, or was rolled back.
+    Failed,
+    /// It has ended otherwise.
+    #[serde(other)]
+    Ended,
+}
+
+/// The commands that upgrade or back out to the same binary.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct UpgradeView {
+    /// Those that have reported recently, by node.
+    pub commands: Vec<UpgradeReport>,
+    /// All nodes were ready, and the leader has written the back-out record.
+    pub is_backing_out: bool,
+}
+
+/// The last report of one command.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct UpgradeReport {
+    pub node: u64,
+    pub stage: UpgradeStage,
+    /// The time since the leader has received it.
+    pub age_ms: u64,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
+}
+
 /// Whether a node has completed its start, and its last restart.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
@@ -79,12 +144,18 @@ pub struct RestartStatus {
     /// The same, but regardless of a probation. Absent before release 0.3.0.
     #[serde(default)]
     pub rejoined: bool,
-    /// Present if this process has passed a probation as the leader.
+    /// Whether this process has passed a probation as the leader. Absent before release 0.4.0.
+    #[serde(default)]
+    pub has_led_on_probation: bool,
+    /// The same in release 0.3.0, with its statistics. No later release sends it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub probation: Option<ProbationView>,
     /// Absent if it was never restarted by `restart_node`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last: Option<RestartView>,
+    /// The last restart that has stopped the node, if `last` is a later request that has not.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub earlier: Option<RestartView>,
 }
 
 /// The evidence on which a new binary has passed its probation as the leader.
@@ -132,6 +203,24 @@ pub struct RestartView {
     pub previous_version: Option<String>,
     pub start_timeout_ms: u32,
     pub probation_ms: u32,
+    /// Present if it backs a release out.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub back_out: Option<BackOutView>,
+}
+
+/// One node's part in a back-out.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct BackOutView {
+    /// The first 16 bytes of the SHA-256 of the binary that is backed out, in hexadecimal.
+    pub from: String,
+    /// The batch of the snapshot that the previous binary has loaded. Only a later back-out record counts.
+    pub checked_index: u64,
+    /// Identifies the active and scheduled features in that snapshot.
+    pub feature_set: u64,
+    /// The batch of the back-out record, once the node has applied it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_index: Option<u64>,
 }
 
 /// The progress or the outcome of a restart. No release adds a state.
@@ -145,7 +234,7 @@ pub enum RestartState {
     Starting,
     /// The new binary has failed, and the previous one starts.
     RollingBack,
-    /// Outcome of a dry run: every check has passed.
+    /// Outcome of a dry run, or of the preparation of a back-out: every check has passed.
     Checked,
     /// Outcome: the node was not stopped.
     Refused,

@@ -2,7 +2,7 @@
 
 use super::site;
 use lockstep_api::admin::protocol::{
-    BackupView, ClusterPolicy, ClusterView, DigestView, MemberView, NodeRole, StatusView, SyncProgress,
+    BackupView, ClusterPolicy, ClusterView, DigestView, GatewayView, MemberView, NodeRole, StatusView, SyncProgress,
 };
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::notation::Table;
@@ -31,7 +31,11 @@ pub fn status(view: &ClusterView, leader_view: Option<&ClusterView>) -> String {
 /// The gateways and the backup of the node that reported `view`. Each node has its own.
 fn services(view: &ClusterView) -> String {
     let node = view.node;
-    let gateways = view.gateways.map(|count| format!("gateways connected to node {node}: {count}\n"));
+    let release =
+        |it: &GatewayView| format!("{} runs {}", it.address, it.release.as_deref().unwrap_or("0.3.0 or earlier"));
+    let releases = Vec::from_iter(view.gateway_releases.iter().map(release)).join(", ");
+    let releases = if releases.is_empty() { releases } else { format!(" ({releases})") };
+    let gateways = view.gateways.map(|count| format!("gateways connected to node {node}: {count}{releases}\n"));
     let backup = view.backup.map(|state| format!("continuous backup on node {node}: {}\n", backup(state)));
     gateways.into_iter().chain(backup).collect()
 }
@@ -186,12 +190,17 @@ pub fn mebibytes(copied: SyncProgress) -> String {
     format!("{} of {} MiB", copied.done >> 20, copied.total >> 20)
 }
 
+fn has_diverged(member: &MemberView) -> bool {
+    member.problems.iter().any(|it| it == MemberView::DIVERGED)
+}
+
 fn state(member: &MemberView) -> String {
     if let Some(copied) = member.copied.filter(|_| member.connected) {
         return format!("state sync: {}", mebibytes(copied));
     }
     match (member.connected, &member.error) {
         (false, Some(why)) => format!("NOT CONNECTED: {why}"),
+        (false, None) if has_diverged(member) => "NOT CONNECTED: diverged".to_owned(),
         (false, None) => "NOT CONNECTED".to_owned(),
         (true, _) if member.problems.is_empty() => "healthy".to_owned(),
         (true, _) => member.problems.join(", "),
@@ -333,6 +342,7 @@ fn hint(view: &ClusterView) -> String {
                     "Node {node}: the host in {} does not resolve here: correct DNS or /etc/hosts.",
                     member.address
                 ),
+                None if has_diverged(member) => format!("Node {node} has diverged. {}.", site::remedy(MemberView::DIVERGED)),
                 None if view.leader.is_none() => start,
                 None => format!("{start} If its disk is lost: {remedy}."),
             };
@@ -436,6 +446,7 @@ mod tests {
             damage: Vec::new(),
             fenced: Vec::new(),
             gateways: None,
+            gateway_releases: Vec::new(),
             backup: None,
         };
         let text = status(&view, None);
@@ -454,6 +465,12 @@ mod tests {
         replacing.members[3].voter = false;
         let text = status(&replacing, None);
         assert!(text.contains("cluster replace 3 --by 4`"), "{text}");
+
+        // Regression: the only advice for a node that a wrong release had outvoted was to start it.
+        let mut outvoted = view.clone();
+        (outvoted.members[2].error, outvoted.members[2].problems) = (None, vec![MemberView::DIVERGED.to_owned()]);
+        let text = status(&outvoted, None);
+        assert!(text.contains("NOT CONNECTED: diverged") && text.contains("wrong-release.md"), "{text}");
 
         let mut keyed = view.clone();
         keyed.members[0].accepted_keys = vec!["old".to_owned()];
@@ -621,6 +638,7 @@ mod tests {
             damage: Vec::new(),
             fenced: Vec::new(),
             gateways: None,
+            gateway_releases: Vec::new(),
             backup: None,
         };
         let text = status(&view, None);

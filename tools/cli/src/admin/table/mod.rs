@@ -53,7 +53,9 @@ pub fn render(reply: &Reply) -> String {
             let requested =
                 |it: &RestartView| format!("{} by {}", Utc(it.id.saturating_mul(1_000_000)), escaped(&it.by));
             rows.extend(status.last.as_ref().map(|it| ("requested", requested(it))));
-            rows.extend(status.probation.as_ref().map(|it| ("probation", summary::probation(it))));
+            rows.extend(status.earlier.as_ref().map(|it| ("before that", past_restart(it))));
+            let has_led = status.has_led_on_probation || status.probation.is_some();
+            rows.extend(has_led.then(|| ("probation", summary::PASSED.to_owned())));
             pairs(&rows)
         }
         Reply::Bypass(view) => bypass::status(view),
@@ -87,6 +89,7 @@ fn past_restart(last: &RestartView) -> String {
     let reason = last.reason.as_deref().unwrap_or("unknown");
     let outcome = match last.state {
         RestartState::Checking | RestartState::Starting | RestartState::RollingBack => return summary::restart(last),
+        RestartState::Checked if last.back_out.is_some() => return summary::restart(last),
         RestartState::Checked => return format!("a dry run with {binary} passed"),
         RestartState::Refused => return format!("refused: {reason}"),
         RestartState::Done => {

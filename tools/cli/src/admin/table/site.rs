@@ -160,6 +160,10 @@ pub fn remedy(problem: &str) -> &'static str {
         MemberView::BOOTSTRAPPING => "Start the peers that it has not connected to yet, or repair the network to them",
         MemberView::DATA_LOSS | MemberView::TRUNCATED_TAIL => "Leave it connected until it has caught up",
         MemberView::REPAIRING => "Start all nodes; `lockstep cluster status` on that node shows what it waits for",
+        MemberView::DIVERGED => {
+            "If it runs another binary than the others (`lockstep feature nodes`), they may be the wrong ones: see \
+             docs/how-to/wrong-release.md. Otherwise keep its journal, and start it"
+        }
         MemberView::UNRESOLVED => "Correct DNS, or /etc/hosts on this host",
         MemberView::BEHIND_RETENTION => "See \"A node cannot catch up\" in docs/reference/cluster.md",
         _ if problem.starts_with(MemberView::LACKS_GATEWAY_KEY) => MemberView::GATEWAY_KEY_REMEDY,

@@ -3,7 +3,7 @@
 use crate::cluster::Cluster;
 use crate::flow::Flow;
 use crate::support::admin::json;
-use crate::support::cluster::{CLUSTER, NODES, cluster_command, status};
+use crate::support::cluster::{CLUSTER, NODES, await_leader, cluster_command, status};
 use crate::support::fixture::plan;
 use crate::support::process::{binary, succeed};
 use crate::support::wait::{TIMEOUT, wait_until};
@@ -46,6 +46,17 @@ impl Binaries {
         let path = self.install("next", binary());
         succeed(Command::new("truncate").args(["--size=+1", &path]));
         path
+    }
+
+    /// A copy with a fault of `engine/runtime/src/injected.rs`, if this build has those.
+    pub fn faulty_release(&self, fault: &str) -> Option<String> {
+        if !cfg!(debug_assertions) {
+            println!("SKIP: only debug builds can inject a faulty release");
+            return None;
+        }
+        let path = self.path(&format!("faulty-release-{fault}"));
+        fs::rename(self.next_release(), &path).expect("a rename");
+        Some(path)
     }
 
     /// A shell script, in which `$REAL` is the binary under test.
@@ -178,4 +189,21 @@ impl Trading {
         self.cluster.await_converged(TIMEOUT).expect("equal states");
         succeed(&mut cluster_command(self.node(leader), &["digest"]));
     }
+}
+
+pub fn await_redundancy(cluster: &Cluster) {
+    wait_until("every voter can be spared", || {
+        let members = status(&cluster.nodes[await_leader(cluster)].directory).members;
+        members.iter().all(|it| it.connected && (!it.voter || it.quorum_survives == Some(true)))
+    });
+}
+
+/// Returns the output of each command, as an error if it has failed.
+pub fn finish_all(commands: Vec<Running>) -> Vec<Result<String, String>> {
+    let finish = |mut command: Running| {
+        let output = command.finish().expect("an exit");
+        let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        if output.status.success() { Ok(text) } else { Err(text) }
+    };
+    commands.into_iter().map(finish).collect()
 }

@@ -170,6 +170,14 @@ def check_gateway_end(machine):
         machine.run(f"systemctl start {GATEWAY}; systemctl reload {GATEWAY}")
         machine.run(f"kill -KILL {unit(machine, 'MainPID', GATEWAY)}")
         wait_until("it is restarted", lambda: (unit(machine, "NRestarts", GATEWAY), unit(machine, "ActiveState", GATEWAY)) == ("1", "active"))
+    with check("a new gateway binary that dies on probation is replaced by the previous one, which systemd does not notice"):
+        old, main = executable(machine, GATEWAY), unit(machine, "MainPID", GATEWAY)
+        machine.run(f"/usr/lib/lockstep/latest gateway upgrade --config {GATEWAY_CONFIG} >handover.log 2>&1 &")
+        wait_until("it has taken over", lambda: f"old_pid={main} " in machine.run(f"journalctl -u {GATEWAY}"))
+        machine.run(f"kill -KILL $(cat /proc/{main}/task/*/children)")
+        wait_until("the command reports that", lambda: "the previous binary runs again" in machine.run("cat handover.log"))
+        wait_until("it serves", lambda: machine.get(f"{GATEWAY_MONITOR}/ready"))
+        assert [unit(machine, name, GATEWAY) for name in ["MainPID", "NRestarts"]] == [main, "1"] and executable(machine, GATEWAY) == old
     machine.run(f"systemctl disable --now {GATEWAY} {GATEWAY}-monitor")
 
 
@@ -214,7 +222,8 @@ def check_upgrade(machine, newer):
     with check("activate and rollback restart or reload all services, once"):
         for command, expected in [(activate, machine.release("latest")), (rollback, old)]:
             machine.run(command)
-            assert {executable(machine, service) for service in [*UNITS, GATEWAY, f"{GATEWAY}-monitor"]} == {expected}
+            others = {executable(machine, service) for service in [*UNITS[1:], GATEWAY, f"{GATEWAY}-monitor"]}
+            assert {node_executable(machine), *others} == {expected}
             assert not re.search("restarting|upgrading", machine.run(command))
 
 
@@ -241,7 +250,7 @@ def check_restart(machine):
         assert node_executable(machine) == machine.release("latest") == machine.release("active") != old
         assert [unit(machine, name) for name in ["MainPID", "NRestarts", "ActiveState"]] == [pid, restarts, "active"]
         machine.run("lockstep-release rollback")
-        assert executable(machine) == old and "70.17" in machine.admin("show book AAPL")
+        assert node_executable(machine) == old and "70.17" in machine.admin("show book AAPL")
 
 
 def check_skipped_release(machine):

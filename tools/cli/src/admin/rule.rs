@@ -60,7 +60,7 @@ struct Deployment {
     file: PathBuf,
     #[command(flatten)]
     activation: FeatureValue,
-    /// Start from the initial state, and discard that of the rule in force for good
+    /// Discard for good whatever state of the rule in force this one does not take over
     #[arg(long)]
     discard_state: bool,
 }

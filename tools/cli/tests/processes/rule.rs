@@ -111,18 +111,22 @@ fn the_guide_to_version_2_works_as_written() {
     for command in [rename, "lockstep feature activate order_rule=1"] {
         assert_contains(&exits(1, &format!("{command} --timeout 60s"), path), &["bought: number", "--discard-state"]);
     }
+    // Regression: with the `revert` that the checker asks for, a renamed field lost its values unasked.
+    let upgrade = "sed '1a upgrades 2' renamed.rule >lossy.rule && echo 'revert bought = spent' >>lossy.rule";
+    let refusal = exits(1, &format!("{upgrade} && lockstep rule deploy lossy.rule --timeout 60s"), path);
+    assert_contains(&refusal, &["Add `migrate FIELD = old.bought`"]);
     order(1, "--user T1 buy 1001 AAPL 100");
 
     // Regression: a revert dropped the firms' state without a word, and the guide's way to version 1 was refused.
     std::fs::write(path.join("old.rule"), "reject restricted if quantity > 5000").expect("write");
-    std::fs::write(path.join("new.rule"), "version 2\nupgrades 3\nstate n: number = 0 per firm").expect("write");
+    std::fs::write(path.join("new.rule"), "version 2\nupgrades 4\nstate n: number = 0 per firm").expect("write");
     exits(
         0,
         "lockstep rule deploy old.rule --discard-state --timeout 60s && lockstep rule deploy new.rule --timeout 60s",
         path,
     );
     let reverted = exits(0, "lockstep feature revert order_rule --timeout 60s", path);
-    assert_contains(&reverted, &["the firms' state of rule 4 is discarded"]);
+    assert_contains(&reverted, &["the firms' state of rule 5 is discarded"]);
     run_page("Return to version 1", path);
 
     let source = r#"reject restricted if firm == "ALFA01" or symbol == "AAPL" or symbol == "APPL""#;

@@ -240,6 +240,8 @@ def check_restart(machine):
         assert "runs again" in machine.run(command, code=1, user="lockstep")
         assert node_executable(machine) == old
     with check("`lockstep-release upgrade` activates nothing after a refusal or a dry run"):
+        # The shadow begins after the back-out.
+        machine.rest_order("60.17")
         assert "--allow-downtime" in machine.run("lockstep-release upgrade", code=1)
         assert "passed" in machine.run("lockstep-release upgrade --allow-downtime --duration 0s --dry-run")
         assert node_executable(machine) == machine.release("active") == old
@@ -251,6 +253,10 @@ def check_restart(machine):
         assert [unit(machine, name) for name in ["MainPID", "NRestarts", "ActiveState"]] == [pid, restarts, "active"]
         machine.run("lockstep-release rollback")
         assert node_executable(machine) == old and "70.17" in machine.admin("show book AAPL")
+    with check("a release that was backed out does not run again without an upgrade"):
+        assert "was backed out" in machine.run("lockstep-release activate", code=1)
+        assert node_executable(machine) == old
+        machine.run("lockstep-release rollback")
 
 
 def check_skipped_release(machine):

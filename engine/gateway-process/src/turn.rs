@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 /// How long one poll waits for further packets of a node.
 const READ_TIMEOUT: Duration = Duration::from_millis(20);
 /// The time between two attempts to reach a node.
-const RETRY: Duration = Duration::from_secs(1);
+const RETRY: Duration = Duration::from_millis(200);
 
 /// The result of a poll.
 #[derive(Clone, PartialEq, Eq, Debug)]

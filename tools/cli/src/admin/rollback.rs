@@ -23,6 +23,8 @@ use std::time::{Duration, Instant};
 
 /// For the snapshot, and for the start of the previous binary.
 const START_TIMEOUT: Duration = Duration::from_secs(300);
+/// How long a command that has given up still looks for a back-out, if no leader can say that there is none.
+const BEGIN_TIMEOUT: Duration = Duration::from_secs(5);
 const PROBATION_MS: u32 = 2_000;
 /// How long it may take until the log has the binary of a node that has connected.
 const REPORT_DELAY: Duration = Duration::from_secs(3);
@@ -150,10 +152,11 @@ fn back_out(
         return Err(why);
     }
     let until = Instant::now() + START_TIMEOUT;
+    let begun_by = if is_ready { until } else { Instant::now() + BEGIN_TIMEOUT };
     let restart = loop {
         match begun(peers, &prepared) {
             Some(restart) => break restart,
-            None if Instant::now() >= until || signals::stop_requested() => {
+            None if Instant::now() >= begun_by || signals::stop_requested() => {
                 let what = "admin: the back-out may have begun, and then continues by itself. Run `lockstep admin show restart`";
                 return Ok((prepared, Err(Fatal::new(ExitCode::Unconfirmed, what))));
             }
@@ -193,7 +196,8 @@ fn await_record(
         let missing = lacking(&members, &view, &[UpgradeStage::Waiting, UpgradeStage::Ready]);
         if !missing.is_empty() {
             stage = UpgradeStage::Waiting;
-            wait.pause(&format!("the same command on the host of {missing}")).map_err(refused)?;
+            wait.pause(&format!("the same command, with the same binary, on the host of {missing}"))
+                .map_err(refused)?;
         } else if stage == UpgradeStage::Waiting {
             // The pause includes the replay from this snapshot on, so it is taken only now.
             let restart = prepared.insert(prepare(node, request.clone(), peers)?);
@@ -226,7 +230,7 @@ fn prepare(node: &mut NodeConnection<'_>, request: RestartNode, peers: &mut Peer
     if begun.elapsed() > PREPARATION_WARNING && restart.back_out.is_some() {
         let seconds = begun.elapsed().as_secs();
         print_error(format_args!(
-            "lockstep: warning: the snapshot has taken {seconds} s, so the pause may exceed gateway.grace"
+            "lockstep: warning: the checks and the snapshot have taken {seconds} s, so the pause may exceed gateway.grace"
         ));
     }
     outcome.map(|()| restart)

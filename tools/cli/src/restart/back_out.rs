@@ -15,6 +15,8 @@ use lockstep_api::config::{FEED_DIRECTORY, JOURNAL_DIRECTORY, STREAM_DIRECTORY};
 use lockstep_journal::directory::read_meta;
 use lockstep_journal::snapshot::{self, SnapshotFile};
 use lockstep_journal::storage::DirectStorage;
+use lockstep_runtime::fatal::{ExitCode, Fatal};
+use lockstep_runtime::notation::escaped;
 use lockstep_runtime::platform::ThisMachine;
 use std::error::Error;
 use std::fs::File;
@@ -43,10 +45,26 @@ pub(super) fn is_armed(restart: &RestartView) -> bool {
     restart.state == RestartState::Checked && restart.back_out.as_ref().is_some_and(|it| it.from == own_hash())
 }
 
-/// Whether this binary has applied the record of its back-out, and the previous one has not failed since.
+/// Whether this binary has applied the record of its back-out.
 pub(super) fn has_replaced_this_binary(restart: &RestartView) -> bool {
     matches!(restart.state, RestartState::Starting | RestartState::Done)
         && restart.back_out.as_ref().is_some_and(|it| it.last_index.is_some() && it.from == own_hash())
+}
+
+/// Keeps another binary from replaying the batches of one that was stopped in the middle of its back-out.
+pub(super) fn refuse_unfinished(data: &Path, restart: &RestartView) -> Result<(), Fatal> {
+    let last_index = restart.back_out.as_ref().and_then(|it| it.last_index).unwrap_or(0);
+    // Recovery reports a journal that cannot be read.
+    let floor = DirectStorage::open(&data.join(JOURNAL_DIRECTORY)).and_then(|journal| snapshot::floor(&journal));
+    if restart.state == RestartState::Starting && floor.is_ok_and(|floor| floor < last_index) {
+        let what = format!(
+            "a back-out was interrupted before its snapshot, which only the binary that is backed out can take. Start that one ({}); \
+             it then starts the previous one itself",
+            escaped(restart.previous_version.as_deref().unwrap_or("unknown"))
+        );
+        return Err(Fatal::new(ExitCode::Configuration, what));
+    }
+    Ok(())
 }
 
 /// After a crash before the floor was raised, returns `restart` to its armed state, and says so.

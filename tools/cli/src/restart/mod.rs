@@ -86,8 +86,10 @@ impl Launch {
     /// still name it. `None`: this process is to be a node.
     pub fn supervise_back_out(&self, config: &Config) -> Option<Result<(), Fatal>> {
         let data = &config.data.directory;
-        let restart =
-            record::read(data).ok().filter(|it| back_out::has_replaced_this_binary(it) && !is_supervised())?;
+        let restart = record::read(data).ok().filter(|_| !is_supervised())?;
+        if !back_out::has_replaced_this_binary(&restart) {
+            return back_out::refuse_unfinished(data, &restart).err().map(Err);
+        }
         match back_out::arm_again_without_floor(data, &restart) {
             Ok(true) => return None,
             Ok(false) => {}

@@ -71,14 +71,7 @@ pub fn start(launch: &Launch, admin_socket: &Path) -> Result<(), Fatal> {
 /// Supervises the binary to which this one was backed out.
 pub fn start_previous(launch: &Launch, restart: &RestartView, data: &Path, admin_socket: &Path) -> Result<(), Fatal> {
     let name = shown(restart.binary.as_ref());
-    let binary = open(restart).map_err(|why| {
-        let what = format!(
-            "this binary was backed out, and the previous one cannot start: {why}. Start that release. To run this one \
-             nevertheless, remove {}",
-            shown(&data.join(record::NAME))
-        );
-        Fatal::new(ExitCode::Configuration, what)
-    })?;
+    let binary = open(restart).map_err(|why| cannot_back_out(ExitCode::Configuration, &why, data))?;
     print_error(format_args!(
         "lockstep: warning: this binary was backed out, so {name} runs instead; point the service at that"
     ));
@@ -86,8 +79,17 @@ pub fn start_previous(launch: &Launch, restart: &RestartView, data: &Path, admin
     child.map_err(setup_fatal("cannot start the node's process"))?.supervise(launch)
 }
 
+fn cannot_back_out(code: ExitCode, why: &str, data: &Path) -> Fatal {
+    let what = format!(
+        "this binary was backed out, and the previous one cannot start: {why}. Correct that, and start the node again. Only if no \
+         node runs the previous release, you may remove {} on all of them to run this one again",
+        shown(&data.join(record::NAME))
+    );
+    Fatal::new(code, what)
+}
+
 /// Starts the binary in the record, and supervises it if it passes its probation. Otherwise this process becomes the
-/// node again.
+/// node again, except in a back-out.
 pub fn restart(launch: &Launch, data: &Path, admin_socket: &Path) -> Result<(), Fatal> {
     let mut restart = match record::read(data) {
         Ok(restart) => restart,
@@ -109,6 +111,10 @@ pub fn restart(launch: &Launch, data: &Path, admin_socket: &Path) -> Result<(), 
     };
     if signals::stop_requested() {
         return Ok(());
+    }
+    if restart.back_out.is_some() {
+        // The other nodes may run the previous release by now, and this one could become their leader.
+        return Err(cannot_back_out(ExitCode::Setup, &why, data));
     }
     (restart.state, restart.reason) = (RestartState::RollingBack, Some(why));
     // Without the record, the node reports the restart as interrupted.
@@ -135,14 +141,13 @@ fn open(restart: &RestartView) -> Result<Binary, String> {
 }
 
 fn spawn_candidate(launch: &Launch, restart: &RestartView, data: &Path, admin_socket: &Path) -> Result<Child, String> {
-    let binary = open(restart)?;
     if let Some(last_index) = restart.back_out.as_ref().and_then(|it| it.last_index) {
         // The command that waits for the outcome finds this process by its name.
         let _ = rustix::thread::set_name(PROCESS_NAME);
         let raised = feeding_watchdog(|| back_out::raise_floor(data, last_index).map_err(|why| why.to_string()));
         raised.map_err(|why| format!("no snapshot could be taken for it: {why}"))?;
     }
-    Child::spawn(launch, binary, admin_socket, true).map_err(|error| format!("cannot execute it: {error}"))
+    Child::spawn(launch, open(restart)?, admin_socket, true).map_err(|error| format!("cannot execute it: {error}"))
 }
 
 /// Runs `work`, which may take longer than the service manager's watchdog allows.

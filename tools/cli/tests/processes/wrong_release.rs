@@ -4,7 +4,7 @@ use crate::cluster::Cluster;
 use crate::support::admin::{good, json};
 use crate::support::calendar::{continuous, roll};
 use crate::support::cluster::{NODES, add_standby, await_leader, cluster_command, start_cluster, status};
-use crate::support::fixture::{Fixture, plan};
+use crate::support::fixture::{Fixture, assert_exit, plan};
 use crate::support::gateway::{LONG_GRACE, Plain};
 use crate::support::guides::Page;
 use crate::support::process::{binary, succeed};
@@ -296,6 +296,13 @@ fn a_power_cut_during_the_pause_delays_the_back_out_and_changes_no_message() {
     assert_eq!(snapshot::floor(&journal).expect("its files"), 0, "the cut came too late");
     std::fs::remove_dir_all(node.data().join("streams")).expect("the stream files");
     std::fs::remove_file(node.log_buffer()).expect("the log buffer");
+
+    assert_exit(&fixture.serve_until_exit(), 10, &["a back-out was interrupted"]);
+    // Regression: if the previous binary could not start, the wrong one ran again, and could lead the other nodes.
+    std::fs::rename(&previous, binaries.path("away")).expect("a rename");
+    let ended = fixture.serve_until_exit_with(wrong.as_ref());
+    assert!(ended.log.contains("the previous one cannot start") && !ended.status.success(), "{ended:?}");
+    std::fs::rename(binaries.path("away"), &previous).expect("a rename");
 
     let process = start();
     wait_until("the back-out", || record().contains("\"done\""));

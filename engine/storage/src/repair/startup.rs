@@ -118,8 +118,7 @@ impl<S: Storage> StartupRepair<S> {
                 let is_busy = outcome == Outcome::Busy;
                 return Ok(if is_busy { RepairProgress::Busy } else { RepairProgress::Waiting });
             }
-            // An older snapshot, or the log alone, may do instead.
-            Outcome::Failed(_) if matches!(job.file, FileName::Snapshot(_)) => {
+            Outcome::Failed(_) if self.is_dispensable(job.file)? => {
                 return Ok(RepairProgress::Busy);
             }
             // Recovery then names the first batch that is still missing.
@@ -153,6 +152,15 @@ impl<S: Storage> StartupRepair<S> {
             _ => {}
         }
         Ok(progress)
+    }
+
+    /// Whether `file` is a snapshot for which an older one, or the log alone, may do instead. Nothing replaces the
+    /// oldest one from the replay floor on.
+    fn is_dispensable(&self, file: FileName) -> Result<bool, StorageError> {
+        let FileName::Snapshot(index) = file else { return Ok(false) };
+        let floor = snapshot::floor(&self.parts.journal)?;
+        let has_older = matches!(&self.plan, Some(Plan::Snapshots(older)) if older.last() >= Some(&floor));
+        Ok(floor == 0 || index < floor || has_older)
     }
 
     /// Whether a partial repair of `file` is safe: a partly restored segment could look complete, and an uncommitted

@@ -211,6 +211,13 @@ fn a_release_that_differs_on_modifies_is_backed_out_a_day_later_and_a_power_cut_
     let (session, stream) = (venue.session(), venue.stream());
 
     venue.cut_power();
+    // Regression: a node exited at once if its floor's snapshot was damaged, although its peers had a copy.
+    let floor =
+        snapshot::floor(&DirectStorage::open(&venue.node(2).journal()).expect("the journal")).expect("its files");
+    let damaged = venue.node(2).journal().join(snapshot::snapshot_name(floor));
+    let mut bytes = std::fs::read(&damaged).expect("the snapshot");
+    bytes[4096] ^= 1;
+    std::fs::write(damaged, bytes).expect("write");
     // One service still names the wrong binary.
     venue.start_wrong(0);
     (1..NODES).for_each(|at| venue.cluster.start(at).expect("the node listens"));

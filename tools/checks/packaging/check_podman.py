@@ -65,6 +65,9 @@ def check():
         wait_for(f"the order is open {what}", lambda: "BTC-USD" in compose("exec node-2 lockstep admin show orders ALFA01").stdout)
 
     await_venue("at first")
+    [shadow] = re.findall(r"^docker (run .*)", GUIDE.read_text(), re.MULTILINE)
+    report = run("podman", *shlex.split(shadow))
+    assert "the running release loads this binary's snapshot" in report, report
     for node in ["node-1", "node-2", "node-3"]:
         succeed(f"kill {node}")
         succeed(f"up --detach --force-recreate {node}")

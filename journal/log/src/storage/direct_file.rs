@@ -64,12 +64,15 @@ impl StorageFile for DirectFile {
     }
 
     fn write_at(&self, offset: u64, bytes: &[u8]) -> Result<(), StorageError> {
+        if self.mode == WriteMode::Buffered {
+            // After a short write, the next one either reports a full disk, or finds that space has been freed.
+            self.check("write", self.file.write_all_at(bytes, offset))?;
+            write_back::request(&self.path, offset..offset + bytes.len() as u64);
+            return Ok(());
+        }
         let written = self.check("write", self.file.write_at(bytes, offset))?;
         if written < bytes.len() {
             self.refuse_if_full(offset + written as u64, &bytes[written..])?;
-        }
-        if self.mode == WriteMode::Buffered {
-            write_back::request(&self.path, offset..offset + written as u64);
         }
         self.whole(offset, bytes.len(), written)
     }

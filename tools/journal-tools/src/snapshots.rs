@@ -321,7 +321,7 @@ fn take_on_node(opened: &OpenedJournal, arguments: &TakeArguments) -> Result<Opt
 }
 
 /// Polls the node until the snapshot that `view` describes is taken. Returns its index.
-pub fn await_snapshot(client: &mut AdminClient, mut view: SnapshotView, timeout: Duration) -> Result<u64, Failure> {
+fn await_snapshot(client: &mut AdminClient, mut view: SnapshotView, timeout: Duration) -> Result<u64, Failure> {
     let refused = |error: ClientError| Failure::new(ExitCode::CheckFailed, error.to_string());
     let ticket = view.ticket;
     let begun = Instant::now();

@@ -123,10 +123,8 @@ pub fn upgrade(arguments: &UpgradeArguments) -> Result<(), Fatal> {
     // Only from here on can a failure leave the outcome unknown.
     let options = ClientOptions { note: Some(probation::note(arguments.leader_probation_ms)), ..client() };
     let result = execute(&options, request(false), &mut peers).and_then(|(restart, outcome)| {
-        let has_led = |command| {
-            peers.ask::<RestartStatus>(command).is_ok_and(|it| it.has_led_on_probation || it.probation.is_some())
-        };
-        let has_led = outcome.is_ok() && has_led(Command::ShowRestart);
+        let has_passed = |status: RestartStatus| status.has_led_on_probation || status.probation.is_some();
+        let has_led = outcome.is_ok() && peers.ask(Command::ShowRestart).is_ok_and(has_passed);
         let reply = serde_json::json!({ "shadow": report, "restart": restart, "has_led_on_probation": has_led });
         print(&options, &reply, || match outcome {
             Ok(()) if has_led => {

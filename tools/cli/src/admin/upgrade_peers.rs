@@ -171,12 +171,13 @@ impl Peers {
     fn check_holder(&mut self, timeout: Duration) -> Result<Option<u64>, Obstacle> {
         let Some((node, seen)) = self.holder else { return Ok(None) };
         let age = seen.elapsed();
-        if !self.upgraded().is_ok_and(|nodes| nodes.contains(&node)) && age >= timeout {
+        let is_upgraded = self.upgraded().is_ok_and(|nodes| nodes.contains(&node));
+        if !is_upgraded && age >= timeout {
             return Err(format!(
                 "node {node} has restarted, but does not run this binary; `lockstep admin show restart` there has the reason"
             ));
         }
-        if age >= REPORT_DELAY.min(timeout) && self.upgraded().is_ok_and(|nodes| nodes.contains(&node)) {
+        if is_upgraded && age >= REPORT_DELAY.min(timeout) {
             self.holder = None;
         }
         Ok(self.holder.map(|(node, _)| node))

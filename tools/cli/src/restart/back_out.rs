@@ -14,7 +14,7 @@ use lockstep_api::admin::protocol::{BackOutView, RestartState, RestartView};
 use lockstep_api::config::{FEED_DIRECTORY, JOURNAL_DIRECTORY, STREAM_DIRECTORY};
 use lockstep_journal::directory::read_meta;
 use lockstep_journal::snapshot::{self, SnapshotFile};
-use lockstep_journal::storage::DirectStorage;
+use lockstep_journal::storage::{DirectStorage, StorageError, remove_file};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::notation::escaped;
 use lockstep_runtime::platform::ThisMachine;
@@ -24,7 +24,8 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
-fn own_hash() -> String {
+/// The hash of this binary, as the log and the restart record have it.
+pub(super) fn own_hash() -> String {
     hex::encode(ThisMachine::shared().binary_hash())
 }
 
@@ -51,12 +52,21 @@ pub(super) fn has_replaced_this_binary(restart: &RestartView) -> bool {
         && restart.back_out.as_ref().is_some_and(|it| it.last_index.is_some() && it.from == own_hash())
 }
 
+/// The batch of the record, if the node has stopped there but has not raised the floor yet.
+fn missing_floor(data: &Path, restart: &RestartView) -> Result<Option<u64>, StorageError> {
+    match restart.back_out.as_ref().and_then(|it| it.last_index) {
+        Some(last_index) if restart.state == RestartState::Starting => {
+            let floor = snapshot::floor(&DirectStorage::open(&data.join(JOURNAL_DIRECTORY))?)?;
+            Ok((floor < last_index).then_some(last_index))
+        }
+        _ => Ok(None),
+    }
+}
+
 /// Keeps another binary from replaying the batches of one that was stopped in the middle of its back-out.
 pub(super) fn refuse_unfinished(data: &Path, restart: &RestartView) -> Result<(), Fatal> {
-    let last_index = restart.back_out.as_ref().and_then(|it| it.last_index).unwrap_or(0);
     // Recovery reports a journal that cannot be read.
-    let floor = DirectStorage::open(&data.join(JOURNAL_DIRECTORY)).and_then(|journal| snapshot::floor(&journal));
-    if restart.state == RestartState::Starting && floor.is_ok_and(|floor| floor < last_index) {
+    if let Ok(Some(_)) = missing_floor(data, restart) {
         let what = format!(
             "a back-out was interrupted before its snapshot, which only the binary that is backed out can take. Start that one ({}); \
              it then starts the previous one itself",
@@ -72,13 +82,10 @@ pub(super) fn refuse_unfinished(data: &Path, restart: &RestartView) -> Result<()
 /// A power loss may have taken messages up to the record, and only this release can rebuild them. So it must recover
 /// once more, from a snapshot that precedes the record.
 pub(super) fn arm_again_without_floor(data: &Path, restart: &RestartView) -> Result<bool, Box<dyn Error>> {
+    let Some(last_index) = missing_floor(data, restart)? else { return Ok(false) };
     let storage = DirectStorage::open(&data.join(JOURNAL_DIRECTORY))?;
-    let last_index = restart.back_out.as_ref().and_then(|it| it.last_index).unwrap_or(0);
-    if restart.state != RestartState::Starting || snapshot::floor(&storage)? >= last_index {
-        return Ok(false);
-    }
     for index in snapshot::list(&storage)?.into_iter().filter(|index| *index >= last_index) {
-        lockstep_journal::storage::remove_file(&storage, &snapshot::snapshot_name(index))?;
+        remove_file(&storage, &snapshot::snapshot_name(index))?;
     }
     let back_out = restart.back_out.clone().map(|it| BackOutView { last_index: None, ..it });
     record::write(data, &RestartView { state: RestartState::Checked, back_out, ..restart.clone() })?;

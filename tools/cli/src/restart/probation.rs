@@ -17,7 +17,6 @@ use lockstep_runtime::counters::{CounterId, CountersView};
 use lockstep_runtime::event_log;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::health::{Health, NodeState};
-use lockstep_runtime::platform::ThisMachine;
 use lockstep_runtime::signals::{self, KillTimer};
 use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
@@ -153,7 +152,7 @@ impl Probation<'_> {
         self.ask::<RestartStatus>(Command::ShowRestart).ok().filter(|status| status.rejoined)?;
         let view: ClusterView = self.ask(Command::ShowCluster).ok()?;
         let nodes: Vec<NodeCapabilities> = self.ask(Command::ShowFeatureNodes).ok()?;
-        let own = hex::encode(ThisMachine::shared().binary_hash());
+        let own = super::back_out::own_hash();
         let has_another = |node| nodes.iter().any(|it| it.node == node && it.binary_hash.as_ref() != Some(&own));
         let voters = Vec::from_iter(view.members.iter().filter(|it| it.voter).map(|it| it.node));
         let others = Vec::from_iter(voters.iter().copied().filter(|node| *node != self.node));

@@ -146,8 +146,8 @@ fn a_gateway_that_crashes_at_a_login_is_refused_or_rolled_back() {
     let venue = &cluster.nodes[0].directory;
     Raw::connect(gateway.address).send(&login_packet(&venue.login(2, 0).expect("a login")));
     fails(command, ["took over, but it ended with signal", "the previous binary runs again"]);
-    wait_until("the previous binary listens", || std::net::TcpStream::connect(gateway.address).is_ok());
+    // A successful connect would prove nothing: the kernel closes the crashed process's io_uring listener late.
+    wait_until("the previous binary listens", || gateway_executable(&gateway) == binary());
     let mut client = Plain::of_session(&gateway, venue, 2);
-    assert_eq!(gateway_executable(&gateway), binary());
     client.through(|| drop(succeed(&mut hand_over(&binaries.install("this", binary())))));
 }

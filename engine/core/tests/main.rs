@@ -13,6 +13,7 @@ mod attribution;
 mod auctions;
 mod book;
 mod cancel_only;
+mod client_order_ids;
 mod confirmation;
 mod contracts;
 mod days;

@@ -20,7 +20,7 @@ use lockstep_record::command::DefineSession;
 use lockstep_record::event::{
     Broken, CancelReason, Control, Event, FeatureChange, Replaced, SystemEventCode, Transferred, UserRef,
 };
-use lockstep_record::{InstrumentId, OrderReference, PartTag, Price, Record, SessionId, Side};
+use lockstep_record::{ClientOrderId, InstrumentId, OrderReference, PartTag, Price, Record, SessionId, Side};
 use lockstep_wire::Fee;
 use lockstep_wire::drop_copy::{Report, event};
 use report::{Order, Sender};
@@ -89,15 +89,21 @@ impl DropCopies {
         }
     }
 
-    /// Follows the feature `corrections_0_3` within a batch.
+    /// Follows the features `corrections_0_3` and `corrections_0_4` within a batch.
     #[cold]
     pub fn feature_changed(&mut self, control: &Control) {
         if let Some(active) = &mut self.active
             && let Control::FeatureChanged { feature, after, why, .. } = *control
             && matches!(why, FeatureChange::Activated | FeatureChange::Reverted | FeatureChange::Guarded)
-            && Feature::of_number(feature).is_some_and(|it| it.name == "corrections_0_3")
         {
-            active.directory.has_corrections = after != 0;
+            match Feature::of_number(feature).map(|it| it.name) {
+                Some("corrections_0_3") => active.directory.has_corrections = after != 0,
+                // The state machine has discarded its ids, and a node that restarts must send the same bytes.
+                Some("corrections_0_4") if after == 0 => {
+                    active.orders.values_mut().for_each(|order| order.long_client_order_id = ClientOrderId::NONE);
+                }
+                _ => {}
+            }
         }
     }
 
@@ -199,7 +205,7 @@ fn live_orders(machine: &StateMachine) -> impl Iterator<Item = OrderView> {
 struct Active {
     entitlements: Entitlements,
     directory: Directory,
-    /// The live orders of the firms that an entitlement covers, by [`key`]. Never iterated.
+    /// The live orders of the firms that an entitlement covers, by [`key`]. Their order never matters.
     orders: HashMap<u64, Order>,
     /// True if a day began in the current batch.
     has_new_day: bool,
@@ -326,6 +332,7 @@ impl Active {
             side: if broken.side == Side::Buy { b'B' } else { b'S' },
             time_in_force: b' ',
             client_order_id: broken.client_order_id,
+            long_client_order_id: ClientOrderId::NONE,
         };
         let report = Report {
             quantity: broken.quantity,

@@ -7,7 +7,7 @@
 use crate::Scales;
 use lockstep_core::StateMachine;
 use lockstep_record::event::{Delivery, Event, OrderState, OrderTerms, UserRef};
-use lockstep_record::{InstrumentId, Locate, OrderReference, PartTag, Price, Record, Scale};
+use lockstep_record::{ClientOrderId, InstrumentId, Locate, OrderReference, PartTag, Price, Record, Scale};
 use std::collections::HashMap;
 
 /// Identifies an order by its session and user reference.
@@ -71,6 +71,14 @@ pub struct LiveOrder {
     /// The firm that the order names; spaces = its session's own.
     pub firm: [u8; 4],
     pub client_order_id: [u8; 14],
+    pub long_client_order_id: ClientOrderId,
+}
+
+impl LiveOrder {
+    /// The client's name for it: its LongClOrdID, or else its ClOrdID.
+    pub fn name(&self) -> &[u8] {
+        self.long_client_order_id.or(&self.client_order_id)
+    }
 }
 
 /// How an event changed an order.
@@ -121,6 +129,7 @@ impl OrderTracker {
                     capacity: b' ',
                     firm: machine.firm_of(order.firm.0).map_or([b' '; 4], |firm| firm.code),
                     client_order_id: order.client_order_id,
+                    long_client_order_id: order.long_client_order_id,
                 };
                 self.live.insert(key, live);
             }
@@ -222,6 +231,7 @@ impl OrderTracker {
             capacity: terms.capacity,
             firm: firm.unwrap_or([b' '; 4]),
             client_order_id: terms.client_order_id,
+            long_client_order_id: ClientOrderId::of_parts(terms.options),
         }
     }
 

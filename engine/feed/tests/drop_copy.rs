@@ -348,6 +348,31 @@ fn execution_and_break_can_be_booked_without_other_messages() {
 }
 
 #[test]
+fn reports_have_the_long_client_order_id_until_its_feature_is_reverted() {
+    let ids = |sent: Sent| {
+        Vec::from_iter(sent.of(5).filter_map(|(_, message)| match message {
+            drop_copy::Message::Report(view) => {
+                assert_eq!((view.fee(), view.assets()), (None, None));
+                Some(format!("{} {}", char::from(view.event()), view.long_client_order_id().as_bytes().escape_ascii()))
+            }
+            _ => None,
+        }))
+    };
+    let mut script = Script::new();
+    script.send(&[activate("corrections_0_3", 1), activate("corrections_0_4", 1)]);
+    let named = order(1, 1, b'B', 10).option(PartTag::LONG_CLIENT_ORDER_ID, "first");
+    assert_eq!(ids(script.send(&[named, order(1, 2, b'B', 10)])), ["A first", "A "]);
+    assert_eq!(ids(script.send(&[order(2, 1, b'S', 1)])), ["E first"]);
+    let mut lower = replace(1, 3, 8, 10_000);
+    lower.time_in_force = b'1';
+    let lower =
+        command(1, 1, lower).option(PartTag::KEEP_PRIORITY, "Y").option(PartTag::LONG_CLIENT_ORDER_ID, "second");
+    assert_eq!(ids(script.send(&[lower])), ["U second"]);
+    assert_eq!(ids(script.send(&[order(2, 2, b'S', 1)])), ["E second"]);
+    assert_eq!(ids(script.send(&[revert("corrections_0_4"), order(2, 3, b'S', 1)])), ["E "]);
+}
+
+#[test]
 fn order_for_another_firm_goes_to_that_firm_without_the_session() {
     let mut script = Script::new();
     let sent = script.send(&[order(1, 1, b'B', 10).option(PartTag::FIRM, "BEST")]);

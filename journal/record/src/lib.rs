@@ -19,6 +19,7 @@ extern crate alloc;
 
 pub mod amount;
 pub mod batch;
+mod client_order_id;
 #[expect(clippy::disallowed_macros, reason = "rkyv's derives project pointers to fields")]
 pub mod command;
 pub mod event;
@@ -34,6 +35,7 @@ pub mod session_name;
 
 pub use amount::{Amount, AmountError};
 pub use batch::BatchInfo;
+pub use client_order_id::ClientOrderId;
 pub use funds::{Direction, Funding, SERIES_MAX, TransferTerms};
 pub use gateway::{CONFIRM_INTERVAL, GatewayLogin, ResumeRefusal, STALE_PART_LENGTH, mark_stale};
 pub use idempotency::Idempotency;

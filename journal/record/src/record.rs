@@ -123,7 +123,14 @@ impl PartTag {
     pub const SIDE: Self = Self(27);
     /// u8: the channel; each channel of a session has its own UserRefNums.
     pub const USER_REF_IDX: Self = Self(28);
-    // The venue's own options.
+    // The venue's own options that are ignored without the feature `corrections_0_4`.
+    /// A letter in Replace Order: `Y` keeps the order's priority if only its quantity falls, `N` does not.
+    pub const KEEP_PRIORITY: Self = Self(196);
+    /// The [`Scale`](crate::Scale), in two bytes, in which the client means the order's prices and quantities.
+    pub const ORDER_SCALE: Self = Self(197);
+    /// A [`ClientOrderId`](crate::ClientOrderId), without padding.
+    pub const LONG_CLIENT_ORDER_ID: Self = Self(198);
+    // The venue's other options.
     /// i64: the trigger price of a stop order.
     pub const STOP_PRICE: Self = Self(200);
     /// A letter: `N` none, `S` stop, `T` trailing stop.
@@ -569,6 +576,13 @@ impl Part<'_> {
     /// The value as fixed-width text, if it is exactly `N` bytes long.
     pub fn alpha<const N: usize>(&self) -> Option<[u8; N]> {
         self.value.try_into().ok()
+    }
+}
+
+impl<'a> Part<'a> {
+    /// The value, if it has the length of a [`ClientOrderId`](crate::ClientOrderId).
+    pub fn client_order_id(&self) -> Option<&'a [u8]> {
+        (1..=crate::ClientOrderId::LENGTH_MAX).contains(&self.value.len()).then_some(self.value)
     }
 }
 

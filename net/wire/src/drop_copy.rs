@@ -6,8 +6,10 @@
 
 use crate::table::layout;
 use crate::{Fee, Field};
-use lockstep_record::{Amount, FirmId, MatchNumber, OrderReference, Price};
+use lockstep_record::{Amount, ClientOrderId, FirmId, MatchNumber, OrderReference, Price};
 use thiserror::Error;
+
+const NO_ASSET: [u8; 8] = [b' '; 8];
 
 /// The values of [`Report::event`].
 pub mod event {
@@ -198,6 +200,10 @@ layout! {
 impl Report {
     /// The length of the report of an execution on a funded instrument.
     pub const LENGTH_WITH_FEE: usize = Self::LENGTH + Fee::WIDTH;
+    /// The same with the feature `corrections_0_3`.
+    pub const LENGTH_WITH_ASSETS: usize = Self::LENGTH_WITH_FEE + 20;
+    /// The length of a report about an order with the OUCH option LongClOrdID.
+    pub const LENGTH_WITH_ID: usize = Self::LENGTH_WITH_ASSETS + 1 + ClientOrderId::LENGTH_MAX;
 
     /// The bytes of the report of an execution on a funded instrument.
     pub fn encode_with_fee(&self, fee: Fee) -> [u8; Self::LENGTH_WITH_FEE] {
@@ -209,12 +215,30 @@ impl Report {
 
     /// The same with the feature `corrections_0_3`, which appends the instrument's base and quote currency and the
     /// firm's id.
-    pub fn encode_with_assets(&self, fee: Fee, assets: [[u8; 8]; 2], firm: FirmId) -> [u8; Self::LENGTH_WITH_FEE + 20] {
-        let mut out = [0; Self::LENGTH_WITH_FEE + 20];
+    pub fn encode_with_assets(&self, fee: Fee, assets: [[u8; 8]; 2], firm: FirmId) -> [u8; Self::LENGTH_WITH_ASSETS] {
+        let mut out = [0; Self::LENGTH_WITH_ASSETS];
         let (report, rest) = out.split_at_mut(Self::LENGTH_WITH_FEE);
         report.copy_from_slice(&self.encode_with_fee(fee));
         rest[..16].copy_from_slice(assets.as_flattened());
         rest[16..].copy_from_slice(&firm.0.to_be_bytes());
+        out
+    }
+
+    /// The bytes of a report about an order with the OUCH option LongClOrdID. `funding` has the fee and the currencies
+    /// of an execution on a funded instrument. Those fields are blank otherwise.
+    pub fn encode_with_id(
+        &self,
+        funding: Option<(Fee, [[u8; 8]; 2])>,
+        firm: FirmId,
+        id: &ClientOrderId,
+    ) -> [u8; Self::LENGTH_WITH_ID] {
+        let (fee, assets) = funding.unwrap_or((Fee { asset: NO_ASSET, amount: Amount::ZERO }, [NO_ASSET; 2]));
+        let id = id.as_bytes();
+        let mut out = [b' '; Self::LENGTH_WITH_ID];
+        let (report, rest) = out.split_at_mut(Self::LENGTH_WITH_ASSETS);
+        report.copy_from_slice(&self.encode_with_assets(fee, assets, firm));
+        rest[0] = id.len() as u8;
+        rest[1..=id.len()].copy_from_slice(id);
         out
     }
 }
@@ -239,13 +263,19 @@ pub struct ReportView<'a> {
 impl ReportView<'_> {
     /// `None` unless it reports an execution on a funded instrument.
     pub fn fee(&self) -> Option<Fee> {
-        self.rest.get(..Fee::WIDTH).map(Fee::read).filter(|fee| fee.asset != [b' '; 8])
+        self.rest.get(..Fee::WIDTH).map(Fee::read).filter(|fee| fee.asset != NO_ASSET)
     }
 
     /// The base and the quote currency, if the report has them.
     pub fn assets(&self) -> Option<[[u8; 8]; 2]> {
         let (base, rest) = self.rest.get(Fee::WIDTH..)?.split_first_chunk()?;
-        Some([*base, *rest.first_chunk()?])
+        Some([*base, *rest.first_chunk()?]).filter(|_| *base != NO_ASSET)
+    }
+
+    /// The order's OUCH option LongClOrdID, or [`ClientOrderId::NONE`].
+    pub fn long_client_order_id(&self) -> ClientOrderId {
+        let field = self.rest.get(Report::LENGTH_WITH_ASSETS - Report::LENGTH..).and_then(<[u8]>::split_first);
+        field.and_then(|(length, id)| ClientOrderId::new(id.get(..usize::from(*length))?)).unwrap_or_default()
     }
 }
 

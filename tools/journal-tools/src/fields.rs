@@ -233,6 +233,9 @@ fn part_known(tag: PartTag) -> Option<(&'static str, PartValue)> {
         PartTag::TRANSFER_SERIES => ("transfer_series", Integer),
         PartTag::TRANSFER_PAYEE => ("transfer_payee", Integer),
         PartTag::CASH_ORDER_QUANTITY => ("cash_order_quantity", PartValue::Amount),
+        PartTag::KEEP_PRIORITY => ("keep_priority", Text),
+        PartTag::ORDER_SCALE => ("order_scale", PartValue::Scale),
+        PartTag::LONG_CLIENT_ORDER_ID => ("long_client_order_id", Text),
         PartTag::RULE_SOURCE => ("rule_source", Text),
         _ => (InstrumentFields::part_key(tag)?, Integer),
     })

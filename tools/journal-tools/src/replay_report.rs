@@ -362,6 +362,6 @@ fn order_json(symbol: [u8; 8], order: &OrderView) -> Value {
         "time_in_force": text(&[order.time_in_force]),
         "display": text(&[order.display]),
         "firm": order.firm.0,
-        "client_order_id": trimmed(&order.client_order_id),
+        "client_order_id": trimmed(order.long_client_order_id.or(&order.client_order_id)),
     })
 }

@@ -22,7 +22,7 @@ use lockstep_feed::order_tracker::{LIFE_BEFORE, LiveOrder, OrderKey, OrderTracke
 use lockstep_journal::BatchHeader;
 use lockstep_record::command::{CancelOrder, DefineSession, EnterOrder, ModifyOrder, ReplaceOrder};
 use lockstep_record::event::{Control, Delivery, Event, EventSink};
-use lockstep_record::{InstrumentId, Locate, Record, Scale, Sequence};
+use lockstep_record::{ClientOrderId, InstrumentId, Locate, Record, Scale, Sequence};
 use lockstep_runtime::fatal::ExitCode;
 use lockstep_runtime::notation::utc::Utc;
 use lockstep_wire::soup::User;
@@ -59,7 +59,7 @@ enum Name {
     Key(OrderKey),
     /// An order number of the session that this user has at the time.
     OfUser([u8; 6], OrderKey),
-    ClientOrderId([u8; 14]),
+    ClientOrderId(ClientOrderId),
     Match(u64),
 }
 
@@ -80,13 +80,7 @@ fn parse_name(text: &str) -> Result<Name, String> {
         )
     };
     if let Some(id) = text.strip_prefix("id:") {
-        let mut padded = [b' '; 14];
-        let bytes = id.as_bytes();
-        if bytes.is_empty() || bytes.len() > padded.len() {
-            return Err(wrong());
-        }
-        padded[..bytes.len()].copy_from_slice(bytes);
-        return Ok(Name::ClientOrderId(padded));
+        return ClientOrderId::new(id).map(Name::ClientOrderId).ok_or_else(wrong);
     }
     if let Some(number) = text.strip_prefix("match:") {
         return number.parse().map(Name::Match).map_err(|_| wrong());
@@ -185,7 +179,10 @@ impl Search {
     fn named_by(&self, record: &Record<'_>, number: u32, client_order_id: [u8; 14]) -> bool {
         match self.name {
             Name::Key(wanted) | Name::OfUser(_, wanted) => key(record, number) == wanted,
-            Name::ClientOrderId(wanted) => client_order_id == wanted,
+            Name::ClientOrderId(wanted) => {
+                client_order_id.trim_ascii_end() == wanted.as_bytes()
+                    || ClientOrderId::of_parts(record.parts()) == wanted
+            }
             Name::Reference(_) | Name::Match(_) => false,
         }
     }

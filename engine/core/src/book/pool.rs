@@ -306,7 +306,7 @@ impl OrderPool {
         self.neighbour(last).next = slot;
         self.live += 1;
         self.sizes.enter(slot, &self.orders[slot as usize], Key::of(side, tick));
-        self.list(new, slot);
+        self.list(new.owner, new.number, slot);
         slot
     }
 
@@ -326,18 +326,27 @@ impl OrderPool {
             ..FREE_ORDER
         };
         self.live += 1;
-        self.list(new, slot);
+        self.list(new.owner, new.number, slot);
         slot
     }
 
     /// Adds an order to the index.
     #[inline(always)]
-    fn list(&mut self, new: &NewOrder, slot: u32) {
+    fn list(&mut self, owner: u32, number: u32, slot: u32) {
         let orders = &self.orders;
-        self.index.insert(new.owner, new.number, slot, |slot| {
+        self.index.insert(owner, number, slot, |slot| {
             let order = &orders[slot as usize];
             (order.owner, order.number)
         });
+    }
+
+    /// Gives a live order another number. The caller has checked that the new key is not live.
+    pub fn renumber(&mut self, slot: u32, number: u32) {
+        let order = &mut self.orders[slot as usize];
+        self.index.remove(order.owner, order.number, slot);
+        order.number = number;
+        let owner = order.owner;
+        self.list(owner, number, slot);
     }
 
     /// Removes a held order.

@@ -6,8 +6,10 @@ use crate::state::band::{BandState, ReferenceParameters};
 use crate::state::firm::FirmDefaults;
 use crate::state::machine::StateMachine;
 use crate::state::risk::EntryState;
+use crate::state::session::owner_session;
 use crate::state::suspension::Suspension;
-use lockstep_record::{InstrumentId, Locate};
+use crate::table::NONE;
+use lockstep_record::{ClientOrderId, InstrumentId, Locate};
 
 impl StateMachine {
     pub(super) fn write_corrections_0_4(&self, writer: &mut Writer<'_>) {
@@ -16,6 +18,7 @@ impl StateMachine {
             writer.i32(&mut self.instruments.phase(id).close_before_date.0.clone());
         }
         walk_firm_defaults(writer, &mut self.firm_defaults());
+        self.write_client_order_ids(writer);
         writer.flag(&mut self.suspension.is_some());
         if let Some(Suspension { are_halts_done, halted }) = &self.suspension {
             writer.flag(&mut are_halts_done.clone());
@@ -36,7 +39,57 @@ impl StateMachine {
             }
         }
         walk_firm_defaults(reader, &mut self.sessions.firm_defaults);
+        self.read_client_order_ids(reader)?;
         self.read_suspension(reader)
+    }
+
+    /// Writes the length, the bytes and the order's key of each id, by session and order reference. The length 0 ends
+    /// the list.
+    fn write_client_order_ids(&self, writer: &mut Writer<'_>) {
+        for session in self.sessions.defined().filter(|_| self.client_order_ids.is_used()) {
+            let mut slot = self.sessions.get(session).first_order;
+            while slot != NONE {
+                let id = self.client_order_id_of(slot);
+                if !id.is_none() {
+                    let mut bytes = [0; ClientOrderId::LENGTH_MAX];
+                    let bytes = &mut bytes[..id.as_bytes().len()];
+                    bytes.copy_from_slice(id.as_bytes());
+                    writer.u8(&mut (bytes.len() as u8));
+                    writer.bytes(bytes);
+                    let order = self.pool.order(slot);
+                    writer.put(order.owner);
+                    writer.put(order.number);
+                }
+                slot = self.details[slot as usize].next;
+            }
+        }
+        writer.u8(&mut 0);
+    }
+
+    fn read_client_order_ids(&mut self, reader: &mut Reader<'_>) -> Loaded {
+        let mut last = None;
+        loop {
+            let mut length = 0;
+            reader.u8(&mut length);
+            if length == 0 {
+                return reader.check();
+            }
+            let mut bytes = [0; u8::MAX as usize];
+            let bytes = &mut bytes[..usize::from(length)];
+            reader.bytes(bytes);
+            let owner = reader.get()?;
+            let slot = self.pool.find(owner, reader.get()?);
+            let Some(id) = ClientOrderId::new(bytes).filter(|_| slot != NONE) else {
+                return Err(reader.invalid("a client order id is too long, or has no order"));
+            };
+            let reference = self.details[slot as usize].reference;
+            let place = Some((owner_session(owner), reference));
+            if place <= last {
+                return Err(reader.invalid("client order ids are not sorted by session and reference"));
+            }
+            last = place;
+            self.client_order_ids.set(slot, reference, id);
+        }
     }
 
     fn read_suspension(&mut self, reader: &mut Reader<'_>) -> Loaded {

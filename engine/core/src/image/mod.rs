@@ -202,15 +202,16 @@ impl StateMachine {
             expiry: _,      // calculated from the time, the sweeps and the instruments
             timers: _,      // calculated from the times of each instrument
             random,
-            stops: _,       // written by write_waiting
-            pegs: _,        // written order by order
-            touched: _,     // calculated from the triggered stops and the pegged orders
-            work: _,        // used only within a record
-            risk: _,        // written by write_risk (image/risk.rs)
-            ticks: _,       // written book by book
-            directory: _,   // written book by book
-            reserved: _,    // written by write_corrections
-            order_rules: _, // written by write_rules
+            stops: _,            // written by write_waiting
+            pegs: _,             // written order by order
+            touched: _,          // calculated from the triggered stops and the pegged orders
+            work: _,             // used only within a record
+            risk: _,             // written by write_risk (image/risk.rs)
+            ticks: _,            // written book by book
+            directory: _,        // written book by book
+            reserved: _,         // written by write_corrections
+            order_rules: _,      // written by write_rules
+            client_order_ids: _, // written by write_corrections_0_4
             random_seed,
             last,
             counters,

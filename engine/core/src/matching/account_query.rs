@@ -167,8 +167,13 @@ impl StateMachine {
     fn restate_order<S: EventSink>(&mut self, slot: u32, out: &mut Outbox<'_, S>) {
         let order = *self.pool.order(slot);
         let detail = self.details[slot as usize];
+        let client_order_id = self.client_order_id_of(slot);
         let mut options = Options::NONE;
         self.inherit_options(&mut options, slot, detail.time_in_force, detail.display);
+        if !client_order_id.is_none() {
+            options.put(PartTag::LONG_CLIENT_ORDER_ID);
+            options.long_client_order_id = client_order_id.as_bytes();
+        }
         let mut echo = [0; ECHO_LENGTH_MAX];
         let terms = detail.terms(
             order.owner,

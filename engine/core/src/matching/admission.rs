@@ -161,6 +161,13 @@ impl StateMachine {
         })
     }
 
+    /// Returns whether the client has stated another scale than the instrument's. Then none of its numbers means what
+    /// it should.
+    #[inline(always)]
+    pub(crate) fn has_other_scale(&self, id: Locate, options: &Options) -> bool {
+        options.has(PartTag::ORDER_SCALE) && options.scale != self.directory.get(id).data.scale.to_bytes()
+    }
+
     /// When the order expires. 0 unless its time in force is `6`, which needs exactly one of
     /// ExpireTime and the venue's ExpireDateTime. `None` if the options contradict the time in
     /// force.
@@ -304,7 +311,7 @@ fn auction_book(state: TradingState, request: &OrderRequest, limit: Limit) -> Bo
     }
 }
 
-impl Options {
+impl Options<'_> {
     /// Returns whether an option is unsupported, or needs a feature that is not active.
     #[inline]
     pub(crate) fn unsupported(&self, features: &Features) -> bool {
@@ -327,6 +334,7 @@ impl Options {
                 || !matches!(self.trade_now, flag::YES | flag::NO | BLANK)
                 || !matches!(self.shares_located, flag::YES | flag::NO)
                 || !matches!(self.attributed, flag::YES | flag::NO)
+                || !matches!(self.keep_priority, flag::YES | flag::NO)
                 || self.stop_kind().is_none())
     }
 }

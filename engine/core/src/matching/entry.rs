@@ -154,6 +154,9 @@ impl StateMachine {
         if state == Some(TradingState::Halted) {
             return Err(RejectReason::Halted);
         }
+        if self.has_other_scale(instrument, options) {
+            return Err(cold(RejectReason::ScaleMismatch));
+        }
         let admitted = self.check_request(instrument, request, options)?;
         self.check_limits((session, firm, instrument), request, &admitted, options, None)?;
         let book = self.instruments.book(instrument, admitted.book);
@@ -226,9 +229,13 @@ impl StateMachine {
             self_trade: self.self_trade_of(owner, options.self_trade_prevention),
         };
         if admitted.limit == Limit::Market && admitted.side == Side::Buy && self.risk.ledger.is_funded(instrument) {
-            return self.buy_at_market(aggressor, detail, options, out);
+            self.buy_at_market(aggressor, detail, options, out);
+        } else {
+            self.execute_or_hold(&aggressor, request.price, &detail, options, out);
         }
-        self.execute_or_hold(&aggressor, request.price, &detail, options, out);
+        if options.has(PartTag::LONG_CLIENT_ORDER_ID) {
+            self.store_client_order_id(owner, number, options.long_client_order_id);
+        }
     }
 
     /// Executes an accepted order, or holds it if it is a stop whose trigger has not been reached.

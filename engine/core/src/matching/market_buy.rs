@@ -15,7 +15,7 @@ use lockstep_record::command::ArchivedEnterOrder;
 use lockstep_record::event::{EventSink, RejectReason};
 use lockstep_record::{Amount, FirmId, Locate, PartTag, Price, Quantity, Side};
 
-impl Options {
+impl Options<'_> {
     fn amount(&self) -> Option<Amount> {
         self.has(PartTag::CASH_ORDER_QUANTITY).then(|| Amount(u128::from_le_bytes(self.cash_order_quantity)))
     }

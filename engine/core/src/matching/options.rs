@@ -12,16 +12,16 @@ use crate::state::order::{
 };
 use crate::state::ouch::{BLANK, flag, post_only, price_type, stop_kind, tif};
 use crate::state::price::Grid;
-use lockstep_record::{Part, PartTag, Parts, Policy, Timestamp, write_part};
+use lockstep_record::{ClientOrderId, Part, PartTag, Parts, Policy, Timestamp, write_part};
 
 /// Maximum length of echoed options: every known option once, with part header and padding.
-pub(crate) const ECHO_LENGTH_MAX: usize = 26 * 16 + 24;
+pub(crate) const ECHO_LENGTH_MAX: usize = 28 * 16 + 24 + 8 + ClientOrderId::LENGTH_MAX;
 
 macro_rules! options {
     ($( $field:ident: $type:ty = $default:expr, $tag:ident, $read:ident; )*) => {
         /// Values of the options; absent ones have their default.
         #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-        pub(crate) struct Options {
+        pub(crate) struct Options<'a> {
             /// Which options are present: one bit for each, see `bit(tag)`.
             present: u64,
             /// True if an option is unknown and marked *reject*, has the wrong width, or is repeated.
@@ -29,10 +29,10 @@ macro_rules! options {
             $( pub $field: $type, )*
         }
 
-        impl Options {
+        impl<'a> Options<'a> {
             pub const NONE: Self = Self { present: 0, faulty: false, $( $field: $default, )* };
 
-            fn set(&mut self, part: &Part<'_>) -> bool {
+            fn set(&mut self, part: &Part<'a>) -> bool {
                 match part.tag {
                     $( PartTag::$tag => match part.$read() {
                         Some(value) => { self.$field = value; true }
@@ -88,6 +88,9 @@ options! {
     expire_date_time: u64 = 0, EXPIRE_DATE_TIME, u64;
     attributed: u8 = flag::NO, ATTRIBUTED, u8;
     cash_order_quantity: [u8; 16] = [0; 16], CASH_ORDER_QUANTITY, alpha;
+    keep_priority: u8 = flag::NO, KEEP_PRIORITY, u8;
+    scale: [u8; 2] = [0; 2], ORDER_SCALE, alpha;
+    long_client_order_id: &'a [u8] = &[], LONG_CLIENT_ORDER_ID, client_order_id;
 }
 
 trait ToPart {
@@ -115,26 +118,36 @@ impl<const N: usize> ToPart for [u8; N] {
     }
 }
 
+impl<'a> ToPart for &'a [u8] {
+    type Bytes = &'a [u8];
+    fn to_part(&self) -> &'a [u8] {
+        self
+    }
+}
+
 /// Error: a part is unknown and has the halt policy, so the node must stop.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Halt(pub PartTag);
 
-/// OUCH's own tags end at 28, the venue's are 200 to 215.
+/// OUCH's own tags end at 28, the venue's are 196 to 215.
 const fn bit(tag: PartTag) -> u64 {
-    1 << (if tag.0 < 32 { tag.0 } else { tag.0 - 200 + 32 })
+    1 << (if tag.0 < 32 { tag.0 } else { tag.0 - PartTag::KEEP_PRIORITY.0 + 32 })
 }
 
-const _: () = assert!(PartTag::USER_REF_IDX.0 < 32 && PartTag::CASH_ORDER_QUANTITY.0 - 200 < 32);
+const _: () = assert!(PartTag::USER_REF_IDX.0 < 32 && PartTag::CASH_ORDER_QUANTITY.0 - PartTag::KEEP_PRIORITY.0 < 32);
 
-impl Options {
+impl<'a> Options<'a> {
     /// Reads the options of a record that has any. An option of a feature that is not active is unknown.
     #[inline(never)]
-    pub fn parse(parts: Parts<'_>, features: &Features) -> Result<Self, Halt> {
+    pub fn parse(parts: Parts<'a>, features: &Features) -> Result<Self, Halt> {
         let mut options = Self::NONE;
         for part in parts {
             let exists = match part.tag {
                 PartTag::ATTRIBUTED => features.attribution,
                 PartTag::CASH_ORDER_QUANTITY => features.corrections_0_3,
+                PartTag::KEEP_PRIORITY | PartTag::ORDER_SCALE | PartTag::LONG_CLIENT_ORDER_ID => {
+                    features.corrections_0_4
+                }
                 _ => true,
             };
             if exists && Self::is_known(part.tag) {
@@ -154,7 +167,7 @@ impl Options {
         Ok(options)
     }
 
-    fn set_once(&mut self, part: &Part<'_>, bit: u64) -> bool {
+    fn set_once(&mut self, part: &Part<'a>, bit: u64) -> bool {
         let set = self.set(part);
         if set {
             self.present |= bit;
@@ -226,7 +239,22 @@ impl Options {
     }
 }
 
-impl Options {
+impl Options<'_> {
+    /// Returns whether two orders with these options behave alike. An omitted option equals its default.
+    pub fn has_same_instructions(&self, other: &Self) -> bool {
+        let instructions = |options: &Self| Options {
+            present: 0,
+            user_ref_idx: 0,
+            side: 0,
+            stop_kind: 0,
+            keep_priority: flag::NO,
+            scale: [0; 2],
+            long_client_order_id: &[],
+            ..*options
+        };
+        instructions(self) == instructions(other) && self.stop_kind() == other.stop_kind()
+    }
+
     /// Inherits the original's display quantity if this replacement omits it.
     pub fn inherit_extension(&mut self, original: &Extension, time_in_force: u8, displayed: bool) {
         if original.max_floor != 0 && !self.has(PartTag::MAX_FLOOR) && displayed && time_in_force != tif::IOC {
@@ -275,7 +303,7 @@ pub(crate) enum StopKind {
     Trailing,
 }
 
-impl Options {
+impl Options<'_> {
     /// The stop type that the options request; `None` if the code is unknown.
     pub(crate) fn stop_kind(&self) -> Option<StopKind> {
         match self.stop_kind {

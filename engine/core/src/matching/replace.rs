@@ -4,7 +4,10 @@
 //! - The original is not live, or the new number is already used: no response.
 //! - A live order has the new number, or the original cannot be cancelled now: Rejected; the new
 //!   number is consumed and the original stays.
-//! - The request is stale, or the new values are invalid: the original is cancelled and the new number stays free.
+//! - The request is stale: the original is cancelled and the new number stays free.
+//! - It states another scale: as in the second case.
+//! - It asks to keep the priority, and only lowers the quantity: Replaced, with the same order reference.
+//! - The new values are invalid: as for a stale request.
 //! - The replacement exceeds a limit, or the order rule rejects it: as in the second case.
 //! - Otherwise: Replaced.
 
@@ -18,13 +21,13 @@ use crate::matching::reject::cold;
 use crate::state::instrument::Instrument;
 use crate::state::machine::StateMachine;
 use crate::state::order::Detail;
-use crate::state::ouch::{customer, display, tif};
+use crate::state::ouch::{customer, display, flag, tif};
 use crate::state::session::{owner, owner_session};
 use crate::state::trading_state::TradingState;
 use crate::table::NONE;
 use lockstep_record::command::ArchivedReplaceOrder;
 use lockstep_record::event::{BookEvent, CancelReason, Event, EventSink, RejectReason, Replaced};
-use lockstep_record::{Locate, OrderReference, PartTag, Parts, Quantity, SessionId, Timestamp};
+use lockstep_record::{ClientOrderId, Locate, OrderReference, PartTag, Parts, Quantity, SessionId, Timestamp};
 
 impl StateMachine {
     pub(crate) fn replace_order<S: EventSink>(
@@ -60,7 +63,16 @@ impl StateMachine {
             self.reject(owner, number, reason, body.client_order_id, out);
             return;
         }
+        if self.has_other_scale(instrument, options) {
+            self.sessions.consume(owner, number);
+            return self.reject(owner, number, RejectReason::ScaleMismatch, body.client_order_id, out);
+        }
         let (options, request) = self.replacement(&original, slot, body, options);
+        if options.keep_priority == flag::YES
+            && let Some(open) = self.reduced_open(slot, &request, &options)
+        {
+            return self.replace_in_place(slot, body, open, &options, out);
+        }
         let Some(admitted) = self.check_replacement(&order, &request, &options) else {
             self.cancel_live(slot, CancelReason::User, out);
             return;
@@ -95,13 +107,13 @@ impl StateMachine {
     }
 
     /// Builds the replacement from its own values and options, inheriting those that it omits.
-    fn replacement(
+    fn replacement<'a>(
         &self,
         original: &Detail,
         slot: u32,
         body: &ArchivedReplaceOrder,
-        options: &Options,
-    ) -> (Options, OrderRequest) {
+        options: &Options<'a>,
+    ) -> (Options<'a>, OrderRequest) {
         let mut options = *options;
         let inherited_deadline = self.inherit_options(&mut options, slot, body.time_in_force, body.display);
         let request = OrderRequest {
@@ -117,6 +129,54 @@ impl StateMachine {
             inherited_deadline,
         };
         (options, request)
+    }
+
+    /// The new open quantity, if the replacement differs from the order only by a lower quantity that Modify Order
+    /// would allow.
+    #[inline(never)]
+    fn reduced_open(&mut self, slot: u32, request: &OrderRequest, options: &Options) -> Option<Quantity> {
+        let original = self.details[slot as usize];
+        let mut present = Options::NONE;
+        self.inherit_options(&mut present, slot, original.time_in_force, original.display);
+        // An ExpireTime counts from the request, so the same number of seconds is a later deadline.
+        let restarts_timer = options.expire_time != 0 && request.inherited_deadline.is_none();
+        let is_same = (request.side, request.time_in_force, request.display, request.intermarket_sweep)
+            == (original.side, original.time_in_force, original.display, flag::NO)
+            && request.price == self.limit_of(slot)
+            && options.has_same_instructions(&present)
+            && !restarts_timer;
+        if !is_same {
+            return None;
+        }
+        self.new_open(slot, request.quantity).filter(|open| !open.is_zero())
+    }
+
+    /// Reduces an order, and gives it the replacement's number and client order ids. It keeps its reference and its
+    /// priority.
+    #[inline(never)]
+    fn replace_in_place<S: EventSink>(
+        &mut self,
+        slot: u32,
+        body: &ArchivedReplaceOrder,
+        open: Quantity,
+        options: &Options,
+        out: &mut Outbox<'_, S>,
+    ) {
+        let order = *self.pool.order(slot);
+        let number = body.user_ref_num.to_native();
+        self.sessions.consume(order.owner, number);
+        self.lower(slot, open, out);
+        self.pool.renumber(slot, number);
+        self.details[slot as usize].client_order_id = body.client_order_id;
+        let detail = self.details[slot as usize];
+        let id = ClientOrderId::new(options.long_client_order_id).unwrap_or_default();
+        self.client_order_ids.set(slot, detail.reference, id);
+        let mut echo = [0; ECHO_LENGTH_MAX];
+        let symbol = self.instruments.get(order.instrument()).symbol;
+        let terms =
+            detail.terms(order.owner, number, open, body.price.to_native(), symbol, echo_of(options, &mut echo));
+        let replaced = Replaced { instrument: self.instruments.id(order.instrument()), original: order.number, terms };
+        out.deliver(&mut self.sessions, owner_session(order.owner), Event::Replaced(&replaced));
     }
 
     /// Adds the options that a replacement with this time in force and display inherits from the
@@ -231,6 +291,9 @@ impl StateMachine {
             self_trade: self.self_trade_of(owner, options.self_trade_prevention),
         };
         self.execute_or_hold(&aggressor, request.price, &detail, options, out);
+        if options.has(PartTag::LONG_CLIENT_ORDER_ID) {
+            self.store_client_order_id(owner, number, options.long_client_order_id);
+        }
     }
 }
 

@@ -204,6 +204,7 @@ impl StateMachine {
 
     /// Like [`Self::remove_corrections_state`], after a revert of `corrections_0_4`.
     pub(super) fn remove_corrections_0_4_state(&mut self) {
+        self.client_order_ids.discard_all();
         for refusal in self.executions.0.iter_mut().filter_map(|execution| execution.refusal.as_mut()) {
             // Release 0.3.0 has none of these.
             if *refusal as u16 > Refusal::SeriesInUse as u16 {

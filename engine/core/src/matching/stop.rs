@@ -124,6 +124,7 @@ impl StateMachine {
         let mut detail = self.details[slot as usize];
         let extension = *self.extensions.get(detail.extension);
         let deadline = self.deadline_at(slot);
+        let client_order_id = self.client_order_id_of(slot);
         let order = self.remove_live(slot);
         self.last.reference += 1;
         detail.reference = self.last.reference;
@@ -139,6 +140,9 @@ impl StateMachine {
         let mut aggressor = self.aggressor_from_held(instrument, &order, &detail, &extension, price);
         aggressor.admitted.deadline = deadline;
         self.trade_and_rest(&aggressor, &detail, out);
+        if !client_order_id.is_none() {
+            self.store_client_order_id(order.owner, order.number, client_order_id.as_bytes());
+        }
     }
 
     /// Builds the aggressor for the remaining quantity of a held order.

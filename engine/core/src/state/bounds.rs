@@ -55,7 +55,7 @@ pub fn state_bytes(bounds: &Bounds, risk: &RiskBounds) -> u64 {
     // The position table has a power of two of entries, and is at most half full.
     let position_slots = (2 * u64::from(risk.positions_max)).next_power_of_two();
     let tables = [
-        (bounds.open_orders_max, 190),
+        (bounds.open_orders_max, 267),
         (bounds.price_levels_max, 540),
         (bounds.instruments_max, 1_720),
         (bounds.sessions_max, 2_128),

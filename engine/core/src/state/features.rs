@@ -76,7 +76,7 @@ pub struct Features {
     pub corrections_0_3: bool,
     /// Order rules can have version 2 of the language (decision 0137).
     pub rules_2: bool,
-    /// All changes of matching in release 0.4.0 (decisions 0141 and 0142).
+    /// All changes of matching in release 0.4.0 (decisions 0141, 0142 and 0146).
     pub corrections_0_4: bool,
     #[cfg(feature = "future")]
     pub orders_max: u32,

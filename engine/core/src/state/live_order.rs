@@ -13,7 +13,7 @@ use lockstep_record::OrderReference;
 use lockstep_record::Price;
 use lockstep_record::Side;
 use lockstep_record::Timestamp;
-use lockstep_record::{Locate, Quantity};
+use lockstep_record::{ClientOrderId, Locate, Quantity};
 
 impl StateMachine {
     /// Open quantity of a live order, including its reserve.
@@ -36,6 +36,21 @@ impl StateMachine {
     /// The reference under which the market sees a live order.
     pub(crate) fn display_reference(&self, slot: u32) -> OrderReference {
         self.extensions.display_reference(&self.details[slot as usize])
+    }
+
+    /// The option LongClOrdID of a live order.
+    pub(crate) fn client_order_id_of(&self, slot: u32) -> ClientOrderId {
+        self.client_order_ids.get(slot, self.details[slot as usize].reference)
+    }
+
+    /// Call it after an order with the option LongClOrdID has traded. It has no effect unless the order is still live.
+    #[inline(never)]
+    pub(crate) fn store_client_order_id(&mut self, owner: u32, number: u32, id: &[u8]) {
+        let slot = self.pool.find(owner, number);
+        if slot != NONE {
+            let id = ClientOrderId::new(id).expect("the option's length was checked");
+            self.client_order_ids.set(slot, self.details[slot as usize].reference, id);
+        }
     }
 
     /// When a live order expires; 0 = it has no expiry time.

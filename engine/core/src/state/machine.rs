@@ -4,6 +4,7 @@ use crate::book::pool::OrderPool;
 use crate::state::active::ActiveFeatures;
 use crate::state::bounds::{Bounds, Capacity};
 use crate::state::calendar::Calendar;
+use crate::state::client_order_ids::ClientOrderIds;
 use crate::state::confirmation::Confirmation;
 use crate::state::day::{Day, DayTimes};
 use crate::state::digest::Digest;
@@ -69,6 +70,7 @@ impl StateMachine {
         self.touched.grow(instruments_max);
         let details = orders_max as usize + 1;
         grow_in_steps(&mut self.details, details, FREE_DETAIL, progress);
+        self.client_order_ids.grow(orders_max, progress);
         if orders_max != slots_before {
             self.sessions.order_counts = self.order_counts(progress);
         }
@@ -176,6 +178,8 @@ pub struct StateMachine {
     /// By slot of the pool. One dummy entry at the end stands in for `NONE`, so that links can be written without a
     /// branch.
     pub(crate) details: Vec<Detail>,
+    /// Empty without the feature `corrections_0_4`.
+    pub(crate) client_order_ids: ClientOrderIds,
     pub(crate) extensions: Extensions,
     pub(crate) expiry: Expiry,
     /// The next timed change of each instrument.
@@ -238,6 +242,7 @@ impl StateMachine {
             instruments: Instruments::new(),
             pool: OrderPool::new(),
             details: Vec::new(),
+            client_order_ids: ClientOrderIds::default(),
             extensions: Extensions::new(),
             expiry: Expiry::new(),
             timers: Timers::new(),

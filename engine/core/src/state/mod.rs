@@ -8,6 +8,7 @@ pub(crate) mod book_kind;
 pub(crate) mod bounds;
 pub(crate) mod calendar;
 pub(crate) mod channel;
+pub(crate) mod client_order_ids;
 pub(crate) mod confirmation;
 pub(crate) mod credential;
 pub(crate) mod day;

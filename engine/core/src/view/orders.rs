@@ -6,7 +6,7 @@ use crate::state::book_kind::BookKind;
 use crate::state::machine::StateMachine;
 use crate::state::session::{owner_ref, owner_session};
 use lockstep_record::event::UserRef;
-use lockstep_record::{FirmId, InstrumentId, Locate, OrderReference, Price, SessionId, Side, Timestamp};
+use lockstep_record::{ClientOrderId, FirmId, InstrumentId, Locate, OrderReference, Price, SessionId, Side, Timestamp};
 
 /// One price level.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -56,6 +56,8 @@ pub struct OrderView {
     pub cross_type: u8,
     pub firm: FirmId,
     pub client_order_id: [u8; 14],
+    /// The OUCH option LongClOrdID.
+    pub long_client_order_id: ClientOrderId,
     /// When it expires; 0 = no expiry time.
     pub deadline: Timestamp,
     /// True for GTC and GTD orders.
@@ -229,6 +231,7 @@ impl StateMachine {
             cross_type: detail.cross_type,
             firm: detail.firm(),
             client_order_id: detail.client_order_id,
+            long_client_order_id: self.client_order_id_of(slot),
             deadline: self.deadline_at(slot),
             outlives_day: detail.outlives_day(),
             has_expired: self.is_expired(slot),

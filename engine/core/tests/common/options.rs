@@ -15,8 +15,10 @@ pub enum Form {
     Letters(usize),
     /// A decimal amount, in 16 bytes.
     Money,
+    /// Letters without padding.
+    Text,
 }
-use Form::{Letters, Money, Signed, Unsigned};
+use Form::{Letters, Money, Signed, Text, Unsigned};
 
 /// Name, tag, form.
 pub const OPTIONS: &[(&str, PartTag, Form)] = &[
@@ -48,6 +50,9 @@ pub const OPTIONS: &[(&str, PartTag, Form)] = &[
     ("attributed", PartTag::ATTRIBUTED, Letters(1)),
     ("balances", PartTag::BALANCES, Letters(1)),
     ("amount", PartTag::CASH_ORDER_QUANTITY, Money),
+    ("keep", PartTag::KEEP_PRIORITY, Letters(1)),
+    ("scale", PartTag::ORDER_SCALE, Unsigned(2)),
+    ("id", PartTag::LONG_CLIENT_ORDER_ID, Text),
     // Options of definitions.
     ("permitted", PartTag::PERMITTED_FIRM, Unsigned(4)),
     ("stp-group", PartTag::SELF_TRADE_GROUP, Unsigned(4)),
@@ -92,6 +97,7 @@ pub fn read(name: &str, value: &str) -> Result<(PartTag, Vec<u8>), String> {
             bytes
         }
         Letters(_) => return Err(wrong()),
+        Text => value.as_bytes().to_vec(),
         Money => value.parse::<Amount>().map_err(|_| wrong())?.0.to_le_bytes().to_vec(),
         Unsigned(count) => {
             let number: u64 = value.parse().map_err(|_| wrong())?;
@@ -122,6 +128,7 @@ pub fn write(tag: u16, value: &[u8]) -> String {
                 bytes[..count].copy_from_slice(value);
                 u64::from_le_bytes(bytes).to_string()
             }
+            Text => String::from_utf8_lossy(value).into_owned(),
             Money => Amount(u128::from_le_bytes(value.try_into().ok()?)).to_string(),
             Signed(4) if value.len() == 4 => i32::from_le_bytes(value.try_into().unwrap()).to_string(),
             Signed(8) if value.len() == 8 => i64::from_le_bytes(value.try_into().unwrap()).to_string(),

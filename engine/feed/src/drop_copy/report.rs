@@ -5,7 +5,7 @@ use super::entitlements::{Entitlement, Entitlements};
 use crate::{Output, Streams};
 use lockstep_core::inspect::{BalanceView, OrderView};
 use lockstep_record::event::{Event, OrderState, OrderTerms, SystemEventCode, Transferred, UserRef};
-use lockstep_record::{Direction, FirmId, InstrumentId, MatchNumber, OrderReference, Price, SessionId};
+use lockstep_record::{ClientOrderId, Direction, FirmId, InstrumentId, MatchNumber, OrderReference, Price, SessionId};
 use lockstep_wire::Fee;
 use lockstep_wire::drop_copy::{Balance, Outcome, Report, Settlement, SystemEvent, Transfer};
 
@@ -23,6 +23,7 @@ pub(super) struct Order {
     pub side: u8,
     pub time_in_force: u8,
     pub client_order_id: [u8; 14],
+    pub long_client_order_id: ClientOrderId,
 }
 
 impl Order {
@@ -40,6 +41,7 @@ impl Order {
             side: terms.side,
             time_in_force: terms.time_in_force,
             client_order_id: terms.client_order_id,
+            long_client_order_id: ClientOrderId::of_parts(terms.options),
         }
     }
 
@@ -56,6 +58,7 @@ impl Order {
             side: view.side,
             time_in_force: view.time_in_force,
             client_order_id: view.client_order_id,
+            long_client_order_id: view.long_client_order_id,
         }
     }
 
@@ -203,6 +206,11 @@ impl<'a, O: Output> Sender<'a, O> {
             let is_named = entered_by == order.firm || to.covers(entered_by);
             let shown = if is_named { report } else { Report { session: 0, user: [b' '; 6], ..report } };
             match fee {
+                _ if !order.long_client_order_id.is_none() => {
+                    let funding = fee.map(|fee| (fee, directory.assets(order.instrument).unwrap_or([[b' '; 8]; 2])));
+                    self.streams
+                        .send(to.stream, &shown.encode_with_id(funding, order.firm, &order.long_client_order_id));
+                }
                 None => self.streams.send(to.stream, &shown.encode()),
                 Some(fee) => match directory.assets(order.instrument) {
                     Some(assets) => self.streams.send(to.stream, &shown.encode_with_assets(fee, assets, order.firm)),

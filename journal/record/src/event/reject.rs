@@ -161,6 +161,8 @@ reject_reasons! {
     InstrumentPositionLimit = 0x11B, "it would exceed the instrument's position limit";
     /// The instrument is funded and collared, and has no reference price yet.
     NoReferencePrice = 0x11C, "the instrument takes no orders until an operator sets its reference price";
+    /// The option Scale differs from the instrument's scale.
+    ScaleMismatch = 0x11D, "the instrument's decimals are not those that the order states; look up its terms again";
 }
 
 impl RejectReason {

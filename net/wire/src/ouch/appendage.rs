@@ -6,6 +6,7 @@ use super::error::OuchError;
 use super::option::{OPTIONS, OptionTag};
 use crate::Field;
 use core::fmt;
+use lockstep_record::ClientOrderId;
 use thiserror::Error;
 
 /// Maximum length of a client's appendage in bytes. It can hold every option in the tag table.
@@ -120,6 +121,11 @@ impl<'a> Appendage<'a> {
     /// Channel of the user reference number (UserRefIdx); 0 = none.
     pub fn user_ref_idx(&self) -> u8 {
         self.value(OptionTag::USER_REF_IDX).unwrap_or(0)
+    }
+
+    /// The option LongClOrdID, or [`ClientOrderId::NONE`].
+    pub fn long_client_order_id(&self) -> ClientOrderId {
+        self.find(OptionTag::LONG_CLIENT_ORDER_ID).and_then(|it| ClientOrderId::new(it.bytes)).unwrap_or_default()
     }
 
     /// Writes the length field and the elements. Returns the number of bytes.

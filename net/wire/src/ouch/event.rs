@@ -451,6 +451,6 @@ fn echoed_tag(part: &Part<'_>) -> Option<(usize, OptionTag)> {
     let tag = OptionTag(u8::try_from(part.tag.0).ok()?);
     let row = tag.row()?;
     let spec = &OPTIONS[row];
-    let echoed = !spec.venue_only && tag != OptionTag::USER_REF_IDX && part.value.len() == usize::from(spec.width);
+    let echoed = !spec.venue_only && tag != OptionTag::USER_REF_IDX && spec.allows_width(part.value.len());
     echoed.then_some((row, tag))
 }

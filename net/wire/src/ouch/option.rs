@@ -1,5 +1,6 @@
 //! The tags of OUCH's optional fields: the meaning of each, and how a command record stores its value.
 
+use core::ops::RangeInclusive;
 use lockstep_record::{PartTag, Policy};
 
 /// How an option's value is written.
@@ -9,6 +10,8 @@ pub enum Encoding {
     Text,
     /// Big-endian on the wire, little-endian in a record; signed values in two's complement.
     Integer,
+    /// From one byte up to the option's width, without padding: stored as sent.
+    Bytes,
 }
 
 /// An option's tag on the wire. [`PartTag`] documents the values of the options that clients send.
@@ -18,17 +21,26 @@ pub struct OptionTag(pub u8);
 /// One row of the tag table.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct OptionSpec {
-    /// 1 to 28 are defined by OUCH 5.0; 200 and above are venue extensions.
+    /// 1 to 28 are defined by OUCH 5.0; 196 and above are venue extensions.
     pub tag: OptionTag,
     /// The name in the specification, or in `docs/reference/wire-protocol.md` for a venue extension.
     pub name: &'static str,
-    /// Length of the value in bytes.
+    /// Length of the value in bytes; for [`Encoding::Bytes`] the maximum.
     pub width: u8,
     /// Determines whether the bytes are swapped between wire and record.
     pub encoding: Encoding,
     /// Whether it is invalid in an order, and never echoed. Of these, a client may send only
     /// OpenOrders, Instrument, CancelOnlyUntil and Balances, in Account Query.
     pub venue_only: bool,
+}
+
+impl OptionSpec {
+    /// Whether a value may have this length.
+    #[inline]
+    pub fn allows_width(&self, width: usize) -> bool {
+        let width_max = usize::from(self.width);
+        width == width_max || (self.encoding == Encoding::Bytes && (1..width_max).contains(&width))
+    }
 }
 
 macro_rules! options {
@@ -43,7 +55,7 @@ macro_rules! options {
             )*
         }
 
-        /// The tag table: the options of OUCH 5.0, then the venue's own from 200 on.
+        /// The tag table: the options of OUCH 5.0, then the venue's own from 196 on.
         pub const OPTIONS: &[OptionSpec] = &[$(
             OptionSpec {
                 tag: OptionTag($tag),
@@ -83,6 +95,9 @@ options! {
     26 LOCATE_BROKER "LocateBroker" 4 Text Client;
     27 SIDE "Side" 1 Text Client;
     28 USER_REF_IDX "UserRefIdx" 1 Integer Client;
+    196 KEEP_PRIORITY "KeepPriority" 1 Text Client;
+    197 SCALE "Scale" 2 Text Client;
+    198 LONG_CLIENT_ORDER_ID "LongClOrdID" 64 Bytes Client;
     200 STOP_PRICE "StopPrice" 8 Integer Client;
     201 STOP_KIND "StopKind" 1 Text Client;
     202 TRAIL_OFFSET "TrailOffset" 4 Integer Client;
@@ -103,6 +118,8 @@ options! {
 
 /// From this tag on, a reader must not ignore unknown tags.
 const VENUE_TAG_MIN: u8 = 200;
+/// The venue's options that a release or a log without their feature ignores, so that a client can always send them.
+const IGNORABLE_TAGS: RangeInclusive<u8> = OptionTag::KEEP_PRIORITY.0..=OptionTag::LONG_CLIENT_ORDER_ID.0;
 
 /// The most bytes of an option with [`Encoding::Integer`].
 pub(super) const INTEGER_WIDTH_MAX: usize = size_of::<u128>();
@@ -114,7 +131,7 @@ static INDEX: [u8; 256] = {
     while at < OPTIONS.len() {
         let tag = OPTIONS[at].tag.0 as usize;
         assert!(index[tag] == UNKNOWN, "duplicate tag");
-        assert!(matches!(OPTIONS[at].encoding, Encoding::Text) || OPTIONS[at].width as usize <= INTEGER_WIDTH_MAX);
+        assert!(!matches!(OPTIONS[at].encoding, Encoding::Integer) || OPTIONS[at].width as usize <= INTEGER_WIDTH_MAX);
         index[tag] = at as u8;
         at += 1;
     }
@@ -138,12 +155,12 @@ impl OptionTag {
     }
 
     /// How a state machine that does not know the tag must handle it. Unassigned tags below 200 are
-    /// ignored, as OUCH specifies. All others are rejected, because they may change the meaning of
-    /// the order. Tag 0 is never valid and is rejected.
+    /// ignored, as OUCH specifies, and so are 196 to 198. All others are rejected, because they may change the meaning
+    /// of the order. Tag 0 is never valid and is rejected.
     #[inline]
     pub fn policy(self) -> Policy {
-        let assigned = self.spec().is_some();
-        if assigned || self.0 == 0 || self.0 >= VENUE_TAG_MIN { Policy::Reject } else { Policy::Ignore }
+        let is_required = self.spec().is_some() && !IGNORABLE_TAGS.contains(&self.0);
+        if is_required || self.0 == 0 || self.0 >= VENUE_TAG_MIN { Policy::Reject } else { Policy::Ignore }
     }
 
     /// Returns whether a value of this width is an integer. Its byte order then differs between wire and record.
@@ -187,6 +204,9 @@ mod tests {
             (OptionTag::LOCATE_BROKER, PartTag::LOCATE_BROKER),
             (OptionTag::SIDE, PartTag::SIDE),
             (OptionTag::USER_REF_IDX, PartTag::USER_REF_IDX),
+            (OptionTag::KEEP_PRIORITY, PartTag::KEEP_PRIORITY),
+            (OptionTag::SCALE, PartTag::ORDER_SCALE),
+            (OptionTag::LONG_CLIENT_ORDER_ID, PartTag::LONG_CLIENT_ORDER_ID),
             (OptionTag::STOP_PRICE, PartTag::STOP_PRICE),
             (OptionTag::STOP_KIND, PartTag::STOP_KIND),
             (OptionTag::TRAIL_OFFSET, PartTag::TRAIL_OFFSET),
@@ -203,9 +223,9 @@ mod tests {
     }
 
     #[test]
-    fn policy_is_reject_for_known_tags_and_from_200_up() {
+    fn policy_is_reject_for_the_tags_of_ouch_and_from_200_up() {
         for tag in 0..=255u8 {
-            let known = OPTIONS.iter().any(|spec| spec.tag.0 == tag);
+            let known = tag <= 28 && OPTIONS.iter().any(|spec| spec.tag.0 == tag);
             let expected = if known || tag == 0 || tag >= 200 { Policy::Reject } else { Policy::Ignore };
             assert_eq!(OptionTag(tag).policy(), expected, "tag {tag}");
         }

@@ -368,9 +368,9 @@ fn longest_message_equals_outbound_limit() {
     let mut buffer = RecordBuffer([0; lockstep_record::RECORD_LENGTH_MAX]);
     let body = command::AccountQuery { _reserved: 0 };
     let mut writer = RecordWriter::new(&mut buffer.0, source(), &body);
-    for _ in 0..4 {
+    for _ in 0..3 {
         for spec in OPTIONS {
-            writer.part(spec.tag.into(), Policy::Reject, &[1; 32][..usize::from(spec.width)]);
+            writer.part(spec.tag.into(), Policy::Reject, &[1; 64][..usize::from(spec.width)]);
         }
     }
     let length = writer.finish();

@@ -43,7 +43,7 @@ const OUTBOUND_SIZES: &[(u8, usize)] = &[
 /// Elements with any tag and value that fit into an appendage.
 fn elements() -> impl Strategy<Value = AppendageBuffer> {
     let element = (any::<u8>(), prop::collection::vec(any::<u8>(), 0..24));
-    let known = (0..OPTIONS.len(), prop::collection::vec(any::<u8>(), 32)).prop_map(|(row, value)| {
+    let known = (0..OPTIONS.len(), prop::collection::vec(any::<u8>(), 64)).prop_map(|(row, value)| {
         let spec = &OPTIONS[row];
         (spec.tag.0, value[..usize::from(spec.width)].to_vec())
     });
@@ -149,10 +149,8 @@ fn check_echo(message: &Inbound<'_>) {
     for element in response.appendage().elements() {
         let spec = element.tag.spec().expect("only known options are echoed");
         assert!(!spec.venue_only);
-        let sent = order
-            .appendage()
-            .elements()
-            .find(|sent| sent.tag == element.tag && sent.bytes.len() == usize::from(spec.width));
+        let sent =
+            order.appendage().elements().find(|sent| sent.tag == element.tag && spec.allows_width(sent.bytes.len()));
         assert_eq!(sent.map(|sent| sent.bytes), Some(element.bytes));
     }
 }

@@ -5,7 +5,7 @@
 
 use lockstep_record::RECORD_HEADER_LENGTH;
 
-const FILES: [&str; 1] = [include_str!("samples-0.3.0.txt")];
+const FILES: [&str; 2] = [include_str!("samples-0.3.0.txt"), include_str!("samples-0.4.0.txt")];
 /// The bytes of a record's header with the session, the connection's epoch and the order entry agent.
 const SOURCE: [std::ops::Range<usize>; 2] = [8..16, 18..20];
 

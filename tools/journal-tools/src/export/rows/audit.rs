@@ -9,7 +9,7 @@ use super::{Location, Out};
 use lockstep_core::StateMachine;
 use lockstep_record::command::{Disconnect, EnterOrder, Login, ReplaceOrder, Resume};
 use lockstep_record::event::{ConnectionEnd, Control, Delivery, LoginRejectReason, Refusal, Rejected};
-use lockstep_record::{Kind, PartTag, Price, Record, Scale};
+use lockstep_record::{ClientOrderId, Kind, PartTag, Price, Record, Scale};
 use lockstep_runtime::notation::Decimal;
 
 /// The current record's request, with the fields that a reject or login row needs.
@@ -36,6 +36,8 @@ pub struct AuditTrail {
     request: Option<Request>,
     /// Of the request's instrument, if that is known.
     scale: Option<Scale>,
+    /// The request's option LongClOrdID. Rejected does not repeat it.
+    client_order_id: ClientOrderId,
     commands: Vec<Command>,
     /// Number of records that the state machine had rejected before the current batch.
     refused: u64,
@@ -56,6 +58,7 @@ impl AuditTrail {
     ) {
         self.request = request(record);
         self.scale = scale;
+        self.client_order_id = ClientOrderId::of_parts(record.parts());
         let source = record.header().source.session.0;
         if source == 0 && out.wants(Table::Operator) {
             let operator = record.parts().find(PartTag::OPERATOR);
@@ -184,6 +187,11 @@ impl AuditTrail {
         out.row(Table::Logins, location, &cells);
     }
 
+    /// The client's name for the current record's order.
+    pub fn name_of<'a>(&'a self, rejected: &'a Rejected) -> &'a [u8] {
+        self.client_order_id.or(&rejected.client_order_id)
+    }
+
     pub fn rejected(
         &self,
         to: &Delivery,
@@ -222,7 +230,7 @@ impl AuditTrail {
             quantity.as_deref().into(),
             reason.as_str().into(),
             why.as_str().into(),
-            (&rejected.client_order_id).into(),
+            Cell::Wire(self.name_of(rejected)),
         ];
         out.row(Table::Rejects, location, &cells);
     }

@@ -184,9 +184,9 @@ impl Rows {
             _ => None,
         };
         let client_order_id = match event {
-            Event::Rejected(e) => Some(&e.client_order_id),
-            Event::Broken(e) => Some(&e.client_order_id),
-            _ => order.map(|o| &o.client_order_id),
+            Event::Rejected(e) => Some(self.audit.name_of(e)),
+            Event::Broken(e) => Some(&e.client_order_id[..]),
+            _ => order.map(LiveOrder::name),
         };
         let life = order.map(|o| o.life).filter(|life| *life < LIFE_BEFORE);
         let owner = self.definitions.owner(to.session.0);
@@ -215,7 +215,7 @@ impl Rows {
             order.map(|o| &o.capacity).into(),
             reason,
             match_number.into(),
-            client_order_id.into(),
+            client_order_id.map(Cell::Wire).into(),
         ];
         self.out.row(Table::Orders, &self.location, &cells);
     }
@@ -239,7 +239,7 @@ impl Rows {
             quantity_cell(executed.quantity, order),
             (&executed.liquidity).into(),
             quantity_cell(order.open, order),
-            (&order.client_order_id).into(),
+            Cell::Wire(order.name()),
             self.broken.get(&executed.match_number.0).copied().into(),
             fee.map(|it| amount_cell(it.fee.0.cast_signed())).into(),
             fee.map(|it| it.asset.as_str()).into(),

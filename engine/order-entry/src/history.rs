@@ -152,6 +152,7 @@ impl<S: StreamSource> OrderEntry<S> {
                 Response::First { reader, cursor } => {
                     self.handle_first(ConnectionId(reader), &cursor, out);
                 }
+                Response::Sessions { reader, names } => self.send_retained_sessions(ConnectionId(reader), &names, out),
                 Response::NotFound { reader, cursor, why } => {
                     let id = ConnectionId(reader);
                     self.earlier.remove(id);

@@ -156,6 +156,11 @@ impl<S: StreamSource> OrderEntry<S> {
 
     pub(super) fn reject_login(&mut self, id: ConnectionId, why: LoginRejectReason, out: &mut impl Out) {
         self.counters.logins_rejected.add(1);
+        self.send_login_rejected(id, why, out);
+    }
+
+    /// Also closes the connection.
+    pub(super) fn send_login_rejected(&mut self, id: ConnectionId, why: LoginRejectReason, out: &mut impl Out) {
         let Some(connection) = self.connection(id) else {
             return;
         };

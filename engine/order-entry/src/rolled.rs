@@ -1,5 +1,5 @@
 //! Serves messages of the current trading session from before its last roll, and refuses those that are no longer
-//! retained.
+//! retained. Also lists the retained trading sessions.
 //!
 //! The history worker reads them, one chunk per request, so a slow client holds no buffer. A login is checked before
 //! its record is written. A refusal therefore neither replaces the session's connection nor cancels its orders.
@@ -10,7 +10,9 @@ use lockstep_record::SessionId;
 use lockstep_record::event::LoginRejectReason;
 use lockstep_runtime::event_log::LoginRefusal;
 use lockstep_storage::streams::{StreamCursor, StreamDay, Unavailable};
-use lockstep_wire::soup::{DEBUG_PACKET_LENGTH_MAX, PermanentRefusal, encode_debug};
+use lockstep_wire::soup::{
+    DEBUG_PACKET_LENGTH_MAX, PermanentRefusal, RETAINED_SESSIONS, RetainedSession, encode_debug,
+};
 use std::collections::VecDeque;
 
 /// Most chunks that are being read at a time.
@@ -36,19 +38,48 @@ impl PastReads {
 }
 
 impl<S: StreamSource> OrderEntry<S> {
-    /// Has the worker check a verified login that requests a message from before the last roll. Returns false if the
-    /// login needs no check.
+    /// Has the worker check a verified login that requests a message from before the last roll, or the list of
+    /// trading sessions. Returns false if the login needs no check.
     pub(super) fn check_retention(&mut self, id: ConnectionId) -> bool {
-        let Some(cursor) = self.requested_past(id) else {
+        let is_submitted = if let Some(cursor) = self.requested_list(id) {
+            self.earlier.streams.sessions(id.0, cursor)
+        } else if let Some(cursor) = self.requested_past(id) {
+            self.earlier.streams.first(id.0, cursor)
+        } else {
             return false;
         };
-        if !self.earlier.streams.first(id.0, cursor) {
+        if !is_submitted {
             // Any previous connection in the same slot is closed by now.
             let unchecked = &mut self.past.unchecked;
             unchecked.retain(|other| other.slot() != id.slot());
             unchecked.push_back(id);
         }
         true
+    }
+
+    fn requested_list(&mut self, id: ConnectionId) -> Option<StreamCursor> {
+        let connection = self.connection(id)?;
+        let named = connection.login.as_ref()?.body.requested_session.map(|letter| letter.max(b' '));
+        (named.trim_ascii() == RETAINED_SESSIONS.trim_ascii()).then(|| StreamCursor {
+            session_name: RETAINED_SESSIONS,
+            session: connection.verified.0,
+            date_min: connection.other_user_until + 1,
+            number: 1,
+            end: None,
+        })
+    }
+
+    /// Answers a login that has asked for the list. It ends like a rejected one, so that a gateway relays it.
+    pub(super) fn send_retained_sessions(&mut self, id: ConnectionId, names: &[[u8; 10]], out: &mut impl Out) {
+        if self.connection(id).is_none_or(|connection| connection.login.is_none()) {
+            return;
+        }
+        for name in names {
+            let mut packet = [0; DEBUG_PACKET_LENGTH_MAX];
+            let length = encode_debug(&RetainedSession(*name), &mut packet);
+            out.send_all(id, &packet[..length]);
+        }
+        self.send_login_rejected(id, LoginRejectReason::SessionNotAvailable, out);
     }
 
     fn requested_past(&mut self, id: ConnectionId) -> Option<StreamCursor> {

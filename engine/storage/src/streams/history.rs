@@ -18,6 +18,7 @@ use lockstep_pipeline::status::Status;
 use lockstep_record::SessionName;
 use lockstep_runtime::agent::Now;
 use lockstep_runtime::worker::{Wake, Worker};
+use lockstep_wire::soup::RETAINED_SESSIONS_MAX;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, TryRecvError, sync_channel};
@@ -39,6 +40,8 @@ const CURRENT_QUERIES_MAX: usize = 16;
 enum Query {
     /// Finds the first available number of the current trading session.
     First { reader: u64, cursor: StreamCursor },
+    /// Lists the trading sessions that the cursor's reader can get.
+    Sessions { reader: u64, cursor: StreamCursor },
     /// Checks that an earlier trading session has the cursor's number; 0 = after the last message.
     Find { reader: u64, cursor: StreamCursor, is_forked: bool },
     /// Reads up to `length_max` bytes of packets.
@@ -79,6 +82,11 @@ pub enum Response {
     First {
         reader: u64,
         cursor: StreamCursor,
+    },
+    /// Oldest first. Empty if the directories cannot be read.
+    Sessions {
+        reader: u64,
+        names: Vec<[u8; 10]>,
     },
     /// The cursor has its number and its end.
     Found {
@@ -154,6 +162,11 @@ impl StreamHistory {
     /// pending.
     pub fn first(&mut self, reader: u64, cursor: StreamCursor) -> bool {
         self.has_capacity() && self.submit(Query::First { reader, cursor })
+    }
+
+    /// Requests the names of the retained trading sessions. Returns false if too many queries are pending.
+    pub fn sessions(&mut self, reader: u64, cursor: StreamCursor) -> bool {
+        self.has_capacity() && self.submit(Query::Sessions { reader, cursor })
     }
 
     /// Returns false if too many queries are pending. `is_forked`: the tail of the stream may have
@@ -309,6 +322,11 @@ impl<S: Storage> HistoryWorker<S> {
                 let retained = self.past.retained(&cursor).ok().flatten();
                 cursor.number = retained.map_or(1, |retained| retained.first);
                 self.respond(Response::First { reader, cursor });
+            }
+            Query::Sessions { reader, cursor } => {
+                self.past.clear_cache();
+                let names = self.past.sessions(&cursor, RETAINED_SESSIONS_MAX).unwrap_or_default();
+                self.respond(Response::Sessions { reader, names });
             }
             Query::Find { reader, cursor, is_forked } => {
                 self.past.clear_cache();

@@ -4,6 +4,7 @@ use super::live::OpenDay;
 use super::retention::{date_of, days};
 use lockstep_journal::storage::{Storage, StorageError};
 use lockstep_journal::stream::{DayEnd, StreamDay, StreamMark};
+use lockstep_record::SessionName;
 use std::collections::BTreeMap;
 
 /// The position of a reader in a session's stream.
@@ -99,6 +100,27 @@ impl<S: Storage> PastDays<S> {
             files.push(PastFile { day, mark, is_sealed });
         }
         Ok(first.zip(end).map(|(first, end)| Retained { first, end, files, is_open }))
+    }
+
+    /// The latest `count_max` trading sessions that the cursor's reader can get, oldest first. The cursor's name is
+    /// ignored.
+    pub fn sessions(&mut self, cursor: &StreamCursor, count_max: usize) -> Result<Vec<[u8; 10]>, StorageError> {
+        let open = self.open.lock().1.day();
+        let names = days(&self.root)?;
+        let past = names.iter().filter_map(|name| StreamDay::parse(name));
+        let mut sessions = Vec::from_iter(past.chain([open]).map(|day| day.session_name));
+        // Before the first day, the open one has no name.
+        sessions.retain(|name| SessionName::parse(name).is_some());
+        sessions.sort_by(|one, other| other.trim_ascii().cmp(one.trim_ascii()));
+        sessions.dedup();
+        let mut readable = Vec::new();
+        for session_name in sessions.into_iter().take(count_max) {
+            if self.retained(&StreamCursor { session_name, ..*cursor })?.is_some() {
+                readable.push(session_name);
+            }
+        }
+        readable.reverse();
+        Ok(readable)
     }
 
     /// The earliest trading session after this one that has a directory, or is open.

@@ -50,6 +50,32 @@ impl PermanentRefusal {
     }
 }
 
+/// The session name with which a login asks for the trading sessions that the venue retains for its user. It gets a
+/// [`RetainedSession`] for each, oldest first, and then Login Rejected `S`.
+pub const RETAINED_SESSIONS: [u8; 10] = *b"  RETAINED";
+
+/// Only so many of the newest sessions are listed, so that their packets fit the smallest send buffer.
+pub const RETAINED_SESSIONS_MAX: usize = 128;
+
+/// The text of a Debug packet that names a retained trading session. The name is padded left with spaces.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct RetainedSession(pub [u8; 10]);
+
+impl RetainedSession {
+    const PREFIX: &str = "retained session ";
+
+    /// `None` for any other text.
+    pub fn parse(debug: &str) -> Option<Self> {
+        debug.strip_prefix(Self::PREFIX).map(padded).map(Self)
+    }
+}
+
+impl fmt::Display for RetainedSession {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}{}", Self::PREFIX, self.0.trim_ascii().escape_ascii())
+    }
+}
+
 fn padded(name: &str) -> [u8; 10] {
     let name = name.trim().as_bytes();
     let mut field = [b' '; 10];

@@ -17,6 +17,7 @@ mod migration;
 mod replay_market;
 mod start;
 mod ticks;
+pub mod trial_client;
 mod workload;
 
 pub use cost::count_allocations_with;

@@ -19,12 +19,17 @@ enum Command {
     Sim(SimArguments),
     /// Measure one part of the venue
     Bench(lockstep_dev::Arguments),
+    /// Trade with the Rust client as standard input says, for the trial of the clients
+    #[command(hide = true)]
+    TrialClient(lockstep_dev::trial_client::Arguments),
 }
 
 fn main() -> std::process::ExitCode {
     let result = match Command::parse() {
         Command::Sim(arguments) => sim(&arguments),
         Command::Bench(arguments) => bench(&arguments),
+        Command::TrialClient(arguments) => lockstep_dev::trial_client::run(&arguments)
+            .map_err(|error| Fatal::new(ExitCode::CheckFailed, format!("trial-client: {error}"))),
     };
     match result {
         Ok(()) => std::process::ExitCode::SUCCESS,

@@ -46,7 +46,8 @@ fn login(user: [u8; 6]) -> Login {
 
 fn traders(kind: DriverKind) -> Traders<AnyDriver> {
     let driver = AnyDriver::new(kind, &Limits::default()).expect("driver");
-    let mut traders = Traders::new(driver, TraderLimits::default(), true);
+    let limits = TraderLimits { stale_after: Duration::MAX, ..TraderLimits::default() };
+    let mut traders = Traders::new(driver, limits, true);
     USERS.iter().for_each(|user| {
         traders.add(login(*user));
     });
@@ -78,9 +79,8 @@ fn send_one(traders: &mut Traders<AnyDriver>, random: &mut Random) -> Result<(),
             let order = NewOrder {
                 side: if random.chance(500) { Side::Buy } else { Side::Sell },
                 quantity: 1 + random.below(100) as u32,
-                symbol: SYMBOL,
-                price,
                 time_in_force: TimeInForce::ioc_if(random.chance(200)),
+                ..NewOrder::day(Side::Buy, 0, SYMBOL, price)
             };
             traders.enter(trader, &order).map(drop)
         }
@@ -180,8 +180,7 @@ fn changes_are_observed_in_the_order_of_the_messages() {
     let mut traders = traders(DriverKind::Auto);
     traders.connect(server.address).expect("connect");
     poll_until(&mut traders, "ready", Traders::are_ready);
-    let order =
-        |side| NewOrder { side, quantity: 10, symbol: SYMBOL, price: Price(100), time_in_force: TimeInForce::Day };
+    let order = |side| NewOrder::day(side, 10, SYMBOL, Price(100));
     traders.enter(0, &order(Side::Buy)).expect("sent");
     poll_until(&mut traders, "the response", |traders| traders.unanswered_count() == 0);
     traders.enter(1, &order(Side::Sell)).expect("sent");

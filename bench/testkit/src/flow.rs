@@ -189,7 +189,9 @@ impl Flow {
     pub fn of_first(directory: &VenueDir, sessions: u32, seed: u64) -> Result<Self, FlowError> {
         let limits = Limits { connections_max: sessions * 4, ..Limits::default() };
         let driver = AnyDriver::new(DriverKind::Epoll, &limits)?;
-        let mut traders = Traders::new(driver, TraderLimits::default(), true);
+        // The checks expect the venue to answer every order, however long an outage is.
+        let limits = TraderLimits { stale_after: Duration::MAX, ..TraderLimits::default() };
+        let mut traders = Traders::new(driver, limits, true);
         for session in 1..=sessions {
             traders.add(directory.login(session, 1)?);
         }
@@ -490,11 +492,8 @@ impl Market {
         action: FlowAction,
     ) -> Result<usize, RequestError> {
         let order = |side, quantity, price: u64, is_immediate| NewOrder {
-            side,
-            quantity,
-            symbol: self.symbols[usize::from(symbol)],
-            price: Price(price.cast_signed()),
             time_in_force: TimeInForce::ioc_if(is_immediate),
+            ..NewOrder::day(side, quantity, self.symbols[usize::from(symbol)], Price(price.cast_signed()))
         };
         match action {
             FlowAction::Enter { slot, side, price, quantity } => {

@@ -56,6 +56,7 @@
       <field name="HeartBtInt" required="Y"/>
       <field name="ResetSeqNumFlag" required="N"/>
       <field name="Password" required="N"/>
+      <field name="NextExpectedMsgSeqNum" required="N"/>
     </message>
     <message name="NewOrderSingle" msgtype="D" msgcat="app">
       <field name="ClOrdID" required="Y"/>
@@ -75,6 +76,8 @@
       <field name="MinQty" required="N"/>
       <field name="TransactTime" required="N"/>
       <field name="OrderCapacity" required="N"/>
+      <field name="SelfMatchPreventionInstruction" required="N"/>
+      <field name="SelfTradePrevention" required="N"/>
     </message>
     <message name="OrderCancelReplaceRequest" msgtype="G" msgcat="app">
       <field name="ClOrdID" required="Y"/>
@@ -93,6 +96,8 @@
       <field name="MaxFloor" required="N"/>
       <field name="MinQty" required="N"/>
       <field name="TransactTime" required="N"/>
+      <field name="SelfMatchPreventionInstruction" required="N"/>
+      <field name="SelfTradePrevention" required="N"/>
     </message>
     <message name="OrderCancelRequest" msgtype="F" msgcat="app">
       <field name="ClOrdID" required="Y"/>
@@ -374,6 +379,7 @@
       <value enum="1" description="ONE_SYMBOL"/>
       <value enum="7" description="ALL_ORDERS"/>
     </field>
+    <field number="789" name="NextExpectedMsgSeqNum" type="SEQNUM"/>
     <field number="790" name="OrdStatusReqID" type="STRING"/>
     <field number="802" name="NoPartySubIDs" type="NUMINGROUP"/>
     <field number="803" name="PartySubIDType" type="INT"/>
@@ -382,5 +388,7 @@
       <value enum="2" description="REMOVED"/>
     </field>
     <field number="912" name="LastRptRequested" type="BOOLEAN"/>
+    <field number="2964" name="SelfMatchPreventionInstruction" type="INT"/>
+    <field number="7928" name="SelfTradePrevention" type="CHAR"/>
   </fields>
 </fix>

@@ -46,7 +46,8 @@ const LIMITS: Limits = Limits {
     shares_wait: false,
     prefaults: false,
 };
-const TRADER_LIMITS: TraderLimits = TraderLimits { orders_max: 1 << 20, messages_max: 1 << 22, requests_max: 256 };
+const TRADER_LIMITS: TraderLimits =
+    TraderLimits { orders_max: 1 << 20, messages_max: 1 << 22, requests_max: 256, stale_after: Duration::MAX };
 /// An Enter Order message with the options MaxFloor and CashOrderQty.
 const ORDER_LENGTH_MAX: usize = REQUEST_LENGTH_MAX + 6 + 18;
 /// A client cancels a GTC order after it has entered this many later ones, which takes several days.
@@ -199,7 +200,7 @@ impl SimClient {
             session,
             host,
             client,
-            trader: Trader::new(TRADER_LIMITS, true),
+            trader: Trader::with_seed(TRADER_LIMITS, true, session.into()),
             day: NO_DAY,
             is_day_over: false,
             may_move: false,
@@ -536,7 +537,7 @@ impl SimClient {
     }
 
     fn send(&mut self, message: &[u8], now_ns: u64) {
-        if self.client.send_capacity(0) < message.len() || self.trader.handle_request(message).is_err() {
+        if self.client.send_capacity(0) < message.len() || self.trader.handle_request(message, now_ns).is_err() {
             return;
         }
         if matches!(message[0], b'O' | b'U') {

@@ -3,7 +3,7 @@
 //! `LOCKSTEP_PASSWORD=… cargo run --example market_maker ALFA01 AAPL 127.0.0.1:9001 127.0.0.1:9100`
 
 use lockstep_client::feed::{Book, Subscriber, Subscription};
-use lockstep_client::{Cause, Change, Login, NewOrder, Price, RejectReason, Side, Traders, request};
+use lockstep_client::{Cause, Change, Login, NewOrder, Price, RejectReason, Scale, Side, Traders, request};
 use std::{env, error::Error, net::SocketAddr, time::Duration};
 
 const FIRST_PRICE_TICKS: i64 = 10_000;
@@ -52,6 +52,7 @@ pub fn run(login: Login, name: &str, venue: SocketAddr, feed: SocketAddr) -> Out
             && market.state == b'T'
         {
             let tick = i64::from(terms.tick_size);
+            let scale = Scale::new(terms.price_decimals, terms.quantity_exponent);
             let size = QUOTE_LOTS * terms.lot_size;
             // A snapshot has no last trade.
             let best = market.best_bid().or(market.best_offer()).map(|it| it.price);
@@ -61,7 +62,7 @@ pub fn run(login: Login, name: &str, venue: SocketAddr, feed: SocketAddr) -> Out
             for side in [Side::Buy, Side::Sell] {
                 if sign(side) * position < POSITION_QUOTES_MAX * i64::from(size) {
                     let price = Price((last.0 / tick - sign(side) * HALF_SPREAD_TICKS) * tick);
-                    quotes.push(NewOrder::day(side, size, symbol, price));
+                    quotes.push(NewOrder { scale, ..NewOrder::day(side, size, symbol, price) });
                 }
             }
         }

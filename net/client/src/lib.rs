@@ -8,7 +8,8 @@
 //! orders      order state, derived from the venue's responses
 //! history     a fingerprint of every message, by sequence number
 //! outbox      unacknowledged requests
-//! trader      orders + history + outbox: resends in-doubt requests, validates every response
+//! marker      the end of a replay
+//! trader      orders + history + outbox: resolves in-doubt requests, validates every response
 //! ```
 //! Two thin layers connect it to a network driver (sockets or an in-memory network) and a
 //! [`TimeSource`]:
@@ -20,7 +21,7 @@
 //!
 //! **Invariant:** order state comes only from the venue's responses. The client never counts an
 //! order that the venue did not acknowledge, and never drops one that it did, unless the venue
-//! reports data loss.
+//! reports data loss. It never takes the answer to another connection's request for its own.
 #![warn(missing_docs)]
 #![forbid(unsafe_code)]
 
@@ -28,6 +29,7 @@ mod client;
 mod clock;
 pub mod feed;
 mod history;
+mod marker;
 mod nodes;
 mod orders;
 mod outbox;
@@ -40,10 +42,11 @@ pub use client::{Client, Listener, SESSIONS_MAX, SendError};
 pub use clock::{Clock, TimeSource};
 pub use history::{Receipt, StreamError, StreamHistory};
 pub use lockstep_record::event::RejectReason;
-pub use lockstep_record::{Amount, Price, Side};
+pub use lockstep_record::{Amount, ClientOrderId, Price, Scale, Side};
 pub use lockstep_wire::soup::Login;
+pub use marker::{Marker, random_seed};
 pub use orders::{Cause, Change, Order, OrderId, OrderStateError, Orders, Tally};
-pub use outbox::{Outbox, OutboxError};
+pub use outbox::{AnswerDiffers, Outbox, OutboxError};
 pub use session::{CURRENT_SESSION, Session, SessionEnd, SessionEvent};
 pub use trader::{Phase, Trader, TraderError, TraderLimits};
 pub use traders::{NewOrder, RequestError, Traders};

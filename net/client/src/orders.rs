@@ -5,7 +5,7 @@
 //! order receives no more messages. An inconsistency is a venue bug and is reported as a typed
 //! error. The table holds up to `orders_max` orders, including ended ones if they are retained.
 
-use lockstep_record::{MatchNumber, OrderReference, Price, Side};
+use lockstep_record::{ClientOrderId, MatchNumber, OrderReference, Price, Side};
 use lockstep_wire::Fee;
 use lockstep_wire::ouch::{Appendage, OptionTag, Outbound};
 use serde::Serialize;
@@ -49,6 +49,8 @@ pub struct Order {
     pub is_immediate: bool,
     /// The venue's id from Accepted, Replaced or a restatement.
     pub order_reference: OrderReference,
+    /// Its option LongClOrdID, or else its ClOrdID, as in the venue's export. None if the symbol is blank.
+    pub client_order_id: ClientOrderId,
 }
 
 /// Why an order's open quantity decreased.
@@ -118,6 +120,17 @@ pub enum Change {
         id: OrderId,
         /// The code of a [`RejectReason`](crate::RejectReason); `None` if the order was accepted as dead.
         reason: Option<u16>,
+    },
+    /// An order or a replace was lost with a connection, had no effect, and is not sent again: it is too old, or
+    /// another login has used its number. The original of a replace stays as it was.
+    NotExecuted {
+        /// The id in the request.
+        id: OrderId,
+    },
+    /// A request may or may not have taken effect, and its answer cannot be read any more. Reconcile with drop copy.
+    Unknown {
+        /// The id in the request.
+        id: OrderId,
     },
     /// The table was emptied, because messages were skipped. `Opened` follows for each live order.
     Cleared,
@@ -397,6 +410,7 @@ impl Orders {
             open,
             is_immediate: false,
             order_reference,
+            client_order_id: known.map_or(ClientOrderId::NONE, |known| known.client_order_id),
         };
         self.insert(id, order, open > 0)?;
         Ok(match open {
@@ -500,6 +514,7 @@ fn order_of(message: &Outbound<'_>, id: OrderId) -> Result<Option<(Order, bool)>
                 open: quantity,
                 is_immediate: $message.time_in_force() == b'3',
                 order_reference: $message.order_reference(),
+                client_order_id: name_of($message.appendage(), &$message.client_order_id()),
             };
             Ok(Some((order, $state == b'L' && quantity > 0)))
         }};
@@ -510,6 +525,10 @@ fn order_of(message: &Outbound<'_>, id: OrderId) -> Result<Option<(Order, bool)>
         Outbound::OpenOrder(message) => order!(message, message.executed(), b'L'),
         _ => Ok(None),
     }
+}
+
+fn name_of(options: Appendage<'_>, short: &[u8; 14]) -> ClientOrderId {
+    ClientOrderId::new(options.long_client_order_id().or(short)).unwrap_or_default()
 }
 
 const fn side_of(letter: u8) -> Option<Side> {

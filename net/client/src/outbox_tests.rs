@@ -7,7 +7,7 @@ use lockstep_wire::ouch::outbound::{AccountQueryResponse, Canceled, Rejected};
 fn push(outbox: &mut Outbox, encode: impl FnOnce(&mut [u8]) -> usize) {
     let mut message = [0; 64];
     let length = encode(&mut message);
-    outbox.push(&message[..length]).expect("outbox has capacity");
+    outbox.push(&message[..length], 0).expect("outbox has capacity");
 }
 
 fn enter(user_ref: u32) -> impl FnOnce(&mut [u8]) -> usize {
@@ -27,7 +27,7 @@ fn enter(user_ref: u32) -> impl FnOnce(&mut [u8]) -> usize {
 fn respond(outbox: &mut Outbox, encode: impl FnOnce(&mut [u8]) -> usize) {
     let mut message = [0; 128];
     let length = encode(&mut message);
-    outbox.handle_response(&Outbound::parse(&message[..length]).expect("own encoding"));
+    outbox.handle_response(&Outbound::parse(&message[..length]).expect("own encoding"), false).expect("its answer");
 }
 
 fn rejected(user_ref_num: u32) -> impl FnOnce(&mut [u8]) -> usize {
@@ -79,12 +79,12 @@ fn a_query_acknowledges_everything_before_it() {
 #[test]
 fn rejects_unsupported_requests_and_overflow() {
     let mut outbox = Outbox::new(1);
-    assert_eq!(outbox.push(b"?"), Err(OutboxError::Kind));
-    assert_eq!(outbox.push(&[b'O'; MESSAGE_LENGTH_MAX + 1]), Err(OutboxError::Kind));
+    assert_eq!(outbox.push(b"?", 0), Err(OutboxError::Kind));
+    assert_eq!(outbox.push(&[b'O'; MESSAGE_LENGTH_MAX + 1], 0), Err(OutboxError::Kind));
     push(&mut outbox, enter(1));
     let mut message = [0; 64];
     let length = enter(2)(&mut message);
-    assert_eq!(outbox.push(&message[..length]), Err(OutboxError::Full { requests_max: 1 }));
+    assert_eq!(outbox.push(&message[..length], 0), Err(OutboxError::Full { requests_max: 1 }));
 }
 
 /// Regression: the venue dropped a new order when its batch was full. Later orders were

@@ -1,7 +1,7 @@
 //! Encodes the common OUCH requests; the remaining fields have fixed values. The encoders panic if `out` is too
 //! short; [`REQUEST_LENGTH_MAX`] bytes suffice for all but [`encode_spend`].
 
-use lockstep_record::{Amount, Price, Side};
+use lockstep_record::{Amount, ClientOrderId, Price, Scale, Side};
 use lockstep_wire::ouch::inbound::{AccountQuery, CancelOrder, EnterOrder, ReplaceOrder};
 use lockstep_wire::ouch::{Appendage, AppendageBuffer, OptionTag};
 
@@ -65,6 +65,12 @@ pub fn encode_enter(order: &LimitOrder, out: &mut [u8]) -> usize {
 /// Writes `O` for a market buy that spends at most `amount` of a funded instrument's quote currency. Accepted has its
 /// quantity. Returns its length, [`SPEND_LENGTH`].
 pub fn encode_spend(user_ref: u32, symbol: [u8; 8], amount: Amount, out: &mut [u8]) -> usize {
+    let (order, options) = spend_order(user_ref, symbol, amount);
+    order.encode(options.appendage(), out)
+}
+
+/// The fields and the options of what [`encode_spend`] writes.
+pub fn spend_order(user_ref: u32, symbol: [u8; 8], amount: Amount) -> (EnterOrder, AppendageBuffer) {
     let order = LimitOrder {
         user_ref,
         side: Side::Buy,
@@ -74,11 +80,23 @@ pub fn encode_spend(user_ref: u32, symbol: [u8; 8], amount: Amount, out: &mut [u
         time_in_force: TimeInForce::Ioc,
     };
     let mut options = AppendageBuffer::new();
-    let pushed = options.push(OptionTag::CASH_ORDER_QUANTITY, amount);
-    enter_order(&order).encode(pushed.expect("one option fits").appendage(), out)
+    options.push(OptionTag::CASH_ORDER_QUANTITY, amount).expect("one option fits");
+    (enter_order(&order), options)
 }
 
-fn enter_order(order: &LimitOrder) -> EnterOrder {
+/// Adds the options LongClOrdID and Scale, where they are given. A venue without the feature `corrections_0_4` ignores
+/// them. Panics if `options` has no room, which it has for one of each option.
+pub fn push_id_and_scale(options: &mut AppendageBuffer, id: &ClientOrderId, scale: Option<Scale>) {
+    if let Some(scale) = scale {
+        options.push(OptionTag::SCALE, scale.to_bytes()).expect("an appendage has room for every option");
+    }
+    if !id.is_none() {
+        let pushed = options.push_bytes(OptionTag::LONG_CLIENT_ORDER_ID, id.as_bytes());
+        pushed.expect("an appendage has room for every option");
+    }
+}
+
+pub(crate) fn enter_order(order: &LimitOrder) -> EnterOrder {
     EnterOrder {
         user_ref_num: order.user_ref,
         side: match order.side {
@@ -114,7 +132,17 @@ pub fn encode_replace(
     time_in_force: TimeInForce,
     out: &mut [u8],
 ) -> usize {
-    let message = ReplaceOrder {
+    replace_order(original, user_ref, total, price, time_in_force).encode(Appendage::EMPTY, out)
+}
+
+pub(crate) fn replace_order(
+    original: u32,
+    user_ref: u32,
+    total: u32,
+    price: Price,
+    time_in_force: TimeInForce,
+) -> ReplaceOrder {
+    ReplaceOrder {
         original_user_ref_num: original,
         user_ref_num: user_ref,
         quantity: total,
@@ -123,8 +151,7 @@ pub fn encode_replace(
         display: b'Y',
         intermarket_sweep: b'N',
         client_order_id: [b' '; 14],
-    };
-    message.encode(Appendage::EMPTY, out)
+    }
 }
 
 /// Writes `Q`; returns its length, 1.

@@ -1,27 +1,31 @@
 //! One session with exact order state across reconnects, without I/O.
 //!
-//! After a reconnect it receives the messages that it missed, queries its next UserRefNum, and
-//! resends the requests in doubt. A replayed message must be identical to the original; a new one
-//! must be consistent with the order state.
+//! After a login it receives the messages that it missed, queries its next UserRefNum, and resolves the requests in
+//! doubt: it resends cancels and recent orders, and reports older orders as not executed. A replayed message must be
+//! identical to the original; a new one must be consistent with the order state.
 //!
 //! ```text
-//! Down ──logged in: Q──▶ CatchingUp ──Q response───▶ Resending ──all in doubt are resent──▶ Ready
-//!  ▲────────────────────────────────── ended ───────────────────────────────────────────────┘
+//! Down ──logged in──▶ CatchingUp ──own Q response──▶ Resending ──none is in doubt──▶ Ready
+//!  ▲────────────────────────────────── ended ─────────────────────────────────────────┘
 //! ```
-//! The replay may contain responses to older queries. So if requests are in doubt, a second query, the *marker*, is
-//! sent on a channel that differs for each connection, and only its response ends `CatchingUp`.
+//! The replay has the responses to the queries of earlier connections, so a [`Marker`] precedes this one's.
 //!
-//! If the stream resumes after a gap, because the venue has trimmed it, the query asks for the open
+//! If the stream resumes after a gap, because the venue has trimmed it, a further query asks for the open
 //! orders, and `CatchingUp` lasts until they are restated.
 
 use crate::history::{Receipt, StreamError, StreamHistory};
+use crate::marker::{Marker, random_seed};
 use crate::orders::{Change, OrderId, OrderStateError, Orders};
-use crate::outbox::{Outbox, OutboxError};
-use crate::request::{encode_account_query, encode_channel_query, encode_open_orders_query, user_ref_after};
+use crate::outbox::{AnswerDiffers, Outbox, OutboxError};
+use crate::request::{encode_account_query, encode_open_orders_query, user_ref_after};
 use crate::session::SessionEnd;
 use lockstep_record::SessionName;
-use lockstep_record::event::{SystemEventCode, is_after};
+use lockstep_record::event::{CancelReason, RestatementMark, SystemEventCode, is_after};
+use lockstep_wire::ouch::outbound::CanceledView;
 use lockstep_wire::ouch::{OptionTag, OuchError, Outbound};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::io::Write;
+use std::time::Duration;
 use thiserror::Error;
 
 /// The pause before a restatement that the venue has refused is requested again, in ns.
@@ -30,17 +34,25 @@ const QUERY_PAUSE_NS: u64 = 1_000_000_000;
 /// Capacity limits of a trader.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct TraderLimits {
-    /// Maximum number of stored orders, including ended ones. Each needs about 80 bytes.
+    /// Maximum number of stored orders, including ended ones. Each needs about 150 bytes.
     pub orders_max: usize,
     /// How many of the newest messages can be verified when they are replayed. Each needs 8 bytes.
     pub messages_max: usize,
     /// Maximum number of unacknowledged requests.
     pub requests_max: usize,
+    /// An order or replace in doubt is not sent again after this time, because the market has moved. The default is
+    /// that of a gateway's `stale_after`.
+    pub stale_after: Duration,
 }
 
 impl Default for TraderLimits {
     fn default() -> Self {
-        Self { orders_max: 4_000_000, messages_max: 32_000_000, requests_max: 65_536 }
+        Self {
+            orders_max: 4_000_000,
+            messages_max: 32_000_000,
+            requests_max: 65_536,
+            stale_after: Duration::from_secs(1),
+        }
     }
 }
 
@@ -66,13 +78,12 @@ enum View {
     Restating,
 }
 
-/// The state of this connection's marker query.
+/// The state of this connection's query for the next UserRefNum, which follows its marker.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Marker {
-    /// It is not needed, or its response has arrived.
-    None,
+enum NumberQuery {
     Due,
     Sent,
+    Answered { next_user_ref: u32 },
 }
 
 /// The venue sent an invalid or inconsistent message, or the trader reached a limit.
@@ -102,6 +113,14 @@ pub enum TraderError {
         /// The parse error.
         error: OuchError,
     },
+    /// The message is in the order table, but was not reported as a change.
+    #[error("message {number}: {error}")]
+    AnswerDiffers {
+        /// The message's sequence number.
+        number: u64,
+        /// The request that it does not answer.
+        error: AnswerDiffers,
+    },
     /// A request could not be stored for resending.
     #[error(transparent)]
     Outbox(#[from] OutboxError),
@@ -118,13 +137,15 @@ pub struct Trader {
     outbox: Outbox,
     phase: Phase,
     view: View,
-    /// When the account query of this connection is due, in ns; `None` once it is sent.
-    query_due_ns: Option<u64>,
-    /// When it was last sent, in ns.
-    query_sent_ns: u64,
+    /// Distinguishes its markers and ClOrdIDs from those of other programs, and of its own earlier runs.
+    seed: u64,
+    logins: u64,
     marker: Marker,
-    /// The channel of the latest marker, from 1.
-    marker_channel: u8,
+    number_query: NumberQuery,
+    /// When the open orders may be requested, in ns; `None` while a request is unanswered.
+    restatement_due_ns: Option<u64>,
+    /// When they were last requested, in ns.
+    restatement_sent_ns: u64,
     is_cancel_only: bool,
     /// `None` until the venue has named one or the trader has used one.
     next_user_ref: Option<u32>,
@@ -144,6 +165,11 @@ pub struct Trader {
 impl Trader {
     /// Creates a trader in phase `Down`. With `retains_ended`, it also retains ended orders.
     pub fn new(limits: TraderLimits, retains_ended: bool) -> Self {
+        Self::with_seed(limits, retains_ended, random_seed())
+    }
+
+    /// Like [`Self::new`], for deterministic tests. No other trader of the same user may ever have had this seed.
+    pub fn with_seed(limits: TraderLimits, retains_ended: bool, seed: u64) -> Self {
         Self {
             limits,
             retains_ended,
@@ -152,10 +178,12 @@ impl Trader {
             outbox: Outbox::new(limits.requests_max),
             phase: Phase::Down,
             view: View::Complete,
-            query_due_ns: None,
-            query_sent_ns: 0,
-            marker: Marker::None,
-            marker_channel: 0,
+            seed,
+            logins: 0,
+            marker: Marker::new(seed),
+            number_query: NumberQuery::Due,
+            restatement_due_ns: None,
+            restatement_sent_ns: 0,
             is_cancel_only: false,
             next_user_ref: None,
             has_rolled: false,
@@ -170,12 +198,12 @@ impl Trader {
 
     /// Begins a trading day: sequence numbers and UserRefNums restart at 1, and the venue restates
     /// GTC and GTD orders. Returns how many orders of the previous day were still open, which should be 0
-    /// for day orders.
+    /// for day orders. The outcome of the requests in doubt is unknown.
     pub fn begin_day(&mut self) -> usize {
         let open = self.orders.live_count();
         self.orders = new_orders(self.limits, self.retains_ended);
         self.history = StreamHistory::new(self.limits.messages_max);
-        self.outbox = Outbox::new(self.limits.requests_max);
+        self.outbox.abandon();
         self.phase = Phase::Down;
         self.view = View::Complete;
         self.next_user_ref = None;
@@ -187,7 +215,7 @@ impl Trader {
 
     /// Call this with the name in Login Accepted, before [`Self::handle_logged_in`]. In a new
     /// session of the same day, an order is live only if the venue restates it. UserRefNums
-    /// continue, and requests in doubt are resent.
+    /// continue, and requests stay in doubt.
     pub fn handle_session(&mut self, name: &[u8; 10]) {
         if let Some(before) = self.session_name.filter(|before| before != name) {
             let date = |name: &[u8; 10]| SessionName::parse(name).map(|name| name.date);
@@ -199,6 +227,8 @@ impl Trader {
                     self.view = View::Lost;
                 }
                 self.orders.await_restatements();
+                // The end of the earlier session may not have been read.
+                self.outbox.handle_gap();
                 self.is_cancel_only = false;
                 self.history = StreamHistory::new(self.limits.messages_max);
             } else {
@@ -271,9 +301,20 @@ impl Trader {
         user_ref
     }
 
-    /// Call this before sending a request. It stays in the outbox until a response acknowledges it.
-    pub fn handle_request(&mut self, message: &[u8]) -> Result<(), TraderError> {
-        Ok(self.outbox.push(message)?)
+    /// The ClOrdID for the request with this number. It tells the request's answer from that of an equal order of
+    /// another login.
+    pub fn client_order_id(&self, user_ref: u32) -> [u8; 14] {
+        let mut id = [0; 14];
+        write!(&mut id[..], "{:06x}{user_ref:08x}", self.seed & 0xFF_FFFF).expect("14 digits");
+        id
+    }
+
+    /// Call this before sending a request. It stays in the outbox until a response acknowledges it. In any phase
+    /// but `Ready` the caller must not send it: it follows the requests in doubt.
+    pub fn handle_request(&mut self, message: &[u8], now_ns: u64) -> Result<(), TraderError> {
+        self.outbox.push(message, now_ns)?;
+        self.resend_left += usize::from(self.phase == Phase::Resending);
+        Ok(())
     }
 
     /// Call this when the login was accepted. The stream continues at `number`. The caller must then send the account
@@ -287,26 +328,27 @@ impl Trader {
             self.is_cancel_only = false;
         }
         self.phase = Phase::CatchingUp;
-        // A restatement continues on the new connection, and its end serves as the response.
-        self.query_due_ns = (self.view != View::Restating).then_some(0);
-        self.marker = Marker::None;
-        if self.view == View::Complete && !self.outbox.is_empty() {
-            (self.marker, self.marker_channel) = (Marker::Due, self.marker_channel % u8::MAX + 1);
-        }
+        self.logins += 1;
+        self.marker = Marker::new(BuildHasherDefault::<DefaultHasher>::new().hash_one((self.seed, self.logins)));
+        self.number_query = NumberQuery::Due;
+        self.restatement_due_ns = Some(0);
     }
 
     /// Writes the next account query that is due in phase `CatchingUp`, if any, and returns its length.
     pub fn poll_query(&mut self, now_ns: u64, out: &mut [u8]) -> Option<usize> {
-        if self.query_due_ns.is_none() && self.marker == Marker::Due {
-            self.marker = Marker::Sent;
-            return Some(encode_channel_query(self.marker_channel, out));
+        match self.number_query {
+            NumberQuery::Due => self.marker.next_query(out).or_else(|| {
+                self.number_query = NumberQuery::Sent;
+                Some(encode_account_query(out))
+            }),
+            // A restatement that has begun continues on the new connection.
+            NumberQuery::Answered { .. } if self.view == View::Lost => {
+                self.restatement_due_ns.take_if(|due_ns| *due_ns <= now_ns)?;
+                self.restatement_sent_ns = now_ns;
+                Some(encode_open_orders_query(out))
+            }
+            NumberQuery::Sent | NumberQuery::Answered { .. } => None,
         }
-        self.query_due_ns.take_if(|due_ns| *due_ns <= now_ns)?;
-        self.query_sent_ns = now_ns;
-        Some(match self.view {
-            View::Lost => encode_open_orders_query(out),
-            View::Complete | View::Restating => encode_account_query(out),
-        })
     }
 
     /// Call this when the connection has ended. Unacknowledged requests are then in doubt.
@@ -317,7 +359,7 @@ impl Trader {
     }
 
     /// Handles message `number` of the stream. A message that was received before changes nothing. In phase `Resending`
-    /// the caller must send `next_resend` until there is none.
+    /// the caller must send [`Self::next_resend`] until there is none.
     pub fn handle_message(&mut self, number: u64, payload: &[u8]) -> Result<Change, TraderError> {
         let receipt = self.history.handle_message(number, payload);
         let receipt = receipt.map_err(|error| TraderError::Stream { number, error })?;
@@ -326,13 +368,18 @@ impl Trader {
             self.verified += 1;
             return Ok(Change::None);
         }
+        let is_replayed = !matches!(self.number_query, NumberQuery::Answered { .. });
         let mut change = Change::None;
+        let mut answer = Ok(());
         match message {
             Outbound::AccountQueryResponse(response) => {
                 change = self.handle_query_response(&message, response.next_user_ref_num());
             }
             Outbound::SystemEvent(event) => self.handle_system_event(event.code(), number),
-            _ => self.outbox.handle_response(&message),
+            Outbound::Canceled(it) if is_replayed && self.is_reduction(&it) => {
+                self.outbox.handle_replayed_reduction(it.user_ref_num());
+            }
+            _ => answer = self.outbox.handle_response(&message, is_replayed),
         }
         self.prune_resends();
         let result = match self.view {
@@ -340,7 +387,15 @@ impl Trader {
             View::Restating if change == Change::None => self.orders.handle_restating(&message),
             View::Restating | View::Lost => Ok(change),
         };
+        answer.map_err(|error| TraderError::AnswerDiffers { number, error })?;
         result.map_err(|error| TraderError::OrderState { number, error })
+    }
+
+    /// Whether it answers a request on channel 0, and leaves a part of the order.
+    fn is_reduction(&self, canceled: &CanceledView<'_>) -> bool {
+        let order = self.orders.get(OrderId::new(canceled.user_ref_num()));
+        let is_answer = canceled.reason() == CancelReason::User as u8 && canceled.appendage().user_ref_idx() == 0;
+        is_answer && order.is_some_and(|order| order.open > canceled.quantity())
     }
 
     fn handle_system_event(&mut self, code: u8, number: u64) {
@@ -356,54 +411,76 @@ impl Trader {
     }
 
     fn handle_query_response(&mut self, response: &Outbound<'_>, next: u32) -> Change {
-        if self.marker == Marker::Sent && response.appendage().user_ref_idx() == self.marker_channel {
-            self.marker = Marker::None;
-            self.begin_resending();
-            return Change::None;
+        let mut change = Change::None;
+        if let Some(mark) = response.appendage().value::<u8>(OptionTag::OPEN_ORDERS) {
+            change = self.handle_restatement_mark(mark);
+        } else if !self.marker.is_passed() {
+            self.marker.handle_response(response);
+            self.outbox.handle_response(response, true).expect("a query has no terms to differ");
+        } else {
+            self.adopt_next_user_ref(next);
+            if matches!(self.number_query, NumberQuery::Answered { .. }) {
+                self.outbox.handle_response(response, false).expect("a query has no terms to differ");
+            } else {
+                self.number_query = NumberQuery::Answered { next_user_ref: next };
+            }
         }
-        // Without requests in flight, a higher number cannot be from before a wrap-around.
-        let is_idle = self.outbox.is_empty();
-        let is_ahead = |own| is_after(next, own) || (is_idle && next > own);
-        let is_ahead = self.next_user_ref.is_none_or(is_ahead);
-        if is_ahead && next != 0 && response.appendage().user_ref_idx() == 0 {
+        let has_caught_up = matches!(self.number_query, NumberQuery::Answered { .. }) && self.view == View::Complete;
+        if self.phase == Phase::CatchingUp && has_caught_up {
+            self.phase = Phase::Resending;
+            self.resend_left = self.outbox.len();
+        }
+        change
+    }
+
+    /// Takes the venue's next number, unless requests in flight are ahead of it.
+    fn adopt_next_user_ref(&mut self, next: u32) {
+        // A higher number is from before a wrap-around only if the venue has yet to see the requests up to it.
+        let is_ahead = |own| is_after(next, own) || (next > own && !self.outbox.has_number_from(next));
+        if next != 0 && self.next_user_ref.is_none_or(is_ahead) {
             self.next_user_ref = Some(next);
         }
-        let mark = response.appendage().value::<u8>(OptionTag::OPEN_ORDERS);
-        // Until the session has caught up, this may be the response to the post-login query or to
-        // an older one, so it does not acknowledge other requests.
-        if mark.is_none() && (self.phase != Phase::CatchingUp || self.outbox.begins_with_query()) {
-            self.outbox.handle_response(response);
-        }
-        match (self.view, mark) {
-            (View::Lost, Some(b'L')) => self.query_due_ns = Some(self.query_sent_ns + QUERY_PAUSE_NS),
-            (View::Lost, Some(b'B')) => {
+    }
+
+    /// A replayed restatement serves as well as one that this connection has requested.
+    fn handle_restatement_mark(&mut self, mark: u8) -> Change {
+        let is = |expected: RestatementMark| mark == expected as u8;
+        match self.view {
+            View::Lost if is(RestatementMark::Limited) && self.restatement_due_ns.is_none() => {
+                self.restatement_due_ns = Some(self.restatement_sent_ns + QUERY_PAUSE_NS);
+            }
+            View::Lost if is(RestatementMark::Begin) => {
                 self.view = View::Restating;
-                self.query_due_ns = None;
                 self.orders.clear();
                 return Change::Cleared;
             }
-            (View::Restating, Some(b'E')) => {
+            View::Restating if is(RestatementMark::End) => {
                 self.view = View::Complete;
                 if !self.outbox.is_empty() {
                     // It acknowledges the requests that the venue ignores. If the outbox is full, they
                     // stay until a later response does.
                     let mut query = [0; 8];
                     let length = encode_account_query(&mut query);
-                    let _ = self.outbox.push(&query[..length]);
+                    let _ = self.outbox.push(&query[..length], 0);
                 }
-                self.begin_resending();
-            }
-            (View::Complete, None) if self.phase == Phase::CatchingUp && self.marker == Marker::None => {
-                self.begin_resending()
             }
             _ => {}
         }
         Change::None
     }
 
-    fn begin_resending(&mut self) {
-        self.phase = Phase::Resending;
-        self.resend_left = self.outbox.len();
+    /// The next [`Change::NotExecuted`] or [`Change::Unknown`]. Call it until there is none, after handling messages
+    /// and before each [`Self::next_resend`]: it removes the orders that must not be resent.
+    pub fn poll_unanswered(&mut self, now_ns: u64) -> Option<Change> {
+        if let (Phase::Resending, NumberQuery::Answered { next_user_ref }) = (self.phase, self.number_query) {
+            let stale_after_ns = u64::try_from(self.limits.stale_after.as_nanos()).unwrap_or(u64::MAX);
+            let at = self.outbox.len() - self.resend_left;
+            if self.outbox.drop_if_obsolete(at, next_user_ref, now_ns.saturating_sub(stale_after_ns)) {
+                self.resend_left -= 1;
+                self.prune_resends();
+            }
+        }
+        self.outbox.take_outcome()
     }
 
     /// Requests that the venue may not have received, oldest first.

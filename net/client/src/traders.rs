@@ -3,14 +3,17 @@
 use crate::client::{Client, Listener, SendError};
 use crate::clock::{Clock, TimeSource};
 use crate::orders::Change;
+use crate::outbox::MESSAGE_LENGTH_MAX;
 use crate::request::{
-    LimitOrder, REQUEST_LENGTH_MAX, SPEND_LENGTH, TimeInForce, encode_account_query, encode_cancel, encode_enter,
-    encode_replace, encode_spend,
+    LimitOrder, REQUEST_LENGTH_MAX, TimeInForce, encode_account_query, encode_cancel, enter_order, push_id_and_scale,
+    replace_order, spend_order,
 };
 use crate::session::{CURRENT_SESSION, SessionEnd};
 use crate::trader::{Phase, Trader, TraderError, TraderLimits};
 use lockstep_net::{Driver, EpollDriver, Limits, NetError};
-use lockstep_record::{Amount, Price, Side, StreamNumber};
+use lockstep_record::{Amount, ClientOrderId, Price, Scale, Side, StreamNumber};
+use lockstep_wire::ouch::AppendageBuffer;
+use lockstep_wire::ouch::inbound::{EnterOrder, ReplaceOrder};
 use lockstep_wire::soup::Login;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -51,12 +54,26 @@ pub struct NewOrder {
     pub price: Price,
     /// How long the order lives.
     pub time_in_force: TimeInForce,
+    /// The scale from which `price` and `quantity` were calculated. If the instrument has another one when the order
+    /// arrives, it is rejected. State it unless the units are constants of the program.
+    pub scale: Option<Scale>,
+    /// The caller's name for the order, or [`ClientOrderId::NONE`]. This and `scale` are ignored by a venue without
+    /// the feature `corrections_0_4`.
+    pub client_order_id: ClientOrderId,
 }
 
 impl NewOrder {
-    /// A day order.
+    /// A day order, without a scale or an id.
     pub fn day(side: Side, quantity: u32, symbol: [u8; 8], price: Price) -> Self {
-        Self { side, quantity, symbol, price, time_in_force: TimeInForce::Day }
+        Self {
+            side,
+            quantity,
+            symbol,
+            price,
+            time_in_force: TimeInForce::Day,
+            scale: None,
+            client_order_id: ClientOrderId::NONE,
+        }
     }
 }
 
@@ -113,7 +130,7 @@ impl<D: Driver, C: TimeSource> Traders<D, C> {
         &self.traders
     }
 
-    /// See [`Client::follow_leader`]. After a failover, each trader resends its requests in doubt.
+    /// See [`Client::follow_leader`]. After a failover, each trader resolves its requests in doubt.
     pub fn follow_leader(&mut self, nodes: &[SocketAddr]) {
         self.client.follow_leader(nodes);
     }
@@ -168,12 +185,12 @@ impl<D: Driver, C: TimeSource> Traders<D, C> {
     }
 
     /// Runs one duty cycle: handles messages, heartbeats and resends, then flushes. `observe` gets every change of
-    /// every trader's orders.
+    /// every trader's orders. After a login these include the replayed orders of the user's other connections.
     pub fn poll(&mut self, observe: &mut dyn FnMut(usize, &Change)) -> Result<usize, TraderError> {
         let mut adapter = Adapter {
             traders: &mut self.traders,
             quote_ns: &mut self.quote_ns,
-            observe,
+            observe: &mut *observe,
             error: None,
             trimmed: Vec::new(),
         };
@@ -185,7 +202,7 @@ impl<D: Driver, C: TimeSource> Traders<D, C> {
         }
         for trader in 0..self.traders.len() {
             self.send_account_query(trader);
-            self.resend(trader);
+            self.resend(trader, observe);
         }
         self.client.flush();
         error.map_or(Ok(work), Err)
@@ -199,7 +216,8 @@ impl<D: Driver, C: TimeSource> Traders<D, C> {
     /// Sends a new order and returns its UserRefNum.
     pub fn enter(&mut self, trader: usize, order: &NewOrder) -> Result<u32, RequestError> {
         let user_ref = self.ready(trader)?.next_user_ref();
-        let mut message = [0; REQUEST_LENGTH_MAX];
+        let mut options = AppendageBuffer::new();
+        push_id_and_scale(&mut options, &order.client_order_id, order.scale);
         let order = LimitOrder {
             user_ref,
             side: order.side,
@@ -208,32 +226,38 @@ impl<D: Driver, C: TimeSource> Traders<D, C> {
             price: order.price,
             time_in_force: order.time_in_force,
         };
-        let length = encode_enter(&order, &mut message);
-        self.send(trader, &message[..length])?;
-        Ok(self.traders[trader].take_user_ref())
+        self.send_order(trader, enter_order(&order), &options)
     }
 
     /// Sends a market buy that spends at most `amount` of a funded instrument's quote currency, including a fee in that
     /// currency. Returns its UserRefNum.
     pub fn spend(&mut self, trader: usize, symbol: [u8; 8], amount: Amount) -> Result<u32, RequestError> {
-        let user_ref = self.ready(trader)?.next_user_ref();
-        let mut message = [0; SPEND_LENGTH];
-        let length = encode_spend(user_ref, symbol, amount, &mut message);
+        let (order, options) = spend_order(self.ready(trader)?.next_user_ref(), symbol, amount);
+        self.send_order(trader, order, &options)
+    }
+
+    fn send_order(&mut self, trader: usize, order: EnterOrder, options: &AppendageBuffer) -> Result<u32, RequestError> {
+        let client_order_id = self.traders[trader].client_order_id(order.user_ref_num);
+        let mut message = [0; MESSAGE_LENGTH_MAX];
+        let length = EnterOrder { client_order_id, ..order }.encode(options.appendage(), &mut message);
         self.send(trader, &message[..length])?;
         Ok(self.traders[trader].take_user_ref())
     }
 
     /// Reduces an order's chain to `new_total`, including the executed quantity; 0 cancels the
-    /// whole open quantity.
+    /// whole open quantity. While the trader is reconnecting, the cancel is stored and sent as soon as possible.
     pub fn cancel(&mut self, trader: usize, user_ref: u32, new_total: u32) -> Result<(), RequestError> {
-        self.ready(trader)?;
         let mut message = [0; REQUEST_LENGTH_MAX];
         let length = encode_cancel(user_ref, new_total, &mut message);
+        if self.traders[trader].phase() != Phase::Ready && !self.is_down(trader) {
+            return Ok(self.traders[trader].handle_request(&message[..length], self.client.now_ns())?);
+        }
+        self.ready(trader)?;
         self.send(trader, &message[..length])
     }
 
     /// Replaces an order and returns the new UserRefNum. `total` is the total of the chain,
-    /// including the executed quantity.
+    /// including the executed quantity. The replacement does not inherit the original's client order id.
     pub fn replace(
         &mut self,
         trader: usize,
@@ -242,9 +266,27 @@ impl<D: Driver, C: TimeSource> Traders<D, C> {
         price: Price,
         time_in_force: TimeInForce,
     ) -> Result<u32, RequestError> {
+        self.replace_with_id(trader, original, total, price, time_in_force, &ClientOrderId::NONE)
+    }
+
+    /// Like [`Self::replace`], with a client order id for the replacement.
+    pub fn replace_with_id(
+        &mut self,
+        trader: usize,
+        original: u32,
+        total: u32,
+        price: Price,
+        time_in_force: TimeInForce,
+        id: &ClientOrderId,
+    ) -> Result<u32, RequestError> {
         let user_ref = self.ready(trader)?.next_user_ref();
-        let mut message = [0; REQUEST_LENGTH_MAX];
-        let length = encode_replace(original, user_ref, total, price, time_in_force, &mut message);
+        let client_order_id = self.traders[trader].client_order_id(user_ref);
+        let replace =
+            ReplaceOrder { client_order_id, ..replace_order(original, user_ref, total, price, time_in_force) };
+        let mut options = AppendageBuffer::new();
+        push_id_and_scale(&mut options, id, None);
+        let mut message = [0; MESSAGE_LENGTH_MAX];
+        let length = replace.encode(options.appendage(), &mut message);
         self.send(trader, &message[..length])?;
         Ok(self.traders[trader].take_user_ref())
     }
@@ -338,7 +380,7 @@ impl<D: Driver, C: TimeSource> Traders<D, C> {
         if self.client.send_capacity(trader) < message.len() {
             return Err(SendError::Full { session: trader }.into());
         }
-        self.traders[trader].handle_request(message)?;
+        self.traders[trader].handle_request(message, now_ns)?;
         Ok(self.client.send(trader, message, now_ns)?)
     }
 
@@ -355,10 +397,14 @@ impl<D: Driver, C: TimeSource> Traders<D, C> {
         }
     }
 
-    /// Resends requests in doubt until the send buffer is full.
-    fn resend(&mut self, trader: usize) {
+    /// Reports the orders in doubt that are not resent, and resends the other requests until the send buffer is full.
+    fn resend(&mut self, trader: usize, observe: &mut dyn FnMut(usize, &Change)) {
         let now_ns = self.client.now_ns();
-        while let Some(message) = self.traders[trader].next_resend() {
+        loop {
+            while let Some(change) = self.traders[trader].poll_unanswered(now_ns) {
+                observe(trader, &change);
+            }
+            let Some(message) = self.traders[trader].next_resend() else { return };
             if self.client.send(trader, message, now_ns).is_err() {
                 return;
             }

@@ -34,7 +34,6 @@ mod operator;
 pub mod orders;
 mod output;
 mod registry;
-mod searches;
 mod server;
 pub mod session;
 mod shared;

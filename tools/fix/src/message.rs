@@ -47,6 +47,7 @@ pub mod tag {
     pub const REF_MSG_TYPE: u32 = 372;
     pub const SESSION_REJECT_REASON: u32 = 373;
     pub const PASSWORD: u32 = 554;
+    pub const NEXT_EXPECTED_MSG_SEQ_NUM: u32 = 789;
 }
 
 /// What the front of a byte stream holds.

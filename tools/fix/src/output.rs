@@ -22,6 +22,8 @@ pub struct Output<'a> {
     pub waited_ns: u64,
     /// Reports get PossResend (97).
     pub is_possible_resend: bool,
+    /// ExecutionReports other than trades and trade cancels are omitted.
+    pub sends_only_fills: bool,
 }
 
 impl Output<'_> {

@@ -6,7 +6,6 @@ use crate::connection::{self, Admission, Admissions, CLOSE_TIMEOUT};
 use crate::metrics::{self, Metrics};
 use crate::operator::Operator;
 use crate::registry::Registry;
-use crate::searches::Searches;
 use crate::session::Settings;
 use crate::shared::Shared;
 use axum::Router;
@@ -94,7 +93,6 @@ impl Server {
             },
             gateways: Gateways::new(gateways, config.proxy_source),
             config,
-            searches: Searches::default(),
             tls,
             registry,
             connected: ConnectedSessions::default(),

@@ -4,7 +4,6 @@ use crate::config::Config;
 use crate::connected::ConnectedSessions;
 use crate::metrics::Metrics;
 use crate::registry::Registry;
-use crate::searches::Searches;
 use crate::session::Settings;
 use crate::time::{Now, SECOND_NS};
 use lockstep_service::tls::TlsAcceptor;
@@ -16,7 +15,6 @@ pub struct Shared {
     pub config: Config,
     pub settings: Settings,
     pub gateways: Gateways,
-    pub searches: Searches,
     pub tls: Option<TlsAcceptor>,
     pub registry: Registry,
     pub connected: ConnectedSessions,

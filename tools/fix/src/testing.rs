@@ -129,6 +129,7 @@ impl Harness {
             partition: self.partition,
             waited_ns: 0,
             is_possible_resend: false,
+            sends_only_fills: false,
         }
     }
 

@@ -1,27 +1,32 @@
 //! Logs in to the venue on a client's behalf.
 
 use crate::bridge::{Accepted, LoginOutcome, LoginTarget, Position, Venue};
+use crate::orders::OpenOrder;
 use crate::shared::Shared;
-use jiff::ToSpan;
-use jiff::civil::Date;
-use lockstep_record::SessionName;
+use lockstep_client::request::{REQUEST_LENGTH_MAX, encode_open_orders_query};
+use lockstep_record::event::RestatementMark;
 use lockstep_translator::Input;
 use lockstep_translator::login::{
     CURRENT_SESSION, Connection, LoginError, Principal, Rejection, Route, WrongPartition,
 };
-use lockstep_wire::soup::ServerInput;
+use lockstep_wire::ouch::{OptionTag, Outbound};
+use lockstep_wire::soup::{RETAINED_SESSIONS_MAX, ServerInput};
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::net::TcpStream;
 
-/// For how many days before the current trading session the oldest retained one is searched.
-const DAYS_RETAINED_MAX: i32 = 31;
+/// The venue limits restatements, and a login asks for one this often before it continues without.
+const RESTATEMENT_ATTEMPTS: usize = 20;
+const RESTATEMENT_BACKOFF: Duration = Duration::from_millis(50);
+
 /// An OUCH connection, with the bytes that have followed Login Accepted.
 #[derive(Debug)]
 pub struct Upstream {
     pub socket: TcpStream,
     pub input: Input,
-    /// While an earlier trading session is read, a connection to the current one. It delays cancel-on-disconnect.
+    /// While an earlier trading session is read, a connection to the current one. It takes the requests, and delays
+    /// cancel-on-disconnect.
     pub current: Option<TcpStream>,
 }
 
@@ -53,17 +58,27 @@ impl Attempt<'_> {
     async fn run(self, target: LoginTarget) -> io::Result<Result<Login, WrongPartition>> {
         let first = match target {
             LoginTarget::PasswordCheck => self.route.open(CURRENT_SESSION, u64::MAX).await?,
-            LoginTarget::Stream { .. } => self.route.open_again(CURRENT_SESSION, 0).await?,
+            LoginTarget::Stream { .. } | LoginTarget::NextDay { .. } => {
+                self.route.open_again(CURRENT_SESSION, 0).await?
+            }
         };
         if matches!(first, Err(Rejection::NotAuthorized)) {
             return Ok(Ok((LoginOutcome::NotAuthorized, None)));
         }
-        let LoginTarget::Stream { position, symbol } = target else {
-            return Ok(Ok((LoginOutcome::NotAvailable, None)));
+        let (position, symbol) = match target {
+            LoginTarget::Stream { position, symbol } => (position, symbol),
+            LoginTarget::NextDay { position } if first.is_ok() => (position, None),
+            LoginTarget::NextDay { .. } | LoginTarget::PasswordCheck => {
+                return Ok(Ok((LoginOutcome::NotAvailable, None)));
+            }
         };
         let mut first = first.ok();
         let mut venue = None;
+        let mut open_orders = Vec::new();
         if let Some(first) = &mut first {
+            if !matches!(position, Position::At { .. }) {
+                open_orders = read_open_orders(first).await?;
+            }
             let response = first.query(symbol).await?;
             if let Err(wrong) = response.check_partition(self.shared.config.partition) {
                 return Ok(Err(wrong));
@@ -76,45 +91,87 @@ impl Attempt<'_> {
                 scale: response.scale,
             });
         }
-        let Some(Connection { socket, input, soup, session }) = self.resume(position, venue).await? else {
+        let mut is_oldest_retained = false;
+        let mut connection = self.resume(position, venue).await?;
+        // Only an open trading day shows why a stream does not continue.
+        if connection.is_none() && (venue.is_some() || !matches!(position, Position::At { .. })) {
+            let retained = self.route.retained_sessions().await?;
+            connection = self.open_first_after(position, &retained, venue).await?;
+            let oldest = retained.first().filter(|_| retained.len() < RETAINED_SESSIONS_MAX);
+            is_oldest_retained = connection.as_ref().is_some_and(|it| oldest == Some(&it.session));
+        }
+        let Some(Connection { socket, input, soup, session }) = connection else {
             return Ok(Ok((LoginOutcome::NotAvailable, None)));
         };
         let current = first.filter(|first| first.session != session).map(|first| first.socket);
-        Ok(Ok((LoginOutcome::Accepted(Accepted { soup, session, venue }), Some(Upstream { socket, input, current }))))
+        let accepted = Accepted { soup, session, venue, is_oldest_retained, open_orders };
+        Ok(Ok((LoginOutcome::Accepted(accepted), Some(Upstream { socket, input, current }))))
     }
 
-    /// Opens the stream at `position`, or else at the next retained message.
+    /// Opens the stream at `position`, or else at the next retained message of that trading session.
     async fn resume(&self, position: Position, venue: Option<Venue>) -> io::Result<Option<Connection>> {
-        let mut last = None;
-        if let Position::At { session, number, checksum, .. } = position {
-            let from = number - u64::from(checksum.is_some());
-            if let Some(mut connection) = self.route.open_retained(session, from).await? {
-                // The current stream has no End of Session that would end the wait for a message.
-                let is_beyond = venue.is_some_and(|venue| venue.session == session && venue.next_number <= from);
-                if let Some(checksum) = checksum.filter(|_| connection.soup.next_number().0 == from && !is_beyond) {
-                    skip_if_equal(&mut connection, checksum).await?;
-                }
-                // Only an open trading day shows why a stream does not continue.
-                return Ok((venue.is_some() || connection.soup.next_number().0 == number).then_some(connection));
-            }
-            last = SessionName::parse(&session).map(SessionName::order);
+        let Position::At { session, number, checksum, .. } = position else { return Ok(None) };
+        let from = number - u64::from(checksum.is_some());
+        let Some(mut connection) = self.route.open_retained(session, from).await? else { return Ok(None) };
+        // The current stream has no End of Session that would end the wait for a message.
+        let is_beyond = venue.is_some_and(|venue| venue.session == session && venue.next_number <= from);
+        if let Some(checksum) = checksum.filter(|_| connection.soup.next_number().0 == from && !is_beyond) {
+            skip_if_equal(&mut connection, checksum).await?;
         }
-        let Some(current) = venue.map(|venue| venue.session) else { return Ok(None) };
-        let user = self.route.client.login.user.as_bytes();
-        let searched =
-            self.shared.searches.lock().get(user).and_then(|name| SessionName::parse(name)).map(SessionName::order);
-        let is_later = |name: &[u8; 10]| SessionName::parse(name).map(SessionName::order) > last.max(searched);
-        let mut found = None;
-        for session in earlier_sessions(current).into_iter().filter(is_later).chain([current]) {
-            found = self.route.open_retained(session, 1).await?;
-            if found.is_some() {
-                break;
-            }
-            self.shared.searches.lock().insert(user.to_vec(), session);
-        }
-        self.shared.searches.lock().remove(user);
-        Ok(found)
+        Ok((venue.is_some() || connection.soup.next_number().0 == number).then_some(connection))
     }
+
+    /// Opens the first readable trading session after that of `position`. The current one is tried last.
+    async fn open_first_after(
+        &self,
+        position: Position,
+        retained: &[[u8; 10]],
+        venue: Option<Venue>,
+    ) -> io::Result<Option<Connection>> {
+        let current = venue.map(|venue| venue.session);
+        // Names sort in the order in which their sessions began.
+        let is_later = |name: &[u8; 10]| match position {
+            Position::At { session, .. } => name.trim_ascii() > session.trim_ascii(),
+            Position::Unknown | Position::Lost => true,
+        };
+        let earlier = Vec::from_iter(retained.iter().copied().filter(|name| is_later(name) && Some(*name) != current));
+        for session in earlier.into_iter().chain(current) {
+            if let Some(connection) = self.route.open_retained(session, 1).await? {
+                return Ok(Some(connection));
+            }
+        }
+        Ok(None)
+    }
+}
+
+/// Has the open orders restated on a connection that gets only new messages. Returns none if the venue keeps refusing.
+async fn read_open_orders(connection: &mut Connection) -> io::Result<Vec<OpenOrder>> {
+    let mut query = [0; REQUEST_LENGTH_MAX];
+    let length = encode_open_orders_query(&mut query);
+    for _ in 0..RESTATEMENT_ATTEMPTS {
+        connection.send(&query[..length]).await?;
+        let mut orders: Option<Vec<OpenOrder>> = None;
+        let end = connection.read_until(|input| {
+            let ServerInput::Sequenced { payload, .. } = input else { return None };
+            let message = Outbound::parse(payload).ok()?;
+            let is = |mark: RestatementMark| message.appendage().value(OptionTag::OPEN_ORDERS) == Some(mark as u8);
+            match (&message, &mut orders) {
+                (Outbound::OpenOrder(order), Some(orders)) => orders.push(OpenOrder::new(order)),
+                _ if is(RestatementMark::Begin) => orders = Some(Vec::new()),
+                // Before the beginning, an end is that of an earlier connection's restatement.
+                (_, Some(_)) if is(RestatementMark::End) => return Some(()),
+                _ if is(RestatementMark::Limited) => return Some(()),
+                _ => {}
+            }
+            None
+        });
+        end.await?;
+        if let Some(orders) = orders {
+            return Ok(orders);
+        }
+        tokio::time::sleep(RESTATEMENT_BACKOFF).await;
+    }
+    Ok(Vec::new())
 }
 
 /// Consumes the next message only if it has this checksum. Otherwise the stream seems to begin one message too
@@ -133,33 +190,5 @@ async fn skip_if_equal(connection: &mut Connection, checksum: u32) -> io::Result
             Some(_) => return Ok(()),
             None => connection.advance(consumed).await?,
         }
-    }
-}
-
-/// The name of the first trading session of each recent date, oldest first. The venue announces the session after a
-/// given one, but not its oldest.
-fn earlier_sessions(current: [u8; 10]) -> Vec<[u8; 10]> {
-    let Some(name) = SessionName::parse(&current) else { return Vec::new() };
-    let Ok(today) = name.date.to_string().parse::<Date>() else { return Vec::new() };
-    let days = (0..=DAYS_RETAINED_MAX).rev().filter_map(|days| today.checked_sub(days.days()).ok());
-    let names = days.filter_map(|day| {
-        let date = day.year() as u32 * 10_000 + day.month() as u32 * 100 + day.day() as u32;
-        match name.timeline {
-            0 => format!("{date:>10}").as_bytes().try_into().ok(),
-            timeline => Some(SessionName::following(&CURRENT_SESSION, date, timeline)),
-        }
-    });
-    names.filter(|name| *name != current).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn search_for_the_oldest_session_tries_each_date_on_the_current_timeline() {
-        let names = earlier_sessions(*b" 20260202B");
-        assert_eq!([names[0], names[30], names[31]], [*b"  20260102", *b"  20260201", *b"  20260202"]);
-        assert_eq!(earlier_sessions(*b"BZY00K7Q2X").last(), Some(b"BZX00K7Q2X"));
     }
 }

@@ -8,6 +8,7 @@ pub mod terms;
 
 pub use input::Input;
 
+use lockstep_record::ClientOrderId;
 use sha2::{Digest, Sha256};
 
 /// The ClOrdID for a client's order id: the text itself if it fits, else `#` and 78 bits of its SHA-256. The log has
@@ -23,4 +24,10 @@ pub fn wire_client_id(text: &str) -> [u8; 14] {
         wire[1..].copy_from_slice(&hash[..13]);
     }
     wire
+}
+
+/// The option LongClOrdID for a client's order id of at most 64 bytes. An id needs none if its ClOrdID is the text
+/// itself, and cannot be taken for a hash.
+pub fn long_client_id(text: &str, wire: &[u8; 14]) -> ClientOrderId {
+    if wire.starts_with(b"#") { ClientOrderId::new(text).unwrap_or_default() } else { ClientOrderId::NONE }
 }

@@ -7,8 +7,8 @@ use lockstep_service::clock::Now;
 use lockstep_wire::ouch::outbound::SessionTerms;
 use lockstep_wire::ouch::{INBOUND_LENGTH_MAX, OptionTag, Outbound};
 use lockstep_wire::soup::{
-    ClientSession, ClientTiming, FRAME_HEADER_LENGTH, LOGIN_REQUEST_FRAME_LENGTH, Login, PermanentRefusal, ServerInput,
-    encode_unsequenced,
+    ClientSession, ClientTiming, FRAME_HEADER_LENGTH, LOGIN_REQUEST_FRAME_LENGTH, Login, PermanentRefusal,
+    RETAINED_SESSIONS, RetainedSession, ServerInput, encode_unsequenced,
 };
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -87,7 +87,12 @@ pub struct Connection {
 pub enum Rejection {
     NotAuthorized,
     NotAvailable,
-    Trimmed { session: [u8; 10], first_available: u64 },
+    Trimmed {
+        session: [u8; 10],
+        first_available: u64,
+    },
+    /// The answer to [`RETAINED_SESSIONS`].
+    Retained(Vec<[u8; 10]>),
 }
 
 /// The response to [`Connection::query`].
@@ -152,12 +157,22 @@ impl Gateways {
 }
 
 impl Route {
+    /// The trading sessions that the user can read, oldest first. It is empty if the node is of release 0.3.0. The
+    /// user's connection is not affected.
+    pub async fn retained_sessions(&self) -> io::Result<Vec<[u8; 10]>> {
+        match self.open_again(RETAINED_SESSIONS, 1).await? {
+            Err(Rejection::Retained(names)) => Ok(names),
+            Err(Rejection::NotAuthorized) => Err(io::Error::other("the password has just changed")),
+            _ => Ok(Vec::new()),
+        }
+    }
+
     /// Begins later if the message has been trimmed.
     pub async fn open_retained(&self, mut session: [u8; 10], mut number: u64) -> io::Result<Option<Connection>> {
         loop {
             match self.open_again(session, number).await? {
                 Ok(connection) => return Ok(Some(connection)),
-                Err(Rejection::NotAvailable) => return Ok(None),
+                Err(Rejection::NotAvailable | Rejection::Retained(_)) => return Ok(None),
                 Err(Rejection::NotAuthorized) => return Err(io::Error::other("the password has just changed")),
                 Err(Rejection::Trimmed { session: name, first_available }) => {
                     session = name;
@@ -197,17 +212,23 @@ impl Route {
 
         let mut connection = Connection { socket, input: Input::default(), soup, session };
         let mut debug = None;
+        let mut retained = Vec::new();
         let answer = connection.read_until(|input| match input {
             ServerInput::LoginAccepted { session, .. } => Some(Ok(session)),
             ServerInput::LoginRejected(code) => Some(Err(code)),
             ServerInput::Debug(text) => {
-                debug = Some(text.escape_ascii().to_string());
+                let text = text.escape_ascii().to_string();
+                match RetainedSession::parse(&text) {
+                    Some(RetainedSession(name)) => retained.push(name),
+                    None => debug = Some(text),
+                }
                 None
             }
             _ => None,
         });
         match answer.await {
             Ok(Ok(session)) => Ok(Ok(Connection { session, ..connection })),
+            Ok(Err(_)) if debug.is_none() && !retained.is_empty() => Ok(Err(Rejection::Retained(retained))),
             Ok(Err(code)) => rejection(code, debug).map(Err),
             Err(error) => Err(debug.map_or(error, io::Error::other)),
         }
@@ -229,9 +250,7 @@ impl Connection {
     pub async fn query(&mut self, symbol: Option<[u8; 8]>) -> io::Result<QueryResponse> {
         let mut query = [0; INBOUND_LENGTH_MAX];
         let length = encode_query(symbol.as_ref().map(|symbol| &symbol[..]), true, &mut query);
-        let mut packet = [0; FRAME_HEADER_LENGTH + INBOUND_LENGTH_MAX];
-        let length = encode_unsequenced(&query[..length], &mut packet);
-        self.socket.write_all(&packet[..length]).await?;
+        self.send(&query[..length]).await?;
         let mut response = QueryResponse::default();
         self.read_until(|input| {
             let ServerInput::Sequenced { number, payload } = input else { return None };
@@ -247,6 +266,13 @@ impl Connection {
             None
         })
         .await
+    }
+
+    /// Sends one OUCH request.
+    pub async fn send(&mut self, request: &[u8]) -> io::Result<()> {
+        let mut packet = [0; FRAME_HEADER_LENGTH + INBOUND_LENGTH_MAX];
+        let length = encode_unsequenced(request, &mut packet);
+        self.socket.write_all(&packet[..length]).await
     }
 
     /// Consumes packets until `handle` returns a result.

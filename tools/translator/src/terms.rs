@@ -60,6 +60,9 @@ pub struct Instructions {
     /// CashOrderQty, in the units of [`Amount`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cash: Option<u128>,
+    /// The OUCH letter of its own self-trade prevention mode.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub self_trade: Option<u8>,
 }
 
 /// Writes an Account Query for the Trading Terms of a symbol or name of at most [`NAME_LENGTH_MAX`] bytes, for the
@@ -146,6 +149,7 @@ impl Instructions {
             min_quantity,
             is_post_only: options.value(OptionTag::POST_ONLY) == Some(b'P'),
             cash: options.value::<Amount>(OptionTag::CASH_ORDER_QUANTITY).map(|amount| amount.0),
+            self_trade: options.value(OptionTag::SELF_TRADE_PREVENTION),
         }
     }
 
@@ -167,7 +171,7 @@ impl Instructions {
     }
 
     /// A FIX replace states the whole order, but an OUCH replace inherits the options that it omits. So it omits none
-    /// of those.
+    /// of those, except the self-trade prevention mode, for which OUCH has no value that means "the session's".
     pub fn options(&self, is_replace: bool) -> AppendageBuffer {
         let mut options = AppendageBuffer::new();
         if self.min_quantity != 0 {
@@ -190,6 +194,12 @@ impl Instructions {
         }
         if let Some(at) = self.expire_ns {
             push(&mut options, OptionTag::EXPIRE_DATE_TIME, at);
+        }
+        if let Some(mode) = self.self_trade {
+            push(&mut options, OptionTag::SELF_TRADE_PREVENTION, mode);
+        }
+        if is_replace {
+            push(&mut options, OptionTag::KEEP_PRIORITY, b'Y');
         }
         options
     }

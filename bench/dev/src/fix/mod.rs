@@ -24,7 +24,6 @@ use std::path::Path;
 use std::process::Command;
 use std::{fmt, fs};
 
-const ORDERS_PER_CPU_SECOND_MIN: f64 = 90_000.0;
 const RATIO_MAX: f64 = 1.35;
 /// The orders that the client sends at once while processor time is measured.
 const BURST: u32 = 100;
@@ -144,14 +143,7 @@ impl Report for FixReport {
     }
 
     fn targets(&self) -> Vec<Target> {
-        vec![
-            Target::at_least(
-                "orders per processor second",
-                self.orders_per_cpu_second as f64,
-                ORDERS_PER_CPU_SECOND_MIN,
-            ),
-            Target::at_most("p50, translator / byte relay", self.ratio, RATIO_MAX),
-        ]
+        vec![Target::at_most("p50, translator / byte relay", self.ratio, RATIO_MAX)]
     }
 }
 

@@ -23,7 +23,11 @@ impl AcknowledgedLevels {
                 self.add(order);
             }
             Change::Reduced { order, by, .. } => self.take(order, *by),
-            Change::Refused { .. } | Change::Cleared | Change::None => {}
+            Change::Refused { .. }
+            | Change::NotExecuted { .. }
+            | Change::Unknown { .. }
+            | Change::Cleared
+            | Change::None => {}
         }
     }
 

@@ -132,13 +132,10 @@ impl Market {
     fn take(&mut self, symbol: [u8; 8], price: i64, is_buy: bool) -> Result<(), RequestError> {
         let takers = self.traders.traders().len() as u64 - MAKERS;
         let taker = MAKERS + self.random.below(takers);
-        let mut order = NewOrder {
-            side: if is_buy { Side::Buy } else { Side::Sell },
-            quantity: (1 + self.random.below(20) as u32) * LOT,
-            symbol,
-            price: Price(price),
-            time_in_force: TimeInForce::Ioc,
-        };
+        let side = if is_buy { Side::Buy } else { Side::Sell };
+        let quantity = (1 + self.random.below(20) as u32) * LOT;
+        let mut order =
+            NewOrder { time_in_force: TimeInForce::Ioc, ..NewOrder::day(side, quantity, symbol, Price(price)) };
         // A few mistakes, so that the console has rejects to show.
         match self.random.below(100) {
             0 | 1 => order.quantity += ORDER_QUANTITY_MAX,

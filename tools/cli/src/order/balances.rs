@@ -1,6 +1,6 @@
 //! `lockstep order balances`: the balances of the session's firm, from an Account Query.
 
-use super::link::Link;
+use super::link::{Link, Origin};
 use super::{encoded, is_response_on, reply::asset_text};
 use lockstep_client::request::encode_balances_query;
 use lockstep_record::Amount;
@@ -38,7 +38,11 @@ pub fn show(link: &mut Link, as_json: bool) -> Result<(), Fatal> {
     let mut rows = Vec::new();
     loop {
         let mut is_withheld = false;
-        link.exchange(&[encoded(encode_balances_query)], |response| {
+        link.exchange(&[encoded(encode_balances_query)], |response, origin| {
+            if origin == Origin::Replay {
+                rows.clear();
+                return false;
+            }
             if let Outbound::Balance(balance) = response {
                 rows.push(Row::new(&balance.values()));
             }

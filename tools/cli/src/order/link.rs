@@ -1,10 +1,14 @@
 //! The blocking connection of `lockstep order`. It follows the leader, and resends after a failover.
+//!
+//! The first login requests only new messages. A later one replays those in between, which may answer another
+//! connection of the same user.
 
-use lockstep_client::{Client, Clock, Listener, SessionEnd};
+use lockstep_client::{Client, Clock, Listener, Marker, SessionEnd, TraderLimits, random_seed};
 use lockstep_net::{AnyDriver, DriverKind, Limits};
 use lockstep_record::StreamNumber;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_wire::ouch::Outbound;
+use lockstep_wire::ouch::inbound::EnterOrder;
 use lockstep_wire::soup::Login;
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -21,20 +25,36 @@ pub struct Link {
     deadline: Instant,
 }
 
+/// Which connection's request a message can answer.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Origin {
+    This,
+    /// Any earlier one of the user. The requests are sent again after such messages.
+    Replay,
+}
+
 #[derive(Default)]
 struct Inbox {
-    messages: VecDeque<Vec<u8>>,
+    messages: VecDeque<(Vec<u8>, Origin)>,
     logins: u32,
+    /// Of the current connection, unless that is the first.
+    marker: Option<Marker>,
     end: Option<SessionEnd>,
 }
 
 impl Listener for Inbox {
     fn logged_in(&mut self, _: usize, _: StreamNumber) {
+        self.marker = (self.logins != 0).then(|| Marker::new(random_seed()));
         self.logins += 1;
     }
 
     fn response(&mut self, _: usize, _: StreamNumber, payload: &[u8], _: u64) {
-        self.messages.push_back(payload.to_vec());
+        let marker = self.marker.as_mut().filter(|marker| !marker.is_passed());
+        let origin = if marker.is_some() { Origin::Replay } else { Origin::This };
+        if let (Some(marker), Ok(message)) = (marker, Outbound::parse(payload)) {
+            marker.handle_response(&message);
+        }
+        self.messages.push_back((payload.to_vec(), origin));
     }
 
     fn ended(&mut self, _: usize, why: SessionEnd) {
@@ -56,33 +76,48 @@ impl Link {
         Ok(Self { client, inbox: Inbox::default(), deadline: Instant::now() + timeout })
     }
 
-    /// Sends the requests, again after each new login, and passes responses to `is_last` until it
-    /// returns true. The venue ignores an order whose UserRefNum it has seen.
+    /// Sends the requests, again after each new login, and passes responses to `is_last` until it returns true. An
+    /// order is not sent once it is stale. The venue ignores one whose UserRefNum it has seen.
     pub fn exchange(
         &mut self,
         requests: &[Vec<u8>],
-        mut is_last: impl FnMut(&Outbound<'_>) -> bool,
+        mut is_last: impl FnMut(&Outbound<'_>, Origin) -> bool,
     ) -> Result<(), Fatal> {
+        let stale_at = Instant::now() + TraderLimits::default().stale_after;
         let mut sent_after = 0;
         loop {
-            while let Some(payload) = self.inbox.messages.pop_front() {
+            while let Some((payload, origin)) = self.inbox.messages.pop_front() {
                 // A newer venue may send messages that this binary does not know.
-                if Outbound::parse(&payload).is_ok_and(|response| is_last(&response)) {
+                if Outbound::parse(&payload).is_ok_and(|response| is_last(&response, origin)) {
                     return Ok(());
                 }
             }
             if self.inbox.end.is_some() || Instant::now() >= self.deadline {
                 return Err(self.failure());
             }
-            if sent_after != self.inbox.logins && self.client.is_logged_in(SESSION) {
-                sent_after = self.inbox.logins;
-                for request in requests {
-                    let sent = self.client.send(SESSION, request, self.client.now_ns());
-                    sent.map_err(|e| Fatal::new(ExitCode::Io, e.to_string()))?;
+            if self.client.is_logged_in(SESSION) {
+                self.send_marker()?;
+                if sent_after != self.inbox.logins && self.inbox.marker.is_none_or(|marker| marker.is_passed()) {
+                    sent_after = self.inbox.logins;
+                    let is_wanted = |request: &&Vec<u8>| request[0] != EnterOrder::TYPE || Instant::now() < stale_at;
+                    requests.iter().filter(is_wanted).try_for_each(|request| self.send(request))?;
                 }
             }
             self.step();
         }
+    }
+
+    fn send_marker(&mut self) -> Result<(), Fatal> {
+        let mut query = [0; 8];
+        while let Some(length) = self.inbox.marker.as_mut().and_then(|marker| marker.next_query(&mut query)) {
+            self.send(&query[..length])?;
+        }
+        Ok(())
+    }
+
+    fn send(&mut self, request: &[u8]) -> Result<(), Fatal> {
+        let sent = self.client.send(SESSION, request, self.client.now_ns());
+        sent.map_err(|e| Fatal::new(ExitCode::Io, e.to_string()))
     }
 
     pub fn log_out(&mut self) {

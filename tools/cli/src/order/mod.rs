@@ -14,10 +14,10 @@ use crate::password;
 use crate::timeout::parse_timeout;
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use clap::{Args, Subcommand};
-use link::Link;
-use lockstep_client::CURRENT_SESSION;
-use lockstep_client::request::{TimeInForce, encode_cancel, encode_spend};
-use lockstep_record::{Amount, Price};
+use link::{Link, Origin};
+use lockstep_client::request::{TimeInForce, encode_cancel, push_id_and_scale, spend_order};
+use lockstep_client::{CURRENT_SESSION, random_seed};
+use lockstep_record::{Amount, ClientOrderId, Price};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::notation::{Decimal, utc};
 use lockstep_wire::ouch::inbound::{AccountQuery, EnterOrder};
@@ -128,7 +128,32 @@ fn parse_amount(text: &str) -> Result<Amount, String> {
 struct Prepared {
     terms: Terms,
     user_ref: u32,
+    /// The ClOrdID of a new order. It is random, so that no other login's order is taken for this one.
+    name: Option<String>,
     message: Vec<u8>,
+}
+
+impl Prepared {
+    /// Names an order, and states the scale of its units.
+    fn order(terms: Terms, order: EnterOrder, mut options: AppendageBuffer) -> Self {
+        let name = format!("order-{:08x}", random_seed() as u32);
+        let client_order_id = name.as_bytes().try_into().expect("14 characters");
+        push_id_and_scale(&mut options, &ClientOrderId::NONE, Some(terms.scale()));
+        let message = encoded(|out| EnterOrder { client_order_id, ..order }.encode(options.appendage(), out));
+        Self { terms, user_ref: order.user_ref_num, name: Some(name), message }
+    }
+
+    /// Whether the response gives this order's number to another request.
+    fn is_preempted_by(&self, response: &Outbound<'_>) -> bool {
+        let (number, name) = match response {
+            Outbound::Accepted(it) => (it.user_ref_num(), it.client_order_id()),
+            Outbound::Replaced(it) => (it.user_ref_num(), it.client_order_id()),
+            Outbound::Rejected(it) => (it.user_ref_num(), it.client_order_id()),
+            _ => return false,
+        };
+        let has_number = number == self.user_ref && response.appendage().user_ref_idx() == 0;
+        has_number && self.name.as_ref().is_some_and(|own| own.as_bytes() != name)
+    }
 }
 
 pub fn run(arguments: &OrderArguments) -> Result<(), Fatal> {
@@ -148,15 +173,23 @@ fn execute(arguments: &OrderArguments, link: &mut Link) -> Result<(), Fatal> {
         Request::List => return open::show(link, arguments.json),
         Request::Balances => return balances::show(link, arguments.json),
     };
-    let Prepared { terms, user_ref, message } =
-        prepared.map_err(|why| Fatal::new(why.code, format!("{}; nothing was sent", why.message)))?;
+    let prepared = prepared.map_err(|why| Fatal::new(why.code, format!("{}; nothing was sent", why.message)))?;
+    let user_ref = prepared.user_ref;
     let barrier = query(OptionTag::USER_REF_IDX, &[BARRIER_CHANNEL]);
     let mut replies = Vec::new();
-    let sent = link.exchange(&[message, barrier], |response| {
-        replies.extend(Reply::of(response, user_ref, &terms));
-        is_response_on(BARRIER_CHANNEL, response)
+    let mut is_preempted = false;
+    let sent = link.exchange(&[prepared.message.clone(), barrier], |response, origin| {
+        is_preempted = prepared.is_preempted_by(response);
+        replies.extend(Reply::of(response, user_ref, &prepared.terms));
+        is_preempted || (origin == Origin::This && is_response_on(BARRIER_CHANNEL, response))
     });
-    reply::print(&replies, user_ref, &terms, arguments.json).map_err(|why| unknown(user_ref, &why))?;
+    if is_preempted {
+        return Err(failed(format!(
+            "the order was not executed: another login of this user has taken its number {user_ref}"
+        )));
+    }
+    let printed = reply::print(&replies, user_ref, prepared.name.as_deref(), &prepared.terms, arguments.json);
+    printed.map_err(|why| unknown(user_ref, &why))?;
     let is_cancel = matches!(arguments.request, Request::Cancel { .. });
     for reply in &replies {
         match reply {
@@ -170,14 +203,14 @@ fn execute(arguments: &OrderArguments, link: &mut Link) -> Result<(), Fatal> {
     Err(failed(if is_cancel {
         format!("order {user_ref} ended before the cancel arrived")
     } else {
-        format!("the venue ignored order {user_ref}, because its number was used already")
+        "the order was not executed: it was lost with a connection, and has become stale or lost its number".to_owned()
     }))
 }
 
 fn prepare_spend(amount: Amount, symbol: &str, link: &mut Link) -> Result<Prepared, Fatal> {
     let (terms, user_ref) = ask_terms_for_order(symbol, link)?;
-    let message = encoded(|out| encode_spend(user_ref, terms.symbol(), amount, out));
-    Ok(Prepared { terms, user_ref, message })
+    let (order, options) = spend_order(user_ref, terms.symbol(), amount);
+    Ok(Prepared::order(terms, order, options))
 }
 
 fn prepare_order(side: u8, order: &NewOrder, link: &mut Link) -> Result<Prepared, Fatal> {
@@ -198,19 +231,18 @@ fn prepare_order(side: u8, order: &NewOrder, link: &mut Link) -> Result<Prepared
         capacity: b'P',
         intermarket_sweep: b'N',
         cross_type: b'N',
-        client_order_id: *b"lockstep order",
+        client_order_id: [b' '; 14],
     };
-    let message = encoded(|out| message.encode(options.appendage(), out));
-    Ok(Prepared { terms, user_ref, message })
+    Ok(Prepared::order(terms, message, options))
 }
 
 /// Finds the order among the session's open ones, because only its instrument gives the scale of the replies.
 fn prepare_cancel(user_ref: u32, link: &mut Link) -> Result<Prepared, Fatal> {
-    let found = open::fetch(link)?.into_iter().find(|(channel, order)| *channel == 0 && order.user_ref_num == user_ref);
-    let (_, order) = found.ok_or_else(|| failed(format!("the session has no open order {user_ref}")))?;
+    let found = open::fetch(link)?.into_iter().find(|it| it.channel == 0 && it.order.user_ref_num == user_ref);
+    let order = found.ok_or_else(|| failed(format!("the session has no open order {user_ref}")))?.order;
     let (terms, _) = ask_terms(String::from_utf8_lossy(&order.symbol).trim_end(), link)?;
     let message = encoded(|out| encode_cancel(user_ref, 0, out));
-    Ok(Prepared { terms, user_ref, message })
+    Ok(Prepared { terms, user_ref, name: None, message })
 }
 
 /// Like [`ask_terms`], but the UserRefNum is usable.
@@ -232,7 +264,11 @@ fn ask_terms(name: &str, link: &mut Link) -> Result<(Terms, u32), Fatal> {
     let padded = format!("{name:32}").into_bytes();
     let mut terms = None;
     let mut next = 0;
-    link.exchange(&[query(OptionTag::INSTRUMENT, &padded)], |response| {
+    link.exchange(&[query(OptionTag::INSTRUMENT, &padded)], |response, origin| {
+        if origin == Origin::Replay {
+            terms = None;
+            return false;
+        }
         match response {
             Outbound::TradingTerms(message) => terms = Terms::new(message.values()),
             Outbound::AccountQueryResponse(message) => next = message.next_user_ref_num(),

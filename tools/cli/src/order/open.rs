@@ -1,6 +1,6 @@
 //! `lockstep order list`: the session's open orders, from a restatement.
 
-use super::link::Link;
+use super::link::{Link, Origin};
 use super::reply::time_in_force;
 use super::{ask_terms, encoded, failed};
 use lockstep_client::request::encode_open_orders_query;
@@ -14,13 +14,27 @@ use std::time::Duration;
 /// The pause before a query is repeated that the venue has refused, because it limits restatements.
 const BACKOFF: Duration = Duration::from_millis(100);
 
-/// The open orders, each with its channel.
-pub fn fetch(link: &mut Link) -> Result<Vec<(u8, OpenOrder)>, Fatal> {
+pub struct Listed {
+    pub channel: u8,
+    /// Its client order id.
+    name: String,
+    pub order: OpenOrder,
+}
+
+/// The open orders.
+pub fn fetch(link: &mut Link) -> Result<Vec<Listed>, Fatal> {
     loop {
         let mut orders = None;
-        link.exchange(&[encoded(encode_open_orders_query)], |response| {
+        link.exchange(&[encoded(encode_open_orders_query)], |response, origin| {
+            // A replayed restatement may be older than this command's last request. The query is sent again.
+            if origin == Origin::Replay {
+                orders = None;
+                return false;
+            }
             if let (Outbound::OpenOrder(order), Some(orders)) = (response, &mut orders) {
-                Vec::push(orders, (response.appendage().user_ref_idx(), order.values()));
+                let options = response.appendage();
+                let name = options.long_client_order_id().or(&order.client_order_id()).escape_ascii().to_string();
+                Vec::push(orders, Listed { channel: options.user_ref_idx(), name, order: order.values() });
             }
             match response.appendage().value::<u8>(OptionTag::OPEN_ORDERS) {
                 Some(b'B') => orders = Some(Vec::new()),
@@ -40,11 +54,11 @@ pub fn fetch(link: &mut Link) -> Result<Vec<(u8, OpenOrder)>, Fatal> {
 
 pub fn show(link: &mut Link, as_json: bool) -> Result<(), Fatal> {
     let mut orders = fetch(link)?;
-    orders.sort_by_key(|(channel, order)| (*channel, order.user_ref_num));
+    orders.sort_by_key(|it| (it.channel, it.order.user_ref_num));
     let mut terms = BTreeMap::new();
     let mut rows = Vec::new();
     let mut text = String::new();
-    for (channel, order) in orders {
+    for Listed { channel, name, order } in orders {
         let terms = match terms.entry(order.symbol) {
             Entry::Occupied(known) => known.into_mut(),
             Entry::Vacant(new) => {
@@ -66,6 +80,7 @@ pub fn show(link: &mut Link, as_json: bool) -> Result<(), Fatal> {
         rows.push(json!({
             "number": number, "channel": channel, "side": side, "symbol": symbol, "open": open, "executed": executed,
             "price": price, "time_in_force": time_in_force, "order_reference": order.order_reference.to_string(),
+            "client_order_id": name,
         }));
     }
     if as_json {

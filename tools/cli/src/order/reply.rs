@@ -115,7 +115,8 @@ impl Reply {
     }
 }
 
-pub fn print(replies: &[Reply], user_ref: u32, terms: &Terms, as_json: bool) -> Result<(), Fatal> {
+/// `name` is the ClOrdID of a new order.
+pub fn print(replies: &[Reply], user_ref: u32, name: Option<&str>, terms: &Terms, as_json: bool) -> Result<(), Fatal> {
     if terms.cancels_on_disconnect() {
         crate::output::print_error(
             "lockstep: the session has cancel-on-disconnect: all its open orders are cancelled as this command exits",
@@ -125,6 +126,7 @@ pub fn print(replies: &[Reply], user_ref: u32, terms: &Terms, as_json: bool) -> 
     if as_json {
         let json = json!({
             "user_ref_num": user_ref,
+            "client_order_id": name,
             "symbol": symbol,
             "cancel_on_disconnect": terms.cancels_on_disconnect(),
             "replies": replies,

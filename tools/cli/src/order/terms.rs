@@ -22,6 +22,10 @@ impl Terms {
         self.message.symbol
     }
 
+    pub fn scale(&self) -> Scale {
+        self.scale
+    }
+
     /// The symbol as text that is safe for a terminal.
     pub fn symbol_text(&self) -> String {
         escaped(String::from_utf8_lossy(&self.message.symbol).trim_end()).into_owned()

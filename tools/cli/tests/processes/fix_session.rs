@@ -5,13 +5,14 @@ use crate::support::admin::good;
 use crate::support::fix::{Setup, Translator, assert_logout, buy, fixed_address, tls_client, tls_settings};
 use crate::support::fixture::{Fixture, LAYOUT, plan, stop_cleanly};
 use crate::support::process::{binary, run, shell, succeed};
-use crate::support::raw::{Raw, order};
+use crate::support::raw::{Packet, Raw, login_packet, order};
 use crate::support::wait::{TIMEOUT, wait_until};
 use crate::venue::VenueOptions;
 use lockstep_fix::testing::{Client, connect};
 use lockstep_record::Side;
 use lockstep_runtime::counters::CounterId;
 use lockstep_testkit::gateway::GatewayDir;
+use lockstep_wire::soup::{Login, RETAINED_SESSIONS};
 use rustix::net::{AddressFamily, SocketType};
 use std::fs;
 use std::io::{ErrorKind, Write};
@@ -83,14 +84,41 @@ fn logon_replaces_a_dead_connection() {
     backup.receive().assert_has("150=4");
 }
 
-/// Regression: a first logon needs 34 logins, and each attempt gave up at the venue's limit and began again.
+/// Regression: a first logon needs several logins, and each attempt gave up at the venue's limit and began again.
 #[test]
 fn throttled_logon_waits_for_the_venue() {
-    let more = format!("{}\n[logins]\nuser_logins_max = 16\nlogin_period = \"300ms\"", plan().more);
+    let more = format!("{}\n[logins]\nuser_logins_max = 2\nlogin_period = \"300ms\"", plan().more);
     let (fixture, venue) = Fixture::serving(VenueOptions { more, ..plan() });
     let translator = Translator::start_with(&fixture.directory.path, venue.address, "");
     Client::connect(translator.address, "T1").log_on(&fixture.directory.password).assert_has("35=A");
     wait_until("the throttled login", || fixture.counter(CounterId::LoginsLimited) > 0);
+}
+
+#[test]
+fn venue_lists_the_retained_sessions_without_superseding_a_login() {
+    let (fixture, venue) = Fixture::serving(plan());
+    let directory = &fixture.directory;
+    for _ in 0..2 {
+        good(directory, &["--yes", "close-day"]);
+        good(directory, &["reopen-day"]);
+    }
+    let mut trader = Raw::logged_in(venue.address, directory, 1, 0);
+    let list = |password: &str| {
+        let mut asking = Raw::connect(venue.address);
+        let login = Login::new("T1", password, 0).expect("a login");
+        asking.send(&login_packet(&Login { session: RETAINED_SESSIONS, ..login }));
+        asking.receive_until_closed()
+    };
+    let packets = list(&directory.password);
+    let [Packet::Debug(first), Packet::Debug(second), Packet::Debug(third), Packet::Rejected(b'S')] = &packets[..]
+    else {
+        panic!("{packets:?}");
+    };
+    assert!(first.starts_with("retained session 20"), "{first}");
+    assert_eq!([second, third], [&format!("{first}B"), &format!("{first}C")]);
+    assert_eq!(list("wrong"), [Packet::Rejected(b'A')]);
+    trader.message(&order(1, Side::Buy, 5_000));
+    trader.receive_for(b'A', 1);
 }
 
 /// Regression: a crash lost fills, and an order with a long ClOrdID came back under its hash.
@@ -131,10 +159,9 @@ fn translator_without_state_requires_a_reset_and_repeats_the_fills_of_earlier_se
 
     client.reconnect(setup.translator.address);
     client.log_on_with_reset(setup.password()).assert_has("35=A|34=1|141=Y");
-    client.receive().assert_has("97=Y|11=a|150=0");
     client.receive().assert_has(&format!("97=Y|11=a|150=F|31=1|17={}", fill.get(17).expect("an ExecID")));
     // This order's client has not asked for the instrument's scale.
-    client.receive().assert_has("97=Y|150=0|44=0.5");
+    client.receive().assert_has("150=D|44=0.5");
 }
 
 #[test]
@@ -147,10 +174,15 @@ fn session_follows_the_stream_through_a_close_another_login_and_data_loss() {
     absent.log_out();
     setup.sell();
     good(directory, &["--yes", "close-day"]);
-    assert_logout(&present.receive(), "no trading day is open");
-    good(directory, &["reopen-day"]);
     setup.log_on_again(&mut absent).assert_has("35=A|34=4");
     absent.receive().assert_has("35=8|11=a|150=F");
+    // Regression: the Logout followed the fill at once, so a client could not request what it had missed.
+    absent.send("35=2|7=2|16=2");
+    absent.receive().assert_has("34=2|43=Y|11=a|150=0");
+    present.send("35=D|11=closed|55=AAPL|54=1|38=100|40=2|44=1");
+    present.receive().assert_has("11=closed|150=8|103=2");
+    good(directory, &["reopen-day"]);
+    buy(&mut present, "open");
     buy(&mut absent, "b");
 
     let _direct = Raw::logged_in(setup.venue.address, directory, 2, 0);
@@ -228,7 +260,7 @@ fn state_does_not_follow_a_user_name_to_another_session() {
     client.reconnect(setup.translator.address);
     client.log_on_with_reset(setup.password()).assert_has("35=A");
     client.receive().assert_has("35=B");
-    client.receive().assert_has("150=0|11=own");
+    client.receive().assert_has("150=D|11=own");
 }
 
 #[test]

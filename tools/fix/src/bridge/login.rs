@@ -1,7 +1,7 @@
 //! What a login to the venue asks for, and what its result means for a user's state.
 
 use super::Position;
-use crate::orders::{Continuity, Stream};
+use crate::orders::{Continuity, OpenOrder, Stream};
 use lockstep_record::SessionName;
 use lockstep_wire::soup::ClientSession;
 
@@ -12,6 +12,8 @@ pub enum LoginTarget {
     PasswordCheck,
     /// The stream from `position`, or else from the next retained message. `symbol` asks for that instrument's scale.
     Stream { position: Position, symbol: Option<[u8; 8]> },
+    /// The same, but only if a trading day has opened.
+    NextDay { position: Position },
 }
 
 /// The result of a login.
@@ -33,6 +35,10 @@ pub struct Accepted {
     pub session: [u8; 10],
     /// `None` if no trading day is open.
     pub venue: Option<Venue>,
+    /// The venue has said that it retains no earlier trading session. A node of release 0.3.0 does not say.
+    pub is_oldest_retained: bool,
+    /// The orders that were open at the login. They are requested only for a user without state.
+    pub open_orders: Vec<OpenOrder>,
 }
 
 /// The venue's response to a query just before the login.
@@ -67,8 +73,10 @@ impl Accepted {
         let ids = session_id.zip(self.venue.and_then(|venue| venue.session_id));
         let continuity = match position {
             _ if ids.is_some_and(|(ours, theirs)| ours != theirs) => return None,
-            // The trading sessions of an earlier timeline cannot be found.
-            Position::Unknown if number == 1 && timeline(self.session) == 0 => Continuity::Resumed,
+            // A later timeline continues a trading session that is no longer retained.
+            Position::Unknown if number == 1 && self.is_oldest_retained && timeline(self.session) == 0 => {
+                Continuity::Resumed
+            }
             Position::Unknown | Position::Lost => Continuity::Gap,
             Position::At { session, number: expected, .. } if session == self.session && number == expected => {
                 Continuity::Resumed
@@ -80,6 +88,6 @@ impl Accepted {
             Position::At { .. } => ids.map(|_| Continuity::Gap)?,
         };
         let live_from = current.map_or(u64::MAX, |venue| venue.next_number);
-        Some(Stream { session: self.session, number, live_from, continuity })
+        Some(Stream { session: self.session, number, live_from, continuity, current: self.venue.map(|it| it.session) })
     }
 }

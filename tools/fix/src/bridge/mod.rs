@@ -9,6 +9,7 @@ mod translation;
 pub use login::{Accepted, LoginOutcome, LoginTarget, Venue};
 pub use translation::{Position, UserState};
 
+use crate::orders::Replay;
 use crate::session::{Logon, Session, Settings};
 use crate::time::{Now, SECOND_NS};
 use lockstep_record::PARTITION_SHIFT;
@@ -18,13 +19,21 @@ use translation::{Delay, Event, Translation};
 
 /// SoupBinTCP's idle timeout.
 const VENUE_TIMEOUT_NS: u64 = 15 * SECOND_NS;
-const NO_DAY: &str = "no trading day is open";
+/// How often a closed venue is asked whether a day has opened. Each attempt is a rejected login in its log.
+const OPENING_POLL_NS: u64 = 5 * SECOND_NS;
+/// The same while a request waits. It is the rate of logins that the venue allows by default.
+const OPENING_POLL_URGENT_NS: u64 = SECOND_NS / 2;
 
 /// The OUCH connection.
 #[derive(Debug)]
 enum Link {
     /// The next message needs the scale of `symbol`. A replay cannot ask for it, but a login can.
     LoggingIn { symbol: Option<[u8; 8]> },
+    /// No trading day was open at this monotonic time. The FIX session continues, so that the client can request the
+    /// reports that it has missed.
+    Closed { since_ns: u64, is_complete: bool },
+    /// A login asks whether that is still so.
+    Polling { is_complete: bool },
     Up {
         soup: ClientSession,
         received_ns: u64,
@@ -68,8 +77,14 @@ impl Bridge {
     pub fn wanted_login(&self) -> Option<LoginTarget> {
         match self.link {
             Link::LoggingIn { symbol } => Some(LoginTarget::Stream { position: self.translation.position, symbol }),
-            Link::Up { .. } => None,
+            Link::Polling { .. } => Some(LoginTarget::NextDay { position: self.translation.position }),
+            Link::Closed { .. } | Link::Up { .. } => None,
         }
+    }
+
+    /// Whether the OUCH connection of the last login is in use.
+    pub fn is_linked(&self) -> bool {
+        matches!(self.link, Link::Up { .. })
     }
 
     pub fn handle_login(&mut self, outcome: LoginOutcome, now: Now) {
@@ -81,7 +96,7 @@ impl Bridge {
             LoginOutcome::WrongPartition(found) => return self.refuse_partition(found, now),
             LoginOutcome::NotAuthorized => LoginOutcome::NOT_AUTHORIZED,
             LoginOutcome::Unreachable => LoginOutcome::UNREACHABLE,
-            LoginOutcome::NotAvailable => NO_DAY,
+            LoginOutcome::NotAvailable => return self.handle_no_stream(now),
         };
         self.session.sender.log_out(text, now);
     }
@@ -129,7 +144,14 @@ impl Bridge {
             self.handle_event(Event::Poll, now);
         }
         self.translation.delay.backlog_ns = backlog_ns;
-        self.session.handle_bytes(bytes, &mut self.translation, now)
+        let consumed = self.session.handle_bytes(bytes, &mut self.translation, now);
+        if let Link::Closed { since_ns, is_complete } = self.link {
+            let interval_ns = if self.translation.orders.has_held() { OPENING_POLL_URGENT_NS } else { OPENING_POLL_NS };
+            if now.monotonic_ns >= since_ns + interval_ns {
+                self.link = Link::Polling { is_complete };
+            }
+        }
+        consumed
     }
 
     /// SoupBinTCP packets that wait for the socket.
@@ -172,10 +194,14 @@ impl Bridge {
             // The next logon replaces the state.
             return self.session.sender.log_out("the venue no longer has this session's stream; log on again", now);
         };
-        let Accepted { soup, venue, .. } = accepted;
+        let Accepted { soup, venue, open_orders, .. } = accepted;
+        if !matches!(self.translation.position, Position::At { .. }) {
+            let end = venue.map(|venue| (venue.session, venue.next_number));
+            self.handle_event(Event::Replay(Replay::new(end, open_orders)), now);
+        }
         self.handle_event(Event::Login { stream, session_id: venue.and_then(|venue| venue.session_id) }, now);
         if let Link::LoggingIn { symbol: Some(symbol) } = self.link {
-            let Some(venue) = venue else { return self.session.sender.log_out(NO_DAY, now) };
+            let Some(venue) = venue else { return self.handle_no_stream(now) };
             self.handle_event(Event::Scale(symbol, venue.scale), now);
         }
         let current = venue.map(|venue| venue.session);
@@ -211,8 +237,23 @@ impl Bridge {
             // restatement reveals its fills.
             self.handle_event(Event::NextSession(next), now);
         } else {
-            self.session.sender.log_out(NO_DAY, now);
+            self.await_opening(is_closed, now);
         }
+    }
+
+    fn handle_no_stream(&mut self, now: Now) {
+        if let Link::Polling { is_complete } = self.link {
+            return self.await_opening(is_complete, now);
+        }
+        if matches!(self.translation.position, Position::At { .. }) {
+            self.handle_event(Event::Postponed, now);
+        }
+        self.await_opening(false, now);
+    }
+
+    fn await_opening(&mut self, is_complete: bool, now: Now) {
+        self.link = Link::Closed { since_ns: now.monotonic_ns, is_complete };
+        self.handle_event(Event::Closed { is_complete }, now);
     }
 
     fn refuse_partition(&mut self, found: u8, now: Now) {

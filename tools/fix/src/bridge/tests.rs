@@ -25,7 +25,7 @@ fn accepted(session: [u8; 10], number: u64, current: Option<[u8; 10]>) -> Accept
     let length = soup::encode_login_accepted(&session, number, &mut packet);
     soup.handle_bytes(&packet[..length], 0).unwrap();
     let venue = current.map(|session| Venue { session, next_number: 9, session_id: Some(1), scale: None });
-    Accepted { soup, session, venue }
+    Accepted { soup, session, venue, is_oldest_retained: true, open_orders: Vec::new() }
 }
 
 /// A bridge that has received message 1 of `DAY` and then these packets.
@@ -79,6 +79,7 @@ fn state_is_used_only_for_the_session_that_it_was_built_from() {
         (Position::Unknown, None, accepted(DAY, 1, Some(DAY)), Some(Resumed)),
         (Position::Unknown, None, accepted(DAY, 9, Some(DAY)), Some(Gap)),
         (Position::Unknown, None, accepted(recovered, 1, Some(recovered)), Some(Gap)),
+        (Position::Unknown, None, Accepted { is_oldest_retained: false, ..accepted(DAY, 1, Some(DAY)) }, Some(Gap)),
         (Position::Lost, None, accepted(DAY, 1, Some(DAY)), Some(Gap)),
     ] {
         let continuity = login.stream(position, session_id).map(|stream| stream.continuity);
@@ -92,7 +93,7 @@ fn end_of_session_leads_to_the_announced_session_and_never_supersedes_another_lo
     for (current, packets, expected) in [
         (Some(NEXT_DAY), &[END_OF_DAY, notice][..], "20260105B-1"),
         (Some(NEXT_DAY), &[END_OF_DAY], "20260106-1"),
-        (None, &[END_OF_DAY], NO_DAY),
+        (None, &[END_OF_DAY], "(None, None)"),
         (Some(DAY), &[END_OF_DAY], "20260105-3"),
         (Some(DAY), &[notice], "20260105-2"),
         (Some(DAY), &[], "another connection has logged in to the venue as this user"),

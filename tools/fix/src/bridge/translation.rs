@@ -6,7 +6,7 @@
 
 use crate::journal::{self, Kind};
 use crate::message::{Frame, Message, Reject, tag};
-use crate::orders::{Continuity, Orders, Stream};
+use crate::orders::{Continuity, Orders, Replay, Stream};
 use crate::output::Output;
 use crate::session::{Application, Logon, Sender, Session, SessionState, Settings};
 use crate::time::Now;
@@ -48,10 +48,20 @@ pub enum Position {
 }
 
 /// The inputs other than requests and responses.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Event {
     Logon,
-    Login { stream: Stream, session_id: Option<u32> },
+    Replay(Replay),
+    /// No trading day is open. `is_complete`: the stream was read up to the end of the last one.
+    Closed {
+        is_complete: bool,
+    },
+    /// The rest of the stream can be read only after the opening.
+    Postponed,
+    Login {
+        stream: Stream,
+        session_id: Option<u32>,
+    },
     Scale([u8; 8], Option<[u8; 2]>),
     NextSession([u8; 10]),
     Disconnect,
@@ -152,6 +162,12 @@ impl Translation {
                 self.orders.handle_disconnect();
                 self.orders.handle_logon();
             }
+            Event::Replay(replay) => self.orders.begin_replay(replay),
+            Event::Postponed => self.call(client, now, Orders::handle_postponed_stream),
+            Event::Closed { is_complete } => {
+                self.requests.clear();
+                self.call(client, now, |orders, out| orders.handle_closed_day(is_complete, out));
+            }
             Event::Login { stream, session_id } => {
                 if stream.continuity != Continuity::Resumed || !matches!(self.position, Position::At { .. }) {
                     self.position = Position::first(stream.session, stream.number);
@@ -213,6 +229,7 @@ impl Translation {
             partition: self.settings.partition,
             waited_ns: 0,
             is_possible_resend: false,
+            sends_only_fills: false,
         };
         call(&mut self.orders, out)
     }
@@ -227,6 +244,10 @@ impl Position {
 impl Application for Translation {
     fn is_ready(&self) -> bool {
         self.requests.len() < REQUESTS_BYTES_MAX && !self.orders.is_holding()
+    }
+
+    fn is_replaying(&self) -> bool {
+        self.orders.is_replaying()
     }
 
     fn has_unanswered(&self) -> bool {

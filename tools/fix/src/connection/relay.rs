@@ -3,7 +3,7 @@
 //! **Invariant:** nothing is written to a socket before the journal has what caused it.
 
 use super::{Authenticated, CLOSE_TIMEOUT, Socket, close};
-use crate::bridge::{Bridge, LoginOutcome};
+use crate::bridge::{Bridge, LoginOutcome, LoginTarget};
 use crate::connected::Connected;
 use crate::message::Frame;
 use crate::registry::Store;
@@ -115,7 +115,7 @@ impl Relay {
         let for_venue = bridge.take_last_requests();
         let close_upstream = async {
             if let Venue::Connected(upstream) = venue {
-                close(upstream.socket, &for_venue).await;
+                close(upstream.current.unwrap_or(upstream.socket), &for_venue).await;
             }
         };
         let session = &mut bridge.session;
@@ -200,7 +200,7 @@ impl Relay {
         let read = input.poll_read(socket, cx);
         let consumed = self.bridge.handle_venue_bytes(input.bytes(), now);
         input.consume(consumed);
-        if matches!(read, Poll::Ready(Ok(0) | Err(_))) && self.bridge.wanted_login().is_none() {
+        if matches!(read, Poll::Ready(Ok(0) | Err(_))) && self.bridge.is_linked() {
             self.bridge.handle_link_lost(now);
         }
         read.is_ready() || consumed > 0
@@ -231,7 +231,8 @@ impl Relay {
         let (Venue::Connected(upstream), requests @ [_, ..]) = (&mut self.venue, self.bridge.requests()) else {
             return false;
         };
-        let Poll::Ready(written) = Pin::new(&mut upstream.socket).poll_write(cx, requests) else {
+        let socket = upstream.current.as_mut().unwrap_or(&mut upstream.socket);
+        let Poll::Ready(written) = Pin::new(socket).poll_write(cx, requests) else {
             return false;
         };
         // After an error the requests are lost. The reading side ends the link, once it has seen any End of Session.
@@ -285,8 +286,8 @@ impl Relay {
         } else if self.takeover_ns.is_some_and(|at_ns| now.monotonic_ns >= at_ns) {
             self.bridge.session.sender.end("no answer to a TestRequest, and the user has logged on again");
         }
-        if let Venue::Connected(Upstream { current: Some(current), .. }) = &self.venue {
-            let _ = current.try_write(&CLIENT_HEARTBEAT);
+        if let Venue::Connected(Upstream { socket, current: Some(_), .. }) = &self.venue {
+            let _ = socket.try_write(&CLIENT_HEARTBEAT);
         }
         self.bridge.poll_timers(now);
         true
@@ -294,6 +295,10 @@ impl Relay {
 
     fn poll_login(&mut self, cx: &mut Context, now: Now) -> bool {
         let Some(target) = self.bridge.wanted_login().filter(|_| !self.has_ended()) else {
+            if !self.bridge.is_linked() && !self.has_ended() {
+                // The day is closed.
+                self.venue = Venue::Absent;
+            }
             return false;
         };
         if let Venue::LoggingIn(login) = &mut self.venue {
@@ -308,7 +313,9 @@ impl Relay {
             self.superseded = None;
             self.bridge.handle_login(outcome, now);
         } else {
-            self.shared.metrics.reconnects.inc();
+            if !matches!(target, LoginTarget::NextDay { .. }) {
+                self.shared.metrics.reconnects.inc();
+            }
             self.retire_upstream();
             let shared = Arc::clone(&self.shared);
             let client = self.client;

@@ -8,15 +8,14 @@ use super::table::{Key, Order, RETIRED_MAX, Status};
 use super::terms::{self, check_combination};
 use super::{Held, Orders, send, tag};
 use crate::Output;
-use lockstep_client::request::{encode_cancel, user_ref_after};
+use lockstep_client::request::{encode_cancel, push_id_and_scale, user_ref_after};
+use lockstep_record::{ClientOrderId, Scale};
 use lockstep_translator::terms::{NAME_LENGTH_MAX, Terms, push};
 use lockstep_wire::ouch::inbound::{CancelOrder, EnterOrder, MassCancel, ReplaceOrder};
 use lockstep_wire::ouch::{AppendageBuffer, OptionTag};
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 
-/// The longest ClOrdID that is accepted, in bytes.
-const ID_LENGTH_MAX: usize = 64;
 /// How many reports of a listing are sent at once.
 pub const LISTING_STEP: usize = 32;
 
@@ -95,7 +94,9 @@ impl Orders {
             cross_type: b'N',
             client_order_id: request.id.wire,
         };
-        send(out, |bytes| message.encode(instructions.options(false).appendage(), bytes));
+        let mut options = instructions.options(false);
+        push_id_and_scale(&mut options, &request.id.long(), Scale::from_bytes(scale));
+        send(out, |bytes| message.encode(options.appendage(), bytes));
         self.advance_number(out);
         self.table.insert(Order {
             id: request.id.clone(),
@@ -143,11 +144,11 @@ impl Orders {
         };
         check_first_attempt(held)?;
         check_combination(request, out.now.unix_ns)?;
-        let (quantity, instructions) = self.with_terms(held, &request.symbol, |terms| {
+        let ((quantity, instructions), scale) = self.with_terms(held, &request.symbol, |terms| {
             if (terms.symbol, request.side) != (order.symbol, order.side) {
                 return Err(Refusal::new(Reason::Other, "a replace cannot change Symbol or Side"));
             }
-            terms::convert(terms, request, order.executed)
+            Ok((terms::convert(terms, request, order.executed)?, terms.scale()))
         })?;
         if quantity <= order.executed {
             // It means "trade no more". A cancel has that effect also during a halt, and however late it is.
@@ -166,7 +167,9 @@ impl Orders {
             intermarket_sweep: b'N',
             client_order_id: request.id.wire,
         };
-        send(out, |bytes| message.encode(instructions.options(true).appendage(), bytes));
+        let mut options = instructions.options(true);
+        push_id_and_scale(&mut options, &request.id.long(), Some(scale));
+        send(out, |bytes| message.encode(options.appendage(), bytes));
         self.advance_number(out);
         self.table[key].name.clone_from(&request.symbol);
         self.table.begin_replace(key, message.user_ref_num, quantity, request.id.clone());
@@ -176,15 +179,7 @@ impl Orders {
     fn cancel(&mut self, original: &ClientId, id: &ClientId, out: &mut Output) -> Result<(), Stop> {
         let key = self.find_changeable(original, id)?;
         let order = &self.table[key];
-        let channel = (order.user_ref >> 32) as u8;
-        let number = order.user_ref as u32;
-        if channel == 0 {
-            send(out, |bytes| encode_cancel(number, 0, bytes));
-        } else {
-            let mut options = AppendageBuffer::new();
-            push(&mut options, OptionTag::USER_REF_IDX, channel);
-            send(out, |bytes| CancelOrder { user_ref_num: number, quantity: 0 }.encode(options.appendage(), bytes));
-        }
+        send_cancel(order.user_ref, out);
         // The outcome of the replace decides which of the two numbers is live. The venue ignores the other.
         if let Some((replacement @ 1.., _)) = order.replace {
             send(out, |bytes| encode_cancel(replacement, 0, bytes));
@@ -194,11 +189,16 @@ impl Orders {
     }
 
     fn mass_cancel(&mut self, held: &Held, request: &MassRequest, out: &mut Output) -> Result<(), Stop> {
-        // Unlike a cancel it names no order, so a late one would cancel orders that were entered after it.
         let id = ClientId::new(request.id.clone());
-        self.check_id(&id)?;
+        if !request.was_lost {
+            self.check_id(&id)?;
+        }
+        // It names no order, so it must not be moved behind orders that were entered after it. Its age alone is no
+        // obstacle, because the queue keeps the order of this client's requests.
         check_first_attempt(held)?;
-        check_age(held, out)?;
+        if request.is_from_earlier_logon && self.has_foreign_orders {
+            return refuse(Reason::Stale, "the user has entered orders elsewhere since this request; send it again");
+        }
         let symbol = self.symbol_in_scope(held, request)?.unwrap_or([b' '; 8]);
         let message = MassCancel { user_ref_num: self.unused_number()?, firm: [b' '; 4], symbol };
         let mut options = AppendageBuffer::new();
@@ -258,6 +258,17 @@ impl Orders {
             if is_last {
                 self.listing = None;
             }
+        }
+    }
+
+    /// Answers a request while no trading day is open. Only a status request needs no venue, if the table `is_current`.
+    pub(super) fn answer_while_closed(&mut self, request: &Request, is_current: bool, out: &mut Output) {
+        let result = match request {
+            Request::Status { id, request_id, .. } if is_current => self.report_status(id, request_id, out),
+            _ => refuse(Reason::Closed, "no trading day is open; send the request again after the opening"),
+        };
+        if let Err(Stop::Refused(refusal)) = result {
+            self.reject(request, &refusal, out);
         }
     }
 
@@ -350,8 +361,9 @@ impl Orders {
     }
 
     fn check_id(&self, id: &ClientId) -> Result<(), Stop> {
-        if id.text.len() > ID_LENGTH_MAX {
-            return refuse(Reason::Other, format!("ClOrdID has {} bytes; the limit is {ID_LENGTH_MAX}", id.text.len()));
+        if !id.has_valid_length() {
+            let text = format!("ClOrdID has {} bytes; the limit is {}", id.text.len(), ClientOrderId::LENGTH_MAX);
+            return refuse(Reason::Other, text);
         }
         if self.table.is_used(id) {
             return refuse(
@@ -371,6 +383,19 @@ impl Orders {
             0 => refuse(Reason::Other, "the session has used its last OUCH UserRefNum of this trading day"),
             number => Ok(number),
         }
+    }
+}
+
+/// Cancels the whole order with this UserRefIdx × 2^32 + UserRefNum.
+pub fn send_cancel(user_ref: u64, out: &mut Output) {
+    let channel = (user_ref >> 32) as u8;
+    let number = user_ref as u32;
+    if channel == 0 {
+        send(out, |bytes| encode_cancel(number, 0, bytes));
+    } else {
+        let mut options = AppendageBuffer::new();
+        push(&mut options, OptionTag::USER_REF_IDX, channel);
+        send(out, |bytes| CancelOrder { user_ref_num: number, quantity: 0 }.encode(options.appendage(), bytes));
     }
 }
 

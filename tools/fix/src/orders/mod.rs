@@ -6,12 +6,14 @@
 //! table     the session's orders            report      writes FIX reports
 //! echo      fields that reports repeat      recovery    gaps in the stream, and data loss
 //! exec_id   identifies a report             refusal     why a request is rejected
+//! replay    a user without state
 //! ```
 //! This file has the queue of requests, and the Account Queries for which they wait.
 //!
 //! **Invariant:** every request gets exactly one answer. OUCH is silent only about a request that was lost with its
-//! connection, and about a cancel or replace of an order that has ended. The first is rejected at the barrier after the
-//! next login, the second when the order ends.
+//! connection, and about a cancel or replace of an order that has ended. At the barrier after the next login, a lost
+//! cancel or mass cancel is sent again and any other lost request is rejected. The second kind is rejected when the
+//! order ends.
 //!
 //! **Invariant:** the state and the reports depend only on the calls and their UTC times, because the journal replays
 //! them.
@@ -22,6 +24,7 @@ mod exec_id;
 mod forward;
 mod recovery;
 mod refusal;
+mod replay;
 mod report;
 mod request;
 mod responses;
@@ -33,6 +36,7 @@ mod tests;
 mod used_ids;
 
 pub use lockstep_translator::terms::encode_query;
+pub use replay::{OpenOrder, Replay};
 
 use crate::Output;
 use crate::journal::Kind;
@@ -40,13 +44,11 @@ use crate::message::{Message, Reject};
 use crate::time::{Now, SECOND_NS};
 use exec_id::ExecId;
 use forward::{Listing, Wait};
-use lockstep_client::request::{
-    REQUEST_LENGTH_MAX, encode_account_query, encode_channel_query, encode_open_orders_query,
-};
+use lockstep_client::request::{encode_account_query, encode_channel_query, encode_open_orders_query};
 use lockstep_record::event::RestatementMark;
 use lockstep_translator::terms::Terms;
-use lockstep_wire::ouch::OptionTag;
 use lockstep_wire::ouch::outbound::{AccountQueryResponseView, TradingTermsView};
+use lockstep_wire::ouch::{INBOUND_LENGTH_MAX, OptionTag};
 use report::Stamps;
 use request::{MassRequest, Request};
 use responses::{Replacement, Trade};
@@ -57,7 +59,7 @@ use table::Table;
 /// With this many requests waiting, the session stops reading.
 const HELD_MAX: usize = 4096;
 /// The pause before a restatement that the venue has refused is requested again.
-const RETRY_DELAY_NS: u64 = SECOND_NS;
+const RETRY_DELAY_NS: u64 = SECOND_NS / 10;
 
 /// The OUCH stream after a login.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -68,6 +70,9 @@ pub struct Stream {
     /// The number of the first message that can answer a request of this connection.
     pub live_from: u64,
     pub continuity: Continuity,
+    /// The trading session that is open, which may be a later one.
+    #[serde(default)]
+    pub current: Option<[u8; 10]>,
 }
 
 /// How a stream relates to the messages before it.
@@ -104,6 +109,16 @@ pub struct Orders {
     is_rewound: bool,
     /// The stream is replayed from before the FIX logon. Another translator may have reported those messages.
     is_catching_up: bool,
+    /// Until the first barrier of a user without state.
+    replay: Option<Replay>,
+    /// Until the next barrier: the client may have had answers that this state lacks.
+    is_stale: bool,
+    /// Until the next barrier: answers may have been among messages that cannot be read.
+    has_gap: bool,
+    /// Another client of the user has entered an order since the oldest unanswered mass cancel's FIX connection ended.
+    has_foreign_orders: bool,
+    /// The number after the last message of the trading session in `stamps`.
+    next_message: u64,
     /// Messages with lower numbers were sent before the last login.
     live_from: u64,
     /// The venue sends Session Terms, so it also reserves each symbol and name for the day (decision 0131).
@@ -152,6 +167,26 @@ struct Held {
     /// The venue has no instrument of the name that it uses.
     has_unknown_symbol: bool,
     may_be_repeated: bool,
+    /// It is a cancel that was sent during a [`Replay`].
+    #[serde(default)]
+    is_sent_early: bool,
+    /// It is from a stale state.
+    #[serde(default)]
+    may_be_answered: bool,
+}
+
+impl Held {
+    fn new(request: Request, since_ns: u64, terms_count: u64) -> Self {
+        Self {
+            request,
+            since_ns,
+            terms_count,
+            has_unknown_symbol: false,
+            may_be_repeated: false,
+            is_sent_early: false,
+            may_be_answered: false,
+        }
+    }
 }
 
 impl Orders {
@@ -159,12 +194,26 @@ impl Orders {
     pub fn handle_logon(&mut self) {
         self.is_catching_up = true;
         self.scales.clear();
+        let queued = self.held.iter_mut().filter_map(|held| match &mut held.request {
+            Request::MassCancel(request) => Some(request),
+            _ => None,
+        });
+        let mut has_waited_before = false;
+        for request in queued.chain(self.mass_cancels.iter_mut().map(|(_, request)| request)) {
+            has_waited_before |= std::mem::replace(&mut request.is_from_earlier_logon, true);
+        }
+        self.has_foreign_orders &= has_waited_before;
     }
 
     /// Call this if the state may be older than what the client and the venue have seen.
     pub fn handle_stale_state(&mut self) {
         self.needs_restatement = true;
-        self.held.iter_mut().for_each(|held| held.may_be_repeated = true);
+        self.is_stale = true;
+        for held in &mut self.held {
+            (held.may_be_repeated, held.may_be_answered) = (true, true);
+        }
+        self.listing = None;
+        self.phase = Phase::Login;
     }
 
     /// Call this for a state of release 0.2.0, which did not separate the day's ClOrdIDs from earlier ones.
@@ -176,8 +225,9 @@ impl Orders {
     pub fn handle_login(&mut self, stream: Stream, out: &mut Output) {
         let previous = self.stamps.set_session(stream.session);
         if previous != stream.session {
-            self.handle_next_session(previous, stream.session, out);
+            self.handle_next_session(previous, &stream, out);
         }
+        self.next_message = stream.number;
         match stream.continuity {
             Continuity::Resumed => {}
             Continuity::Gap => self.handle_gap(ExecId::Stream(stream.session, stream.number), out),
@@ -191,6 +241,22 @@ impl Orders {
         for channel in self.barrier_channels() {
             send(out, |bytes| encode_channel_query(channel, bytes));
         }
+        self.continue_replay(stream.current, out);
+    }
+
+    /// Call this whenever a login has shown that no trading day is open. `is_complete`: the stream was read up to the
+    /// end of the last day.
+    pub fn handle_closed_day(&mut self, is_complete: bool, out: &mut Output) {
+        self.phase = Phase::Login;
+        if is_complete {
+            self.replay = None;
+            self.reject_lost(out);
+        }
+        while let Some(held) = self.held.pop_front() {
+            out.is_possible_resend = held.may_be_answered;
+            self.answer_while_closed(&held.request, is_complete, out);
+        }
+        out.is_possible_resend = false;
     }
 
     /// Call this when the OUCH connection has ended. Requests then wait for the next login.
@@ -206,9 +272,12 @@ impl Orders {
         };
         out.client.record(Kind::Request, out.now, out.waited_ns, message.frame());
         let since_ns = out.now.unix_ns.saturating_sub(out.waited_ns.saturating_add(request::resend_delay_ns(message)));
-        let terms_count = self.terms_count;
         let may_be_repeated = out.client.may_be_repeated(message);
-        self.held.push_back(Held { request, since_ns, terms_count, has_unknown_symbol: false, may_be_repeated });
+        let mut held = Held { may_be_repeated, ..Held::new(request, since_ns, self.terms_count) };
+        if let (Some(replay), Phase::Barrier { .. }) = (&self.replay, &self.phase) {
+            replay.cancel_early(&mut held, out);
+        }
+        self.held.push_back(held);
         self.forward_held(out);
         Ok(())
     }
@@ -216,6 +285,11 @@ impl Orders {
     /// Whether the queue is full, so that no further request may be passed.
     pub fn is_holding(&self) -> bool {
         self.held.len() >= HELD_MAX
+    }
+
+    /// Whether a request waits in the queue.
+    pub fn has_held(&self) -> bool {
+        !self.held.is_empty()
     }
 
     /// Visits every order, so it is not for the order path.
@@ -256,7 +330,16 @@ impl Orders {
         while matches!(self.phase, Phase::Ready)
             && let Some(held) = self.held.pop_front()
         {
-            let Err(wait) = self.forward(&held, out) else { continue };
+            // The stream has had the outcome of a replace that reached the venue.
+            if held.may_be_answered
+                && matches!(&held.request, Request::Replace { order, .. } if self.table.is_used(&order.id))
+            {
+                continue;
+            }
+            out.is_possible_resend = held.may_be_answered;
+            let result = self.forward(&held, out);
+            out.is_possible_resend = false;
+            let Err(wait) = result else { continue };
             if let Wait::Terms(name) = wait {
                 send(out, |bytes| encode_query(Some(name.as_bytes()), !self.has_session_terms, bytes));
                 self.phase = Phase::Terms { name, found: None };
@@ -325,7 +408,8 @@ impl Orders {
             phase if is(RestatementMark::End) => phase,
             Phase::Barrier { has_first: true } if channel == second => {
                 self.is_catching_up = false;
-                self.reject_lost(out);
+                self.replay = None;
+                self.resolve_lost(out);
                 self.query_number(out);
                 Phase::Number
             }
@@ -345,6 +429,8 @@ impl Orders {
             Phase::Scales { queries: 1 } => {
                 for key in self.table.select(|order| order.scale.is_none()) {
                     self.table[key].scale = self.scale_of(self.table[key].symbol);
+                    let stamp = self.stamps.next_local(out);
+                    responses::renew(out, &self.table[key], stamp);
                 }
                 Phase::Ready
             }
@@ -384,7 +470,7 @@ impl Orders {
 }
 
 /// Room for every request of this module, with its options.
-pub const OUCH_LENGTH_MAX: usize = REQUEST_LENGTH_MAX + 64;
+pub const OUCH_LENGTH_MAX: usize = INBOUND_LENGTH_MAX;
 
 /// Sends the OUCH request that `encode` writes.
 fn send(out: &mut Output, encode: impl FnOnce(&mut [u8]) -> usize) {

@@ -2,25 +2,34 @@
 //!
 //! **Invariant:** a fill that cannot be reported, or that was reported and is void, causes a News message.
 
-use super::Orders;
 use super::exec_id::{ExecId, ExecIdText};
 use super::report::{self, ExecType};
 use super::responses::Replacement;
 use super::table::{Key, Status};
-use super::tag;
+use super::{Continuity, Orders, Stream, tag};
 use crate::Output;
 use lockstep_record::SessionName;
 
 impl Orders {
-    pub(super) fn handle_next_session(&mut self, previous: [u8; 10], next: [u8; 10], out: &mut Output) {
+    pub(super) fn handle_next_session(&mut self, previous: [u8; 10], next: &Stream, out: &mut Output) {
         self.needs_restatement = true;
-        let names = SessionName::parse(&previous).zip(SessionName::parse(&next));
+        let names = SessionName::parse(&previous).zip(SessionName::parse(&next.session));
         // The position is before the loss, but the client may have seen more than this state has.
-        if self.is_catching_up && !self.is_rewound && names.is_some_and(|(old, new)| old.timeline != new.timeline) {
+        if !self.is_catching_up || self.is_rewound || names.is_none_or(|(old, new)| old.timeline == new.timeline) {
+            return;
+        }
+        let next_session = next.session.trim_ascii().escape_ascii();
+        if next.continuity == Continuity::Resumed {
+            let from = ExecIdText(ExecId::Stream(previous, self.next_message), out.partition);
             out.send_news(format_args!(
-                "the venue has recovered from possible data loss. If you have an ExecID of the trading session {} that is \
-                 above all those of this FIX service, its report is void",
-                previous.trim_ascii().escape_ascii()
+                "the venue has recovered from possible data loss. Reports from ExecID {from} on are void, up to the \
+                 trading session {next_session}. So is a fill just before that ExecID that this FIX service has not \
+                 sent with the same values"
+            ));
+        } else {
+            out.send_news(format_args!(
+                "the venue has recovered from possible data loss. The last reports before the trading session \
+                 {next_session} may be void"
             ));
         }
     }
@@ -29,9 +38,17 @@ impl Orders {
     pub(super) fn handle_gap(&mut self, next: ExecId, out: &mut Output) {
         self.needs_restatement = true;
         self.is_rewound = false;
+        self.has_gap = true;
         self.handle_start_of_day();
         let next = ExecIdText(next, out.partition);
         out.send_news(format_args!("reports before ExecID {next} cannot be recovered, and may include fills"));
+    }
+
+    /// The stream cannot be read any further until a trading day opens.
+    pub fn handle_postponed_stream(&mut self, out: &mut Output) {
+        out.send_news(format_args!(
+            "no trading day is open. Any further reports that you have missed follow the opening"
+        ));
     }
 
     /// The venue has lost the messages of `session` from the number `first` on.

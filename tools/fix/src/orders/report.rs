@@ -76,6 +76,10 @@ impl Stamps {
         std::mem::replace(&mut self.session, session)
     }
 
+    pub fn session(&self) -> &[u8; 10] {
+        &self.session
+    }
+
     pub fn set_midnight(&mut self, midnight_ns: Option<u64>) {
         self.midnight_ns = midnight_ns;
     }
@@ -95,7 +99,8 @@ impl Stamps {
 /// Sends an ExecutionReport with the state of an order, unless its scale is unknown. `more` adds the fields of the
 /// event.
 pub fn execution(out: &mut Output, order: &Order, kind: ExecType, stamp: Stamp, more: impl FnOnce(&mut Fields, Scale)) {
-    let Some(scale) = order.scale.and_then(Scale::from_bytes) else { return };
+    let is_wanted = !out.sends_only_fills || matches!(kind, ExecType::Trade | ExecType::TradeCancel);
+    let Some(scale) = order.scale.and_then(Scale::from_bytes).filter(|_| is_wanted) else { return };
     let instructions = &order.instructions;
     let partition = out.partition;
     out.send_fix("8", |fields| {

@@ -4,11 +4,13 @@ use super::echo::Echo;
 use super::tag;
 use crate::message::{Message, Reject};
 use crate::time::parse_timestamp;
+use lockstep_record::ClientOrderId;
 use lockstep_runtime::notation::Decimal;
+use lockstep_wire::ouch::Appendage;
 use serde::{Deserialize, Serialize};
 
 /// Fields that change what an order does, and that the venue cannot honour. To ignore one would execute another order.
-const UNSUPPORTED: [(u32, &str); 8] = [
+const UNSUPPORTED: [(u32, &str); 10] = [
     (168, "EffectiveTime (168)"),
     (210, "MaxShow (210)"),
     (211, "PegOffsetValue (211)"),
@@ -17,6 +19,20 @@ const UNSUPPORTED: [(u32, &str); 8] = [
     (432, "ExpireDate (432)"),
     (516, "OrderPercent (516)"),
     (847, "TargetStrategy (847)"),
+    (8013, "CancelOrdersOnDisconnect (8013)"),
+    (8674, "CancelOrdersOnDisconnect (8674)"),
+];
+
+/// The values of SelfMatchPreventionInstruction (2964) and of SelfTradePrevention (7928), with their letters in OUCH.
+/// Venues disagree about the meaning of digits in the second tag, so it takes none.
+const SELF_TRADE_MODES: [(u32, &[u8], u8); 7] = [
+    (tag::SELF_MATCH_PREVENTION_INSTRUCTION, b"1", b'N'),
+    (tag::SELF_MATCH_PREVENTION_INSTRUCTION, b"2", b'O'),
+    (tag::SELF_MATCH_PREVENTION_INSTRUCTION, b"3", b'B'),
+    (tag::SELF_TRADE_PREVENTION, b"N", b'N'),
+    (tag::SELF_TRADE_PREVENTION, b"O", b'O'),
+    (tag::SELF_TRADE_PREVENTION, b"B", b'B'),
+    (tag::SELF_TRADE_PREVENTION, b"D", b'D'),
 ];
 
 /// The values of Side (54), and their letters in OUCH.
@@ -54,6 +70,9 @@ pub struct OrderRequest {
     pub is_post_only: bool,
     /// The OUCH letter.
     pub capacity: u8,
+    /// The OUCH letter.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub self_trade: Option<u8>,
     /// The name of a field that the venue cannot honour.
     pub unsupported: Option<String>,
 }
@@ -71,14 +90,20 @@ pub struct MassRequest {
     pub side: Option<u8>,
     #[serde(default, skip_serializing_if = "Echo::is_empty")]
     pub echo: Echo,
+    /// The FIX connection on which it was first sent has ended.
+    #[serde(default)]
+    pub is_from_earlier_logon: bool,
+    /// It was sent to the venue, and lost with a connection.
+    #[serde(default)]
+    pub was_lost: bool,
 }
 
 /// A ClOrdID, with the other fields of its request that reports repeat.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ClientId {
     pub text: String,
-    /// Its form in OUCH, and its identity: the text itself if that fits, else `#` and 78 bits of its hash. The venue
-    /// keeps this form, so a request finds its order by either form after the translator has lost its state.
+    /// Its form in OUCH, and its identity: the text itself if that fits, else `#` and 78 bits of its hash. Without
+    /// the feature `corrections_0_4` the venue keeps only this form, so a request finds its order by either.
     pub wire: [u8; 14],
     #[serde(default, skip_serializing_if = "Echo::is_empty")]
     pub echo: Echo,
@@ -110,6 +135,7 @@ impl OrderRequest {
         let is_post_only = message.get(tag::EXEC_INST) == Some(b"6");
         let instruction = message.get(tag::EXEC_INST).filter(|_| !is_post_only).map(|_| "ExecInst (18) other than 6");
         let field = message.fields().iter().find_map(|field| UNSUPPORTED.iter().find(|it| it.0 == field.0));
+        let self_trade = self_trade_mode(message);
         let cash = message.parse(tag::CASH_ORDER_QTY, decimal)?;
         Ok(Self {
             id: ClientId::parse(message)?,
@@ -133,7 +159,8 @@ impl OrderRequest {
                 Some(_) => b'O',
                 None => b'P',
             },
-            unsupported: field.map(|it| it.1).or(instruction).map(str::to_owned),
+            self_trade: self_trade.unwrap_or(None),
+            unsupported: field.map(|it| it.1).or(instruction).or(self_trade.err()).map(str::to_owned),
         })
     }
 }
@@ -147,7 +174,15 @@ impl MassRequest {
             return Err(Reject::value(scope_tag));
         };
         let symbol = (scope == Self::SECURITY).then(|| text(message, tag::SYMBOL)).transpose()?;
-        Ok(Self { id: text(message, id_tag)?, scope, symbol, side: side(message)?, echo: Echo::parse(message)? })
+        Ok(Self {
+            id: text(message, id_tag)?,
+            scope,
+            symbol,
+            side: side(message)?,
+            echo: Echo::parse(message)?,
+            is_from_earlier_logon: resend_delay_ns(message) > 0,
+            was_lost: false,
+        })
     }
 }
 
@@ -158,6 +193,22 @@ impl ClientId {
 
     fn parse(message: &Message) -> Result<Self, Reject> {
         Ok(Self { echo: Echo::parse(message)?, ..Self::new(text(message, tag::CL_ORD_ID)?) })
+    }
+
+    pub fn has_valid_length(&self) -> bool {
+        self.text.len() <= ClientOrderId::LENGTH_MAX
+    }
+
+    /// Its form as the OUCH option LongClOrdID, if it needs that.
+    pub fn long(&self) -> ClientOrderId {
+        lockstep_translator::long_client_id(&self.text, &self.wire)
+    }
+
+    /// The id in a message of the venue that has an order's options.
+    pub fn of_order(wire: [u8; 14], options: Appendage<'_>, user_ref: u64) -> Self {
+        let long = utf8(options.long_client_order_id().as_bytes());
+        let long = long.filter(|text| !text.is_empty() && !text.as_bytes().contains(&ironfix_tagvalue::SOH));
+        long.map_or_else(|| Self::from_wire(wire, user_ref), Self::new)
     }
 
     /// The id in a message of the venue. Another OUCH client may have left it blank; it is then named after its number.
@@ -173,6 +224,21 @@ pub fn resend_delay_ns(message: &Message) -> u64 {
     let time = |tag| message.required_timestamp(tag).ok();
     let first = time(tag::ORIG_SENDING_TIME).filter(|_| message.flag(tag::POSS_DUP_FLAG));
     first.and_then(|first| time(tag::SENDING_TIME)?.checked_sub(first)).unwrap_or(0)
+}
+
+/// The OUCH letter. An error is the name of what the venue cannot honour.
+fn self_trade_mode(message: &Message) -> Result<Option<u8>, &'static str> {
+    let is_mode = |tag| matches!(tag, tag::SELF_MATCH_PREVENTION_INSTRUCTION | tag::SELF_TRADE_PREVENTION);
+    let mut mode = None;
+    for &(tag, value) in message.fields().iter().filter(|field| is_mode(field.0)) {
+        let known = SELF_TRADE_MODES.iter().find(|it| (it.0, it.1) == (tag, value));
+        let letter =
+            known.ok_or("self-trade prevention other than 1, 2 or 3 in tag 2964, or N, O, B or D in tag 7928")?.2;
+        if mode.replace(letter).is_some_and(|other| other != letter) {
+            return Err("a second self-trade prevention mode (2964, 7928)");
+        }
+    }
+    Ok(mode)
 }
 
 fn text(message: &Message, tag: u32) -> Result<String, Reject> {

@@ -5,20 +5,21 @@
 
 use super::digits::Digits;
 use super::exec_id::{ExecId, ExecIdText};
+use super::forward::send_cancel;
 use super::refusal::{Reason, Refusal};
 use super::report::{self, Absent, Change, ExecType, Stamp};
-use super::request::{ClientId, MassRequest};
+use super::request::{ClientId, MassRequest, Request};
 use super::table::{Key, Order, Status};
-use super::{Orders, Phase, tag};
+use super::{Held, Orders, Phase, tag};
 use crate::Output;
 use crate::fields::Fields;
 use lockstep_record::Scale;
-use lockstep_record::event::{CancelReason, SystemEventCode};
+use lockstep_record::event::{CancelReason, RejectReason, SystemEventCode};
 use lockstep_translator::terms::Instructions;
 use lockstep_wire::ouch::outbound::{
     AcceptedView, BrokenTradeView, ExecutedView, OpenOrderView, PriorityUpdateView, RejectedView, ReplacedView,
 };
-use lockstep_wire::ouch::{Appendage, Outbound};
+use lockstep_wire::ouch::{Appendage, OptionTag, Outbound};
 use serde::{Deserialize, Serialize};
 
 /// How many executions are kept for the report of a broken trade.
@@ -96,7 +97,7 @@ macro_rules! order_fields {
         let user_ref = user_ref(options, fields.user_ref_num);
         OrderFields {
             user_ref,
-            id: ClientId::from_wire(fields.client_order_id, user_ref),
+            id: ClientId::of_order(fields.client_order_id, options, user_ref),
             reference: fields.order_reference.0,
             symbol: fields.symbol,
             side: fields.side,
@@ -112,6 +113,7 @@ impl Orders {
     pub fn handle_response(&mut self, number: u64, message: &Outbound, payload: &[u8], out: &mut Output) {
         let timestamp = payload[1..].first_chunk().map_or(0, |bytes| u64::from_be_bytes(*bytes));
         let is_live = number >= self.live_from;
+        self.next_message = number.wrapping_add(1);
         let stamp = self.stamps.of_message(number, timestamp, is_live.then_some(out.now.unix_ns));
         match message {
             Outbound::TradingTerms(it) => self.handle_terms(it),
@@ -121,8 +123,10 @@ impl Orders {
             Outbound::SystemEvent(it) if it.code() == SystemEventCode::StartOfDay as u8 => self.handle_start_of_day(),
             _ => {
                 out.is_possible_resend = self.is_catching_up;
+                out.sends_only_fills = self.replay.as_ref().is_some_and(|it| it.covers(self.stamps.session(), number));
                 self.apply(message, stamp, out);
                 out.is_possible_resend = false;
+                out.sends_only_fills = false;
             }
         }
     }
@@ -133,11 +137,13 @@ impl Orders {
     }
 
     /// The symbol whose scale must be passed to [`Self::handle_scale`] before this message. Only an OUCH client that
-    /// has not requested Trading Terms causes that.
+    /// has neither requested Trading Terms nor stated the scale causes that.
     pub fn missing_scale(&self, message: &Outbound) -> Option<[u8; 8]> {
         let Outbound::Accepted(it) = message else { return None };
-        (self.find_pending(it).is_none() && !self.scales.contains_key(&u64::from_be_bytes(it.symbol())))
-            .then(|| it.symbol())
+        let is_known = it.appendage().find(OptionTag::SCALE).is_some()
+            || self.find_pending(it).is_some()
+            || self.scales.contains_key(&u64::from_be_bytes(it.symbol()));
+        (!is_known).then(|| it.symbol())
     }
 
     fn apply(&mut self, message: &Outbound, stamp: Stamp, out: &mut Output) {
@@ -184,6 +190,10 @@ impl Orders {
 
     fn handle_accepted(&mut self, message: &AcceptedView, stamp: Stamp, out: &mut Output) {
         let Some(key) = self.find_pending(message) else {
+            if let Some(scale) = message.appendage().value(OptionTag::SCALE) {
+                self.handle_scale(message.symbol(), Some(scale));
+            }
+            self.has_foreign_orders |= !out.sends_only_fills;
             let key = self.adopt(order_fields!(message, 0), out);
             return report::execution(out, &self.table[key], ExecType::New, stamp, |_, _| {});
         };
@@ -216,8 +226,9 @@ impl Orders {
             ));
         }
         let Some(key) = known else {
-            self.adopt(order_fields, out);
-            return;
+            // Without its scale it is reported when that has arrived.
+            let key = self.adopt(order_fields, out);
+            return renew(out, &self.table[key], stamp);
         };
         if same.is_none() {
             self.table.rename(key, order_fields.id);
@@ -227,7 +238,7 @@ impl Orders {
         let order = &mut self.table[key];
         order.is_unconfirmed = false;
         order.set_open(order_fields.executed, order_fields.open);
-        restate(out, order, stamp, Restatement::Renewal, "the order is open in this trading session");
+        renew(out, order, stamp);
     }
 
     /// Adds an order that was not entered here, or before the state was lost.
@@ -266,7 +277,7 @@ impl Orders {
         let is_ours = self.table[key].replace.as_ref().is_some_and(|(_, id)| id.wire == fields.client_order_id);
         let id = if is_ours { self.table.take_replace(key) } else { None };
         let previous =
-            self.table.rename(key, id.unwrap_or_else(|| ClientId::from_wire(fields.client_order_id, user_ref)));
+            self.table.rename(key, id.unwrap_or_else(|| ClientId::of_order(fields.client_order_id, options, user_ref)));
         let Order { user_ref: previous_user_ref, side, instructions, quantity, .. } = self.table[key];
         self.vacate(user_ref, out);
         self.table.renumber(key, user_ref);
@@ -335,6 +346,9 @@ impl Orders {
     fn handle_rejected(&mut self, message: &RejectedView, stamp: Stamp, out: &mut Output) {
         let user_ref = user_ref(message.appendage(), message.user_ref_num());
         let refusal = Refusal::of_venue(message.reason());
+        if message.reason() == RejectReason::ScaleMismatch as u16 {
+            self.terms.clear();
+        }
         if let Some(key) = self.table.find_live(user_ref).filter(|key| self.table[*key].status == Status::PendingNew) {
             self.reject_order(key, &refusal, stamp, out);
         } else if let Some(key) = u32::try_from(user_ref).ok().and_then(|number| self.table.find_replace(number)) {
@@ -355,6 +369,10 @@ impl Orders {
             let text = if is(CancelReason::User) { "reduced through OUCH" } else { text };
             return restate(out, order, stamp, Restatement::PartialDecline, text);
         }
+        if is(CancelReason::User) && !out.sends_only_fills {
+            self.take_early_cancel(key);
+        }
+        let order = &mut self.table[key];
         let is_reached = order.replace.is_some() && order.replace_quantity.is_some_and(|it| it <= order.executed);
         if is(CancelReason::User) && is_reached {
             return self.end_by_replace(key, stamp, out);
@@ -436,19 +454,61 @@ impl Orders {
         }
     }
 
-    /// Rejects every unanswered request. The venue has handled all that it received on earlier connections.
+    /// Sends the unanswered cancels and mass cancels again, and rejects the other unanswered requests. The venue has
+    /// handled all that it received on earlier connections.
+    pub(super) fn resolve_lost(&mut self, out: &mut Output) {
+        // After a power loss they may have been rejected already, and a mass cancel may have been sent again.
+        out.is_possible_resend = self.is_stale;
+        for key in self.reject_lost_orders(out) {
+            send_cancel(self.table[key].user_ref, out);
+        }
+        if self.is_stale || self.has_gap {
+            return self.reject_lost_mass_cancels(out);
+        }
+        // The requests in the queue arrived after them.
+        for (_, request) in std::mem::take(&mut self.mass_cancels).into_iter().rev() {
+            let request = Request::MassCancel(MassRequest { was_lost: true, ..request });
+            self.held.push_front(Held::new(request, out.now.unix_ns, self.terms_count));
+        }
+    }
+
+    /// Rejects every unanswered request, because the day has ended without its answer.
     pub(super) fn reject_lost(&mut self, out: &mut Output) {
-        let refusal = lost();
+        out.is_possible_resend = self.is_stale;
+        for key in self.reject_lost_orders(out) {
+            self.reject_change(key, Change::Cancel, &lost(), out);
+        }
+        self.reject_lost_mass_cancels(out);
+    }
+
+    /// Rejects the unanswered orders and replaces. Returns the live orders that have an unanswered cancel.
+    fn reject_lost_orders(&mut self, out: &mut Output) -> Vec<Key> {
+        let refusal = self.lost_or_unknown();
         for key in self.table.select(Order::has_unanswered) {
             if self.table[key].status == Status::PendingNew {
                 let stamp = self.stamps.next_local(out);
                 self.reject_order(key, &refusal, stamp, out);
             } else {
                 self.reject_change(key, Change::Replace, &refusal, out);
-                self.reject_change(key, Change::Cancel, &refusal, out);
             }
         }
+        self.table.select(|order| order.cancel.is_some())
+    }
+
+    fn lost_or_unknown(&self) -> Refusal {
+        if !self.has_gap {
+            return lost();
+        }
+        Refusal::new(Reason::UnknownOrder, "the outcome is unknown, because its answer cannot be recovered; reconcile")
+    }
+
+    /// It is the last step for a stale state and after a gap.
+    fn reject_lost_mass_cancels(&mut self, out: &mut Output) {
+        let refusal = self.lost_or_unknown();
         self.mass_cancels.drain(..).for_each(|(_, request)| report::mass_cancel(out, &request, Err(&refusal)));
+        self.is_stale = false;
+        self.has_gap = false;
+        out.is_possible_resend = false;
     }
 
     /// The venue has given this number to another order. So the one that has it in the table was lost, or its end was
@@ -514,10 +574,15 @@ fn restate(out: &mut Output, order: &Order, stamp: Stamp, reason: Restatement, t
     });
 }
 
+/// Reports an order that a restatement has listed.
+pub fn renew(out: &mut Output, order: &Order, stamp: Stamp) {
+    restate(out, order, stamp, Restatement::Renewal, "the order is open in this trading session");
+}
+
 fn lost() -> Refusal {
     Refusal::new(Reason::Other, "the request was lost with a connection to the venue, and had no effect")
 }
 
-fn user_ref(options: Appendage<'_>, number: u32) -> u64 {
+pub fn user_ref(options: Appendage<'_>, number: u32) -> u64 {
     (u64::from(options.user_ref_idx()) << 32) | u64::from(number)
 }

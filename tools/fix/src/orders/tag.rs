@@ -54,3 +54,7 @@ pub const NO_PARTY_SUB_IDS: u32 = 802;
 pub const PARTY_SUB_ID_TYPE: u32 = 803;
 pub const LAST_LIQUIDITY_IND: u32 = 851;
 pub const LAST_RPT_REQUESTED: u32 = 912;
+/// From FIX Latest.
+pub const SELF_MATCH_PREVENTION_INSTRUCTION: u32 = 2964;
+/// As Coinbase defines it.
+pub const SELF_TRADE_PREVENTION: u32 = 7928;

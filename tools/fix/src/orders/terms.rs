@@ -81,6 +81,7 @@ pub fn convert(terms: &Terms, order: &OrderRequest, executed: u32) -> Result<(u3
         min_quantity: if order.time_in_force == tif::FOK { open } else { min_quantity.unwrap_or(0) },
         is_post_only: order.is_post_only,
         cash: order.cash.map(cash_units).transpose()?,
+        self_trade: order.self_trade,
     };
     Ok((total, instructions))
 }

@@ -1,10 +1,21 @@
 //! The Logon message, and the reasons to refuse it. The venue checks the password.
 
 use super::{BEGIN_STRING, SEQ_NUM_MAX, validate};
+use crate::integer::parse_uint;
 use crate::message::{Message, Reject, tag};
 use crate::time::Now;
 
 const HEARTBEAT_S_MAX: u64 = 300;
+/// Tags with which other venues' clients choose a protection at Logon. A client must not believe that it has one.
+const UNSUPPORTED: [(u32, &str); 5] = [
+    (8013, ASK_OPERATOR),
+    (8674, ASK_OPERATOR),
+    (2964, SEND_WITH_ORDER),
+    (7928, SEND_WITH_ORDER),
+    (8001, SEND_WITH_ORDER),
+];
+const ASK_OPERATOR: &str = "the operator sets cancel-on-disconnect for the session";
+const SEND_WITH_ORDER: &str = "give the self-trade prevention of each order in its tag 2964 or 7928";
 
 #[derive(Clone, Debug)]
 pub struct Logon {
@@ -15,6 +26,8 @@ pub struct Logon {
     pub received_ns: u64,
     pub heartbeat_s: u64,
     pub has_reset_flag: bool,
+    /// NextExpectedMsgSeqNum (789), from 1.
+    pub next_expected: Option<u64>,
 }
 
 /// Why a Logon is refused. The text is sent to the client.
@@ -38,6 +51,13 @@ pub enum LogonError {
     LogonTooLow { expected: u64, received: u64 },
     #[error("the venue has no sequence numbers for this session: log on with ResetSeqNumFlag (141) = Y")]
     UnknownNumbers,
+    #[error(
+        "NextExpectedMsgSeqNum (789) is {received}, but the next MsgSeqNum is {next}; to restart at 1, log on with \
+         ResetSeqNumFlag (141) = Y"
+    )]
+    ExpectsUnsent { next: u64, received: u64 },
+    #[error("tag {0} is not supported in a Logon: omit it; {1}")]
+    Unsupported(u32, &'static str),
 }
 
 impl From<Reject> for LogonError {
@@ -60,6 +80,9 @@ impl Logon {
         if message.required_uint(tag::ENCRYPT_METHOD)? != 0 {
             return Err(Reject::value(tag::ENCRYPT_METHOD).into());
         }
+        if let Some((tag, remedy)) = UNSUPPORTED.into_iter().find(|(tag, _)| message.get(*tag).is_some()) {
+            return Err(LogonError::Unsupported(tag, remedy));
+        }
         let this = Self {
             sender_comp_id: message.required(tag::SENDER_COMP_ID)?.to_vec(),
             seq_num: message.required_uint(tag::MSG_SEQ_NUM)?,
@@ -67,6 +90,7 @@ impl Logon {
             received_ns: now.monotonic_ns,
             heartbeat_s: message.required_uint(tag::HEART_BT_INT)?,
             has_reset_flag: message.flag(tag::RESET_SEQ_NUM_FLAG),
+            next_expected: message.parse(tag::NEXT_EXPECTED_MSG_SEQ_NUM, |it| parse_uint(it).filter(|it| *it != 0))?,
         };
         if !(1..=HEARTBEAT_S_MAX).contains(&this.heartbeat_s) {
             return Err(LogonError::Heartbeat(this.heartbeat_s));

@@ -40,6 +40,11 @@ const CONFIRM_LOGOUT_NS: u64 = SECOND_NS;
 pub trait Application {
     fn is_ready(&self) -> bool;
 
+    /// Whether it is sending old reports, for which new requests must not wait.
+    fn is_replaying(&self) -> bool {
+        false
+    }
+
     /// Whether the answer to a request is still to come.
     fn has_unanswered(&self) -> bool {
         false
@@ -167,7 +172,7 @@ impl Session {
     pub fn handle_bytes(&mut self, bytes: &[u8], application: &mut impl Application, now: Now) -> usize {
         let mut consumed = 0;
         while self.sender.ending().is_none() {
-            let step = if self.sender.is_congested() {
+            let step = if self.sender.holds_input(application.is_replaying()) {
                 Step::Held
             } else if let Some(step) = self.handle_early(application, now) {
                 step
@@ -250,8 +255,13 @@ impl Session {
                 fields.char(tag::RESET_SEQ_NUM_FLAG, b'Y');
             }
         });
+        let own_seq_num = self.sender.sent.last;
         self.consume_handled(logon.seq_num, now);
         self.sender.repeat_fills(now);
+        // Such a client sends no ResendRequest. It expects a gap fill for the Logon too.
+        if let Some(first) = logon.next_expected.filter(|first| *first < own_seq_num) {
+            self.sender.resend(first, own_seq_num, now).expect("the range is not empty");
+        }
     }
 
     /// Handles the message that has waited behind a gap, if it is next.

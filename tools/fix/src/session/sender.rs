@@ -14,6 +14,8 @@ use std::ops::Range;
 
 /// With this much unwritten, no input is handled. The output exceeds it by at most the responses to one batch.
 const CONGESTED_BYTES: usize = 64 << 10;
+/// More than a replay ever leaves unwritten: [`CONGESTED_BYTES`], and the reports for one read from the venue.
+const REPLAY_BYTES_MAX: usize = 8 * CONGESTED_BYTES;
 /// The routing tags of a request, each with the tag that has its value in a response: the SubID and LocationID of
 /// Sender and Target, and the CompID, SubID and LocationID of OnBehalfOf and DeliverTo.
 pub const ROUTING_TAGS: [(u32, u32); 10] = [
@@ -153,6 +155,15 @@ impl Sender {
 
     pub fn is_congested(&self) -> bool {
         self.unwritten.len() >= CONGESTED_BYTES
+    }
+
+    /// Whether the client's input must wait. A replay keeps the output congested, so that alone is no reason then.
+    pub(super) fn holds_input(&self, is_replaying: bool) -> bool {
+        if is_replaying && self.resend.is_empty() {
+            self.unwritten.len() >= REPLAY_BYTES_MAX
+        } else {
+            self.is_congested()
+        }
     }
 
     /// Whether a request may have been handled before, although its number is new: it has PossResend, or it is a

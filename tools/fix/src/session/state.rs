@@ -36,6 +36,8 @@ impl SessionState {
             Err(LogonError::UnknownNumbers)
         } else if logon.seq_num < self.next_inbound {
             Err(LogonError::LogonTooLow { expected: self.next_inbound, received: logon.seq_num })
+        } else if let Some(received) = logon.next_expected.filter(|it| *it > self.sent.last + 1) {
+            Err(LogonError::ExpectsUnsent { next: self.sent.last + 1, received })
         } else {
             Ok(())
         }

@@ -108,6 +108,7 @@ fn invalid_logons_are_refused_with_the_reason() {
         (1, "35=A|98=0|108=0", LogonError::Heartbeat(0)),
         (1, "35=A|98=0|108=301", LogonError::Heartbeat(301)),
         (1, "35=A|98=0", Reject::missing(108).into()),
+        (1, "35=A|98=0|108=30|789=0", Reject::format(789).into()),
         (1, "35=A|98=1|108=30", Reject::value(98).into()),
         (0, LOGON, Reject::value(34).into()),
         (2, "35=A|98=0|108=30|141=Y", Reject::value(34).into()),
@@ -142,6 +143,32 @@ fn logon_continues_resets_or_is_refused_by_its_number() {
 
 /// Regression: QuickFIX resets at midnight, loses its first Logon, and was then refused for as long as yesterday's
 /// numbers lasted.
+#[test]
+fn logon_that_asks_for_a_protection_is_refused() {
+    let now = Harness::default().now;
+    for tag in [8013, 8674, 2964, 7928, 8001] {
+        let logon = encode_from("USER", 1, now.unix_ns, &format!("{LOGON}|{tag}=Y"));
+        let error = Logon::parse(&decode(&logon), b"LOCKSTEP", now).unwrap_err();
+        assert!(error.to_string().starts_with(&format!("tag {tag} is not supported")), "{error}");
+    }
+}
+
+/// Regression: a client that sends tag 789 waited for ever for the reports that it had missed.
+#[test]
+fn logon_with_the_next_expected_number_gets_what_it_has_missed() {
+    let with_report = || {
+        let mut rig = Rig::new();
+        assert_eq!(rig.send(2, "35=D|11=a"), ["2: 35=8|11=a"]);
+        rig
+    };
+    let logon = "3: 35=A|98=0|108=30";
+    let mut behind = with_report().reconnect(3, &format!("{LOGON}|789=2"));
+    assert_eq!(behind.wait(0), [logon, "2: 35=8|43=Y|11=a", "3: 35=4|43=Y|36=4|123=Y"]);
+    assert_eq!(with_report().reconnect(3, &format!("{LOGON}|789=3")).wait(0), [logon]);
+    let mut ahead = with_report().reconnect(3, &format!("{LOGON}|789=4"));
+    assert!(ahead.wait(0)[0].contains("NextExpectedMsgSeqNum (789) is 4") && ahead.has_ended());
+}
+
 #[test]
 fn daily_reset_may_begin_above_1() {
     let mut rig = Rig::new();

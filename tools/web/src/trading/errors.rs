@@ -84,7 +84,7 @@ pub fn rejected(code: u16) -> Failure {
             bad_request(format!("Cancel only mode: {why}"))
         }
         Some(RiskPortMessageRate | RiskSymbolMessageRate) => rate_limited(why),
-        Some(Stale) => unavailable(&format!("nothing was executed: {why}")),
+        Some(Stale | ScaleMismatch) => unavailable(&format!("nothing was executed: {why}")),
         _ => bad_request(why),
     }
 }

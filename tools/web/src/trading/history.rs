@@ -7,8 +7,9 @@ use lockstep_record::event::SystemEventCode;
 use lockstep_record::{Amount, Scale};
 use lockstep_runtime::notation::Decimal;
 use lockstep_translator::terms::{Instructions, tif};
-use lockstep_wire::ouch::Outbound;
+use lockstep_translator::wire_client_id;
 use lockstep_wire::ouch::outbound::ExecutedView;
+use lockstep_wire::ouch::{Appendage, OptionTag, Outbound};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
@@ -34,7 +35,8 @@ pub struct Order {
     /// The order reference with which it was accepted or restated.
     pub id: u64,
     pub user_ref: UserRef,
-    /// `None` if it has none, or if the stream has only its hash and no request has named it since.
+    /// `None` if it has none, or if the stream has only its hash and no request has named it since. That happens
+    /// only without the feature `corrections_0_4`.
     pub client_oid: Option<Box<str>>,
     /// `None` if the instrument no longer exists, and the history lacks its scale. The order is then not shown.
     pub product: Option<Arc<Product>>,
@@ -151,6 +153,7 @@ impl History {
         // Accepted, Replaced and Open Order have these fields in common, but no common type.
         macro_rules! add {
             ($it:expr, $filled:expr) => {{
+                self.scales.extend($it.appendage().value(OptionTag::SCALE).map(|scale| ($it.symbol(), scale)));
                 let order = Order {
                     id: $it.order_reference().0,
                     user_ref: user_ref($it.user_ref_num()),
@@ -173,11 +176,25 @@ impl History {
                     is_canceling: false,
                     is_unconfirmed: false,
                 };
-                self.add(order, $it.client_order_id(), changes)
+                self.add(order, $it.client_order_id(), $it.appendage(), changes)
             }};
         }
         match message {
             Outbound::Accepted(it) => add!(it, 0),
+            // A replace that has kept its priority, which another client of this user can send.
+            Outbound::Replaced(it)
+                if self.live.get(&user_ref(it.original_user_ref_num())) == Some(&it.order_reference().0) =>
+            {
+                let id = it.order_reference().0;
+                self.live.remove(&user_ref(it.original_user_ref_num()));
+                self.live.insert(user_ref(it.user_ref_num()), id);
+                let client_oid = self.register(id, it.client_order_id(), it.appendage());
+                let order = self.orders.get_mut(&id).expect("a live order is kept");
+                order.user_ref = user_ref(it.user_ref_num());
+                order.client_oid = client_oid;
+                order.open = it.quantity();
+                changes.push(Change::Reduced(id));
+            }
             Outbound::Replaced(it) => {
                 self.reduce(user_ref(it.original_user_ref_num()), u32::MAX, changes);
                 add!(it, 0);
@@ -274,15 +291,24 @@ impl History {
         self.orders.get_mut(self.live.get(&user_ref)?)
     }
 
-    fn add(&mut self, mut order: Order, client_id: [u8; 14], changes: &mut Vec<Change>) {
+    /// Makes an order's name known, and returns its `client_oid`.
+    fn register(&mut self, id: u64, client_id: [u8; 14], options: Appendage<'_>) -> Option<Box<str>> {
+        let long_id = options.long_client_order_id();
+        let long_text = str::from_utf8(long_id.as_bytes()).ok().filter(|text| !text.is_empty());
+        let client_id = long_text.map_or(client_id, wire_client_id);
+        if client_id == NO_CLIENT_ID {
+            return None;
+        }
+        self.by_client_id.insert(client_id, id);
+        self.client_ids.push_back((client_id, id));
+        let short_text = str::from_utf8(client_id.trim_ascii_end()).ok().filter(|text| !text.starts_with('#'));
+        long_text.or(short_text).map(Box::from)
+    }
+
+    fn add(&mut self, mut order: Order, client_id: [u8; 14], options: Appendage<'_>, changes: &mut Vec<Change>) {
         // The number is used again, so its earlier order has ended.
         self.reduce(order.user_ref, u32::MAX, changes);
-        if client_id != NO_CLIENT_ID {
-            self.by_client_id.insert(client_id, order.id);
-            self.client_ids.push_back((client_id, order.id));
-            let text = str::from_utf8(client_id.trim_ascii_end()).ok();
-            order.client_oid = text.filter(|text| !text.starts_with('#')).map(Box::from);
-        }
+        order.client_oid = self.register(order.id, client_id, options);
         changes.push(Change::Received(order.id));
         self.live.insert(order.user_ref, order.id);
         self.orders.insert(order.id, order);

@@ -25,6 +25,7 @@ const TICK: Duration = Duration::from_secs(1);
 const RECONNECT_PAUSE: Duration = Duration::from_millis(100);
 /// The pause after a failed login. It doubles for a revoked key, whose logins count against its address.
 const BACKOFF_MIN: Duration = Duration::from_secs(1);
+const MESSAGES_MISSING: &str = "messages are missing: fetch your orders and fills, and subscribe again";
 
 /// What all keys share.
 pub struct Venue {
@@ -127,8 +128,21 @@ impl Link<'_> {
         let last = self.account.lock().session.position.filter(|it| it.session_id == terms.session_id);
         let earlier = last.filter(|it| it.session_name != first.session);
         let resumed = last.filter(|it| earlier.is_none() && (oldest..=response.next_number).contains(&it.number));
+        let mut has_restarted = false;
         if let Some(earlier) = earlier {
-            self.read_earlier(route, earlier, terms.timeline, products).await?;
+            self.announce_new_session(earlier.session_name, terms.timeline);
+            has_restarted = true;
+        }
+        if resumed.is_none() {
+            let mut sessions = if oldest == 1 { forked_sessions(route, first.session).await? } else { Vec::new() };
+            sessions.extend(earlier.map(|it| it.session_name).filter(|name| !sessions.contains(name)));
+            sessions.sort_by(|one, other| one.trim_ascii().cmp(other.trim_ascii()));
+            if !sessions.is_empty() && !std::mem::replace(&mut has_restarted, true) {
+                self.account.update(|state| state.session.restart(MESSAGES_MISSING));
+            }
+            for session in sessions {
+                self.read_earlier(route, session, products).await?;
+            }
         }
         let connection = route.open_retained(first.session, resumed.map_or(oldest, |it| it.number)).await?;
         let connection = connection.filter(|it| it.session == first.session);
@@ -136,8 +150,8 @@ impl Link<'_> {
         let number = connection.soup.next_number().0;
         let position = Position { session_id: terms.session_id, session_name: first.session, number };
         self.account.update(|state| {
-            if earlier.is_none() && resumed != Some(position) {
-                state.session.restart("messages are missing: fetch your orders and fills, and subscribe again");
+            if !has_restarted && resumed != Some(position) {
+                state.session.restart(MESSAGES_MISSING);
             }
             state.session.handle_login(
                 position,
@@ -148,24 +162,23 @@ impl Link<'_> {
         Ok(Ok(Ok(connection)))
     }
 
-    /// Builds the history again from the end of an earlier trading session. After data loss, the venue's version of
-    /// that can differ from what this process has read.
-    async fn read_earlier(
-        &self,
-        route: Route,
-        earlier: Position,
-        timeline: u32,
-        products: &Products,
-    ) -> io::Result<()> {
-        let reason = if SessionName::parse(&earlier.session_name).is_some_and(|name| name.timeline != timeline) {
+    /// Drops the history of an earlier trading session. After data loss, the venue's version of that can differ from
+    /// what this process has read.
+    fn announce_new_session(&self, earlier: [u8; 10], timeline: u32) {
+        let reason = if timeline_of(&earlier) != timeline {
             self.metrics.recoveries.inc();
             "the venue has recovered from possible data loss, and recent orders and fills may be void: fetch them again"
         } else {
             "a new trading session has begun: subscribe again"
         };
         self.account.update(|state| state.session.restart(reason));
-        let oldest = earlier.number.saturating_sub(REPLAY_MAX).max(1);
-        let Some(mut connection) = route.open_retained(earlier.session_name, oldest).await? else { return Ok(()) };
+    }
+
+    /// Adds the end of an earlier trading session to the history.
+    async fn read_earlier(&self, route: Route, session: [u8; 10], products: &Products) -> io::Result<()> {
+        let Some(at_end) = route.open_retained(session, 0).await? else { return Ok(()) };
+        let oldest = at_end.soup.next_number().0.saturating_sub(REPLAY_MAX).max(1);
+        let Some(mut connection) = route.open_retained(session, oldest).await? else { return Ok(()) };
         let end = connection.read_until(|input| {
             if let ServerInput::Sequenced { payload, .. } = input {
                 self.account.lock().session.handle_earlier_message(payload, products);
@@ -230,4 +243,25 @@ impl Link<'_> {
             Ok(true)
         })
     }
+}
+
+fn timeline_of(session: &[u8; 10]) -> u32 {
+    SessionName::parse(session).map_or(0, |name| name.timeline)
+}
+
+/// The retained trading sessions that `current` continues after recoveries with possible data loss. Their orders must
+/// be found, or a retry would execute them again.
+async fn forked_sessions(route: Route, current: [u8; 10]) -> io::Result<Vec<[u8; 10]>> {
+    let mut forked = Vec::new();
+    let mut timeline = timeline_of(&current);
+    if timeline != 0 {
+        let retained = route.retained_sessions().await?;
+        for session in retained.into_iter().rev().filter(|name| name.trim_ascii() < current.trim_ascii()) {
+            if std::mem::replace(&mut timeline, timeline_of(&session)) == timeline {
+                break;
+            }
+            forked.push(session);
+        }
+    }
+    Ok(forked)
 }

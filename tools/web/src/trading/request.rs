@@ -3,7 +3,7 @@
 use super::errors::{invalid_price, invalid_size};
 use crate::request::echo;
 use crate::rest::{Failure, bad_request};
-use lockstep_record::{Amount, Price};
+use lockstep_record::{Amount, Price, Scale};
 use lockstep_runtime::notation::Decimal;
 use lockstep_translator::terms::{Instructions, Terms, tif};
 use lockstep_wire::ouch::outbound::TradingTerms;
@@ -75,6 +75,7 @@ impl<'de> Deserialize<'de> for Text {
 #[derive(Clone, Copy, Debug)]
 pub struct Entry {
     pub symbol: [u8; 8],
+    pub scale: Scale,
     pub is_buy: bool,
     /// 0 if only `funds` limits it.
     pub quantity: u32,
@@ -165,8 +166,9 @@ impl NewOrder {
             min_quantity: if time_in_force == tif::FOK { quantity } else { 0 },
             is_post_only: self.post_only,
             cash: self.cash()?.map(|amount| amount.0),
+            self_trade: None,
         };
-        Ok(Entry { symbol: terms.symbol, is_buy: self.is_buy(), quantity, instructions })
+        Ok(Entry { symbol: terms.symbol, scale: terms.scale(), is_buy: self.is_buy(), quantity, instructions })
     }
 
     /// Whether an order with these values can be this request's, which has the same `client_oid`.

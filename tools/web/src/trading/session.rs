@@ -12,8 +12,11 @@ use super::products::Products;
 use super::request::Entry;
 use super::subscribers::Subscribers;
 use crate::rest::Failure;
-use lockstep_client::request::{encode_balances_query, encode_channel_query, encode_open_orders_query, user_ref_after};
-use lockstep_record::event::SystemEventCode;
+use lockstep_client::request::{
+    encode_balances_query, encode_channel_query, encode_open_orders_query, push_id_and_scale, user_ref_after,
+};
+use lockstep_record::event::{RejectReason, SystemEventCode};
+use lockstep_translator::long_client_id;
 use lockstep_translator::terms::{encode_query, push};
 use lockstep_wire::ouch::inbound::{CancelOrder, EnterOrder};
 use lockstep_wire::ouch::outbound::{AccountQueryResponseView, Balance, TradingTerms};
@@ -175,7 +178,10 @@ impl Session {
         match (message, self.queries.front_mut()) {
             (Outbound::Accepted(it), _) if is_own => self.acknowledge(it.user_ref_num(), Ok(it.order_reference().0)),
             (Outbound::Rejected(it), _) if is_own => {
-                self.acknowledge(it.user_ref_num(), Err(errors::rejected(it.reason())))
+                if it.reason() == RejectReason::ScaleMismatch as u16 {
+                    self.terms.clear();
+                }
+                self.acknowledge(it.user_ref_num(), Err(errors::rejected(it.reason())));
             }
             (Outbound::TradingTerms(it), Some(Query::Terms(slot))) => {
                 self.terms.insert(it.symbol(), it.values());
@@ -279,7 +285,10 @@ impl Session {
             cross_type: b'N',
             client_order_id: client_oid.as_ref().map_or([b' '; 14], |(client_id, _)| *client_id),
         };
-        self.send(|bytes| order.encode(entry.instructions.options(false).appendage(), bytes));
+        let mut options = entry.instructions.options(false);
+        let long_id = client_oid.as_ref().map(|(client_id, text)| long_client_id(text, client_id));
+        push_id_and_scale(&mut options, &long_id.unwrap_or_default(), Some(entry.scale));
+        self.send(|bytes| order.encode(options.appendage(), bytes));
         let slot = Slot::default();
         self.entering.push_back(Entering { number, symbol: entry.symbol, client_oid, slot: Arc::clone(&slot) });
         slot

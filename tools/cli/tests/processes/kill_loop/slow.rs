@@ -4,7 +4,6 @@
 //! read them. These orders never trade, so they do not affect the other clients' records.
 
 use crate::venue::VenueDir;
-use lockstep_client::request::TimeInForce;
 use lockstep_client::request::symbol;
 use lockstep_client::{NewOrder, RequestError, SendError, Trader, TraderLimits, Traders};
 use lockstep_net::{AnyDriver, DriverKind, Limits};
@@ -31,7 +30,9 @@ impl SlowReaders {
     pub fn new(directory: &VenueDir, first: u32, count: u32) -> Self {
         let limits = Limits { connections_max: count.max(1) * 4, ..Limits::default() };
         let driver = AnyDriver::new(DriverKind::Epoll, &limits).expect("driver");
-        let mut traders = Traders::new(driver, TraderLimits::default(), true);
+        // The checks expect the venue to answer every order, however long an outage is.
+        let limits = TraderLimits { stale_after: Duration::MAX, ..TraderLimits::default() };
+        let mut traders = Traders::new(driver, limits, true);
         for session in first..first + count {
             traders.add(directory.login(session, 1).expect("login"));
         }
@@ -73,13 +74,9 @@ impl SlowReaders {
                 return;
             }
             for _ in 0..random.below(BURST_MAX) {
-                let order = NewOrder {
-                    side: Side::Buy,
-                    quantity: 1 + random.below(500) as u32,
-                    symbol: self.symbol,
-                    price: Price(PRICE + 100 * random.below(50).cast_signed()),
-                    time_in_force: TimeInForce::Day,
-                };
+                let quantity = 1 + random.below(500) as u32;
+                let price = Price(PRICE + 100 * random.below(50).cast_signed());
+                let order = NewOrder::day(Side::Buy, quantity, self.symbol, price);
                 let entered = self.traders.enter(trader, &order);
                 let cancelled = match entered {
                     Ok(user_ref) if random.chance(950) => self.traders.cancel(trader, user_ref, 0),

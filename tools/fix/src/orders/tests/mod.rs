@@ -216,13 +216,17 @@ fn client_order_id_is_free_on_the_next_day_unless_its_order_is_open() {
 
 /// Regression: a mass cancel that was resent cancelled the orders that had followed it.
 #[test]
-fn old_or_repeated_mass_cancel_has_no_effect() {
+fn a_mass_cancel_has_no_effect_on_later_orders() {
     let mut rig = Rig::new();
     rig.send("35=q|11=m|530=7").expect(&["531=7"]);
     rig.rest("a", 1, 5, "1");
     rig.send("35=q|11=m|530=7").expect(&["531=0|58=~has been used"]);
     rig.send("35=q|97=Y|11=n|530=7").expect(&["531=0|58=~repeat"]);
-    rig.send("35=q|43=Y|52=19700101-01:00:00|122=19700101-00:10:00|11=o|530=7").expect(&["531=0|58=~delayed"]);
+    // The client's own later orders follow a resent request, but those of another login do not.
+    let resent = "35=q|43=Y|52=19700101-01:00:00|122=19700101-00:10:00|530=7";
+    rig.send(&format!("{resent}|11=o")).expect(&["531=7", "11=a|150=4"]);
+    rig.disconnect().script("1 enter #9 B 1 AAAA @10000").log_in().expect(&["150=0"]);
+    rig.send(&format!("{resent}|11=p")).expect(&["531=0|58=~elsewhere"]);
     assert_eq!(rig.venue.machine.open_order_count(), 1);
 }
 
@@ -357,4 +361,38 @@ fn the_state_stops_growing() {
     rig.send("35=D|97=Y|11=b10001|55=AAAA|54=1|38=1|40=1").expect(&["150=8|58=~reconcile"]);
     rig.send(&format!("{BUY}|11=b10001|38=1|40=1")).expect(&["150=8|103=6"]);
     rig.script("2 enter #1 S 1 AAAA @5000").expect(&["150=F|37=1"]);
+}
+
+#[test]
+fn a_replace_that_only_lowers_the_quantity_keeps_its_priority() {
+    for (mut rig, quantity, first) in [(Rig::new(), 4, "lower"), (Rig::new(), 6, "b"), (Rig::of_release_0_3(), 4, "b")]
+    {
+        rig.rest("a", 1, 5, "1");
+        rig.rest("b", 1, 5, "1");
+        rig.send(&format!("{REPLACE}|41=a|11=lower|38={quantity}|44=1"));
+        rig.expect(&[&format!("150=5|11=lower|41=a|37=1|151={quantity}")]);
+        rig.script("2 enter #1 S 1 AAAA @10000").expect(&[&format!("150=F|11={first}")]);
+        rig.send("35=F|41=lower|11=c").expect(&["150=4|11=c"]);
+    }
+}
+
+/// Regression: these tags were ignored, so the order traded with the client's own.
+#[test]
+fn protections_of_other_venues_work_or_are_rejected() {
+    let [newest, oldest] = ["150=4|11=buy", "150=4|11=sell"];
+    for (tags, reports) in [
+        ("2964=1", &["150=0", newest][..]),
+        ("7928=N", &["150=0", newest]),
+        ("2964=2", &["150=0", oldest]),
+        ("7928=O|2964=2", &["150=0", oldest]),
+        ("2964=3", &["150=0", oldest, newest]),
+        ("7928=1", &["150=8|58=~7928"]),
+        ("7928=N|2964=2", &["150=8|58=~second self-trade"]),
+        ("8013=Y", &["150=8|58=~8013"]),
+        ("8674=Y", &["150=8|58=~8674"]),
+    ] {
+        let mut rig = Rig::new();
+        rig.rest("sell", 2, 5, "1");
+        rig.send(&format!("{BUY}|11=buy|38=5|40=2|44=1|{tags}")).expect(reports);
+    }
 }

@@ -7,7 +7,7 @@ use crate::orders::Continuity;
 const LONG_ID: &str = "8c0e1f0a-5d0b-4c57-9a43-6f1f6d1f3b21";
 
 #[test]
-fn lost_requests_are_rejected_after_what_was_missed() {
+fn after_what_was_missed_lost_orders_are_rejected_and_lost_cancels_are_sent_again() {
     let mut rig = Rig::new();
     rig.rest("a", 1, 5, "1");
     rig.send(&format!("{BUY}|11=b|38=1|40=2|44=0.5")).step_venue();
@@ -17,9 +17,10 @@ fn lost_requests_are_rejected_after_what_was_missed() {
         "11=b|150=0",
         "11=a|150=F|32=2|60=19700101-01:00:00.000",
         "35=9|11=d|39=1|58=~lost",
-        "35=9|11=e|39=0|58=~lost",
         "11=c|150=8|58=~lost",
-        "35=r|11=f|531=0|58=~lost",
+        "11=e|41=b|150=4",
+        "35=r|11=f|531=7",
+        "11=a|150=4",
     ]);
     rig.rest("g", 1, 1, "1");
 }
@@ -34,6 +35,69 @@ fn a_delayed_order_is_rejected_but_a_delayed_cancel_is_not() {
     // An engine resends the orders that it could not send, however old they are.
     let resent = "35=D|43=Y|52=19700101-01:00:02|122=19700101-00:10:00|11=e|55=AAAA|54=1|38=1|40=1";
     rig.send(resent).expect(&["11=e|150=8|103=8"]);
+}
+
+/// Regression: a mass cancel that had waited for a failover was refused as stale.
+#[test]
+fn a_delayed_mass_cancel_is_sent_unless_it_would_cancel_later_orders() {
+    let mut rig = Rig::new();
+    rig.rest("a", 1, 5, "1");
+    rig.disconnect().send("35=q|11=b|530=7").script("later 60s").log_in().expect(&["35=r|11=b|531=7", "11=a|150=4"]);
+
+    // An order of another client from before the request is no obstacle.
+    rig.disconnect().script("1 enter #5 B 1 AAAA @10000").log_in().expect(&["150=0"]);
+    rig.disconnect().send("35=q|11=e|530=7").orders.handle_logon();
+    rig.log_in().expect(&["35=r|11=e|531=7", "150=4"]);
+
+    rig.disconnect().send("35=q|11=c|530=7").orders.handle_logon();
+    rig.script("1 login")
+        .script("1 enter #9 B 1 AAAA @10000")
+        .log_in()
+        .expect(&["150=0", "35=r|11=c|531=0|58=~elsewhere"]);
+}
+
+/// Regression: after a power loss, a request that the client had seen rejected was rejected again without a mark.
+#[test]
+fn a_stale_state_marks_its_answers_to_old_requests() {
+    let mut rig = Rig::new();
+    rig.rest("a", 1, 5, "1");
+    rig.send(&format!("{BUY}|11=sent|38=1|40=1")).disconnect().send(&format!("{BUY}|11=held|38=1|40=1"));
+    rig.send("35=F|41=a|11=cancel").orders.handle_stale_state();
+    rig.orders.handle_logon();
+    rig.script("later 1s").log_in().expect(&[
+        "11=sent|150=8|97=Y",
+        "11=a|150=D|97=",
+        "11=held|150=8|97=Y",
+        "11=cancel|150=4",
+    ]);
+    rig.rest("b", 1, 5, "1");
+    rig.send(&format!("{BUY}|11=new|38=1|40=1")).disconnect().log_in().expect(&["11=new|150=8|97="]);
+}
+
+#[test]
+fn after_a_gap_the_outcome_of_a_request_is_unknown_and_a_mass_cancel_is_not_repeated() {
+    let mut rig = Rig::new();
+    rig.rest("a", 1, 5, "1");
+    rig.send("35=q|11=m|530=7").send(&format!("{BUY}|11=b|38=1|40=2|44=1"));
+    while rig.step_venue() {}
+    rig.disconnect().script("later 1s").responses.unread.clear();
+    rig.log_in_after(Continuity::Gap).expect(&[
+        "35=B|58=~cannot be recovered",
+        "11=b|150=8|103=5|58=~unknown",
+        "35=r|11=m|531=0|58=~unknown",
+        "35=B|58=~may have been filled",
+        "11=b|150=D|151=1",
+    ]);
+}
+
+#[test]
+fn while_the_day_is_closed_requests_are_answered_at_once() {
+    let mut rig = Rig::new();
+    rig.send(&format!("{BUY}|11=a|38=5|40=2|44=1|59=1")).expect(&["150=0"]);
+    rig.script("operator close-day").expect(&[]);
+    rig.disconnect().send(&format!("{BUY}|11=b|38=1|40=1")).send("35=F|41=a|11=c").send("35=H|11=a|55=AAAA|54=1");
+    rig.orders.handle_closed_day(true, &mut rig.harness.output());
+    rig.expect(&["11=b|150=8|103=2|58=~no trading day", "35=9|11=c|58=~no trading day", "11=a|150=I|151=5"]);
 }
 
 /// If the translator took the other client's query for its own, it would reuse UserRefNums, which the venue ignores.
@@ -58,18 +122,16 @@ fn another_client_of_the_user_may_trade_between_two_logons() {
 }
 
 #[test]
-fn orders_from_before_the_retention_are_listed_and_found_by_their_long_ids() {
-    let mut rig = Rig::new();
+fn orders_from_before_the_retention_are_listed_and_found_by_long_ids_that_the_venue_lacks() {
+    let mut rig = Rig::of_release_0_3();
     rig.send(&format!("35=D|11={LONG_ID}|55=BTC-USD-PERPETUAL|54=1|38=0.5|40=2|44=7|59=1|111=0.25"));
     rig.expect(&[&format!("11={LONG_ID}|150=0")]);
     rig.send(&format!("{BUY}|11=stop|38=5|40=3|99=9")).expect(&["150=0"]);
     let first = rig.responses.all.len();
     rig.script("2 enter #1 S 10000 XBT @700").script("later 1s").log_in_without_state(first);
-    rig.expect(&["35=B|58=~cannot be recovered", "35=B|58=~match number 1", "35=B|58=~CumQty"]);
-    // The venue refuses a second restatement so soon.
-    rig.log_in_without_state(usize::MAX).send("35=AF|584=m|585=7").expect(&["35=B"]);
-    rig.script("later 1s").expect(&[
-        "35=B|58=~CumQty",
+    let restated = ["35=B|58=~CumQty", "11=~#|150=D|14=0.1|151=0.4", "11=stop|150=D"];
+    rig.expect(&[&["35=B|58=~cannot be recovered", "35=B|58=~match number 1"][..], &restated].concat());
+    rig.send("35=AF|584=m|585=7").expect(&[
         "11=~#|37=1|150=I|39=1|55=XBT|38=0.5|14=0.1|151=0.4|6=0|44=7|59=1|111=0.25",
         "11=stop|39=0|40=3|99=9|44=|912=Y",
     ]);
@@ -91,7 +153,7 @@ fn an_order_that_another_client_entered_and_filled_between_two_logons_is_reporte
 
 /// Regression: a translator without state began at the end of the stream, so the client never got the fills before it.
 #[test]
-fn without_state_the_stream_is_reported_again_and_a_resent_order_is_never_executed() {
+fn without_state_the_fills_are_reported_again_and_a_resent_order_is_never_executed() {
     let mut rig = Rig::new();
     let order = "55=XBT|54=1|38=0.1|40=1";
     rig.script("2 enter #1 S 50000 XBT @700").send(&format!("35=D|11=a|{order}"));
@@ -99,7 +161,37 @@ fn without_state_the_stream_is_reported_again_and_a_resent_order_is_never_execut
     let repeat = format!("150=F|97=Y|11=a|32=0.1|31=7|17={}|37={}|60={}", fill.get(17), fill.get(37), fill.get(60));
     rig.script("later 1s").log_in_without_state(0);
     rig.send(&format!("35=D|97=Y|11=a|{order}")).send(&format!("35=D|97=Y|11=b|{order}"));
-    rig.expect(&["150=0|97=Y", &repeat, "150=I|39=2|97=", "150=8|103=5|58=~reconcile"]);
+    rig.expect(&[&repeat, "150=I|39=2|97=", "150=8|103=5|58=~reconcile"]);
+}
+
+/// Regression: the orders came back under hashes of their ids, after a report for each message of their history.
+#[test]
+fn without_state_only_fills_and_open_orders_are_repeated_under_their_own_ids() {
+    let mut rig = Rig::new();
+    rig.rest("an-order-that-is-cancelled", 1, 5, "1");
+    rig.send("35=F|41=an-order-that-is-cancelled|11=c").expect(&["150=4"]);
+    rig.rest("an-order-that-is-replaced", 1, 5, "1");
+    rig.script("2 enter #1 S 1 AAAA @10000")
+        .send(&format!("{REPLACE}|41=an-order-that-is-replaced|11={LONG_ID}|38=9|44=1"));
+    rig.expect(&["150=F", "150=5"]);
+    let open = format!("11={LONG_ID}|150=D|38=9|14=1|151=8");
+    rig.script("later 1s").log_in_without_state(0).expect(&["11=an-order-that-is-replaced|150=F|97=Y", &open]);
+    rig.script("later 1s").log_in_without_state(usize::MAX).expect(&["35=B", "35=B|58=~CumQty", &open]);
+}
+
+/// Regression: a cancel waited until the whole history had been replayed.
+#[test]
+fn a_cancel_does_not_wait_for_the_replay_and_gets_one_answer() {
+    let mut rig = Rig::new();
+    rig.rest(LONG_ID, 1, 5, "1");
+    rig.rest("sell", 2, 5, "3");
+    rig.rest("stays", 1, 5, "1");
+    rig.script("later 1s").log_in_without_state(0);
+    rig.send(&format!("35=F|41={LONG_ID}|11=c")).send("35=q|11=m|530=7|54=2").send("35=F|41=unknown|11=d");
+    while rig.step_venue() {}
+    assert_eq!(rig.venue.machine.open_order_count(), 1, "the translator has not read a single message");
+    let answer = format!("11=c|41={LONG_ID}|150=4");
+    rig.expect(&[&answer, "11=sell|150=4", "11=stays|150=D", "35=9|11=d|102=1", "35=r|11=m|531=7"]);
 }
 
 /// Regression: a forced promotion lost a fill, and its order was open again without any report.

@@ -1,6 +1,6 @@
 //! [`Orders`] in front of the real state machine, as its session 1. The test decides when each message is delivered.
 
-use crate::orders::{Continuity, Orders, Stream};
+use crate::orders::{Continuity, OpenOrder, Orders, Replay, Stream};
 use crate::testing::{Harness, decode, encode};
 use crate::time::SECOND_NS;
 use lockstep_record::batch::BatchKind;
@@ -8,7 +8,7 @@ use lockstep_record::event::{Control, Delivery, Event, EventSink};
 use lockstep_record::{ConnectionEpoch, Gateway, PartTag, SessionId, Source};
 use lockstep_testkit_core::script::{self, Line};
 use lockstep_testkit_core::{Command, Driver, Records, define_instrument, risk_bounds, venue};
-use lockstep_wire::ouch::{COMMAND_RECORD_LENGTH_MAX, OUTBOUND_LENGTH_MAX, encode_event, write_command};
+use lockstep_wire::ouch::{COMMAND_RECORD_LENGTH_MAX, OUTBOUND_LENGTH_MAX, Outbound, encode_event, write_command};
 use std::collections::VecDeque;
 
 const DICTIONARY: &str = include_str!("../../../../../docs/reference/fix/FIX44-lockstep.xml");
@@ -51,6 +51,12 @@ impl EventSink for Responses {
 
 impl Rig {
     pub fn new() -> Self {
+        let mut this = Self::of_release_0_3();
+        this.script("operator activate corrections_0_4 1");
+        this
+    }
+
+    pub fn of_release_0_3() -> Self {
         let mut this = Self::without_session_terms();
         this.script("operator activate corrections_0_3 1").disconnect().log_in().expect(&[]);
         this
@@ -136,6 +142,19 @@ impl Rig {
     pub fn log_in_without_state(&mut self, first: usize) -> &mut Self {
         self.orders = Orders::default();
         self.orders.handle_logon();
+        let mut query = [0; 8];
+        let length = lockstep_client::request::encode_open_orders_query(&mut query);
+        let before = self.responses.all.len();
+        self.requests.push_front(query[..length].to_vec());
+        self.step_venue();
+        let listed = self.responses.all[before..].iter().filter_map(|(_, payload)| match Outbound::parse(payload) {
+            Ok(Outbound::OpenOrder(order)) => Some(OpenOrder::new(&order)),
+            _ => None,
+        });
+        let end = self.responses.all.last().map(|last| (self.session, last.0 + 1));
+        self.orders.begin_replay(Replay::new(end, listed.collect()));
+        // The venue limits restatements.
+        self.script("later 10ms");
         self.responses.unread = self.responses.all.iter().skip(first).cloned().collect();
         self.log_in_after(if first == 0 { Continuity::Resumed } else { Continuity::Gap })
     }
@@ -147,7 +166,13 @@ impl Rig {
         self.requests.push_front(query[..length].to_vec());
         self.step_venue();
         let live_from = self.responses.all.last().unwrap().0 + 1;
-        let stream = Stream { session: self.session, number: self.responses.unread[0].0, live_from, continuity };
+        let stream = Stream {
+            session: self.session,
+            number: self.responses.unread[0].0,
+            live_from,
+            continuity,
+            current: Some(self.session),
+        };
         self.orders.handle_login(stream, &mut self.harness.output());
         self
     }
@@ -166,7 +191,7 @@ impl Rig {
     /// Delivers one response to the translator. Returns whether there was one.
     pub fn step_translator(&mut self) -> bool {
         let Some((number, payload)) = self.responses.unread.pop_front() else { return false };
-        let message = lockstep_wire::ouch::Outbound::parse(&payload).expect("a valid message");
+        let message = Outbound::parse(&payload).expect("a valid message");
         if let Some(symbol) = self.orders.missing_scale(&message) {
             self.orders.handle_scale(symbol, Some(if symbol.starts_with(b"XBT") { [2, -5_i8 as u8] } else { [4, 0] }));
         }

@@ -1,0 +1,120 @@
+//! A user without state: the retained streams are read again, to rebuild the table and to repeat the fills.
+//!
+//! Another translator has probably reported those messages, and a restatement follows, so no other report is repeated.
+//!
+//! **Invariant:** a cancel does not wait for the replay. It is sent at once, to the order that the login has found open
+//! under its name. It also stays in the queue, so that it gets exactly one answer whatever happens to that attempt.
+
+use super::forward::send_cancel;
+use super::request::{ClientId, MassRequest, Request};
+use super::responses::user_ref;
+use super::table::Key;
+use super::{Held, Orders};
+use crate::Output;
+use lockstep_record::ClientOrderId;
+use lockstep_wire::ouch::outbound::OpenOrderView;
+use serde::{Deserialize, Serialize};
+
+/// An order that was open when the replay began.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct OpenOrder {
+    /// As in [`ClientId::wire`].
+    id: [u8; 14],
+    user_ref: u64,
+    symbol: [u8; 8],
+    side: u8,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Replay {
+    /// The trading session and the number of the first message after the logon. `None` if no day was open.
+    end: Option<([u8; 10], u64)>,
+    /// Sorted by id. Their UserRefNums are valid only in the trading session of `end`.
+    open_orders: Vec<OpenOrder>,
+}
+
+impl OpenOrder {
+    pub fn new(message: &OpenOrderView) -> Self {
+        let user_ref = user_ref(message.appendage(), message.user_ref_num());
+        let id = ClientId::of_order(message.client_order_id(), message.appendage(), user_ref).wire;
+        Self { id, user_ref, symbol: message.symbol(), side: message.side() }
+    }
+
+    /// The replay does not know an instrument's long name, so a mass cancel that uses one matches nothing here.
+    fn is_in_scope(&self, request: &MassRequest) -> bool {
+        let has_symbol = match &request.symbol {
+            Some(symbol) => symbol.as_bytes() == self.symbol.trim_ascii_end(),
+            None => request.scope == MassRequest::ALL,
+        };
+        has_symbol && request.side.is_none_or(|side| side == self.side)
+    }
+}
+
+impl Replay {
+    pub fn new(end: Option<([u8; 10], u64)>, mut open_orders: Vec<OpenOrder>) -> Self {
+        open_orders.sort_by_key(|order| order.id);
+        Self { end, open_orders }
+    }
+
+    /// Whether this message precedes the logon. Names sort in the order in which their sessions began.
+    pub(super) fn covers(&self, session: &[u8; 10], number: u64) -> bool {
+        self.end.is_none_or(|(last, end)| (session.trim_ascii(), number) < (last.trim_ascii(), end))
+    }
+
+    /// Sends the cancels that a queued request stands for. Repeating them is harmless.
+    pub(super) fn cancel_early(&self, held: &mut Held, out: &mut Output) {
+        match &held.request {
+            Request::Cancel { original, id } if id.has_valid_length() => {
+                // Of several orders with one name, the table finds the newest.
+                let up_to = self.open_orders.partition_point(|order| order.id <= original.wire);
+                if let Some(order) = self.open_orders[..up_to].last().filter(|order| order.id == original.wire) {
+                    send_cancel(order.user_ref, out);
+                    held.is_sent_early = true;
+                }
+            }
+            Request::MassCancel(request) if request.id.len() > ClientOrderId::LENGTH_MAX => {}
+            Request::MassCancel(request) if !held.may_be_repeated && !request.is_from_earlier_logon => {
+                let in_scope = self.open_orders.iter().filter(|order| order.is_in_scope(request));
+                in_scope.for_each(|order| send_cancel(order.user_ref, out));
+            }
+            _ => {}
+        }
+    }
+}
+
+impl Orders {
+    /// Call this before the first login of a user without state.
+    pub fn begin_replay(&mut self, replay: Replay) {
+        self.replay = Some(replay);
+    }
+
+    pub fn is_replaying(&self) -> bool {
+        self.replay.is_some()
+    }
+
+    /// Call this at each login, which may have ended a connection with unhandled cancels.
+    pub(super) fn continue_replay(&mut self, current: Option<[u8; 10]>, out: &mut Output) {
+        let Some(replay) = &mut self.replay else { return };
+        if replay.end.map(|end| end.0) != current {
+            replay.open_orders.clear();
+        }
+        self.held.iter_mut().for_each(|held| replay.cancel_early(held, out));
+    }
+
+    /// Makes a queued cancel the pending one of its order, if it was sent early. Call it when that order is cancelled.
+    pub(super) fn take_early_cancel(&mut self, key: Key) {
+        let is_its_cancel = |held: &Held| match &held.request {
+            Request::Cancel { original, id } if held.is_sent_early => {
+                original.wire == self.table[key].id.wire && !self.table.is_used(id)
+            }
+            _ => false,
+        };
+        // The first request may be waiting for Trading Terms, but a cancel never does.
+        if self.table[key].cancel.is_none()
+            && let Some(at) = self.held.iter().position(is_its_cancel)
+            && let Some(Held { request: Request::Cancel { id, .. }, .. }) = self.held.remove(at)
+        {
+            self.table.begin_cancel(key, id);
+        }
+    }
+}

@@ -2,13 +2,13 @@
 
 import asyncio
 import unittest
-from contextlib import suppress
+from contextlib import asynccontextmanager, suppress
 from decimal import Decimal
 from struct import pack
 from unittest.mock import patch
 
-from lockstep_client import (REJECTED_CANCEL_ONLY, Balance, DropCopy, Feed, Instrument, MessagesLost, NotAuthorized, Orders,
-                             Position, Scale, SessionEnded, StaleBook, Unavailable, soup)
+from lockstep_client import (REJECTED_CANCEL_ONLY, AnswerDiffers, Balance, DropCopy, Feed, Instrument, MessagesLost, NotAuthorized,
+                             Order, Orders, Position, Scale, SessionEnded, StaleBook, Unavailable, soup)
 from lockstep_client.orders import _amount_units
 
 
@@ -195,6 +195,20 @@ async def request(reader):
     return payload[1:]
 
 
+async def answer_marker(reader, writer, next_ref=1):
+    """Answers the queries that follow a reconnect."""
+    for query in [await request(reader) for _ in range(5)]:
+        writer.write(packet(b"S" + (ouch(b"Q", "I", next_ref) + (query[1:] if query[-1] else b""))))
+
+
+def acceptance(order, options=b""):
+    """Accepted for an Enter Order."""
+    return b"A" + bytes(8) + order[1:28] + (7).to_bytes(8) + b"PNNL" + order[31:45] + len(options).to_bytes(2) + options
+
+
+TERMS = Instrument("A", Scale(0, 0), *map(Decimal, (1, 1, 1, 9, 9)))
+
+
 class Resending(unittest.IsolatedAsyncioTestCase):
     async def asyncSetUp(self):
         self.connections = asyncio.Queue()
@@ -214,7 +228,7 @@ class Resending(unittest.IsolatedAsyncioTestCase):
         login = asyncio.create_task(self.login(1, query_response(208, b"B"), query_response(208, b"E")))
         async with asyncio.timeout(60), Orders(self.address, "U", "P") as orders:
             reader, _ = await login
-            orders.instruments["A"] = Instrument("A", Scale(0, 0), *map(Decimal, (1, 1, 1, 9, 9)))
+            orders.instruments["A"] = TERMS
             orders.cancel(orders.replace(orders.replace(orders.enter("buy", 1, "A", 1, time_in_force="gtc"), 2, 3), 4, 5))
             *_, second, cancel = [await request(reader) for _ in range(5)]
             self.assertEqual([second[:23], cancel], [pack(">cIIIq2s", b"U", 2, 3, 4, 5, b"1Y"), pack(">cII", b"X", 3, 0)])
@@ -222,14 +236,14 @@ class Resending(unittest.IsolatedAsyncioTestCase):
     async def test_an_instrument_that_was_added_later_is_known_by_its_name_and_its_symbol(self):
         """Regression: the response to an order ended the session with a KeyError, and the name was refused."""
         terms = Instrument("A", Scale(0, 0), *map(Decimal, (1, 1, 1, 9, 9)), name="Apple")
-        response = ouch(b"A", "IcI8sqccQ3s14sH", 1, b"B", 1, b"A       ", 1, b"0", b"Y", 7, b"PNL", b" " * 14, 0)
         for key, used in [("Apple", "Apple"), ("Apple", "A"), ("A", "Apple")]:
             login = asyncio.create_task(self.login(1, query_response(208, b"B"), query_response(208, b"E")))
             async with asyncio.timeout(60), Orders(self.address, "U", "P") as orders:
-                _, writer = await login
+                reader, writer = await login
                 orders.instruments[key] = terms
                 orders.enter("buy", 1, used, 1)
-                writer.write(packet(b"S" + response))
+                _, order = [await request(reader) for _ in range(2)]
+                writer.write(packet(b"S" + acceptance(order)))
                 self.assertEqual((await anext(orders)).order.symbol, "A")
 
     async def test_withheld_balances_are_requested_again(self):
@@ -251,17 +265,17 @@ class Resending(unittest.IsolatedAsyncioTestCase):
         end = ouch(b"Q", "I", 1)
         first = asyncio.create_task(self.login(1, query_response(208, b"B"), query_response(208, b"E")))
         async with asyncio.timeout(60), Orders(self.address, "U", "P") as orders:
-            abandoned, replayed, resent, unanswered = [asyncio.create_task(orders.balances()) for _ in range(4)]
+            abandoned, second, resent, unanswered = [asyncio.create_task(orders.balances()) for _ in range(4)]
             await asyncio.sleep(0)
             abandoned.cancel()
             (await first)[1].close()
-            reader, writer = await self.login(3, balance(1, 0), end, balance(10**38 - 1, 1), end)
-            marker = await request(reader)
-            self.assertEqual(await replayed, {"USD": Balance(
+            # These may answer another login's query, from before an order of this one.
+            reader, writer = await self.login(3, balance(2, 0), end)
+            await answer_marker(reader, writer)
+            self.assertEqual([(await request(reader))[:1] for _ in range(4)], [b"Q"] * 4)
+            writer.write(b"".join(packet(b"S" + message) for message in [balance(1, 0), end, balance(10**38 - 1, 1), end]))
+            self.assertEqual(await second, {"USD": Balance(
                 Decimal("9" * 20 + "." + "9" * 18), Decimal("1e-18"), Decimal("9" * 20 + "." + "9" * 17 + "8"))})
-            writer.write(packet(b"S" + query_response(28, marker[-1:])))
-            orders.cancel(9)
-            self.assertEqual([(await request(reader))[:1] for _ in range(3)], [b"Q", b"Q", b"X"])
             writer.write(packet(b"S" + end) + packet(b"Z"))
             self.assertEqual(await resent, {})
             with self.assertRaises(SessionEnded):
@@ -272,23 +286,97 @@ class Resending(unittest.IsolatedAsyncioTestCase):
         first = asyncio.create_task(self.login(1, ouch(b"S", "c", b"C"), query_response(208, b"B"), query_response(208, b"E")))
         async with asyncio.timeout(60), Orders(self.address, "U", "P") as orders:
             self.assertTrue(orders.is_cancel_only)
-            orders.instruments["A"] = Instrument("A", Scale(0, 0), *map(Decimal, (1, 1, 1, 9, 9)))
+            orders.instruments["A"] = TERMS
             orders.cancel(1)
             self.assertEqual(orders.enter("buy", 1, "A", 1), 1)
             orders.cancel(7)
             orders.cancel(8)
-            (await first)[1].close()
-            reader, writer = await self.login(4, ouch(b"J", "IH14s", 1, 0x102, b""), query_response(28, b"\x09"),
+            reader, writer = await first
+            *_, order = [await request(reader) for _ in range(3)]
+            writer.close()
+            reader, writer = await self.login(4, ouch(b"J", "IH14s", 1, 0x102, order[31:45]), query_response(28, b"\x09"),
                                               ouch(b"C", "IIc", 7, 1, b"U"), ouch(b"S", "c", b"R"))
-            marker = await request(reader)
-            self.assertEqual(marker[:1], b"Q")
             rejected = await anext(orders)
             self.assertEqual(rejected.reason, REJECTED_CANCEL_ONLY)
             self.assertEqual(rejected.reject_text, "the venue is in a cancel-only window")
             orders.cancel(9)
-            writer.write(packet(b"S" + query_response(28, marker[-1:])))
+            await answer_marker(reader, writer, 2)
             self.assertEqual([await request(reader) for _ in range(2)], [pack(">cII", b"X", ref, 0) for ref in (8, 9)])
             self.assertFalse(orders.is_cancel_only)
+
+    @asynccontextmanager
+    async def session(self, **options):
+        login = asyncio.create_task(self.login(1, query_response(208, b"B"), query_response(208, b"E")))
+        async with asyncio.timeout(60), Orders(self.address, "U", "P", **options) as orders:
+            orders.instruments["A"] = TERMS
+            reader, writer = await login
+            await request(reader)
+            yield orders, reader, writer
+
+    async def test_a_replayed_answer_drops_neither_a_query_of_balances_nor_a_cancel_that_it_leaves_open(self):
+        async with self.session() as (orders, reader, writer):
+            balances = asyncio.create_task(orders.balances())
+            await asyncio.sleep(0)
+            orders.cancel(orders.enter("buy", 5, "A", 1))
+            _, order, cancel = [await request(reader) for _ in range(3)]
+            writer.close()
+            reader, writer = await self.login(3, ouch(b"Q", "I", 1), acceptance(order), ouch(b"C", "IIc", 1, 4, b"U"))
+            await answer_marker(reader, writer, 2)
+            self.assertEqual([await request(reader) for _ in range(2)], [b"Q\0\3\2\xd4Y", cancel])
+            writer.write(packet(b"S" + ouch(b"Q", "I", 2)))
+            self.assertEqual(await balances, {})
+
+    async def test_a_recent_order_is_resent_and_an_old_one_is_rejected_only_after_the_replay(self):
+        """Regression: a market order traded twelve seconds after `enter`."""
+        for stale_seconds, rejected, resent in [(600, [], [b"O", b"X\0\0\0\1", b"U", b"X\0\0\0\2"]), (-1, [1, 2], [b"X\0\0\0\x09"])]:
+            async with self.session(stale_seconds=stale_seconds) as (orders, _, writer):
+                orders.open[9] = Order(9, "A", "buy", Decimal(1), Decimal(1), 1, b"0", b"Y", "", TERMS.scale)
+                orders.cancel(orders.enter("buy", 1, "A", None))
+                orders.cancel(orders.replace(9, 2, 2))
+                writer.close()
+                reader, writer = await self.login(3)
+                with self.assertRaises(TimeoutError):
+                    await asyncio.wait_for(anext(orders), 0.05)
+                await answer_marker(reader, writer)
+                self.assertEqual([(await request(reader))[:len(start)] for start in resent], resent)
+                events = [await anext(orders) for _ in rejected]
+                self.assertEqual([(it.kind, it.ref, it.reason) for it in events], [("rejected", ref, "not_executed") for ref in rejected])
+
+    async def test_the_answer_to_another_logins_order_is_an_error(self):
+        """Regression: a buy of 10 was acknowledged as a sell of 777. An equal order is not this one either."""
+        async with self.session() as (orders, reader, writer):
+            orders.enter("buy", 1, "A", 1)
+            orders.enter("buy", 2, "A", 1)
+            order = await request(reader)
+            writer.close()
+            await self.login(3, acceptance(order[:31] + b"another login "))
+            self.assertEqual([((event := await anext(orders)).kind, event.ref) for _ in range(2)], [("rejected", 1), ("unknown", 2)])
+            with self.assertRaises(AnswerDiffers):
+                await anext(orders)
+
+    async def test_numbers_that_another_login_has_passed_are_not_used(self):
+        async with self.session() as (orders, _, writer):
+            orders.enter("buy", 1, "A", 1)
+            writer.close()
+            await answer_marker(*await self.login(3), next_ref=50)
+            self.assertEqual(((await anext(orders)).reason, orders.enter("buy", 1, "A", 1)), ("not_executed", 50))
+
+    async def test_an_order_states_its_scale_and_a_mismatch_renews_the_terms(self):
+        """Regression: after a correction of the decimals, a sell at 50 traded at 0.50."""
+        async with self.session() as (orders, reader, writer):
+            orders.enter("sell", 1, "A", 5, client_order_id="é")
+            order = await request(reader)
+            self.assertEqual(order[47:], b"\3\xc5\0\0\3\xc6" + "é".encode())
+            writer.write(packet(b"S" + ouch(b"J", "IH14s", 1, 0x11D, order[31:45])))
+            self.assertEqual((await request(reader))[4:6], b"\xd1A")
+            writer.write(packet(b"S" + ouch(b"N", "8sBbIIqqIcH", b"A       ", 2, 0, 1, 1, 1, 900, 9, b"N", 0)))
+            while orders.instruments["A"] == TERMS:
+                await asyncio.sleep(0.01)
+            orders.enter("sell", 1, "A", 5, client_order_id="é")
+            order = await request(reader)
+            writer.write(packet(b"S" + acceptance(order, order[47:])))
+            _, event = await anext(orders), await anext(orders)
+            self.assertEqual((int.from_bytes(order[18:26]), event.order.price, event.order.client_order_id), (500, 5, "é"))
 
 
 if __name__ == "__main__":

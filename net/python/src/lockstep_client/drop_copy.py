@@ -36,6 +36,7 @@ class Report:
     previous_reference: int
     #: The UserRefNum.
     ref: int
+    #: The OUCH option LongClOrdID, or else the ClOrdID.
     client_order_id: str
     #: None for a market order.
     order_price: Decimal | None
@@ -157,8 +158,9 @@ def _report(message: bytes) -> Report:
      previous_reference, ref, client_order_id, order_price, quantity, open_quantity, price, match_number, liquidity,
      reason) = unpack_from(">QcI4s4x6s4x8sBbcQQIx14sqIIqQcc", message, 1)
     scale, fee_asset = Scale(price_decimals, quantity_exponent), text(message[121:129])
+    name = message[166:166 + message[165]].decode(errors="replace") if len(message) > 165 else text(client_order_id)
     return Report(EVENTS.get(text(event), text(event)), timestamp, date, text(firm), text(user), text(symbol),
-                  "buy" if side == b"B" else "sell", reference, previous_reference, ref, text(client_order_id),
+                  "buy" if side == b"B" else "sell", reference, previous_reference, ref, name,
                   limit_price(scale, order_price), scale.quantity(quantity), scale.quantity(open_quantity),
                   scale.price(price), match_number, text(liquidity), text(reason),
                   Fee(fee_asset, amount(int.from_bytes(message[129:145]))) if fee_asset else None,

@@ -1,13 +1,15 @@
 """Order entry: OUCH 5.0 with decimal prices and quantities (docs/reference/wire-protocol.md).
 
-After a reconnect the client first receives the responses that it missed, and then sends the requests that are still in
-doubt again ("Resending requests" in that document).
+After a reconnect the client first receives the responses that it missed. Of the requests that are still in doubt, it then sends
+the cancels and the recent orders again, and rejects the other orders itself ("Resending requests" in that document).
 """
 
 import asyncio
+import secrets
+import time
 from collections import deque
 from collections.abc import Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from decimal import Decimal, InvalidOperation
 from fractions import Fraction
 from struct import pack, unpack_from
@@ -23,19 +25,30 @@ SIDES = {"buy": b"B", "sell": b"S"}
 TIMES_IN_FORCE = {"day": b"0", "gtc": b"1", "ioc": b"3"}
 MARKET_PRICE = 0x7FFFFFFF
 REF_MAX = 0xFFFFFFFF
-NO_CLIENT_ORDER_ID = b" " * 14
+CLIENT_ORDER_ID_BYTES_MAX = 64
+#: So many queries on random channels mark the end of a replay, which has the responses to the queries of earlier connections.
+MARKER_QUERIES = 4
 #: The `reason` of a `rejected` event: a gateway held the order for too long; the venue is in a cancel-only window.
 REJECTED_STALE, REJECTED_CANCEL_ONLY = "0x0101", "0x0102"
+#: The same: the instrument's decimals have changed, and the client has looked them up again; the order was lost with a connection.
+REJECTED_SCALE, REJECTED_NOT_EXECUTED = "0x011D", "not_executed"
 #: The reasons that only the venue's order rule gives, with their names in the rule.
 RULE_REJECTS = {"0x0006": "fat_finger", "0x0022": "restricted", "0x0023": "short_sale", "0x0028": "message_rate", "0x002C": "market_order"}
 # Option tags.
 MAX_FLOOR, POST_ONLY, CHANNEL = 5, 12, 28
+SCALE, LONG_CLIENT_ORDER_ID = 197, 198
 STOP_PRICE, STOP_KIND, OPEN_ORDERS, INSTRUMENT = 200, 201, 208, 209
 BALANCES, FEE, FEE_ASSET, CASH_ORDER_QUANTITY = 212, 213, 214, 215
 #: The offset of the options' length field, in the messages that are decoded here.
 OPTIONS_AT = {"A": 62, "U": 66, "O": 64, "E": 34, "C": 18, "D": 32, "M": 18, "T": 30, "J": 29, "B": 36, "Q": 13}
 #: The offset of the symbol, in the messages that describe a whole order.
 SYMBOL_AT = {"A": 18, "O": 18, "U": 22}
+#: The offset of the ClOrdID, in those and in Rejected.
+CLIENT_ORDER_ID_AT = {"A": 48, "O": 50, "U": 52, "J": 15}
+
+
+class AnswerDiffers(VenueError):
+    """Another login of the user has taken the UserRefNum of a request, which was not executed."""
 
 
 @dataclass(frozen=True)
@@ -52,6 +65,37 @@ class Order:
     #: The OUCH letters, which a replacement keeps.
     time_in_force: bytes
     display: bytes
+    #: The id that it was given, or else its OUCH ClOrdID, as in the venue's export.
+    client_order_id: str
+    #: Its units. They stay the same if another instrument gets the symbol.
+    scale: Scale = field(repr=False)
+
+
+@dataclass(frozen=True)
+class _Request:
+    """A request that may not have arrived."""
+
+    message: bytes
+    #: The UserRefNum that it consumes, or 0.
+    ref: int = 0
+    sent_at: float = field(default_factory=time.monotonic)
+
+    @property
+    def target(self) -> int:
+        """The UserRefNum of the order that a cancel or replace ends, or 0."""
+        return int.from_bytes(self.message[1:5]) if self.message[:1] in b"XU" else 0
+
+    def is_answered_by(self, kind: str, message: bytes) -> bool:
+        """Whether a response with its number also has its ClOrdID and its terms."""
+        is_order = self.message[:1] == b"O"
+        client_order_id = self.message[31:45] if is_order else self.message[24:38]
+        if message[CLIENT_ORDER_ID_AT[kind]:][:14] != client_order_id or kind not in ("AJ" if is_order else "UJ"):
+            return False
+        if kind == "A":
+            # Side, quantity, symbol, price and time in force. The venue derives the quantity of an order for an amount.
+            sent, is_by_amount = self.message[5:27], self.message[6:10] == bytes(4)
+            return message[13:35] == (sent[:1] + message[14:18] + sent[5:] if is_by_amount else sent)
+        return kind == "J" or (message[9:13], message[30:38]) == (self.message[1:5], self.message[13:21])
 
 
 @dataclass(frozen=True)
@@ -67,11 +111,14 @@ class Balance:
 
 @dataclass(frozen=True)
 class Event:
-    """A response of the venue, after it was applied to `Orders.open`."""
+    """A response of the venue, after it was applied to `Orders.open`.
 
-    kind: Literal["accepted", "replaced", "executed", "canceled", "modified", "rejected", "broken"]
+    `unknown` says that an order or replace may or may not have been executed. It precedes the error that ends the iteration.
+    """
+
+    kind: Literal["accepted", "replaced", "executed", "canceled", "modified", "rejected", "broken", "unknown"]
     ref: int
-    #: The order after the event. None for `rejected` and `broken`.
+    #: The order after the event. None for `rejected`, `broken` and `unknown`.
     order: Order | None = None
     #: What was executed or cancelled.
     quantity: Decimal | None = None
@@ -86,6 +133,8 @@ class Event:
     @property
     def reject_text(self) -> str:
         """The reason of a `rejected` event in words. Empty for other events."""
+        if self.reason == REJECTED_NOT_EXECUTED:
+            return "it was lost with a connection, and has become stale or lost its number"
         return REJECT_TEXTS.get(self.reason, "unknown reason") if self.kind == "rejected" else ""
 
 
@@ -94,10 +143,11 @@ class Orders:
 
     On entry it logs in at the leader among `nodes`, looks up `instruments` (symbols or long names) and restates the open
     orders. From then on a background task reads the responses and reconnects. A `VenueError` ends the iteration.
+    An order that is not at the venue within `stale_seconds` is not sent any more.
     """
 
     def __init__(self, nodes: str | Sequence[str], user: str, password: str, instruments: Sequence[str] = (), *,
-                 retry_seconds: float = 30) -> None:
+                 retry_seconds: float = 30, stale_seconds: float = 1) -> None:
         #: By symbol, and by the names that were requested. Add later listings from `reference_data`.
         self.instruments: dict[str, Instrument] = {}
         #: The live orders that the venue has acknowledged, by UserRefNum. It may be ahead of the iterator.
@@ -107,11 +157,16 @@ class Orders:
         self._login = Login(nodes, user, password, retry_seconds)
         self._names = list(instruments)
         self._next_ref = 1
-        #: The requests that may not have arrived, oldest first: (the UserRefNum that it consumes or 0, message).
-        self._in_doubt: deque[tuple[int, bytes]] = deque()
-        #: The channel of the latest query after a reconnect. Until its response arrives, requests are held.
-        self._marker = 0
-        self._is_catching_up = False
+        self._stale_seconds = stale_seconds
+        #: It begins each ClOrdID, so that the answer to an equal order of another login is not taken for this one's.
+        self._prefix = secrets.token_hex(3).encode()
+        #: Oldest first.
+        self._in_doubt: deque[_Request] = deque()
+        #: The channels of the queries after a reconnect, the last of which is 0. Until their responses arrive, requests are held.
+        self._marker: list[int] = []
+        self._last_channels: deque[int] = deque(maxlen=MARKER_QUERIES + 1)
+        #: By symbol: the scale that the stream has last stated.
+        self._scales: dict[str, Scale] = {}
         self._events: asyncio.Queue[Event | Exception] = asyncio.Queue()
         #: One for each balances query without a response, oldest first; and the balances so far of the oldest.
         self._queries: deque[asyncio.Future[dict[str, Balance] | None]] = deque()
@@ -143,8 +198,10 @@ class Orders:
 
     def enter(self, side: Side, quantity: Number, instrument: str, price: Number | None, *,
               time_in_force: TimeInForce = "day", post_only: bool = False, hidden: bool = False,
-              display_quantity: Number | None = None, stop_price: Number | None = None) -> int:
+              display_quantity: Number | None = None, stop_price: Number | None = None, client_order_id: str = "") -> int:
         """Sends an order and returns its UserRefNum. The price None makes it a market order.
+
+        `client_order_id` has up to 64 bytes in UTF-8. The venue keeps it if it has the feature `corrections_0_4`.
 
         Raises ValueError or TypeError, and sends nothing, if a value does not fit the instrument.
         """
@@ -159,20 +216,21 @@ class Orders:
         fields = pack(">cI8sqcc", SIDES[side], terms.quantity_units(quantity), padded("symbol", terms.symbol, 8),
                       MARKET_PRICE if price is None else terms.price_units(price), TIMES_IN_FORCE[time_in_force],
                       b"N" if hidden else b"Y")
-        return self._request(b"O", fields + b"PNN" + NO_CLIENT_ORDER_ID + _encode_options(options))
+        return self._request(b"O", fields + b"PNN", options, terms, client_order_id)
 
-    def spend(self, money: Number, instrument: str) -> int:
+    def spend(self, money: Number, instrument: str, *, client_order_id: str = "") -> int:
         """Sends a market buy that spends at most `money` of a funded instrument's quote currency, and returns its UserRefNum.
 
         The `accepted` event has the quantity. Raises ValueError or TypeError, and sends nothing, if the amount is not valid.
         """
-        symbol = padded("symbol", self._instrument(instrument).symbol, 8)
+        terms = self._instrument(instrument)
+        symbol = padded("symbol", terms.symbol, 8)
         fields = pack(">cI8sqcc", SIDES["buy"], 0, symbol, MARKET_PRICE, TIMES_IN_FORCE["ioc"], b"Y")
         options = {CASH_ORDER_QUANTITY: _amount_units(money).to_bytes(16)}
-        return self._request(b"O", fields + b"PNN" + NO_CLIENT_ORDER_ID + _encode_options(options))
+        return self._request(b"O", fields + b"PNN", options, terms, client_order_id)
 
-    def replace(self, order: int | Order, quantity: Number, price: Number) -> int:
-        """Replaces an order, which loses its priority, and returns the new UserRefNum.
+    def replace(self, order: int | Order, quantity: Number, price: Number, *, client_order_id: str = "") -> int:
+        """Replaces an order, which loses its priority and its `client_order_id`, and returns the new UserRefNum.
 
         `order` is an `Order` or its UserRefNum, and need not be acknowledged yet. `quantity` includes what the order and
         its predecessors have executed. If the order is no longer live, there is no response. If the new values are
@@ -182,13 +240,15 @@ class Orders:
         if (kept := self._kept_by_replacement(ref)) is None:
             return self._take_ref()
         symbol, letters = kept
-        terms = self.instruments[symbol]
+        terms = self._instrument(symbol)
+        if ref in self.open and self.open[ref].scale != terms.scale:
+            raise ValueError(f"order {ref} has other decimals than `instruments` has for {symbol}: cancel it instead")
         fields = pack(">Iq", terms.quantity_units(quantity), terms.price_units(price)) + letters
-        return self._request(pack(">cI", b"U", ref), fields + b"N" + NO_CLIENT_ORDER_ID + _encode_options({}))
+        return self._request(pack(">cI", b"U", ref), fields + b"N", {}, terms, client_order_id)
 
     def cancel(self, order: int | Order) -> None:
         """Cancels an order, given as for `replace`. If it is no longer live, there is no response."""
-        self._send(0, pack(">cII", b"X", _ref(order), 0))
+        self._send(_cancel(_ref(order)))
 
     async def balances(self) -> dict[str, Balance]:
         """Returns the balances of the session's firm by asset, as they are after all earlier requests of the session.
@@ -197,7 +257,7 @@ class Orders:
         session ends first.
         """
         while True:
-            self._send(0, b"Q" + _encode_options({BALANCES: b"Y"}))
+            self._send(_Request(b"Q" + _encode_options({BALANCES: b"Y"})))
             self._queries.append(asyncio.get_running_loop().create_future())
             if (balances := await self._queries[-1]) is not None:
                 return balances
@@ -222,7 +282,7 @@ class Orders:
             total, held = int.from_bytes(message[21:37]), int.from_bytes(message[37:53])
             self._balances[text(message[13:21])] = Balance(amount(total), amount(held), amount(total - held))
         elif (options := _decode_options(message)).keys() <= {BALANCES}:
-            while self._in_doubt.popleft()[1][:1] != b"Q":
+            while self._in_doubt.popleft().message[:1] != b"Q":
                 pass
             if not (query := self._queries.popleft()).cancelled():
                 query.set_result(None if options else self._balances)
@@ -232,7 +292,7 @@ class Orders:
         """Returns the symbol, and the letters of time in force and display, of an order that is live or in flight."""
         if order := self.open.get(ref):
             return order.symbol, order.time_in_force + order.display
-        request = next((request for sent, request in self._in_doubt if sent and sent == ref), b"")
+        request = next((request.message for request in self._in_doubt if request.ref and request.ref == ref), b"")
         if request[:1] == b"U":
             return self._kept_by_replacement(int.from_bytes(request[1:5]))
         return (text(request[10:18]), request[26:28]) if request else None
@@ -244,32 +304,96 @@ class Orders:
         self._next_ref = ref % REF_MAX + 1
         return ref
 
-    def _request(self, head: bytes, tail: bytes) -> int:
+    def _request(self, head: bytes, fields: bytes, options: dict[int, bytes], terms: Instrument, client_order_id: str) -> int:
+        if len(name := client_order_id.encode()) > CLIENT_ORDER_ID_BYTES_MAX:
+            raise ValueError(f"client_order_id has {len(name)} bytes; the limit is {CLIENT_ORDER_ID_BYTES_MAX}")
+        options = options | {SCALE: pack(">Bb", terms.scale.price_decimals, terms.scale.quantity_exponent)}
+        if name:
+            options[LONG_CLIENT_ORDER_ID] = name
         ref = self._take_ref()
-        self._send(ref, head + pack(">I", ref) + tail)
+        self._send(_Request(head + pack(">I", ref) + fields + b"%s%08x" % (self._prefix, ref) + _encode_options(options), ref))
         return ref
 
-    def _send(self, ref: int, message: bytes) -> None:
-        if self._stream.is_closed or not self._is_catching_up:      # a closed stream raises
-            self._stream.send(message)
-        self._in_doubt.append((ref, message))
+    def _send(self, request: _Request) -> None:
+        if self._stream.is_closed or not self._marker:      # a closed stream raises
+            self._stream.send(request.message)
+        self._in_doubt.append(request)
 
     async def _catch_up(self, connection: Connection) -> None:
-        """Sends a query whose response follows all missed ones. Its channel distinguishes it from older queries."""
-        self._marker, self._is_catching_up = self._marker % 255 + 1, True
-        connection.send(b"Q" + _encode_options({CHANNEL: bytes([self._marker])}))
+        """Sends queries whose responses follow all missed ones. The last has the next UserRefNum."""
+        self._marker = [1 + secrets.randbelow(255) for _ in range(MARKER_QUERIES)] + [0]
+        self._last_channels.clear()
+        self._balances = {}
+        for channel in self._marker:
+            connection.send(b"Q" + _encode_options({CHANNEL: bytes([channel])}))
+
+    def _handle_marker(self, response: bytes) -> None:
+        options = _decode_options(response)
+        if OPEN_ORDERS not in options:      # an earlier connection's restatement may end at any time
+            self._last_channels.append(options.get(CHANNEL, b"\0")[0])
+        if list(self._last_channels) == self._marker:
+            self._marker = []
+            self._resend(int.from_bytes(response[9:13]))
+
+    def _resend(self, next_ref: int) -> None:
+        """Resolves the requests in doubt. None of the orders among them was executed, or the replay would have had its answer."""
+        def is_used(ref: int) -> bool:
+            return not next_ref or 0 < (next_ref - ref) % 2**32 < 2**31 or (ref < next_ref and not has_wrapped)
+
+        has_wrapped = any(request.ref >= next_ref for request in self._in_doubt)
+        if next_ref and is_used(self._next_ref):
+            self._next_ref = next_ref
+        #: For each order that is not sent again: the order that it was to replace, or 0.
+        originals: dict[int, int] = {}
+        in_doubt, self._in_doubt = self._in_doubt, deque()
+        for request in in_doubt:
+            is_stale = time.monotonic() - request.sent_at > self._stale_seconds
+            if request.ref and (is_stale or is_used(request.ref) or request.target in originals):
+                originals[request.ref] = originals.get(request.target, request.target)
+                self._events.put_nowait(Event("rejected", request.ref, reason=REJECTED_NOT_EXECUTED))
+            elif request.target not in originals:
+                self._send(request)
+            elif original := originals[request.target]:
+                self._send(_cancel(original))
 
     def _settle(self, kind: str, ref: int, message: bytes) -> None:
         """The venue handles requests in order, so a response also settles all earlier ones."""
         is_requested_cancel = kind == "C" and message[17:18] == b"U"
         if kind not in "AUJ" and not is_requested_cancel:
             return
-        for at, (sent, request) in enumerate(self._in_doubt):
-            # A cancel and a replace both begin with the UserRefNum of the order that they cancel.
-            if (request[:1] in b"XU" and int.from_bytes(request[1:5]) == ref) if is_requested_cancel else sent == ref:
-                for _ in range(at + 1):
-                    self._in_doubt.popleft()
+        for at, request in enumerate(self._in_doubt):
+            if (request.target if is_requested_cancel else request.ref) != ref:
+                continue
+            if not is_requested_cancel and not request.is_answered_by(kind, message):
+                del self._in_doubt[at]
+                self._events.put_nowait(Event("rejected", ref, reason=REJECTED_NOT_EXECUTED))
+                raise AnswerDiffers(f"the answer for UserRefNum {ref} differs from the request: another login of this user has "
+                                    "taken the number. Give each program its own user")
+            if is_requested_cancel and self._marker:
+                # Another login may have sent it, which says nothing about earlier requests, and may leave a part of the order.
+                order = self.open.get(ref)
+                if order is None or order.open_quantity <= order.scale.quantity(int.from_bytes(message[13:17])):
+                    del self._in_doubt[at]
                 return
+            settled = [self._in_doubt.popleft() for _ in range(at + 1)]
+            # Replayed balances are ignored, so their queries must be sent again.
+            self._in_doubt.extendleft(it for it in reversed(settled) if self._marker and it.message[:1] == b"Q")
+            if kind == "J" and f"0x{int.from_bytes(message[13:15]):04X}" == REJECTED_SCALE:
+                self._look_up_again(request)
+            return
+
+    def _look_up_again(self, rejected: _Request) -> None:
+        """Requests the terms of an order's instrument. The channel tells the response from that to a query of balances."""
+        original = self.open.get(rejected.target)
+        if original or not rejected.target:
+            symbol = original.symbol.encode() if original else rejected.message[10:18]
+            self._stream.send(b"Q" + _encode_options({INSTRUMENT: symbol.ljust(32), CHANNEL: b"\1"}))
+
+    def _handle_terms(self, terms: Instrument) -> None:
+        self._scales[terms.symbol] = terms.scale
+        for name, known in self.instruments.items():
+            if known.symbol == terms.symbol and known.scale != terms.scale:
+                self.instruments[name] = terms
 
     async def _begin(self, connection: Connection) -> list[bytes]:
         """Makes the queries of a new client. Returns its System Events, and all messages since the start of the restatement."""
@@ -308,6 +432,9 @@ class Orders:
                 self._handle(await self._stream.receive())
         except Exception as error:      # raised again in the caller's task
             self._stream.close()
+            for request in self._in_doubt:
+                if request.ref:
+                    self._events.put_nowait(Event("unknown", request.ref))
             self._events.put_nowait(error)
             self._fail_queries(error)
 
@@ -315,11 +442,11 @@ class Orders:
         kind = chr(message[0])
         if kind == "S" and message[9:10] in (b"C", b"R"):
             self.is_cancel_only = message[9:10] == b"C"
-        if kind == "Q" and self._is_catching_up and _decode_options(message).get(CHANNEL) == bytes([self._marker]):
-            self._is_catching_up = False
-            for _, request in self._in_doubt:
-                self._stream.send(request)
-        if kind in "LQ" and self._queries:
+        if kind == "N":
+            self._handle_terms(_terms(message))
+        if kind == "Q" and self._marker:
+            self._handle_marker(message)
+        elif kind in "LQ" and self._queries and not self._marker:   # replayed balances may be older than the query
             self._handle_balances(kind, message)
         if kind not in OPTIONS_AT or kind == "Q" or CHANNEL in _decode_options(message):
             return
@@ -347,7 +474,7 @@ class Orders:
         order = self.open.get(ref)
         if order is None:   # it has not been restated yet
             return None
-        scale = self.instruments[order.symbol].scale
+        scale = order.scale
         if kind == "T":
             price, display, reference = unpack_from(">qcQ", message, 13)
             return Event("modified", ref, replace(order, price=limit_price(scale, price), display=display, reference=reference))
@@ -365,9 +492,27 @@ class Orders:
     def _decode_order(self, kind: str, ref: int, message: bytes) -> Order:
         side, quantity, symbol, price, time_in_force, display, reference = unpack_from(
             ">cI8sqccQ", message, SYMBOL_AT[kind] - 5)
-        scale = self.instruments[text(symbol)].scale
+        options = _decode_options(message)
+        original = self.open.get(int.from_bytes(message[9:13])) if kind == "U" else None
+        scale = original.scale if original else self._scale_of(text(symbol), options)
+        name = options[LONG_CLIENT_ORDER_ID].decode(errors="replace") if LONG_CLIENT_ORDER_ID in options else text(
+            message[CLIENT_ORDER_ID_AT[kind]:][:14])
         return Order(ref, text(symbol), "buy" if side == b"B" else "sell", limit_price(scale, price),
-                     scale.quantity(quantity), reference, time_in_force, display)
+                     scale.quantity(quantity), reference, time_in_force, display, name, scale)
+
+    def _scale_of(self, symbol: str, options: dict[int, bytes]) -> Scale:
+        """The venue repeats the option Scale only if it has checked it."""
+        if SCALE in options:
+            return Scale(*unpack_from(">Bb", options[SCALE]))
+        if symbol in self.instruments:
+            return self.instruments[symbol].scale
+        if symbol in self._scales:
+            return self._scales[symbol]
+        raise VenueError(f"another login of this user has entered an order in {symbol}, whose decimals are not known")
+
+
+def _cancel(ref: int) -> _Request:
+    return _Request(pack(">cII", b"X", ref, 0))
 
 
 def limit_price(scale: Scale, units: int) -> Decimal | None:

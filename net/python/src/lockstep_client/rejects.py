@@ -66,4 +66,5 @@ REJECT_TEXTS = {
     "0x011A": "price times quantity is below the instrument's minimum",
     "0x011B": "it would exceed the instrument's position limit",
     "0x011C": "the instrument takes no orders until an operator sets its reference price",
+    "0x011D": "the instrument's decimals are not those that the order states; look up its terms again",
 }

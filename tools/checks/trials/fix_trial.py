@@ -141,8 +141,7 @@ class Trial:
         first, repeats = {}, 0
         for trader in self.traders:
             for fill in list(trader.fills):
-                # Without its state the translator knows only the venue's short form of the ClOrdID.
-                assert fill[11] in trader.sent or fill["resets"] and fill[11].startswith("#"), f"an unknown ClOrdID: {fill}"
+                assert fill[11] in trader.sent, f"an unknown ClOrdID: {fill}"
                 key = (trader.user, fill[527], fill[54], Decimal(fill[32]), Decimal(fill[31]))
                 if (trader.user, fill[17]) in first:
                     assert "Y" in (fill.get(43), fill.get(97)), f"a repeat is not marked: {fill}"

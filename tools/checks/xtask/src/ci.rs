@@ -57,7 +57,7 @@ const FOREGROUND: &[Step] = &[
         about: "metrics, alert rules and dashboard, with promtool and Prometheus",
         run: monitoring,
     },
-    Step { name: "trials", about: "the checker of the cluster trials, and five trials", run: trials },
+    Step { name: "trials", about: "the checkers of the cluster trials, and six trials", run: trials },
 ];
 
 /// These steps run release builds, and only compute. They run at a low priority beside [`FOREGROUND`].
@@ -238,13 +238,15 @@ fn monitoring(sh: &Shell) -> Result<()> {
 fn trials(sh: &Shell) -> Result<()> {
     cmd!(sh, "python3 tools/checks/trials/checker_test.py").run()?;
     cmd!(sh, "python3 tools/checks/trials/ledger_test.py").run()?;
-    ["stop_and_start", "changing_variables", "wallet", "wallet_on_disk", FIX_TRIAL]
+    cmd!(sh, "python3 tools/checks/trials/client_checker_test.py").run()?;
+    ["stop_and_start", "changing_variables", "wallet", "wallet_on_disk", FIX_TRIAL, CLIENT_TRIAL]
         .into_iter()
         .try_for_each(|name| run_trial(sh, name, 0))
 }
 
-/// The trial that has a script of its own.
+/// The trials that have scripts of their own.
 pub const FIX_TRIAL: &str = "fix_clients";
+pub const CLIENT_TRIAL: &str = "all_clients";
 
 /// The script empties its directory, so each trial has its own: the files of a failed one remain.
 pub fn run_trial(sh: &Shell, name: &str, seed: u64) -> Result<()> {
@@ -253,6 +255,12 @@ pub fn run_trial(sh: &Shell, name: &str, seed: u64) -> Result<()> {
     let output = target_dir(sh).join("trials").join(name);
     let command = if name == FIX_TRIAL {
         cmd!(sh, "timeout 1800 python3 tools/checks/trials/fix_trial.py {lockstep} {output} --seed {seed}")
+    } else if name == CLIENT_TRIAL {
+        let dev = dev_binary(sh)?;
+        cmd!(
+            sh,
+            "timeout 1800 python3 tools/checks/trials/client_trial.py {lockstep} {output} --dev {dev} --seed {seed}"
+        )
     } else {
         cmd!(sh, "timeout 1800 python3 tools/checks/trials/trial.py {lockstep} {output} {name} --seed {seed}")
     };

@@ -4,7 +4,7 @@
 
 use crate::budget::Budget;
 use crate::cargo::{release_binary, target_dir};
-use crate::ci::{FIX_TRIAL, interop_python, run_interop, run_trial};
+use crate::ci::{CLIENT_TRIAL, FIX_TRIAL, interop_python, run_interop, run_trial};
 use crate::fuzz::Fuzzer;
 use crate::last_runs::{Covered, PAGE, passed_at};
 use crate::seed::fresh_seed;
@@ -296,7 +296,8 @@ fn trials(sh: &Shell, budget: &mut Budget, prefix: &str) -> Result<()> {
     let names = cmd!(sh, "python3 -B -c 'import trial; print(*trial.TRIALS)'")
         .env("PYTHONPATH", "tools/checks/trials")
         .read()?;
-    let names = Vec::from_iter(names.split(' ').chain([FIX_TRIAL]).filter(|name| name.starts_with(prefix)));
+    let names =
+        Vec::from_iter(names.split(' ').chain([FIX_TRIAL, CLIENT_TRIAL]).filter(|name| name.starts_with(prefix)));
     budget.run_units("trials", &names, |name, _| run_trial(sh, name, fresh_seed()?))
 }
 

@@ -111,7 +111,7 @@ fn order_view((order, symbol, scale): &OrderEntry) -> OrderView {
         cross_type: letter(order.cross_type),
         trigger: order.trigger.map(|price| Decimal::price(price.0, *scale)),
         firm: order.firm.0,
-        client_order_id: text(&order.client_order_id),
+        client_order_id: text(order.long_client_order_id.or(&order.client_order_id)),
         deadline: order.deadline.0,
     }
 }

@@ -1,0 +1,399 @@
+"""Five users trade with each other, each through another client, during faults in random order.
+
+Usage: client_trial.py BINARY DIRECTORY --dev LOCKSTEP_DEV_BINARY [--seed N]
+It needs root, like trial.py. The clients are Rust, Python, `lockstep order`, FIX and the trading API. What each has reported to
+its user must equal the export, unless it has reported that it does not know (client_checker.py).
+"""
+
+import json
+import random
+import re
+import shutil
+import socket
+import subprocess
+import sys
+import threading
+import time
+from contextlib import suppress
+from decimal import Decimal
+
+import fix_trial
+from client_checker import CLIENTS, Export, Journal, Terms, check, check_counts, count, summarize
+from client_drivers import BARRIER, CORRECTED, DECIMALS, MAIN, RELISTED, SYMBOLS, CommandDriver, PythonDriver, RustDriver
+from client_translated import ApiDriver, FixDriver
+from network import Network
+from nodes import PASSWORD, PORT, PresetCluster
+
+VOTERS = [1, 2, 3]
+STANDBY = 4
+GATEWAY = ("127.0.0.1", 9002)
+NODES = [f"10.87.2.{number}:{PORT}" for number in [*VOTERS, STANDBY]]
+#: Each user has a firm of its own, because the orders of one firm do not trade with each other.
+FIRMS = {"RUST": "ALFA", "PYTHON": "BETA", "CMD": "CAAA", "FIX": "CAAB", "API": "CAAC"}
+OUCH_CLIENTS = ["rust", "python", "command"]
+NEW_DECIMALS = (4, 2)
+
+
+class Relay(threading.Thread):
+    """Forwards one client's connections to the gateway, and can stop an order in flight."""
+
+    def __init__(self):
+        super().__init__(daemon=True)
+        self.listener = socket.create_server(("127.0.0.1", 0))
+        self.address = "%s:%d" % self.listener.getsockname()
+        self.released = threading.Event()
+        self.released.set()
+        self.symbol = self.stopped_ref = None
+        self.start()
+
+    def stop_next_order(self, symbol, disconnect):
+        """Until `released` is set again, the order is delayed or lost with its connection, and new connections are closed."""
+        self.stopped_ref, self.disconnect = None, disconnect
+        self.symbol = symbol.ljust(8).encode()
+
+    def run(self):
+        while True:
+            client, _ = self.listener.accept()
+            threading.Thread(target=self.serve, args=[client], daemon=True).start()
+
+    def serve(self, client):
+        with client, suppress(OSError), socket.create_connection(GATEWAY) as gateway:
+            if self.released.is_set():
+                for end in (client, gateway):
+                    end.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+                threading.Thread(target=self.forward_responses, args=[gateway, client], daemon=True).start()
+                try:
+                    self.forward_requests(client, gateway)
+                finally:
+                    gateway.shutdown(socket.SHUT_RDWR)
+
+    def forward_requests(self, client, gateway):
+        with client.makefile("rb") as packets:
+            while length := packets.read(2):
+                packet = packets.read(int.from_bytes(length))
+                # Unsequenced Data with an Enter Order.
+                if packet[:2] == b"UO" and packet[11:19] == self.symbol:
+                    self.released.clear()
+                    self.symbol, self.stopped_ref = None, int.from_bytes(packet[2:6])
+                    if self.disconnect:
+                        return client.shutdown(socket.SHUT_RDWR)
+                    self.released.wait()
+                gateway.sendall(length + packet)
+
+    @staticmethod
+    def forward_responses(gateway, client):
+        with suppress(OSError):
+            while received := gateway.recv(1 << 16):
+                client.sendall(received)
+        with suppress(OSError):
+            client.shutdown(socket.SHUT_RDWR)
+
+
+class Trial(fix_trial.Trial):
+    def __init__(self, binary, directory, seed, dev):
+        self.binary, self.directory, self.seed, self.dev = binary, directory, seed, dev
+        self.random = random.Random(seed)
+        self.network = Network([*VOTERS, STANDBY])
+        self.cluster = PresetCluster(binary, directory, self.network, VOTERS, [STANDBY], firms=len(FIRMS))
+        self.journal = Journal()
+        self.traders, self.processes = [], {}
+        self.relays = {client: Relay() for client in OUCH_CLIENTS}
+        self.decimals = {}
+        self.old_site = Export()
+        self.exports = 0
+
+    def start(self):
+        # `init` has written the services' files for a single node on this host, and the cluster's key into gateway-1.
+        shutil.copy(self.directory / "gateway-1/gateway.key", self.directory)
+        config = self.directory / "gateway.toml"
+        config.write_text(re.sub(r"(?m)^nodes = .*", f"nodes = {NODES}", config.read_text()))
+        for number, node in self.cluster.nodes.items():
+            # `lockstep order` logs in for each order.
+            node.config.write_text(node.config.read_text() + "\n[logins]\nuser_logins_max = 0\n")
+            self.cluster.start(number)
+        for symbol in SYMBOLS:
+            self.define(symbol, DECIMALS)
+        for user in ["RUST", "PYTHON", "CMD", "FIX"]:
+            self.admin("define", "session", "--user", user, "--firm", FIRMS[user], "--cancel-on-disconnect=false",
+                       "--password-argon2id", self.cluster.password_hash)
+        key = json.loads(self.admin("issue-key", "API", "--firm", FIRMS["API"], "--json", "--key-file", "trading.key"))
+        for service in ["gateway", "fix", "api"]:
+            self.spawn(service)
+        self.create_clients(key)
+        self.start_clients()
+        self.trade()
+
+    def create_clients(self, key):
+        journal, seed, relays = self.journal, self.seed, self.relays
+        self.traders = [
+            RustDriver(journal, "RUST", seed, self.dev, relays["rust"].address, self.decimals, self.directory / "rust.log"),
+            PythonDriver(journal, "PYTHON", seed, relays["python"].address, self.directory / "python.log"),
+            CommandDriver(journal, "CMD", seed, self.binary, relays["command"].address),
+            FixDriver(journal, "FIX", seed, ("127.0.0.1", fix_trial.FIX_PORT)),
+            ApiDriver(journal, seed, **key),
+        ]
+        self.clients = {trader.client: trader for trader in self.traders}
+        # They bypass the gateway, so that they also work during its outage.
+        self.second_logins = {trader.client: CommandDriver(journal, trader.user, f"{seed} second", self.binary, ",".join(NODES),
+                                                           key["passphrase"] if trader.client == "api" else PASSWORD)
+                              for trader in self.traders}
+        # Their runs must not be confused with those of the first login.
+        self.second_logins["command"].runs = 1 << 32
+
+    def spawn(self, service):
+        if service != "api":
+            return super().spawn(service)
+        upstream = ",".join(f"10.87.2.{number}:9100" for number in self.cluster.nodes)
+        words = ["feed", "--end-with-parent", "--state-file", "feed.state", "--trading-api", "trading.toml",
+                 "--upstream", upstream]
+        with open(self.directory / "api.log", "a") as log:
+            self.processes["api"] = subprocess.Popen([self.binary, *words], cwd=self.directory, stdout=log, stderr=log)
+
+    def kill(self, service):
+        process = self.processes[service]
+        assert process.poll() is None, f"{service} has exited with {process.returncode}; see {self.directory}/{service}.log"
+        process.kill()
+        process.wait()
+
+    def destroy_translator(self):
+        self.kill("fix")
+        shutil.rmtree(self.directory / "fix.state.d")
+        self.wait("the FIX client's disconnect", lambda: not self.clients["fix"].link.is_logged_on)
+        self.clients["fix"].runs += 1
+
+    def admin(self, *words):
+        return self.at_leader("admin", "--yes", "--timeout", "60s", *words)
+
+    def define(self, symbol, decimals):
+        prices, quantities = decimals
+        self.admin("define", "instrument", "--symbol", symbol, "--base-currency", symbol, "--quote-currency", "USD",
+                   "--funded=false", f"--price-decimals={prices}", f"--tick-size={Decimal(10) ** -prices}",
+                   f"--quantity-decimals={quantities}", f"--lot-size={Decimal(10) ** -quantities}")
+        self.decimals[symbol] = decimals
+
+    def trade(self, symbol=MAIN):
+        """Waits until each client has had further orders for `symbol` accepted. They then return to MAIN."""
+        for trader in self.traders:
+            trader.symbol = symbol
+        goals = [trader.accepted[symbol] + self.random.randint(8, 16) for trader in self.traders]
+        for trader, goal in zip(self.traders, goals):
+            self.wait(f"orders of {trader.client} for {symbol}", lambda: trader.accepted[symbol] >= goal)
+        for trader in self.traders:
+            trader.symbol = BARRIER if symbol == BARRIER else MAIN
+
+    def enter_elsewhere(self, client):
+        """A second login of the client's user enters an order. Returns the command's output."""
+        printed = []
+        self.wait(f"a second login beside {client}", lambda: printed.append(self.second_logins[client].order()) or printed[-1])
+        return printed[-1]
+
+    def export(self):
+        """The export of a running node may end before its latest commit, so this waits for an order that is entered now."""
+        last = ("CMD", self.enter_elsewhere("command")["client_order_id"])
+        exports = []
+
+        def is_complete():
+            self.exports += 1
+            name = f"export-{self.exports}"
+            self.at_leader("journal", "export", "--format=csv", "--table=orders", "--table=executions", "--out", name)
+            exports.append(Export.read(self.directory / name))
+            return last in exports[-1].orders
+
+        self.wait("a complete export", is_complete)
+        return exports[-1]
+
+    def finish(self):
+        """Returns the violations."""
+        with suppress(AssertionError):
+            self.wait("enough reports", lambda: time.sleep(0.2) or not any(check_counts(self.journal.reports[:])))
+        # The second round follows the clients' last trades, so each client has lived to see its fills.
+        self.trade(BARRIER)
+        self.trade(BARRIER)
+        for trader in self.traders:
+            trader.is_trading = False
+        with suppress(AssertionError):
+            self.wait("the last answers", lambda: time.sleep(0.5) or not any(trader.pending for trader in self.traders))
+        export = self.export()
+
+        def is_delivered():
+            time.sleep(0.5)
+            return not any(it.kind in ("missing fill", "no answer") for it in check(self.journal, export, self.old_site))
+
+        with suppress(AssertionError):
+            self.wait("the last fills", is_delivered)
+        for trader in self.traders:
+            if trader.failure:
+                raise trader.failure
+        lost = self.old_site.all_fills() - export.all_fills()
+        assert any(fill.user == "FIX" for fill in lost), "the promotion has lost no fill of the FIX client"
+        assert any(fill.user == "FIX" for fill in self.old_site.all_fills() - lost), "no fill of the FIX client has survived"
+        return check(self.journal, export, self.old_site)
+
+
+def restart(trial, client):
+    driver = trial.clients[client]
+    if client == "command":
+        kills = driver.kills
+        return trial.wait("a killed command", lambda: driver.process.kill() or driver.kills > kills)
+    # The API's own login outlasts a restart of its client.
+    progress = (lambda: driver.runs) if client == "api" else (lambda: driver.interruptions)
+    before = progress()
+    driver.restarting.set()
+    trial.wait(f"the restart of {client}", lambda: progress() > before)
+
+
+def displace(trial, client):
+    """A second login ends the client's connection."""
+    driver = trial.clients[client]
+    before = driver.interruptions
+    trial.wait(f"the disconnect of {client}", lambda: trial.enter_elsewhere(client) and driver.interruptions > before)
+
+
+def take_number(trial, client):
+    """The client loses its connection with an order in flight, and a second login uses that order's UserRefNum."""
+    relay = trial.relays[client]
+    relay.stop_next_order(MAIN, disconnect=True)
+    trial.wait(f"an order of {client}", lambda: relay.stopped_ref)
+    trial.wait("its UserRefNum", lambda: trial.enter_elsewhere(client)["user_ref_num"] >= relay.stopped_ref)
+    relay.released.set()
+
+
+def gateway_outage(trial, *second_logins):
+    """It is longer than `stale_after`. Meanwhile, other logins take the next UserRefNums of the given clients."""
+    trial.kill("gateway")
+    time.sleep(1.5)
+    for client in second_logins:
+        trial.enter_elsewhere(client)
+    trial.spawn("gateway")
+
+
+def correct_decimals(trial):
+    """The decimals of an unused instrument change when all clients know them, and three orders are in flight."""
+    for driver in (trial.clients["fix"], trial.clients["api"]):
+        # The translator needs the terms to reject this price, and the instrument stays unused.
+        ids = []
+        trial.wait("a session", lambda: ids.append(driver.probe(Terms("buy", CORRECTED, Decimal("1.00001"), 1))) or ids[-1])
+        trial.wait("the reject", lambda: ids[-1] not in driver.pending)
+    for client, relay in trial.relays.items():
+        relay.stop_next_order(CORRECTED, disconnect=False)
+        trial.clients[client].symbol = CORRECTED
+    trial.wait("the orders in flight", lambda: all(relay.stopped_ref for relay in trial.relays.values()))
+    trial.define(CORRECTED, NEW_DECIMALS)
+    for relay in trial.relays.values():
+        relay.released.set()
+    trial.trade(CORRECTED)
+    halt(trial, CORRECTED)
+
+
+def relist(trial):
+    """A symbol that all clients have traded is given to a new instrument with other decimals."""
+    trial.trade(RELISTED)
+    halt(trial, RELISTED)
+    [id] = re.findall(rf"(?m)^ *(\d+) +{RELISTED} ", trial.admin("show", "instruments"))
+    trial.admin("define", "instrument", "--id", id, "--rename", "--symbol", f"{RELISTED}.OLD")
+    fix_trial.roll(trial)
+    trial.define(RELISTED, NEW_DECIMALS)
+    trial.trade(RELISTED)
+    halt(trial, RELISTED)
+
+
+def halt(trial, symbol):
+    """Only orders for MAIN may stay open: the Rust driver could not find the scale of a restated order."""
+    trial.admin("halt", symbol)
+    trial.admin("mass-cancel", "--symbol", symbol)
+
+
+def lose_state(trial):
+    link = trial.clients["fix"].link
+    resets = link.resets
+    trial.destroy_translator()
+    trial.spawn("fix")
+    trial.wait("the reset", lambda: link.resets > resets)
+
+
+def restart_api(trial):
+    orders = list(trial.clients["api"].latest)
+    trial.kill("api")
+    trial.spawn("api")
+    repeat(trial, orders)
+
+
+def repeat(trial, orders):
+    """The API's client sends accepted orders again. The checker verifies that none is executed twice."""
+    queue = trial.clients["api"].queue
+    queue.extend(orders)
+    trial.wait("the repeated orders", lambda: orders[-1] not in list(queue))
+
+
+def promote(trial):
+    """The site is lost with its gateway, its translator's state and its API, after trades that the standby has not received."""
+    cluster, api = trial.cluster, trial.clients["api"]
+    orders = list(api.latest)
+    # The users and instruments must survive.
+    index = applied_index(cluster, cluster.leader())
+    trial.wait("the standby", lambda: applied_index(cluster, STANDBY) >= index)
+    trial.network.partition([STANDBY])
+    trial.trade()
+    fills = count(trial.journal.reports[:])["fix", "fill"]
+    trial.wait("fills that will be lost", lambda: time.sleep(0.1) or count(trial.journal.reports[:])["fix", "fill"] > fills + 3)
+    orders += list(api.latest)
+    trial.kill("gateway")
+    trial.kill("api")
+    trial.destroy_translator()
+    trial.old_site = trial.export()
+    for number in VOTERS:
+        cluster.kill(number)
+    trial.clients["rust"].is_promoted = True
+    # It is refused until the standby's link to the leader has timed out.
+    words = [trial.binary, "cluster", "promote", "--force", "--yes", "--fenced-by", "killed", "--accept-loss", "unknown",
+             "--config", cluster.nodes[STANDBY].config]
+    trial.wait("the promotion", lambda: time.sleep(1) or subprocess.run(words, capture_output=True).returncode == 0)
+    for service in ["gateway", "fix", "api"]:
+        trial.spawn(service)
+    trial.admin("enable", "--venue")
+    repeat(trial, orders)
+
+
+def applied_index(cluster, number):
+    while not (view := cluster.view(number)):
+        assert cluster.nodes[number].runs, cluster.tails()
+    return next(member["digest"]["index"] for member in view["members"] if member["node"] == number)
+
+
+KILL_LEADER, PROMOTE = (fix_trial.kill_leader,), (promote,)
+FAULTS = [
+    *((fault, client) for fault in (restart, displace) for client in CLIENTS),
+    *((take_number, client) for client in OUCH_CLIENTS),
+    (gateway_outage,), (gateway_outage, *CLIENTS), (correct_decimals,), (relist,), (lose_state,), (restart_api,),
+    KILL_LEADER, PROMOTE,
+]
+
+
+def run(arguments):
+    began = time.monotonic()
+    trial = Trial(arguments.binary, arguments.directory, arguments.seed, arguments.dev.absolute())
+    faults = trial.random.sample(FAULTS, len(FAULTS))
+    # After the promotion there is only one node, and so no failover.
+    first, second = sorted([faults.index(KILL_LEADER), faults.index(PROMOTE)])
+    faults[first], faults[second] = KILL_LEADER, PROMOTE
+    try:
+        trial.start()
+        for fault, *clients in faults:
+            print(f"{time.monotonic() - began:3.0f} s:", fault.__name__, *clients, flush=True)
+            fault(trial, *clients)
+            trial.trade()
+        violations = trial.finish()
+        counts = sorted(count(trial.journal.reports[:]).items())
+        for client in CLIENTS:
+            print(f"{client}:", ", ".join(f"{number} {kind}" for (name, kind), number in counts if name == client))
+        assert not violations, f"{len(violations)} violations:\n{summarize(violations)}"
+        print(f"PASS five_clients, 4 nodes, {time.monotonic() - began:.0f} s: {len(trial.journal.requests)} requests")
+    except Exception as failure:
+        print(f"FAIL five_clients, seed {arguments.seed}: {type(failure).__name__} {failure}", flush=True)
+        raise
+    finally:
+        trial.close()
+
+
+if __name__ == "__main__":
+    sys.exit(fix_trial.main(run, __doc__, "--dev"))

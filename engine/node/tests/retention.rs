@@ -13,6 +13,7 @@ use lockstep_journal::segment::segment_name;
 use lockstep_journal::snapshot;
 use lockstep_journal::storage::{MemoryStorage, Storage};
 use lockstep_runtime::counters::CounterId;
+use lockstep_wire::soup::{RETAINED_SESSIONS, RetainedSession};
 use std::time::Duration;
 
 const BLANK: [u8; 10] = [b' '; 10];
@@ -209,6 +210,8 @@ fn a_rolled_session_is_read_to_its_end_after_a_new_timeline_has_begun() {
     assert_eq!(replay(&mut cluster, "ALICE", (NAME, 1)).text, debug_text(second) + "S");
     let current = replay(&mut cluster, "ALICE", (BLANK, 1));
     assert!(current.accepted.is_some_and(|(name, number)| name != NAME && number == 1));
+    let listed = [NAME, current.accepted.unwrap().0].map(|name| RetainedSession(name).to_string());
+    assert_eq!(replay(&mut cluster, "ALICE", (RETAINED_SESSIONS, 0)).text, listed.concat() + "S");
 }
 
 #[test]
@@ -227,6 +230,8 @@ fn a_new_user_reads_only_its_own_days_of_an_earlier_session() {
     cluster.admin(0, &USER_CHANGE.replace("dora", "emil"));
     let ended = replay(&mut cluster, "EMIL", (NAME, first));
     assert_eq!(ended.text, "S");
+    let listed = replay(&mut cluster, "EMIL", (RETAINED_SESSIONS, 0)).text;
+    assert!(!listed.contains(&RetainedSession(NAME).to_string()), "{listed}");
 }
 
 /// No setting concerns snapshots, streams or the archive, and nothing is traded after the first day.

@@ -285,6 +285,8 @@ impl Pending {
                     == (it.client_order_id(), it.original_user_ref_num(), it.price())
                     && sent.quantity() >= it.quantity()
             }
+            // The venue has not read the request, for example because an operator has skipped it.
+            (_, Outbound::Rejected(it)) if it.client_order_id() == [b' '; 14] => true,
             (Ok(Inbound::EnterOrder(sent)), Outbound::Rejected(it)) => sent.client_order_id() == it.client_order_id(),
             (Ok(Inbound::ReplaceOrder(sent)), Outbound::Rejected(it)) => sent.client_order_id() == it.client_order_id(),
             _ => false,

@@ -148,7 +148,8 @@ impl Prepared {
         let (number, name) = match response {
             Outbound::Accepted(it) => (it.user_ref_num(), it.client_order_id()),
             Outbound::Replaced(it) => (it.user_ref_num(), it.client_order_id()),
-            Outbound::Rejected(it) => (it.user_ref_num(), it.client_order_id()),
+            // The venue leaves the ClOrdID blank if it has not read the request.
+            Outbound::Rejected(it) if it.client_order_id() != [b' '; 14] => (it.user_ref_num(), it.client_order_id()),
             _ => return false,
         };
         let has_number = number == self.user_ref && response.appendage().user_ref_idx() == 0;

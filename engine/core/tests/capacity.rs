@@ -37,10 +37,11 @@ fn estimated_and_allocated(limits: [u32; 8], has_rule: bool) -> (i64, i64) {
 }
 
 /// Every order of the capacity can be a day, GTC or GTD order, and a quarter of them can be icebergs, stops or pegged.
+/// Its long client order id takes 77 bytes.
 #[test]
-fn an_order_of_the_capacity_takes_160_bytes() {
+fn an_order_of_the_capacity_takes_237_bytes() {
     let allocated = |orders| estimated_and_allocated([orders, 1, 1, 1, 1, 1, 1, 1], false).1;
-    assert_eq!(allocated(1 << 15) - allocated(1 << 14), 160 << 14);
+    assert_eq!(allocated(1 << 15) - allocated(1 << 14), 237 << 14);
 }
 
 /// The leader raises a capacity if the estimate fits every node. If it were too low, all nodes could run out of memory

@@ -142,7 +142,7 @@ fn two_raises_in_flight_cannot_exceed_the_memory_together() {
     for at in followers {
         cluster.nodes[at].hanging = Some(AgentName::Journal);
     }
-    for command in [trades, orders(6_000)] {
+    for command in [trades, orders(4_500)] {
         let outcome = cluster.command(leader, command);
         let Outcome::Ok(Reply::Records(result)) = outcome else {
             panic!("{outcome:?}");

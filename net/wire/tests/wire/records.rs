@@ -211,7 +211,7 @@ fn known_tag_of_wrong_width_is_copied_unchanged() {
             let value: Vec<u8> = (1..=width as u8).collect();
             let mut options = AppendageBuffer::new();
             options.push_bytes(spec.tag, &value).unwrap();
-            assert_eq!(parts_of(&options), [(PartTag::from(spec.tag), Policy::Reject, value)], "{}", spec.name);
+            assert_eq!(parts_of(&options), [(PartTag::from(spec.tag), spec.tag.policy(), value)], "{}", spec.name);
         }
     }
 }

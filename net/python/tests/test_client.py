@@ -347,10 +347,15 @@ class Resending(unittest.IsolatedAsyncioTestCase):
         async with self.session() as (orders, reader, writer):
             orders.enter("buy", 1, "A", 1)
             orders.enter("buy", 2, "A", 1)
+            orders.cancel(1)
+            orders.cancel(77)
             order = await request(reader)
             writer.close()
-            await self.login(3, acceptance(order[:31] + b"another login "))
-            self.assertEqual([((event := await anext(orders)).kind, event.ref) for _ in range(2)], [("rejected", 1), ("unknown", 2)])
+            reader, writer = await self.login(3, acceptance(order[:31] + b"another login "), ouch(b"E", "IIqcQ", 1, 1, 1, b"A", 5))
+            await answer_marker(reader, writer, 2)
+            self.assertEqual(await request(reader), pack(">cII", b"X", 77, 0))
+            self.assertEqual([((event := await anext(orders)).kind, event.ref) for _ in range(3)],
+                             [("rejected", 1), ("rejected", 2), ("unknown", 77)])
             with self.assertRaises(AnswerDiffers):
                 await anext(orders)
 

@@ -87,6 +87,8 @@ class _Request:
 
     def is_answered_by(self, kind: str, message: bytes) -> bool:
         """Whether a response with its number also has its ClOrdID and its terms."""
+        if kind == "J" and not text(message[15:29]):    # the venue has not read the request: an operator may have skipped it
+            return True
         is_order = self.message[:1] == b"O"
         client_order_id = self.message[31:45] if is_order else self.message[24:38]
         if message[CLIENT_ORDER_ID_AT[kind]:][:14] != client_order_id or kind not in ("AJ" if is_order else "UJ"):
@@ -113,7 +115,7 @@ class Balance:
 class Event:
     """A response of the venue, after it was applied to `Orders.open`.
 
-    `unknown` says that an order or replace may or may not have been executed. It precedes the error that ends the iteration.
+    `unknown` says that an order, a replace or the cancel of this order may or may not have been executed. It precedes the error that ends the iteration.
     """
 
     kind: Literal["accepted", "replaced", "executed", "canceled", "modified", "rejected", "broken", "unknown"]
@@ -165,6 +167,8 @@ class Orders:
         #: The channels of the queries after a reconnect, the last of which is 0. Until their responses arrive, requests are held.
         self._marker: list[int] = []
         self._last_channels: deque[int] = deque(maxlen=MARKER_QUERIES + 1)
+        #: The numbers of requests in doubt that another login has taken. The session ends once its cancels are sent.
+        self._taken: list[int] = []
         #: By symbol: the scale that the stream has last stated.
         self._scales: dict[str, Scale] = {}
         self._events: asyncio.Queue[Event | Exception] = asyncio.Queue()
@@ -348,13 +352,15 @@ class Orders:
         in_doubt, self._in_doubt = self._in_doubt, deque()
         for request in in_doubt:
             is_stale = time.monotonic() - request.sent_at > self._stale_seconds
-            if request.ref and (is_stale or is_used(request.ref) or request.target in originals):
+            if request.ref and (self._taken or is_stale or is_used(request.ref) or request.target in originals):
                 originals[request.ref] = originals.get(request.target, request.target)
                 self._events.put_nowait(Event("rejected", request.ref, reason=REJECTED_NOT_EXECUTED))
             elif request.target not in originals:
                 self._send(request)
             elif original := originals[request.target]:
                 self._send(_cancel(original))
+        if self._taken:
+            raise _answer_differs(self._taken[0])
 
     def _settle(self, kind: str, ref: int, message: bytes) -> None:
         """The venue handles requests in order, so a response also settles all earlier ones."""
@@ -365,10 +371,10 @@ class Orders:
             if (request.target if is_requested_cancel else request.ref) != ref:
                 continue
             if not is_requested_cancel and not request.is_answered_by(kind, message):
-                del self._in_doubt[at]
-                self._events.put_nowait(Event("rejected", ref, reason=REJECTED_NOT_EXECUTED))
-                raise AnswerDiffers(f"the answer for UserRefNum {ref} differs from the request: another login of this user has "
-                                    "taken the number. Give each program its own user")
+                self._taken.append(ref)
+                if not self._marker:
+                    raise _answer_differs(ref)
+                return
             if is_requested_cancel and self._marker:
                 # Another login may have sent it, which says nothing about earlier requests, and may leave a part of the order.
                 order = self.open.get(ref)
@@ -433,8 +439,8 @@ class Orders:
         except Exception as error:      # raised again in the caller's task
             self._stream.close()
             for request in self._in_doubt:
-                if request.ref:
-                    self._events.put_nowait(Event("unknown", request.ref))
+                if ref := request.ref or request.target:
+                    self._events.put_nowait(Event("unknown", ref))
             self._events.put_nowait(error)
             self._fail_queries(error)
 
@@ -451,8 +457,9 @@ class Orders:
         if kind not in OPTIONS_AT or kind == "Q" or CHANNEL in _decode_options(message):
             return
         ref = int.from_bytes(message[13:17] if kind == "U" else message[9:13])
-        self._settle(kind, ref, message)
-        event = self._decode(kind, ref, message)
+        if ref not in self._taken:
+            self._settle(kind, ref, message)
+        event = None if ref in self._taken else self._decode(kind, ref, message)
         if event is None:
             return
         if kind == "U":
@@ -509,6 +516,11 @@ class Orders:
         if symbol in self._scales:
             return self._scales[symbol]
         raise VenueError(f"another login of this user has entered an order in {symbol}, whose decimals are not known")
+
+
+def _answer_differs(ref: int) -> AnswerDiffers:
+    return AnswerDiffers(f"the answer for UserRefNum {ref} differs from the request: another login of this user has taken the "
+                         "number. Give each program its own user")
 
 
 def _cancel(ref: int) -> _Request:

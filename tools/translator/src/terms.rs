@@ -173,6 +173,18 @@ impl Instructions {
     /// A FIX replace states the whole order, but an OUCH replace inherits the options that it omits. So it omits none
     /// of those, except the self-trade prevention mode, for which OUCH has no value that means "the session's".
     pub fn options(&self, is_replace: bool) -> AppendageBuffer {
+        let mut options = self.options_without_stop(is_replace);
+        if let Some(price) = self.stop_price {
+            push(&mut options, OptionTag::STOP_PRICE, price);
+            push(&mut options, OptionTag::STOP_KIND, b'S');
+        } else if is_replace {
+            push(&mut options, OptionTag::STOP_KIND, b'N');
+        }
+        options
+    }
+
+    /// With these options, a replace leaves a stop waiting if it is, and triggered if it is.
+    pub fn options_without_stop(&self, is_replace: bool) -> AppendageBuffer {
         let mut options = AppendageBuffer::new();
         if self.min_quantity != 0 {
             push(&mut options, OptionTag::MIN_QUANTITY, self.min_quantity);
@@ -182,12 +194,6 @@ impl Instructions {
         }
         if self.is_post_only || is_replace {
             push(&mut options, OptionTag::POST_ONLY, if self.is_post_only { b'P' } else { b'N' });
-        }
-        if let Some(price) = self.stop_price {
-            push(&mut options, OptionTag::STOP_PRICE, price);
-            push(&mut options, OptionTag::STOP_KIND, b'S');
-        } else if is_replace {
-            push(&mut options, OptionTag::STOP_KIND, b'N');
         }
         if let Some(units) = self.cash {
             push(&mut options, OptionTag::CASH_ORDER_QUANTITY, Amount(units));

@@ -10,7 +10,7 @@ use super::{Held, Orders, send, tag};
 use crate::Output;
 use lockstep_client::request::{encode_cancel, push_id_and_scale, user_ref_after};
 use lockstep_record::{ClientOrderId, Scale};
-use lockstep_translator::terms::{NAME_LENGTH_MAX, Terms, push};
+use lockstep_translator::terms::{Instructions, NAME_LENGTH_MAX, Terms, push};
 use lockstep_wire::ouch::inbound::{CancelOrder, EnterOrder, MassCancel, ReplaceOrder};
 use lockstep_wire::ouch::{AppendageBuffer, OptionTag};
 use serde::{Deserialize, Serialize};
@@ -167,7 +167,14 @@ impl Orders {
             intermarket_sweep: b'N',
             client_order_id: request.id.wire,
         };
-        let mut options = instructions.options(true);
+        let prices = |it: &Instructions| (it.price, it.stop_price, it.time_in_force);
+        let order = &self.table[key];
+        // The client repeats the StopPx of a stop that has been triggered, and may not know that yet.
+        let reduces_stop = instructions.stop_price.is_some()
+            && prices(&instructions) == prices(&order.instructions)
+            && quantity <= order.quantity;
+        let mut options =
+            if reduces_stop { instructions.options_without_stop(true) } else { instructions.options(true) };
         push_id_and_scale(&mut options, &request.id.long(), Some(scale));
         send(out, |bytes| message.encode(options.appendage(), bytes));
         self.advance_number(out);

@@ -61,15 +61,26 @@ impl Replay {
         self.end.is_none_or(|(last, end)| (session.trim_ascii(), number) < (last.trim_ascii(), end))
     }
 
+    /// Of several orders with one name, the table finds the newest, and so does this.
+    fn find(&self, id: &ClientId) -> Option<&OpenOrder> {
+        let up_to = self.open_orders.partition_point(|order| order.id <= id.wire);
+        self.open_orders[..up_to].last().filter(|order| order.id == id.wire)
+    }
+
     /// Sends the cancels that a queued request stands for. Repeating them is harmless.
-    pub(super) fn cancel_early(&self, held: &mut Held, out: &mut Output) {
+    pub(super) fn cancel_early(&mut self, held: &mut Held, out: &mut Output) {
         match &held.request {
             Request::Cancel { original, id } if id.has_valid_length() => {
-                // Of several orders with one name, the table finds the newest.
-                let up_to = self.open_orders.partition_point(|order| order.id <= original.wire);
-                if let Some(order) = self.open_orders[..up_to].last().filter(|order| order.id == original.wire) {
+                if let Some(order) = self.find(original) {
                     send_cancel(order.user_ref, out);
                     held.is_sent_early = true;
+                }
+            }
+            // The replace waits, but a cancel may already use its name.
+            Request::Replace { original, order } if self.find(&order.id).is_none() => {
+                if let Some(found) = self.find(original) {
+                    let renamed = OpenOrder { id: order.id.wire, ..*found };
+                    self.open_orders.insert(self.open_orders.partition_point(|it| it.id < renamed.id), renamed);
                 }
             }
             Request::MassCancel(request) if request.id.len() > ClientOrderId::LENGTH_MAX => {}

@@ -10,7 +10,7 @@ use lockstep_wire::ouch::Appendage;
 use serde::{Deserialize, Serialize};
 
 /// Fields that change what an order does, and that the venue cannot honour. To ignore one would execute another order.
-const UNSUPPORTED: [(u32, &str); 10] = [
+const UNSUPPORTED: [(u32, &str); 11] = [
     (168, "EffectiveTime (168)"),
     (210, "MaxShow (210)"),
     (211, "PegOffsetValue (211)"),
@@ -19,6 +19,7 @@ const UNSUPPORTED: [(u32, &str); 10] = [
     (432, "ExpireDate (432)"),
     (516, "OrderPercent (516)"),
     (847, "TargetStrategy (847)"),
+    (8001, "DefaultSelfTradePreventionStrategy (8001)"),
     (8013, "CancelOrdersOnDisconnect (8013)"),
     (8674, "CancelOrdersOnDisconnect (8674)"),
 ];

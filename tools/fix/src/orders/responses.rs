@@ -42,7 +42,7 @@ const CANCEL_TEXTS: [(CancelReason, &str); 12] = [
     (CancelReason::SelfMatch, "self-trade prevention"),
     (CancelReason::Supervisory, "cancelled by the operator"),
     (CancelReason::Timeout, "ExpireTime has passed"),
-    (CancelReason::User, "cancelled by a mass cancel, or by a replace that was stale or invalid"),
+    (CancelReason::User, "cancelled by a mass cancel, from another connection, or by a stale or invalid replace"),
     (CancelReason::System, "cancel-on-disconnect, market-maker protection, or no free price level"),
 ];
 

@@ -376,6 +376,22 @@ fn a_replace_that_only_lowers_the_quantity_keeps_its_priority() {
     }
 }
 
+/// Regression: the replace made a triggered stop wait again, so it left the book.
+#[test]
+fn a_lower_quantity_leaves_a_stop_waiting_or_triggered() {
+    let mut rig = Rig::new();
+    let stop = "55=AAAA|54=1|40=4|99=2|44=1.5";
+    rig.send(&format!("35=D|11=a|{stop}|38=9")).expect(&["150=0"]);
+    rig.send(&format!("35=G|41=a|11=b|{stop}|38=8")).expect(&["150=5|40=4|99=2"]);
+    rig.script("2 enter #1 S 1 AAAA @15000 ioc").expect(&[]);
+    rig.rest("sell", 2, 1, "2");
+    rig.script("2 enter #2 B 1 AAAA @20000").expect(&["11=sell|150=F", "11=b|150=D|378=8"]);
+    rig.rest("later", 1, 1, "1.5");
+    rig.script("2 enter #3 S 1 AAAA @15000").expect(&["11=b|150=F"]);
+    rig.send(&format!("35=G|41=b|11=c|{stop}|38=7")).expect(&["150=5|151=6"]);
+    rig.script("2 enter #4 S 1 AAAA @15000").expect(&["11=c|150=F"]);
+}
+
 /// Regression: these tags were ignored, so the order traded with the client's own.
 #[test]
 fn protections_of_other_venues_work_or_are_rejected() {

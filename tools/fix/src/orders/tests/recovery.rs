@@ -194,6 +194,17 @@ fn a_cancel_does_not_wait_for_the_replay_and_gets_one_answer() {
     rig.expect(&[&answer, "11=sell|150=4", "11=stays|150=D", "35=9|11=d|102=1", "35=r|11=m|531=7"]);
 }
 
+#[test]
+fn a_cancel_does_not_wait_for_the_replay_if_it_names_a_replace_that_does() {
+    let mut rig = Rig::new();
+    rig.rest("a", 1, 5, "1");
+    rig.script("later 1s").log_in_without_state(0);
+    rig.send(&format!("{REPLACE}|41=a|11=b|38=6|44=1")).send("35=F|41=b|11=c");
+    while rig.step_venue() {}
+    assert_eq!(rig.venue.machine.open_order_count(), 0);
+    rig.expect(&["11=a|150=4", "35=9|11=b", "35=9|11=c"]);
+}
+
 /// Regression: a forced promotion lost a fill, and its order was open again without any report.
 #[test]
 fn data_loss_cancels_void_fills_and_restores_the_orders() {

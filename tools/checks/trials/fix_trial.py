@@ -3,7 +3,7 @@
 Usage: fix_trial.py BINARY DIRECTORY [--seed N]
 It needs root, like trial.py. Every fill of the export must reach its client, under the client's ClOrdID, and a repeat must be marked.
 An upgrade, a day roll and a failover must disconnect nobody. Only the loss of the translator's state may cost a reset.
-With an odd seed the venue has no Session Terms, as before the feature `corrections_0_3` is activated.
+By the seed modulo 3, the venue has the corrections up to release 0.4.0, none of them, or those of 0.3.0.
 """
 
 import argparse
@@ -68,7 +68,8 @@ class Trial:
         self.states_lost = 0
 
     def create_cluster(self, seed):
-        return ContinuousCluster([] if seed % 2 else ["corrections_0_3"], self.binary, self.directory, self.network, 3, USERS)
+        features = [["corrections_0_3", "corrections_0_4"], [], ["corrections_0_3"]][seed % 3]
+        return ContinuousCluster(features, self.binary, self.directory, self.network, 3, USERS)
 
     def start(self):
         key = self.directory / "gateway.key"
@@ -141,7 +142,9 @@ class Trial:
         first, repeats = {}, 0
         for trader in self.traders:
             for fill in list(trader.fills):
-                assert fill[11] in trader.sent, f"an unknown ClOrdID: {fill}"
+                # Without that feature, a translator without state knows only the venue's short form of the ClOrdID.
+                may_be_short = fill["resets"] and "corrections_0_4" not in self.cluster.features
+                assert fill[11] in trader.sent or may_be_short and fill[11].startswith("#"), f"an unknown ClOrdID: {fill}"
                 key = (trader.user, fill[527], fill[54], Decimal(fill[32]), Decimal(fill[31]))
                 if (trader.user, fill[17]) in first:
                     assert "Y" in (fill.get(43), fill.get(97)), f"a repeat is not marked: {fill}"

@@ -28,7 +28,7 @@ pub(crate) struct ClientOrderIds {
 
 impl ClientOrderIds {
     pub fn grow(&mut self, orders_max: u32, progress: Progress<'_>) {
-        let unused = Entry { reference: 0, generation: 0, id: ClientOrderId::NONE };
+        let unused = Entry { reference: u64::MAX, generation: 0, id: ClientOrderId::NONE };
         grow_in_steps(&mut self.entries, orders_max as usize, unused, progress);
     }
 

@@ -1,13 +1,13 @@
 //! Encodes the common OUCH requests; the remaining fields have fixed values. The encoders panic if `out` is too
-//! short; [`REQUEST_LENGTH_MAX`] bytes suffice for all but [`encode_spend`].
+//! short; [`REQUEST_LENGTH_MAX`] bytes suffice.
 
 use lockstep_record::{Amount, ClientOrderId, Price, Scale, Side};
 use lockstep_wire::ouch::inbound::{AccountQuery, CancelOrder, EnterOrder, ReplaceOrder};
 use lockstep_wire::ouch::{Appendage, AppendageBuffer, OptionTag};
 
-/// Length of the longest request that this module writes, except for [`encode_spend`].
+/// Length of the longest request that this module writes.
 pub const REQUEST_LENGTH_MAX: usize = EnterOrder::FIXED_LENGTH;
-/// Length of what [`encode_spend`] writes: an option has a length, a tag and its value.
+/// Length of an encoded [`spend_order`]: an option has a length, a tag and its value.
 pub const SPEND_LENGTH: usize = EnterOrder::FIXED_LENGTH + 2 + size_of::<Amount>();
 
 /// The wire form of a symbol, padded right with spaces; `None` unless it is 1 to 8 printable ASCII
@@ -62,14 +62,8 @@ pub fn encode_enter(order: &LimitOrder, out: &mut [u8]) -> usize {
     enter_order(order).encode(Appendage::EMPTY, out)
 }
 
-/// Writes `O` for a market buy that spends at most `amount` of a funded instrument's quote currency. Accepted has its
-/// quantity. Returns its length, [`SPEND_LENGTH`].
-pub fn encode_spend(user_ref: u32, symbol: [u8; 8], amount: Amount, out: &mut [u8]) -> usize {
-    let (order, options) = spend_order(user_ref, symbol, amount);
-    order.encode(options.appendage(), out)
-}
-
-/// The fields and the options of what [`encode_spend`] writes.
+/// The fields and the options of a market buy that spends at most `amount` of a funded instrument's quote currency.
+/// Accepted has its quantity.
 pub fn spend_order(user_ref: u32, symbol: [u8; 8], amount: Amount) -> (EnterOrder, AppendageBuffer) {
     let order = LimitOrder {
         user_ref,

@@ -105,10 +105,7 @@ impl<S: Storage> PastDays<S> {
     /// The latest `count_max` trading sessions that the cursor's reader can get, oldest first. The cursor's name is
     /// ignored.
     pub fn sessions(&mut self, cursor: &StreamCursor, count_max: usize) -> Result<Vec<[u8; 10]>, StorageError> {
-        let open = self.open.lock().1.day();
-        let names = days(&self.root)?;
-        let past = names.iter().filter_map(|name| StreamDay::parse(name));
-        let mut sessions = Vec::from_iter(past.chain([open]).map(|day| day.session_name));
+        let mut sessions = self.session_names()?;
         // Before the first day, the open one has no name.
         sessions.retain(|name| SessionName::parse(name).is_some());
         sessions.sort_by(|one, other| other.trim_ascii().cmp(one.trim_ascii()));
@@ -125,12 +122,17 @@ impl<S: Storage> PastDays<S> {
 
     /// The earliest trading session after this one that has a directory, or is open.
     pub fn session_after(&self, name: &[u8; 10]) -> Result<Option<[u8; 10]>, StorageError> {
-        let open = self.open.lock().1.day();
-        let names = days(&self.root)?;
-        let sessions = names.iter().filter_map(|name| StreamDay::parse(name)).chain([open]).map(|day| day.session_name);
+        let sessions = self.session_names()?.into_iter();
         // Within one log, names sort in the order in which their sessions began.
         let later = sessions.filter(|other| other.trim_ascii() > name.trim_ascii());
         Ok(later.min_by(|one, other| one.trim_ascii().cmp(other.trim_ascii())))
+    }
+
+    /// The trading session of each directory and of the open day, in no order.
+    fn session_names(&self) -> Result<Vec<[u8; 10]>, StorageError> {
+        let open = self.open.lock().1.day();
+        let names = days(&self.root)?;
+        Ok(names.iter().filter_map(|name| StreamDay::parse(name)).chain([open]).map(|day| day.session_name).collect())
     }
 
     fn end_of(&mut self, name: &str) -> Result<Option<&DayEnd>, StorageError> {

@@ -342,6 +342,7 @@ impl OrderPool {
 
     /// Gives a live order another number. The caller has checked that the new key is not live.
     pub fn renumber(&mut self, slot: u32, number: u32) {
+        debug_assert_eq!(self.find(self.orders[slot as usize].owner, number), NONE);
         let order = &mut self.orders[slot as usize];
         self.index.remove(order.owner, order.number, slot);
         order.number = number;

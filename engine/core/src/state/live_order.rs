@@ -46,6 +46,7 @@ impl StateMachine {
     /// Call it after an order with the option LongClOrdID has traded. It has no effect unless the order is still live.
     #[inline(never)]
     pub(crate) fn store_client_order_id(&mut self, owner: u32, number: u32, id: &[u8]) {
+        debug_assert!(self.features.corrections_0_4, "the image would omit the id");
         let slot = self.pool.find(owner, number);
         if slot != NONE {
             let id = ClientOrderId::new(id).expect("the option's length was checked");

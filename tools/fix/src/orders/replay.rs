@@ -120,7 +120,6 @@ impl Orders {
             }
             _ => false,
         };
-        // The first request may be waiting for Trading Terms, but a cancel never does.
         if self.table[key].cancel.is_none()
             && let Some(at) = self.held.iter().position(is_its_cancel)
             && let Some(Held { request: Request::Cancel { id, .. }, .. }) = self.held.remove(at)

@@ -111,7 +111,8 @@ impl<S: StreamSource> OrderEntry<S> {
         let ip = verdict.address;
         match verdict.finding {
             Finding::Right(_) | Finding::Cached(_) => self.limits.record_success(user, ip, now_ns),
-            Finding::Wrong => self.limits.record_failure(user, verdict.is_known, ip, now_ns),
+            // An API key's password has 60 random bits, so a limit for its user would only let others lock it out.
+            Finding::Wrong => self.limits.record_failure(user, verdict.is_known && !verdict.is_api_key, ip, now_ns),
             Finding::Limited => self.counters.logins_limited.add(1),
         }
         let is_hashed = matches!(verdict.finding, Finding::Right(_) | Finding::Wrong);

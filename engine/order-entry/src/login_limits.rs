@@ -145,10 +145,10 @@ impl LoginLimits {
         if is_usual_address && !own || !reached(*failures, max) { Allowance::Hash } else { Allowance::CacheOnly }
     }
 
-    /// Counts a wrong password. `known`: the user exists.
-    pub fn record_failure(&mut self, user: &[u8; 6], known: bool, address: IpAddr, now_ns: u64) {
+    /// Counts a wrong password against its address, and if `against_user` also against the user, who must exist.
+    pub fn record_failure(&mut self, user: &[u8; 6], against_user: bool, address: IpAddr, now_ns: u64) {
         self.failures(network_of(address), now_ns).0.add(now_ns);
-        if known {
+        if against_user {
             let entry = self.users.entry(*user).or_default();
             entry.failures.decay(now_ns, self.failure_period_ns);
             entry.failures.add(now_ns);

@@ -4,6 +4,7 @@
 //! It changes no setting, and reports *unknown* for anything that it cannot read. Only the kernel
 //! bypass self-test needs capabilities: the same as the venue.
 
+mod api_keys;
 mod backup;
 mod bypass;
 mod cluster;
@@ -125,6 +126,7 @@ pub fn run(arguments: &DoctorArguments) -> Result<(), Fatal> {
     findings.extend(config.as_ref().map(backup::check));
     findings.extend(config.as_ref().map(corrections::check));
     findings.extend(config.as_ref().and_then(corrections::check_funds));
+    findings.extend(api_keys::check(config.as_ref()));
     findings.extend(config.as_ref().and_then(check_startup));
     if arguments.json {
         print(&format!("{}\n", finding::json(&findings)))?;

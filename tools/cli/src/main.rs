@@ -26,6 +26,7 @@ mod serve;
 mod setup;
 mod shadow;
 mod timeout;
+mod trading_api;
 mod tuning;
 
 use clap::{CommandFactory, Parser, Subcommand};

@@ -22,8 +22,8 @@ pub const GATEWAY_PATHS: [&str; 2] = ["./gateway.toml", "/etc/lockstep-gateway/g
 /// As [`DEFAULT_PATHS`], for `lockstep fix`.
 pub const FIX_PATHS: [&str; 2] = ["./fix.toml", "/etc/lockstep-fix/fix.toml"];
 
-/// As [`DEFAULT_PATHS`], for the master key of `lockstep admin issue-key`.
-pub const TRADING_KEY_PATHS: [&str; 2] = ["./trading.key", "/etc/lockstep-feed/trading.key"];
+/// As [`DEFAULT_PATHS`], for the commands that read the trading API's settings.
+pub const TRADING_PATHS: [&str; 2] = ["./trading.toml", "/etc/lockstep-feed/trading.toml"];
 
 /// A command's access to the global `--config`, which `tools/cli/src/main.rs` declares.
 #[derive(Args, Debug, Default)]

@@ -6,6 +6,7 @@
 //! docs/reference/configuration.md is generated from the doc comments of these types, so write them for operators.
 
 mod admin;
+pub mod api_key;
 mod capacity_fields;
 mod check;
 mod cluster;

@@ -187,8 +187,8 @@ impl VenueDefinition {
         self.firms.iter().map(code).collect()
     }
 
-    /// The definition as a file, without password hashes and retired or expired instruments. It has every key, so
-    /// applying it also undoes later changes. The same revision always gives the same text.
+    /// The definition as a file, without password hashes, API keys and retired or expired instruments. It has every
+    /// setting, so applying it also undoes later changes. The same revision always gives the same text.
     pub fn export(&self) -> String {
         let settings = &self.settings;
         let mut text = format!(
@@ -215,7 +215,7 @@ impl VenueDefinition {
             write_table(&mut text, "[[firm]]", &firm.config());
         }
         let codes = self.firm_codes();
-        for session in &self.sessions {
+        for session in self.sessions.iter().filter(|it| !it.definition.is_api_key()) {
             write_table(&mut text, "[[session]]", &session.config(&codes));
         }
         for instrument in self.instruments.iter().filter(|it| !it.is_retired) {

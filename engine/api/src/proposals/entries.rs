@@ -79,8 +79,14 @@ impl Plan {
         };
         let users = configs.iter().map(|it| (it.id, it.user.to_ascii_uppercase()));
         let mut without_password = Vec::new();
+        let mut api_keys = Vec::new();
         for (config, (entry, id)) in configs.iter().zip(names.resolve(users.enumerate())?) {
             let before = current.remove(&id);
+            // The file may be older than a revocation, or than the key that is now read-only.
+            if before.is_some_and(|it| it.definition.is_api_key()) {
+                api_keys.push(entry.name);
+                continue;
+            }
             let changed = session(config, id, before, firms);
             let (after, records) = changed.map_err(|e| entry.invalid(e))?;
             if !after.definition.password.is_set() {
@@ -102,8 +108,12 @@ impl Plan {
                 "sessions in the file that have no password and cannot log in: {count}, first {first}; set their password_argon2id"
             ));
         }
+        if let Some(first) = api_keys.first() {
+            let count = api_keys.len();
+            self.notes.push(format!("sessions in the file that are API keys are ignored: {count}, first {first}"));
+        }
         // Its streams, orders and trades refer to a session, so only its login can be removed.
-        let omitted = current.into_values().map(|it| it.definition);
+        let omitted = current.into_values().map(|it| it.definition).filter(|it| !it.is_api_key());
         let removals = omitted.filter_map(|it| {
             let removed = SessionDefinition {
                 password: PasswordHash::NONE,

@@ -3,6 +3,7 @@
 use super::records::{field, malformed, refused, unambiguous_firm_id, unsigned};
 use super::views;
 use lockstep_api::admin::protocol::{DefineFirm, DefineInstrument, DefineSession, IdOrName, Problem};
+use lockstep_api::config::api_key::{self, KeyMark};
 use lockstep_api::config::definition::{
     InstrumentDefinition, PermittedFirms, SessionDefinition, padded, permitted_firms, trimmed,
 };
@@ -59,7 +60,7 @@ fn required<T>(value: Option<T>, entry: &str, id: u32, name: &str) -> Result<T, 
     value.ok_or_else(|| malformed(format!("{entry} {id} does not exist: a {name} is required to create it")))
 }
 
-pub(super) async fn session(define: &DefineSession, known: &impl VenueState) -> Result<Vec<u8>, Problem> {
+pub(super) async fn session(define: &DefineSession, known: &impl VenueState) -> Result<Vec<Vec<u8>>, Problem> {
     let named = match (define.id, &define.user) {
         (None, Some(user)) => known.find_session(user).await,
         (id, _) => id,
@@ -82,9 +83,10 @@ pub(super) async fn session(define: &DefineSession, known: &impl VenueState) -> 
     let user = required(user.or(current.map(|c| c.user)), "session", id, "user")?;
     let current = current.unwrap_or(SessionDefinition::new(id, firm, user));
     current.check_firm(firm).map_err(malformed)?;
-    let password = match define.password_argon2id.as_ref().map(Secret::expose) {
+    let given = define.password_argon2id.as_ref().map(Secret::expose);
+    let password = match given {
         None => current.password,
-        Some("none") => PasswordHash::NONE,
+        Some("none" | api_key::REVOKED) => PasswordHash::NONE,
         Some(text) => parse_hash(text).map_err(malformed)?,
     };
     let definition = SessionDefinition {
@@ -93,7 +95,36 @@ pub(super) async fn session(define: &DefineSession, known: &impl VenueState) -> 
         permitted_firms: permitted.unwrap_or(current.permitted_firms),
         ..current.with(&define.fields)
     };
-    Ok(definition.record(""))
+    let key = KeyMark::of(&current.password);
+    if let Some(key) = key {
+        check_key_change(key, &current, &definition)?;
+    }
+    let mut records = vec![definition.record("")];
+    if !password.is_set() && (key.is_some() || given == Some(api_key::REVOKED)) {
+        // Only the loss of its password disconnects a session, so the mark follows in a second record.
+        let password = api_key::revoked_hash(key.and_then(|key| key.master_key));
+        records.push(SessionDefinition { password, ..definition }.record(""));
+    }
+    Ok(records)
+}
+
+/// An API key keeps its name, and until it is revoked also its password and its permission to trade.
+fn check_key_change(key: KeyMark, before: &SessionDefinition, after: &SessionDefinition) -> Result<(), Problem> {
+    let user = trimmed(&before.user);
+    let has_new_password = after.password.is_set() && after.password != before.password;
+    let why = if after.user != before.user {
+        "its secret depends on its name; issue another key"
+    } else if has_new_password && !after.is_api_key() && key.master_key.is_some() {
+        // Without a fingerprint, it may be an ordinary session that `revoke-key` was given by mistake.
+        "it takes no password; use `revoke-key` and `issue-key`, or define another user"
+    } else if has_new_password && !key.is_revoked {
+        "to replace it, run `revoke-key` first"
+    } else if after.order_entry != before.order_entry && !key.is_revoked {
+        "only `issue-key` sets its order_entry; to stop its orders, use `disable --session`"
+    } else {
+        return Ok(());
+    };
+    Err(refused(format!("{user} is an API key: {why}")))
 }
 
 async fn permitted(firms: &[IdOrName], known: &impl VenueState) -> Result<PermittedFirms, Problem> {

@@ -52,7 +52,7 @@ pub async fn records(command: &Command, known: &impl VenueState) -> Result<Optio
         }),
         Command::SettleInstrument(settle) => settle_instrument(settle, known).await?,
         Command::DefineFirm(define) => define::firm(define, known).await?,
-        Command::DefineSession(define) => define::session(define, known).await?,
+        Command::DefineSession(define) => return define::session(define, known).await.map(Some),
         Command::DefineInstrument(define) => define::instrument(define, known).await?,
         Command::Enable(scope) => set_entry(scope, b'E', known).await?,
         Command::Disable(which) => disable(which, known).await?,

@@ -7,6 +7,7 @@
 use super::queue::{HashQueue, Taken};
 use super::{Credential, LoginCache, Passwords, Request, is_right};
 use crate::passwords::cache::Lookup;
+use lockstep_api::config::api_key::KeyMark;
 use lockstep_api::config::{HashCost, hash_password};
 use lockstep_net::{ConnectionId, Waker};
 use lockstep_runtime::agent::Now;
@@ -31,6 +32,8 @@ pub struct Verdict {
     pub user: User,
     /// True if the user exists.
     pub is_known: bool,
+    /// True if the user is a key of the trading API.
+    pub is_api_key: bool,
     pub finding: Finding,
     /// [`Credential::sequence`] of the credential that was checked; 0 if the user does not exist.
     pub credential_sequence: u64,
@@ -222,6 +225,7 @@ impl Shared {
             address: request.address,
             user: request.user,
             is_known: known.is_some(),
+            is_api_key: known.is_some_and(|it| KeyMark::parse(it.password_argon2id.expose()).is_some()),
             finding,
             credential_sequence: known.map_or(0, |credential| credential.sequence),
             other_user_until: known.map_or(0, |credential| credential.other_user_until),

@@ -131,7 +131,7 @@ enum Subcommands {
     /// Define a firm, session or instrument, or change the given fields of one
     #[command(subcommand)]
     Define(Box<Define>),
-    /// Issue a key for the trading API, and print its credentials (docs/how-to/trading-api.md)
+    /// Issue a key for the trading API, and print its credentials (docs/how-to/api-keys.md)
     IssueKey(keys::IssueKey),
     /// Revoke a key of the trading API, and close its connections
     RevokeKey(keys::RevokeKey),

@@ -13,6 +13,7 @@ const DASHBOARD: &str = include_str!("../../../dist/monitoring/dashboard.json");
 const RUNBOOK: &str = include_str!("../../../../docs/reference/alerts.md");
 /// A test of the translator checks that this page has all its metrics.
 const FIX_REFERENCE: &str = include_str!("../../../../docs/reference/fix-session.md");
+const TRADING_REFERENCE: &str = include_str!("../../../../docs/reference/trading-api.md");
 
 /// The monitor derives these; they are not in the node's table.
 const DERIVED: [&str; 4] = ["up", "ready", "node_state", "heartbeat_age_seconds"];
@@ -59,7 +60,8 @@ fn every_metric_in_rules_dashboard_and_runbook_exists() {
         exported.extend(suffixes.iter().map(|end| format!("{}{end}", metric.name)));
     }
     let of_translator = FIX_REFERENCE.split('`').filter(|code| code.starts_with("lockstep_fix_"));
-    exported.extend(of_translator.map(|name| name.replacen("lockstep_", "", 1)));
+    let of_api = TRADING_REFERENCE.split('`').filter(|code| code.starts_with("lockstep_trading_"));
+    exported.extend(of_translator.chain(of_api).map(|name| name.replacen("lockstep_", "", 1)));
     serde_json::from_str::<serde_json::Value>(DASHBOARD).expect("dashboard.json is JSON");
     for text in [RULES, RULE_TESTS, DASHBOARD, RUNBOOK] {
         let words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');

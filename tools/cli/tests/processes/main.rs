@@ -5,6 +5,7 @@
 
 mod addresses;
 mod admin;
+mod api_keys;
 mod apply;
 mod backup;
 mod bad_sector;

@@ -7,6 +7,9 @@ use std::net::{IpAddr, SocketAddr};
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
+/// A wrong signature is checked against every master key.
+const PREVIOUS_KEYS_MAX: usize = 3;
+
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Config {
@@ -15,8 +18,10 @@ pub struct Config {
     pub gateways: Vec<String>,
     /// The local address of the OUCH connections. If it is set, they begin with a PROXY header.
     pub proxy_source: Option<IpAddr>,
-    /// The master key, from which every API secret is derived.
+    /// The master key, from which new API keys are derived.
     pub key_file: PathBuf,
+    /// Earlier master keys, whose API keys are still accepted.
+    pub previous_key_files: Vec<PathBuf>,
     pub tls: Option<TlsConfig>,
     /// The operator's statement that a proxy in front of `listen` terminates TLS.
     pub behind_proxy: bool,
@@ -36,6 +41,7 @@ impl Default for Config {
             gateways: Vec::new(),
             proxy_source: None,
             key_file: "trading.key".into(),
+            previous_key_files: Vec::new(),
             tls: None,
             behind_proxy: false,
             metrics_listen: None,
@@ -55,6 +61,8 @@ pub enum ConfigError {
     Syntax(#[from] toml::de::Error),
     #[error("`gateways` is missing or empty; give the `network.listen` of each gateway, such as [\"10.0.0.5:9002\"]")]
     NoGateway,
+    #[error("`previous_key_files` has {0} entries; give at most {PREVIOUS_KEYS_MAX}")]
+    PreviousKeys(usize),
     #[error(
         "`listen` is {0}, where an eavesdropper could repeat a signed order; add a [tls] table, listen on 127.0.0.1, or \
          set `behind_proxy = true` if a proxy terminates TLS"
@@ -69,7 +77,7 @@ impl Config {
     pub fn load(path: &Path) -> Result<Self, ConfigError> {
         let mut this = Self::parse(&std::fs::read_to_string(path)?)?;
         let tls_files = this.tls.iter_mut().flat_map(|tls| [&mut tls.certificate, &mut tls.key]);
-        for file in tls_files.chain([&mut this.key_file]) {
+        for file in tls_files.chain(&mut this.previous_key_files).chain([&mut this.key_file]) {
             *file = path.with_file_name("").join(&file);
         }
         Ok(this)
@@ -79,6 +87,9 @@ impl Config {
         let this: Self = toml::from_str(text)?;
         if this.gateways.is_empty() {
             return Err(ConfigError::NoGateway);
+        }
+        if this.previous_key_files.len() > PREVIOUS_KEYS_MAX {
+            return Err(ConfigError::PreviousKeys(this.previous_key_files.len()));
         }
         if this.tls.is_none() && !this.behind_proxy && !this.listen.ip().is_loopback() {
             return Err(ConfigError::Unencrypted(this.listen));
@@ -94,6 +105,11 @@ impl Config {
             }
         }
         Ok(this)
+    }
+
+    /// The files of all master keys.
+    pub fn key_files(&self) -> impl Iterator<Item = &PathBuf> {
+        std::iter::once(&self.key_file).chain(&self.previous_key_files)
     }
 
     /// The descriptors that it can need. A key has two OUCH connections while it logs in.

@@ -12,7 +12,15 @@ pub fn unauthorized() -> Failure {
 }
 
 pub fn revoked() -> Failure {
-    Failure(StatusCode::UNAUTHORIZED, "Invalid API Key: it has been revoked, or has had too many logins".to_owned())
+    let message = "Invalid API Key: it has been revoked, or the venue limits the logins of this key or address";
+    Failure(StatusCode::UNAUTHORIZED, message.to_owned())
+}
+
+pub fn read_only() -> Failure {
+    Failure(
+        StatusCode::FORBIDDEN,
+        "Forbidden: this key is read-only, and can neither enter nor cancel orders".to_owned(),
+    )
 }
 
 pub fn rate_limited(why: impl Display) -> Failure {

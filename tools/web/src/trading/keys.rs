@@ -1,8 +1,11 @@
-//! API keys. A key is an OUCH user and its password, and its secret is derived from both, so nothing is stored.
+//! API keys (decision 0148). A key is an OUCH user. Its secret and its OUCH password are derived from a master key, its
+//! name and its passphrase, so nothing is stored, and no client has the password.
+//!
+//! **Invariant:** issued keys depend on the derivations and on the passphrase's layout, so these never change.
 
-use data_encoding::BASE64;
+use data_encoding::{BASE64, HEXLOWER};
 use hmac::{Hmac, KeyInit, Mac};
-use lockstep_wire::soup::Login;
+use lockstep_wire::soup::{CredentialError, Login, User};
 use sha2::Sha256;
 use std::io::Read;
 use std::os::unix::fs::PermissionsExt;
@@ -14,8 +17,46 @@ const MASTER_KEY_BYTES: usize = 32;
 /// How far a request's timestamp may be from this host's clock, as at Coinbase.
 const SKEW_SECONDS_MAX: f64 = 30.0;
 
+/// A passphrase is two numbers in base 62: the seconds from [`EPOCH_SECONDS`] to the creation of the key's session, and
+/// a random one. Without that time it is [`NO_TIME`] and random digits.
+const DIGITS: &[u8; 62] = b"0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
+const BASE: u64 = DIGITS.len() as u64;
+const PASSPHRASE_LENGTH: usize = 10;
+const TIME_LENGTH: usize = 5;
+const NO_TIME: char = 'z';
+/// 2026-01-01.
+const EPOCH_SECONDS: u64 = 1_767_225_600;
+/// The first time that would begin with [`NO_TIME`], in 2054.
+const END_SECONDS: u64 = EPOCH_SECONDS + (BASE - 1) * BASE.pow(TIME_LENGTH as u32 - 1);
+const PASSWORD_LENGTH: usize = 10;
+
+/// The master keys that the API accepts.
+#[derive(Clone, Debug)]
+pub struct MasterKeys(Vec<MasterKey>);
+
 #[derive(Clone)]
 pub struct MasterKey(Hmac<Sha256>);
+
+/// Each kind has other secrets and passwords, so a client cannot choose the kind of its key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum KeyKind {
+    Trading,
+    ReadOnly,
+    /// Issued by release 0.3.0: the passphrase is the OUCH password.
+    Legacy,
+}
+
+/// What a master key derives from a name and a passphrase.
+#[derive(Clone, Copy)]
+#[expect(missing_debug_implementations, reason = "it holds a secret")]
+pub struct Key {
+    pub login: Login,
+    pub kind: KeyKind,
+    /// The key's session did not exist before this Unix time, by the clock of the host that has issued it. `None` if
+    /// the session is older than the key, and for a legacy key.
+    pub created_ns: Option<u64>,
+    secret: [u8; 32],
+}
 
 #[derive(Debug, thiserror::Error)]
 pub enum KeyError {
@@ -37,6 +78,39 @@ pub(super) struct Credentials<'a> {
     pub signature: &'a str,
 }
 
+impl MasterKeys {
+    pub fn load<'a>(paths: impl Iterator<Item = &'a PathBuf>) -> Result<Self, KeyError> {
+        paths.map(|path| MasterKey::load(path)).collect::<Result<_, _>>().map(Self)
+    }
+
+    /// In hexadecimal.
+    pub fn fingerprints(&self) -> Vec<String> {
+        self.0.iter().map(|master| HEXLOWER.encode(&master.fingerprint())).collect()
+    }
+
+    /// Checks the signature over the timestamp and `parts`, comparing in constant time. The result cannot depend on
+    /// which keys exist, because this process does not know them.
+    pub(super) fn verify(&self, credentials: Credentials<'_>, parts: &[&[u8]], now_ns: u64) -> Option<Key> {
+        let seconds: f64 = credentials.timestamp.parse().ok()?;
+        let is_recent = (seconds - now_ns as f64 / 1e9).abs() <= SKEW_SECONDS_MAX;
+        if !is_recent || credentials.passphrase.len() > PASSPHRASE_LENGTH {
+            return None;
+        }
+        let signature = BASE64.decode(credentials.signature.as_bytes()).ok()?;
+        for kind in [KeyKind::Trading, KeyKind::ReadOnly, KeyKind::Legacy] {
+            for master in &self.0 {
+                let key = master.derive(kind, credentials.key, credentials.passphrase).ok()?;
+                let mut mac = keyed(&key.secret).chain_update(credentials.timestamp);
+                parts.iter().for_each(|part| mac.update(part));
+                if mac.verify_slice(&signature).is_ok() {
+                    return Some(key);
+                }
+            }
+        }
+        None
+    }
+}
+
 impl MasterKey {
     pub fn new(bytes: &[u8]) -> Self {
         Self(keyed(bytes))
@@ -54,28 +128,67 @@ impl MasterKey {
         if bytes.len() == MASTER_KEY_BYTES { Ok(Self::new(&bytes)) } else { Err(KeyError::Length(path.to_owned())) }
     }
 
-    /// The secret of a key, in Base64, as clients take it.
-    pub fn secret(&self, login: &Login) -> String {
-        BASE64.encode(&self.derive(login))
+    /// Identifies the master key in the log and in the metrics.
+    pub fn fingerprint(&self) -> [u8; 6] {
+        *self.mac(&[b"lockstep fingerprint"]).first_chunk().expect("a MAC has 32 bytes")
     }
 
-    /// Issued secrets depend on this function, so it must never change. The user is padded to a fixed length.
-    fn derive(&self, login: &Login) -> [u8; 32] {
-        let mac = self.0.clone().chain_update(login.user.padded()).chain_update(login.password.as_bytes());
+    pub fn derive(&self, kind: KeyKind, name: &str, passphrase: &str) -> Result<Key, CredentialError> {
+        let user = User::new(name)?;
+        // Each label is longer than the whole input of a legacy secret, so no input has two meanings.
+        let labels = match kind {
+            KeyKind::Trading => ["lockstep secret T", "lockstep password T"],
+            KeyKind::ReadOnly => ["lockstep secret R", "lockstep password R"],
+            KeyKind::Legacy => {
+                let login = Login::new(name, passphrase, 0)?;
+                let secret = self.mac(&[user.padded(), login.password.as_bytes()]);
+                return Ok(Key { login, kind, created_ns: None, secret });
+            }
+        };
+        let [secret, password] =
+            labels.map(|label| self.mac(&[label.as_bytes(), user.padded(), passphrase.as_bytes()]));
+        // The 64 characters from `!` on include no lower-case letter, which OUCH would fold.
+        let password = String::from_iter(password[..PASSWORD_LENGTH].iter().map(|byte| char::from(b'!' + byte % 64)));
+        Ok(Key { login: Login::new(name, &password, 0)?, kind, created_ns: created_ns(passphrase), secret })
+    }
+
+    fn mac(&self, parts: &[&[u8]]) -> [u8; 32] {
+        let mut mac = self.0.clone();
+        parts.iter().for_each(|part| mac.update(part));
         mac.finalize().into_bytes().into()
     }
+}
 
-    /// Checks the signature over the timestamp and `parts`, in constant time. The result cannot depend on which keys
-    /// exist, because this process does not know them.
-    pub(super) fn verify(&self, credentials: Credentials<'_>, parts: &[&[u8]], now_ns: u64) -> Option<Login> {
-        let seconds: f64 = credentials.timestamp.parse().ok()?;
-        let is_recent = (seconds - now_ns as f64 / 1e9).abs() <= SKEW_SECONDS_MAX;
-        let login = Login::new(credentials.key, credentials.passphrase, 0).ok()?;
-        let mut mac = keyed(&self.derive(&login)).chain_update(credentials.timestamp);
-        parts.iter().for_each(|part| mac.update(part));
-        mac.verify_slice(&BASE64.decode(credentials.signature.as_bytes()).ok()?).ok()?;
-        is_recent.then_some(login)
+impl Key {
+    /// In Base64, as clients take it.
+    pub fn secret(&self) -> String {
+        BASE64.encode(&self.secret)
     }
+}
+
+/// `created_seconds` is the Unix time at which the key's session is created.
+pub fn new_passphrase(created_seconds: Option<u64>, random: u128) -> String {
+    let time = match created_seconds {
+        Some(seconds @ EPOCH_SECONDS..END_SECONDS) => last_digits((seconds - EPOCH_SECONDS).into(), TIME_LENGTH),
+        _ => NO_TIME.to_string(),
+    };
+    format!("{time}{}", last_digits(random, PASSPHRASE_LENGTH - time.len()))
+}
+
+fn last_digits(number: u128, count: usize) -> String {
+    let base = u128::from(BASE);
+    (0..count as u32).rev().map(|place| char::from(DIGITS[(number / base.pow(place) % base) as usize])).collect()
+}
+
+fn created_ns(passphrase: &str) -> Option<u64> {
+    if passphrase.starts_with(NO_TIME) {
+        return None;
+    }
+    let mut seconds = 0;
+    for digit in passphrase.as_bytes().get(..TIME_LENGTH)? {
+        seconds = seconds * BASE + DIGITS.iter().position(|it| it == digit)? as u64;
+    }
+    Some((EPOCH_SECONDS + seconds) * 1_000_000_000)
 }
 
 fn keyed(key: &[u8]) -> Hmac<Sha256> {
@@ -97,9 +210,10 @@ mod tests {
     fn a_signature_covers_the_credentials_the_time_and_the_request() {
         let master = MasterKey::new(&[7; 32]);
         assert_eq!(
-            master.secret(&Login::new("bot1", "secret", 0).unwrap()),
+            master.derive(KeyKind::Legacy, "bot1", "secret").unwrap().secret(),
             "OUKna6O2Zgn2nejXnCFVYv5fOm61NhEl7FClGIUFllo="
         );
+        let master = MasterKeys(vec![master]);
         let signed = Credentials {
             key: "BOT1",
             passphrase: "Secret",
@@ -121,5 +235,53 @@ mod tests {
         ] {
             assert!(!passes(changed, "/fills", 1000));
         }
+    }
+
+    /// Python's `hmac` has calculated the expected values.
+    #[test]
+    fn golden_derivations() {
+        let master = MasterKey::new(&[7; 32]);
+        for (kind, secret, password) in [
+            (KeyKind::Trading, "px2p74e8EA8SX2ki5S7oG3EVpiEctKrwdGfaEYBxwIY=", br#"5HTN(:>T9H"#),
+            (KeyKind::ReadOnly, "rlwX4LvYqgCgup9TPXimQikBPXyp82Zm9DoAe2G+I6k=", br#"27N'9R;Y;G"#),
+        ] {
+            let key = master.derive(kind, "bot1", "00010abcDE").unwrap();
+            assert_eq!(key.secret(), secret);
+            assert_eq!(key.login.password.as_bytes(), password);
+            assert_eq!(key.created_ns, Some(1_767_225_662_000_000_000));
+        }
+        assert_eq!(MasterKeys(vec![master]).fingerprints(), ["5e013e953dc9"]);
+    }
+
+    #[test]
+    fn a_secret_proves_its_kind_its_passphrase_and_its_master_key() {
+        let [new, old] = [1, 2].map(|byte| MasterKey::new(&[byte; 32]));
+        let both = MasterKeys(vec![new.clone(), old.clone()]);
+        let only_new = MasterKeys(vec![new]);
+        for kind in [KeyKind::Trading, KeyKind::ReadOnly, KeyKind::Legacy] {
+            let key = old.derive(kind, "BOT1", "00010ABCDE").unwrap();
+            let signature = BASE64.encode(&keyed(&key.secret).chain_update("0").finalize().into_bytes());
+            let verify = |masters: &MasterKeys, passphrase: &str| {
+                let credentials = Credentials { key: "BOT1", passphrase, timestamp: "0", signature: &signature };
+                masters.verify(credentials, &[], 0).map(|it| (it.kind, it.created_ns.is_some()))
+            };
+            assert_eq!(verify(&both, "00010ABCDE"), Some((kind, kind != KeyKind::Legacy)));
+            assert_eq!(verify(&only_new, "00010ABCDE"), None);
+            assert_eq!(verify(&both, "00011ABCDE"), None, "another time of creation");
+            let password = str::from_utf8(key.login.password.as_bytes()).unwrap();
+            assert_eq!(verify(&both, password).is_some(), kind == KeyKind::Legacy);
+        }
+    }
+
+    #[test]
+    fn a_passphrase_has_the_right_time_or_none() {
+        for seconds in [EPOCH_SECONDS, 1_800_000_000, END_SECONDS - 1] {
+            assert_eq!(created_ns(&new_passphrase(Some(seconds), u128::MAX)), Some(seconds * 1_000_000_000));
+        }
+        assert_eq!(new_passphrase(Some(EPOCH_SECONDS + 10), 63), "0000A00011");
+        for seconds in [None, Some(EPOCH_SECONDS - 1), Some(END_SECONDS)] {
+            assert_eq!(new_passphrase(seconds, 63), "z000000011");
+        }
+        assert_eq!(created_ns("z000000011"), None);
     }
 }

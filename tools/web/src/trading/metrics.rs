@@ -2,14 +2,17 @@
 
 use crate::limits::Now;
 use lockstep_runtime::event_log::Bucket;
+use lockstep_wire::soup::User;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::{Metric, Registry};
 use std::fmt::Display;
+use std::net::IpAddr;
 use std::sync::Mutex;
 
 const WARNING_PERIOD_NS: u64 = 1_000_000_000;
+const BAD_SIGNATURE_PERIOD_NS: u64 = 10_000_000_000;
 
 pub struct Metrics {
     pub responses: Family<[(&'static str, u16); 1], Counter>,
@@ -18,6 +21,12 @@ pub struct Metrics {
     pub logins: Counter,
     pub login_failures: Counter,
     pub recoveries: Counter,
+    /// `lockstep admin issue-key` and `lockstep doctor` read this and the next one.
+    pub master_keys: Family<[(&'static str, String); 1], Gauge>,
+    legacy_keys: Family<[(&'static str, String); 1], Gauge>,
+    bad_signatures: Counter,
+    /// Separate from `warnings`, so that an unauthenticated client cannot suppress those.
+    bad_signature_warnings: Mutex<Bucket>,
     registry: Registry,
     warnings: Mutex<Bucket>,
 }
@@ -43,6 +52,10 @@ impl Default for Metrics {
             logins: add(all, "logins", "Logins to the venue"),
             login_failures: add(all, "login_failures", "Logins that were refused or did not reach the venue"),
             recoveries: add(all, "recoveries", "Histories that were rebuilt after possible data loss"),
+            master_keys: add(all, "master_key", "1 for each master key that this process accepts"),
+            legacy_keys: add(all, "legacy_key", "1 for each key of release 0.3.0 that has signed a request"),
+            bad_signatures: add(all, "bad_signatures", "Requests and subscriptions with a wrong or old signature"),
+            bad_signature_warnings: Mutex::new(Bucket::new(10, BAD_SIGNATURE_PERIOD_NS)),
             registry,
             warnings: Mutex::new(Bucket::new(10, WARNING_PERIOD_NS)),
         }
@@ -54,6 +67,23 @@ impl Metrics {
         let mut text = String::new();
         prometheus_client::encoding::text::encode(&mut text, &self.registry).expect("a string takes any text");
         text
+    }
+
+    pub fn record_legacy_key(&self, user: User) {
+        // The encoder does not escape label values.
+        let name = String::from_utf8_lossy(user.as_bytes()).replace('\\', r"\\").replace('"', r#"\""#);
+        self.legacy_keys.get_or_create(&[("key", name)]).set(1);
+    }
+
+    pub fn record_bad_signature(&self, key: &str, address: IpAddr, now_ns: u64) {
+        self.bad_signatures.inc();
+        let admitted = self.bad_signature_warnings.lock().expect("a panic ends the process").take(now_ns);
+        let Some(suppressed) = admitted else { return };
+        match User::new(key) {
+            Ok(key) => tracing::warn!(%address, ?key, suppressed, "trading: bad signature"),
+            // The text may be a passphrase or a secret in the wrong field.
+            Err(_) => tracing::warn!(%address, suppressed, "trading: bad signature, without a valid key name"),
+        }
     }
 
     pub fn warn(&self, what: &dyn Display) {

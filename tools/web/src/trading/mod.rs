@@ -31,7 +31,7 @@ mod subscribers;
 mod tests;
 
 pub use config::{Config, ConfigError};
-pub use keys::{KeyError, MasterKey};
+pub use keys::{Key, KeyError, KeyKind, MasterKey, MasterKeys, new_passphrase};
 pub use request::fuzz_request;
 
 use crate::hub::SharedHub;
@@ -76,7 +76,7 @@ pub enum TradingError {
 #[expect(missing_debug_implementations, reason = "it holds keys")]
 pub struct Trading {
     config: Config,
-    key: MasterKey,
+    key: MasterKeys,
     tls: Option<TlsAcceptor>,
     gateways: AddressList,
     hub: SharedHub,
@@ -95,7 +95,7 @@ impl Trading {
         let parse = |text: &String| text.parse().map_err(|why| TradingError::Gateways(format!("{text:?}: {why}")));
         let names: Vec<HostPort> = config.gateways.iter().map(parse).collect::<Result<_, _>>()?;
         let gateways = AddressList::start("gateways", &names).map_err(|why| TradingError::Gateways(why.to_string()))?;
-        let key = MasterKey::load(&config.key_file)?;
+        let key = MasterKeys::load(config.key_files())?;
         let tls = config.tls.as_ref().map(|files| tls::acceptor(&files.certificate, &files.key)).transpose()?;
         Ok(Self { config, key, tls, gateways, hub: hub.clone(), running: None })
     }

@@ -3,7 +3,7 @@
 use super::account::Account;
 use super::config::Config;
 use super::errors;
-use super::keys::{Credentials, MasterKey};
+use super::keys::{Credentials, KeyKind, MasterKeys};
 use super::link::{Link, Venue};
 use super::metrics::Metrics;
 use super::products::{Product, ProductCache};
@@ -36,19 +36,23 @@ pub struct Service {
     /// The WebSockets without a key, oldest first.
     pub anonymous: Mutex<VecDeque<Socket>>,
     pub venue: Venue,
-    key: MasterKey,
+    key: MasterKeys,
     accounts: Mutex<Accounts>,
 }
 
 impl Service {
-    pub fn new(config: Config, key: MasterKey, gateways: AddressList, hub: &SharedHub) -> Self {
+    pub fn new(config: Config, key: MasterKeys, gateways: AddressList, hub: &SharedHub) -> Self {
         let memory = hub.lock().memory();
+        let metrics = Metrics::default();
+        for fingerprint in key.fingerprints() {
+            metrics.master_keys.get_or_create(&[("fingerprint", fingerprint)]).set(1);
+        }
         Self {
             venue: Venue { gateways: Gateways::new(gateways, config.proxy_source), products: ProductCache::new(hub) },
             config,
             hub: hub.clone(),
             memory,
-            metrics: Metrics::default(),
+            metrics,
             requests: AtomicU32::new(0),
             anonymous: Mutex::default(),
             key,
@@ -56,7 +60,8 @@ impl Service {
         }
     }
 
-    /// Checks the signature over `parts` and the key's rate limit. Returns the key's account.
+    /// Checks the signature over `parts`, which begin with the method, and the key's rate limit and permission. Returns
+    /// the key's account.
     pub fn admit(
         self: &Arc<Self>,
         credentials: Credentials<'_>,
@@ -64,7 +69,11 @@ impl Service {
         address: SocketAddr,
     ) -> Result<Arc<Account>, Failure> {
         let now = Now::read();
-        let login = self.key.verify(credentials, parts, now.unix_ns).ok_or_else(errors::unauthorized)?;
+        let Some(key) = self.key.verify(credentials, parts, now.unix_ns) else {
+            self.metrics.record_bad_signature(credentials.key, address.ip(), now.monotonic_ns);
+            return Err(errors::unauthorized());
+        };
+        let login = key.login;
         let client = Principal { login, address };
         let name = [&login.user.padded()[..], login.password.as_bytes()].concat();
         let rate = self.config.requests_per_second_max;
@@ -82,6 +91,9 @@ impl Service {
             tokio::spawn(Arc::clone(self).serve(name.clone(), Arc::clone(&account)));
             accounts.insert(name.clone(), account);
             self.metrics.keys.inc();
+            if key.kind == KeyKind::Legacy {
+                self.metrics.record_legacy_key(login.user);
+            }
         }
         let account = &accounts[&name];
         let mut state = account.lock();
@@ -89,6 +101,9 @@ impl Service {
         state.last_request = Instant::now();
         let admitted = state.requests.take(now.monotonic_ns);
         admitted.ok_or_else(|| errors::rate_limited(format_args!("a key may send {rate} requests a second")))?;
+        if key.kind == KeyKind::ReadOnly && !parts[0].starts_with(b"GET") {
+            return Err(errors::read_only());
+        }
         Ok(Arc::clone(account))
     }
 

@@ -46,7 +46,7 @@ pub struct DefineSession {
     #[arg(long)]
     pub firm: Option<IdOrName>,
     /// Password hash as a PHC string, from `lockstep admin hash-password`. `none` removes the password: the session is
-    /// disconnected and cannot log in.
+    /// disconnected and cannot log in. `revoked`, which `revoke-key` sends, also marks it as an API key.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long, value_name = "HASH")]
     pub password_argon2id: Option<Secret>,

@@ -1,6 +1,7 @@
 //! A session's fields, and its definition as the state stores it.
 
 use super::record::record;
+use crate::config::api_key::KeyMark;
 use crate::config::error::DefinitionError;
 use clap::{Args, ValueEnum};
 use lockstep_core::{DropCopy, PERMITTED_FIRMS_MAX, PasswordHash, StateMachine};
@@ -156,6 +157,11 @@ impl SessionDefinition {
         }
         let id = self.id;
         Err(DefinitionError::FirmChanged { id })
+    }
+
+    /// Whether the session is a key of the trading API, even a revoked one.
+    pub fn is_api_key(&self) -> bool {
+        KeyMark::of(&self.password).is_some()
     }
 
     /// Overrides the fields that are set.

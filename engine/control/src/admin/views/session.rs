@@ -12,11 +12,13 @@ use lockstep_pipeline::queries::{EngineQueries, PAGE_SCAN};
 use lockstep_record::SessionId;
 use lockstep_runtime::notation::Decimal;
 
+use lockstep_api::config::api_key::KeyMark;
 use std::collections::BTreeMap;
 
 #[derive(Clone, Copy)]
 struct SessionEntry {
     session: inspect::SessionView,
+    password: lockstep_core::PasswordHash,
     firm_code: [u8; 4],
     permitted: [u32; PERMITTED_FIRMS_MAX],
     permitted_count: usize,
@@ -33,6 +35,7 @@ fn session_entry(machine: &StateMachine, id: u32) -> Option<SessionEntry> {
     let firm = machine.firm_of(session.firm.0);
     Some(SessionEntry {
         session,
+        password: machine.credential(SessionId(id))?.password,
         firm_code: firm.map_or([b' '; 4], |firm| firm.code),
         permitted,
         permitted_count: count,
@@ -41,13 +44,14 @@ fn session_entry(machine: &StateMachine, id: u32) -> Option<SessionEntry> {
 
 fn session_view(entry: &SessionEntry) -> SessionView {
     let session = &entry.session;
+    let key = KeyMark::of(&entry.password);
     SessionView {
         id: session.session.0,
         user: text(&session.user),
         firm: session.firm.0,
         firm_code: text(&entry.firm_code),
         permitted_firms: entry.permitted[..entry.permitted_count].to_vec(),
-        has_password: session.has_password,
+        has_password: session.has_password && !key.is_some_and(|key| key.is_revoked),
         connected: session.connected,
         through_gateway: session.gateway_requests.is_some(),
         epoch: session.epoch.0,
@@ -60,6 +64,7 @@ fn session_view(entry: &SessionEntry) -> SessionView {
         self_trade_mode: lower(SelfTradeMode::from_letter(session.self_trade_mode)),
         protocol_level: session.protocol_level,
         drop_copy: session.drop_copy.map(lower),
+        master_key: key.map(KeyMark::master_key_text),
     }
 }
 

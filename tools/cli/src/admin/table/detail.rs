@@ -67,6 +67,7 @@ pub fn session(detail: &SessionDetail) -> String {
         ("entry permitted", yes(session.order_entry)),
         ("order entry", session.entry.clone()),
         ("has a password", yes(session.has_password)),
+        ("API master key", session.master_key.as_deref().unwrap_or("-").to_owned()),
         ("cancel on disconnect", yes(session.cancel_on_disconnect)),
         ("self-trade group", limit(&session.self_trade_group)),
         ("self-trade mode", session.self_trade_mode.clone()),

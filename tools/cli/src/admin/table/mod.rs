@@ -317,7 +317,12 @@ fn sessions(sessions: &[SessionView]) -> String {
             s.user.clone(),
             s.firm_code.clone(),
             permitted.join(","),
-            if s.has_password { "set" } else { "NONE" }.to_owned(),
+            match &s.master_key {
+                Some(fingerprint) if s.has_password => format!("key:{fingerprint}"),
+                Some(_) => "key:REVOKED".to_owned(),
+                None if s.has_password => "set".to_owned(),
+                None => "NONE".to_owned(),
+            },
             connection(s),
             s.epoch.to_string(),
             s.next_outbound.to_string(),

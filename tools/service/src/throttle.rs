@@ -1,7 +1,6 @@
-//! Limits the requests and the input of one connection, by delaying them.
+//! A token bucket, and the limits on the requests and the input of one connection, which delay them.
 
 use crate::clock::Now;
-use lockstep_runtime::event_log::Bucket;
 use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -15,12 +14,52 @@ const PERIOD: Duration = Duration::from_millis(50);
 /// Input is limited like one request for each so many bytes.
 const UNIT_BYTES: usize = 512;
 
+/// A token bucket that can go into debt, for work whose cost is known only afterwards. It begins full.
+#[derive(Clone, Copy, Debug)]
+pub struct Budget {
+    burst: u32,
+    period_ns: u64,
+    /// When all tokens will be back, if no more are taken.
+    full_at_ns: u64,
+}
+
+impl Budget {
+    /// It holds at most `burst` tokens, and gains one in each period.
+    pub fn new(burst: u32, period_ns: u64) -> Self {
+        assert!(burst > 0);
+        Self { burst, period_ns, full_at_ns: 0 }
+    }
+
+    /// Takes one token, unless it is empty or in debt.
+    pub fn try_take(&mut self, now_ns: u64) -> bool {
+        let has_token = self.wait_ns(now_ns) == 0;
+        if has_token {
+            self.charge(1, now_ns);
+        }
+        has_token
+    }
+
+    /// Takes tokens, also those that it does not have.
+    pub fn charge(&mut self, tokens: u32, now_ns: u64) {
+        self.full_at_ns = self.full_at_ns.max(now_ns).saturating_add(self.period_ns.saturating_mul(tokens.into()));
+    }
+
+    /// The time until it has a token.
+    pub fn wait_ns(&self, now_ns: u64) -> u64 {
+        self.full_at_ns.saturating_sub(now_ns).saturating_sub(self.period_ns.saturating_mul((self.burst - 1).into()))
+    }
+
+    pub fn is_full(&self, now_ns: u64) -> bool {
+        self.full_at_ns <= now_ns
+    }
+}
+
 #[derive(Debug)]
-pub struct Throttle(Bucket);
+pub struct Throttle(Budget);
 
 impl Default for Throttle {
     fn default() -> Self {
-        Self(Bucket::new(BURST, PERIOD.as_nanos() as u64))
+        Self(Budget::new(BURST, PERIOD.as_nanos() as u64))
     }
 }
 
@@ -31,8 +70,15 @@ impl Throttle {
         }
     }
 
+    /// Admits a request after the pause that is returned.
+    pub(crate) fn reserve(&mut self, now_ns: u64) -> Duration {
+        let pause = Duration::from_nanos(self.0.wait_ns(now_ns));
+        self.0.charge(1, now_ns);
+        pause
+    }
+
     fn try_admit(&mut self) -> bool {
-        self.0.take(Now::read().monotonic_ns).is_some()
+        self.0.try_take(Now::read().monotonic_ns)
     }
 }
 
@@ -83,5 +129,21 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for Throttled<T> {
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.socket).poll_shutdown(cx)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_budget_saves_up_only_its_burst_and_repays_its_debt() {
+        let mut budget = Budget::new(3, 10);
+        let take_all = |budget: &mut Budget, now_ns| (0..100).filter(|_| budget.try_take(now_ns)).count();
+        assert_eq!([0, 9, 10, 30, 1000].map(|now_ns| take_all(&mut budget, now_ns)), [3, 0, 1, 2, 3]);
+        budget.charge(50, 1000);
+        assert_eq!(budget.wait_ns(1000), 510);
+        assert_eq!([1509, 1510].map(|now_ns| take_all(&mut budget, now_ns)), [0, 1]);
+        assert_eq!([1539, 1540].map(|now_ns| budget.is_full(now_ns)), [false, true]);
     }
 }

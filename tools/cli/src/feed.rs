@@ -146,8 +146,9 @@ fn serve(arguments: &FeedArguments, state_file: Option<&Path>) -> Result<(), Fat
     let is_any_live = |directory: &Directory| {
         directory.query::<Status>(&status_request(), PEER_TIMEOUT).received.iter().any(|it| it.result.is_live)
     };
+    let server = if trading.is_some() { Server::beside_trading(&hub) } else { Server::new(&hub) };
     let feed = Feed {
-        server: Server::new(&hub).map_err(|error| setup("cannot start threads", error))?,
+        server: server.map_err(|error| setup("cannot start threads", error))?,
         trading,
         hub,
         nodes,
@@ -210,7 +211,7 @@ impl Service for Feed {
 
     fn accept(&mut self, listeners: &[TcpListener]) -> io::Result<()> {
         self.server.accept(&listeners[0])?;
-        self.trading.as_mut().map_or(Ok(()), |trading| trading.accept(&listeners[1..]))
+        self.trading.as_mut().map_or(Ok(()), |trading| trading.accept(&listeners[1..], &self.server))
     }
 
     fn drain(&mut self) {

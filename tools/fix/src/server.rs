@@ -2,7 +2,7 @@
 
 use crate::config::Config;
 use crate::connected::ConnectedSessions;
-use crate::connection::{self, Admission, Admissions, CLOSE_TIMEOUT};
+use crate::connection::{self, CLOSE_TIMEOUT};
 use crate::metrics::{self, Metrics};
 use crate::operator::Operator;
 use crate::registry::Registry;
@@ -11,6 +11,7 @@ use crate::shared::Shared;
 use axum::Router;
 use axum::http::header::CONTENT_TYPE;
 use lockstep_runtime::address_list::AddressList;
+use lockstep_service::admission::{Admissions, ConnectionLimits, Refused};
 use lockstep_service::http::HttpServer;
 use lockstep_service::listener::{self, Acceptor, Listener};
 use lockstep_service::tls::{self, TlsAcceptor, TlsError};
@@ -22,7 +23,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 use std::{fmt, io, thread};
 use tokio::runtime::{Builder, Runtime};
-use tokio::sync::{Mutex, Semaphore};
+use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
 
 const THREADS_MAX: usize = 4;
@@ -84,6 +85,10 @@ impl Server {
         let metrics = Metrics::default();
         let registry = Registry::open_counting(&config.state_file, metrics.state_write_failures.clone());
         let registry = registry.map_err(state_file_error(&config.state_file))?;
+        let admissions = Admissions::new(ConnectionLimits {
+            unauthenticated_per_address_max: config.logons_per_address_max as usize,
+            ..ConnectionLimits::new(config.connections_max as usize)
+        });
         let shared = Arc::new(Shared {
             settings: Settings {
                 comp_id: config.comp_id.clone(),
@@ -101,7 +106,7 @@ impl Server {
             next_warning_ns: AtomicU64::new(0),
         });
         let scrapes = metrics_server(Arc::clone(&shared), draining_metrics);
-        Ok(Self { acceptors: Vec::new(), runtime, shared, admissions: Arc::default(), scrapes })
+        Ok(Self { acceptors: Vec::new(), runtime, shared, admissions, scrapes })
     }
 
     /// Begins to accept from listeners of [`listen`], which other processes may share.
@@ -170,16 +175,29 @@ fn metrics_server(shared: Arc<Shared>, draining_metrics: DrainingMetrics) -> Htt
         let content_type = "application/openmetrics-text; version=1.0.0; charset=utf-8";
         ([(CONTENT_TYPE, content_type)], metrics::merge(&shared.metrics.text(), &draining))
     });
-    let permits = Arc::new(Semaphore::new(SCRAPES_MAX));
-    HttpServer { router, permits, keep_alive: None, last_request_timeout: SCRAPE_TIMEOUT, tls: None }
+    HttpServer::for_scrapes(router, SCRAPES_MAX, SCRAPE_TIMEOUT)
 }
 
 async fn serve_clients(mut listener: Listener, shared: Arc<Shared>, admissions: Arc<Admissions>) {
     loop {
         let (socket, address) = listener.accept().await;
-        match Admission::new(&shared, &admissions, address.ip()) {
-            Ok(admission) => drop(tokio::spawn(connection::serve(socket, address, Arc::clone(&shared), admission))),
-            Err(limit) => {
+        match admissions.admit(address.ip()) {
+            Ok(admission) => {
+                if admission.has_displaced {
+                    shared.metrics.count_refusal("limit");
+                }
+                shared.metrics.connections.inc();
+                let shared = Arc::clone(&shared);
+                tokio::spawn(async move {
+                    connection::serve(socket, address, Arc::clone(&shared), admission).await;
+                    shared.metrics.connections.dec();
+                });
+            }
+            Err(refused) => {
+                let limit = match refused {
+                    Refused::Total => "connections_max",
+                    Refused::PerAddress => "logons_per_address_max",
+                };
                 shared.metrics.count_refusal("limit");
                 shared.warn(format_args!("refused a connection from {address}: `{limit}` is reached"));
             }

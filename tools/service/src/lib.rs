@@ -2,7 +2,9 @@
 //! [`state_file`].
 #![forbid(unsafe_code)]
 
+pub mod admission;
 pub mod clock;
+pub mod cpu_budget;
 pub mod http;
 pub mod listener;
 pub mod state_file;

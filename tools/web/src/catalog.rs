@@ -29,6 +29,8 @@ pub(crate) struct Catalog {
     has_gap: bool,
     /// Counts the changes of the definitions.
     pub revision: u64,
+    /// The products whose book or trades may have changed, until the hub has passed them to its observer.
+    pub unobserved: BTreeSet<usize>,
 }
 
 impl Catalog {
@@ -66,6 +68,7 @@ impl Catalog {
         if let Ok(Message::BrokenTrade(broken)) = Message::parse(payload) {
             product.handle_broken_trade(broken.match_number(), cx);
         }
+        self.unobserved.insert(at);
         if product.needs_flush() {
             self.unflushed.insert(at);
         }
@@ -74,6 +77,7 @@ impl Catalog {
     /// The book is about to be replaced.
     pub fn handle_reset(&mut self, is_continuous: bool, cx: Context<'_>) {
         self.has_gap |= !is_continuous;
+        self.mark_all_unobserved();
         for product in &mut self.products {
             product.restart_level2();
             if !is_continuous {
@@ -102,6 +106,7 @@ impl Catalog {
         }
         self.has_gap = false;
         self.revision += 1;
+        self.mark_all_unobserved();
         self.send_statuses(cx);
         self.list_awaiting();
         old.into_values().collect()
@@ -121,6 +126,10 @@ impl Catalog {
         for product in &mut self.products {
             product.send_status(cx);
         }
+    }
+
+    pub fn mark_all_unobserved(&mut self) {
+        self.unobserved = (0..self.products.len()).collect();
     }
 
     fn list_awaiting(&mut self) {

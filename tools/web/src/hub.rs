@@ -5,12 +5,12 @@ use crate::checkpoint::{Checkpoint, CheckpointError};
 use crate::limits::{Limits, Now};
 use crate::messages::Response;
 use crate::outbox::{Memory, Outbox, close_code};
-use crate::product::{BookCopy, Context, Product};
+use crate::product::{BookCopy, Context, Product, StatusCursor};
 use crate::request::{ALL_PRODUCTS, Channel, Request, RequestError, SUBSCRIPTIONS_MAX};
 use crate::stream::{Status, Stream};
 use crate::subscribers::{SubscriberId, Subscribers};
 use lockstep_client::feed::{Book, BookError, FeedEvent, Start};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use thiserror::Error;
@@ -18,6 +18,8 @@ use thiserror::Error;
 /// The shortest time between two flushes of level changes, and the period of the hub's other work.
 const TICK_NS: u64 = 10_000_000;
 const HEARTBEAT_NS: u64 = 1_000_000_000;
+/// The first statuses that are serialised under one lock.
+const STATUS_BATCH: usize = 64;
 /// The stream is not resumed from an older checkpoint. It could contain two rolls, and the reference data dates only
 /// the last.
 const RESUME_AGE_NS_MAX: u64 = 23 * 3600 * 1_000_000_000;
@@ -31,6 +33,12 @@ pub enum HubError {
     Overflow,
 }
 
+/// Keeps a copy of a part of the market, for threads that must not wait for the hub's lock.
+pub(crate) trait Observer: std::fmt::Debug + Send + Sync {
+    /// `changed` has the products whose book or trades may have changed. It is `None` while the data is not live.
+    fn update(&self, hub: &Hub, changed: Option<&[&Product]>);
+}
+
 /// The market, and the subscriptions to it. Call [`Self::poll`] after each batch of input.
 #[derive(Debug, Default)]
 pub struct Hub {
@@ -40,6 +48,7 @@ pub struct Hub {
     market: Market,
     catalog: Catalog,
     subscribers: Subscribers,
+    observer: Option<Arc<dyn Observer>>,
     has_reference_data: bool,
     next_flush_ns: u64,
     next_tick_ns: u64,
@@ -51,6 +60,7 @@ struct Market {
     stream: Stream,
     book: Book,
     memory: Memory,
+    all_statuses: BTreeMap<SubscriberId, StatusCursor>,
 }
 
 impl Market {
@@ -58,6 +68,7 @@ impl Market {
         Context {
             book: &self.book,
             memory: &self.memory,
+            all_statuses: &self.all_statuses,
             now,
             itch_number: self.stream.last_number(),
             time: self.stream.time(),
@@ -199,6 +210,7 @@ impl Hub {
 
     /// Sends the updates, snapshots and heartbeats that are due. Returns the longest time until the next call.
     pub fn poll(&mut self, now: Now) -> Duration {
+        self.update_observer(now);
         let cx = self.market.context(now);
         let now_ns = now.monotonic_ns;
         if self.catalog.needs_flush() && now_ns >= self.next_flush_ns {
@@ -220,19 +232,38 @@ impl Hub {
         Duration::from_nanos(flush_ns.min(self.next_tick_ns) - now_ns)
     }
 
+    /// Replaces the observer. It is updated now, and by each [`Self::poll`].
+    pub(crate) fn set_observer(&mut self, observer: Arc<dyn Observer>, now: Now) {
+        self.observer = Some(observer);
+        self.catalog.mark_all_unobserved();
+        self.update_observer(now);
+    }
+
+    fn update_observer(&mut self, now: Now) {
+        let Some(observer) = &self.observer else { return };
+        if !self.is_live(now) {
+            return observer.update(self, None);
+        }
+        let changed = std::mem::take(&mut self.catalog.unobserved);
+        let changed: Vec<_> = changed.into_iter().map(|at| &self.catalog.products()[at]).collect();
+        observer.update(self, Some(&changed));
+    }
+
     /// Adds a subscriber. The caller sends what appears in its queue, and finally calls [`Self::disconnect`].
     pub fn connect(&mut self) -> (SubscriberId, Arc<Outbox>) {
         self.subscribers.connect(&self.limits)
     }
 
     pub fn disconnect(&mut self, id: SubscriberId) {
+        self.market.all_statuses.remove(&id);
         let subscriber = self.subscribers.by_id.remove(&id);
         for (channel, product) in subscriber.into_iter().flat_map(|it| it.subscriptions) {
             self.catalog.change(&product, |product| product.unsubscribe(channel, id));
         }
     }
 
-    /// Responds to the result of [`Request::parse`], with `subscriptions` or `error`.
+    /// Responds to the result of [`Request::parse`], with `subscriptions` or `error`. Call
+    /// [`Self::send_first_statuses`] afterwards.
     pub fn handle_request(&mut self, id: SubscriberId, request: Result<Request, RequestError>, now: Now) {
         let (message, result) = match request {
             Ok(Request::Subscribe(pairs)) => ("Failed to subscribe", self.subscribe(id, pairs, now)),
@@ -246,17 +277,32 @@ impl Hub {
         }
     }
 
+    /// Continues a subscription to the status of all products, if the queue has space. Returns whether more are due.
+    pub fn send_first_statuses(&mut self, id: SubscriberId, now: Now) -> bool {
+        let Some(StatusCursor { outbox, next_instrument: Some(next) }) = self.market.all_statuses.get(&id) else {
+            return false;
+        };
+        if !outbox.accepts_snapshot() {
+            return true;
+        }
+        let instrument = |product: &Product| product.definition.reference.instrument;
+        let products = self.catalog.products();
+        let due = &products[products.partition_point(|product| instrument(product) < *next)..];
+        for product in due.iter().take(STATUS_BATCH) {
+            product.send_first_status(id, outbox, self.market.context(now));
+        }
+        let next = due.get(STATUS_BATCH).map(instrument);
+        self.market.all_statuses.get_mut(&id).expect("it was found above").next_instrument = next;
+        next.is_some()
+    }
+
     fn subscribe(
         &mut self,
         id: SubscriberId,
         mut pairs: BTreeSet<(Channel, String)>,
         now: Now,
     ) -> Result<(), RequestError> {
-        if self.has_reference_data && pairs.remove(&(Channel::Status, ALL_PRODUCTS.to_owned())) {
-            let products = self.products().take(SUBSCRIPTIONS_MAX + 1);
-            pairs.extend(products.map(|it| (Channel::Status, it.definition.id.clone())));
-        }
-        self.check_products(pairs.iter().map(|(_, product)| product))?;
+        self.check_products(pairs.iter().map(|(channel, product)| (*channel, product)))?;
         let Some(subscriber) = self.subscribers.by_id.get_mut(&id) else {
             return Ok(());
         };
@@ -265,6 +311,10 @@ impl Hub {
             return Err(RequestError::TooMany);
         }
         subscriber.subscriptions.extend(pairs.iter().cloned());
+        if pairs.remove(&(Channel::Status, ALL_PRODUCTS.to_owned())) {
+            let cursor = StatusCursor { outbox: Arc::clone(&subscriber.outbox), next_instrument: Some(0) };
+            self.market.all_statuses.insert(id, cursor);
+        }
         let cx = self.market.context(now);
         let is_live = self.market.stream.is_live(now);
         subscriber.send_subscriptions(cx.memory, now);
@@ -280,7 +330,7 @@ impl Hub {
         pairs: &BTreeSet<(Channel, Option<String>)>,
         now: Now,
     ) -> Result<(), RequestError> {
-        self.check_products(pairs.iter().filter_map(|(_, product)| product.as_ref()))?;
+        self.check_products(pairs.iter().filter_map(|(channel, product)| Some((*channel, product.as_ref()?))))?;
         let Some(subscriber) = self.subscribers.by_id.get_mut(&id) else {
             return Ok(());
         };
@@ -288,18 +338,25 @@ impl Hub {
             pairs.contains(&(*channel, None)) || pairs.contains(&(*channel, Some(product.clone())))
         };
         for (channel, product) in subscriber.subscriptions.extract_if(.., is_named) {
+            if product == ALL_PRODUCTS {
+                self.market.all_statuses.remove(&id);
+            }
             self.catalog.change(&product, |it| it.unsubscribe(channel, id));
         }
         subscriber.send_subscriptions(&self.market.memory, now);
         Ok(())
     }
 
-    fn check_products<'a>(&self, mut ids: impl Iterator<Item = &'a String>) -> Result<(), RequestError> {
-        match ids.find(|id| self.catalog.get(id).is_none()) {
-            None => Ok(()),
-            Some(id) if self.has_reference_data => Err(RequestError::Product(id.clone())),
-            Some(_) => Err(RequestError::NotReady),
+    fn check_products<'a>(&self, pairs: impl Iterator<Item = (Channel, &'a String)>) -> Result<(), RequestError> {
+        for (channel, id) in pairs {
+            if !self.has_reference_data {
+                return Err(RequestError::NotReady);
+            }
+            if self.catalog.get(id).is_none() && (channel, id.as_str()) != (Channel::Status, ALL_PRODUCTS) {
+                return Err(RequestError::Product(id.clone()));
+            }
         }
+        Ok(())
     }
 
     pub(crate) fn close_all(&mut self) {
@@ -364,10 +421,6 @@ impl SharedHub {
 
     pub(crate) fn connections_max(&self) -> u32 {
         self.lock().limits.connections_max
-    }
-
-    pub(crate) fn try_lock(&self) -> Option<MutexGuard<'_, Hub>> {
-        self.0.try_lock().ok()
     }
 
     pub fn lock(&self) -> MutexGuard<'_, Hub> {

@@ -12,12 +12,13 @@ use tokio::sync::Notify;
 /// A longer message is sent in WebSocket fragments, so that no connection buffers a copy of a whole snapshot.
 pub(crate) const FRAGMENT_BYTES: usize = 16 << 10;
 
-/// Close codes of RFC 6455, section 7.4.1.
+/// Close codes of RFC 6455, section 7.4.1, and of IANA's registry.
 pub(crate) mod close_code {
     pub const GOING_AWAY: u16 = 1001;
     pub const PROTOCOL_ERROR: u16 = 1002;
     pub const POLICY_VIOLATION: u16 = 1008;
     pub const TOO_BIG: u16 = 1009;
+    pub const TRY_AGAIN_LATER: u16 = 1013;
 }
 
 /// Counts the bytes of the serialised messages that exist. A message counts once, however many queues share it.
@@ -95,6 +96,17 @@ struct Queue {
     /// A Close that goes after the entries.
     last: Option<Frame>,
     is_closed: bool,
+    is_signed: bool,
+}
+
+/// What waits in a queue.
+pub(crate) struct Backlog {
+    /// Since when messages have been waiting without a break.
+    pub since_ns: u64,
+    /// The memory of the queue itself.
+    pub queue_bytes: usize,
+    pub message_bytes: usize,
+    pub is_signed: bool,
 }
 
 #[derive(Debug)]
@@ -177,11 +189,20 @@ impl Outbox {
         self.lock().is_closed
     }
 
-    /// Since when messages have been waiting without a break, and the bytes of the queue itself. `None` if it is empty.
-    pub(crate) fn backlog(&self) -> Option<(u64, usize)> {
+    /// The connection has a key, so it is not closed for the memory that those without one take.
+    pub fn mark_signed(&self) {
+        self.lock().is_signed = true;
+    }
+
+    /// `None` if the queue is empty.
+    pub(crate) fn backlog(&self) -> Option<Backlog> {
         let queue = self.lock();
-        let bytes = queue.entries.capacity() * size_of::<Entry>();
-        (!queue.entries.is_empty()).then_some((queue.since_ns, bytes))
+        (!queue.entries.is_empty()).then(|| Backlog {
+            since_ns: queue.since_ns,
+            queue_bytes: queue.entries.capacity() * size_of::<Entry>(),
+            message_bytes: queue.snapshot_bytes + queue.other_bytes,
+            is_signed: queue.is_signed,
+        })
     }
 
     /// Moves the next frames, less than two fragments' worth, to `frames`.

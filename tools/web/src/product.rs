@@ -21,10 +21,19 @@ use std::sync::Arc;
 pub(crate) struct Context<'a> {
     pub book: &'a Book,
     pub memory: &'a Memory,
+    pub all_statuses: &'a BTreeMap<SubscriberId, StatusCursor>,
     pub now: Now,
     /// The last ITCH message that was applied.
     pub itch_number: u64,
     pub time: Time,
+}
+
+/// A subscription to the status of all products. It is in no topic, so its memory does not grow with their number.
+#[derive(Debug)]
+pub(crate) struct StatusCursor {
+    pub outbox: Arc<Outbox>,
+    /// The instrument id from which on first statuses are still due. It gets the changes of all lower ones.
+    pub next_instrument: Option<u32>,
 }
 
 type Outboxes = BTreeMap<SubscriberId, Arc<Outbox>>;
@@ -94,6 +103,13 @@ impl Product {
         Body::Status { products: vec![self.definition.json(self.sent_status)], currencies }
     }
 
+    /// The first message for a subscriber to all products, unless that has also named this one.
+    pub fn send_first_status(&self, id: SubscriberId, outbox: &Outbox, cx: Context<'_>) {
+        if !self.topics[Channel::Status as usize].subscribers.contains_key(&id) {
+            outbox.push_snapshot(&self.serialise(Channel::Status, self.status_body(), cx), cx.now.monotonic_ns);
+        }
+    }
+
     /// Sends the status if it has changed.
     pub fn send_status(&mut self, cx: Context<'_>) {
         let status = self.status(cx.book);
@@ -108,7 +124,7 @@ impl Product {
         book.find(symbol).filter(|it| self.definition.describes(it))
     }
 
-    fn levels<'a>(&self, book: &'a Book, side: Side) -> impl Iterator<Item = Level> + use<'a> {
+    pub fn levels<'a>(&self, book: &'a Book, side: Side) -> impl Iterator<Item = Level> + use<'a> {
         self.instrument(book).into_iter().flat_map(move |it| it.levels(side))
     }
 
@@ -325,10 +341,21 @@ impl Product {
     fn publish(&mut self, channel: Channel, cx: Context<'_>, body: impl FnOnce(&Self) -> Body) {
         self.topics[channel as usize].sequence += 1;
         let subscribers = &self.topics[channel as usize].subscribers;
-        if !subscribers.is_empty() {
-            let text = self.serialise(channel, body(self), cx);
-            for outbox in subscribers.values() {
-                outbox.push(&text, cx.now.monotonic_ns);
+        let has_cursors = channel == Channel::Status && !cx.all_statuses.is_empty();
+        if subscribers.is_empty() && !has_cursors {
+            return;
+        }
+        let text = self.serialise(channel, body(self), cx);
+        for outbox in subscribers.values() {
+            outbox.push(&text, cx.now.monotonic_ns);
+        }
+        if has_cursors {
+            let instrument = self.definition.reference.instrument;
+            for (id, cursor) in cx.all_statuses {
+                if cursor.next_instrument.is_none_or(|next| instrument < next) && !subscribers.contains_key(id) {
+                    // A close changes all products at once, which can exceed the backlog of other messages.
+                    cursor.outbox.push_snapshot(&text, cx.now.monotonic_ns);
+                }
             }
         }
     }

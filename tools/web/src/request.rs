@@ -10,7 +10,7 @@ use thiserror::Error;
 pub const REQUEST_BYTES_MAX: usize = 32 << 10;
 /// The most pairs of channel and product in a request, and of a connection.
 pub const SUBSCRIPTIONS_MAX: usize = 1024;
-/// Stands for the products that exist, in a subscription to `status` that names none. No product has this id.
+/// Stands for all products, also later ones, in a subscription to `status` that names none. No product has this id.
 pub(crate) const ALL_PRODUCTS: &str = "*";
 /// The most characters of a client's text that an error repeats.
 const ECHO_LENGTH_MAX: usize = 200;

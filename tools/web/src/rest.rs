@@ -16,16 +16,18 @@ use axum::body::{Body, Bytes};
 use axum::extract::rejection::QueryRejection;
 use axum::extract::{Path, Query, Request, State};
 use axum::http::{HeaderValue, StatusCode, header};
+use axum::middleware::map_request_with_state;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Extension, Router};
 use lockstep_runtime::notation::Decimal;
+use lockstep_service::cpu_budget::CpuBudgets;
 use lockstep_service::http::Connection;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
-use tokio::sync::{Mutex, Semaphore};
+use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep_until};
 use tungstenite::handshake::server::create_response_with_body;
 
@@ -36,13 +38,21 @@ const TRADES_DEFAULT: usize = 100;
 const PERIODS_MAX: u64 = 300;
 const SPARK_LINE_HOURS: usize = 24;
 
+/// The processor time for all requests that no key's rate limit covers.
+#[derive(Clone)]
+pub(crate) struct Budgets {
+    pub market_data: Arc<CpuBudgets>,
+    /// For health checks, the time, WebSocket handshakes and refusals, so that they never wait behind market data.
+    pub cheap: Arc<CpuBudgets>,
+}
+
 #[derive(Clone)]
 struct Api {
     hub: SharedHub,
     memory: Memory,
     memory_bytes_max: usize,
     builder: Arc<Mutex<Builder>>,
-    websockets: Arc<Semaphore>,
+    budgets: Arc<CpuBudgets>,
     private: Option<Arc<dyn PrivateChannel>>,
 }
 
@@ -66,7 +76,7 @@ pub(crate) struct Json(Bytes);
 pub(crate) struct Failure(pub StatusCode, pub String);
 pub(crate) type Reply = Result<Json, Failure>;
 
-pub(crate) fn router(hub: &SharedHub, websockets_max: u32, private: Option<Arc<dyn PrivateChannel>>) -> Router {
+pub(crate) fn router(hub: &SharedHub, budgets: &Budgets, private: Option<Arc<dyn PrivateChannel>>) -> Router {
     let unknown_path = match private {
         None => "no such path; REST begins at /products, and trading has a port of its own if the venue offers it",
         Some(_) => {
@@ -79,24 +89,42 @@ pub(crate) fn router(hub: &SharedHub, websockets_max: u32, private: Option<Arc<d
         memory: Memory::default(),
         memory_bytes_max: hub.lock().limits().memory_bytes_max / 4,
         builder: Arc::new(Mutex::new(builder)),
-        websockets: Arc::new(Semaphore::new(websockets_max as usize)),
+        budgets: Arc::clone(&budgets.market_data),
         private,
     };
-    Router::new()
+    let cheap = map_request_with_state(Arc::clone(&budgets.cheap), meter);
+    let market_data = map_request_with_state(Arc::clone(&budgets.market_data), meter);
+    let mut router = Router::new()
         .route("/", get(upgrade))
-        .route("/ready", get(ready))
-        .route("/time", get(time))
-        .route("/currencies", get(currencies))
-        .route("/products", get(products))
-        .route("/products/spark-lines", get(spark_lines))
-        .route("/products/{id}", get(product))
-        .route("/products/{id}/candles", get(candles))
-        .route("/products/{id}/stats", get(stats))
-        .route("/products/{id}/book", get(book))
-        .route("/products/{id}/ticker", get(ticker))
-        .route("/products/{id}/trades", get(trades))
         .fallback(async move || Failure(StatusCode::NOT_FOUND, unknown_path.to_owned()))
-        .with_state(api)
+        .layer(cheap.clone());
+    for (path, handler, budget) in [
+        ("/ready", get(ready), &cheap),
+        ("/time", get(time), &cheap),
+        ("/currencies", get(currencies), &market_data),
+        ("/products", get(products), &market_data),
+        ("/products/spark-lines", get(spark_lines), &market_data),
+        ("/products/{id}", get(product), &market_data),
+        ("/products/{id}/candles", get(candles), &market_data),
+        ("/products/{id}/stats", get(stats), &market_data),
+        ("/products/{id}/book", get(book), &market_data),
+        ("/products/{id}/ticker", get(ticker), &market_data),
+        ("/products/{id}/trades", get(trades), &market_data),
+    ] {
+        let handler = handler.layer(budget.clone());
+        // Some Coinbase libraries append a slash.
+        router = router.route(path, handler.clone()).route(&format!("{path}/"), handler);
+    }
+    router.with_state(api)
+}
+
+async fn meter(
+    State(budgets): State<Arc<CpuBudgets>>,
+    Extension(connection): Extension<Arc<Connection>>,
+    request: Request,
+) -> Request {
+    connection.meter(&budgets).await;
+    request
 }
 
 async fn upgrade(
@@ -106,14 +134,17 @@ async fn upgrade(
 ) -> Result<Response, Failure> {
     let response = create_response_with_body(&request, Body::empty)
         .map_err(|error| bad_request(format!("/ is the WebSocket endpoint, and REST begins at /products: {error}")))?;
-    let slot = Arc::clone(&api.websockets).try_acquire_owned();
-    let slot = slot.map_err(|_| unavailable("too many WebSocket connections"))?;
+    // A proxy may have used this connection for another client's signed requests.
+    connection.end_authentication();
+    // A key needs no subscriber's slot, but it is presented only after the handshake.
+    if !connection.admission.subscribe() && api.private.is_none() {
+        return Err(unavailable("too many WebSocket connections"));
+    }
     let upgrade = hyper::upgrade::on(&mut request);
     tokio::spawn(async move {
         if let Ok(upgraded) = upgrade.await {
-            websocket::serve(upgraded, &api.hub, api.private, connection.peer).await;
+            websocket::serve(upgraded, &api.hub, &api.budgets, api.private, &connection).await;
         }
-        drop((slot, connection));
     });
     Ok(response)
 }

@@ -14,7 +14,7 @@ pub struct SubscriberId(u64);
 #[derive(Debug)]
 pub(crate) struct Subscriber {
     pub outbox: Arc<Outbox>,
-    /// By product id. The products' topics hold the same pairs.
+    /// By product id. The products' topics hold the same pairs, except that for the status of all products.
     pub subscriptions: BTreeSet<(Channel, String)>,
 }
 
@@ -47,20 +47,25 @@ impl Subscribers {
         (id, outbox)
     }
 
-    /// Closes the subscribers that have lagged longest, until messages and queues fit the limit.
+    /// Closes the subscribers that have lagged longest, until messages and queues fit the limit. One with a key is
+    /// closed only if such subscribers exceed the limit by themselves.
     pub fn limit_memory(&self, memory: &Memory, bytes_max: usize) {
         let outboxes = self.by_id.values().map(|subscriber| &subscriber.outbox);
         let mut lagging: Vec<_> = outboxes.filter_map(|outbox| Some((outbox.backlog()?, outbox))).collect();
-        let mut queue_bytes: usize = lagging.iter().map(|((_, bytes), _)| bytes).sum();
-        lagging.sort_by_key(|((since_ns, _), _)| *since_ns);
-        for ((_, bytes), outbox) in lagging {
-            if memory.bytes() + queue_bytes <= bytes_max {
+        let mut queue_bytes: usize = lagging.iter().map(|(it, _)| it.queue_bytes).sum();
+        let mut listed_bytes: usize = lagging.iter().map(|(it, _)| it.message_bytes).sum();
+        lagging.sort_by_key(|(it, _)| (it.is_signed, it.since_ns));
+        for (backlog, outbox) in lagging {
+            // `memory` includes the frames that closed connections are still writing.
+            let message_bytes = if backlog.is_signed { memory.bytes().min(listed_bytes) } else { memory.bytes() };
+            if message_bytes + queue_bytes <= bytes_max {
                 break;
             }
             let reason =
                 "slow consumer: the server's memory for unsent messages is full, and this connection lags most";
             outbox.close(close_code::POLICY_VIOLATION, reason.to_owned());
-            queue_bytes -= bytes;
+            queue_bytes -= backlog.queue_bytes;
+            listed_bytes -= backlog.message_bytes;
         }
     }
 }

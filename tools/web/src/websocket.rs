@@ -12,6 +12,8 @@ use futures_util::stream::{SplitSink, SplitStream};
 use futures_util::{SinkExt, StreamExt};
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
+use lockstep_service::cpu_budget::CpuBudgets;
+use lockstep_service::http::Connection;
 use lockstep_service::throttle::{Throttle, Throttled};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -33,6 +35,10 @@ const PINGS_MAX: u32 = 3;
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The same after a framing error. Its input can no longer be read, so its own Close frame cannot be awaited.
 const ERROR_LINGER: Duration = Duration::from_secs(1);
+/// How long a connection beyond the limit of subscribers has to present a key.
+const AUTHENTICATION_TIMEOUT: Duration = Duration::from_secs(10);
+/// How often a full queue is checked while first statuses are due.
+const BACKLOG_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 type Transport = WebSocketStream<Throttled<TokioIo<Upgraded>>>;
 
@@ -50,7 +56,7 @@ pub(crate) type Interceptor = Box<dyn FnMut(Bytes) -> Option<Bytes> + Send>;
 
 /// A channel that needs credentials.
 pub(crate) trait PrivateChannel: Send + Sync {
-    fn connect(self: Arc<Self>, socket: Socket) -> Interceptor;
+    fn connect(self: Arc<Self>, socket: Socket, connection: Arc<Connection>) -> Interceptor;
 }
 
 /// Disconnects a subscriber, also if its task is aborted.
@@ -58,6 +64,60 @@ struct Subscriber<'a> {
     hub: &'a SharedHub,
     id: SubscriberId,
     outbox: Arc<Outbox>,
+    connection: &'a Connection,
+    budgets: &'a CpuBudgets,
+    /// It has subscribed to the status of all products, and lacks some.
+    statuses_due: Notify,
+}
+
+impl Subscriber<'_> {
+    async fn handle_request(&self, bytes: &[u8]) {
+        if !self.keep_slot() {
+            return;
+        }
+        let step = || {
+            let request = Request::parse(bytes);
+            let mut hub = self.hub.lock();
+            hub.handle_request(self.id, request, Now::read());
+            hub.send_first_statuses(self.id, Now::read())
+        };
+        if self.budgets.run(self.connection.client(), step).await {
+            self.statuses_due.notify_one();
+        }
+    }
+
+    /// Closes the connection, unless it has a key or is within the limit of subscribers.
+    fn keep_slot(&self) -> bool {
+        let has_slot = !self.outbox.is_closed() && self.connection.admission.subscribe();
+        if !has_slot {
+            let reason = "too many WebSockets without a key; subscribe to `user` first, or use the public port";
+            self.outbox.close(close_code::TRY_AGAIN_LATER, reason.to_owned());
+        }
+        has_slot
+    }
+
+    /// Never returns. The statuses of many products exceed the backlog, so they follow as the client reads.
+    async fn send_first_statuses(&self) {
+        loop {
+            self.statuses_due.notified().await;
+            let step = || self.hub.lock().send_first_statuses(self.id, Now::read());
+            while self.budgets.run(self.connection.client(), step).await {
+                while !self.outbox.accepts_snapshot() {
+                    sleep(BACKLOG_POLL_INTERVAL).await;
+                }
+            }
+        }
+    }
+
+    /// Completes when its queue is closed, and the client has had time to read the reason.
+    async fn closed(&self) {
+        if timeout(AUTHENTICATION_TIMEOUT, self.outbox.closed()).await.is_err() {
+            self.keep_slot();
+            self.outbox.closed().await;
+        }
+        self.connection.admission.end_protection();
+        sleep(CLOSE_TIMEOUT).await;
+    }
 }
 
 impl Drop for Subscriber<'_> {
@@ -71,8 +131,9 @@ impl Drop for Subscriber<'_> {
 pub(crate) async fn serve(
     upgraded: Upgraded,
     hub: &SharedHub,
+    budgets: &CpuBudgets,
     private: Option<Arc<dyn PrivateChannel>>,
-    peer: SocketAddr,
+    connection: &Arc<Connection>,
 ) {
     let config = WebSocketConfig::default()
         .read_buffer_size(1024)
@@ -84,25 +145,26 @@ pub(crate) async fn serve(
     let socket = Transport::from_raw_socket(socket, Role::Server, Some(config)).await;
     let (sink, stream) = socket.split();
     let (id, outbox) = hub.lock().connect();
-    let _subscriber = Subscriber { hub, id, outbox: Arc::clone(&outbox) };
+    let subscriber =
+        Subscriber { hub, id, outbox: Arc::clone(&outbox), connection, budgets, statuses_due: Notify::new() };
     let evict = Arc::new(Notify::new());
-    let socket = Socket { peer, outbox: Arc::clone(&outbox), evict: Arc::clone(&evict) };
-    let intercept = private.map_or_else(|| Box::new(Some) as Interceptor, |channel| channel.connect(socket));
+    let socket = Socket { peer: connection.peer, outbox: Arc::clone(&outbox), evict: Arc::clone(&evict) };
+    let intercept = match private {
+        Some(channel) => channel.connect(socket, Arc::clone(connection)),
+        None => Box::new(Some),
+    };
     tokio::select! {
-        () = receive(stream, intercept, hub, id, &outbox) => {}
+        () = receive(stream, intercept, &subscriber) => {}
         _ = send(sink, &outbox) => {}
-        () = async { outbox.closed().await; sleep(CLOSE_TIMEOUT).await } => {}
+        () = subscriber.send_first_statuses() => {}
+        () = subscriber.closed() => {}
+        () = connection.admission.evicted() => {}
         () = evict.notified() => {}
     }
 }
 
-async fn receive(
-    mut stream: SplitStream<Transport>,
-    mut intercept: Interceptor,
-    hub: &SharedHub,
-    id: SubscriberId,
-    outbox: &Outbox,
-) {
+async fn receive(mut stream: SplitStream<Transport>, mut intercept: Interceptor, subscriber: &Subscriber<'_>) {
+    let outbox = &subscriber.outbox;
     let mut throttle = Throttle::default();
     let mut pings = 0;
     loop {
@@ -120,8 +182,7 @@ async fn receive(
         let (code, reason) = match received {
             Some(Ok(message @ (Message::Text(_) | Message::Binary(_)))) => {
                 if let Some(request) = intercept(message.into_data()) {
-                    let request = Request::parse(&request);
-                    hub.lock().handle_request(id, request, Now::read());
+                    subscriber.handle_request(&request).await;
                 }
                 continue;
             }

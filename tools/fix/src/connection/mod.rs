@@ -3,10 +3,7 @@
 //! **Invariant:** until the venue has accepted the password, a peer holds only fixed buffers and changes no state. So
 //! it can neither lock a user out nor learn its sequence numbers.
 
-mod admission;
 mod relay;
-
-pub use admission::{Admission, Admissions};
 
 use crate::bridge::{Bridge, LoginOutcome, LoginTarget, UserState};
 use crate::message::{Frame, Message, tag};
@@ -15,6 +12,7 @@ use crate::session::{Logon, LogonError, Sender};
 use crate::shared::Shared;
 use crate::time::Now;
 use crate::upstream::{self, Upstream};
+use lockstep_service::admission::Admission;
 use lockstep_translator::Input;
 use lockstep_translator::login::Principal;
 use lockstep_wire::soup::{Login, User};
@@ -76,7 +74,7 @@ struct Authenticated {
     upstream: Option<Upstream>,
 }
 
-pub async fn serve(socket: TcpStream, address: SocketAddr, shared: Arc<Shared>, mut admission: Admission) {
+pub async fn serve(socket: TcpStream, address: SocketAddr, shared: Arc<Shared>, admission: Admission) {
     let Some(Some((socket, mut input))) = admission.unless_evicted(read_logon(socket, address, &shared)).await else {
         return;
     };
@@ -87,6 +85,9 @@ pub async fn serve(socket: TcpStream, address: SocketAddr, shared: Arc<Shared>, 
         }
         return;
     };
+    if !admission.begin_verification() {
+        return;
+    }
     let session = match authenticate(&message, address, &shared).await {
         Ok(accepted) => accepted,
         Err(refusal) => {
@@ -96,13 +97,16 @@ pub async fn serve(socket: TcpStream, address: SocketAddr, shared: Arc<Shared>, 
             if refusal.is_sent && message.seq_num() == 1 {
                 sender.log_out(&refusal.text, Now::read());
             }
+            admission.end_protection();
             admission.unless_evicted(close(socket, &sender.take_unwritten(Now::read()))).await;
             return;
         }
     };
     let length = message.frame().len();
     input.consume(length);
-    admission.end_logon();
+    // A user has only one session, so the admission need not distinguish users.
+    let is_admitted = admission.authenticate(0);
+    assert!(is_admitted, "a connection is not evicted during its verification");
     let user = session.client.login.user.as_bytes().escape_ascii().to_string();
     tracing::info!(user, %address, "FIX session began");
     shared.metrics.sessions.inc();

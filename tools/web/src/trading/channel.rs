@@ -5,6 +5,7 @@ use super::keys::Credentials;
 use super::request::UserRequest;
 use super::service::Service;
 use super::session::Phase;
+use super::signed::authenticate;
 use super::subscribers::{AUTHENTICATION_FAILED, fail, send};
 use crate::messages::Response;
 use crate::request::RequestError;
@@ -12,8 +13,8 @@ use crate::rest::{Failure, bad_request};
 use crate::websocket::{Interceptor, PrivateChannel, Socket};
 use axum::body::Bytes;
 use axum::http::StatusCode;
-use std::collections::VecDeque;
-use std::sync::{Arc, MutexGuard};
+use lockstep_service::http::Connection;
+use std::sync::Arc;
 
 /// What a subscription signs after its timestamp.
 const SIGNED: &[u8] = b"GET/users/self/verify";
@@ -21,27 +22,23 @@ const SIGNED: &[u8] = b"GET/users/self/verify";
 struct Client {
     service: Arc<Service>,
     socket: Socket,
+    connection: Arc<Connection>,
     /// A connection has one key.
     account: Option<Arc<Account>>,
 }
 
 impl PrivateChannel for Service {
-    /// Connections without a key get a sixth of the limit. A further one ends the oldest, so that they cannot keep a
-    /// key out.
-    fn connect(self: Arc<Self>, socket: Socket) -> Interceptor {
-        let mut client = Client { service: self, socket, account: None };
-        let mut anonymous = client.anonymous();
-        anonymous.push_back(client.socket.clone());
-        if anonymous.len() > client.service.config.connections_max as usize / 6 {
-            anonymous.pop_front().inspect(|oldest| oldest.evict.notify_one());
-        }
-        drop(anonymous);
+    fn connect(self: Arc<Self>, socket: Socket, connection: Arc<Connection>) -> Interceptor {
+        let mut client = Client { service: self, socket, connection, account: None };
         Box::new(move |request| client.intercept(request))
     }
 }
 
 impl Client {
     fn intercept(&mut self, bytes: Bytes) -> Option<Bytes> {
+        if self.socket.outbox.is_closed() {
+            return None;
+        }
         let Some(request) = UserRequest::parse(&bytes) else { return Some(bytes) };
         let result = if request.is_subscribe { self.subscribe(&request) } else { self.change(&request) };
         match result {
@@ -99,29 +96,15 @@ impl Client {
             }
         }
         account.wake.notify_one();
-        if self.account.replace(account).is_none() {
-            self.leave_anonymous();
+        if request.is_subscribe {
+            authenticate(&self.connection, &account, &self.service)?;
+            self.socket.outbox.mark_signed();
         }
+        self.account = Some(account);
         Ok(())
     }
 
     fn fail(&self, message: &'static str, reason: &str) {
         fail(&self.socket, &self.service.memory, message, reason);
-    }
-
-    fn anonymous(&self) -> MutexGuard<'_, VecDeque<Socket>> {
-        self.service.anonymous.lock().expect("a panic ends the process")
-    }
-
-    fn leave_anonymous(&self) {
-        self.anonymous().retain(|other| !Arc::ptr_eq(&other.outbox, &self.socket.outbox));
-    }
-}
-
-impl Drop for Client {
-    fn drop(&mut self) {
-        if self.account.is_none() {
-            self.leave_anonymous();
-        }
     }
 }

@@ -10,6 +10,7 @@
 //! - A request reaches only the session of the key that has signed it, and no login precedes that check.
 //! - No request is ever sent twice, and none before the stream has been read up to the login. A login ends the
 //!   session's earlier connection, so the history then has every order that any process has sent.
+//! - The threads that serve orders run only signed connections, no public handler, and never take the hub's lock.
 //! - An error other than 504 means that nothing was executed.
 
 mod account;
@@ -26,6 +27,7 @@ mod request;
 mod routes;
 mod service;
 mod session;
+mod signed;
 mod subscribers;
 #[cfg(test)]
 mod tests;
@@ -36,11 +38,14 @@ pub use request::fuzz_request;
 
 use crate::hub::SharedHub;
 use crate::rest;
+use crate::server::{Server, core_count, start_runtime};
 use axum::Router;
+use axum::middleware::map_response_with_state;
 use axum::routing::get;
 use lockstep_runtime::address_list::AddressList;
 use lockstep_runtime::host_port::HostPort;
-use lockstep_service::http::HttpServer;
+use lockstep_service::admission::{Admissions, ConnectionLimits};
+use lockstep_service::http::{HttpServer, Timeouts};
 use lockstep_service::listener::Acceptor;
 use lockstep_service::tls::{self, TlsAcceptor, TlsError};
 use service::Service;
@@ -49,11 +54,18 @@ use std::net::TcpListener;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
-use tokio::runtime::{Builder, Runtime};
-use tokio::sync::Semaphore;
+use tokio::runtime::Runtime;
 
-/// After this time an HTTP connection takes no further request.
-const HTTP_LIFETIME: Duration = Duration::from_secs(3600);
+/// A request that crosses the close has an unknown outcome, so the idle timeouts avoid the usual periods of polling.
+const TIMEOUTS: Timeouts = Timeouts {
+    first_header: Duration::from_secs(10),
+    request: Duration::from_secs(60),
+    // A connection that has fetched market data may carry an order next. aiohttp reuses one for 15 s.
+    idle: Duration::from_secs(24),
+    idle_authenticated: Duration::from_secs(402),
+    lifetime: Duration::MAX,
+};
+const _: () = assert!(TIMEOUTS.idle_authenticated.as_secs() < account::IDLE_TIMEOUT.as_secs());
 /// How long a stop or an upgrade waits for the responses to requests that have been sent.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 /// The time for the last responses and Close frames to be written.
@@ -86,7 +98,11 @@ pub struct Trading {
 struct Running {
     acceptors: Vec<Acceptor>,
     service: Arc<Service>,
+    admissions: Arc<Admissions>,
+    /// Serves the signed connections and the logins.
     runtime: Runtime,
+    /// Accepts, performs TLS handshakes, and reads the requests of connections that are not signed yet.
+    handshakes: Runtime,
 }
 
 impl Trading {
@@ -101,37 +117,37 @@ impl Trading {
     }
 
     /// Begins to accept. `listeners` has that of `listen`, and then that of `metrics_listen` if it is set.
-    pub fn accept(&mut self, listeners: &[TcpListener]) -> io::Result<()> {
+    /// Public requests and WebSockets run on the threads of `public`.
+    pub fn accept(&mut self, listeners: &[TcpListener], public: &Server) -> io::Result<()> {
         self.drain();
-        let runtime = Builder::new_multi_thread().thread_name("trading").enable_all().build()?;
+        let runtime = start_runtime("trading", core_count())?;
+        let handshakes = start_runtime("handshake", core_count().div_ceil(2))?;
+        let context = runtime.enter();
         let service = Arc::new(Service::new(self.config.clone(), self.key.clone(), self.gateways.clone(), &self.hub));
-        let connections_max = self.config.connections_max;
-        // WebSockets leave a quarter of the connections to REST.
-        let public = rest::router(&self.hub, connections_max / 4 * 3, Some(service.clone()));
-        let api = HttpServer {
-            tls: self.tls.clone(),
-            router: public.merge(routes::router(&service)),
-            permits: Arc::new(Semaphore::new(connections_max as usize)),
-            keep_alive: Some(HTTP_LIFETIME),
-            last_request_timeout: account::REQUEST_TIMEOUT * 2,
-        };
+        drop(context);
+        let connections_max = self.config.connections_max as usize;
+        // A twelfth always remains for new connections.
+        let admissions = Admissions::new(ConnectionLimits {
+            subscribers_max: connections_max / 6,
+            authenticated_max: connections_max / 4 * 3,
+            ..ConnectionLimits::new(connections_max)
+        });
+        let router = rest::router(&self.hub, &public.budgets, Some(service.clone()))
+            .merge(routes::router(&service))
+            .layer(map_response_with_state(Arc::clone(&public.budgets.cheap), signed::meter_refusal));
+        let api = HttpServer { tls: self.tls.clone(), router, admissions: Arc::clone(&admissions), timeouts: TIMEOUTS };
         let scraped = Arc::clone(&service);
-        let metrics = HttpServer {
-            tls: None,
-            router: Router::new().route("/metrics", get(async move || scraped.metrics.encode())),
-            permits: Arc::new(Semaphore::new(SCRAPES_MAX)),
-            keep_alive: None,
-            last_request_timeout: SCRAPE_TIMEOUT,
-        };
-        let acceptors = [api, metrics].into_iter().zip(listeners).map(|(server, it)| server.accept(&runtime, it));
+        let metrics = Router::new().route("/metrics", get(async move || scraped.metrics.encode()));
+        let metrics = HttpServer::for_scrapes(metrics, SCRAPES_MAX, SCRAPE_TIMEOUT);
+        let acceptors = [api, metrics].into_iter().zip(listeners).map(|(server, it)| server.accept(&handshakes, it));
         let acceptors = acceptors.collect::<io::Result<_>>()?;
-        self.running = Some(Running { acceptors, service, runtime });
+        self.running = Some(Running { acceptors, service, admissions, runtime, handshakes });
         Ok(())
     }
 
     /// Closes every connection and login, so that another process can take the keys over.
     pub fn drain(&mut self) {
-        let Some(Running { acceptors, service, runtime }) = self.running.take() else { return };
+        let Some(Running { acceptors, service, admissions, runtime, handshakes }) = self.running.take() else { return };
         drop(acceptors);
         service.close();
         let deadline = Instant::now() + DRAIN_TIMEOUT;
@@ -139,6 +155,8 @@ impl Trading {
             std::thread::sleep(DRAIN_STEP);
         }
         std::thread::sleep(DRAIN_STEP);
+        admissions.evict_all();
+        handshakes.shutdown_timeout(DRAIN_TIMEOUT);
         runtime.shutdown_timeout(DRAIN_TIMEOUT);
     }
 }

@@ -1,11 +1,11 @@
-//! A copy of the hub's definitions. An order reads it without the hub's lock, which public clients keep busy.
+//! A copy of the hub's definitions and prices. An order never takes the hub's lock, which public clients keep busy.
 
-use crate::hub::{Hub, SharedHub};
+use crate::hub::{Hub, Observer, SharedHub};
 use crate::limits::Now;
-use lockstep_record::Scale;
+use lockstep_record::{Scale, Side};
 use lockstep_runtime::notation::Decimal;
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 #[derive(Debug)]
 pub struct Product {
@@ -86,33 +86,73 @@ impl Products {
     }
 }
 
+/// In the product's units.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Prices {
+    pub best_bid: Option<i64>,
+    /// `None` if the feed has seen no trade since its last gap.
+    pub last_trade: Option<i64>,
+}
+
 #[derive(Debug)]
-pub struct ProductCache {
-    hub: SharedHub,
-    products: Mutex<Arc<Products>>,
+pub struct ProductCache(Arc<Mutex<Market>>);
+
+#[derive(Debug, Default)]
+struct Market {
+    products: Arc<Products>,
+    /// By symbol.
+    prices: HashMap<[u8; 8], Prices>,
+    is_live: bool,
 }
 
 impl ProductCache {
+    /// The hub updates only its newest cache.
     pub fn new(hub: &SharedHub) -> Self {
-        Self { hub: hub.clone(), products: Mutex::default() }
+        let market = Arc::new(Mutex::new(Market::default()));
+        hub.lock().set_observer(market.clone(), Now::read());
+        Self(market)
     }
 
-    /// The hub's products, or an earlier copy while the hub is busy.
     pub fn recent(&self) -> Arc<Products> {
-        self.refreshed(self.hub.try_lock().as_deref())
+        self.current()
     }
 
-    /// The hub's products.
     pub fn current(&self) -> Arc<Products> {
-        self.refreshed(Some(&self.hub.lock()))
+        Arc::clone(&lock(&self.0).products)
     }
 
-    fn refreshed(&self, hub: Option<&Hub>) -> Arc<Products> {
-        let mut products = self.products.lock().expect("a panic ends the process");
-        let is_usable = |hub: &&Hub| products.revision != 0 || hub.is_live(Now::read());
-        if let Some(hub) = hub.filter(|hub| hub.revision() != products.revision).filter(is_usable) {
-            *products = Arc::new(Products::of(hub));
+    /// `None` while the market data is not live, or if it no longer has the product with this scale.
+    pub fn prices(&self, product: &Product) -> Option<Prices> {
+        let market = lock(&self.0);
+        if !market.is_live || market.products.of_symbol(product.symbol)?.scale != product.scale {
+            return None;
         }
-        Arc::clone(&products)
+        market.prices.get(&product.symbol).copied()
     }
+}
+
+impl Observer for Mutex<Market> {
+    fn update(&self, hub: &Hub, changed: Option<&[&crate::product::Product]>) {
+        let is_live = changed.is_some();
+        let mut prices = HashMap::new();
+        for product in changed.unwrap_or_default() {
+            let best_bid = product.levels(hub.book(), Side::Buy).next().map(|level| level.price.0);
+            let last_trade = product.trades.last().map(|trade| trade.price);
+            prices.insert(product.definition.reference.stock, Prices { best_bid, last_trade });
+        }
+        // Products are built and dropped outside the lock, which orders take.
+        let known = Arc::clone(&lock(self).products);
+        if known.revision != hub.revision() && (is_live || known.revision != 0) {
+            let products = Arc::new(Products::of(hub));
+            *lock(self) = Market { products, prices, is_live };
+        } else {
+            let mut market = lock(self);
+            market.prices.extend(prices);
+            market.is_live = is_live;
+        }
+    }
+}
+
+fn lock(market: &Mutex<Market>) -> MutexGuard<'_, Market> {
+    market.lock().expect("a panic ends the process")
 }

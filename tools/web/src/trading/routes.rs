@@ -2,31 +2,24 @@
 
 use super::errors;
 use super::history::{ENTRIES_MAX, Fill, Order, amount};
-use super::keys::Credentials;
-use super::operations::Operation;
 use super::products::Product;
 use super::request::NewOrder;
 use super::service::Service;
+use super::signed::Signed;
 use crate::request::echo;
 use crate::rest::{Failure, Json, Reply, bad_request, parse_time};
 use axum::Router;
-use axum::body::{Bytes, to_bytes};
 use axum::extract::rejection::QueryRejection;
-use axum::extract::{FromRequest, Path, Query, Request, State};
+use axum::extract::{Path, Query, State};
 use axum::middleware::map_response_with_state;
 use axum::response::Response;
 use axum::routing::get;
-use lockstep_service::http::Connection;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
-use std::time::Duration;
-use tokio::time::timeout;
 
-const BODY_BYTES_MAX: usize = 4 << 10;
-const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 const SECOND_NS: u64 = 1_000_000_000;
 
 pub fn router(service: &Arc<Service>) -> Router {
@@ -43,39 +36,6 @@ pub fn router(service: &Arc<Service>) -> Router {
 async fn count(State(service): State<Arc<Service>>, response: Response) -> Response {
     service.metrics.responses.get_or_create(&[("status", response.status().as_u16())]).inc();
     response
-}
-
-/// A request with a valid signature, within its key's rate limit. It is a handler's only way to an account.
-struct Signed {
-    operation: Operation,
-    body: Bytes,
-}
-
-impl FromRequest<Arc<Service>> for Signed {
-    type Rejection = Failure;
-
-    async fn from_request(request: Request, service: &Arc<Service>) -> Result<Self, Failure> {
-        let (parts, body) = request.into_parts();
-        let body = timeout(BODY_TIMEOUT, to_bytes(body, BODY_BYTES_MAX)).await.ok().and_then(Result::ok);
-        let body =
-            body.ok_or_else(|| bad_request(format!("the body is incomplete, or exceeds {BODY_BYTES_MAX} bytes")))?;
-        let header = |name| parts.headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
-        let credentials = Credentials {
-            key: header("cb-access-key"),
-            passphrase: header("cb-access-passphrase"),
-            timestamp: header("cb-access-timestamp"),
-            signature: header("cb-access-sign"),
-        };
-        let target = parts.uri.path_and_query().map_or("", |target| target.as_str());
-        let connection = parts.extensions.get::<Arc<Connection>>().expect("the server adds it");
-        let account = service.admit(
-            credentials,
-            &[parts.method.as_str().as_bytes(), target.as_bytes(), &body],
-            connection.peer,
-        )?;
-        connection.mark_authenticated();
-        Ok(Self { operation: Operation::new(Arc::clone(service), account), body })
-    }
 }
 
 /// The parameters of `DELETE /orders`. Ignoring another one would cancel more than the client meant.

@@ -13,14 +13,14 @@ use crate::hub::SharedHub;
 use crate::limits::Now;
 use crate::outbox::Memory;
 use crate::rest::Failure;
-use crate::websocket::Socket;
 use lockstep_runtime::address_list::AddressList;
 use lockstep_runtime::event_log::Bucket;
 use lockstep_translator::login::{Gateways, Principal};
-use std::collections::{HashMap, VecDeque};
+use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::atomic::AtomicU32;
 use std::sync::{Arc, Mutex, MutexGuard};
+use tokio::runtime::Handle;
 use tokio::time::Instant;
 
 /// By the padded user and the password. So a revoked key shares nothing with its user's new one. `None` once closed.
@@ -33,8 +33,8 @@ pub struct Service {
     pub metrics: Metrics,
     /// The REST requests that have been admitted, and have no response yet.
     pub requests: AtomicU32,
-    /// The WebSockets without a key, oldest first.
-    pub anonymous: Mutex<VecDeque<Socket>>,
+    /// The threads that serve orders. [`Self::admit`] is also called on others.
+    pub runtime: Handle,
     pub venue: Venue,
     key: MasterKeys,
     accounts: Mutex<Accounts>,
@@ -54,7 +54,7 @@ impl Service {
             memory,
             metrics,
             requests: AtomicU32::new(0),
-            anonymous: Mutex::default(),
+            runtime: Handle::current(),
             key,
             accounts: Mutex::new(Some(HashMap::new())),
         }
@@ -88,7 +88,7 @@ impl Service {
             let session = Session::new(Subscribers::new(self.memory.clone()));
             let account =
                 Arc::new(Account::new(session, client, Bucket::new(2 * rate, 1_000_000_000 / u64::from(rate))));
-            tokio::spawn(Arc::clone(self).serve(name.clone(), Arc::clone(&account)));
+            self.runtime.spawn(Arc::clone(self).serve(name.clone(), Arc::clone(&account)));
             accounts.insert(name.clone(), account);
             self.metrics.keys.inc();
             if key.kind == KeyKind::Legacy {

@@ -271,6 +271,61 @@ fn snapshots_held_by_stalled_subscribers_are_limited_in_total() {
     assert!(stalled[0].close.as_ref().unwrap().1.contains("memory"));
 }
 
+/// Regression: the memory of stalled subscribers without a key closed a connection of the channel `user`.
+#[test]
+fn a_signed_subscriber_is_closed_only_for_the_memory_of_signed_ones() {
+    let limits = Limits { memory_bytes_max: 64 << 10, ..Limits::default() };
+    let mut venue = Venue::live_with(limits, vec![instrument(1, BTC)]);
+    let signed = venue.subscriber(&["ticker"]);
+    signed.outbox.mark_signed();
+    venue.trade_hidden(100, 1);
+    venue.tick();
+    let anonymous = venue.subscriber(&["matches"]);
+    (0..1_000).for_each(|_| venue.trade_hidden(100, 1));
+    // Closing the queue does not release the frames that are being written.
+    let mut unwritten = Vec::new();
+    (0..5).for_each(|_| anonymous.outbox.take(&mut unwritten));
+    venue.tick();
+    assert_eq!([anonymous.outbox.is_closed(), signed.outbox.is_closed()], [true, false]);
+    venue.request(&signed, &subscribe(BTC, &["matches"]));
+    (0..1_000).for_each(|_| venue.trade_hidden(100, 1));
+    venue.tick();
+    assert!(signed.outbox.is_closed());
+}
+
+/// Regression: a subscription to the status of all products omitted later listings.
+#[test]
+fn the_status_of_all_products_follows_listings_and_changes_during_its_first_messages() {
+    let listing = |id| instrument(id, &format!("M{id}"));
+    let limits = Limits { backlog_bytes_max: 16 << 10, ..Limits::default() };
+    let mut venue = Venue::live_with(limits, (1..=100).map(listing).collect());
+    let mut client = venue.connect();
+    let ids = |messages: Vec<Value>| {
+        Vec::from_iter(messages.iter().filter_map(|it| it["products"][0]["instrument_id"].as_u64()))
+    };
+    let retire = |venue: &mut Venue, id: usize| {
+        venue.instruments[id - 1].retired = b'Y';
+        venue.reference_data();
+    };
+    venue.request(&client, &subscribe("M1-XXX", &["status"]));
+    venue.request(&client, r#"{"type":"subscribe","channels":["status"]}"#);
+    assert!(venue.hub.lock().send_first_statuses(client.id, venue.now()), "the queue is full");
+    assert_eq!(ids(client.read()), Vec::from_iter(1..=64));
+    [1, 64, 65].into_iter().for_each(|id| retire(&mut venue, id));
+    assert_eq!(ids(client.read()), [1, 64]);
+    assert!(!venue.hub.lock().send_first_statuses(client.id, venue.now()));
+    assert_eq!(ids(client.read()), Vec::from_iter(65..=100));
+
+    // Together they exceed the backlog.
+    venue.instruments.extend((101..=200).map(listing));
+    (100..200).for_each(|at| venue.list(at));
+    venue.reference_data();
+    assert_eq!(ids(client.read()), Vec::from_iter(101..=200));
+    venue.request(&client, r#"{"type":"unsubscribe","channels":["status"]}"#);
+    retire(&mut venue, 2);
+    assert_eq!(client.read_types(), ["subscriptions"]);
+}
+
 #[test]
 fn repeated_subscriptions_cannot_keep_the_hub_building_snapshots() {
     let mut venue = Venue::live();

@@ -242,6 +242,7 @@ impl Venue {
 
     pub fn request(&self, client: &Client, text: &str) {
         self.hub.lock().handle_request(client.id, Request::parse(text.as_bytes()), self.now());
+        self.hub.lock().send_first_statuses(client.id, self.now());
     }
 
     /// A subscriber of the first instrument that has read its first messages.

@@ -2,7 +2,7 @@
 
 use crate::harness::{BTC, SECOND, SESSION, Venue, View, instrument, subscribe, text};
 use lockstep_client::feed::FeedEvent;
-use lockstep_web::{Limits, REQUEST_BYTES_MAX, Server};
+use lockstep_web::{Limits, REQUEST_BYTES_MAX, SUBSCRIPTIONS_MAX, Server};
 use serde_json::{Value, json};
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -127,6 +127,11 @@ fn rest_serves_the_market_and_reports_staleness() {
         let trades = body(&format!("/products/BTC-USD/trades?{query}"));
         let trades = trades.as_array().unwrap().iter();
         assert_eq!(trades.map(|it| it["trade_id"].as_u64().unwrap()).collect::<Vec<_>>(), ids);
+    }
+
+    // Some libraries append a slash, or a parameter against caches.
+    for path in ["", "/BTC-USD", "/spark-lines", "/BTC-USD/book", "/BTC-USD/trades", "/BTC-USD/candles"] {
+        assert_eq!(body(&format!("/products{path}/?no-cache=1.5")), body(&format!("/products{path}")));
     }
 
     let bad =
@@ -282,4 +287,19 @@ fn endless_fragments_of_one_request_are_throttled() {
     client.socket.get_mut().write_all(&frames).unwrap();
     assert_eq!(client.read().unwrap()["type"], "error");
     assert!(began.elapsed() > Duration::from_secs(1));
+}
+
+/// Regression: with more than 1,024 products the subscription was refused.
+#[test]
+fn the_status_channel_has_any_number_of_products() {
+    let (mut venue, server) = start(Limits { backlog_bytes_max: 64 << 10, ..Limits::default() });
+    let ids = 1..=SUBSCRIPTIONS_MAX as u16 + 1;
+    venue.instruments = ids.clone().map(|id| instrument(id, &format!("M{id}"))).collect();
+    venue.join(SESSION, 100, &[]);
+    let mut client = Socket::open(&server);
+    client.send(r#"{"type":"subscribe","channels":[{"name":"status"}]}"#);
+    assert_eq!(client.read().unwrap()["channels"], json!([{"name": "status", "product_ids": ["*"]}]));
+    for id in ids {
+        assert_eq!(client.read().unwrap()["products"][0]["instrument_id"], id);
+    }
 }

@@ -278,11 +278,23 @@ impl Connection {
     /// Consumes packets until `handle` returns a result.
     pub async fn read_until<T>(&mut self, mut handle: impl FnMut(ServerInput) -> Option<T>) -> io::Result<T> {
         loop {
-            let decoded = self.soup.handle_bytes(self.input.bytes(), 0).map_err(io::Error::other)?;
-            let consumed = decoded.consumed;
+            if let Some(result) = self.handle_received(&mut handle)? {
+                return Ok(result);
+            }
+            self.advance(0).await?;
+        }
+    }
+
+    /// Consumes the packets that have arrived, until `handle` returns a result.
+    pub fn handle_received<T>(&mut self, mut handle: impl FnMut(ServerInput) -> Option<T>) -> io::Result<Option<T>> {
+        let mut consumed = 0;
+        loop {
+            let decoded = self.soup.handle_bytes(&self.input.bytes()[consumed..], 0).map_err(io::Error::other)?;
+            consumed += decoded.consumed;
+            let is_incomplete = decoded.consumed == 0;
             let result = decoded.input.and_then(&mut handle);
-            self.advance(consumed).await?;
-            if let Some(result) = result {
+            if result.is_some() || is_incomplete {
+                self.input.consume(consumed);
                 return Ok(result);
             }
         }
@@ -296,6 +308,12 @@ impl Connection {
         }
         Ok(())
     }
+}
+
+/// Reads the Debug packet before End of Session: `next session NAME`, or `data loss, next session NAME`.
+pub fn parse_next_session(text: &[u8]) -> Option<[u8; 10]> {
+    let (_, name) = str::from_utf8(text).ok()?.split_once("next session ")?;
+    format!("{:>10}", name.trim()).as_bytes().try_into().ok()
 }
 
 /// A follower, and a gateway without a leader, send a Debug packet before `S`. They have not checked the password.

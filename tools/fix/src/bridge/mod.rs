@@ -13,6 +13,7 @@ use crate::orders::Replay;
 use crate::session::{Logon, Session, Settings};
 use crate::time::{Now, SECOND_NS};
 use lockstep_record::PARTITION_SHIFT;
+use lockstep_translator::login::parse_next_session;
 use lockstep_wire::ouch::Outbound;
 use lockstep_wire::soup::{CLIENT_HEARTBEAT, ClientSession, ClientTimerAction, LOGOUT_REQUEST, ServerInput};
 use translation::{Delay, Event, Translation};
@@ -261,12 +262,6 @@ impl Bridge {
         tracing::error!("{text}: correct `gateways` or `partition`");
         self.session.sender.log_out(&text, now);
     }
-}
-
-/// Reads the Debug packet before End of Session: `next session NAME`, or `data loss, next session NAME`.
-fn parse_next_session(text: &[u8]) -> Option<[u8; 10]> {
-    let (_, name) = str::from_utf8(text).ok()?.split_once("next session ")?;
-    format!("{:>10}", name.trim()).as_bytes().try_into().ok()
 }
 
 /// The partition in a message's order reference or match number. Without Session Terms, nothing else states it.

@@ -140,7 +140,11 @@ fn serve(arguments: &FeedArguments, state_file: Option<&Path>) -> Result<(), Fat
         settings.push(("the trading API's `listen`", config.listen));
         settings.extend(config.metrics_listen.map(|address| ("the trading API's `metrics_listen`", address)));
     }
-    let trading = config.map(|config| Trading::new(config, &hub)).transpose().map_err(|why| invalid(&why))?;
+    let mut trading = None;
+    if let Some((config, file)) = config.zip(trading_file.as_deref()) {
+        let history_path = config.history_path(file, state_file);
+        trading = Some(Trading::new(config, history_path, &hub).map_err(|why| invalid(&why))?);
+    }
     let (listeners, addresses) = Listeners::open(arguments.successor, &settings, lockstep_web::listen)?;
     let directory = state_file.map(Directory::create).transpose()?;
     let is_any_live = |directory: &Directory| {

@@ -1,9 +1,12 @@
 //! A key that is in use: its session, which its requests and its connection share, and how they wait for each other.
 
 use super::errors;
+use super::history::History;
+use super::paging::Cuts;
 use super::session::{Phase, Session};
+use super::store::Lease;
 use crate::rest::Failure;
-use lockstep_runtime::event_log::Bucket;
+use lockstep_service::throttle::Budget;
 use lockstep_translator::login::Principal;
 use std::pin::pin;
 use std::sync::{Mutex, MutexGuard};
@@ -15,6 +18,8 @@ use tokio::time::{Instant, timeout_at};
 pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(8);
 /// A key without requests or subscribers is logged out after this time.
 pub const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
+/// A key submits its rows each second, before a query, and when it has so many.
+const BATCH_ROWS: usize = 256;
 
 pub struct Account {
     state: Mutex<State>,
@@ -22,13 +27,20 @@ pub struct Account {
     changed: Notify,
     /// Wakes the connection's task: there are bytes to send, or a login is wanted.
     pub wake: Notify,
+    /// Held during a query of the database.
+    pub querying: tokio::sync::Mutex<()>,
 }
 
 pub struct State {
     pub session: Session,
+    /// Without a valid one, the history continues only in memory.
+    pub lease: Option<Lease>,
+    /// The history was read from the database, and has not caught up with the stream yet.
+    pub is_loading: bool,
+    pub cuts: Cuts,
     /// The credentials, and the address of the last request.
     pub client: Principal,
-    pub requests: Bucket,
+    pub requests: Budget,
     pub last_request: Instant,
     /// A request waits for a login.
     pub is_wanted: bool,
@@ -37,16 +49,56 @@ pub struct State {
 }
 
 impl State {
+    pub fn has_lease(&self) -> bool {
+        self.lease.as_ref().is_some_and(Lease::is_valid)
+    }
+
+    /// Whether to read the stream only as fast as the database writes. A mere reconnect never waits for it.
+    pub fn is_paced(&self) -> bool {
+        self.is_loading && self.has_lease()
+    }
+
+    /// Replaces the history, which `lease` must have read.
+    pub fn restart(&mut self, history: History, lease: Option<Lease>) {
+        self.session.restart(history);
+        self.lease = lease;
+        self.is_loading = true;
+    }
+
+    /// Submits the new rows to the database, without waiting.
+    pub fn save(&mut self) {
+        if let Some(batch) = self.session.history.take_batch()
+            && let Some(lease) = &self.lease
+        {
+            lease.write(batch);
+        }
+    }
+
+    pub fn save_if_due(&mut self) {
+        if self.is_closed || self.session.history.unsaved_count() >= BATCH_ROWS {
+            self.save();
+        }
+    }
+
     pub fn is_idle(&mut self, now: Instant) -> bool {
         now >= self.last_request + IDLE_TIMEOUT && self.session.subscribers.is_empty()
     }
 }
 
 impl Account {
-    pub fn new(session: Session, client: Principal, requests: Bucket) -> Self {
-        let state =
-            State { session, client, requests, last_request: Instant::now(), is_wanted: false, is_closed: false };
-        Self { state: Mutex::new(state), changed: Notify::new(), wake: Notify::new() }
+    pub fn new(session: Session, client: Principal, requests: Budget) -> Self {
+        let state = State {
+            session,
+            lease: None,
+            is_loading: false,
+            cuts: Cuts::default(),
+            client,
+            requests,
+            last_request: Instant::now(),
+            is_wanted: false,
+            is_closed: false,
+        };
+        Self { state: Mutex::new(state), changed: Notify::new(), wake: Notify::new(), querying: Default::default() }
     }
 
     pub fn lock(&self) -> MutexGuard<'_, State> {
@@ -60,15 +112,15 @@ impl Account {
         result
     }
 
-    /// Logs in if necessary, and runs `request` on the session. Also returns the connection's epoch.
+    /// Logs in if necessary, and runs `request`. Also returns the connection's epoch.
     pub async fn when_ready<T>(
         &self,
         deadline: Instant,
-        mut request: impl FnMut(&mut Session) -> Result<T, Failure>,
+        mut request: impl FnMut(&mut State) -> Result<T, Failure>,
     ) -> Result<(T, u64), Failure> {
         let result = self.until(deadline, |state| match &state.session.phase {
             _ if state.is_closed => Some(Err(errors::closed())),
-            Phase::Ready => Some(request(&mut state.session).map(|result| (result, state.session.epoch))),
+            Phase::Ready => Some(request(state).map(|result| (result, state.session.epoch))),
             Phase::Refused(why) => Some(Err(why.clone())),
             _ => {
                 state.is_wanted = true;

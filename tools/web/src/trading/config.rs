@@ -1,7 +1,8 @@
 //! The file of `lockstep feed --trading-api`. docs/reference/trading-api.md describes each key.
 
+use bytesize::ByteSize;
 use lockstep_service::tls::TlsConfig;
-use serde::Deserialize;
+use serde::{Deserialize, Deserializer};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::ops::RangeInclusive;
@@ -9,6 +10,7 @@ use std::path::{Path, PathBuf};
 
 /// A wrong signature is checked against every master key.
 const PREVIOUS_KEYS_MAX: usize = 3;
+const HISTORY_BYTES_MIN: u64 = 4 << 20;
 
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields, default)]
@@ -32,6 +34,11 @@ pub struct Config {
     pub requests_per_second_max: u32,
     /// For each key.
     pub open_orders_max: u32,
+    /// The database of orders and fills. See [`Self::history_path`].
+    pub history_file: Option<PathBuf>,
+    pub history_days: u32,
+    #[serde(deserialize_with = "history_size")]
+    pub history_bytes_max: u64,
 }
 
 impl Default for Config {
@@ -49,6 +56,9 @@ impl Default for Config {
             keys_max: 2_000,
             requests_per_second_max: 100,
             open_orders_max: 1_000,
+            history_file: None,
+            history_days: 90,
+            history_bytes_max: 16 << 30,
         }
     }
 }
@@ -77,7 +87,9 @@ impl Config {
     pub fn load(path: &Path) -> Result<Self, ConfigError> {
         let mut this = Self::parse(&std::fs::read_to_string(path)?)?;
         let tls_files = this.tls.iter_mut().flat_map(|tls| [&mut tls.certificate, &mut tls.key]);
-        for file in tls_files.chain(&mut this.previous_key_files).chain([&mut this.key_file]) {
+        for file in
+            tls_files.chain(&mut this.previous_key_files).chain([&mut this.key_file]).chain(&mut this.history_file)
+        {
             *file = path.with_file_name("").join(&file);
         }
         Ok(this)
@@ -99,6 +111,7 @@ impl Config {
             ("keys_max", this.keys_max, 1..=10_000),
             ("requests_per_second_max", this.requests_per_second_max, 1..=10_000),
             ("open_orders_max", this.open_orders_max, 1..=100_000),
+            ("history_days", this.history_days, 1..=3_660),
         ] {
             if !range.contains(&value) {
                 return Err(ConfigError::Range { key, value, range });
@@ -112,9 +125,31 @@ impl Config {
         std::iter::once(&self.key_file).chain(&self.previous_key_files)
     }
 
+    /// `history_file`, or else a file beside the feed's state file, or else beside the configuration file.
+    pub fn history_path(&self, config_file: &Path, state_file: Option<&Path>) -> PathBuf {
+        match (&self.history_file, state_file) {
+            (Some(path), _) => path.clone(),
+            (None, Some(state_file)) => state_file.with_added_extension("history"),
+            (None, None) => config_file.with_file_name("trading.history"),
+        }
+    }
+
     /// The descriptors that it can need. A key has two OUCH connections while it logs in.
     pub fn descriptors_max(&self) -> u32 {
         self.connections_max + 2 * self.keys_max
+    }
+}
+
+/// A number of bytes, or a size with a unit.
+fn history_size<'de, D: Deserializer<'de>>(from: D) -> Result<u64, D::Error> {
+    let value = toml::Value::deserialize(from)?;
+    let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+    match text.parse() {
+        Ok(ByteSize(bytes)) if bytes >= HISTORY_BYTES_MIN => Ok(bytes),
+        _ => Err(serde::de::Error::custom(format!(
+            "`history_bytes_max` is {value}; give at least {}, such as \"16GiB\"",
+            ByteSize(HISTORY_BYTES_MIN)
+        ))),
     }
 }
 

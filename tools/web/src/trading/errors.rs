@@ -1,5 +1,7 @@
 //! The errors of the trading API. ccxt chooses its exception by the status, and with 400 and 404 by these words.
 
+use super::history::Gap;
+use super::rows::Order;
 use crate::definition::Time;
 use crate::rest::{Failure, bad_request, unavailable};
 use axum::http::StatusCode;
@@ -44,14 +46,35 @@ pub fn unknown_outcome() -> Failure {
     Failure(StatusCode::GATEWAY_TIMEOUT, message.to_owned())
 }
 
-/// The list is complete from `time_ns` on.
-pub fn unlisted_fills(time_ns: u64) -> Failure {
+/// ccxt takes this status neither for a missing order, nor for a network error that a bot would retry for ever.
+pub fn history_gap(gap: Gap) -> Failure {
+    const MILLISECOND_NS: u64 = 1_000_000;
+    let text = |time_ns| serde_json::json!(Time(time_ns)).as_str().unwrap_or_default().to_owned();
+    let from = if gap.from_ns == 0 { "the first order".to_owned() } else { text(gap.from_ns) };
+    // Rounded up to what ccxt can state.
+    let to = text((gap.to_ns / MILLISECOND_NS + 1) * MILLISECOND_NS);
     let message = format!(
-        "some fills cannot be listed, because their orders are older than the history: get them from the operator, and \
-         set start_date to {} or later",
-        serde_json::json!(Time(time_ns))
+        "history gap from {from} to {to}: orders and fills of that period may be missing. Exclude it with start_date or \
+         end_date, and ask the operator for its export"
     );
-    Failure(StatusCode::BAD_REQUEST, message)
+    Failure(StatusCode::UNPROCESSABLE_ENTITY, message)
+}
+
+/// For an order whose product or outcome the history lacks.
+pub fn order_in_gap(order: &Order) -> Failure {
+    history_gap(Gap { from_ns: order.created_ns, to_ns: order.done_ns().unwrap_or(order.created_ns) })
+}
+
+/// For a retry whose order has left the history. Success could be false, and so could "nothing was executed".
+pub fn uncompared(id: u64) -> Failure {
+    let message = format!(
+        "history gap: order {id} has this client_oid, and its terms are no longer stored; no second order was entered"
+    );
+    Failure(StatusCode::UNPROCESSABLE_ENTITY, message)
+}
+
+pub fn history_unavailable() -> Failure {
+    unavailable("the history is not available now; orders, cancels and the list of open orders are")
 }
 
 pub fn order_not_found() -> Failure {

@@ -1,14 +1,16 @@
 //! The task of one key: logs in while the key is in use, and relays between its session and the venue.
 
 use super::account::{Account, IDLE_TIMEOUT};
+use super::catch_up::CatchUp;
 use super::errors;
+use super::history::{History, Owner, Position};
 use super::metrics::Metrics;
 use super::products::{ProductCache, Products};
-use super::session::{Phase, Position, REPLAY_MAX};
+use super::session::Phase;
+use super::store::Store;
 use super::subscribers::AUTHENTICATION_FAILED;
 use crate::rest::Failure;
 use axum::http::StatusCode;
-use lockstep_record::SessionName;
 use lockstep_translator::login::{CURRENT_SESSION, Connection, Gateways, LoginError, Rejection, Route, WrongPartition};
 use lockstep_wire::soup::{CLIENT_HEARTBEAT, ServerInput};
 use std::hash::{BuildHasher, RandomState};
@@ -25,12 +27,17 @@ const TICK: Duration = Duration::from_secs(1);
 const RECONNECT_PAUSE: Duration = Duration::from_millis(100);
 /// The pause after a failed login. It doubles for a revoked key, whose logins count against its address.
 const BACKOFF_MIN: Duration = Duration::from_secs(1);
-const MESSAGES_MISSING: &str = "messages are missing: fetch your orders and fills, and subscribe again";
+/// A key with open orders logs in again after this time even without a request, so that its fills are stored before the
+/// venue trims them. Sooner, it would keep displacing another instance.
+const UNATTENDED_PAUSE: Duration = Duration::from_secs(3600);
+/// A failover or a day roll can interrupt a catch-up.
+const CATCH_UP_ATTEMPTS: u32 = 3;
 
 /// What all keys share.
 pub struct Venue {
     pub gateways: Gateways,
     pub products: ProductCache,
+    pub store: Store,
 }
 
 pub struct Link<'a> {
@@ -51,7 +58,10 @@ impl Link<'_> {
                     // Whatever has ended it, the next login tells whether that lasts.
                     let _ = self.relay(connection).await;
                     self.metrics.sessions.dec();
-                    self.account.update(|state| state.session.handle_disconnect());
+                    self.account.update(|state| {
+                        state.session.handle_disconnect();
+                        state.save();
+                    });
                     backoff = BACKOFF_MIN;
                     RECONNECT_PAUSE
                 }
@@ -62,6 +72,11 @@ impl Link<'_> {
                         let message = if is_revoked { AUTHENTICATION_FAILED } else { "Failed to subscribe" };
                         state.session.subscribers.fail(!is_revoked, message, &why.1);
                         state.session.phase = Phase::Refused(why);
+                        state.save();
+                        // Its open orders must not keep a revoked key logging in.
+                        if is_revoked {
+                            state.restart(History::default(), None);
+                        }
                     });
                     backoff = if is_revoked { IDLE_TIMEOUT.min(2 * backoff) } else { BACKOFF_MIN };
                     backoff
@@ -74,18 +89,20 @@ impl Link<'_> {
 
     /// Waits for a request or a subscriber. Returns false if there has been none for too long.
     async fn await_demand(&self) -> bool {
+        let unattended_at = Instant::now() + UNATTENDED_PAUSE;
         loop {
-            let idle_at = {
+            let (deadline, has_orders) = {
                 let mut state = self.account.lock();
                 if !state.is_closed && (std::mem::take(&mut state.is_wanted) || !state.session.subscribers.is_empty()) {
                     return true;
                 }
-                state.last_request + IDLE_TIMEOUT
+                let has_orders = !state.is_closed && state.session.history.live_count() != 0;
+                (if has_orders { unattended_at } else { state.last_request + IDLE_TIMEOUT }, has_orders)
             };
-            if Instant::now() >= idle_at {
-                return false;
+            if Instant::now() >= deadline {
+                return has_orders;
             }
-            let _ = tokio::time::timeout_at(idle_at, self.account.wake.notified()).await;
+            let _ = tokio::time::timeout_at(deadline, self.account.wake.notified()).await;
         }
     }
 
@@ -97,16 +114,38 @@ impl Link<'_> {
         let client = self.account.lock().client;
         let attempt = |route| self.attempt(route, &products);
         let warn = |error: &LoginError| self.metrics.warn(error);
-        let result = self.venue.gateways.try_each(client, LOGIN_TIMEOUT, attempt, warn).await;
-        result.inspect_err(warn).unwrap_or_else(|_| Err(errors::not_sent("the venue is not available")))
+        for _ in 0..CATCH_UP_ATTEMPTS {
+            // The first connection stays open until a later one supersedes it: its end could cancel orders.
+            let (_first, catch_up) = match self.venue.gateways.try_each(client, LOGIN_TIMEOUT, attempt, warn).await {
+                Ok(result) => result?,
+                Err(error) => {
+                    warn(&error);
+                    break;
+                }
+            };
+            // The future is boxed so that a key does not keep its memory after the login.
+            match Box::pin(catch_up.run()).await {
+                Ok(connection) => {
+                    let marker = (RandomState::new().hash_one(()) % 255) as u8 + 1;
+                    self.account.update(|state| state.session.handle_login(catch_up.end.number, marker));
+                    return Ok(connection);
+                }
+                Err(error) => self.metrics.warn(&format_args!("key {} cannot catch up: {error}", self.key_name())),
+            }
+        }
+        Err(errors::not_sent("the venue is not available"))
     }
 
-    /// A first login learns where the stream ends. The second, which supersedes it, reads what the history lacks.
-    async fn attempt(
-        &self,
+    fn key_name(&self) -> String {
+        self.account.lock().client.login.user.as_bytes().escape_ascii().to_string()
+    }
+
+    /// The first login, which learns where the stream ends.
+    async fn attempt<'a>(
+        &'a self,
         route: Route,
-        products: &Products,
-    ) -> io::Result<Result<Result<Connection, Failure>, WrongPartition>> {
+        products: &'a Products,
+    ) -> io::Result<Result<Result<(Connection, CatchUp<'a>), Failure>, WrongPartition>> {
         let refused = |why| Ok(Ok(Err(why)));
         if self.account.lock().is_closed {
             return refused(errors::closed());
@@ -123,69 +162,11 @@ impl Link<'_> {
         let Some(terms) = response.session_terms else {
             return refused(errors::not_sent("the trading API needs the venue's feature corrections_0_3"));
         };
-        let oldest = response.next_number.saturating_sub(REPLAY_MAX).max(1);
-        // The user may have moved to another session, whose orders are not its own.
-        let last = self.account.lock().session.position.filter(|it| it.session_id == terms.session_id);
-        let earlier = last.filter(|it| it.session_name != first.session);
-        let resumed = last.filter(|it| earlier.is_none() && (oldest..=response.next_number).contains(&it.number));
-        let mut has_restarted = false;
-        if let Some(earlier) = earlier {
-            self.announce_new_session(earlier.session_name, terms.timeline);
-            has_restarted = true;
-        }
-        if resumed.is_none() {
-            let mut sessions = if oldest == 1 { forked_sessions(route, first.session).await? } else { Vec::new() };
-            sessions.extend(earlier.map(|it| it.session_name).filter(|name| !sessions.contains(name)));
-            sessions.sort_by(|one, other| one.trim_ascii().cmp(other.trim_ascii()));
-            if !sessions.is_empty() && !std::mem::replace(&mut has_restarted, true) {
-                self.account.update(|state| state.session.restart(MESSAGES_MISSING));
-            }
-            for session in sessions {
-                self.read_earlier(route, session, products).await?;
-            }
-        }
-        let connection = route.open_retained(first.session, resumed.map_or(oldest, |it| it.number)).await?;
-        let connection = connection.filter(|it| it.session == first.session);
-        let connection = connection.ok_or_else(|| io::Error::other("the trading session has just ended"))?;
-        let number = connection.soup.next_number().0;
-        let position = Position { session_id: terms.session_id, session_name: first.session, number };
-        self.account.update(|state| {
-            if !has_restarted && resumed != Some(position) {
-                state.session.restart(MESSAGES_MISSING);
-            }
-            state.session.handle_login(
-                position,
-                response.next_number,
-                (RandomState::new().hash_one(()) % 255) as u8 + 1,
-            );
-        });
-        Ok(Ok(Ok(connection)))
-    }
-
-    /// Drops the history of an earlier trading session. After data loss, the venue's version of that can differ from
-    /// what this process has read.
-    fn announce_new_session(&self, earlier: [u8; 10], timeline: u32) {
-        let reason = if timeline_of(&earlier) != timeline {
-            self.metrics.recoveries.inc();
-            "the venue has recovered from possible data loss, and recent orders and fills may be void: fetch them again"
-        } else {
-            "a new trading session has begun: subscribe again"
-        };
-        self.account.update(|state| state.session.restart(reason));
-    }
-
-    /// Adds the end of an earlier trading session to the history.
-    async fn read_earlier(&self, route: Route, session: [u8; 10], products: &Products) -> io::Result<()> {
-        let Some(at_end) = route.open_retained(session, 0).await? else { return Ok(()) };
-        let oldest = at_end.soup.next_number().0.saturating_sub(REPLAY_MAX).max(1);
-        let Some(mut connection) = route.open_retained(session, oldest).await? else { return Ok(()) };
-        let end = connection.read_until(|input| {
-            if let ServerInput::Sequenced { payload, .. } = input {
-                self.account.lock().session.handle_earlier_message(payload, products);
-            }
-            matches!(input, ServerInput::EndOfSession).then_some(())
-        });
-        end.await
+        let Self { account, venue, metrics } = *self;
+        let user = *route.client.login.user.padded();
+        let owner = Owner { session_id: terms.session_id, user };
+        let end = Position { session_name: first.session, number: response.next_number };
+        Ok(Ok(Ok((first, CatchUp { account, store: &venue.store, metrics, products, route, owner, terms, end }))))
     }
 
     /// Returns when the connection has ended, or the key is idle and has no open order.
@@ -195,6 +176,11 @@ impl Link<'_> {
         let mut received_at = Instant::now();
         let mut output = Vec::new();
         while self.handle_input(&mut connection)? {
+            let is_paced = self.account.lock().is_paced();
+            if is_paced {
+                self.venue.store.pace().await;
+                received_at = Instant::now();
+            }
             loop {
                 output.append(&mut self.account.lock().session.output);
                 timeout(SILENCE_TIMEOUT, connection.socket.write_all(&output)).await??;
@@ -212,6 +198,11 @@ impl Link<'_> {
                             return Ok(());
                         }
                         state.session.handle_tick();
+                        state.save();
+                        // Only a new login can read again what the database has missed.
+                        if !state.has_lease() && self.venue.store.has_capacity() {
+                            state.session.leave();
+                        }
                         output.extend_from_slice(&CLIENT_HEARTBEAT);
                     }
                 }
@@ -220,48 +211,33 @@ impl Link<'_> {
         Ok(())
     }
 
-    /// Passes all complete packets to the session. Returns whether the stream continues.
+    /// Passes all complete packets to the session. Returns whether the connection continues.
     fn handle_input(&self, connection: &mut Connection) -> io::Result<bool> {
-        let products = self.venue.products.recent();
-        self.account.update(|state| {
+        let products = self.venue.products.current();
+        let session_name = connection.session;
+        let (continues, gap) = self.account.update(|state| {
             state.is_wanted = false;
-            let mut consumed = 0;
-            loop {
-                let decoded = connection.soup.handle_bytes(&connection.input.bytes()[consumed..], 0);
-                let decoded = decoded.map_err(io::Error::other)?;
-                consumed += decoded.consumed;
-                match decoded.input {
-                    Some(ServerInput::Sequenced { number, payload }) => {
-                        state.session.handle_message(number.0, payload, &products)
-                    }
-                    Some(ServerInput::EndOfSession) => return Ok(false),
-                    _ if decoded.consumed == 0 => break,
-                    _ => {}
+            let end = connection.handle_received(|input| {
+                if let ServerInput::Sequenced { number, payload } = input {
+                    state.session.handle_message(Position { session_name, number: number.0 }, payload, &products);
                 }
+                matches!(input, ServerInput::EndOfSession).then_some(())
+            })?;
+            state.save_if_due();
+            match state.session.phase {
+                Phase::Ready => state.is_loading = false,
+                // It has left in order to log in again.
+                Phase::Down => state.is_wanted = true,
+                _ => {}
             }
-            connection.input.consume(consumed);
-            Ok(true)
-        })
-    }
-}
-
-fn timeline_of(session: &[u8; 10]) -> u32 {
-    SessionName::parse(session).map_or(0, |name| name.timeline)
-}
-
-/// The retained trading sessions that `current` continues after recoveries with possible data loss. Their orders must
-/// be found, or a retry would execute them again.
-async fn forked_sessions(route: Route, current: [u8; 10]) -> io::Result<Vec<[u8; 10]>> {
-    let mut forked = Vec::new();
-    let mut timeline = timeline_of(&current);
-    if timeline != 0 {
-        let retained = route.retained_sessions().await?;
-        for session in retained.into_iter().rev().filter(|name| name.trim_ascii() < current.trim_ascii()) {
-            if std::mem::replace(&mut timeline, timeline_of(&session)) == timeline {
-                break;
-            }
-            forked.push(session);
+            // Without the database, the history begins wherever the retained messages do.
+            let gap = state.session.new_gap.take().filter(|_| state.has_lease());
+            io::Result::Ok((end.is_none() && state.session.phase != Phase::Down, gap))
+        })?;
+        if let Some(gap) = gap {
+            self.metrics.history.gaps.inc();
+            self.metrics.warn(&format_args!("key {} has a {}", self.key_name(), errors::history_gap(gap).1));
         }
+        Ok(continues)
     }
-    Ok(forked)
 }

@@ -21,6 +21,7 @@ pub struct Metrics {
     pub logins: Counter,
     pub login_failures: Counter,
     pub recoveries: Counter,
+    pub history: HistoryMetrics,
     /// `lockstep admin issue-key` and `lockstep doctor` read this and the next one.
     pub master_keys: Family<[(&'static str, String); 1], Gauge>,
     legacy_keys: Family<[(&'static str, String); 1], Gauge>,
@@ -29,6 +30,15 @@ pub struct Metrics {
     bad_signature_warnings: Mutex<Bucket>,
     registry: Registry,
     warnings: Mutex<Bucket>,
+}
+
+#[derive(Clone, Default)]
+pub struct HistoryMetrics {
+    pub available: Gauge,
+    pub bytes: Gauge,
+    pub rebuilds: Counter,
+    pub gaps: Counter,
+    pub evictions: Counter,
 }
 
 impl Default for Metrics {
@@ -51,7 +61,18 @@ impl Default for Metrics {
             sessions: add(all, "sessions", "Keys that are logged in to the venue"),
             logins: add(all, "logins", "Logins to the venue"),
             login_failures: add(all, "login_failures", "Logins that were refused or did not reach the venue"),
-            recoveries: add(all, "recoveries", "Histories that were rebuilt after possible data loss"),
+            recoveries: add(
+                all,
+                "recoveries",
+                "Histories that were compared with the venue's after possible data loss",
+            ),
+            history: HistoryMetrics {
+                available: add(all, "history_available", "1 while the database takes writes and queries"),
+                bytes: add(all, "history_bytes", "What the rows count against history_bytes_max"),
+                rebuilds: add(all, "history_rebuilds", "Damaged databases that were set aside"),
+                gaps: add(all, "history_gaps", "Gaps left by messages that the venue no longer retained"),
+                evictions: add(all, "history_evictions", "Rows that were removed early for history_bytes_max"),
+            },
             master_keys: add(all, "master_key", "1 for each master key that this process accepts"),
             legacy_keys: add(all, "legacy_key", "1 for each key of release 0.3.0 that has signed a request"),
             bad_signatures: add(all, "bad_signatures", "Requests and subscriptions with a wrong or old signature"),

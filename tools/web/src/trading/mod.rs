@@ -4,7 +4,9 @@
 //! routes, channel   HTTP requests and the WebSocket channel `user`; `keys` checks their signatures
 //! operations        an order, a cancel or a query: sends it, and waits for its outcome
 //! service           the keys that are in use; `link` is each one's OUCH connection
-//! session           one key's protocol state, without I/O; with `history` and `subscribers`
+//! session           one key's protocol state, without I/O; with `subscribers`
+//! history           turns its stream into `rows`; `catch_up` reads what it has missed
+//! store             the database of those rows, from which `lists` and `paging` answer
 //! ```
 //! **Invariants:**
 //! - A request reaches only the session of the key that has signed it, and no login precedes that check.
@@ -14,20 +16,27 @@
 //! - An error other than 504 means that nothing was executed.
 
 mod account;
+mod catch_up;
 mod channel;
 mod config;
 mod errors;
 mod history;
 mod keys;
 mod link;
+mod lists;
 mod metrics;
 mod operations;
+mod paging;
 mod products;
 mod request;
 mod routes;
+mod rows;
+#[cfg(test)]
+mod script;
 mod service;
 mod session;
 mod signed;
+mod store;
 mod subscribers;
 #[cfg(test)]
 mod tests;
@@ -51,6 +60,7 @@ use lockstep_service::tls::{self, TlsAcceptor, TlsError};
 use service::Service;
 use std::io;
 use std::net::TcpListener;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -82,6 +92,8 @@ pub enum TradingError {
     Tls(#[from] TlsError),
     #[error("`gateways`: {0}")]
     Gateways(String),
+    #[error("cannot create the history {0:?}: {1}; set `history_file` to a path that this user can write")]
+    History(PathBuf, io::Error),
 }
 
 /// The trading API of a feed process. It has no threads and no logins unless it accepts.
@@ -92,6 +104,7 @@ pub struct Trading {
     tls: Option<TlsAcceptor>,
     gateways: AddressList,
     hub: SharedHub,
+    history: store::Settings,
     running: Option<Running>,
 }
 
@@ -106,14 +119,18 @@ struct Running {
 }
 
 impl Trading {
-    /// Reads the files that `config` names, and resolves its gateways.
-    pub fn new(config: Config, hub: &SharedHub) -> Result<Self, TradingError> {
+    /// Reads the files that `config` names, and resolves its gateways. The database at `history_path` is opened only
+    /// when it accepts, and a predecessor has released it.
+    pub fn new(config: Config, history_path: PathBuf, hub: &SharedHub) -> Result<Self, TradingError> {
         let parse = |text: &String| text.parse().map_err(|why| TradingError::Gateways(format!("{text:?}: {why}")));
         let names: Vec<HostPort> = config.gateways.iter().map(parse).collect::<Result<_, _>>()?;
         let gateways = AddressList::start("gateways", &names).map_err(|why| TradingError::Gateways(why.to_string()))?;
         let key = MasterKeys::load(config.key_files())?;
         let tls = config.tls.as_ref().map(|files| tls::acceptor(&files.certificate, &files.key)).transpose()?;
-        Ok(Self { config, key, tls, gateways, hub: hub.clone(), running: None })
+        store::open_lock_file(&history_path).map_err(|why| TradingError::History(history_path.clone(), why))?;
+        let history =
+            store::Settings { path: history_path, days: config.history_days, bytes_max: config.history_bytes_max };
+        Ok(Self { config, key, tls, gateways, hub: hub.clone(), history, running: None })
     }
 
     /// Begins to accept. `listeners` has that of `listen`, and then that of `metrics_listen` if it is set.
@@ -123,7 +140,13 @@ impl Trading {
         let runtime = start_runtime("trading", core_count())?;
         let handshakes = start_runtime("handshake", core_count().div_ceil(2))?;
         let context = runtime.enter();
-        let service = Arc::new(Service::new(self.config.clone(), self.key.clone(), self.gateways.clone(), &self.hub));
+        let service = Arc::new(Service::new(
+            self.config.clone(),
+            self.key.clone(),
+            self.gateways.clone(),
+            &self.hub,
+            self.history.clone(),
+        )?);
         drop(context);
         let connections_max = self.config.connections_max as usize;
         // A twelfth always remains for new connections.
@@ -137,7 +160,7 @@ impl Trading {
             .layer(map_response_with_state(Arc::clone(&public.budgets.cheap), signed::meter_refusal));
         let api = HttpServer { tls: self.tls.clone(), router, admissions: Arc::clone(&admissions), timeouts: TIMEOUTS };
         let scraped = Arc::clone(&service);
-        let metrics = Router::new().route("/metrics", get(async move || scraped.metrics.encode()));
+        let metrics = Router::new().route("/metrics", get(async move || scraped.scrape()));
         let metrics = HttpServer::for_scrapes(metrics, SCRAPES_MAX, SCRAPE_TIMEOUT);
         let acceptors = [api, metrics].into_iter().zip(listeners).map(|(server, it)| server.accept(&handshakes, it));
         let acceptors = acceptors.collect::<io::Result<_>>()?;
@@ -158,5 +181,6 @@ impl Trading {
         admissions.evict_all();
         handshakes.shutdown_timeout(DRAIN_TIMEOUT);
         runtime.shutdown_timeout(DRAIN_TIMEOUT);
+        service.venue.store.stop();
     }
 }

@@ -1,30 +1,33 @@
 //! Orders, cancels and queries: each sends its OUCH requests, and waits for their outcome.
 
-use super::account::{Account, REQUEST_TIMEOUT};
+use super::account::{Account, REQUEST_TIMEOUT, State};
 use super::errors;
-use super::history::Order;
-use super::products::Product;
-use super::request::NewOrder;
+use super::history::Watch;
+use super::products::{Prices, Product};
+use super::request::{Entry, NewOrder};
+use super::rows::Order;
 use super::service::Service;
-use super::session::{Session, Slot};
+use super::session::{Found, Phase, Session, Slot};
+use super::store::{QueryError, Reader};
 use crate::limits::Now;
-use crate::rest::{Failure, bad_request};
+use crate::rest::{Failure, Json, Reply, bad_request};
 use lockstep_record::Amount;
 use lockstep_translator::terms::Terms;
 use lockstep_translator::wire_client_id;
 use lockstep_wire::ouch::outbound::{Balance, TradingTerms};
-use serde_json::{Value, json};
+use serde_json::json;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 
-/// A list counts as one more request for so many entries, which take about as long to write as an order.
-const ENTRIES_PER_REQUEST: usize = 20;
+/// A query counts as one more request for so many rows, which take about as long as an order.
+const ROWS_PER_REQUEST: u32 = 20;
+const CLIENT_PREFIX: &str = "client:";
 
 /// One admitted request.
 pub struct Operation {
     pub service: Arc<Service>,
-    account: Arc<Account>,
+    pub account: Arc<Account>,
     deadline: Instant,
 }
 
@@ -42,87 +45,169 @@ impl Operation {
 
     /// Reads the session, once it is current.
     pub async fn read<T>(&self, read: impl FnMut(&mut Session) -> Result<T, Failure>) -> Result<T, Failure> {
-        Ok(self.account.when_ready(self.deadline, read).await?.0)
+        Ok(self.send(read).await?.0)
     }
 
-    /// Charges a long list to the key's rate limit.
-    pub fn charged(&self, list: Vec<Value>) -> Vec<Value> {
-        let now_ns = Now::read().monotonic_ns;
-        let requests = &mut self.account.lock().requests;
-        for _ in 0..list.len() / ENTRIES_PER_REQUEST {
-            requests.take(now_ns);
+    /// Also returns the connection's epoch, with which to wait for a response.
+    async fn send<T>(&self, mut send: impl FnMut(&mut Session) -> Result<T, Failure>) -> Result<(T, u64), Failure> {
+        self.account.when_ready(self.deadline, |state| send(&mut state.session)).await
+    }
+
+    /// Runs `query` on the database's thread, which has by then written all that the key has received.
+    pub async fn query_history<T: Send + 'static>(
+        &self,
+        query: impl FnOnce(&Reader<'_, '_>) -> Result<T, QueryError> + Send + 'static,
+    ) -> Result<T, Failure> {
+        // A key has one query at a time, so that keys take turns, and each query is charged before the next.
+        let _turn =
+            timeout_at(self.deadline, self.account.querying.lock()).await.map_err(|_| errors::history_unavailable())?;
+        let store = &self.service.venue.store;
+        let receiver = loop {
+            // It must not hold a permit while it waits for a login.
+            self.read(|_| Ok(())).await?;
+            if !store.is_available() {
+                return Err(errors::history_unavailable());
+            }
+            let permit =
+                timeout_at(self.deadline, store.query_permit()).await.map_err(|_| errors::history_unavailable())?;
+            let mut state = self.account.lock();
+            if state.session.phase == Phase::Ready {
+                state.save();
+                let lease = state.lease.as_ref().ok_or_else(errors::history_unavailable)?;
+                let account = Arc::clone(&self.account);
+                // The thread charges the key, because a client that disconnects cancels this future.
+                break lease.query(permit, move |reader| {
+                    let result = query(reader);
+                    charge(&mut account.lock(), reader.read_count());
+                    result
+                });
+            }
+        };
+        match timeout_at(self.deadline, receiver).await {
+            Ok(Ok(result)) => result.map_err(errors::history_gap),
+            _ => Err(errors::history_unavailable()),
         }
-        list
+    }
+
+    pub fn charge(&self, rows: u32) {
+        charge(&mut self.account.lock(), rows);
     }
 
     /// Enters an order, or finds the one that has its `client_oid`. An IOC order is returned when it has ended.
-    pub async fn enter(&self, mut request: NewOrder) -> Result<Value, Failure> {
-        let client_id = request.client_oid.as_deref().map(wire_client_id);
-        let product = self.service.product(&request.product_id)?;
-        let size_may_differ = request.is_sell_by_funds();
-        // A retry must find its order even if that would be refused now.
-        let find = |session: &mut Session| Ok(client_id.and_then(|id| session.find(&id)));
-        let (slot, epoch) = match self.account.when_ready(self.deadline, find).await? {
-            (Some(slot), epoch) => (slot, epoch),
-            (None, _) => self.send(&mut request, &product).await?,
-        };
-        let outcome = self.account.response(self.deadline, epoch, |session| {
-            let id = match slot.get()? {
-                Ok(id) => *id,
-                Err(why) => return Some(Err(why.clone())),
-            };
-            let Some(order) = session.history.get_mut(id) else {
-                // An error would say that it was never executed.
-                return Some(Ok(json!({"id": id.to_string(), "client_oid": request.client_oid, "status": "done"})));
-            };
-            order.client_oid = request.client_oid.as_deref().map(Box::from);
-            let is_same = order.product.as_ref().is_some_and(|own| {
-                let price = order.entered_price.map(|units| own.price(units));
-                own.id == product.id
-                    && (request.repeats(order.is_buy, price, own.size(order.quantity)) || size_may_differ)
-            });
-            match order.json().filter(|_| is_same) {
-                Some(json) => (order.is_done() || !order.is_immediate()).then_some(Ok(json)),
-                None => Some(Err(bad_request(format!("order {id} has this client_oid, and other terms")))),
+    pub async fn enter(&self, request: &NewOrder) -> Reply {
+        let (found, epoch) = self.find_or_send(request).await?;
+        // From here on the order may have been executed, so any other error than 504 would mislead.
+        let (id, order) = match found {
+            Found::InMemory(slot) => {
+                let order = self.await_order(&slot, epoch).await.ok_or_else(errors::unknown_outcome)??;
+                (order.id, Some(self.without_broken_trades(order).await.map_err(|_| errors::unknown_outcome())?))
             }
-        });
-        outcome.await.unwrap_or_else(|| Err(errors::unknown_outcome()))
+            Found::Stored(id) => {
+                let stored = self.query_history(move |reader| match reader.order(id) {
+                    Err(QueryError::Gap(_)) => Ok(None),
+                    result => result,
+                });
+                (id, stored.await.map_err(|_| errors::unknown_outcome())?)
+            }
+        };
+        let Some((product, mut order)) = order.and_then(|order| Some((order.product.clone()?, order))) else {
+            return Err(errors::uncompared(id));
+        };
+        let is_same_product = product.id == request.product_id
+            || self.service.product(&request.product_id).is_ok_and(|named| named.symbol == product.symbol);
+        if !is_same_product || !request.repeats(&order, product.scale) {
+            return Err(bad_request(format!("order {id} has this client_oid, and other terms")));
+        }
+        self.name(&mut order, request.client_oid.as_deref());
+        match order.json() {
+            Some(json) => Ok(Json::of(&json)),
+            None => Ok(Json::of(&json!({"id": id.to_string(), "client_oid": request.client_oid, "status": "done"}))),
+        }
     }
 
-    async fn send(&self, request: &mut NewOrder, product: &Product) -> Result<(Slot<u64>, u64), Failure> {
-        let known = self.read(|session| Ok(session.known_terms(product.symbol))).await?;
-        // Terms can change at any time, so only fresh ones refuse an order.
-        let known = known.and_then(|values| checked(values, product).ok());
-        let terms = match known.filter(|terms| request.convert(terms).is_ok()) {
-            Some(terms) => terms,
-            None => checked(self.query(|session| session.query_terms(product.symbol)).await?, product)?,
-        };
-        if request.is_sell_by_funds() {
-            let available = if product.fee_rates.is_some() { Some(self.available(&product.base).await?) } else { None };
-            request.size_from_funds(&terms, self.best_bid(product)?, available)?;
-        }
-        let entry = request.convert(&terms)?;
-        let open_orders_max = self.service.config.open_orders_max as usize;
+    /// A retry must find its order even if that would be refused now.
+    async fn find_or_send(&self, request: &NewOrder) -> Result<(Found, u64), Failure> {
         let client_id = request.client_oid.as_deref().map(wire_client_id);
+        let find = |session: &Session| session.find(client_id.as_ref()?);
+        if let (Some(found), epoch) = self.send(|session| Ok(find(session))).await? {
+            return Ok((found, epoch));
+        }
+        let entry = self.prepare(request).await;
+        let open_orders_max = self.service.config.open_orders_max as usize;
         let enter = |session: &mut Session| {
-            if session.open_count() >= open_orders_max && client_id.and_then(|id| session.find(&id)).is_none() {
+            if let Some(found) = find(session) {
+                return Ok(found);
+            }
+            let entry = entry.clone()?;
+            if session.open_count() >= open_orders_max {
                 return Err(bad_request(format!(
                     "this key has {open_orders_max} open orders, the most; cancel one first"
                 )));
             }
             Ok(session.enter(&entry, request.client_oid.as_deref()))
         };
-        self.account.when_ready(self.deadline, enter).await
+        self.send(enter).await
     }
 
-    fn best_bid(&self, product: &Product) -> Result<i64, Failure> {
-        let hub = self.service.hub.lock();
-        if !hub.is_live(Now::read()) {
-            return Err(errors::not_sent("the market data is stale, so `funds` cannot be converted; give `size`"));
+    async fn prepare(&self, request: &NewOrder) -> Result<Entry, Failure> {
+        let product = self.service.product(&request.product_id)?;
+        let known = self.read(|session| Ok(session.known_terms(product.symbol))).await?;
+        // Terms can change at any time, so only fresh ones refuse an order.
+        let known = known.and_then(|values| checked(values, &product).ok());
+        let terms = match known {
+            Some(terms) if !request.is_sell_by_funds() && request.convert(&terms).is_ok() => terms,
+            _ => checked(self.query(|session| session.query_terms(product.symbol)).await?, &product)?,
+        };
+        let mut entry = request.convert(&terms)?;
+        if request.is_sell_by_funds() {
+            let available = if product.fee_rates.is_some() { Some(self.available(&product.base).await?) } else { None };
+            let bid = self.prices(&product, "`funds` cannot be converted; give `size`")?.best_bid;
+            let bid = bid.ok_or_else(|| errors::invalid_size("there is no bid at which `funds` could be converted"))?;
+            entry.size_from_funds(&terms, bid, available)?;
         }
-        let book = hub.book().find(str::from_utf8(product.symbol.trim_ascii_end()).unwrap_or_default());
-        let bid = book.and_then(|book| book.best_bid()).map(|level| level.price.0);
-        bid.ok_or_else(|| errors::invalid_size("there is no bid at which `funds` could be converted"))
+        if entry.instructions.stop_price.is_some() {
+            entry.check_stop(self.prices(&product, "`stop_price` cannot be checked")?)?;
+        }
+        Ok(entry)
+    }
+
+    fn prices(&self, product: &Product, consequence: &str) -> Result<Prices, Failure> {
+        let stale = || errors::not_sent(format_args!("the market data is stale, so {consequence}"));
+        let prices = self.service.venue.products.prices(product).ok_or_else(stale)?;
+        let own_trade = self.account.lock().session.last_trade(product.symbol);
+        Ok(Prices { last_trade: prices.last_trade.max(own_trade), ..prices })
+    }
+
+    /// Waits until an order is rejected or accepted, and an IOC order has ended. `None` if that does not become known.
+    async fn await_order(&self, slot: &Slot<Watch>, epoch: u64) -> Option<Result<Order, Failure>> {
+        let check = |session: &mut Session| {
+            let watch = match slot.get()? {
+                Ok(watch) => watch,
+                Err(why) => return Some(Err(why.clone())),
+            };
+            let order = watch.ended().or_else(|| session.history.get(watch.id))?;
+            (order.is_done() || !order.is_immediate()).then(|| Ok(order.clone()))
+        };
+        self.account.response(self.deadline, epoch, check).await
+    }
+
+    /// Restores a `client_oid` of which the stream has only the hash.
+    fn name(&self, order: &mut Order, client_oid: Option<&str>) {
+        if order.client_oid.is_none() && client_oid.is_some() {
+            order.client_oid = client_oid.map(Box::from);
+            if let Some(live) = self.account.lock().session.history.live_mut(order.id) {
+                live.client_oid = order.client_oid.clone();
+            }
+        }
+    }
+
+    /// Memory does not have the fills that must be subtracted.
+    async fn without_broken_trades(&self, order: Order) -> Result<Order, Failure> {
+        if order.has_broken_trade { self.stored_order(order.id).await } else { Ok(order) }
+    }
+
+    async fn stored_order(&self, id: u64) -> Result<Order, Failure> {
+        self.query_history(move |reader| reader.order(id)).await?.ok_or_else(errors::order_not_found)
     }
 
     async fn available(&self, asset: &str) -> Result<Amount, Failure> {
@@ -137,71 +222,90 @@ impl Operation {
     }
 
     async fn query<T: Clone>(&self, send: impl Fn(&mut Session) -> Slot<T>) -> Result<T, Failure> {
-        let (slot, epoch) = self.account.when_ready(self.deadline, |session| Ok(send(session))).await?;
+        let (slot, epoch) = self.send(|session| Ok(send(session))).await?;
         let response = self.account.response(self.deadline, epoch, |_| slot.get().cloned()).await;
         response.unwrap_or_else(|| Err(errors::not_sent("the venue has not answered a query")))
     }
 
-    /// The id of the order that a path names, as `ID` or `client:CLIENT_OID`. It waits for an order in flight.
-    pub async fn resolve(&self, name: &str) -> Result<u64, Failure> {
-        let Some(client_oid) = name.strip_prefix("client:") else {
-            return name.parse().map_err(|_| errors::order_not_found());
-        };
-        let find =
-            |session: &mut Session| session.find(&wire_client_id(client_oid)).ok_or_else(errors::order_not_found);
-        let (slot, epoch) = self.account.when_ready(self.deadline, find).await?;
-        let accepted = self.account.response(self.deadline, epoch, |session| {
-            let Ok(id) = slot.get()? else { return Some(Err(errors::order_not_found())) };
-            let Some(order) = session.history.get_mut(*id) else { return Some(Err(errors::already_done())) };
-            order.client_oid = Some(client_oid.into());
-            Some(Ok(*id))
-        });
-        accepted.await.unwrap_or_else(|| Err(errors::unknown_outcome()))
+    /// The order that a path names, as `ID` or `client:CLIENT_OID`.
+    pub async fn order(&self, name: &str) -> Result<Order, Failure> {
+        let mut order = self.without_broken_trades(self.resolve(name).await?).await?;
+        self.name(&mut order, name.strip_prefix(CLIENT_PREFIX));
+        Ok(order)
     }
 
-    pub async fn cancel(&self, id: u64) -> Result<(), Failure> {
-        let send = |session: &mut Session| match session.history.get(id).map(Order::is_done) {
-            None => Err(errors::order_not_found()),
-            Some(true) => Err(errors::already_done()),
-            Some(false) => {
-                session.cancel(id);
-                Ok(())
-            }
+    /// Waits for an order in flight. A live one never needs the database.
+    async fn resolve(&self, name: &str) -> Result<Order, Failure> {
+        let Some(client_oid) = name.strip_prefix(CLIENT_PREFIX) else {
+            let id = name.parse().map_err(|_| errors::order_not_found())?;
+            return match self.read(|session| Ok(session.history.get(id).cloned())).await? {
+                Some(order) => Ok(order),
+                None => self.stored_order(id).await,
+            };
         };
-        let ((), epoch) = self.account.when_ready(self.deadline, send).await?;
-        let canceled = self.await_ends(vec![id], &[], epoch).await?;
-        if canceled.is_empty() { Err(errors::already_done()) } else { Ok(()) }
+        let client_id = wire_client_id(client_oid);
+        let (found, epoch) = self.send(|session| Ok(session.find(&client_id))).await?;
+        match found {
+            Some(Found::InMemory(slot)) => {
+                let outcome = self.await_order(&slot, epoch).await.ok_or_else(errors::unknown_outcome)?;
+                outcome.map_err(|_rejected| errors::order_not_found())
+            }
+            Some(Found::Stored(id)) => self.stored_order(id).await,
+            None => self
+                .query_history(move |reader| reader.named_order(&client_id))
+                .await?
+                .ok_or_else(errors::order_not_found),
+        }
+    }
+
+    /// Cancels the order that a path names, and returns its id.
+    pub async fn cancel(&self, name: &str) -> Result<u64, Failure> {
+        let id = self.resolve(name).await?.id;
+        let cancel = |session: &mut Session| {
+            let live = session.history.watch(id).filter(|watch| watch.ended().is_none());
+            let watch = live.cloned().ok_or_else(errors::already_done)?;
+            session.cancel(id);
+            Ok(watch)
+        };
+        let (watch, epoch) = self.send(cancel).await?;
+        self.await_ends(vec![watch], epoch).await?.pop().ok_or_else(errors::already_done)
     }
 
     /// Cancels all orders, also those in flight, of one product or all. Returns the ids of those that did not fill.
     pub async fn cancel_all(&self, product: Option<&Product>) -> Result<Vec<u64>, Failure> {
         let symbol = product.map(|it| it.symbol);
-        let is_named = |order: &&Order| symbol.is_none() || order.product.as_ref().map(|it| it.symbol) == symbol;
-        let send = |session: &mut Session| {
-            let live = session.history.orders().filter(|order| !order.is_done());
-            let ids = Vec::from_iter(live.filter(is_named).map(|order| order.id));
-            ids.iter().for_each(|id| session.cancel(*id));
-            Ok((ids, session.cancel_entering(symbol)))
+        let cancel = |session: &mut Session| {
+            let history = &session.history;
+            let named = history.live_orders().filter(|order| symbol.is_none_or(|symbol| symbol == order.symbol));
+            let watches = Vec::from_iter(named.filter_map(|order| history.watch(order.id).cloned()));
+            for watch in &watches {
+                session.cancel(watch.id);
+            }
+            Ok((watches, session.cancel_entering(symbol)))
         };
-        let ((ids, entering), epoch) = self.account.when_ready(self.deadline, send).await?;
-        self.await_ends(ids, &entering, epoch).await
+        let ((mut watches, entering), epoch) = self.send(cancel).await?;
+        let are_answered = |_: &mut Session| entering.iter().all(|slot| slot.get().is_some()).then_some(());
+        self.account.response(self.deadline, epoch, are_answered).await.ok_or_else(errors::unknown_outcome)?;
+        watches.extend(entering.iter().filter_map(|slot| slot.get()?.clone().ok()));
+        self.await_ends(watches, epoch).await
     }
 
     /// Returns the ids of the orders that have not been filled completely.
-    async fn await_ends(&self, mut ids: Vec<u64>, entering: &[Slot<u64>], epoch: u64) -> Result<Vec<u64>, Failure> {
-        let are_answered = |_: &mut Session| entering.iter().all(|slot| slot.get().is_some()).then_some(());
-        self.account.response(self.deadline, epoch, are_answered).await.ok_or_else(errors::unknown_outcome)?;
-        ids.extend(entering.iter().filter_map(|slot| slot.get()?.as_ref().ok()));
-        let mut canceled = Vec::new();
-        let ended = self.account.response(self.deadline, epoch, |session| {
-            for id in ids.extract_if(.., |id| session.history.get(*id).is_none_or(Order::is_done)) {
-                canceled.extend(session.history.get(id).is_none_or(|order| order.unfilled() != 0).then_some(id));
-            }
-            ids.is_empty().then_some(())
-        });
-        ended.await.ok_or_else(errors::unknown_outcome)?;
-        Ok(canceled)
+    async fn await_ends(&self, watches: Vec<Watch>, epoch: u64) -> Result<Vec<u64>, Failure> {
+        let have_ended = |_: &mut Session| watches.iter().rev().all(|watch| watch.ended().is_some()).then_some(());
+        self.account.response(self.deadline, epoch, have_ended).await.ok_or_else(errors::unknown_outcome)?;
+        Ok(watches
+            .iter()
+            .filter_map(Watch::ended)
+            .filter(|order| order.unfilled() != 0)
+            .map(|order| order.id)
+            .collect())
     }
+}
+
+/// Charges rows to a key's rate limit, which can go into debt.
+fn charge(state: &mut State, rows: u32) {
+    state.requests.charge(rows / ROWS_PER_REQUEST, Now::read().monotonic_ns);
 }
 
 /// Checks that the venue and the feed agree on an instrument's scale, and that orders outlast this process.

@@ -90,8 +90,9 @@ impl Products {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Prices {
     pub best_bid: Option<i64>,
-    /// `None` if the feed has seen no trade since its last gap.
-    pub last_trade: Option<i64>,
+    pub best_ask: Option<i64>,
+    /// Its id and its price. `None` if the feed has seen no trade since its last gap.
+    pub last_trade: Option<(u64, i64)>,
 }
 
 #[derive(Debug)]
@@ -111,10 +112,6 @@ impl ProductCache {
         let market = Arc::new(Mutex::new(Market::default()));
         hub.lock().set_observer(market.clone(), Now::read());
         Self(market)
-    }
-
-    pub fn recent(&self) -> Arc<Products> {
-        self.current()
     }
 
     pub fn current(&self) -> Arc<Products> {
@@ -137,8 +134,9 @@ impl Observer for Mutex<Market> {
         let mut prices = HashMap::new();
         for product in changed.unwrap_or_default() {
             let best_bid = product.levels(hub.book(), Side::Buy).next().map(|level| level.price.0);
-            let last_trade = product.trades.last().map(|trade| trade.price);
-            prices.insert(product.definition.reference.stock, Prices { best_bid, last_trade });
+            let best_ask = product.levels(hub.book(), Side::Sell).next().map(|level| level.price.0);
+            let last_trade = product.trades.last().map(|trade| (trade.match_number, trade.price));
+            prices.insert(product.definition.reference.stock, Prices { best_bid, best_ask, last_trade });
         }
         // Products are built and dropped outside the lock, which orders take.
         let known = Arc::clone(&lock(self).products);

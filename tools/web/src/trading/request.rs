@@ -1,6 +1,8 @@
 //! Decodes a new order and a subscription, and converts the order to its instrument's units.
 
 use super::errors::{invalid_price, invalid_size};
+use super::products::Prices;
+use super::rows::{Order, OrderTerms, Requested, SELF_TRADE_MODES};
 use crate::request::echo;
 use crate::rest::{Failure, bad_request};
 use lockstep_record::{Amount, Price, Scale};
@@ -8,6 +10,7 @@ use lockstep_runtime::notation::Decimal;
 use lockstep_translator::terms::{Instructions, Terms, tif};
 use lockstep_wire::ouch::outbound::TradingTerms;
 use serde::{Deserialize, Deserializer};
+use serde_json::value::RawValue;
 use serde_json::{Map, Value};
 
 const CLIENT_OID_BYTES_MAX: usize = 64;
@@ -27,8 +30,8 @@ pub struct NewOrder {
     stop_price: Option<Text>,
     stop: Option<Stop>,
     time_in_force: Option<TimeInForce>,
-    #[serde(default)]
-    post_only: bool,
+    post_only: Option<bool>,
+    stp: Option<String>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Deserialize)]
@@ -61,14 +64,27 @@ enum TimeInForce {
     Fok,
 }
 
-/// A decimal in a JSON string. The parser would round a JSON number before it could be checked.
+/// A decimal in a JSON string or number. It is read from the source text, because the parser would round a number.
 #[derive(Clone, Copy, Debug)]
 struct Text(Decimal);
 
 impl<'de> Deserialize<'de> for Text {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        String::deserialize(from)?.parse().map(Self).map_err(serde::de::Error::custom)
+        let source = <&RawValue>::deserialize(from)?.get();
+        let invalid = || serde::de::Error::custom(format!("{} is not a decimal such as \"0.25\"", echo(source)));
+        parse_decimal(source.trim_matches('"')).map(Self).ok_or_else(invalid)
     }
+}
+
+/// Also reads an exponent, with which Python and JavaScript write small numbers.
+fn parse_decimal(text: &str) -> Option<Decimal> {
+    const EXPONENT_MAX: i8 = Amount::DECIMALS as i8;
+    let Some((mantissa, exponent)) = text.split_once(['e', 'E']) else { return text.parse().ok() };
+    let mantissa: Decimal = mantissa.parse().ok()?;
+    let places = i8::try_from(mantissa.places()).ok()?;
+    let exponent = exponent.parse::<i8>().ok()?.checked_sub(places)?;
+    let units: i64 = mantissa.to_units(-places).ok()?;
+    (-EXPONENT_MAX..=EXPONENT_MAX).contains(&exponent).then(|| Decimal::new(units.into(), exponent))
 }
 
 /// An order in its instrument's units.
@@ -80,6 +96,47 @@ pub struct Entry {
     /// 0 if only `funds` limits it.
     pub quantity: u32,
     pub instructions: Instructions,
+    pub requested: Requested,
+}
+
+impl Entry {
+    /// The venue has no sell for an amount of money. This sets the quantity to the whole lots that `funds` are worth at
+    /// `bid`, up to `size` and to `available`.
+    pub fn size_from_funds(&mut self, terms: &Terms, bid: i64, available: Option<Amount>) -> Result<(), Failure> {
+        let scale = self.scale;
+        let in_units = |amount: u128, exponent: i8| {
+            10u128.checked_pow(Amount::DECIMALS.saturating_add_signed(exponent.into())).map_or(0, |unit| amount / unit)
+        };
+        let funds = self.requested.funds.expect("it is a sell by funds");
+        let notional = in_units(funds, scale.price_exponent() + scale.quantity_exponent());
+        let mut units = notional.checked_div(bid.max(0).unsigned_abs().into()).unwrap_or(0);
+        units = units.min(available.map_or(u128::MAX, |it| in_units(it.0, scale.quantity_exponent())));
+        units = units.min(self.requested.size.map_or(u128::MAX, u128::from));
+        let units = (units - units % u128::from(terms.lot_size.max(1))).min(u64::MAX.into()) as u64;
+        self.quantity = quantity(Decimal::quantity(units, scale), terms)?;
+        Ok(())
+    }
+
+    /// Refuses a stop that the venue would trigger at once. ccxt states no direction, so such an order was probably
+    /// meant to take a profit. Without a last trade, the price at which the order would trade stands for it.
+    pub fn check_stop(&self, prices: Prices) -> Result<(), Failure> {
+        let Some(stop) = self.instructions.stop_price else { return Ok(()) };
+        let opposite = if self.is_buy { prices.best_ask } else { prices.best_bid };
+        let Some(market) = prices.last_trade.map(|(_, price)| price).or(opposite) else { return Ok(()) };
+        let (is_reached, side) = if self.is_buy { (market >= stop, "above") } else { (market <= stop, "below") };
+        if !is_reached {
+            return Ok(());
+        }
+        let [stop, market] = [stop, market].map(|units| Decimal::price(units, self.scale));
+        Err(invalid_price(format_args!(
+            "stop_price {stop} is already reached: it must be {side} the market price {market}. To take a profit, use \
+             a limit order"
+        )))
+    }
+}
+
+fn quantity(size: Decimal, terms: &Terms) -> Result<u32, Failure> {
+    terms.quantity(size, terms.quantity_max).map_err(|why| invalid_size(format_args!("size {why}")))
 }
 
 impl NewOrder {
@@ -105,10 +162,11 @@ impl NewOrder {
                 "`stop` needs `stop_price`, and must be entry for a buy and loss for a sell",
             ),
             (
-                !order.post_only || is_limit && !is_immediate,
+                order.post_only != Some(true) || is_limit && !is_immediate,
                 "a post-only order needs type limit, and cannot be IOC or FOK",
             ),
             ((1..=CLIENT_OID_BYTES_MAX).contains(&id_length), "`client_oid` must have 1 to 64 bytes"),
+            (order.stp.is_none() || order.self_trade().is_some(), "`stp` must be dc, co, cn or cb"),
         ];
         match checks.into_iter().find(|check| !check.0) {
             Some((_, why)) => Err(bad_request(why.to_owned())),
@@ -120,36 +178,50 @@ impl NewOrder {
         self.side == Side::Buy
     }
 
-    /// Whether the venue has no such order, so that [`Self::size_from_funds`] must precede [`Self::convert`].
+    /// Whether [`Entry::size_from_funds`] must follow [`Self::convert`].
     pub fn is_sell_by_funds(&self) -> bool {
         !self.is_buy() && self.funds.is_some()
-    }
-
-    /// Replaces `funds` by the whole lots that they are worth at `bid`, up to `size` and to `available`.
-    pub fn size_from_funds(&mut self, terms: &Terms, bid: i64, available: Option<Amount>) -> Result<(), Failure> {
-        let scale = terms.scale();
-        let in_units = |amount: Amount, exponent: i8| {
-            10u128
-                .checked_pow(Amount::DECIMALS.saturating_add_signed(exponent.into()))
-                .map_or(0, |unit| amount.0 / unit)
-        };
-        let funds = self.cash()?.unwrap_or(Amount(0));
-        let notional = in_units(funds, scale.price_exponent() + scale.quantity_exponent());
-        let mut units = notional.checked_div(bid.max(0).unsigned_abs().into()).unwrap_or(0);
-        units = units.min(available.map_or(u128::MAX, |it| in_units(it, scale.quantity_exponent())));
-        units = units.min(self.quantity(terms)?.map_or(u128::MAX, u128::from));
-        let size =
-            Decimal::quantity((units - units % u128::from(terms.lot_size.max(1))).min(u64::MAX.into()) as u64, scale);
-        self.size = Some(Text(size));
-        self.funds = None;
-        Ok(())
     }
 
     pub fn convert(&self, terms: &Terms) -> Result<Entry, Failure> {
         let price = |name: &str, value: Option<Text>| {
             value.map(|it| terms.price(it.0).map_err(|why| invalid_price(format_args!("{name} {why}")))).transpose()
         };
-        let quantity = self.quantity(terms)?.unwrap_or(0);
+        let size = self.size.map(|it| quantity(it.0, terms)).transpose()?;
+        let requested = Requested { size, funds: self.cash()?.map(|amount| amount.0) };
+        let instructions =
+            self.instructions(price("price", self.price)?, price("stop_price", self.stop_price)?, requested);
+        let quantity = size.unwrap_or(0);
+        Ok(Entry {
+            symbol: terms.symbol,
+            scale: terms.scale(),
+            is_buy: self.is_buy(),
+            quantity,
+            instructions,
+            requested,
+        })
+    }
+
+    /// Whether `order`, which has this request's `client_oid` and product, has all its other terms too. It needs only
+    /// the order's scale, because a retry must succeed even if the tick size has changed since.
+    pub fn repeats(&self, order: &Order, scale: Scale) -> bool {
+        let [price, stop_price] = [self.price, self.stop_price].map(|it| it.map(|it| it.0.to_price(scale)).transpose());
+        let size = self.size.map(|it| it.0.to_quantity(scale)).transpose();
+        let (Ok(price), Ok(stop_price), Ok(size), Ok(funds)) = (price, stop_price, size, self.cash()) else {
+            return false;
+        };
+        let requested = Requested { size, funds: funds.map(|amount| amount.0) };
+        let terms = OrderTerms::new(self.is_buy(), &self.instructions(price, stop_price, requested));
+        let has_quantity = match order.requested {
+            Some(original) => original == requested,
+            // The stream has only the quantity that the funds were worth.
+            None if funds.is_some() => size.is_none_or(|size| size >= order.quantity),
+            None => size == Some(order.quantity),
+        };
+        terms == order.terms && has_quantity
+    }
+
+    fn instructions(&self, price: Option<i64>, stop_price: Option<i64>, requested: Requested) -> Instructions {
         let time_in_force = match self.time_in_force {
             Some(TimeInForce::Fok) => tif::FOK,
             Some(TimeInForce::Ioc) => tif::IOC,
@@ -157,29 +229,22 @@ impl NewOrder {
             _ if self.r#type == Type::Market && self.stop_price.is_none() => tif::IOC,
             _ => tif::GTC,
         };
-        let instructions = Instructions {
-            price: price("price", self.price)?,
-            stop_price: price("stop_price", self.stop_price)?,
+        Instructions {
+            price,
+            stop_price,
             time_in_force,
             expire_ns: None,
             max_floor: 0,
-            min_quantity: if time_in_force == tif::FOK { quantity } else { 0 },
-            is_post_only: self.post_only,
-            cash: self.cash()?.map(|amount| amount.0),
-            self_trade: None,
-        };
-        Ok(Entry { symbol: terms.symbol, scale: terms.scale(), is_buy: self.is_buy(), quantity, instructions })
+            min_quantity: if time_in_force == tif::FOK { requested.size.unwrap_or(0) } else { 0 },
+            is_post_only: self.post_only == Some(true),
+            cash: if self.is_buy() { requested.funds } else { None },
+            self_trade: self.self_trade(),
+        }
     }
 
-    /// Whether an order with these values can be this request's, which has the same `client_oid`.
-    pub fn repeats(&self, is_buy: bool, price: Option<Decimal>, size: Decimal) -> bool {
-        let has_size = self.funds.is_some() || self.size.is_some_and(|own| own.0 == size);
-        self.is_buy() == is_buy && self.price.map(|own| own.0) == price && has_size
-    }
-
-    fn quantity(&self, terms: &Terms) -> Result<Option<u32>, Failure> {
-        let units = self.size.map(|it| terms.quantity(it.0, terms.quantity_max)).transpose();
-        units.map_err(|why| invalid_size(format_args!("size {why}")))
+    fn self_trade(&self) -> Option<u8> {
+        let mode = SELF_TRADE_MODES.iter().find(|(name, _)| Some(*name) == self.stp.as_deref());
+        mode.map(|(_, letter)| *letter)
     }
 
     fn cash(&self) -> Result<Option<Amount>, Failure> {
@@ -231,7 +296,7 @@ impl UserRequest {
 pub fn fuzz_request(bytes: &[u8]) {
     let _ = UserRequest::parse(bytes).map(|request| request.text("timestamp"));
     for scale in [[2, -5i8 as u8], [12, -9i8 as u8], [0, 9]] {
-        let Ok(mut order) = NewOrder::parse(bytes) else { return };
+        let Ok(order) = NewOrder::parse(bytes) else { return };
         let values = TradingTerms {
             timestamp: 0,
             symbol: *b"BTC-USD ",
@@ -244,12 +309,12 @@ pub fn fuzz_request(bytes: &[u8]) {
             cancel_on_disconnect: b'N',
         };
         let terms = Terms::new(values, 0).expect("a valid scale");
-        if order.is_sell_by_funds() && order.size_from_funds(&terms, 5, Some(Amount::MAX)).is_err() {
-            continue;
-        }
-        if let Ok(entry) = order.convert(&terms) {
-            let price = entry.instructions.price.map(|units| Decimal::price(units, terms.scale()));
-            assert!(order.repeats(entry.is_buy, price, Decimal::quantity(entry.quantity, terms.scale())));
+        let Ok(mut entry) = order.convert(&terms) else { continue };
+        let price = entry.instructions.price.map(|units| Decimal::price(units, entry.scale));
+        assert_eq!(price, order.price.map(|it| it.0));
+        assert!(order.size.is_none_or(|it| it.0 == Decimal::quantity(entry.quantity, entry.scale)));
+        if order.is_sell_by_funds() && entry.size_from_funds(&terms, 5, Some(Amount::MAX)).is_ok() {
+            assert!(entry.requested.size.is_none_or(|size| entry.quantity <= size));
         }
     }
 }

@@ -8,15 +8,17 @@ use super::link::{Link, Venue};
 use super::metrics::Metrics;
 use super::products::{Product, ProductCache};
 use super::session::Session;
+use super::store::{Settings, Store};
 use super::subscribers::Subscribers;
 use crate::hub::SharedHub;
 use crate::limits::Now;
 use crate::outbox::Memory;
 use crate::rest::Failure;
 use lockstep_runtime::address_list::AddressList;
-use lockstep_runtime::event_log::Bucket;
+use lockstep_service::throttle::Budget;
 use lockstep_translator::login::{Gateways, Principal};
 use std::collections::HashMap;
+use std::io;
 use std::net::SocketAddr;
 use std::sync::atomic::AtomicU32;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -28,7 +30,6 @@ type Accounts = Option<HashMap<Vec<u8>, Arc<Account>>>;
 
 pub struct Service {
     pub config: Config,
-    pub hub: SharedHub,
     pub memory: Memory,
     pub metrics: Metrics,
     /// The REST requests that have been admitted, and have no response yet.
@@ -41,23 +42,33 @@ pub struct Service {
 }
 
 impl Service {
-    pub fn new(config: Config, key: MasterKeys, gateways: AddressList, hub: &SharedHub) -> Self {
+    pub fn new(
+        config: Config,
+        key: MasterKeys,
+        gateways: AddressList,
+        hub: &SharedHub,
+        history: Settings,
+    ) -> io::Result<Self> {
         let memory = hub.lock().memory();
         let metrics = Metrics::default();
         for fingerprint in key.fingerprints() {
             metrics.master_keys.get_or_create(&[("fingerprint", fingerprint)]).set(1);
         }
-        Self {
-            venue: Venue { gateways: Gateways::new(gateways, config.proxy_source), products: ProductCache::new(hub) },
+        let store = Store::start(history, metrics.history.clone())?;
+        Ok(Self {
+            venue: Venue {
+                gateways: Gateways::new(gateways, config.proxy_source),
+                products: ProductCache::new(hub),
+                store,
+            },
             config,
-            hub: hub.clone(),
             memory,
             metrics,
             requests: AtomicU32::new(0),
             runtime: Handle::current(),
             key,
             accounts: Mutex::new(Some(HashMap::new())),
-        }
+        })
     }
 
     /// Checks the signature over `parts`, which begin with the method, and the key's rate limit and permission. Returns
@@ -87,7 +98,7 @@ impl Service {
             }
             let session = Session::new(Subscribers::new(self.memory.clone()));
             let account =
-                Arc::new(Account::new(session, client, Bucket::new(2 * rate, 1_000_000_000 / u64::from(rate))));
+                Arc::new(Account::new(session, client, Budget::new(2 * rate, 1_000_000_000 / u64::from(rate))));
             self.runtime.spawn(Arc::clone(self).serve(name.clone(), Arc::clone(&account)));
             accounts.insert(name.clone(), account);
             self.metrics.keys.inc();
@@ -99,8 +110,11 @@ impl Service {
         let mut state = account.lock();
         state.client = client;
         state.last_request = Instant::now();
-        let admitted = state.requests.take(now.monotonic_ns);
-        admitted.ok_or_else(|| errors::rate_limited(format_args!("a key may send {rate} requests a second")))?;
+        if !state.requests.try_take(now.monotonic_ns) {
+            return Err(errors::rate_limited(format_args!(
+                "a key may send {rate} requests a second, and a long list counts as several"
+            )));
+        }
         if key.kind == KeyKind::ReadOnly && !parts[0].starts_with(b"GET") {
             return Err(errors::read_only());
         }
@@ -121,14 +135,18 @@ impl Service {
     }
 
     pub fn product(&self, id: &str) -> Result<Arc<Product>, Failure> {
-        if let Some(product) = self.venue.products.recent().find(id) {
-            return Ok(Arc::clone(product));
-        }
         let products = self.venue.products.current();
         if products.revision == 0 {
             return Err(errors::never_live());
         }
         products.find(id).cloned().ok_or_else(errors::product_not_found)
+    }
+
+    /// The metrics, in the text format of Prometheus.
+    pub fn scrape(&self) -> String {
+        // The database's thread cannot report that it hangs.
+        self.metrics.history.available.set(self.venue.store.is_available().into());
+        self.metrics.encode()
     }
 
     /// Admits no further request or login, and closes the WebSockets. Requests that have been sent get their responses.
@@ -137,6 +155,7 @@ impl Service {
         for account in accounts.into_iter().flat_map(HashMap::into_values) {
             account.update(|state| {
                 state.is_closed = true;
+                state.save();
                 state.session.subscribers.close();
             });
         }

@@ -1,21 +1,22 @@
 //! One key's OUCH session, without I/O: it takes requests and the venue's messages, and produces bytes to send.
 //!
 //! ```text
-//! Down ──login──▶ CatchingUp ──restatement begins──▶ Restating ──it ends──▶ Ready
-//!  ▲──────────────────────────── the connection ends ─────────────────────────┘
+//! Down ──login──▶ CatchingUp ──restatement begins──▶ Restating ──it ends──▶ Ready ──▶ Leaving
+//!  ▲──────────────────────────── the connection ends ─────────────────────────┴──────────┘
 //! ```
 //! Requests in flight when a connection ends are never sent again: another process may have taken their retry.
 
 use super::errors;
-use super::history::{Change, History, UserRef};
+use super::history::{Change, Gap, History, Position, Resumption, Watch, is_start_of_day};
 use super::products::Products;
 use super::request::Entry;
+use super::rows::{ClientId, OrderTerms, Requested, UserRef};
 use super::subscribers::Subscribers;
 use crate::rest::Failure;
 use lockstep_client::request::{
     encode_balances_query, encode_channel_query, encode_open_orders_query, push_id_and_scale, user_ref_after,
 };
-use lockstep_record::event::{RejectReason, SystemEventCode};
+use lockstep_record::event::RejectReason;
 use lockstep_translator::long_client_id;
 use lockstep_translator::terms::{encode_query, push};
 use lockstep_wire::ouch::inbound::{CancelOrder, EnterOrder};
@@ -25,8 +26,7 @@ use lockstep_wire::soup::{FRAME_HEADER_LENGTH, encode_unsequenced};
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, OnceLock};
 
-/// The most messages of a trading session from which a history is built.
-pub const REPLAY_MAX: u64 = 100_000;
+const MESSAGES_MISSING: &str = "messages are missing: fetch your orders and fills, and subscribe again";
 /// Each query is journaled, and bots poll. A transfer causes no message, so it shows after this time at the latest.
 const BALANCES_AGE_NS_MAX: u64 = 1_000_000_000;
 
@@ -50,28 +50,33 @@ pub enum Phase {
     },
     Restating,
     Ready,
+    /// It takes no new request, and the connection ends when all earlier ones have their responses.
+    Leaving,
 }
 
-/// The next message of a stream.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Position {
-    pub session_id: u32,
-    pub session_name: [u8; 10],
-    pub number: u64,
+/// The order that has a `client_oid`.
+pub enum Found {
+    /// It is in flight, live, or has just ended.
+    InMemory(Slot<Watch>),
+    /// It has ended, and only the database has more than this id.
+    Stored(u64),
 }
 
 /// An order that has been sent, and has no response yet.
 struct Entering {
     number: u32,
     symbol: [u8; 8],
-    client_oid: Option<([u8; 14], Box<str>)>,
-    /// Gets the order's id.
-    slot: Slot<u64>,
+    client_oid: Option<(ClientId, Box<str>)>,
+    terms: OrderTerms,
+    requested: Requested,
+    slot: Slot<Watch>,
 }
 
 enum Query {
     Terms(Slot<TradingTerms>),
     Balances(Slot<Arc<[Balance]>>, Vec<Balance>),
+    /// The last request of a connection.
+    Last,
 }
 
 #[derive(Default)]
@@ -79,14 +84,16 @@ pub struct Session {
     pub phase: Phase,
     /// Counts the connections that have ended.
     pub epoch: u64,
-    pub position: Option<Position>,
     pub history: History,
     pub subscribers: Subscribers,
     /// SoupBinTCP packets to send.
     pub output: Vec<u8>,
-    /// From this message on, the open orders must be restated. That keeps their terms in the part of the stream that
-    /// the next process reads, however old they are.
-    restate_at: u64,
+    /// The gap that the last login has found, until it is reported.
+    pub new_gap: Option<Gap>,
+    /// The open orders are restated each day. That keeps their terms in the days from which a history can be rebuilt.
+    is_restatement_due: bool,
+    /// By symbol: the id and price of this connection's last trade, which the market data may not have yet.
+    last_trades: HashMap<[u8; 8], (u64, i64)>,
     next_number: u32,
     entering: VecDeque<Entering>,
     queries: VecDeque<Query>,
@@ -102,16 +109,20 @@ impl Session {
         Self { subscribers, ..Self::default() }
     }
 
-    /// Drops the history, because the stream does not continue it.
-    pub fn restart(&mut self, reason: &str) {
-        self.history = History::default();
-        self.subscribers.interrupt(reason);
+    /// Continues with another history than the one that the subscribers have followed.
+    pub fn restart(&mut self, history: History) {
+        assert!(self.phase != Phase::Ready, "a history is complete only after a login");
+        self.history = history;
+        self.subscribers.interrupt(MESSAGES_MISSING);
     }
 
-    /// The stream continues at `position`. The messages before `live_from` precede the login. `marker` is a random
-    /// channel other than 0.
-    pub fn handle_login(&mut self, position: Position, live_from: u64, marker: u8) {
-        self.position = Some(position);
+    pub fn skip_to(&mut self, resumption: &Resumption) {
+        self.history.skip_to(resumption);
+        self.subscribers.interrupt(MESSAGES_MISSING);
+    }
+
+    /// The messages before `live_from` precede the login. `marker` is a random channel other than 0.
+    pub fn handle_login(&mut self, live_from: u64, marker: u8) {
         self.phase = Phase::CatchingUp { live_from, marker: Some(marker), must_ask: false };
         self.send(|bytes| encode_channel_query(marker, bytes));
         self.send(encode_open_orders_query);
@@ -124,7 +135,17 @@ impl Session {
         self.entering.clear();
         self.queries.clear();
         self.terms.clear();
+        self.last_trades.clear();
         self.balances = None;
+    }
+
+    /// Ends the connection without leaving a request in doubt. The venue responds in order.
+    pub fn leave(&mut self) {
+        if self.phase == Phase::Ready {
+            self.phase = Phase::Leaving;
+            self.queries.push_back(Query::Last);
+            self.send(|bytes| encode_query(None, false, bytes));
+        }
     }
 
     /// Call it about once a second.
@@ -133,44 +154,33 @@ impl Session {
             *must_ask = false;
             self.send(encode_open_orders_query);
         }
-        let is_due = self.position.is_some_and(|it| it.number >= self.restate_at);
-        if self.phase == Phase::Ready && is_due && self.history.live_count() != 0 {
+        if self.phase == Phase::Ready && self.is_restatement_due && self.history.live_count() != 0 {
             self.send(encode_open_orders_query);
         }
     }
 
-    /// Takes a message of the current connection's stream.
-    pub fn handle_message(&mut self, number: u64, payload: &[u8], products: &Products) {
-        if let Some(position) = &mut self.position {
-            position.number = number + 1;
-        }
-        // A later release may send messages that this one does not know.
-        let Ok(message) = Outbound::parse(payload) else { return };
-        self.history.handle(&message, payload, products, &mut self.changes);
+    /// Takes the stream's next message. Before a login, that is one of an earlier trading session.
+    pub fn handle_message(&mut self, position: Position, payload: &[u8], products: &Products) {
+        let Some(message) = self.history.handle(position, payload, products, &mut self.changes) else { return };
         match &mut self.phase {
+            Phase::Down | Phase::Refused(_) => {}
             Phase::CatchingUp { live_from, marker: marker @ Some(_), .. } => {
-                let is_response = number >= *live_from && matches!(message, Outbound::AccountQueryResponse(_));
+                let is_response = position.number >= *live_from && matches!(message, Outbound::AccountQueryResponse(_));
                 marker.take_if(|channel| is_response && *channel == message.appendage().user_ref_idx());
             }
             _ => self.handle_response(&message),
         }
-        self.publish();
-    }
-
-    /// Takes a message from the end of an earlier trading session.
-    pub fn handle_earlier_message(&mut self, payload: &[u8], products: &Products) {
-        if let Ok(message) = Outbound::parse(payload) {
-            self.history.handle(&message, payload, products, &mut self.changes);
-            self.publish();
-        }
-    }
-
-    fn publish(&mut self) {
         for change in self.changes.drain(..) {
             self.balances = None;
-            self.subscribers.publish(change, &self.history);
+            match &change {
+                Change::Filled(fill) if self.phase == Phase::Ready => {
+                    self.last_trades.insert(fill.product.symbol, (fill.trade_id, fill.price));
+                }
+                Change::Broken { .. } => self.last_trades.clear(),
+                _ => {}
+            }
+            self.subscribers.publish(&change, &self.history);
         }
-        self.history.trim();
     }
 
     fn handle_response(&mut self, message: &Outbound<'_>) {
@@ -189,9 +199,9 @@ impl Session {
             }
             (Outbound::Balance(it), Some(Query::Balances(_, balances))) => balances.push(it.values()),
             (Outbound::AccountQueryResponse(it), _) => self.handle_query_response(it),
-            (Outbound::SystemEvent(it), _) if it.code() == SystemEventCode::StartOfDay as u8 => {
+            _ if is_start_of_day(message) => {
                 self.terms.clear();
-                self.restate_at = 0;
+                self.is_restatement_due = true;
             }
             _ => {}
         }
@@ -200,17 +210,21 @@ impl Session {
     fn acknowledge(&mut self, number: u32, result: Result<u64, Failure>) {
         let index = self.entering.iter().position(|it| it.number == number);
         let Some(entering) = index.and_then(|index| self.entering.remove(index)) else { return };
-        if let Some(order) = result.as_ref().ok().and_then(|id| self.history.get_mut(*id)) {
+        let result = result.map(|id| {
+            let order = self.history.live_mut(id).expect("it has just been accepted");
             order.client_oid = entering.client_oid.map(|(_, text)| text);
-        }
+            order.terms = entering.terms;
+            order.requested = Some(entering.requested);
+            self.history.watch(id).expect("it is live").clone()
+        });
         let _ = entering.slot.set(result);
     }
 
     fn handle_query_response(&mut self, response: &AccountQueryResponseView<'_>) {
         let options = response.appendage();
         let mark = options.value::<u8>(OptionTag::OPEN_ORDERS);
-        if let (Some(b'B' | b'E'), Some(position)) = (mark, self.position) {
-            self.restate_at = position.number + REPLAY_MAX / 2;
+        if mark == Some(b'B') {
+            self.is_restatement_due = false;
         }
         match (&mut self.phase, mark) {
             (Phase::CatchingUp { must_ask, .. }, Some(b'L')) => *must_ask = true,
@@ -221,16 +235,20 @@ impl Session {
             }
             (Phase::Restating, Some(b'E')) => {
                 self.phase = Phase::Ready;
-                self.history.end_restatement(&mut self.changes);
-                self.publish();
+                let live_count = self.history.live_count();
+                self.new_gap = self.history.end_restatement();
+                if self.history.live_count() != live_count {
+                    self.subscribers.interrupt(MESSAGES_MISSING);
+                }
                 self.subscribers.confirm(&self.history);
             }
-            (Phase::Ready, None) => match self.queries.pop_front() {
+            (Phase::Ready | Phase::Leaving, None) => match self.queries.pop_front() {
                 Some(Query::Terms(slot)) => drop(slot.set(Err(errors::product_not_found()))),
                 Some(Query::Balances(slot, _)) if options.value::<u8>(OptionTag::BALANCES) == Some(b'L') => {
                     let _ = slot.set(Err(errors::rate_limited("the venue limits queries of balances")));
                 }
                 Some(Query::Balances(slot, balances)) => drop(slot.set(Ok(balances.into()))),
+                Some(Query::Last) => self.phase = Phase::Down,
                 None => {}
             },
             _ => {}
@@ -249,10 +267,19 @@ impl Session {
 /// The requests, which need the phase `Ready`.
 impl Session {
     /// The order that has this ClOrdID: accepted, or still in flight.
-    pub fn find(&self, client_id: &[u8; 14]) -> Option<Slot<u64>> {
-        let accepted = self.history.find(client_id).map(|id| Arc::new(OnceLock::from(Ok(id))));
+    pub fn find(&self, client_id: &ClientId) -> Option<Found> {
+        if let Some(id) = self.history.find(client_id) {
+            return Some(match self.history.watch(id) {
+                Some(watch) => Found::InMemory(Arc::new(OnceLock::from(Ok(watch.clone())))),
+                None => Found::Stored(id),
+            });
+        }
         let has_id = |it: &&Entering| it.client_oid.as_ref().is_some_and(|(own, _)| own == client_id);
-        accepted.or_else(|| self.entering.iter().find(has_id).map(|it| Arc::clone(&it.slot)))
+        self.entering.iter().find(has_id).map(|it| Found::InMemory(Arc::clone(&it.slot)))
+    }
+
+    pub fn last_trade(&self, symbol: [u8; 8]) -> Option<(u64, i64)> {
+        self.last_trades.get(&symbol).copied()
     }
 
     /// The orders that are live or in flight.
@@ -260,12 +287,12 @@ impl Session {
         self.history.live_count() + self.entering.len()
     }
 
-    /// Sends an order, unless one has this `client_oid` already. Returns the slot of either.
-    pub fn enter(&mut self, entry: &Entry, client_oid: Option<&str>) -> Slot<u64> {
+    /// Sends an order, unless one has this `client_oid` already. Returns either.
+    pub fn enter(&mut self, entry: &Entry, client_oid: Option<&str>) -> Found {
         assert!(self.phase == Phase::Ready, "the history is complete");
         let client_oid = client_oid.map(|text| (lockstep_translator::wire_client_id(text), Box::from(text)));
-        if let Some(slot) = client_oid.as_ref().and_then(|(client_id, _)| self.find(client_id)) {
-            return slot;
+        if let Some(found) = client_oid.as_ref().and_then(|(client_id, _)| self.find(client_id)) {
+            return found;
         }
         while self.history.is_live(UserRef { channel: 0, number: self.next_number }) {
             self.next_number = user_ref_after(self.next_number);
@@ -290,21 +317,26 @@ impl Session {
         push_id_and_scale(&mut options, &long_id.unwrap_or_default(), Some(entry.scale));
         self.send(|bytes| order.encode(options.appendage(), bytes));
         let slot = Slot::default();
-        self.entering.push_back(Entering { number, symbol: entry.symbol, client_oid, slot: Arc::clone(&slot) });
-        slot
+        self.entering.push_back(Entering {
+            number,
+            symbol: entry.symbol,
+            client_oid,
+            terms: OrderTerms::new(entry.is_buy, &entry.instructions),
+            requested: entry.requested,
+            slot: Arc::clone(&slot),
+        });
+        Found::InMemory(slot)
     }
 
     /// Sends the cancel of a live order, once for each connection.
     pub fn cancel(&mut self, id: u64) {
-        if let Some(order) = self.history.get_mut(id).filter(|order| !order.is_done() && !order.is_canceling) {
-            order.is_canceling = true;
-            let user_ref = order.user_ref;
+        if let Some(user_ref) = self.history.begin_cancel(id) {
             self.send_cancel(user_ref);
         }
     }
 
     /// Cancels the orders that are in flight, in one instrument or all. Returns their slots.
-    pub fn cancel_entering(&mut self, symbol: Option<[u8; 8]>) -> Vec<Slot<u64>> {
+    pub fn cancel_entering(&mut self, symbol: Option<[u8; 8]>) -> Vec<Slot<Watch>> {
         let entering = self.entering.iter().filter(|it| symbol.is_none_or(|symbol| symbol == it.symbol));
         let (numbers, slots): (Vec<_>, Vec<_>) = entering.map(|it| (it.number, Arc::clone(&it.slot))).unzip();
         numbers.into_iter().for_each(|number| self.send_cancel(UserRef { channel: 0, number }));

@@ -2,7 +2,8 @@
 //!
 //! **Invariant:** on an open connection no message of a subscription is missing.
 
-use super::history::{Change, History, Order};
+use super::history::{Change, History};
+use super::rows::Order;
 use crate::definition::Time;
 use crate::limits::Now;
 use crate::messages::{Response, side};
@@ -71,21 +72,23 @@ impl Subscribers {
                 &json!({"type": "subscriptions", "channels": [{"name": "user", "product_ids": requested}]}),
             );
             let is_new = |id: &String| requested.contains(id) && !subscriber.products.contains(id);
-            for order in
-                history.orders().filter(|it| !it.is_done() && it.product.as_ref().is_some_and(|it| is_new(&it.id)))
-            {
+            for order in history.live_orders().filter(|it| it.product.as_ref().is_some_and(|it| is_new(&it.id))) {
                 self.sequence += 1;
-                send(outbox, &self.memory, &message(Change::Received(order.id), order, history, self.sequence));
+                send(outbox, &self.memory, &message(&Change::Received(order.id), Some(order), history, self.sequence));
             }
             subscriber.products = requested;
         }
     }
 
-    pub fn publish(&mut self, change: Change, history: &History) {
-        let (Change::Received(id) | Change::Filled(id) | Change::Reduced(id) | Change::Done(id)) = change;
-        let Some(order) = history.get(id) else { return };
-        let follows =
-            |it: &&Subscriber| order.product.as_ref().is_some_and(|product| it.products.contains(&product.id));
+    pub fn publish(&mut self, change: &Change, history: &History) {
+        if self.list.is_empty() {
+            return;
+        }
+        let order = change.order_id().map(|id| history.get(id).expect("an order that has just changed is in memory"));
+        let follows = |it: &&Subscriber| match order {
+            Some(order) => order.product_id().is_some_and(|id| it.products.contains(id)),
+            None => !it.products.is_empty(),
+        };
         let mut text = None;
         for subscriber in self.list.iter().filter(follows) {
             let text = text.get_or_insert_with(|| {
@@ -127,26 +130,37 @@ pub fn send(outbox: &Outbox, memory: &Memory, message: &impl Serialize) {
     outbox.push(&memory.serialise(message), Now::read().monotonic_ns);
 }
 
-/// The order must have a product.
-fn message(change: Change, order: &Order, history: &History, sequence: u64) -> Value {
+/// An order must have a product. Only a broken trade can lack its order.
+fn message(change: &Change, order: Option<&Order>, history: &History, sequence: u64) -> Value {
+    let mut time_ns = history.progress.time_ns;
+    if let Change::Broken { trade_id, order_id } = change {
+        return json!({
+            "type": "broken_match",
+            "trade_id": trade_id,
+            "order_id": order_id.map(|id| id.to_string()),
+            "product_id": order.and_then(Order::product_id),
+            "time": Time(time_ns),
+            "sequence": sequence,
+        });
+    }
+    let order = order.expect("every other change has an order");
     let product = order.product.as_ref().expect("only orders of a product are published");
     let id = order.id.to_string();
-    let mut time_ns = history.time_ns;
-    let mut is_buy = order.is_buy;
-    let mut message = match (change, history.fills.back()) {
-        (Change::Received(_), _) => {
+    let mut is_buy = order.terms.is_buy;
+    let mut message = match change {
+        Change::Received(_) => {
             time_ns = order.created_ns;
             json!({
                 "type": "received",
                 "order_id": id,
                 "client_oid": order.client_oid,
                 "order_type": order.type_name(),
-                "price": order.instructions.price.map(|units| product.price(units)),
+                "price": order.price.map(|units| product.price(units)),
                 "size": product.size(order.quantity),
                 "remaining_size": product.size(order.open),
             })
         }
-        (Change::Filled(_), Some(fill)) => {
+        Change::Filled(fill) => {
             // `side` is the maker's. Without both order ids, ccxt reverses it.
             is_buy ^= fill.is_taker;
             let [own, other] = if fill.is_taker { ["taker", "maker"] } else { ["maker", "taker"] };
@@ -157,12 +171,17 @@ fn message(change: Change, order: &Order, history: &History, sequence: u64) -> V
                 "size": product.size(fill.quantity),
                 format!("{own}_order_id"): id,
                 format!("{other}_order_id"): "0",
-                format!("{own}_fee_rate"): product.fee_rate(fill.is_taker),
+                format!("{own}_fee_rate"): fill.fee_rate(),
             })
         }
-        (Change::Done(_), _) => {
-            json!({"type": "done", "order_id": id, "reason": order.done_reason(), "remaining_size": product.size(order.unfilled())})
-        }
+        // ccxt calculates the filled quantity from both sizes, and that of a buy by `funds` was only an estimate.
+        Change::Done(_) => json!({
+            "type": "done",
+            "order_id": id,
+            "reason": order.done_reason(),
+            "size": product.size(order.quantity),
+            "remaining_size": product.size(order.unfilled()),
+        }),
         _ => json!({"type": "change", "order_id": id, "new_size": product.size(order.open)}),
     };
     message["product_id"] = json!(product.id);

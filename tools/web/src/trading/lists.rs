@@ -1,0 +1,181 @@
+//! `GET /orders` and `GET /fills`: their parameters, pages and cursors.
+
+use super::errors;
+use super::operations::Operation;
+use super::paging::{Cut, List};
+use super::rows::{Fill, Order};
+use super::signed::Signed;
+use super::store::{Page, Row, Statuses};
+use crate::request::echo;
+use crate::rest::{Failure, Json, bad_request};
+use axum::extract::Query;
+use axum::extract::rejection::QueryRejection;
+use axum::http::HeaderValue;
+use axum::response::{IntoResponse, Response};
+use std::convert::Infallible;
+use std::ops::RangeInclusive;
+
+/// As at Coinbase.
+const LIMIT_MAX: usize = 1_000;
+const SECOND_NS: u64 = 1_000_000_000;
+
+pub type Parameters = Result<Query<Vec<(String, String)>>, QueryRejection>;
+
+#[derive(Debug)]
+pub struct Filter {
+    pub page: Page,
+    has_limit: bool,
+    /// `None` if only statuses are requested that no order has.
+    pub statuses: Option<Statuses>,
+    order_id: Option<u64>,
+}
+
+/// A page as JSON, with the cursors of its newest and oldest row, and the time of that.
+struct Listed {
+    body: Json,
+    ends: Option<(u64, u64, u64)>,
+}
+
+pub async fn orders(parameters: Parameters, Signed { operation, .. }: Signed) -> Result<Response, Failure> {
+    let mut filter = Filter::parse(&parameters?.0)?;
+    check_product(&mut filter.page, &operation).await?;
+    let Some(statuses) = filter.statuses else {
+        operation.read(|_| Ok(())).await?;
+        return Ok(Listed::orders(&[])?.body.into_response());
+    };
+    // Clients that do not page expect all open orders.
+    if !filter.has_limit && statuses != Statuses::Done {
+        filter.page.limit += operation.read(|session| Ok(session.history.live_count())).await?;
+    }
+    let list = List::Orders(statuses);
+    let page = operation.account.lock().cuts.continued(list, filter.page.clone());
+    let from_memory = if statuses == Statuses::Open { open_orders(&page, &operation).await? } else { None };
+    let listed = match from_memory {
+        Some(orders) => Listed::orders(&orders)?,
+        None => operation.query_history(move |reader| Ok(Listed::orders(&reader.orders(&page, statuses)?))).await??,
+    };
+    Ok(listed.respond(list, filter.page, &operation))
+}
+
+pub async fn fills(parameters: Parameters, Signed { operation, .. }: Signed) -> Result<Response, Failure> {
+    let mut filter = Filter::parse(&parameters?.0)?;
+    check_product(&mut filter.page, &operation).await?;
+    let order_id = filter.order_id;
+    let list = List::Fills(order_id);
+    let page = operation.account.lock().cuts.continued(list, filter.page.clone());
+    let listed = operation.query_history(move |reader| Ok(Listed::fills(&reader.fills(&page, order_id)?))).await?;
+    Ok(listed.respond(list, filter.page, &operation))
+}
+
+/// `None` if only the database has an order's totals.
+async fn open_orders(page: &Page, operation: &Operation) -> Result<Option<Vec<Order>>, Failure> {
+    let orders = operation.read(|session| {
+        let live = session.history.live_orders().map(Ok::<_, Infallible>);
+        let Ok(orders) = page.take(live, |_: &Order| true);
+        Ok(Vec::from_iter(orders.into_iter().cloned()))
+    });
+    let orders = orders.await?;
+    operation.charge(orders.len() as u32);
+    Ok(if orders.iter().any(|order| order.has_broken_trade) { None } else { Some(orders) })
+}
+
+/// Replaces `BASE/QUOTE` by the product's id. A deleted product is valid for a key that has rows of it.
+async fn check_product(page: &mut Page, operation: &Operation) -> Result<(), Failure> {
+    let Some(id) = page.product_id.clone() else { return Ok(()) };
+    match operation.service.product(&id) {
+        Ok(product) => page.product_id = Some(product.id.clone()),
+        Err(why) => {
+            if !operation.query_history(move |reader| reader.has_product(&id)).await? {
+                return Err(why);
+            }
+        }
+    }
+    Ok(())
+}
+
+impl Filter {
+    /// Ignores empty values, and parameters that Coinbase does not define either, such as a cache buster.
+    pub fn parse(parameters: &[(String, String)]) -> Result<Self, Failure> {
+        let page = Page { product_id: None, times_ns: 0..=u64::MAX, after: None, before: None, limit: LIMIT_MAX };
+        let mut this = Self { page, has_limit: false, statuses: None, order_id: None };
+        let mut statuses = Vec::new();
+        for (name, value) in parameters.iter().filter(|(_, value)| !value.is_empty()) {
+            let invalid = |remedy: &str| bad_request(format!("{name} is {}; give {remedy}", echo(value)));
+            let number = |remedy| value.parse::<u64>().map_err(|_| invalid(remedy));
+            let period = || parse_period(value).ok_or_else(|| invalid("ISO 8601, or seconds since 1970"));
+            let page = &mut this.page;
+            match (name.as_str(), value.as_str()) {
+                ("product_id", _) => page.product_id = Some(value.clone()),
+                ("order_id", _) => this.order_id = Some(number("an order's id")?),
+                ("after", _) => page.after = Some(number("the header CB-AFTER of a page")?),
+                ("before", _) => page.before = Some(number("the header CB-BEFORE of a page")?),
+                ("start_date", _) => page.times_ns = *period()?.start()..=*page.times_ns.end(),
+                ("end_date", _) => page.times_ns = *page.times_ns.start()..=*period()?.end(),
+                ("limit", _) => match value.parse::<usize>() {
+                    Ok(limit @ 1..) => (page.limit, this.has_limit) = (limit.min(LIMIT_MAX), true),
+                    _ => return Err(invalid(&format!("1 to {LIMIT_MAX}"))),
+                },
+                ("status", "open" | "pending" | "active" | "received") => statuses.push(Some(Statuses::Open)),
+                ("status", "done" | "settled") => statuses.push(Some(Statuses::Done)),
+                ("status", "all") => statuses.push(Some(Statuses::All)),
+                // A rejected order gets an error, and no id.
+                ("status", "rejected") => statuses.push(None),
+                ("status", _) => return Err(invalid("open, done or all")),
+                // Coinbase defines these, so a client would rely on their effect.
+                ("sortedBy", order) if order != "created_at" => return Err(invalid("created_at")),
+                ("sorting", order) if order != "desc" => return Err(invalid("desc, and page with `before`")),
+                ("market_type", market) if market != "spot" => return Err(invalid("spot")),
+                _ => {}
+            }
+        }
+        if statuses.is_empty() {
+            statuses.push(Some(Statuses::Open));
+        }
+        this.statuses =
+            statuses.into_iter().flatten().reduce(|one, other| if one == other { one } else { Statuses::All });
+        Ok(this)
+    }
+}
+
+/// The first and last nanosecond of a time as it is written: `12:00:00.123` is a whole millisecond.
+fn parse_period(text: &str) -> Option<RangeInclusive<u64>> {
+    let start_ns = if let Ok(seconds) = text.parse::<u64>() {
+        seconds.checked_mul(SECOND_NS)?
+    } else {
+        let time = match text.parse::<jiff::Timestamp>() {
+            Ok(time) => time,
+            Err(_) => jiff::tz::Offset::UTC.to_timestamp(text.parse().ok()?).ok()?,
+        };
+        time.as_nanosecond().clamp(0, u64::MAX.into()) as u64
+    };
+    let places = text.split_once('.').map_or(0, |(_, rest)| rest.bytes().take_while(u8::is_ascii_digit).count());
+    let unit_ns = SECOND_NS / 10u64.pow(places.min(9) as u32);
+    Some(start_ns..=start_ns.saturating_add(unit_ns - 1))
+}
+
+impl Listed {
+    fn orders(orders: &[Order]) -> Result<Self, Failure> {
+        let rows = orders.iter().map(|order| order.json().ok_or_else(|| errors::order_in_gap(order)));
+        Ok(Self::new(Json::of(&rows.collect::<Result<Vec<_>, _>>()?), orders))
+    }
+
+    fn fills(fills: &[Fill]) -> Self {
+        Self::new(Json::of(&Vec::from_iter(fills.iter().map(Fill::json))), fills)
+    }
+
+    fn new(body: Json, rows: &[impl Row]) -> Self {
+        let ends = rows.first().zip(rows.last());
+        Self { body, ends: ends.map(|(newest, oldest)| (newest.cursor(), oldest.cursor(), oldest.time_ns())) }
+    }
+
+    /// Clients request the next page until a response has no cursor.
+    fn respond(self, list: List, page: Page, operation: &Operation) -> Response {
+        let mut response = self.body.into_response();
+        if let Some((newest, oldest, time_ns)) = self.ends {
+            response.headers_mut().insert("cb-before", HeaderValue::from(newest));
+            response.headers_mut().insert("cb-after", HeaderValue::from(oldest));
+            operation.account.lock().cuts.record(Cut { list, page, cursor: oldest, time_ns });
+        }
+        response
+    }
+}

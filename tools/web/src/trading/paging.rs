@@ -1,0 +1,58 @@
+//! Paging by time, for ccxt, which ignores cursors.
+//!
+//! It requests the next page with `end_date` one millisecond before the oldest row that it has. All fills of one order
+//! can have the same time, so it would silently skip the rest of that millisecond. Such a request therefore continues
+//! where the key's previous page was cut.
+
+use super::store::{Page, Statuses};
+use std::collections::VecDeque;
+
+/// A key can page through so many lists at once.
+const CUTS_MAX: usize = 32;
+const MILLISECOND_NS: u64 = 1_000_000;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum List {
+    Orders(Statuses),
+    /// With the parameter `order_id`.
+    Fills(Option<u64>),
+}
+
+/// The oldest row of the response to `page`.
+#[derive(Debug)]
+pub struct Cut {
+    pub list: List,
+    pub page: Page,
+    pub cursor: u64,
+    pub time_ns: u64,
+}
+
+/// Oldest first.
+#[derive(Debug, Default)]
+pub struct Cuts(VecDeque<Cut>);
+
+impl Cuts {
+    pub fn record(&mut self, cut: Cut) {
+        if cut.page.after.is_some() || cut.page.before.is_some() {
+            return;
+        }
+        if self.0.len() == CUTS_MAX {
+            self.0.pop_front();
+        }
+        self.0.push_back(cut);
+    }
+
+    /// Returns `page` with a cursor in place of its end, if it differs from a recent one only by ending just before it.
+    pub fn continued(&self, list: List, page: Page) -> Page {
+        for cut in self.0.iter().rev().filter(|cut| cut.list == list) {
+            let start_ns = *cut.page.times_ns.start();
+            let end_ns = (cut.time_ns - cut.time_ns % MILLISECOND_NS).saturating_sub(1);
+            if page.times_ns == (start_ns..=end_ns)
+                && page == (Page { times_ns: start_ns..=end_ns, ..cut.page.clone() })
+            {
+                return Page { times_ns: start_ns..=u64::MAX, after: Some(cut.cursor), ..page };
+            }
+        }
+        page
+    }
+}

@@ -1,0 +1,101 @@
+//! The database's file, with a checksum for each page.
+//!
+//! redb verifies its own checksums only in a pass over the whole file. On any other read, a damaged page would give a
+//! wrong answer or a panic.
+//!
+//! ```text
+//! block N, at N × 4,100:   0  CRC-32C of N and the page   4  page N
+//! ```
+//! redb overwrites only its header, at the start of page 0. That shares a disk sector with its checksum, so a power
+//! loss cannot separate them.
+
+use redb::{BackendError, StorageBackend};
+use std::fs::File;
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::path::Path;
+
+const PAGE_BYTES: usize = 4096;
+const CHECKSUM_BYTES: usize = 4;
+pub const BLOCK_BYTES: usize = CHECKSUM_BYTES + PAGE_BYTES;
+
+/// Reports damage as [`ErrorKind::InvalidData`].
+#[derive(Debug)]
+pub struct CheckedFile(pub File);
+
+/// Opens or creates a file that only its owner can read.
+pub fn open_private(path: &Path) -> io::Result<File> {
+    File::options().read(true).write(true).create(true).truncate(false).mode(0o600).open(path)
+}
+
+impl CheckedFile {
+    fn read_block(&self, index: u64, block: &mut [u8; BLOCK_BYTES]) -> io::Result<()> {
+        let result = self.0.read_exact_at(block, index * BLOCK_BYTES as u64);
+        result.map_err(|error| damage(format!("page {index} cannot be read: {error}")))
+    }
+}
+
+impl StorageBackend for CheckedFile {
+    fn len(&self) -> Result<u64, BackendError> {
+        let length = self.0.metadata()?.len();
+        if !length.is_multiple_of(BLOCK_BYTES as u64) {
+            return Err(damage(format!("its {length} bytes are no whole number of pages")).into());
+        }
+        Ok(length / BLOCK_BYTES as u64 * PAGE_BYTES as u64)
+    }
+
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
+        let mut block = [0; BLOCK_BYTES];
+        let mut done = 0;
+        while done < out.len() {
+            let (index, start, length) = locate(offset + done as u64, out.len() - done);
+            self.read_block(index, &mut block)?;
+            if block[..CHECKSUM_BYTES] != checksum(index, &block) {
+                return Err(damage(format!("page {index} has a wrong checksum")).into());
+            }
+            out[done..][..length].copy_from_slice(&block[start..][..length]);
+            done += length;
+        }
+        Ok(())
+    }
+
+    fn set_len(&self, length: u64) -> Result<(), BackendError> {
+        Ok(self.0.set_len(length.div_ceil(PAGE_BYTES as u64) * BLOCK_BYTES as u64)?)
+    }
+
+    fn sync_data(&self) -> Result<(), BackendError> {
+        Ok(self.0.sync_data()?)
+    }
+
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
+        let mut block = [0; BLOCK_BYTES];
+        let mut done = 0;
+        while done < data.len() {
+            let (index, start, length) = locate(offset + done as u64, data.len() - done);
+            if length < PAGE_BYTES {
+                self.read_block(index, &mut block)?;
+            }
+            block[start..][..length].copy_from_slice(&data[done..][..length]);
+            let checksum = checksum(index, &block);
+            block[..CHECKSUM_BYTES].copy_from_slice(&checksum);
+            self.0.write_all_at(&block, index * BLOCK_BYTES as u64)?;
+            done += length;
+        }
+        Ok(())
+    }
+}
+
+/// The block that has the database's byte `offset`, that byte's place in it, and how many of `length` bytes it has.
+fn locate(offset: u64, length: usize) -> (u64, usize, usize) {
+    let within = (offset % PAGE_BYTES as u64) as usize;
+    (offset / PAGE_BYTES as u64, CHECKSUM_BYTES + within, length.min(PAGE_BYTES - within))
+}
+
+/// Includes the index, so that a page in the wrong place is noticed.
+fn checksum(index: u64, block: &[u8; BLOCK_BYTES]) -> [u8; CHECKSUM_BYTES] {
+    crc32c::crc32c_append(crc32c::crc32c(&index.to_le_bytes()), &block[CHECKSUM_BYTES..]).to_le_bytes()
+}
+
+fn damage(text: String) -> io::Error {
+    io::Error::new(ErrorKind::InvalidData, text)
+}

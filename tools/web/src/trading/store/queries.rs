@@ -1,0 +1,231 @@
+//! Queries of one key's rows.
+//!
+//! **Invariant:** a result is complete. If a row that the history lacks could belong to it, the query fails with that
+//! gap. Rows that have expired are not lacking.
+
+use super::rows::{ALL, Label, Row, Rows};
+use super::tables::{Tables, Usage};
+use crate::trading::history::{DAY_NS, Gap, Progress};
+use crate::trading::rows::{ClientId, Fill, Order};
+use redb::Error;
+use std::ops::RangeInclusive;
+
+#[derive(Debug)]
+pub enum QueryError {
+    Gap(Gap),
+    Database(Error),
+}
+
+impl From<Error> for QueryError {
+    fn from(error: Error) -> Self {
+        Self::Database(error)
+    }
+}
+
+/// One page of a list. As at Coinbase, lists run from new to old.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Page {
+    pub product_id: Option<String>,
+    pub times_ns: RangeInclusive<u64>,
+    /// Selects the rows with a lower cursor.
+    pub after: Option<u64>,
+    /// Selects the rows with a higher cursor, and of those the oldest.
+    pub before: Option<u64>,
+    /// At least 1.
+    pub limit: usize,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Statuses {
+    Open,
+    Done,
+    All,
+}
+
+pub struct Reader<'a, 't> {
+    tables: &'a Tables<'t>,
+    session: u32,
+    progress: Progress,
+    usage: Usage,
+    now_ns: u64,
+    /// Earlier rows have expired.
+    horizon_ns: u64,
+}
+
+impl Page {
+    /// Takes the page from `rows`, which are oldest first. Both fills of a self-trade stay together, because they have
+    /// one cursor.
+    pub fn take<R: Row, T: std::borrow::Borrow<R>, E>(
+        &self,
+        mut rows: impl DoubleEndedIterator<Item = Result<T, E>>,
+        select: impl Fn(&R) -> bool,
+    ) -> Result<Vec<T>, E> {
+        assert!(self.limit > 0);
+        let mut page: Vec<T> = Vec::new();
+        while let Some(item) = if self.before.is_some() { rows.next() } else { rows.next_back() } {
+            let item = item?;
+            let row = item.borrow();
+            if page.len() >= self.limit && page[page.len() - 1].borrow().cursor() != row.cursor() {
+                break;
+            }
+            if self.includes(row) && select(row) {
+                page.push(item);
+            }
+        }
+        if self.before.is_some() {
+            page.reverse();
+        }
+        Ok(page)
+    }
+
+    fn includes(&self, row: &impl Row) -> bool {
+        self.after.is_none_or(|after| row.cursor() < after)
+            && self.before.is_none_or(|before| row.cursor() > before)
+            && self.times_ns.contains(&row.time_ns())
+            && (self.product_id.is_none() || self.product_id.as_deref() == row.product_id())
+    }
+
+    fn label(&self) -> Option<Label> {
+        self.product_id.as_deref().map(Label::product)
+    }
+}
+
+impl<'a, 't> Reader<'a, 't> {
+    pub fn new(tables: &'a Tables<'t>, session: u32, now_ns: u64, horizon_ns: u64) -> Result<Self, Error> {
+        tables.orders.read_count.set(0);
+        tables.fills.read_count.set(0);
+        let progress = tables.progress_of(session)?.unwrap_or_default();
+        Ok(Self { tables, session, progress, usage: tables.usage_of(session), now_ns, horizon_ns })
+    }
+
+    /// The rows that it has read so far, whether they were returned or not.
+    pub fn read_count(&self) -> u32 {
+        self.tables.orders.read_count.get().saturating_add(self.tables.fills.read_count.get())
+    }
+
+    /// `None` if the key has had no such order, or it has expired.
+    pub fn order(&self, id: u64) -> Result<Option<Order>, QueryError> {
+        match self.tables.orders.get(self.session, id)? {
+            Some(order) => Ok(Some(self.without_broken_trades(order)?)),
+            None => {
+                self.check(&self.progress.gaps, self.usage.unfilled_evicted_ns, &self.times_of_order(id)?)?;
+                Ok(None)
+            }
+        }
+    }
+
+    /// The newest order with this ClOrdID. An id says nothing about its time, and a bot asks for recent ones, so only a
+    /// gap in the last day is an error.
+    pub fn named_order(&self, client_id: &ClientId) -> Result<Option<Order>, QueryError> {
+        for order in self.tables.orders.scan(self.session, Some(Label::client_id(client_id)), ALL)?.rev() {
+            let order = order?;
+            if order.client_id == Some(*client_id) {
+                return Ok(Some(self.without_broken_trades(order)?));
+            }
+        }
+        let has_complete_trading_day = self.progress.day_count > self.progress.gap_day + 1;
+        let gaps = if has_complete_trading_day { &[][..] } else { &self.progress.gaps };
+        self.check(gaps, self.usage.unfilled_evicted_ns, &(self.now_ns.saturating_sub(DAY_NS)..=u64::MAX))?;
+        Ok(None)
+    }
+
+    pub fn orders(&self, page: &Page, statuses: Statuses) -> Result<Vec<Order>, QueryError> {
+        let label = if statuses == Statuses::Open { Some(Label::LIVE) } else { page.label() };
+        let select = |order: &Order| statuses != Statuses::Done || order.is_done();
+        let (orders, times_ns) = self.page(&self.tables.orders, label, page, select)?;
+        // The venue restates the open orders at each login, so no gap hides one.
+        if statuses != Statuses::Open {
+            self.check(&self.progress.gaps, self.usage.unfilled_evicted_ns, &times_ns)?;
+        }
+        Ok(orders.into_iter().map(|order| self.without_broken_trades(order)).collect::<Result<_, _>>()?)
+    }
+
+    pub fn fills(&self, page: &Page, order_id: Option<u64>) -> Result<Vec<Fill>, QueryError> {
+        let label = order_id.map(Label::order).or(page.label());
+        let (fills, times_ns) = self.page(&self.tables.fills, label, page, |_| true)?;
+        let gaps = &self.progress.gaps[..];
+        let evicted_ns = self.usage.evicted_ns;
+        let Some(order_id) = order_id else {
+            self.check(gaps, evicted_ns, &times_ns)?;
+            return Ok(fills);
+        };
+        match self.tables.orders.get(self.session, order_id)? {
+            Some(order) if order.filled == 0 && order.totals.is_some() => {}
+            Some(order) => {
+                let gaps = if order.totals.is_some() { &[] } else { gaps };
+                self.check(gaps, evicted_ns, &(order.created_ns.max(*times_ns.start())..=*times_ns.end()))?;
+            }
+            None => self.check(gaps, evicted_ns, &self.times_of_order(order_id)?)?,
+        }
+        Ok(fills)
+    }
+
+    /// Whether the key has a row of this product, which may have been deleted since.
+    pub fn has_product(&self, id: &str) -> Result<bool, QueryError> {
+        let first = self.tables.orders.scan(self.session, Some(Label::product(id)), ALL)?.next();
+        Ok(first.transpose()?.is_some())
+    }
+
+    /// Also returns the period in which a further row would have been on the page.
+    fn page<R: Row>(
+        &self,
+        rows: &Rows<'_, R>,
+        label: Option<Label>,
+        page: &Page,
+        select: impl Fn(&R) -> bool,
+    ) -> Result<(Vec<R>, RangeInclusive<u64>), Error> {
+        let (mut from_ns, mut to_ns) = page.times_ns.clone().into_inner();
+        let mut first = if from_ns == 0 { 0 } else { rows.key_from(self.session, from_ns)? };
+        // Among the open orders, one without an exact time is listed too, wherever its key lies.
+        let is_bounded = to_ns != u64::MAX && label != Some(Label::LIVE);
+        let mut last = if is_bounded { rows.key_from(self.session, to_ns + 1)? } else { u64::MAX };
+        if let Some(after) = page.after {
+            let key = after.saturating_mul(R::KEYS_PER_CURSOR);
+            last = last.min(key);
+            to_ns = to_ns.min(rows.time_at_most(self.session, key)?);
+        }
+        if let Some(before) = page.before {
+            let key = before.saturating_add(1).saturating_mul(R::KEYS_PER_CURSOR) - 1;
+            first = first.max(key);
+            from_ns = from_ns.max(rows.time_at_least(self.session, key)?);
+        }
+        let found: Vec<R> = page.take(rows.scan(self.session, label, first..=last)?, select)?;
+        if found.len() >= page.limit {
+            if page.before.is_some() {
+                to_ns = found[0].time_ns();
+            } else {
+                from_ns = found[found.len() - 1].time_ns();
+            }
+        }
+        Ok((found, from_ns..=to_ns))
+    }
+
+    /// When an order with this id would have been entered. Ids rise with time.
+    fn times_of_order(&self, id: u64) -> Result<RangeInclusive<u64>, Error> {
+        let orders = &self.tables.orders;
+        Ok(orders.time_at_least(self.session, id)?..=orders.time_at_most(self.session, id)?)
+    }
+
+    /// Fails with the newest gap that overlaps `times_ns`. Everything up to `evicted_ns` is a gap too.
+    fn check(&self, gaps: &[Gap], evicted_ns: u64, times_ns: &RangeInclusive<u64>) -> Result<(), QueryError> {
+        let evicted = (evicted_ns != 0).then_some(Gap { from_ns: 0, to_ns: evicted_ns });
+        let from_ns = self.horizon_ns.max(*times_ns.start());
+        let overlaps = |gap: &Gap| gap.from_ns.max(from_ns) <= gap.to_ns.min(*times_ns.end());
+        match gaps.iter().copied().chain(evicted).filter(overlaps).max_by_key(|gap| gap.to_ns) {
+            Some(gap) => Err(QueryError::Gap(gap)),
+            None => Ok(()),
+        }
+    }
+
+    fn without_broken_trades(&self, mut order: Order) -> Result<Order, Error> {
+        if order.filled != 0 {
+            for broken in self.tables.broken_fills(self.session, order.id, order.id)? {
+                order.filled = order.filled.saturating_sub(broken.fill.quantity);
+                if let Some(totals) = &mut order.totals {
+                    totals.value -= broken.fill.value();
+                }
+            }
+        }
+        Ok(order)
+    }
+}

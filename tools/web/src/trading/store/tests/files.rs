@@ -1,0 +1,162 @@
+//! The file and its thread: damage, the size limit, a successor, and a disk that hangs.
+
+use super::{EVERYTHING, save, trade};
+use crate::trading::history::{Batch, Write};
+use crate::trading::metrics::HistoryMetrics;
+use crate::trading::script::Script;
+use crate::trading::store::file::BLOCK_BYTES;
+use crate::trading::store::tables::Tables;
+use crate::trading::store::worker::{is_damage, open_database};
+use crate::trading::store::{BACKLOG_ROWS_MAX, Lease, QueryError, Reader, Settings, Statuses, Store};
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use tempfile::TempDir;
+
+const BYTES_MAX: u64 = 4 << 20;
+
+/// In memory if possible, because these tests sync often.
+fn directory() -> (TempDir, PathBuf) {
+    let directory = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap();
+    let path = directory.path().join("history");
+    (directory, path)
+}
+
+fn start(path: &Path, metrics: &HistoryMetrics) -> Store {
+    Store::start(Settings { path: path.to_owned(), days: 90, bytes_max: BYTES_MAX }, metrics.clone()).unwrap()
+}
+
+/// Also returns the number of messages that the database had.
+async fn attach(store: &Store, script: &mut Script) -> (Lease, u64) {
+    for _ in 0..6_000 {
+        if let Some((lease, history)) = store.attach(script.owner).await {
+            let stored = history.progress.message_count;
+            script.restart(history);
+            return (lease, stored);
+        }
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    panic!("the database does not become available");
+}
+
+/// `None` without the lease, or with a gap.
+async fn count_fills(lease: &Lease, script: &mut Script) -> Option<usize> {
+    if let Some(batch) = script.session.history.take_batch() {
+        lease.write(batch);
+    }
+    lease.query(lease.store.query_permit().await, |reader| Ok(reader.fills(&EVERYTHING, None)?.len())).await.ok()?.ok()
+}
+
+#[test]
+fn damage_in_any_page_is_reported_or_changes_no_answer() {
+    let (_directory, path) = directory();
+    {
+        let database = open_database(&path).unwrap();
+        let transaction = database.begin_write().unwrap();
+        let mut script = Script::new();
+        for number in 1..100 {
+            trade(&mut script, number);
+        }
+        save(&mut script, &mut Tables::open(&transaction).unwrap());
+        transaction.commit().unwrap();
+    }
+    let read = || -> Result<String, QueryError> {
+        let database = open_database(&path)?;
+        let transaction = database.begin_write().map_err(redb::Error::from)?;
+        let tables = Tables::open(&transaction)?;
+        let reader = Reader::new(&tables, 1, 0, 0)?;
+        Ok(format!("{:?}", (reader.orders(&EVERYTHING, Statuses::All)?, reader.fills(&EVERYTHING, None)?)))
+    };
+    let intact = fs::read(&path).unwrap();
+    let expected = read().unwrap();
+    let faults: [fn(&mut Vec<u8>, usize); 4] = [
+        |bytes, at| bytes[at + 30] ^= 1,
+        |bytes, at| bytes[at..at + BLOCK_BYTES].fill(0),
+        |bytes, at| bytes.copy_within(BLOCK_BYTES..2 * BLOCK_BYTES, at),
+        |bytes, at| bytes.truncate(at.max(1)),
+    ];
+    for fault in faults {
+        let mut reported = 0;
+        for at in (0..intact.len()).step_by(BLOCK_BYTES) {
+            let mut bytes = intact.clone();
+            fault(&mut bytes, at);
+            fs::write(&path, bytes).unwrap();
+            match read() {
+                Ok(answers) => assert!(answers == expected, "offset {at}"),
+                Err(QueryError::Database(error)) if is_damage(&error) => reported += 1,
+                Err(other) => panic!("offset {at}: {other:?}"),
+            }
+        }
+        assert!(reported >= 5, "only {reported} pages were noticed");
+    }
+}
+
+#[tokio::test]
+async fn a_successor_continues_the_file_and_rebuilds_only_a_damaged_one() {
+    let (_directory, path) = directory();
+    let metrics = HistoryMetrics::default();
+    let mut script = Script::new();
+    let first = start(&path, &metrics);
+    let (lease, _) = attach(&first, &mut script).await;
+    let second = start(&path, &metrics);
+    trade(&mut script, 1);
+    assert_eq!(count_fills(&lease, &mut script).await, Some(1));
+    assert!(!second.is_available());
+    first.stop();
+    let (earlier, stored) = attach(&second, &mut script).await;
+    assert_eq!((stored, metrics.rebuilds.get()), (script.stream.len() as u64, 0));
+    attach(&second, &mut script).await;
+    assert!(!earlier.is_valid());
+    while !second.thread.is_finished() {
+        second.stop();
+    }
+
+    fs::write(&path, "damage").unwrap();
+    let third = start(&path, &metrics);
+    let (lease, stored) = attach(&third, &mut script).await;
+    assert_eq!((stored, metrics.rebuilds.get()), (0, 1));
+    assert_eq!(count_fills(&lease, &mut script).await, Some(1));
+    assert_eq!(fs::read(path.with_added_extension("damaged")).unwrap(), b"damage");
+}
+
+#[tokio::test]
+async fn a_disk_that_hangs_blocks_no_write_and_the_stream_supplies_the_dropped_rows() {
+    let (_directory, path) = directory();
+    let store = start(&path, &HistoryMetrics::default());
+    let mut script = Script::new();
+    let (lease, _) = attach(&store, &mut script).await;
+    let (release, hang) = std::sync::mpsc::channel::<()>();
+    let (began, has_begun) = tokio::sync::oneshot::channel();
+    let _result = lease.submit(move |_| Ok((began.send(()), hang.recv())));
+    has_begun.await.unwrap();
+    let writes = Vec::from_iter((0..BACKLOG_ROWS_MAX).map(|_| Write::BrokenTrade { trade_id: 0, message_count: 0 }));
+    lease.write(Batch { writes, progress: script.session.history.progress.clone() });
+    trade(&mut script, 1);
+    lease.write(script.session.history.take_batch().unwrap());
+    assert!(!lease.is_valid());
+    assert!(store.attach(script.owner).await.is_none());
+    drop(release);
+    trade(&mut script, 2);
+    assert_eq!(count_fills(&lease, &mut script).await, None);
+    let (lease, _) = attach(&store, &mut script).await;
+    assert_eq!(count_fills(&lease, &mut script).await, Some(2));
+}
+
+#[tokio::test]
+async fn the_file_stays_within_its_limit() {
+    let (_directory, path) = directory();
+    let metrics = HistoryMetrics::default();
+    let store = start(&path, &metrics);
+    let mut script = Script::new();
+    let (lease, _) = attach(&store, &mut script).await;
+    for number in 1..=12_000 {
+        trade(&mut script, number);
+        if number % 128 == 0 {
+            lease.write(script.session.history.take_batch().unwrap());
+            lease.submit(|_| Ok(())).await.unwrap();
+            let length = fs::metadata(&path).unwrap().len();
+            assert!(length <= BYTES_MAX, "{length} bytes after {number} trades");
+        }
+    }
+    assert!((10_000..20_000).contains(&metrics.evictions.get()), "{}", metrics.evictions.get());
+}

@@ -1,0 +1,294 @@
+//! The thread that owns the database. It always has one write transaction open, in which it also runs the queries.
+
+use super::file::{BLOCK_BYTES, CheckedFile, open_private};
+use super::tables::Tables;
+use crate::limits::Now;
+use crate::trading::history::DAY_NS;
+use crate::trading::metrics::HistoryMetrics;
+use redb::{Database, Error};
+use std::cell::OnceCell;
+use std::collections::HashMap;
+use std::fs::{File, TryLockError};
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::mpsc::{Receiver, RecvTimeoutError};
+use std::sync::{Arc, Once};
+use std::time::{Duration, Instant};
+
+const CACHE_BYTES: usize = 32 << 20;
+/// A crash loses the rows of this period, and the venue's streams supply them again.
+const COMMIT_INTERVAL: Duration = Duration::from_secs(2);
+const EXPIRY_INTERVAL: Duration = Duration::from_secs(3600);
+const IDLE_INTERVAL: Duration = Duration::from_millis(250);
+const LOCK_INTERVAL: Duration = Duration::from_millis(20);
+/// A predecessor releases the file sooner, so a longer wait is logged.
+const LOCK_WARNING_DELAY: Duration = Duration::from_secs(5);
+/// The pause before the file is opened again. Each key then logs in again, so it grows while the failures continue.
+const BACKOFF_MIN: Duration = Duration::from_secs(1);
+const BACKOFF_MAX: Duration = Duration::from_secs(60);
+/// A changed row can copy a page. A transaction ends before its copies could take this part of the size limit.
+const TRANSACTION_SHARE: u64 = 16;
+
+#[derive(Clone, Debug)]
+pub struct Settings {
+    pub path: PathBuf,
+    pub days: u32,
+    pub bytes_max: u64,
+}
+
+pub struct Shared {
+    pub settings: Settings,
+    pub is_open: AtomicBool,
+    pub is_stopping: AtomicBool,
+    /// The rows in the queue.
+    pub backlog_rows: AtomicUsize,
+    /// The monotonic time at which the thread was last ready for a command.
+    pub active_at_ns: AtomicU64,
+}
+
+type Job = Box<dyn FnOnce(&mut Tables<'_>) -> Result<(), Error> + Send>;
+
+pub enum Command {
+    /// Gives a session's lease to the holder of this flag.
+    Attach(u32, Arc<AtomicBool>),
+    /// The job is dropped if its lease has ended.
+    Run {
+        is_valid: Arc<AtomicBool>,
+        rows: usize,
+        job: Job,
+    },
+    Stop,
+}
+
+#[derive(PartialEq, Eq)]
+enum Next {
+    Continue,
+    Stop,
+}
+
+pub struct Worker {
+    shared: Arc<Shared>,
+    queue: Receiver<Command>,
+    metrics: HistoryMetrics,
+    /// By session id.
+    leases: HashMap<u32, Arc<AtomicBool>>,
+    /// The session id at which a pass of expiry continues.
+    expiring: Option<u32>,
+    expiry_due: Instant,
+}
+
+impl Settings {
+    /// Rows that ended before the result have expired.
+    pub fn horizon_ns(&self, now_ns: u64) -> u64 {
+        now_ns.saturating_sub(u64::from(self.days) * DAY_NS)
+    }
+}
+
+/// The file whose lock protects the database, also while that is being replaced.
+pub fn open_lock_file(database: &Path) -> io::Result<File> {
+    open_private(&database.with_added_extension("lock"))
+}
+
+pub fn open_database(path: &Path) -> Result<Database, Error> {
+    Ok(Database::builder().set_cache_size(CACHE_BYTES).create_with_backend(CheckedFile(open_private(path)?))?)
+}
+
+/// Whether the file's content is wrong. Any other error, such as a full disk, leaves the last commit intact.
+pub fn is_damage(error: &Error) -> bool {
+    match error {
+        Error::Io(error) => error.kind() == ErrorKind::InvalidData,
+        Error::Corrupted(_) | Error::UpgradeRequired(_) | Error::TableTypeMismatch(_) => true,
+        _ => false,
+    }
+}
+
+impl Worker {
+    pub fn new(shared: Arc<Shared>, queue: Receiver<Command>, metrics: HistoryMetrics) -> Self {
+        Self { shared, queue, metrics, leases: HashMap::new(), expiring: None, expiry_due: Instant::now() }
+    }
+
+    pub fn run(mut self) {
+        let path = self.shared.settings.path.clone();
+        set_aside_on_panic(&path);
+        let Some(_lock) = self.lock(&path) else { return };
+        let mut backoff = Duration::ZERO;
+        loop {
+            let opened_at = Instant::now();
+            let result = self.serve(&path);
+            self.shared.is_open.store(false, Ordering::Relaxed);
+            for (_, is_valid) in self.leases.drain() {
+                is_valid.store(false, Ordering::Relaxed);
+            }
+            let Err(error) = result else { return };
+            self.report(&path, &error);
+            if opened_at.elapsed() > BACKOFF_MAX {
+                backoff = Duration::ZERO;
+            }
+            if self.refuse_commands(backoff) == Next::Stop {
+                return;
+            }
+            backoff = (2 * backoff).clamp(BACKOFF_MIN, BACKOFF_MAX);
+        }
+    }
+
+    /// Waits until no other process has the database. `None` if this one stops first.
+    fn lock(&self, path: &Path) -> Option<File> {
+        let mut warn_at = Instant::now() + LOCK_WARNING_DELAY;
+        while !self.shared.is_stopping.load(Ordering::Relaxed) {
+            let why = match open_lock_file(path) {
+                Ok(file) => match file.try_lock() {
+                    Ok(()) => return Some(file),
+                    Err(TryLockError::WouldBlock) => "another process has it; stop that one".to_owned(),
+                    Err(TryLockError::Error(error)) => error.to_string(),
+                },
+                Err(error) => error.to_string(),
+            };
+            if Instant::now() >= warn_at {
+                tracing::warn!("trading: cannot lock the history {path:?}: {why}. Orders continue without it");
+                warn_at += BACKOFF_MAX;
+            }
+            std::thread::sleep(LOCK_INTERVAL);
+        }
+        None
+    }
+
+    fn report(&self, path: &Path, error: &Error) {
+        if !is_damage(error) {
+            return tracing::error!("trading: cannot use the history {path:?}: {error}. Orders continue without it");
+        }
+        match set_aside(path) {
+            Ok(aside) => {
+                self.metrics.rebuilds.inc();
+                tracing::error!(
+                    "trading: the history is damaged: {error}. It is now {aside:?}, and each key's next login rebuilds \
+                     the days that the venue retains"
+                );
+            }
+            Err(why) => {
+                tracing::error!("trading: the history {path:?} is damaged ({error}), and cannot be renamed: {why}")
+            }
+        }
+    }
+
+    /// Returns `Ok` when it is stopped.
+    fn serve(&mut self, path: &Path) -> Result<(), Error> {
+        let database = open_database(path)?;
+        loop {
+            let mut transaction = database.begin_write()?;
+            // Otherwise the start after a crash would read the whole file.
+            transaction.set_quick_repair(true);
+            let next = self.run_commands(&mut Tables::open(&transaction)?)?;
+            transaction.commit()?;
+            if next == Next::Stop {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Returns when a commit is due.
+    fn run_commands(&mut self, tables: &mut Tables<'_>) -> Result<Next, Error> {
+        self.shared.is_open.store(true, Ordering::Relaxed);
+        if self.expiring.is_none() && Instant::now() >= self.expiry_due {
+            self.expiring = Some(0);
+            self.expiry_due = Instant::now() + EXPIRY_INTERVAL;
+        }
+        let commit_at = Instant::now() + COMMIT_INTERVAL;
+        let changes_max = self.shared.settings.bytes_max / TRANSACTION_SHARE / BLOCK_BYTES as u64;
+        while tables.change_count == 0 || Instant::now() < commit_at && tables.change_count < changes_max {
+            match self.receive(if self.expiring.is_some() { Duration::ZERO } else { IDLE_INTERVAL }) {
+                Some(Command::Attach(session, is_valid)) => {
+                    if let Some(earlier) = self.leases.insert(session, is_valid) {
+                        earlier.store(false, Ordering::Relaxed);
+                    }
+                }
+                Some(Command::Run { is_valid, rows, job }) => {
+                    if is_valid.load(Ordering::Relaxed) {
+                        job(tables)?;
+                        // More than were added, so that the history shrinks to a limit that was lowered.
+                        self.evict(tables, 2 * rows)?;
+                    }
+                }
+                Some(Command::Stop) => return Ok(Next::Stop),
+                None => self.expire(tables)?,
+            }
+            self.metrics.bytes.set(tables.reserved_bytes() as i64);
+        }
+        Ok(Next::Continue)
+    }
+
+    fn evict(&self, tables: &mut Tables<'_>, rows_max: usize) -> Result<(), Error> {
+        let mut evicted = 0;
+        while evicted < rows_max && tables.reserved_bytes() > self.shared.settings.bytes_max {
+            match tables.evict()? {
+                0 => break,
+                count => evicted += count,
+            }
+        }
+        self.metrics.evictions.inc_by(evicted as u64);
+        Ok(())
+    }
+
+    /// Runs one step while the queue is empty.
+    fn expire(&mut self, tables: &mut Tables<'_>) -> Result<(), Error> {
+        if let Some(session) = self.expiring {
+            self.expiring = tables.expire(session, self.shared.settings.horizon_ns(Now::read().unix_ns))?;
+        }
+        Ok(())
+    }
+
+    /// Drops the commands of the next `pause`, so that no login waits for it.
+    fn refuse_commands(&mut self, pause: Duration) -> Next {
+        let end = Instant::now() + pause;
+        while Instant::now() < end {
+            match self.receive(IDLE_INTERVAL) {
+                Some(Command::Attach(_, is_valid) | Command::Run { is_valid, .. }) => {
+                    is_valid.store(false, Ordering::Relaxed)
+                }
+                Some(Command::Stop) => return Next::Stop,
+                None => {}
+            }
+        }
+        if self.shared.is_stopping.load(Ordering::Relaxed) { Next::Stop } else { Next::Continue }
+    }
+
+    fn receive(&self, time_max: Duration) -> Option<Command> {
+        self.shared.active_at_ns.store(Now::read().monotonic_ns, Ordering::Relaxed);
+        let command = match self.queue.recv_timeout(time_max) {
+            Ok(command) => command,
+            Err(RecvTimeoutError::Timeout) => return None,
+            Err(RecvTimeoutError::Disconnected) => Command::Stop,
+        };
+        if let Command::Run { rows, .. } = &command {
+            let before = self.shared.backlog_rows.fetch_sub(*rows, Ordering::Relaxed);
+            assert!(before >= *rows, "rows are counted before they are submitted");
+        }
+        Some(command)
+    }
+}
+
+/// Renames the file, in place of an earlier damaged one. Returns its new name.
+fn set_aside(path: &Path) -> io::Result<PathBuf> {
+    let aside = path.with_added_extension("damaged");
+    std::fs::rename(path, &aside)?;
+    Ok(aside)
+}
+
+/// If a disk drops a write, the page's old content has a valid checksum, and redb may panic. A panic ends the process,
+/// and the next one must not meet the same page.
+fn set_aside_on_panic(path: &Path) {
+    thread_local!(static DATABASE: OnceCell<PathBuf> = const { OnceCell::new() });
+    static INSTALL: Once = Once::new();
+    DATABASE.with(|own| own.set(path.to_owned())).expect("a thread has one database");
+    INSTALL.call_once(|| {
+        let previous = std::panic::take_hook();
+        std::panic::set_hook(Box::new(move |panic| {
+            if let Ok(Some(path)) = DATABASE.try_with(|own| own.get().cloned())
+                && panic.location().is_some_and(|location| location.file().contains("redb"))
+            {
+                let _ = set_aside(&path);
+            }
+            previous(panic);
+        }));
+    });
+}

@@ -144,6 +144,13 @@ class Site(Processes):
         config = self.directory / "gateway-1/fix.toml"
         config.write_text(config.read_text().replace('metrics_listen = "127.0.0.1', f'metrics_listen = "{HOSTS[1]}'))
         self.start("fix", self.binary, "fix", "--end-with-parent", "--config", config)
+        key = self.directory / "trading.key"
+        key.touch(0o600)
+        key.write_bytes(bytes(32))
+        config = self.directory / "trading.toml"
+        config.write_text(f'gateways = ["{HOSTS[1]}:9002"]\nmetrics_listen = "{HOSTS[1]}:9490"\n')
+        self.start("feed", self.binary, "feed", "--end-with-parent", "--upstream", f"{HOSTS[1]}:9100",
+                   "--state-file", self.directory / "feed.state", "--trading-api", config)
 
     def scrape(self):
         """Starts Prometheus with the shipped files. Only its intervals are shorter."""

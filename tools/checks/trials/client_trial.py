@@ -5,6 +5,7 @@ It needs root, like trial.py. The clients are Rust, Python, `lockstep order`, FI
 its user must equal the export, unless it has reported that it does not know (client_checker.py).
 """
 
+import hmac
 import json
 import random
 import re
@@ -135,10 +136,16 @@ class Trial(fix_trial.Trial):
         self.clients = {trader.client: trader for trader in self.traders}
         # They bypass the gateway, so that they also work during its outage.
         self.second_logins = {trader.client: CommandDriver(journal, trader.user, f"{seed} second", self.binary, ",".join(NODES),
-                                                           key["passphrase"] if trader.client == "api" else PASSWORD)
+                                                           self.ouch_password(key) if trader.client == "api" else PASSWORD)
                               for trader in self.traders}
         # Their runs must not be confused with those of the first login.
         self.second_logins["command"].runs = 1 << 32
+
+    def ouch_password(self, key):
+        """The password that a second instance of the API would derive (tools/web/src/trading/keys.rs)."""
+        text = f"lockstep password T{key['key']:<6}{key['passphrase']}"
+        mac = hmac.digest((self.directory / "trading.key").read_bytes(), text.encode(), "sha256")
+        return "".join(chr(ord("!") + byte % 64) for byte in mac[:10])
 
     def spawn(self, service):
         if service != "api":

@@ -52,7 +52,8 @@ services:
         mv gateway-1/trading.key feed
         rm gateway-1/trading.toml
         # The port is published only on the host's loopback address.
-        printf '%s\n' 'listen = "0.0.0.0:9181"' 'behind_proxy = true' 'gateways = ["10.203.0.20:9002"]' > feed/trading.toml
+        printf '%s\n' 'listen = "0.0.0.0:9181"' 'behind_proxy = true' 'gateways = ["10.203.0.20:9002"]' \
+          'metrics_listen = "10.203.0.21:9490"' > feed/trading.toml
         cp -a node-1 node-2 node-3 gateway-1 feed /volumes
         chown -R 10001:10001 /volumes/*
     volumes:
@@ -65,7 +66,7 @@ services:
   node-1:
     <<: *node
     networks: { default: { ipv4_address: 10.203.0.11 } }
-    # `lockstep admin issue-key` needs the feed's master key.
+    # `lockstep admin issue-key` needs the feed's master key, and checks it against the feed's metrics.
     volumes: ["node-1:/venue", "shm-1:/dev/shm:nocopy", "feed:/etc/lockstep-feed:ro,nocopy"]
   node-2:
     <<: *node
@@ -91,6 +92,7 @@ services:
       - --upstream=10.203.0.11:9100,10.203.0.12:9100,10.203.0.13:9100
       - --state-file=feed.state
       - --trading-api=trading.toml
+    networks: { default: { ipv4_address: 10.203.0.21 } }
     ports: ["127.0.0.1:9180:9180", "127.0.0.1:9181:9181"]
     volumes: ["feed:/venue"]
 

@@ -137,6 +137,33 @@ groups:
           summary: "{{ $labels.cluster }}: the gateway at {{ $labels.instance }} is down or has no leader"
           runbook: docs/reference/alerts.md#lockstepgatewaynotserving
 
+      - alert: LockstepApiDown
+        expr: up{job="lockstep-trading"} == 0
+        for: 30s
+        labels: { severity: page }
+        annotations:
+          summary: "{{ $labels.cluster }}: the trading API at {{ $labels.instance }} is down"
+          runbook: docs/reference/alerts.md#lockstepapidown
+
+      - alert: LockstepApiErrors
+        expr: |
+          sum by (cluster, instance) (rate(lockstep_trading_responses_total{status=~"503|504"}[2m]))
+          > 0.05 * sum by (cluster, instance) (rate(lockstep_trading_responses_total{status!~"401|429"}[2m]))
+          unless on (cluster) (lockstep_serving == 1 and lockstep_day_open == 0)
+        for: 5m
+        labels: { severity: page }
+        annotations:
+          summary: "{{ $labels.cluster }}: the trading API at {{ $labels.instance }} fails over 5% of the requests"
+          runbook: docs/reference/alerts.md#lockstepapierrors
+
+      - alert: LockstepApiHistoryUnavailable
+        expr: lockstep_trading_history_available == 0
+        for: 2m
+        labels: { severity: page }
+        annotations:
+          summary: "{{ $labels.cluster }}: the trading API at {{ $labels.instance }} cannot use its history"
+          runbook: docs/reference/alerts.md#lockstepapihistoryunavailable
+
       - alert: LockstepFixDown
         expr: up{job="lockstep-fix"} == 0
         for: 30s
@@ -348,3 +375,50 @@ groups:
         annotations:
           summary: "{{ $labels.cluster }}: the FIX translator at {{ $labels.instance }} has sessions in an old process"
           runbook: docs/reference/alerts.md#lockstepfixstilldraining
+
+      - alert: LockstepApiBadSignatures
+        expr: increase(lockstep_trading_bad_signatures_total[5m]) > 100
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.cluster }}: the trading API at {{ $labels.instance }} gets many bad signatures"
+          runbook: docs/reference/alerts.md#lockstepapibadsignatures
+
+      - alert: LockstepApiLoginFailures
+        expr: |
+          increase(lockstep_trading_login_failures_total[2m]) > 5
+          unless on (cluster) (lockstep_serving == 1 and lockstep_day_open == 0)
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.cluster }}: the trading API at {{ $labels.instance }} cannot log keys in"
+          runbook: docs/reference/alerts.md#lockstepapiloginfailures
+
+      - alert: LockstepApiClientsMustReconcile
+        expr: increase(lockstep_trading_recoveries_total[15m]) > 0
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.cluster }}: the trading API at {{ $labels.instance }} has reported possible data loss"
+          runbook: docs/reference/alerts.md#lockstepapiclientsmustreconcile
+
+      - alert: LockstepApiHistoryRebuilt
+        expr: |
+          increase(lockstep_trading_history_rebuilds_total[15m]) > 0
+          or (lockstep_trading_history_rebuilds_total > 0 unless lockstep_trading_history_rebuilds_total offset 15m)
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.cluster }}: the trading API at {{ $labels.instance }} has set a damaged history aside"
+          runbook: docs/reference/alerts.md#lockstepapihistoryrebuilt
+
+      - alert: LockstepApiHistoryGap
+        expr: increase(lockstep_trading_history_gaps_total[15m]) > 0
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.cluster }}: the trading API at {{ $labels.instance }} has a gap in the history of a key"
+          runbook: docs/reference/alerts.md#lockstepapihistorygap
+
+      - alert: LockstepApiHistoryFull
+        expr: increase(lockstep_trading_history_evictions_total[1h]) > 0
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.cluster }}: the trading API at {{ $labels.instance }} drops history early"
+          runbook: docs/reference/alerts.md#lockstepapihistoryfull

@@ -679,6 +679,119 @@ tests:
           - { labels: '{cluster="bad"}', value: 1 }
           - { labels: '{cluster="bad-state"}', value: 1 }
 
+  - name: LockstepApiDown
+    interval: 15s
+    input_series:
+      - { series: 'up{cluster="bad",instance="bad-1",job="lockstep-trading"}', values: 1x4 0x55 }
+      - { series: 'up{cluster="restarted",instance="restarted-1",job="lockstep-trading"}', values: 1x4 0 1x54 }
+    promql_expr_test:
+      - expr: group by (cluster) (max_over_time(ALERTS{alertname="LockstepApiDown",alertstate="firing"}[1h]))
+        eval_time: 10m
+        exp_samples:
+          - { labels: '{cluster="bad"}', value: 1 }
+
+  - name: LockstepApiErrors
+    interval: 15s
+    input_series:
+      - { series: 'lockstep_trading_responses_total{cluster="bad",instance="bad-1",job="lockstep-trading",status="503"}', values: 0+1x60 }
+      - { series: 'lockstep_trading_responses_total{cluster="bad",instance="bad-1",job="lockstep-trading",status="200"}', values: 0+9x60 }
+      - { series: 'lockstep_trading_responses_total{cluster="bad",instance="bad-1",job="lockstep-trading",status="401"}', values: 0+900x60 }
+      - { series: 'lockstep_trading_responses_total{cluster="bad-unknown",instance="bad-unknown-1",job="lockstep-trading",status="504"}', values: 0+1x60 }
+      - { series: 'lockstep_trading_responses_total{cluster="rare",instance="rare-1",job="lockstep-trading",status="503"}', values: 0+1x60 }
+      - { series: 'lockstep_trading_responses_total{cluster="rare",instance="rare-1",job="lockstep-trading",status="200"}', values: 0+99x60 }
+      - { series: 'lockstep_trading_responses_total{cluster="failover",instance="failover-1",job="lockstep-trading",status="504"}', values: 0x4 50x55 }
+      - { series: 'lockstep_trading_responses_total{cluster="closed",instance="closed-1",job="lockstep-trading",status="503"}', values: 0+1x60 }
+      - { series: 'lockstep_serving{cluster="closed",instance="closed-1",job="lockstep"}', values: 1x60 }
+      - { series: 'lockstep_day_open{cluster="closed",instance="closed-1",job="lockstep"}', values: 0x60 }
+    promql_expr_test:
+      - expr: group by (cluster) (max_over_time(ALERTS{alertname="LockstepApiErrors",alertstate="firing"}[1h]))
+        eval_time: 10m
+        exp_samples:
+          - { labels: '{cluster="bad"}', value: 1 }
+          - { labels: '{cluster="bad-unknown"}', value: 1 }
+
+  - name: LockstepApiHistoryUnavailable
+    interval: 15s
+    input_series:
+      - { series: 'lockstep_trading_history_available{cluster="bad",instance="bad-1",job="lockstep-trading"}', values: 1x4 0x55 }
+      - { series: 'lockstep_trading_history_available{cluster="upgraded",instance="upgraded-1",job="lockstep-trading"}', values: 1x4 0 0 1x53 }
+    promql_expr_test:
+      - expr: group by (cluster) (max_over_time(ALERTS{alertname="LockstepApiHistoryUnavailable",alertstate="firing"}[1h]))
+        eval_time: 10m
+        exp_samples:
+          - { labels: '{cluster="bad"}', value: 1 }
+
+  - name: LockstepApiBadSignatures
+    interval: 15s
+    input_series:
+      - { series: 'lockstep_trading_bad_signatures_total{cluster="bad",instance="bad-1",job="lockstep-trading"}', values: 0+10x60 }
+      - { series: 'lockstep_trading_bad_signatures_total{cluster="few",instance="few-1",job="lockstep-trading"}', values: 0+1x60 }
+    promql_expr_test:
+      - expr: group by (cluster) (max_over_time(ALERTS{alertname="LockstepApiBadSignatures",alertstate="firing"}[1h]))
+        eval_time: 10m
+        exp_samples:
+          - { labels: '{cluster="bad"}', value: 1 }
+
+  - name: LockstepApiLoginFailures
+    interval: 15s
+    input_series:
+      - { series: 'lockstep_trading_login_failures_total{cluster="bad",instance="bad-1",job="lockstep-trading"}', values: 0+2x60 }
+      - { series: 'lockstep_trading_login_failures_total{cluster="revoked",instance="revoked-1",job="lockstep-trading"}', values: 0 4 5 5 6x4 7x8 8x40 }
+      - { series: 'lockstep_trading_login_failures_total{cluster="closed",instance="closed-1",job="lockstep-trading"}', values: 0+2x60 }
+      - { series: 'lockstep_serving{cluster="closed",instance="closed-1",job="lockstep"}', values: 1x60 }
+      - { series: 'lockstep_day_open{cluster="closed",instance="closed-1",job="lockstep"}', values: 0x60 }
+    promql_expr_test:
+      - expr: group by (cluster) (max_over_time(ALERTS{alertname="LockstepApiLoginFailures",alertstate="firing"}[1h]))
+        eval_time: 10m
+        exp_samples:
+          - { labels: '{cluster="bad"}', value: 1 }
+
+  - name: LockstepApiClientsMustReconcile
+    interval: 15s
+    input_series:
+      - { series: 'lockstep_trading_recoveries_total{cluster="bad",instance="bad-1",job="lockstep-trading"}', values: 0x4 1x55 }
+      - { series: 'lockstep_trading_recoveries_total{cluster="earlier",instance="earlier-1",job="lockstep-trading"}', values: 2x60 }
+    promql_expr_test:
+      - expr: group by (cluster) (max_over_time(ALERTS{alertname="LockstepApiClientsMustReconcile",alertstate="firing"}[1h]))
+        eval_time: 10m
+        exp_samples:
+          - { labels: '{cluster="bad"}', value: 1 }
+
+  - name: LockstepApiHistoryRebuilt
+    interval: 15s
+    input_series:
+      - { series: 'lockstep_trading_history_rebuilds_total{cluster="bad",instance="bad-1",job="lockstep-trading"}', values: 0x4 1x55 }
+      - { series: 'lockstep_trading_history_rebuilds_total{cluster="bad-at-start",instance="bad-at-start-1",job="lockstep-trading"}', values: _x4 1x55 }
+      - { series: 'lockstep_trading_history_rebuilds_total{cluster="healthy",instance="healthy-1",job="lockstep-trading"}', values: 0x60 }
+    promql_expr_test:
+      - expr: group by (cluster) (max_over_time(ALERTS{alertname="LockstepApiHistoryRebuilt",alertstate="firing"}[1h]))
+        eval_time: 10m
+        exp_samples:
+          - { labels: '{cluster="bad"}', value: 1 }
+          - { labels: '{cluster="bad-at-start"}', value: 1 }
+
+  - name: LockstepApiHistoryGap
+    interval: 15s
+    input_series:
+      - { series: 'lockstep_trading_history_gaps_total{cluster="bad",instance="bad-1",job="lockstep-trading"}', values: 0x4 1x55 }
+      - { series: 'lockstep_trading_history_gaps_total{cluster="earlier",instance="earlier-1",job="lockstep-trading"}', values: 2x60 }
+    promql_expr_test:
+      - expr: group by (cluster) (max_over_time(ALERTS{alertname="LockstepApiHistoryGap",alertstate="firing"}[1h]))
+        eval_time: 10m
+        exp_samples:
+          - { labels: '{cluster="bad"}', value: 1 }
+
+  - name: LockstepApiHistoryFull
+    interval: 15s
+    input_series:
+      - { series: 'lockstep_trading_history_evictions_total{cluster="bad",instance="bad-1",job="lockstep-trading"}', values: 0x4 1x55 }
+      - { series: 'lockstep_trading_history_evictions_total{cluster="earlier",instance="earlier-1",job="lockstep-trading"}', values: 2x60 }
+    promql_expr_test:
+      - expr: group by (cluster) (max_over_time(ALERTS{alertname="LockstepApiHistoryFull",alertstate="firing"}[1h]))
+        eval_time: 10m
+        exp_samples:
+          - { labels: '{cluster="bad"}', value: 1 }
+
   - name: a gateway raises no alert of a node
     interval: 15s
     input_series:

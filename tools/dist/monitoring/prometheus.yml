@@ -38,3 +38,11 @@ scrape_configs:
           cluster: production
         targets:
           - 10.0.0.1:9390
+
+  # `metrics_listen` of every trading API, with the label of its cluster. Remove this job if there is none.
+  - job_name: lockstep-trading
+    static_configs:
+      - labels:
+          cluster: production
+        targets:
+          - 10.0.0.1:9490

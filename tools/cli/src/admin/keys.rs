@@ -20,7 +20,7 @@ use serde_json::json;
 use std::fmt::Display;
 use std::path::PathBuf;
 
-/// The keys of a firm share the self-trade group of this number plus the firm's id, far from those that operators choose.
+/// The self-trade group of a key is this plus its firm's id, far from the groups that operators choose.
 const SELF_TRADE_GROUP_BASE: u32 = 1_000_000_000;
 
 #[derive(Args)]

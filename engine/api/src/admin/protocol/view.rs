@@ -304,8 +304,8 @@ pub struct SessionView {
     /// For a drop copy session: `firms`, `venue` or `off`. Its connections are not in the log, so `connected` is false.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub drop_copy: Option<String>,
-    /// For a key of the trading API: the fingerprint of its master key, or `unknown` for a revoked key of release 0.3.0.
-    /// A key without a password is revoked, and one without order entry is read-only.
+    /// For a key of the trading API: the fingerprint of its master key, or `unknown` for a revoked key of release
+    /// 0.3.0. A key without a password is revoked, and one without order entry is read-only.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub master_key: Option<String>,
 }

@@ -49,6 +49,10 @@ impl Budget {
         self.full_at_ns.saturating_sub(now_ns).saturating_sub(self.period_ns.saturating_mul((self.burst - 1).into()))
     }
 
+    pub fn is_in_debt(&self, now_ns: u64) -> bool {
+        self.wait_ns(now_ns) > self.period_ns
+    }
+
     pub fn is_full(&self, now_ns: u64) -> bool {
         self.full_at_ns <= now_ns
     }

@@ -37,6 +37,8 @@ pub struct State {
     pub lease: Option<Lease>,
     /// The history was read from the database, and has not caught up with the stream yet.
     pub is_loading: bool,
+    /// It has submitted a full batch while loading.
+    must_pause: bool,
     pub cuts: Cuts,
     /// The credentials, and the address of the last request.
     pub client: Principal,
@@ -51,11 +53,6 @@ pub struct State {
 impl State {
     pub fn has_lease(&self) -> bool {
         self.lease.as_ref().is_some_and(Lease::is_valid)
-    }
-
-    /// Whether to read the stream only as fast as the database writes. A mere reconnect never waits for it.
-    pub fn is_paced(&self) -> bool {
-        self.is_loading && self.has_lease()
     }
 
     /// Replaces the history, which `lease` must have read.
@@ -76,6 +73,7 @@ impl State {
 
     pub fn save_if_due(&mut self) {
         if self.is_closed || self.session.history.unsaved_count() >= BATCH_ROWS {
+            self.must_pause = self.is_loading;
             self.save();
         }
     }
@@ -91,6 +89,7 @@ impl Account {
             session,
             lease: None,
             is_loading: false,
+            must_pause: false,
             cuts: Cuts::default(),
             client,
             requests,
@@ -110,6 +109,18 @@ impl Account {
         let result = change(&mut self.lock());
         self.changed.notify_waiters();
         result
+    }
+
+    /// Keeps a long catch-up from reading faster than the database writes. A key that trades never waits here.
+    pub async fn pace(&self) {
+        let lease = {
+            let mut state = self.lock();
+            let must_pause = std::mem::take(&mut state.must_pause) && state.is_loading;
+            if must_pause { state.lease.clone() } else { None }
+        };
+        if let Some(lease) = lease {
+            lease.pace().await;
+        }
     }
 
     /// Logs in if necessary, and runs `request`. Also returns the connection's epoch.

@@ -10,7 +10,7 @@ use super::metrics::Metrics;
 use super::products::Products;
 use super::store::Store;
 use lockstep_record::SessionName;
-use lockstep_translator::login::{Connection, Rejection, Route, parse_next_session};
+use lockstep_translator::login::{CURRENT_SESSION, Connection, Rejection, Route, parse_next_session};
 use lockstep_wire::ouch::Outbound;
 use lockstep_wire::ouch::outbound::SessionTerms;
 use lockstep_wire::soup::{CLIENT_HEARTBEAT, ServerInput};
@@ -36,6 +36,17 @@ pub struct CatchUp<'a> {
     pub terms: SessionTerms,
     /// The end of the stream at the login.
     pub end: Position,
+    /// Skip a session that the venue lists, but cannot serve. A node can need some seconds to finish or repair one.
+    pub is_last_attempt: bool,
+}
+
+/// Whether the venue's stream begins with the messages that a history has.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Verdict {
+    Same,
+    Different,
+    /// The venue no longer has that trading session.
+    Unknown,
 }
 
 impl CatchUp<'_> {
@@ -49,18 +60,26 @@ impl CatchUp<'_> {
         }
         retained.retain(|name| precedes(name, &self.end.session_name));
         retained.push(self.end.session_name);
-        if !self.is_confirmed(&progress, &retained).await? {
-            self.roll_back(self.find_checkpoint(&progress, &retained).await?).await;
+        let mut verdict = self.compare(&progress).await?;
+        if verdict == Verdict::Different {
+            let message_count;
+            (message_count, verdict) = self.find_checkpoint(&progress).await?;
+            self.roll_back(message_count).await;
         }
         let position = self.progress().position;
         let mut next = position.unwrap_or(Position { session_name: retained[0], number: 1 });
         let mut lacks_sessions = position.is_none();
         while next.session_name != self.end.session_name {
             let mut named = None;
-            match self.resume(next, lacks_sessions).await? {
+            let is_unverified = verdict == Verdict::Unknown && position == Some(next);
+            let connection = if is_unverified { None } else { self.resume(next, lacks_sessions).await? };
+            match connection {
                 Some(connection) => {
                     named = self.read_to_end(connection).await?;
                     lacks_sessions = false;
+                }
+                None if retained.contains(&next.session_name) && !self.is_last_attempt => {
+                    return Err(io::Error::other("the venue cannot serve a session that it retains"));
                 }
                 None => lacks_sessions = true,
             }
@@ -98,11 +117,17 @@ impl CatchUp<'_> {
         progress.position.is_some_and(|it| parse(&it.session_name).timeline != self.terms.timeline)
     }
 
-    /// Whether the venue's stream begins with the messages that have led to `progress`.
-    async fn is_confirmed(&self, progress: &Progress, retained: &[[u8; 10]]) -> io::Result<bool> {
-        let Some(Position { session_name, number }) = progress.position else { return Ok(true) };
+    async fn compare(&self, progress: &Progress) -> io::Result<Verdict> {
+        let Some(position @ Position { session_name, number }) = progress.position else { return Ok(Verdict::Same) };
         if !self.is_before_fork(progress) {
-            return Ok((session_name.trim_ascii(), number) <= (self.end.session_name.trim_ascii(), self.end.number));
+            if !is_beyond(position, self.end) {
+                return Ok(Verdict::Same);
+            }
+            // A predecessor may have logged in, and stored that, while this process waited for the database.
+            return match self.open_at_end().await? {
+                Some(end) if is_beyond(position, end) => Ok(Verdict::Different),
+                _ => Err(io::Error::other("another process has just logged in")),
+            };
         }
         // If the last message is identical, so are all earlier ones (docs/reference/wire-protocol.md).
         let last = number - 1;
@@ -115,35 +140,37 @@ impl CatchUp<'_> {
                     ServerInput::EndOfSession => Some(false),
                     _ => None,
                 };
-                self.read_until(&mut connection, compare).await
+                let is_same = self.read_until(&mut connection, compare).await?;
+                Ok(if is_same { Verdict::Same } else { Verdict::Different })
             }
             // The venue's session has continued beyond it.
-            Err(Rejection::Trimmed { .. }) => Ok(true),
+            Err(Rejection::Trimmed { .. }) => Ok(Verdict::Same),
             Err(Rejection::NotAuthorized) => Err(io::Error::other("the password has just changed")),
-            // A timeline's first session has the date of its fork, and earlier days are not affected.
-            Err(_) => {
-                let own = parse(&session_name);
-                let mut sessions = retained.iter().map(parse);
-                let fork = sessions.find(|it| it.timeline != own.timeline && it.date >= own.date);
-                Ok(fork.is_some_and(|fork| progress.date < fork.date))
-            }
+            Err(_) => Ok(Verdict::Unknown),
         }
     }
 
-    /// The `message_count` of the newest checkpoint that the venue confirms, or 0.
-    async fn find_checkpoint(&self, progress: &Progress, retained: &[[u8; 10]]) -> io::Result<u64> {
+    /// Where the stream ends now.
+    async fn open_at_end(&self) -> io::Result<Option<Position>> {
+        let connection = timeout(STEP_TIMEOUT, self.route.open_retained(CURRENT_SESSION, 0)).await??;
+        Ok(connection.map(|it| Position { session_name: it.session, number: it.soup.next_number().0 }))
+    }
+
+    /// The `message_count` of the newest checkpoint that the venue does not contradict, or 0.
+    async fn find_checkpoint(&self, progress: &Progress) -> io::Result<(u64, Verdict)> {
         let lease = self.account.lock().lease.clone();
         // A history that is ahead of its own timeline is that of another venue, and so are its checkpoints.
         if let Some(lease) = lease
             && self.is_before_fork(progress)
         {
             for checkpoint in lease.checkpoints().await.unwrap_or_default() {
-                if self.is_confirmed(&checkpoint, retained).await? {
-                    return Ok(checkpoint.message_count);
+                let verdict = self.compare(&checkpoint).await?;
+                if verdict != Verdict::Different {
+                    return Ok((checkpoint.message_count, verdict));
                 }
             }
         }
-        Ok(0)
+        Ok((0, Verdict::Same))
     }
 
     async fn roll_back(&self, message_count: u64) {
@@ -209,27 +236,29 @@ impl CatchUp<'_> {
         };
         let found = self.read_until(connection, find).await?;
         let name = parse(&position.session_name);
+        let Progress { position: last, order_id_max, .. } = self.progress();
+        let has_forked = last.is_some_and(|it| parse(&it.session_name).timeline != name.timeline);
+        let fork_date = (lacks_sessions && has_forked).then_some(name.date);
         let Some(terms) = found else {
             let age_ns = utc_midnight(self.terms.date).saturating_sub(utc_midnight(name.date));
             let midnight = self.terms.midnight.saturating_sub(age_ns + days.min(1) * DAY_NS);
-            return Ok(Resumption { position, midnight, date: name.date, may_be_renumbered: false });
+            return Ok(Resumption { position, midnight, date: name.date, may_be_renumbered: false, fork_date });
         };
         // The API's first login makes Session Terms follow every later Start of Day.
         let was_in_use = day_began_at == Some(terms.timestamp);
-        let Progress { position: last, order_id_max, .. } = self.progress();
         // The stream denies the history's orders, so those are probably from an earlier venue, whose ids would collide.
         let is_foreign = order_id_max != 0 && !was_in_use && position.number == 1 && name.timeline == 0;
         if is_foreign {
             self.roll_back(0).await;
         }
         // A session that opens a day resets the UserRefNums, and one that begins a timeline continues them.
-        let follows_opening =
-            position.number == 1 || last.is_some_and(|it| parse(&it.session_name).timeline == name.timeline);
+        let follows_opening = position.number == 1 || last.is_some() && !has_forked;
         Ok(Resumption {
             position,
             midnight: terms.midnight.saturating_sub(days * DAY_NS),
             date: terms.date,
             may_be_renumbered: is_foreign || lacks_sessions && was_in_use && follows_opening,
+            fork_date,
         })
     }
 
@@ -265,10 +294,7 @@ impl CatchUp<'_> {
             if let Some(result) = connection.handle_received(&mut handle)? {
                 return Ok(result);
             }
-            let is_paced = self.account.lock().is_paced();
-            if is_paced {
-                self.store.pace().await;
-            }
+            self.account.pace().await;
             if Instant::now() >= heartbeat_at {
                 heartbeat_at = Instant::now() + HEARTBEAT_INTERVAL;
                 // The venue may have sent everything, and closed the connection.
@@ -282,6 +308,10 @@ impl CatchUp<'_> {
 /// Within one log, names sort in the order in which their sessions began.
 fn precedes(one: &[u8; 10], other: &[u8; 10]) -> bool {
     one.trim_ascii() < other.trim_ascii()
+}
+
+fn is_beyond(position: Position, end: Position) -> bool {
+    (position.session_name.trim_ascii(), position.number) > (end.session_name.trim_ascii(), end.number)
 }
 
 fn parse(name: &[u8; 10]) -> SessionName {

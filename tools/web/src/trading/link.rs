@@ -114,15 +114,17 @@ impl Link<'_> {
         let client = self.account.lock().client;
         let attempt = |route| self.attempt(route, &products);
         let warn = |error: &LoginError| self.metrics.warn(error);
-        for _ in 0..CATCH_UP_ATTEMPTS {
+        for number in 1..=CATCH_UP_ATTEMPTS {
             // The first connection stays open until a later one supersedes it: its end could cancel orders.
-            let (_first, catch_up) = match self.venue.gateways.try_each(client, LOGIN_TIMEOUT, attempt, warn).await {
+            let (_first, mut catch_up) = match self.venue.gateways.try_each(client, LOGIN_TIMEOUT, attempt, warn).await
+            {
                 Ok(result) => result?,
                 Err(error) => {
                     warn(&error);
                     break;
                 }
             };
+            catch_up.is_last_attempt = number == CATCH_UP_ATTEMPTS;
             // The future is boxed so that a key does not keep its memory after the login.
             match Box::pin(catch_up.run()).await {
                 Ok(connection) => {
@@ -132,6 +134,7 @@ impl Link<'_> {
                 }
                 Err(error) => self.metrics.warn(&format_args!("key {} cannot catch up: {error}", self.key_name())),
             }
+            sleep(RECONNECT_PAUSE + BACKOFF_MIN * (number - 1)).await;
         }
         Err(errors::not_sent("the venue is not available"))
     }
@@ -166,21 +169,30 @@ impl Link<'_> {
         let user = *route.client.login.user.padded();
         let owner = Owner { session_id: terms.session_id, user };
         let end = Position { session_name: first.session, number: response.next_number };
-        Ok(Ok(Ok((first, CatchUp { account, store: &venue.store, metrics, products, route, owner, terms, end }))))
+        Ok(Ok(Ok((
+            first,
+            CatchUp {
+                account,
+                store: &venue.store,
+                metrics,
+                products,
+                route,
+                owner,
+                terms,
+                end,
+                is_last_attempt: false,
+            },
+        ))))
     }
 
     /// Returns when the connection has ended, or the key is idle and has no open order.
     async fn relay(&self, mut connection: Connection) -> io::Result<()> {
         let mut ticks = interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut received_at = Instant::now();
         let mut output = Vec::new();
         while self.handle_input(&mut connection)? {
-            let is_paced = self.account.lock().is_paced();
-            if is_paced {
-                self.venue.store.pace().await;
-                received_at = Instant::now();
-            }
+            self.account.pace().await;
+            let received_at = Instant::now();
             loop {
                 output.append(&mut self.account.lock().session.output);
                 timeout(SILENCE_TIMEOUT, connection.socket.write_all(&output)).await??;
@@ -188,7 +200,7 @@ impl Link<'_> {
                 tokio::select! {
                     length = connection.input.read(&mut connection.socket) => match length? {
                         0 => return Ok(()),
-                        _ => break received_at = Instant::now(),
+                        _ => break,
                     },
                     () = self.account.wake.notified() => {}
                     now = ticks.tick() => {

@@ -61,6 +61,9 @@ impl Operation {
         // A key has one query at a time, so that keys take turns, and each query is charged before the next.
         let _turn =
             timeout_at(self.deadline, self.account.querying.lock()).await.map_err(|_| errors::history_unavailable())?;
+        if self.account.lock().requests.is_in_debt(Now::read().monotonic_ns) {
+            return Err(errors::rate_limited("this key's earlier lists are not paid yet"));
+        }
         let store = &self.service.venue.store;
         let receiver = loop {
             // It must not hold a permit while it waits for a login.

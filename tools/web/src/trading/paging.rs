@@ -47,9 +47,7 @@ impl Cuts {
         for cut in self.0.iter().rev().filter(|cut| cut.list == list) {
             let start_ns = *cut.page.times_ns.start();
             let end_ns = (cut.time_ns - cut.time_ns % MILLISECOND_NS).saturating_sub(1);
-            if page.times_ns == (start_ns..=end_ns)
-                && page == (Page { times_ns: start_ns..=end_ns, ..cut.page.clone() })
-            {
+            if page == (Page { times_ns: start_ns..=end_ns, limit: page.limit, ..cut.page.clone() }) {
                 return Page { times_ns: start_ns..=u64::MAX, after: Some(cut.cursor), ..page };
             }
         }

@@ -123,12 +123,13 @@ impl Script {
     }
 
     /// Ends an absence with a new day. The venue has trimmed all earlier messages.
-    pub fn return_after_trim(&mut self, may_be_renumbered: bool) {
+    pub fn return_after_trim(&mut self, may_be_renumbered: bool, fork_day: Option<u32>) {
         self.is_away = false;
         self.session.handle_disconnect();
         let position = position(self.stream.len());
         let date = FIRST_DATE + self.day + 1;
-        self.session.skip_to(&Resumption { position, midnight: self.midnight(), date, may_be_renumbered });
+        let fork_date = fork_day.map(|day| FIRST_DATE + day);
+        self.session.skip_to(&Resumption { position, midnight: self.midnight(), date, may_be_renumbered, fork_date });
         self.roll();
     }
 

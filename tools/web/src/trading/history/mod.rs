@@ -196,6 +196,8 @@ impl History {
         self.add_checkpoint(true);
         self.progress.begin_skip(resumption);
         self.scales.clear();
+        // Only the database knows which of them are in doubt.
+        self.recent.clear();
         if resumption.may_be_renumbered {
             for id in std::mem::take(&mut self.by_user_ref).into_values() {
                 self.live_mut(id).expect("only live orders have a number").user_ref = None;
@@ -286,16 +288,18 @@ impl History {
             return;
         }
         self.client_ids.push_back((client_id, id));
+        // Each live order is queued again once at most, because replaces can give it several entries.
+        let mut requeued = BTreeSet::new();
         while self.client_ids.len() > CLIENT_IDS_MAX + self.live.len() {
             let (oldest, id) = self.client_ids.pop_front().expect("it is not empty");
             if self.find(&oldest) != Some(id) {
                 continue;
             }
             let is_live = self.live.get(&id).is_some_and(|live| live.order.client_id == Some(oldest));
-            if is_live {
-                self.client_ids.push_back((oldest, id));
-            } else {
+            if !is_live {
                 self.by_client_id.remove(&oldest);
+            } else if requeued.insert(id) {
+                self.client_ids.push_back((oldest, id));
             }
         }
     }

@@ -61,6 +61,9 @@ pub struct Progress {
     pub trade_id_max: u64,
     /// Oldest first.
     pub gaps: Vec<Gap>,
+    /// The part of the gaps whose stored rows may be void, because the venue's messages from before a recovery from
+    /// possible data loss could not be read.
+    pub in_doubt: Option<Gap>,
     /// The `day_count` at the end of the newest gap.
     pub gap_day: u32,
     /// The `day_count` at the last fill that an operator can break, on that day or the next.
@@ -80,6 +83,8 @@ pub struct Resumption {
     pub date: u32,
     /// The key was in use before, and a new trading day may have reset its UserRefNums, so they prove nothing.
     pub may_be_renumbered: bool,
+    /// A new timeline has begun in the skipped part, on this date at the latest.
+    pub fork_date: Option<u32>,
 }
 
 /// Skipped messages, until the next restatement shows whether they matter.
@@ -91,6 +96,8 @@ pub(super) struct Skip {
     /// The stream has not stated a UserRefNum since.
     awaits_user_ref: bool,
     is_gap: bool,
+    /// What [`Progress::in_doubt`] gains if it is a gap.
+    in_doubt: Option<Gap>,
     unattributed: VecDeque<Unattributed>,
 }
 
@@ -121,6 +128,13 @@ impl Progress {
         skip.end = None;
         skip.awaits_user_ref = true;
         skip.is_gap |= resumption.may_be_renumbered || may_hide_break;
+        if let Some(fork_date) = resumption.fork_date {
+            let since_fork_ns = utc_midnight(self.date).saturating_sub(utc_midnight(fork_date));
+            skip.from_ns = skip.from_ns.min(self.midnight.saturating_sub(since_fork_ns));
+            skip.in_doubt = Some(Gap { from_ns: skip.from_ns, to_ns: self.time_ns });
+            // A void fill leaves no trace if its order has been filled again since.
+            skip.is_gap |= self.date >= fork_date && self.order_id_max != 0;
+        }
         self.midnight = resumption.midnight;
     }
 
@@ -195,6 +209,10 @@ impl Progress {
         if !skip.is_gap {
             return None;
         }
+        if let Some(new) = skip.in_doubt {
+            let from_ns = self.in_doubt.map_or(new.from_ns, |old| old.from_ns.min(new.from_ns));
+            self.in_doubt = Some(Gap { from_ns, ..new });
+        }
         let last_unlisted = skip.unattributed.back().map(|it| (it.time_ns, it.day));
         let (to_ns, day) = skip.end.max(last_unlisted).expect("the restatement has a time");
         let gap = Gap { from_ns: skip.from_ns.min(to_ns), to_ns };
@@ -215,7 +233,7 @@ impl Progress {
 
 impl Skip {
     fn new(from_ns: u64) -> Self {
-        Self { from_ns, end: None, awaits_user_ref: true, is_gap: false, unattributed: VecDeque::new() }
+        Self { from_ns, end: None, awaits_user_ref: true, is_gap: false, in_doubt: None, unattributed: VecDeque::new() }
     }
 }
 

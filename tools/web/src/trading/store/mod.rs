@@ -35,7 +35,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 use tables::Tables;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use worker::{Command, Shared, Worker};
 
 /// The most rows that wait for the thread, about 50 MB. A key that would exceed it loses its lease.
@@ -98,7 +98,7 @@ impl Store {
 
     /// Whether a key that has lost its lease could catch up now.
     pub fn has_capacity(&self) -> bool {
-        self.is_available() && !self.is_behind()
+        self.is_available() && self.backlog_rows() <= BACKLOG_ROWS_PAUSE
     }
 
     /// Takes a session's lease, and reads its history. `None` if the database is not available.
@@ -112,20 +112,13 @@ impl Store {
         Some((lease, history))
     }
 
-    /// Waits until the thread has written most of what was submitted, unless it has stalled.
-    pub async fn pace(&self) {
-        while self.is_behind() && self.is_available() {
-            sleep(POLL_INTERVAL).await;
-        }
-    }
-
     /// Waits for a place in the thread's queue.
     pub async fn query_permit(&self) -> OwnedSemaphorePermit {
         Arc::clone(&self.queries).acquire_owned().await.expect("it is never closed")
     }
 
-    fn is_behind(&self) -> bool {
-        self.shared.backlog_rows.load(Ordering::Relaxed) > BACKLOG_ROWS_PAUSE
+    fn backlog_rows(&self) -> usize {
+        self.shared.backlog_rows.load(Ordering::Relaxed)
     }
 
     fn is_stalled(&self) -> bool {
@@ -154,6 +147,15 @@ impl Lease {
             backlog_rows.fetch_add(rows, Ordering::Relaxed);
             let job = Box::new(move |tables: &mut Tables<'_>| tables.write(&batch));
             self.store.submit(Command::Run { is_valid: Arc::clone(&self.is_valid), rows, job });
+        }
+    }
+
+    /// If the thread is behind, waits until it has written this key's rows, and its queue has room for the others.
+    pub async fn pace(&self) {
+        let mut rows_max = BACKLOG_ROWS_PAUSE;
+        while self.is_valid() && self.store.backlog_rows() > rows_max {
+            self.call(|_| Ok(())).await;
+            rows_max = BACKLOG_ROWS_MAX / 3;
         }
     }
 

@@ -106,7 +106,7 @@ impl<'a, 't> Reader<'a, 't> {
     /// `None` if the key has had no such order, or it has expired.
     pub fn order(&self, id: u64) -> Result<Option<Order>, QueryError> {
         match self.tables.orders.get(self.session, id)? {
-            Some(order) => Ok(Some(self.without_broken_trades(order)?)),
+            Some(order) => Ok(Some(self.verified(order)?)),
             None => {
                 self.check(&self.progress.gaps, self.usage.unfilled_evicted_ns, &self.times_of_order(id)?)?;
                 Ok(None)
@@ -120,7 +120,7 @@ impl<'a, 't> Reader<'a, 't> {
         for order in self.tables.orders.scan(self.session, Some(Label::client_id(client_id)), ALL)?.rev() {
             let order = order?;
             if order.client_id == Some(*client_id) {
-                return Ok(Some(self.without_broken_trades(order)?));
+                return Ok(Some(self.verified(order)?));
             }
         }
         let has_complete_trading_day = self.progress.day_count > self.progress.gap_day + 1;
@@ -137,7 +137,7 @@ impl<'a, 't> Reader<'a, 't> {
         if statuses != Statuses::Open {
             self.check(&self.progress.gaps, self.usage.unfilled_evicted_ns, &times_ns)?;
         }
-        Ok(orders.into_iter().map(|order| self.without_broken_trades(order)).collect::<Result<_, _>>()?)
+        orders.into_iter().map(|order| self.verified(order)).collect()
     }
 
     pub fn fills(&self, page: &Page, order_id: Option<u64>) -> Result<Vec<Fill>, QueryError> {
@@ -149,7 +149,7 @@ impl<'a, 't> Reader<'a, 't> {
             self.check(gaps, evicted_ns, &times_ns)?;
             return Ok(fills);
         };
-        match self.tables.orders.get(self.session, order_id)? {
+        match self.tables.orders.get(self.session, order_id)?.map(|order| self.verified(order)).transpose()? {
             Some(order) if order.filled == 0 && order.totals.is_some() => {}
             Some(order) => {
                 let gaps = if order.totals.is_some() { &[] } else { gaps };
@@ -217,7 +217,11 @@ impl<'a, 't> Reader<'a, 't> {
         }
     }
 
-    fn without_broken_trades(&self, mut order: Order) -> Result<Order, Error> {
+    /// Subtracts an order's broken trades. Fails if its end may be void.
+    fn verified(&self, mut order: Order) -> Result<Order, QueryError> {
+        if let Some(done_ns) = order.done_ns() {
+            self.check(self.progress.in_doubt.as_slice(), 0, &(done_ns..=done_ns))?;
+        }
         if order.filled != 0 {
             for broken in self.tables.broken_fills(self.session, order.id, order.id)? {
                 order.filled = order.filled.saturating_sub(broken.fill.quantity);

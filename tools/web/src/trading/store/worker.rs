@@ -10,6 +10,7 @@ use std::cell::OnceCell;
 use std::collections::HashMap;
 use std::fs::{File, TryLockError};
 use std::io::{self, ErrorKind};
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
@@ -26,7 +27,9 @@ const LOCK_INTERVAL: Duration = Duration::from_millis(20);
 const LOCK_WARNING_DELAY: Duration = Duration::from_secs(5);
 /// The pause before the file is opened again. Each key then logs in again, so it grows while the failures continue.
 const BACKOFF_MIN: Duration = Duration::from_secs(1);
-const BACKOFF_MAX: Duration = Duration::from_secs(60);
+const BACKOFF_MAX: Duration = Duration::from_secs(30);
+/// The free space that the database needs to be opened again after a failure.
+const PROBE_BYTES: usize = 4 << 20;
 /// A changed row can copy a page. A transaction ends before its copies could take this part of the size limit.
 const TRANSACTION_SHARE: u64 = 16;
 
@@ -111,11 +114,12 @@ impl Worker {
     pub fn run(mut self) {
         let path = self.shared.settings.path.clone();
         set_aside_on_panic(&path);
-        let Some(_lock) = self.lock(&path) else { return };
+        let Some(lock) = self.lock(&path) else { return };
         let mut backoff = Duration::ZERO;
         loop {
             let opened_at = Instant::now();
-            let result = self.serve(&path);
+            let probed = if backoff.is_zero() { Ok(()) } else { probe_disk(&lock) };
+            let result = probed.and_then(|()| self.serve(&path));
             self.shared.is_open.store(false, Ordering::Relaxed);
             for (_, is_valid) in self.leases.drain() {
                 is_valid.store(false, Ordering::Relaxed);
@@ -265,6 +269,13 @@ impl Worker {
         }
         Some(command)
     }
+}
+
+/// A full disk can still open the database. Every key would then interrupt its trading to catch up, in vain.
+fn probe_disk(scratch: &File) -> Result<(), Error> {
+    let written = scratch.write_all_at(&vec![1; PROBE_BYTES], 0).and_then(|()| scratch.sync_data());
+    scratch.set_len(0)?;
+    Ok(written?)
 }
 
 /// Renames the file, in place of an earlier damaged one. Returns its new name.

@@ -26,7 +26,7 @@ fn trimmed_messages_are_a_gap_only_if_they_concern_an_order() {
             script.is_away = true;
             script.roll();
             meanwhile(&mut script);
-            script.return_after_trim(false);
+            script.return_after_trim(false, None);
             // The API crashes before it has seen the proof.
             save(&mut script, tables);
             script.restart(tables.load(script.owner).unwrap());
@@ -53,7 +53,7 @@ fn a_trimmed_broken_trade_is_a_gap_and_trimmed_rolls_are_none() {
         if is_broken {
             script.break_trade(1, trade_id);
         }
-        script.return_after_trim(false);
+        script.return_after_trim(false, None);
         script.log_in(0);
         script.restate_nothing(2);
         assert_eq!(script.session.new_gap.is_some(), is_broken);
@@ -70,7 +70,7 @@ fn a_query_on_either_side_of_a_gap_succeeds() {
         script.is_away = true;
         let lost_ns = script.now_ns();
         trade(&mut script, 3);
-        script.return_after_trim(false);
+        script.return_after_trim(false, None);
         let late = [4, 5].map(|number| trade(&mut script, number));
         script.log_in(0);
         script.restate_nothing(6);
@@ -109,12 +109,33 @@ fn a_fill_after_a_gap_belongs_to_the_order_that_has_its_number_now() {
         with_tables(|tables| {
             let mut script = Script::new();
             script.accept(1, "1");
-            script.return_after_trim(true);
+            script.return_after_trim(true, None);
             let page = Page { times_ns: script.now_ns()..=u64::MAX, ..EVERYTHING };
             script.execute(1, 10);
             script.log_in(0);
             script.restate(2, open);
             assert_eq!(reader(&mut script, tables).fills(&page, None).ok().map(|fills| fills[0].order_id), owner);
+        });
+    }
+}
+
+#[test]
+fn rows_that_cannot_be_compared_after_a_fork_are_neither_asserted_nor_executed_again() {
+    for (fork_day, next_number, is_in_doubt) in [(1, 3, true), (2, 2, true), (2, 3, false)] {
+        with_tables(|tables| {
+            let mut script = Script::new();
+            trade(&mut script, 1);
+            script.roll();
+            trade(&mut script, 2);
+            script.return_after_trim(false, Some(fork_day));
+            script.log_in(0);
+            script.restate_nothing(next_number);
+            let reader = reader(&mut script, tables);
+            assert!(reader.order(101).unwrap().is_some());
+            let gaps = [gap_of(reader.order(102)), gap_of(reader.fills(&EVERYTHING, Some(102)))];
+            assert_eq!(gaps.map(|gap| gap.is_some()), [is_in_doubt; 2]);
+            assert!(script.session.history.get(102).is_none());
+            assert_eq!(script.enter("2"), (Some(102), false));
         });
     }
 }

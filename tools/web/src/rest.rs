@@ -295,6 +295,16 @@ struct TradesQuery {
     before: Option<u64>,
 }
 
+#[derive(Serialize)]
+struct TradeRow {
+    trade_id: u64,
+    side: Option<&'static str>,
+    price: Decimal,
+    size: Decimal,
+    time: Time,
+    itch_sequence: u64,
+}
+
 async fn trades(
     State(api): State<Api>,
     Path(id): Path<String>,
@@ -323,17 +333,15 @@ async fn trades(
         page.drain(..page.len().saturating_sub(limit));
     }
     page.truncate(limit);
-    let body = page.iter().map(|trade| {
-        json!({
-            "trade_id": trade.match_number,
-            "side": trade.maker.map(|(_, is_buy)| side(is_buy)),
-            "price": units.price(trade.price),
-            "size": units.size(trade.size),
-            "time": Time(trade.time),
-            "itch_sequence": trade.itch_number,
-        })
+    let body = page.iter().map(|trade| TradeRow {
+        trade_id: trade.match_number,
+        side: trade.maker.map(|(_, is_buy)| side(is_buy)),
+        price: units.price(trade.price),
+        size: units.size(trade.size),
+        time: Time(trade.time),
+        itch_sequence: trade.itch_number,
     });
-    let mut response = Json(api.memory.serialise(&body.collect::<Value>())).into_response();
+    let mut response = Json(api.memory.serialise(&body.collect::<Vec<_>>())).into_response();
     // Clients request the next page until a response has no cursor.
     if let Some((newest, oldest)) = page.first().zip(page.last()) {
         let headers = response.headers_mut();

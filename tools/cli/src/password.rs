@@ -13,13 +13,15 @@ const LENGTH: usize = 10;
 
 /// Returns a random password, and its hash as a PHC string.
 pub fn generate() -> Result<(String, String), Fatal> {
-    let text: String = random()?.iter().take(LENGTH).map(|byte| char::from(LETTERS[usize::from(byte % 32)])).collect();
+    let text = random()?;
     let hash = hash_password(&Password::new(&text).map_err(invalid)?, HashCost::DEFAULT).map_err(invalid)?;
     Ok((text, hash))
 }
 
-pub fn random() -> Result<[u8; 16], Fatal> {
-    random_id().map_err(|e| Fatal::new(ExitCode::Setup, format!("random numbers: {e}")))
+/// A password with 50 random bits.
+pub fn random() -> Result<String, Fatal> {
+    let bytes = random_id().map_err(|e| Fatal::new(ExitCode::Setup, format!("random numbers: {e}")))?;
+    Ok(bytes.iter().take(LENGTH).map(|byte| char::from(LETTERS[usize::from(byte % 32)])).collect())
 }
 
 pub fn print_hash() -> Result<(), Fatal> {

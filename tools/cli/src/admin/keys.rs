@@ -15,7 +15,7 @@ use lockstep_api::admin::protocol::{
 use lockstep_api::config::api_key;
 use lockstep_api::config::definition::{SelfTradeMode, SessionFields};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
-use lockstep_web::trading::{Config, KeyKind, MasterKey, MasterKeys, new_passphrase};
+use lockstep_web::trading::{Config, KeyKind, MasterKey, MasterKeys};
 use serde_json::json;
 use std::fmt::Display;
 use std::path::PathBuf;
@@ -62,9 +62,7 @@ impl IssueKey {
         };
         let fields = self.fields(existing.as_ref().map(|it| &it.session), connection)?;
 
-        let created_seconds =
-            if existing.is_none() { jiff::Timestamp::now().as_second().try_into().ok() } else { None };
-        let passphrase = new_passphrase(created_seconds, u128::from_le_bytes(password::random()?));
+        let passphrase = password::random()?;
         let kind = if self.read_only { KeyKind::ReadOnly } else { KeyKind::Trading };
         let key = master.derive(kind, &user, &passphrase).map_err(|why| refused(format!("user: {why}")))?;
         let hash = api_key::hash(&key.login.password, master.fingerprint()).map_err(password::invalid)?;

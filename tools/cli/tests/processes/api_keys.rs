@@ -224,8 +224,6 @@ fn a_key_trades_only_with_others_and_a_read_only_key_not_at_all() {
     site.admin("mass-cancel --session BOT1");
     let reader = site.issue("BOT1 --read-only");
     assert_eq!(site.session("BOT1")["limits"]["open_orders_max"], 7);
-    assert!(first.derived(KeyKind::Trading).created_ns.is_some());
-    assert_eq!(reader.derived(KeyKind::ReadOnly).created_ns, None);
 
     assert_eq!([site.buy(&reader), site.request(&reader, "DELETE", "/orders", "").0], [403; 2]);
     for path in ["/accounts", "/orders"] {

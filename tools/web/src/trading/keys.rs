@@ -1,7 +1,7 @@
 //! API keys (decision 0148). A key is an OUCH user. Its secret and its OUCH password are derived from a master key, its
 //! name and its passphrase, so nothing is stored, and no client has the password.
 //!
-//! **Invariant:** issued keys depend on the derivations and on the passphrase's layout, so these never change.
+//! **Invariant:** issued keys depend on the derivations, so these never change.
 
 use data_encoding::{BASE64, HEXLOWER};
 use hmac::{Hmac, KeyInit, Mac};
@@ -17,17 +17,7 @@ const MASTER_KEY_BYTES: usize = 32;
 /// How far a request's timestamp may be from this host's clock, as at Coinbase.
 const SKEW_SECONDS_MAX: f64 = 30.0;
 
-/// A passphrase is two numbers in base 62: the seconds from [`EPOCH_SECONDS`] to the creation of the key's session, and
-/// a random one. Without that time it is [`NO_TIME`] and random digits.
-const DIGITS: &[u8; 62] = b"0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
-const BASE: u64 = DIGITS.len() as u64;
 const PASSPHRASE_LENGTH: usize = 10;
-const TIME_LENGTH: usize = 5;
-const NO_TIME: char = 'z';
-/// 2026-01-01.
-const EPOCH_SECONDS: u64 = 1_767_225_600;
-/// The first time that would begin with [`NO_TIME`], in 2054.
-const END_SECONDS: u64 = EPOCH_SECONDS + (BASE - 1) * BASE.pow(TIME_LENGTH as u32 - 1);
 const PASSWORD_LENGTH: usize = 10;
 
 /// The master keys that the API accepts.
@@ -52,9 +42,6 @@ pub enum KeyKind {
 pub struct Key {
     pub login: Login,
     pub kind: KeyKind,
-    /// The key's session did not exist before this Unix time, by the clock of the host that has issued it. `None` if
-    /// the session is older than the key, and for a legacy key.
-    pub created_ns: Option<u64>,
     secret: [u8; 32],
 }
 
@@ -142,14 +129,14 @@ impl MasterKey {
             KeyKind::Legacy => {
                 let login = Login::new(name, passphrase, 0)?;
                 let secret = self.mac(&[user.padded(), login.password.as_bytes()]);
-                return Ok(Key { login, kind, created_ns: None, secret });
+                return Ok(Key { login, kind, secret });
             }
         };
         let [secret, password] =
             labels.map(|label| self.mac(&[label.as_bytes(), user.padded(), passphrase.as_bytes()]));
         // The 64 characters from `!` on include no lower-case letter, which OUCH would fold.
         let password = String::from_iter(password[..PASSWORD_LENGTH].iter().map(|byte| char::from(b'!' + byte % 64)));
-        Ok(Key { login: Login::new(name, &password, 0)?, kind, created_ns: created_ns(passphrase), secret })
+        Ok(Key { login: Login::new(name, &password, 0)?, kind, secret })
     }
 
     fn mac(&self, parts: &[&[u8]]) -> [u8; 32] {
@@ -164,31 +151,6 @@ impl Key {
     pub fn secret(&self) -> String {
         BASE64.encode(&self.secret)
     }
-}
-
-/// `created_seconds` is the Unix time at which the key's session is created.
-pub fn new_passphrase(created_seconds: Option<u64>, random: u128) -> String {
-    let time = match created_seconds {
-        Some(seconds @ EPOCH_SECONDS..END_SECONDS) => last_digits((seconds - EPOCH_SECONDS).into(), TIME_LENGTH),
-        _ => NO_TIME.to_string(),
-    };
-    format!("{time}{}", last_digits(random, PASSPHRASE_LENGTH - time.len()))
-}
-
-fn last_digits(number: u128, count: usize) -> String {
-    let base = u128::from(BASE);
-    (0..count as u32).rev().map(|place| char::from(DIGITS[(number / base.pow(place) % base) as usize])).collect()
-}
-
-fn created_ns(passphrase: &str) -> Option<u64> {
-    if passphrase.starts_with(NO_TIME) {
-        return None;
-    }
-    let mut seconds = 0;
-    for digit in passphrase.as_bytes().get(..TIME_LENGTH)? {
-        seconds = seconds * BASE + DIGITS.iter().position(|it| it == digit)? as u64;
-    }
-    Some((EPOCH_SECONDS + seconds) * 1_000_000_000)
 }
 
 fn keyed(key: &[u8]) -> Hmac<Sha256> {
@@ -248,7 +210,6 @@ mod tests {
             let key = master.derive(kind, "bot1", "00010abcDE").unwrap();
             assert_eq!(key.secret(), secret);
             assert_eq!(key.login.password.as_bytes(), password);
-            assert_eq!(key.created_ns, Some(1_767_225_662_000_000_000));
         }
         assert_eq!(MasterKeys(vec![master]).fingerprints(), ["5e013e953dc9"]);
     }
@@ -263,25 +224,13 @@ mod tests {
             let signature = BASE64.encode(&keyed(&key.secret).chain_update("0").finalize().into_bytes());
             let verify = |masters: &MasterKeys, passphrase: &str| {
                 let credentials = Credentials { key: "BOT1", passphrase, timestamp: "0", signature: &signature };
-                masters.verify(credentials, &[], 0).map(|it| (it.kind, it.created_ns.is_some()))
+                masters.verify(credentials, &[], 0).map(|it| it.kind)
             };
-            assert_eq!(verify(&both, "00010ABCDE"), Some((kind, kind != KeyKind::Legacy)));
+            assert_eq!(verify(&both, "00010ABCDE"), Some(kind));
             assert_eq!(verify(&only_new, "00010ABCDE"), None);
-            assert_eq!(verify(&both, "00011ABCDE"), None, "another time of creation");
+            assert_eq!(verify(&both, "00011ABCDE"), None);
             let password = str::from_utf8(key.login.password.as_bytes()).unwrap();
             assert_eq!(verify(&both, password).is_some(), kind == KeyKind::Legacy);
         }
-    }
-
-    #[test]
-    fn a_passphrase_has_the_right_time_or_none() {
-        for seconds in [EPOCH_SECONDS, 1_800_000_000, END_SECONDS - 1] {
-            assert_eq!(created_ns(&new_passphrase(Some(seconds), u128::MAX)), Some(seconds * 1_000_000_000));
-        }
-        assert_eq!(new_passphrase(Some(EPOCH_SECONDS + 10), 63), "0000A00011");
-        for seconds in [None, Some(EPOCH_SECONDS - 1), Some(END_SECONDS)] {
-            assert_eq!(new_passphrase(seconds, 63), "z000000011");
-        }
-        assert_eq!(created_ns("z000000011"), None);
     }
 }

@@ -42,7 +42,7 @@ mod subscribers;
 mod tests;
 
 pub use config::{Config, ConfigError};
-pub use keys::{Key, KeyError, KeyKind, MasterKey, MasterKeys, new_passphrase};
+pub use keys::{Key, KeyError, KeyKind, MasterKey, MasterKeys};
 pub use request::fuzz_request;
 
 use crate::hub::SharedHub;

@@ -65,7 +65,7 @@ pub fn order_in_gap(order: &Order) -> Failure {
     history_gap(Gap { from_ns: order.created_ns, to_ns: order.done_ns().unwrap_or(order.created_ns) })
 }
 
-/// For a retry whose order has left the history, or may be void. Success could be false, and so could "nothing was executed".
+/// For a retry whose order has left the history, or may be void. Success could be false, and so could a refusal.
 pub fn uncompared(id: u64) -> Failure {
     let message =
         format!("history gap: order {id} has this client_oid, and cannot be verified; no second order was entered");

@@ -23,8 +23,8 @@ impl Tables<'_> {
         self.bytes * FILE_BYTES_PER_ROW_BYTE
     }
 
-    /// Removes some rows that ended before `horizon_ns`, from the first key whose session id is at least `from`. Returns
-    /// `from` for the next step, or `None` if no key is left.
+    /// Removes some rows that ended before `horizon_ns`, from the first key whose session id is at least `from`.
+    /// Returns `from` for the next step, or `None` if no key is left.
     pub fn expire(&mut self, from: u32, horizon_ns: u64) -> Result<Option<u32>, Error> {
         let Some((&session, &before)) = self.usage.range(from..).next() else { return Ok(None) };
         let mut usage = before;

@@ -6,6 +6,7 @@ The drivers of all five clients write one `Journal`. The checker reads nothing e
 import csv
 from collections import Counter, defaultdict
 from decimal import Decimal
+from itertools import zip_longest
 from typing import NamedTuple
 
 CLIENTS = ["rust", "python", "command", "fix", "api"]
@@ -60,11 +61,26 @@ class Report(NamedTuple):
     position: tuple[str, int] | None = None
 
 
+class Listing(NamedTuple):
+    """All pages of the trading API's history, oldest entry first."""
+
+    user: str
+    is_at_old_site: bool
+    #: The id of an order that was accepted before the first page was requested, or None. Nothing earlier may be missing.
+    follows: str | None
+    #: Id, side, price and quantity.
+    orders: list[tuple]
+    #: The same, and the match number.
+    fills: list[tuple]
+    #: The filled quantity of each ended order, by id.
+    ended: dict[str, Decimal]
+
+
 class Journal:
     """Several threads append to it."""
 
     def __init__(self):
-        self.requests, self.reports = [], []
+        self.requests, self.reports, self.listings = [], [], []
 
 
 class Order(NamedTuple):
@@ -95,11 +111,13 @@ class Export:
         self.orders = defaultdict(list)
         #: The open quantity of each chain at the end.
         self.open = {}
-        executed = Counter()
+        #: Its executed quantity, and the sequence number of its last event.
+        self.executed = executed = Counter()
+        self.last_sequence = {}
         for row in orders:
             if row["event"] == "rejected" or not (chain := row["first_sequence"]):
                 continue
-            self.open[chain] = Decimal(row["open"])
+            self.open[chain], self.last_sequence[chain] = Decimal(row["open"]), int(row["sequence"])
             executed[chain] += Decimal(row["quantity"]) if row["event"] == "executed" else 0
             known = self.orders[row["user"], row["client_order_id"]]
             if all(order.chain != chain for order in known):
@@ -154,7 +172,8 @@ def check(journal, export, old_site):
     reports = list(dict.fromkeys(journal.reports[:]))
     requests = journal.requests[:]
     return [*check_orders(requests, reports, export), *check_answers(requests, reports, export),
-            *check_reports(reports, export, old_site), *check_delivery(requests, reports, export), *check_counts(reports)]
+            *check_reports(reports, export, old_site), *check_delivery(requests, reports, export), *check_counts(reports),
+            *(it for listing in journal.listings[:] for it in check_listing(listing, old_site if listing.is_at_old_site else export))]
 
 
 def check_orders(requests, reports, export):
@@ -232,6 +251,27 @@ def check_delivery(requests, reports, export):
             is_due &= any(order.sequence == fill.sequence for order in export.orders[fill.user, fill.id])
         if is_due and (client, fill) not in delivered:
             yield Violation(client, "missing fill", str(fill))
+
+
+def check_listing(listing, export):
+    """The history is a prefix of the export that reaches `listing.follows`: no entry is missing, repeated, moved or void."""
+    orders = sorted((order.sequence, id, order) for (user, id), named in export.orders.items() for order in named
+                    if user == listing.user)
+    fills = sorted((fill for fill in export.all_fills() if fill.user == listing.user), key=lambda fill: fill.match)
+    now = next((sequence for sequence, id, _ in orders if id == listing.follows), 0)
+    tables = [("orders", listing.orders, [(id, it.terms.side, it.terms.price, it.terms.quantity) for _, id, it in orders],
+               sum(sequence <= now for sequence, _, _ in orders)),
+              ("fills", listing.fills, [(it.id, it.side, it.price, it.quantity, it.match) for it in fills],
+               sum(it.sequence < now for it in fills))]
+    for name, listed, exported, length_min in tables:
+        for index, (entry, row) in enumerate(zip_longest(listed, exported[:max(len(listed), length_min)])):
+            if entry != row:
+                yield Violation("api", f"listed {name} differ", f"entry {index} of {len(listed)} is {entry}, not {row}")
+                break
+    for _, id, order in orders:
+        filled = None if export.open[order.chain] else export.executed[order.chain]
+        if (id in listing.ended or export.last_sequence[order.chain] < now) and listing.ended.get(id) != filled:
+            yield Violation("api", "listed outcome differs", f"{id} has ended with {listing.ended.get(id)}, not {filled}")
 
 
 def count(reports):

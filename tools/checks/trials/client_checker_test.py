@@ -3,9 +3,12 @@
 import unittest
 from decimal import Decimal
 
-from client_checker import CLIENTS, Export, Journal, Report, Request, Terms, check
+from client_checker import CLIENTS, Export, Journal, Listing, Report, Request, Terms, check
 
 TERMS = Terms("buy", "MAIN", Decimal("100.25"), Decimal(5))
+A, B = ((id, "buy", TERMS.price, TERMS.quantity) for id in "AB")
+FILL = ("A", "buy", 100, 2, 1)
+LISTING = Listing("USER", is_at_old_site=False, follows="B", orders=[A, B], fills=[FILL], ended={})
 
 
 class History:
@@ -187,6 +190,30 @@ class CheckerTest(unittest.TestCase):
             if position:
                 history.report("void", None, position=position)
             self.expect(history, *violations)
+
+    def expect_listing(self, history, changes, *kinds):
+        history.journal.listings = [LISTING._replace(**changes)]
+        self.expect(history, *kinds)
+
+    def test_a_listing_may_lack_only_what_is_newer_than_its_request(self):
+        for changes in [{}, {"follows": "A"}, {"follows": "A", "orders": [A], "fills": []}]:
+            self.expect_listing(History("api"), changes)
+        for orders in [[], [A], [B], [B, A], [A, B, B], [A, (*B[:3], 4)]]:
+            self.expect_listing(History("api"), {"orders": orders}, "listed orders differ")
+        for fills in [[], [FILL, FILL], [("B", *FILL[1:])]]:
+            self.expect_listing(History("api"), {"fills": fills}, "listed fills differ")
+
+    def test_a_listed_order_has_ended_as_in_the_export(self):
+        for canceled_at, ended, violations in [(15, {"A": 2}, 0), (25, {}, 0), (15, {}, 1), (25, {"A": 0}, 1), (25, {"B": 0}, 1)]:
+            history = History("api")
+            history.row("canceled", "A", canceled_at, first_sequence=10, open="0")
+            self.expect_listing(history, {"ended": ended}, *["listed outcome differs"] * violations)
+
+    def test_only_the_old_site_may_list_a_void_order(self):
+        history = History("api")
+        history.promote(first_lost=20)
+        self.expect_listing(history, {"is_at_old_site": True})
+        self.expect_listing(history, {"follows": None}, "listed orders differ")
 
 
 if __name__ == "__main__":

@@ -11,6 +11,7 @@ from contextlib import closing, suppress
 from decimal import Decimal
 from http.client import HTTPConnection, HTTPException
 
+from client_checker import Listing
 from client_drivers import MAIN, PAUSE_SECONDS, RESTART_SECONDS, Driver
 from fix_traders import FixTrader
 from nodes import PASSWORD
@@ -19,8 +20,8 @@ FIX_SIDES = {"buy": "1", "sell": "2"}
 FIX_TIMES_IN_FORCE = {"day": "0", "gtc": "1", "ioc": "3"}
 FIX_KINDS = {"0": "accepted", "5": "replaced", "D": "restated"}
 API_PORT, API_METRICS_PORT = 9181, 9490
-#: The API lists its last 1,000 orders and fills, so far fewer must lie between two polls.
 STEPS_PER_POLL = 20
+PAGE_LENGTH = 150
 
 
 class FixSession(FixTrader):
@@ -139,7 +140,7 @@ class FixDriver(Driver):
 
 
 class ApiDriver(Driver):
-    """A REST client. It repeats an order with the same `client_oid` until it knows the outcome, and polls for its fills."""
+    """A REST client. It repeats an order with the same `client_oid` until it knows the outcome, and polls its whole history."""
 
     client = "api"
 
@@ -148,15 +149,19 @@ class ApiDriver(Driver):
         self.secret, self.password = base64.b64decode(secret), passphrase
         #: The latest accepted orders for MAIN; and the orders to send next. Both have a request and its time in force.
         self.latest, self.queue = deque(maxlen=5), deque()
-        #: The `client_oid` by order id.
-        self.names = {}
+        #: As in `Listing`. The trial resets both while the API is down for the promotion.
+        self.is_at_old_site, self.follows = True, None
         self.listed = set()
 
     @property
     def interruptions(self):
+        return self.metric("logins_total")
+
+    @staticmethod
+    def metric(name):
         with closing(HTTPConnection("127.0.0.1", API_METRICS_PORT)) as connection:
             connection.request("GET", "/metrics")
-            return int(re.search(rb"^lockstep_trading_logins_total\S* (\d+)", connection.getresponse().read(), re.MULTILINE)[1])
+            return int(re.search(rf"(?m)^lockstep_trading_{name}\S* (\d+)", connection.getresponse().read().decode())[1])
 
     def session(self):
         self.runs += 1
@@ -184,7 +189,7 @@ class ApiDriver(Driver):
         self.connection.request(method, path, body or None, {"CB-ACCESS-KEY": self.user, "CB-ACCESS-PASSPHRASE": self.password,
                                                              "CB-ACCESS-TIMESTAMP": now, "CB-ACCESS-SIGN": signature})
         response = self.connection.getresponse()
-        return response.status, json.loads(response.read())
+        return response.status, json.loads(response.read()), response.getheader("CB-AFTER")
 
     def post(self, request, time_in_force):
         """Returns whether the order is settled. Otherwise it stays in the queue."""
@@ -193,12 +198,13 @@ class ApiDriver(Driver):
                  "size": str(quantity), "time_in_force": "IOC" if time_in_force == "ioc" else "GTC"}
         status = 504
         try:
-            status, answer = self.call("POST", "/orders", json.dumps(order))
+            status, answer, _ = self.call("POST", "/orders", json.dumps(order))
         finally:
             if status == 504:
                 self.report("unknown", request.id)
         if status == 200:
-            for id in {request.id, answer["client_oid"] or ""}:
+            self.follows = request.id
+            for id in {request.id, answer.get("client_oid") or ""}:
                 self.report("accepted", id, side=answer["side"], **self.amounts(answer))
             if symbol == MAIN:
                 self.latest.append((request, time_in_force))
@@ -214,21 +220,36 @@ class ApiDriver(Driver):
     def amounts(entry):
         return {"price": Decimal(entry["price"]), "quantity": Decimal(entry["size"])}
 
+    def read_pages(self, path):
+        """Returns all entries, oldest first, or None if the API is unavailable. All streams are retained, so a gap is a fault."""
+        entries, query = [], ""
+        while True:
+            status, page, cursor = self.call("GET", f"{path}limit={PAGE_LENGTH}{query}")
+            if status == 503:
+                return None
+            assert status == 200, f"GET {path}{query} returned {status}: {page}"
+            if not page:
+                return entries[::-1]
+            entries += page
+            query = f"&after={cursor}"
+
     def poll(self):
-        status, fills = self.call("GET", "/fills?limit=1000")
-        if status == 400 and (start := re.search(r'start_date to "(.*)"', fills["message"])):
-            # The checker reports the earlier fills that are still missing.
-            status, fills = self.call("GET", f"/fills?limit=1000&start_date={start[1]}")
-        other, orders = self.call("GET", "/orders?status=all&limit=1000")
-        if (status, other) != (200, 200):
-            assert 400 not in (status, other), f"the API cannot list fills or orders: {fills if status == 400 else orders}"
+        # In this order, each fill's order is listed.
+        if (fills := self.read_pages("/fills?")) is None or (orders := self.read_pages("/orders?status=all&")) is None:
             return
+        names = {order["id"]: order.get("client_oid") or "" for order in orders}
+        listing = Listing(self.user, self.is_at_old_site, self.follows, [], [], {})
         for order in orders:
-            id = self.names[order["id"]] = order["client_oid"] or ""
-            self.report_once("restated", id, side=order["side"], **self.amounts(order))
+            id, fields = names[order["id"]], {"side": order["side"], **self.amounts(order)}
+            self.report_once("restated", id, **fields)
+            listing.orders.append((id, *fields.values()))
+            if order["status"] == "done":
+                listing.ended[id] = Decimal(order["filled_size"])
         for fill in fills:
-            self.report_once("fill", self.names.get(fill["order_id"], ""), side=fill["side"], match=int(fill["trade_id"]),
-                             **self.amounts(fill))
+            id, fields = names.get(fill["order_id"], ""), {"side": fill["side"], **self.amounts(fill), "match": fill["trade_id"]}
+            self.report_once("fill", id, **fields)
+            listing.fills.append((id, *fields.values()))
+        self.journal.listings.append(listing)
 
     def report_once(self, kind, id, **fields):
         if (key := (kind, id, *fields.values())) not in self.listed:

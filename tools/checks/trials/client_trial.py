@@ -33,6 +33,10 @@ NODES = [f"10.87.2.{number}:{PORT}" for number in [*VOTERS, STANDBY]]
 FIRMS = {"RUST": "ALFA", "PYTHON": "BETA", "CMD": "CAAA", "FIX": "CAAB", "API": "CAAC"}
 OUCH_CLIENTS = ["rust", "python", "command"]
 NEW_DECIMALS = (4, 2)
+HISTORY = "feed.state.history"
+DAMAGES = ["deleted", "scrambled", "zeroed", "truncated"]
+DAMAGE_ATTEMPTS_MAX = 10
+PAGE_BYTES = 4096
 
 
 class Relay(threading.Thread):
@@ -108,6 +112,9 @@ class Trial(fix_trial.Trial):
         shutil.copy(self.directory / "gateway-1/gateway.key", self.directory)
         config = self.directory / "gateway.toml"
         config.write_text(re.sub(r"(?m)^nodes = .*", f"nodes = {NODES}", config.read_text()))
+        # The API's client reads its whole history at each poll.
+        config = self.directory / "trading.toml"
+        config.write_text("requests_per_second_max = 10000\n" + config.read_text())
         for number, node in self.cluster.nodes.items():
             # `lockstep order` logs in for each order.
             node.config.write_text(node.config.read_text() + "\n[logins]\nuser_logins_max = 0\n")
@@ -188,6 +195,11 @@ class Trial(fix_trial.Trial):
         for trader in self.traders:
             trader.symbol = BARRIER if symbol == BARRIER else MAIN
 
+    def list_history(self):
+        """Waits until the API's client has completed another poll."""
+        listings = len(self.journal.listings)
+        self.wait("the API's history", lambda: len(self.journal.listings) > listings)
+
     def enter_elsewhere(self, client):
         """A second login of the client's user enters an order. Returns the command's output."""
         printed = []
@@ -220,6 +232,7 @@ class Trial(fix_trial.Trial):
             trader.is_trading = False
         with suppress(AssertionError):
             self.wait("the last answers", lambda: time.sleep(0.5) or not any(trader.pending for trader in self.traders))
+        self.list_history()
         export = self.export()
 
         def is_delivered():
@@ -323,6 +336,64 @@ def restart_api(trial):
     trial.kill("api")
     trial.spawn("api")
     repeat(trial, orders)
+    trial.list_history()
+    assert not trial.clients["api"].metric("history_rebuilds_total"), "a kill has damaged the history"
+
+
+def damage_history(trial, damage, state):
+    """The API's database is damaged while its process is `stopped` or `running`, and must be rebuilt."""
+    api, file, set_aside = trial.clients["api"], trial.directory / HISTORY, trial.directory / f"{HISTORY}.damaged"
+    set_aside.unlink(missing_ok=True)
+
+    def is_rebuilt():
+        repeat(trial, orders)
+        trial.list_history()
+        if damage == "deleted":
+            return file.exists()
+        if set_aside.exists():
+            trial.wait("the count of rebuilds", lambda: api.metric("history_rebuilds_total"))
+            return True
+        return False
+
+    # Damage has no effect if it hits only free pages, or if the process overwrites it from its cache.
+    for _ in range(DAMAGE_ATTEMPTS_MAX):
+        orders = list(api.latest)
+        if state == "running":
+            damage_file(file, damage, trial.random)
+            if is_rebuilt():
+                return
+        if trial.random.random() < 0.5:
+            trial.kill("api")
+        else:
+            trial.processes["api"].terminate()
+            assert trial.processes["api"].wait(fix_trial.WAIT_SECONDS_MAX) == 0, f"the API has failed; see {trial.directory}/api.log"
+        if state == "stopped":
+            damage_file(file, damage, trial.random)
+        # The next process would not count a rebuild that this one began as it ended.
+        set_aside.unlink(missing_ok=True)
+        trial.spawn("api")
+        if is_rebuilt():
+            return
+    raise AssertionError(f"the history was {damage} {DAMAGE_ATTEMPTS_MAX} times, and never rebuilt")
+
+
+def damage_file(path, damage, random):
+    """Writes in place, so that a process that has the file open is affected."""
+    content = path.read_bytes()
+    used = [at for at in range(0, len(content), PAGE_BYTES) if content[at:at + PAGE_BYTES].strip(b"\0")]
+    assert len(used) > 2, f"{path} has only {len(used)} used pages"
+    if damage == "deleted":
+        return path.unlink()
+    with open(path, "r+b") as file:
+        if damage == "truncated":
+            file.truncate(random.randrange(1, used[len(used) // 2]))
+        elif damage == "zeroed":
+            file.write(bytes(len(content)))
+        else:
+            # The header stays intact, so that the file may open.
+            for at in random.sample(used[1:], len(used) // 3):
+                file.seek(random.choice([at + n for n, byte in enumerate(content[at:at + PAGE_BYTES]) if byte]))
+                file.write(random.randbytes(4))
 
 
 def repeat(trial, orders):
@@ -351,6 +422,7 @@ def promote(trial):
     for number in VOTERS:
         cluster.kill(number)
     trial.clients["rust"].is_promoted = True
+    api.is_at_old_site, api.follows = False, None
     # It is refused until the standby's link to the leader has timed out.
     words = [trial.binary, "cluster", "promote", "--force", "--yes", "--fenced-by", "killed", "--accept-loss", "unknown",
              "--config", cluster.nodes[STANDBY].config]
@@ -372,6 +444,7 @@ FAULTS = [
     *((fault, client) for fault in (restart, displace) for client in CLIENTS),
     *((take_number, client) for client in OUCH_CLIENTS),
     (gateway_outage,), (gateway_outage, *CLIENTS), (correct_decimals,), (relist,), (lose_state,), (restart_api,),
+    *((damage_history, damage, state) for damage in DAMAGES for state in ("stopped", "running")),
     KILL_LEADER, PROMOTE,
 ]
 
@@ -394,7 +467,8 @@ def run(arguments):
         for client in CLIENTS:
             print(f"{client}:", ", ".join(f"{number} {kind}" for (name, kind), number in counts if name == client))
         assert not violations, f"{len(violations)} violations:\n{summarize(violations)}"
-        print(f"PASS five_clients, 4 nodes, {time.monotonic() - began:.0f} s: {len(trial.journal.requests)} requests")
+        print(f"PASS five_clients, 4 nodes, {time.monotonic() - began:.0f} s: {len(trial.journal.requests)} requests, "
+              f"{len(trial.journal.listings)} complete listings")
     except Exception as failure:
         print(f"FAIL five_clients, seed {arguments.seed}: {type(failure).__name__} {failure}", flush=True)
         raise

@@ -6,65 +6,22 @@ its bot from docs/how-to/trading-api.md. Exit code 0 only if nothing failed.
 
 import asyncio
 import contextlib
-import csv
-import json
 import os
 import re
 import signal
 import sys
 from collections import Counter
-from datetime import datetime, timedelta, timezone
 from decimal import Decimal
 from pathlib import Path
 
 import ccxt.pro as ccxt
 
-from cluster import NODES, Cluster, Processes, eventually, expect, noon_zone, run_isolated
+from cluster import NODES, Processes, eventually, expect, run_isolated
 from fix import NEXT_RELEASE
 from market_data import passes
 from public_data import blocks, command
 from receivers import decimal
-
-GUIDE = "trading-api.md"
-API = "127.0.0.1:9181"
-MARKET = "BTC/USD"
-
-
-class Venue(Cluster):
-    """The 24/7 preset on three nodes, with its gateway and the API."""
-
-    async def serve(self):
-        # One host runs all nodes, so a healthy leader may be descheduled for a while.
-        settings = [f"day.time_zone={noon_zone()}", "cluster.heartbeat=50ms", "cluster.election_timeout=1s"]
-        await self.lockstep("init", "--preset", "continuous", "--hosts", "127.0.0.1,127.0.0.1,127.0.0.1",
-                            *(f"--set={it}" for it in settings))
-        for name in ["trading.toml", "trading.key"]:
-            (self.directory / "gateway-1" / name).rename(self.directory / name)
-        self.nodes = {}
-        for node in NODES:
-            self.start_node(node)
-        self.start("gateway", self.binary, "gateway", "--end-with-parent", "--config", "gateway-1/gateway.toml")
-        await self.leader()
-        await self.start_api()
-
-    def start_node(self, node):
-        self.nodes[node] = self.start(f"node-{node}", self.binary, "serve", "--end-with-parent", *self._config(node))
-
-    async def start_api(self):
-        upstream = "--upstream=127.0.0.1:9100,127.0.0.1:9101,127.0.0.1:9102"
-        self.api = self.start("feed", self.binary, *command(GUIDE, "lockstep feed")[1:], upstream, start_new_session=True)
-        await eventually(lambda: self.run("curl", "-f", f"http://{API}/ready"))
-
-    async def issue(self, user, firm):
-        return json.loads(await self.admin("issue-key", user, "--firm", firm, "--json"))
-
-
-async def refused(error, call):
-    try:
-        result = await call
-    except ccxt.BaseError as raised:
-        return expect(type(raised), error, str(raised)) or str(raised)
-    raise AssertionError(f"expected {error.__name__}, but got {result}")
+from trading_venue import API, GUIDE, MARKET, Key, Venue, refused
 
 
 def summary(order):
@@ -74,16 +31,9 @@ def summary(order):
 class Run:
     """Its steps run in the order of `STEPS`, and each builds on the earlier ones."""
 
-    def __init__(self, venue, stack):
-        self.venue, self.stack = venue, stack
+    def __init__(self, venue):
+        self.venue, self.client = venue, venue.ccxt
         self.client_oids, self.retries = [], 0
-
-    def client(self, key):
-        client = ccxt.coinbaseexchange({"apiKey": key["key"], "secret": key["secret"], "password": key["passphrase"],
-                                        "enableRateLimit": False})
-        client.urls["api"] = {"public": f"http://{API}", "private": f"http://{API}", "ws": f"ws://{API}"}
-        self.stack.push_async_callback(client.close)
-        return client
 
     async def retried(self, call):
         while True:
@@ -107,6 +57,7 @@ class Run:
         await venue.admin("set-reference-price", "BTC-USD", "1000")
         await venue.admin("deposit", "BETA", "100", "BTC", "--id", "1")
         self.buyer, self.seller = self.client(self.key), self.client(await venue.issue("BOT2", "BETA"))
+        self.idle = asyncio.ensure_future(Key(venue.http, self.key).idle_connection(seconds=12))
 
     async def every_kind_of_order_works(self):
         buyer, seller = self.buyer, self.seller
@@ -188,6 +139,10 @@ class Run:
         renewed = self.client(await self.venue.issue("BOT3", "ALFA"))
         expect(len(await renewed.cancel_all_orders()), 1, "orders that outlast the old key")
 
+    async def a_signed_connection_has_stayed_open_meanwhile(self):
+        """Regression: it was closed after 10 s. trading_load.py waits for the whole minute."""
+        await self.idle
+
     async def during(self, fault):
         """Trades from before `fault` until after it. Each order is also repeated once it has succeeded."""
         async def trade(client, side):
@@ -245,11 +200,10 @@ class Run:
     async def an_order_whose_answer_a_crash_of_the_api_has_lost_executes_once(self):
         """The stopped gateway holds the orders, so that the venue gets them when their sender is dead."""
         async def crash():
-            gateway = next(it for it in self.venue.started if "gateway" in it.args)
+            gateway = self.venue.gateway
             gateway.send_signal(signal.SIGSTOP)
             await asyncio.sleep(0.5)
-            os.killpg(self.venue.api.pid, signal.SIGKILL)
-            self.venue.api.wait()
+            await self.venue.stop_api(signal.SIGKILL)
             gateway.send_signal(signal.SIGCONT)
             await self.venue.start_api()
 
@@ -258,18 +212,16 @@ class Run:
         assert self.retries > before, "no request was interrupted"
 
     async def ccxt_trades_through_a_roll(self):
-        tomorrow = f"{datetime.now(timezone.utc) + timedelta(days=1):%Y%m%d}"
-        await self.during(lambda: self.venue.admin("open-day", "--far-ahead", "--date", tomorrow))
+        await self.during(self.venue.open_next_day)
 
     async def the_export_agrees_with_ccxt(self):
         seen = {}
         for firm, client in [("ALFA", self.buyer), ("BETA", self.seller)]:
             await self.retried(client.cancel_all_orders)
             await asyncio.sleep(2)
-            seen[firm] = await client.fetch_balance(), await client.fetch_my_trades(MARKET, limit=1000)
-        leader = await self.venue.leader()
-        await self.venue.lockstep("journal", "export", f"node-{leader}/data", "--format=csv", "--out=export")
-        orders, ledger = (list(csv.DictReader((self.venue.directory / f"export/{it}.csv").open())) for it in ("orders", "ledger"))
+            paginate = {"paginate": True, "maxEntriesPerRequest": 1000}
+            seen[firm] = await client.fetch_balance(), await client.fetch_my_trades(MARKET, params=paginate)
+        orders, ledger = await self.venue.export("orders", "ledger")
         accepted = Counter(row["client_order_id"] for row in orders if row["event"] == "accepted")
         expect([accepted[it] for it in self.client_oids], [1] * len(self.client_oids), "acceptances of each client_oid")
         for firm, (balance, fills) in seen.items():
@@ -278,41 +230,17 @@ class Run:
                 total = sum(Decimal(row["change"]) for row in rows if row["asset"] == asset)
                 expect([decimal(balance[asset][it]) for it in ("total", "used")], [total, 0], f"{asset} of {firm}")
             paid = sorted((int(row["match_number"]), -Decimal(row["change"])) for row in rows if row["kind"] == "fee")
-            expect(sorted((int(it["id"]), decimal(it["fee"]["cost"])) for it in fills), paid[-1000:], f"fees of {firm}")
-        metrics = await self.venue.run("curl", "-f", "http://127.0.0.1:9490/metrics")
-        assert "lockstep_trading_sessions 2" in metrics, metrics
+            expect(sorted((int(it["id"]), decimal(it["fee"]["cost"])) for it in fills), paid, f"fees of {firm}")
+        expect(await self.venue.metric("sessions"), 2, "logins at the venue")
         print(f"{len(self.client_oids)} orders, {self.retries} retries after errors, {len(fills)} fills")
-
-    async def a_fill_that_cannot_be_listed_is_an_error(self):
-        """Regression: it was left out. Its order rests for longer than the venue keeps streams, while the API is down."""
-        async def stop_api():
-            self.venue.api.terminate()
-            await asyncio.to_thread(self.venue.api.wait)
-
-        async def check():
-            await stop_api()
-            await self.venue.start_api()
-            message = await refused(ccxt.ExchangeError, self.retried(lambda: self.seller.fetch_my_trades(MARKET)))
-            return self.seller.parse8601(re.search(r"start_date to \W*([\dT:.Z-]+)", message)[1])
-
-        await self.retried(lambda: self.seller.create_order(MARKET, "limit", "sell", 1, 1000, {"clientOrderId": "old"}))
-        await stop_api()
-        for days in range(2, 12):
-            date = f"{datetime.now(timezone.utc) + timedelta(days=days):%Y%m%d}"
-            await self.venue.admin("open-day", "--far-ahead", "--date", date)
-        await self.venue.start_api()
-        bought = await self.retried(lambda: self.buyer.create_order(MARKET, "market", "buy", 1, None, {"clientOrderId": "new"}))
-        expect(summary(bought), ["closed", 1], "the buy")
-        # The nodes delete old streams in the background.
-        expect(await self.seller.fetch_my_trades(MARKET, await eventually(check)), [], "later fills")
 
 
 STEPS = [Run.the_guides_commands_and_bot_work, Run.every_kind_of_order_works,
          Run.an_order_beyond_the_price_band_reports_where_it_rests, Run.errors_arrive_as_the_right_exceptions,
-         Run.a_key_reaches_no_other_keys_orders_and_ends_when_revoked, Run.ccxt_trades_through_a_leader_kill,
-         Run.ccxt_trades_through_an_upgrade_of_the_api_and_of_the_nodes,
+         Run.a_key_reaches_no_other_keys_orders_and_ends_when_revoked, Run.a_signed_connection_has_stayed_open_meanwhile,
+         Run.ccxt_trades_through_a_leader_kill, Run.ccxt_trades_through_an_upgrade_of_the_api_and_of_the_nodes,
          Run.an_order_whose_answer_a_crash_of_the_api_has_lost_executes_once, Run.ccxt_trades_through_a_roll,
-         Run.the_export_agrees_with_ccxt, Run.a_fill_that_cannot_be_listed_is_an_error]
+         Run.the_export_agrees_with_ccxt]
 
 
 async def the_demos_commands_work_when_pasted(binary, directory):
@@ -329,13 +257,12 @@ async def the_demos_commands_work_when_pasted(binary, directory):
 
 async def run_all(binary, directory):
     results = []
-    with Venue(binary, directory / "cluster") as venue:
-        async with contextlib.AsyncExitStack() as stack:
-            run = Run(venue, stack)
-            for step in STEPS:
-                results.append(await passes(step, run))
-                if not results[0]:
-                    break
+    async with Venue(binary, directory / "cluster") as venue:
+        run = Run(venue)
+        for step in STEPS:
+            results.append(await passes(step, run))
+            if not results[0]:
+                break
     results.append(await passes(the_demos_commands_work_when_pasted, binary, directory / "demo"))
     print(f"{sum(results)} passed, {results.count(False)} failed")
     return 0 if all(results) else 1

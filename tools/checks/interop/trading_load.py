@@ -1,31 +1,35 @@
-"""Measures the trading API: orders per second over 100 keys, and its memory with 1,000 keys that each have a WebSocket.
+"""Measures the trading API: orders per second over 100 keys; its memory with 1,000 keys that each have a WebSocket; and
+with a million fills of one key, the time of a page, a restart and a rebuild. Only a wrong answer fails it, never a time.
 
-Usage: trading_load.py BINARY DIRECTORY, as root, with the Python environment of trading.py. The venue is that of trading.py.
+Usage: trading_load.py BINARY DIRECTORY [FILLS [KEYS]], as root, with the Python environment of trading.py. A 0 omits that part.
 ccxt is too slow for this load, so each key writes its requests to a socket, one at a time.
 """
 
 import asyncio
-import base64
-import hmac
 import json
 import os
+import random
 import re
 import resource
+import signal
+import statistics
 import sys
 import time
 from collections import Counter
+from decimal import Decimal
 from pathlib import Path
 
-import aiohttp
+from lockstep_client import Orders
 
-from cluster import expect, run_isolated
-from trading import API, Venue
+from cluster import ORDER_PORT, PASSWORD, expect, run_isolated
+from trading_venue import API, PRODUCT, Key, Venue, signature
 
-BUSY_KEYS, ALL_KEYS, SECONDS = 100, 1000, 20
-
-
-def signature(key, text):
-    return base64.b64encode(hmac.digest(base64.b64decode(key["secret"]), text.encode(), "sha256")).decode()
+FILLS, KEYS = 1_000_000, 1000
+BUSY_KEYS, SECONDS = 100, 20
+#: Each order takes this many slices of iceberg orders, each of the size SLICE. No iceberg order may have more.
+SWEEP, SLICE = 100, Decimal("0.001")
+SWEEPS_AT_ONCE = 10
+SAMPLES = 50
 
 
 async def trade(key, side, seconds, statuses):
@@ -46,46 +50,113 @@ async def trade(key, side, seconds, statuses):
     writer.close()
 
 
-async def subscribe(http, key):
-    """Returns the open WebSocket. The venue hashes only a few passwords a second, so a first login may be refused."""
-    while True:
-        socket, now = await http.ws_connect(f"ws://{API}"), int(time.time())
-        await socket.send_json({"type": "subscribe", "channels": ["user"], "product_ids": ["BTC-USD"], "key": key["key"],
-                                "passphrase": key["passphrase"], "timestamp": now,
-                                "signature": signature(key, f"{now}GET/users/self/verify")})
-        if (response := await socket.receive_json())["type"] == "subscriptions":
-            return socket
-        print(key["key"], response)
-        await socket.close()
-        await asyncio.sleep(1)
-
-
 async def read(socket):
     async for _ in socket:
         pass
 
 
+def peak_memory(venue):
+    kibibytes = re.search(r"VmHWM:\s+(\d+)", Path(f"/proc/{venue.api.pid}/status").read_text())[1]
+    return f"{int(kibibytes) * 1024 / 1e6:.0f} MB at most"
+
+
+async def measure_keys(venue, count):
+    await venue.serve()
+    idle_key, _ = await venue.two_keys()
+    idle = asyncio.ensure_future(idle_key.idle_connection(seconds=60))
+    config = venue._config(await venue.leader())
+    keys = [json.loads(await venue.lockstep("admin", "issue-key", f"K{n}", "--firm", ["ALFA", "BETA"][n % 2], "--json", *config))
+            for n in range(count)]
+    busy = keys[:BUSY_KEYS]
+    for seconds in (5, SECONDS):
+        statuses = Counter()
+        await asyncio.gather(*(trade(key, ["buy", "sell"][n % 2], seconds, statuses) for n, key in enumerate(busy)))
+    print(f"{len(busy)} keys: {statuses[200] / SECONDS:.0f} orders/s (target 5,000); responses by status: {dict(statuses)}")
+    readers = [asyncio.ensure_future(read(await Key(venue.http, key).subscribe(PRODUCT))) for key in keys]
+    expect(sum(it.done() for it in readers), 0, "closed WebSockets")
+    print(f"{count} keys with a WebSocket each, {len(busy)} of them with that history: {peak_memory(venue)} (target 300)")
+    await idle
+
+
+async def sweep(venue, key, count):
+    """Returns `count` orders of `key`, or a few more, with SWEEP fills each. Their maker uses OUCH, and has no history."""
+    password_hash = (await venue.lockstep("admin", "hash-password", input=PASSWORD + "\n")).strip()
+    await venue.admin("define", "session", "--user=MAKER", "--firm=BETA", f"--password-argon2id={password_hash}")
+    orders = []
+    async with Orders(f"127.0.0.1:{ORDER_PORT}", "MAKER", PASSWORD, [PRODUCT]) as maker:
+        while len(orders) < count:
+            refs = [maker.enter("sell", SWEEP * SLICE, PRODUCT, 1000, display_quantity=SLICE) for _ in range(SWEEPS_AT_ONCE)]
+            async for event in maker:
+                assert event.kind != "rejected", event
+                if event.ref == refs[-1]:
+                    break
+            orders += await asyncio.gather(*(key.order("buy", SWEEP * SLICE, 1000, time_in_force="IOC", client_oid=f"{len(orders) + n}")
+                                             for n in range(SWEEPS_AT_ONCE)))
+    return orders
+
+
+async def measure_pages(key, orders):
+    """Each sample is at another place in the history, where the query allows that. A time includes this client's."""
+    samples = [order | (await key.get(f"/fills?order_id={order['id']}&limit=1"))[0]
+               for order in random.Random(0).choices(orders[SWEEPS_AT_ONCE:], k=SAMPLES)]
+    queries = [("/fills?limit=100", 100), ("/fills?limit=1000", 1000), ("/fills?limit=100&after={trade_id}", 100),
+               ("/fills?limit=1000&after={trade_id}", 1000), ("/fills?product_id=ETH-BTC", 1), ("/fills?order_id={id}", SWEEP),
+               ("/fills?limit=100&product_id=BTC-USD&end_date={created_at}", 100), ("/orders?status=done&limit=100", 100),
+               ("/orders?status=all&product_id=ETH-BTC", 1)]
+    for query, length in queries:
+        times_ms = []
+        for sample in samples:
+            # Stays within the rate limit.
+            await asyncio.sleep(0.01)
+            began = time.monotonic()
+            response, content = await key.send("GET", query.format(**sample))
+            times_ms.append(1000 * (time.monotonic() - began))
+            expect((response.status, len(json.loads(content))), (200, length), f"status and length of {response.url}")
+        print(f"  {query}: p50 {statistics.median(times_ms):.1f} ms, max {max(times_ms):.1f} ms (target 10)")
+
+
+async def measure_history(venue, fills):
+    assert fills >= 100 * SWEEP, f"a page of 100 orders needs {100 * SWEEP} fills, not {fills}"
+    await venue.serve(voters=1, requests_per_second_max=10_000)
+    key, other = await venue.two_keys()
+    await other.order("sell", 1, "0.03", product_id="ETH-BTC")
+    first = await key.order("buy", 1, product_id="ETH-BTC", client_oid="first")
+    began = time.monotonic()
+    orders = await sweep(venue, key, fills // SWEEP)
+    newest, fills = await key.get("/fills?limit=100"), len(orders) * SWEEP + 1
+    file = venue.history_file.stat()
+    print(f"{fills} fills in {time.monotonic() - began:.0f} s: a file of {file.st_size / 1e6:.0f} MB, of which "
+          f"{file.st_blocks * 512 / 1e6:.0f} MB are allocated; memory {peak_memory(venue)}")
+
+    async def measure_restart(name, **options):
+        began = time.monotonic()
+        await venue.restart_api(**options)
+        await key.order("buy", 1, 900, time_in_force="IOC", client_oid=name)
+        order_seconds = time.monotonic() - began
+        expect(await key.get("/fills?limit=100"), newest, "the newest fills")
+        print(f"  {name}: an order after {order_seconds:.1f} s, a page after {time.monotonic() - began:.1f} s; {peak_memory(venue)}")
+        # Regression: only the last 100,000 messages of a stream were read.
+        expect(await key.get("/orders/client:first"), first, "the first order")
+
+    for how in (signal.SIGKILL, signal.SIGTERM):
+        await measure_restart(f"restart with {how.name} (target 5 s)", how=how)
+    await measure_pages(key, orders)
+    await measure_restart("rebuild of a deleted file", loses_history=True)
+    ids = [fill["trade_id"] async for page in key.pages("/fills?limit=1000") for fill in page]
+    expect([len(ids), len(set(ids))], [fills, fills], "all fills, and the distinct ones")
+
+
 async def run_all(binary, directory):
-    with Venue(binary, directory) as venue:
-        await venue.serve()
-        await venue.admin("deposit", "ALFA", "100000000", "USD", "--id", "1")
-        await venue.admin("deposit", "BETA", "100000", "BTC", "--id", "1")
-        await venue.admin("set-reference-price", "BTC-USD", "1000")
-        config = venue._config(await venue.leader())
-        keys = [json.loads(await venue.lockstep("admin", "issue-key", f"K{n}", "--firm", ["ALFA", "BETA"][n % 2], "--json", *config))
-                for n in range(ALL_KEYS)]
-        for seconds in (5, SECONDS):
-            statuses = Counter()
-            await asyncio.gather(*(trade(key, ["buy", "sell"][n % 2], seconds, statuses) for n, key in enumerate(keys[:BUSY_KEYS])))
-        print(f"{BUSY_KEYS} keys: {statuses[200] / SECONDS:.0f} orders/s; responses by status: {dict(statuses)}", flush=True)
-        async with aiohttp.ClientSession(connector=aiohttp.TCPConnector(limit=0)) as http:
-            readers = [asyncio.ensure_future(read(await subscribe(http, key))) for key in keys]
-            expect(sum(it.done() for it in readers), 0, "closed WebSockets")
-            peak = re.search(r"VmHWM:\s+(\d+)", Path(f"/proc/{venue.api.pid}/status").read_text())[1]
-            print(f"{ALL_KEYS} keys with a WebSocket each, {BUSY_KEYS} of them with that history: {int(peak) / 1000:.0f} MB at most")
+    sizes = [int(it) for it in sys.argv[4:]]
+    fills, keys = sizes + [FILLS, KEYS][len(sizes):]
+    for name, measure, size in [("keys", measure_keys, keys), ("history", measure_history, fills)]:
+        if size:
+            async with Venue(binary, directory / name) as venue:
+                await measure(venue, size)
 
 
 if __name__ == "__main__":
     os.environ["no_proxy"] = "127.0.0.1"
+    sys.stdout.reconfigure(line_buffering=True)
     resource.setrlimit(resource.RLIMIT_NOFILE, [resource.getrlimit(resource.RLIMIT_NOFILE)[1]] * 2)
     sys.exit(run_isolated(run_all))

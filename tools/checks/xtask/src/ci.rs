@@ -217,6 +217,8 @@ fn interop(sh: &Shell) -> Result<()> {
     run_interop(sh, &python, "market_data", &[])?;
     run_interop(sh, &python, "public_data", &[])?;
     run_interop(sh, &python, "trading", &[])?;
+    run_interop(sh, &python, "trading_requests", &[])?;
+    run_interop(sh, &python, "trading_history", &[])?;
     run_interop(sh, &python, "fix", &[])?;
     run_interop(sh, &python, "gateway", &["10"])
 }

@@ -29,7 +29,7 @@ enum Queue {
     Processes,
     TwoCores,
     OneCore,
-    /// Parts that compile for minutes, and would starve the queues with the lower priority.
+    /// Parts that compile for minutes, and would starve the queues with the lower priority; and measurements.
     Alone,
 }
 
@@ -59,6 +59,7 @@ const PARTS: &[Part] = &[
         Processes, Repeated(10, |sh, budget| trials(sh, budget, "operator_commands"))),
     part("gateway", "a third-party client keeps its connection to a gateway through 100 leader kills",
         Processes, Repeated(3, gateway)),
+    part("freqtrade", "a stock trading bot trades through upgrades of the trading API", Processes, Plain(freqtrade)),
     part("soak", "the long tests with real processes: the kill loop, recorded days, default capacities",
         Processes, Once(long_tests::soak)),
     part("sim-node", "fresh seeds of the scenarios with one node",
@@ -75,6 +76,8 @@ const PARTS: &[Part] = &[
     part("mutants", "the simulator kills each mutant", Alone, Once(mutants::nightly)),
     part("upgrade", "a trading cluster is upgraded to the trial build and from the previous release, and back",
         Alone, Plain(upgrade::nightly)),
+    part("trading-load", "measures the trading API with 1,000 keys, and with a million fills",
+        Alone, Plain(|sh| run_interop(sh, &interop_python(sh)?, "trading_load", &[]))),
     part("doc", "rustdoc, warnings denied", Alone, Plain(doc)),
     part("systemd", "the packaged services under systemd: restarts, the watchdog, upgrades, a cluster",
         Processes, Conditional(&SYSTEMD, dist::check_systemd)),
@@ -305,6 +308,15 @@ fn gateway(sh: &Shell, budget: &mut Budget) -> Result<()> {
     release_binary(sh)?;
     let python = interop_python(sh)?;
     budget.run_units("series of 100 kills", &["gateway.py"], |_, _| run_interop(sh, &python, "gateway", &["100"]))
+}
+
+fn freqtrade(sh: &Shell) -> Result<()> {
+    let environment = target_dir(sh).join("freqtrade-python");
+    let requirements = "tools/checks/interop/requirements-freqtrade.txt";
+    cmd!(sh, "python3 -m venv {environment}").run()?;
+    cmd!(sh, "{environment}/bin/python -m pip install --quiet --requirement {requirements}").run()?;
+    let executable = environment.join("bin/freqtrade");
+    run_interop(sh, &interop_python(sh)?, "trading_freqtrade", &[&executable.to_string_lossy()])
 }
 
 #[cfg(test)]

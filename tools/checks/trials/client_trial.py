@@ -36,7 +36,8 @@ NEW_DECIMALS = (4, 2)
 HISTORY = "feed.state.history"
 DAMAGES = ["deleted", "scrambled", "zeroed", "truncated"]
 DAMAGE_ATTEMPTS_MAX = 10
-PAGE_BYTES = 4096
+#: A page of the database, with its checksum.
+PAGE_BYTES = 4100
 
 
 class Relay(threading.Thread):
@@ -163,9 +164,13 @@ class Trial(fix_trial.Trial):
         with open(self.directory / "api.log", "a") as log:
             self.processes["api"] = subprocess.Popen([self.binary, *words], cwd=self.directory, stdout=log, stderr=log)
 
-    def kill(self, service):
+    def running(self, service):
         process = self.processes[service]
         assert process.poll() is None, f"{service} has exited with {process.returncode}; see {self.directory}/{service}.log"
+        return process
+
+    def kill(self, service):
+        process = self.running(service)
         process.kill()
         process.wait()
 
@@ -386,7 +391,8 @@ def damage_file(path, damage, random):
         return path.unlink()
     with open(path, "r+b") as file:
         if damage == "truncated":
-            file.truncate(random.randrange(1, used[len(used) // 2]))
+            # Regression: a whole number of pages made the database panic. Any other length is obviously wrong.
+            file.truncate(random.choice(used[len(used) // 2:]))
         elif damage == "zeroed":
             file.write(bytes(len(content)))
         else:
@@ -400,7 +406,7 @@ def repeat(trial, orders):
     """The API's client sends accepted orders again. The checker verifies that none is executed twice."""
     queue = trial.clients["api"].queue
     queue.extend(orders)
-    trial.wait("the repeated orders", lambda: orders[-1] not in list(queue))
+    trial.wait("the repeated orders", lambda: trial.running("api") and orders[-1] not in list(queue))
 
 
 def promote(trial):

@@ -21,6 +21,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::runtime::Handle;
+use tokio::task::yield_now;
 use tokio::time::{Instant, sleep, sleep_until};
 
 /// `Keep-Alive` announces this much less than the idle timeout, so that a client's last request arrives in time.
@@ -204,7 +205,11 @@ impl Connection {
             if let Some(runtime) = self.destination() {
                 return Some(runtime);
             }
-            if self.state().phase != Phase::AwaitingBudget {
+            if self.state().phase == Phase::AwaitingBudget {
+                // Lets the runtime learn that a socket that has just moved is writable. Otherwise the response would be
+                // built now, and written only after a second wait for the budget.
+                yield_now().await;
+            } else {
                 woken().await;
             }
             let Some(budgets) = self.state().budgets.clone() else {

@@ -78,6 +78,8 @@ const PARTS: &[Part] = &[
         Alone, Plain(upgrade::nightly)),
     part("trading-load", "measures the trading API with 1,000 keys, and with a million fills",
         Alone, Plain(|sh| run_interop(sh, &interop_python(sh)?, "trading_load", &[]))),
+    part("trading-attack", "measures the latency of orders while clients without a key flood the trading API",
+        Alone, Plain(|sh| run_interop(sh, &interop_python(sh)?, "trading_attack", &["latency"]))),
     part("doc", "rustdoc, warnings denied", Alone, Plain(doc)),
     part("systemd", "the packaged services under systemd: restarts, the watchdog, upgrades, a cluster",
         Processes, Conditional(&SYSTEMD, dist::check_systemd)),

@@ -95,6 +95,13 @@ async def ccxt_pages_through_2500_fills_after_a_restart(venue):
            [it for it in fills if start <= it["created_at"] <= end], "fills between two dates")
     expect(await venue.metric("history_rebuilds_total"), 0, "rebuilds of an intact file")
 
+    # Regression: after a restart between two of ccxt's pages, the rest of a sweep was skipped.
+    cut = (await maker.get("/fills?limit=100"))[-1]["created_at"]
+    expect(fills[100]["created_at"], cut, "the time of the fill after the page")
+    await venue.restart_api()
+    end = client.iso8601(client.parse8601(cut) - 1)
+    expect(await maker.get(f"/fills?limit=100&end_date={end}"), fills[100:200], "the next page by time")
+
 
 async def long_lists_are_charged_in_full(venue):
     """Regression: a list cost one request once the key's bucket was empty."""

@@ -68,6 +68,9 @@ async def measure_keys(venue, count):
     keys = [json.loads(await venue.lockstep("admin", "issue-key", f"K{n}", "--firm", ["ALFA", "BETA"][n % 2], "--json", *config))
             for n in range(count)]
     busy = keys[:BUSY_KEYS]
+    # A first login waits until the venue has hashed its password.
+    for key in busy:
+        await Key(venue.http, key).get("/fees")
     for seconds in (5, SECONDS):
         statuses = Counter()
         await asyncio.gather(*(trade(key, ["buy", "sell"][n % 2], seconds, statuses) for n, key in enumerate(busy)))

@@ -60,6 +60,7 @@ async def only_harmless_parameters_are_ignored(venue, bot, other):
     for path in ("/orders?order_id=5", "/orders/client:"):
         response, _ = await bot.send("DELETE", path)
         assert response.status in (400, 404), response
+    expect((await bot.send("DELETE", "/orders/"))[0].status, 405, "a cancel with an empty id")
     expect(await bot.get("/orders"), [order], "open orders")
 
 

@@ -2,9 +2,8 @@
 
 use super::errors;
 use super::history::History;
-use super::paging::Cuts;
 use super::session::{Phase, Session};
-use super::store::Lease;
+use super::store::{Cuts, Lease};
 use crate::rest::Failure;
 use lockstep_service::throttle::Budget;
 use lockstep_translator::login::Principal;
@@ -64,10 +63,13 @@ impl State {
 
     /// Submits the new rows to the database, without waiting.
     pub fn save(&mut self) {
-        if let Some(batch) = self.session.history.take_batch()
-            && let Some(lease) = &self.lease
-        {
+        let batch = self.session.history.take_batch();
+        let Some(lease) = &self.lease else { return };
+        if let Some(batch) = batch {
             lease.write(batch);
+        }
+        if self.is_closed && !self.cuts.is_empty() {
+            lease.write_cuts(&self.cuts);
         }
     }
 

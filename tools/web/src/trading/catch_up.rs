@@ -103,7 +103,12 @@ impl CatchUp<'_> {
         let is_current = is_own && self.account.lock().has_lease();
         if !is_current {
             match self.store.attach(self.owner).await {
-                Some((lease, history)) => self.account.lock().restart(history, Some(lease)),
+                Some((lease, history)) => {
+                    if let Some(cuts) = lease.take_cuts().await {
+                        self.account.lock().cuts = cuts;
+                    }
+                    self.account.lock().restart(history, Some(lease));
+                }
                 None if is_own => {}
                 None => self.account.lock().restart(History::new(self.owner), None),
             }

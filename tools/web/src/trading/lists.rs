@@ -2,10 +2,9 @@
 
 use super::errors;
 use super::operations::Operation;
-use super::paging::{Cut, List};
 use super::rows::{Fill, Order};
 use super::signed::Signed;
-use super::store::{Page, Row, Statuses};
+use super::store::{Cut, List, Page, Row, Statuses};
 use crate::request::echo;
 use crate::rest::{Failure, Json, bad_request};
 use axum::extract::Query;
@@ -48,7 +47,7 @@ pub async fn orders(parameters: Parameters, Signed { operation, .. }: Signed) ->
         filter.page.limit += operation.read(|session| Ok(session.history.live_count())).await?;
     }
     let list = List::Orders(statuses);
-    let page = operation.account.lock().cuts.continued(list, filter.page.clone());
+    let page = continued(list, &filter.page, &operation).await?;
     let from_memory = if statuses == Statuses::Open { open_orders(&page, &operation).await? } else { None };
     let listed = match from_memory {
         Some(orders) => Listed::orders(&orders)?,
@@ -62,9 +61,15 @@ pub async fn fills(parameters: Parameters, Signed { operation, .. }: Signed) -> 
     check_product(&mut filter.page, &operation).await?;
     let order_id = filter.order_id;
     let list = List::Fills(order_id);
-    let page = operation.account.lock().cuts.continued(list, filter.page.clone());
+    let page = continued(list, &filter.page, &operation).await?;
     let listed = operation.query_history(move |reader| Ok(Listed::fills(&reader.fills(&page, order_id)?))).await?;
     Ok(listed.respond(list, filter.page, &operation))
+}
+
+async fn continued(list: List, page: &Page, operation: &Operation) -> Result<Page, Failure> {
+    // The login loads a predecessor's cuts.
+    operation.read(|_| Ok(())).await?;
+    Ok(operation.account.lock().cuts.continued(list, page.clone()))
 }
 
 /// `None` if only the database has an order's totals.
@@ -174,7 +179,9 @@ impl Listed {
         if let Some((newest, oldest, time_ns)) = self.ends {
             response.headers_mut().insert("cb-before", HeaderValue::from(newest));
             response.headers_mut().insert("cb-after", HeaderValue::from(oldest));
-            operation.account.lock().cuts.record(Cut { list, page, cursor: oldest, time_ns });
+            let mut state = operation.account.lock();
+            state.cuts.record(Cut { list, page, cursor: oldest, time_ns });
+            state.save_if_due();
         }
         response
     }

@@ -6,7 +6,7 @@
 //! service           the keys that are in use; `link` is each one's OUCH connection
 //! session           one key's protocol state, without I/O; with `subscribers`
 //! history           turns its stream into `rows`; `catch_up` reads what it has missed
-//! store             the database of those rows, from which `lists` and `paging` answer
+//! store             the database of those rows, from which `lists` answers
 //! ```
 //! **Invariants:**
 //! - A request reaches only the session of the key that has signed it, and no login precedes that check.
@@ -26,7 +26,6 @@ mod link;
 mod lists;
 mod metrics;
 mod operations;
-mod paging;
 mod products;
 mod request;
 mod routes;

@@ -119,6 +119,10 @@ impl Operation {
         let is_same_product = product.id == request.product_id
             || self.service.product(&request.product_id).is_ok_and(|named| named.symbol == product.symbol);
         if !is_same_product || !request.repeats(&order, product.scale) {
+            // A restatement has the present terms, which a trigger, the price band or a decrement may have changed.
+            if order.is_restated && is_same_product && order.terms.is_buy == request.is_buy() {
+                return Err(errors::uncompared(id));
+            }
             return Err(bad_request(format!("order {id} has this client_oid, and other terms")));
         }
         self.name(&mut order, request.client_oid.as_deref());

@@ -15,7 +15,7 @@ use axum::extract::{Path, Query, State};
 use axum::http::StatusCode;
 use axum::middleware::map_response_with_state;
 use axum::response::Response;
-use axum::routing::get;
+use axum::routing::{delete, get};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -23,14 +23,15 @@ use std::sync::Arc;
 
 pub fn router(service: &Arc<Service>) -> Router {
     let routes = [
-        ("/orders", get(lists::orders).post(enter).delete(cancel_all)),
+        ("/orders", get(lists::orders).post(enter)),
         ("/orders/{name}", get(order).delete(cancel)),
         ("/fills", get(lists::fills)),
         ("/accounts", get(accounts)),
         ("/accounts/{id}", get(account)),
         ("/fees", get(fees)),
     ];
-    let mut router = Router::new();
+    // Libraries send `DELETE /orders/` for an empty id, which must not cancel every order.
+    let mut router = Router::new().route("/orders", delete(cancel_all));
     for (path, methods) in routes {
         router = router.route(path, methods.clone()).route(&format!("{path}/"), methods);
     }

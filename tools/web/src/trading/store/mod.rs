@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! worker      the thread: opens the file, commits, and sets a damaged file aside
-//! queries     pages, single orders, and the gaps that they reach into
+//! queries     pages, single orders, and the gaps that they reach into; `paging` continues a page by time
 //! retention   expiry and the size limit
 //! tables      batches, checkpoints and rolling back; `rows` is one table with its index
 //! file        a checksum for each page
@@ -13,6 +13,7 @@
 //! - Once a batch of a lease is dropped, so are all its later ones. The stored history is a prefix of the key's.
 
 mod file;
+mod paging;
 mod queries;
 mod retention;
 mod rows;
@@ -21,6 +22,7 @@ mod tables;
 mod tests;
 mod worker;
 
+pub use paging::{Cut, Cuts, List};
 pub use queries::{Page, QueryError, Reader, Statuses};
 pub use rows::Row;
 pub use worker::{Settings, open_lock_file};
@@ -177,6 +179,19 @@ impl Lease {
                 Err(QueryError::Database(error)) => Err(error),
             }
         })
+    }
+
+    pub fn write_cuts(&self, cuts: &Cuts) {
+        let session = self.owner.session_id;
+        let bytes = rows::encode(cuts);
+        drop(self.submit(move |tables| Ok(tables.cuts.insert(session, &bytes[..])?.is_some())));
+    }
+
+    /// Removes them, because a later process would take outdated ones for current.
+    pub async fn take_cuts(&self) -> Option<Cuts> {
+        let session = self.owner.session_id;
+        self.call(move |tables| tables.cuts.remove(session)?.map(|bytes| rows::decode(bytes.value())).transpose())
+            .await?
     }
 
     /// See [`Tables::checkpoints`].

@@ -8,6 +8,7 @@ use super::tables::{Tables, Usage};
 use crate::trading::history::{DAY_NS, Gap, Progress};
 use crate::trading::rows::{ClientId, Fill, Order};
 use redb::Error;
+use serde::{Deserialize, Serialize};
 use std::ops::RangeInclusive;
 
 #[derive(Debug)]
@@ -23,7 +24,7 @@ impl From<Error> for QueryError {
 }
 
 /// One page of a list. As at Coinbase, lists run from new to old.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Page {
     pub product_id: Option<String>,
     pub times_ns: RangeInclusive<u64>,
@@ -35,7 +36,7 @@ pub struct Page {
     pub limit: usize,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Statuses {
     Open,
     Done,

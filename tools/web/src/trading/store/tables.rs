@@ -38,6 +38,8 @@ pub struct Tables<'t> {
     /// [`Checkpoint`] by whether it ends a day, and its `message_count`.
     checkpoints: Table<'t, (u32, bool, u64), &'static [u8]>,
     progress: Table<'t, u32, &'static [u8]>,
+    /// Where each key's last pages were cut, when a process last stopped.
+    pub(super) cuts: Table<'t, u32, &'static [u8]>,
     stored_usage: Table<'t, u32, &'static [u8]>,
     /// A copy of `stored_usage`.
     pub(super) usage: BTreeMap<u32, Usage>,
@@ -68,6 +70,7 @@ impl<'t> Tables<'t> {
             broken: transaction.open_table(TableDefinition::new("broken"))?,
             checkpoints: transaction.open_table(TableDefinition::new("checkpoints"))?,
             progress: transaction.open_table(TableDefinition::new("progress"))?,
+            cuts: transaction.open_table(TableDefinition::new("cuts"))?,
             stored_usage,
             bytes: usage.values().map(|it| it.size.bytes).sum(),
             usage,

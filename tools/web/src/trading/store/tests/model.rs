@@ -2,10 +2,9 @@
 
 use super::{EVERYTHING, reader, save, trade, with_tables};
 use crate::trading::history::Owner;
-use crate::trading::paging::{Cut, Cuts, List};
 use crate::trading::script::{QUANTITY, Script};
 use crate::trading::store::tables::Tables;
-use crate::trading::store::{Page, Statuses};
+use crate::trading::store::{Cut, Cuts, List, Page, Statuses};
 use lockstep_translator::wire_client_id;
 use proptest::prelude::*;
 

@@ -2,16 +2,18 @@
 //!
 //! It requests the next page with `end_date` one millisecond before the oldest row that it has. All fills of one order
 //! can have the same time, so it would silently skip the rest of that millisecond. Such a request therefore continues
-//! where the key's previous page was cut.
+//! where the key's previous page was cut. The cuts are stored when the process stops, because a client may be between
+//! two pages.
 
-use super::store::{Page, Statuses};
+use super::queries::{Page, Statuses};
+use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 
 /// A key can page through so many lists at once.
 const CUTS_MAX: usize = 32;
 const MILLISECOND_NS: u64 = 1_000_000;
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum List {
     Orders(Statuses),
     /// With the parameter `order_id`.
@@ -19,7 +21,7 @@ pub enum List {
 }
 
 /// The oldest row of the response to `page`.
-#[derive(Debug)]
+#[derive(Debug, Serialize, Deserialize)]
 pub struct Cut {
     pub list: List,
     pub page: Page,
@@ -28,10 +30,14 @@ pub struct Cut {
 }
 
 /// Oldest first.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Cuts(VecDeque<Cut>);
 
 impl Cuts {
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     pub fn record(&mut self, cut: Cut) {
         if cut.page.after.is_some() || cut.page.before.is_some() {
             return;

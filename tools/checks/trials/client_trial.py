@@ -38,6 +38,8 @@ DAMAGES = ["deleted", "scrambled", "zeroed", "truncated"]
 DAMAGE_ATTEMPTS_MAX = 10
 #: A page of the database, with its checksum.
 PAGE_BYTES = 4100
+#: What precedes the first page.
+HEADER_BYTES = 8
 
 
 class Relay(threading.Thread):
@@ -385,7 +387,7 @@ def damage_history(trial, damage, state):
 def damage_file(path, damage, random):
     """Writes in place, so that a process that has the file open is affected."""
     content = path.read_bytes()
-    used = [at for at in range(0, len(content), PAGE_BYTES) if content[at:at + PAGE_BYTES].strip(b"\0")]
+    used = [at for at in range(HEADER_BYTES, len(content), PAGE_BYTES) if content[at:at + PAGE_BYTES].strip(b"\0")]
     assert len(used) > 2, f"{path} has only {len(used)} used pages"
     if damage == "deleted":
         return path.unlink()

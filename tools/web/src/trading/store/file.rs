@@ -4,7 +4,8 @@
 //! wrong answer or a panic.
 //!
 //! ```text
-//! block N, at N × 4,100:   0  CRC-32C of N and the page   4  page N
+//! header, at 0:                0  the number of pages that the file has at least, u64
+//! block N, at 8 + N × 4,100:   0  CRC-32C of N and the page   4  page N
 //! ```
 //! redb overwrites only its header, at the start of page 0. That shares a disk sector with its checksum, so a power
 //! loss cannot separate them.
@@ -15,6 +16,7 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 
+pub const HEADER_BYTES: usize = 8;
 const PAGE_BYTES: usize = 4096;
 const CHECKSUM_BYTES: usize = 4;
 pub const BLOCK_BYTES: usize = CHECKSUM_BYTES + PAGE_BYTES;
@@ -30,7 +32,7 @@ pub fn open_private(path: &Path) -> io::Result<File> {
 
 impl CheckedFile {
     fn read_block(&self, index: u64, block: &mut [u8; BLOCK_BYTES]) -> io::Result<()> {
-        let result = self.0.read_exact_at(block, index * BLOCK_BYTES as u64);
+        let result = self.0.read_exact_at(block, block_offset(index));
         result.map_err(|error| damage(format!("page {index} cannot be read: {error}")))
     }
 }
@@ -38,10 +40,20 @@ impl CheckedFile {
 impl StorageBackend for CheckedFile {
     fn len(&self) -> Result<u64, BackendError> {
         let length = self.0.metadata()?.len();
-        if !length.is_multiple_of(BLOCK_BYTES as u64) {
+        if length == 0 {
+            return Ok(0);
+        }
+        let pages = length / BLOCK_BYTES as u64;
+        if length != block_offset(pages) {
             return Err(damage(format!("its {length} bytes are no whole number of pages")).into());
         }
-        Ok(length / BLOCK_BYTES as u64 * PAGE_BYTES as u64)
+        let mut header = [0; HEADER_BYTES];
+        self.0.read_exact_at(&mut header, 0)?;
+        let expected = u64::from_le_bytes(header);
+        if pages < expected {
+            return Err(damage(format!("it has only {pages} of its {expected} pages")).into());
+        }
+        Ok(pages * PAGE_BYTES as u64)
     }
 
     fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
@@ -60,7 +72,18 @@ impl StorageBackend for CheckedFile {
     }
 
     fn set_len(&self, length: u64) -> Result<(), BackendError> {
-        Ok(self.0.set_len(length.div_ceil(PAGE_BYTES as u64) * BLOCK_BYTES as u64)?)
+        let pages = length.div_ceil(PAGE_BYTES as u64);
+        // In this order, a power loss never leaves fewer pages than the header states.
+        if length > self.len()? {
+            self.0.set_len(block_offset(pages))?;
+            self.0.sync_data()?;
+            self.0.write_all_at(&pages.to_le_bytes(), 0)?;
+        } else {
+            self.0.write_all_at(&pages.to_le_bytes(), 0)?;
+            self.0.sync_data()?;
+            self.0.set_len(block_offset(pages))?;
+        }
+        Ok(())
     }
 
     fn sync_data(&self) -> Result<(), BackendError> {
@@ -78,11 +101,15 @@ impl StorageBackend for CheckedFile {
             block[start..][..length].copy_from_slice(&data[done..][..length]);
             let checksum = checksum(index, &block);
             block[..CHECKSUM_BYTES].copy_from_slice(&checksum);
-            self.0.write_all_at(&block, index * BLOCK_BYTES as u64)?;
+            self.0.write_all_at(&block, block_offset(index))?;
             done += length;
         }
         Ok(())
     }
+}
+
+fn block_offset(index: u64) -> u64 {
+    HEADER_BYTES as u64 + index * BLOCK_BYTES as u64
 }
 
 /// The block that has the database's byte `offset`, that byte's place in it, and how many of `length` bytes it has.

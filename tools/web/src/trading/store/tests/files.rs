@@ -4,10 +4,11 @@ use super::{EVERYTHING, save, trade};
 use crate::trading::history::{Batch, Write};
 use crate::trading::metrics::HistoryMetrics;
 use crate::trading::script::Script;
-use crate::trading::store::file::BLOCK_BYTES;
+use crate::trading::store::file::{BLOCK_BYTES, CheckedFile, HEADER_BYTES, open_private};
 use crate::trading::store::tables::Tables;
 use crate::trading::store::worker::{is_damage, open_database};
 use crate::trading::store::{BACKLOG_ROWS_MAX, Lease, QueryError, Reader, Settings, Statuses, Store};
+use redb::StorageBackend;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -50,16 +51,19 @@ async fn count_fills(lease: &Lease, script: &mut Script) -> Option<usize> {
 #[test]
 fn damage_in_any_page_is_reported_or_changes_no_answer() {
     let (_directory, path) = directory();
-    {
+    // As a crash leaves it. redb checks the length only of a file that it has closed.
+    let intact = {
         let database = open_database(&path).unwrap();
-        let transaction = database.begin_write().unwrap();
+        let mut transaction = database.begin_write().unwrap();
+        transaction.set_quick_repair(true);
         let mut script = Script::new();
         for number in 1..100 {
             trade(&mut script, number);
         }
         save(&mut script, &mut Tables::open(&transaction).unwrap());
         transaction.commit().unwrap();
-    }
+        fs::read(&path).unwrap()
+    };
     let read = || -> Result<String, QueryError> {
         let database = open_database(&path)?;
         let transaction = database.begin_write().map_err(redb::Error::from)?;
@@ -67,17 +71,16 @@ fn damage_in_any_page_is_reported_or_changes_no_answer() {
         let reader = Reader::new(&tables, 1, 0, 0)?;
         Ok(format!("{:?}", (reader.orders(&EVERYTHING, Statuses::All)?, reader.fills(&EVERYTHING, None)?)))
     };
-    let intact = fs::read(&path).unwrap();
     let expected = read().unwrap();
     let faults: [fn(&mut Vec<u8>, usize); 4] = [
         |bytes, at| bytes[at + 30] ^= 1,
         |bytes, at| bytes[at..at + BLOCK_BYTES].fill(0),
-        |bytes, at| bytes.copy_within(BLOCK_BYTES..2 * BLOCK_BYTES, at),
-        |bytes, at| bytes.truncate(at.max(1)),
+        |bytes, at| bytes.copy_within(HEADER_BYTES + BLOCK_BYTES..HEADER_BYTES + 2 * BLOCK_BYTES, at),
+        |bytes, at| bytes.truncate(at),
     ];
     for fault in faults {
         let mut reported = 0;
-        for at in (0..intact.len()).step_by(BLOCK_BYTES) {
+        for at in (HEADER_BYTES..intact.len()).step_by(BLOCK_BYTES) {
             let mut bytes = intact.clone();
             fault(&mut bytes, at);
             fs::write(&path, bytes).unwrap();
@@ -88,6 +91,20 @@ fn damage_in_any_page_is_reported_or_changes_no_answer() {
             }
         }
         assert!(reported >= 5, "only {reported} pages were noticed");
+    }
+}
+
+/// Regression: after a crash, redb takes any whole number of pages for the file's length, and panicked on too few.
+#[test]
+fn a_file_may_be_longer_than_it_was_made_but_not_shorter() {
+    let (_directory, path) = directory();
+    let file = CheckedFile(open_private(&path).unwrap());
+    for pages in [5, 3] {
+        file.set_len(pages * 4096).unwrap();
+    }
+    for (pages, expected) in [(4, Some(4 * 4096)), (3, Some(3 * 4096)), (2, None)] {
+        file.0.set_len((HEADER_BYTES + pages * BLOCK_BYTES) as u64).unwrap();
+        assert_eq!(file.len().ok(), expected);
     }
 }
 

@@ -67,6 +67,11 @@ impl Candles {
         }
     }
 
+    /// The price of the last trade that was seen.
+    pub fn last_close(&self) -> Option<i64> {
+        self.0[0].back().map(|candle| candle.close)
+    }
+
     /// The sum of the minutes from `start` on.
     pub fn since(&self, start: u64) -> Option<Candle> {
         self.0[0].iter().copied().filter(|it| it.start >= start).reduce(Candle::then)

@@ -50,8 +50,11 @@ pub fn unknown_outcome() -> Failure {
 pub fn history_gap(gap: Gap) -> Failure {
     const MILLISECOND_NS: u64 = 1_000_000;
     let text = |time_ns| serde_json::json!(Time(time_ns)).as_str().unwrap_or_default().to_owned();
-    let from = if gap.from_ns == 0 { "the first order".to_owned() } else { text(gap.from_ns) };
-    // Rounded up to what ccxt can state.
+    // Both are the next milliseconds outside the gap, so that they can be used as they are.
+    let from = match (gap.from_ns / MILLISECOND_NS).checked_sub(1) {
+        Some(milliseconds) => text(milliseconds * MILLISECOND_NS),
+        None => "the first order".to_owned(),
+    };
     let to = text((gap.to_ns / MILLISECOND_NS + 1) * MILLISECOND_NS);
     let message = format!(
         "history gap from {from} to {to}: orders and fills of that period may be missing. Exclude it with start_date or \

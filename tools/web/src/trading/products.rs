@@ -93,6 +93,8 @@ pub struct Prices {
     pub best_ask: Option<i64>,
     /// Its id and its price. `None` if the feed has seen no trade since its last gap.
     pub last_trade: Option<(u64, i64)>,
+    /// The price of the last trade that the feed has seen, also before a gap.
+    pub last_close: Option<i64>,
 }
 
 #[derive(Debug)]
@@ -136,7 +138,8 @@ impl Observer for Mutex<Market> {
             let best_bid = product.levels(hub.book(), Side::Buy).next().map(|level| level.price.0);
             let best_ask = product.levels(hub.book(), Side::Sell).next().map(|level| level.price.0);
             let last_trade = product.trades.last().map(|trade| (trade.match_number, trade.price));
-            prices.insert(product.definition.reference.stock, Prices { best_bid, best_ask, last_trade });
+            let last_close = product.trades.candles.last_close();
+            prices.insert(product.definition.reference.stock, Prices { best_bid, best_ask, last_trade, last_close });
         }
         // Products are built and dropped outside the lock, which orders take.
         let known = Arc::clone(&lock(self).products);

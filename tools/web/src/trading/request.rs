@@ -118,15 +118,18 @@ impl Entry {
     }
 
     /// Refuses a stop that the venue would trigger at once. ccxt states no direction, so such an order was probably
-    /// meant to take a profit. Without a last trade, the price at which the order would trade stands for it.
+    /// meant to take a profit.
     pub fn check_stop(&self, prices: Prices) -> Result<(), Failure> {
         let Some(stop) = self.instructions.stop_price else { return Ok(()) };
         let opposite = if self.is_buy { prices.best_ask } else { prices.best_bid };
-        let Some(market) = prices.last_trade.map(|(_, price)| price).or(opposite) else { return Ok(()) };
-        let (is_reached, side) = if self.is_buy { (market >= stop, "above") } else { (market <= stop, "below") };
-        if !is_reached {
-            return Ok(());
-        }
+        // After a gap in the market data, the venue's last trade may be the last one seen, or any near the book.
+        let candidates = match prices.last_trade {
+            Some((_, price)) => [Some(price), None],
+            None => [prices.last_close, opposite],
+        };
+        let reaches = |market: &i64| if self.is_buy { *market >= stop } else { *market <= stop };
+        let Some(market) = candidates.into_iter().flatten().find(reaches) else { return Ok(()) };
+        let side = if self.is_buy { "above" } else { "below" };
         let [stop, market] = [stop, market].map(|units| Decimal::price(units, self.scale));
         Err(invalid_price(format_args!(
             "stop_price {stop} is already reached: it must be {side} the market price {market}. To take a profit, use \

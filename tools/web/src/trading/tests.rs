@@ -199,11 +199,14 @@ fn a_stop_is_refused_if_and_only_if_it_is_reached() {
         ["99.95", "100", "100.05"]
             .map(|stop| convert(&json!({"side": side, "stop_price": stop})).unwrap().check_stop(prices).is_ok())
     };
-    let traded = Prices { best_bid: Some(5), best_ask: Some(20_000), last_trade: Some((1, 10_000)) };
+    let traded =
+        Prices { best_bid: Some(5), best_ask: Some(20_000), last_trade: Some((1, 10_000)), last_close: Some(10_000) };
     assert_eq!(accepted("sell", traded), [true, false, false]);
     assert_eq!(accepted("buy", traded), [false, false, true]);
     assert_eq!(accepted("sell", Prices { best_bid: Some(10_000), ..Prices::default() }), [true, false, false]);
     assert_eq!(accepted("buy", Prices { best_ask: Some(10_000), ..Prices::default() }), [false, false, true]);
+    // A promotion is a gap in the market data.
+    assert_eq!(accepted("sell", Prices { best_bid: Some(15_000), last_trade: None, ..traded }), [true, false, false]);
     assert_eq!(accepted("sell", Prices::default()), [true; 3]);
 }
 
@@ -234,7 +237,7 @@ fn a_list_ignores_only_the_parameters_that_coinbase_does_not_define() {
     ] {
         assert_eq!(parse(query).unwrap().statuses, statuses, "{query}");
     }
-    let page = parse("start_date=1&end_date=1970-01-01T00:00:02.123Z&limit=5000").unwrap().page;
+    let page = parse("start_date=1.0&end_date=1970-01-01T00:00:02.123Z&limit=5000").unwrap().page;
     assert_eq!((page.times_ns, page.limit), (1_000_000_000..=2_123_999_999, 1_000));
     for query in ["sorting=asc", "sortedBy=price", "limit=0", "after=x", "status=x", "end_date=x"] {
         assert!(parse(query).unwrap_err().1.starts_with(query.split('=').next().unwrap()));

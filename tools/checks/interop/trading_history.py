@@ -94,6 +94,8 @@ async def ccxt_pages_through_2500_fills_after_a_restart(venue):
     expect(await maker.all(f"/fills?limit=150&start_date={start}&end_date={end}"),
            [it for it in fills if start <= it["created_at"] <= end], "fills between two dates")
     expect(await venue.metric("history_rebuilds_total"), 0, "rebuilds of an intact file")
+    # Regression: the gateway logged each new key's request for the retained sessions as a refused login.
+    expect((venue.directory / "gateway.log").read_text().count("the node rejected it"), 0, "refused logins")
 
     # Regression: after a restart between two of ccxt's pages, the rest of a sweep was skipped.
     cut = (await maker.get("/fills?limit=100"))[-1]["created_at"]

@@ -15,6 +15,9 @@ use lockstep_wire::soup::{self, Frame, ServerPacket, ServerSession};
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 
+/// The payload of a Login Rejected that is not about the password.
+const SESSION_NOT_AVAILABLE: &[u8] = b"S";
+
 /// The least time between two links of a client to the same leader. A resume is a record in the log.
 const RETRY_NS: u64 = 50_000_000;
 
@@ -491,6 +494,9 @@ impl Client {
             (b'A', &Phase::LoggingIn { session, .. }) => {
                 self.accept_login(id, session, frame, routes, cx, net)?;
             }
+            // The list of retained sessions always ends like this.
+            (b'J', Phase::LoggingIn { packet, .. })
+                if packet.asks_for_sessions() && frame.payload == SESSION_NOT_AVAILABLE => {}
             (b'J', Phase::LoggingIn { .. }) => self.count_rejection("the node rejected it", cx),
             (b'A' | b'J' | b'S', _) => return Err(LinkError::Unexpected(frame.packet_type)),
             (b'Z', _) => self.log_departure("end of session", false, cx),

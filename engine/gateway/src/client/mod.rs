@@ -25,8 +25,8 @@ use lockstep_order_entry::eviction::{Candidate, EvictionClass, GRACE_PERIOD_NS};
 use lockstep_record::event::LoginRejectReason;
 use lockstep_wire::link::{Departure, FRAME_LENGTH_MAX};
 use lockstep_wire::soup::{
-    self, DEBUG_PACKET_LENGTH_MAX, Input, LOGIN_REJECTED_FRAME_LENGTH, LOGIN_REQUEST_FRAME_LENGTH, ServerSession,
-    TimerAction, Violation,
+    self, ClientPacket, DEBUG_PACKET_LENGTH_MAX, Input, LOGIN_REJECTED_FRAME_LENGTH, LOGIN_REQUEST_FRAME_LENGTH,
+    RETAINED_SESSIONS, ServerSession, TimerAction, Violation, split_client,
 };
 use std::net::SocketAddr;
 use zeroize::Zeroizing;
@@ -45,6 +45,13 @@ const GRACE_OVER: &str = "the gateway has had no link to the venue for its grace
 
 /// A Login Request. It holds a password, so it is erased once it is answered, and never printed.
 struct LoginPacket(Zeroizing<[u8; LOGIN_REQUEST_FRAME_LENGTH]>);
+
+impl LoginPacket {
+    fn asks_for_sessions(&self) -> bool {
+        let Ok(Some(frame)) = split_client(&*self.0) else { return false };
+        matches!(ClientPacket::from_frame(&frame), Ok(ClientPacket::Login(login)) if login.session() == RETAINED_SESSIONS)
+    }
+}
 
 impl std::fmt::Debug for LoginPacket {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {

@@ -6,18 +6,22 @@ ccxt is too slow for this load, so each key writes its requests to a socket, one
 """
 
 import asyncio
+import contextlib
 import json
 import os
 import random
 import re
 import resource
+import select
 import signal
 import statistics
 import sys
 import time
+import uuid
 from collections import Counter
 from decimal import Decimal
 from pathlib import Path
+from socket import create_connection
 
 from lockstep_client import Orders
 
@@ -32,22 +36,41 @@ SWEEPS_AT_ONCE = 10
 SAMPLES = 50
 
 
-async def trade(key, side, seconds, statuses):
-    reader, writer = await asyncio.open_connection(*API.split(":"))
-    until = time.monotonic() + seconds
-    while (began := time.monotonic()) < until:
-        now = int(time.time())
-        body = f'{{"product_id":"BTC-USD","side":"{side}","price":"1000","size":"0.001","client_oid":"{began}"}}'
-        writer.write(f"POST /orders HTTP/1.1\r\nhost: a\r\ncontent-length: {len(body)}\r\ncb-access-key: {key['key']}\r\n"
-                     f"cb-access-passphrase: {key['passphrase']}\r\ncb-access-timestamp: {now}\r\n"
-                     f"cb-access-sign: {signature(key, f'{now}POST/orders{body}')}\r\n\r\n{body}".encode())
-        head = await reader.readuntil(b"\r\n\r\n")
-        await reader.readexactly(int(re.search(rb"content-length: (\d+)", head)[1]))
-        statuses[int(head[9:12])] += 1
-        # Stays within the default rate limit.
-        if (pause := began + 0.01 - time.monotonic()) > 0:
-            await asyncio.sleep(pause)
-    writer.close()
+def order_request(key, side, client_oid, timestamp):
+    body = f'{{"product_id":"BTC-USD","side":"{side}","price":"1000","size":"0.001","client_oid":"{client_oid}"}}'
+    return (f"POST /orders HTTP/1.1\r\nhost: a\r\ncontent-length: {len(body)}\r\ncb-access-key: {key['key']}\r\n"
+            f"cb-access-passphrase: {key['passphrase']}\r\ncb-access-timestamp: {timestamp}\r\n"
+            f"cb-access-sign: {signature(key, f'{timestamp}POST/orders{body}')}\r\n\r\n{body}").encode()
+
+
+def trade(keys, seconds):
+    """Returns the number of responses by status. This client shares the cores with the venue, so it signs in advance,
+    and uses no asyncio. A key stops at the orders that the default rate limit allows in that time."""
+    timestamp = int(time.time()) + 25
+    requests = [[order_request(key, ["buy", "sell"][n % 2], uuid.uuid4(), timestamp) for _ in range(100 * seconds)]
+                for n, key in enumerate(keys)]
+    statuses, connections = Counter(), {}
+    with contextlib.ExitStack() as stack:
+        poll = stack.enter_context(select.epoll())
+        for own in requests:
+            connection = stack.enter_context(create_connection(API.split(":")))
+            connections[connection.fileno()] = connection, own, bytearray()
+            poll.register(connection, select.EPOLLIN)
+        until = time.monotonic() + seconds
+        for connection, own, _ in connections.values():
+            connection.sendall(own.pop())
+        while time.monotonic() < until:
+            for descriptor, _ in poll.poll(0.1):
+                connection, own, response = connections[descriptor]
+                data = connection.recv(4096)
+                assert data, "a connection was closed"
+                response += data
+                if response.endswith(b"}"):
+                    statuses[int(response[9:12])] += 1
+                    response.clear()
+                    if own:
+                        connection.sendall(own.pop())
+    return statuses
 
 
 async def read(socket):
@@ -72,8 +95,7 @@ async def measure_keys(venue, count):
     for key in busy:
         await Key(venue.http, key).get("/fees")
     for seconds in (5, SECONDS):
-        statuses = Counter()
-        await asyncio.gather(*(trade(key, ["buy", "sell"][n % 2], seconds, statuses) for n, key in enumerate(busy)))
+        statuses = await asyncio.to_thread(trade, busy, seconds)
     print(f"{len(busy)} keys: {statuses[200] / SECONDS:.0f} orders/s (target 5,000); responses by status: {dict(statuses)}")
     readers = [asyncio.ensure_future(read(await Key(venue.http, key).subscribe(PRODUCT))) for key in keys]
     expect(sum(it.done() for it in readers), 0, "closed WebSockets")

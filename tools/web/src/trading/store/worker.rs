@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 
 const CACHE_BYTES: usize = 32 << 20;
 /// A crash loses the rows of this period, and the venue's streams supply them again.
-const COMMIT_INTERVAL: Duration = Duration::from_secs(2);
+const COMMIT_INTERVAL: Duration = Duration::from_secs(5);
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(3600);
 const IDLE_INTERVAL: Duration = Duration::from_millis(250);
 const LOCK_INTERVAL: Duration = Duration::from_millis(20);
@@ -182,8 +182,13 @@ impl Worker {
             let mut transaction = database.begin_write()?;
             // Otherwise the start after a crash would read the whole file.
             transaction.set_quick_repair(true);
-            let next = self.run_commands(&mut Tables::open(&transaction)?)?;
+            let mut tables = Tables::open(&transaction)?;
+            // The first transaction only shows that the file can be written.
+            let is_open = self.shared.is_open.load(Ordering::Relaxed);
+            let next = if is_open { self.run_commands(&mut tables)? } else { Next::Continue };
+            drop(tables);
             transaction.commit()?;
+            self.shared.is_open.store(true, Ordering::Relaxed);
             if next == Next::Stop {
                 return Ok(());
             }
@@ -192,7 +197,6 @@ impl Worker {
 
     /// Returns when a commit is due.
     fn run_commands(&mut self, tables: &mut Tables<'_>) -> Result<Next, Error> {
-        self.shared.is_open.store(true, Ordering::Relaxed);
         if self.expiring.is_none() && Instant::now() >= self.expiry_due {
             self.expiring = Some(0);
             self.expiry_due = Instant::now() + EXPIRY_INTERVAL;

@@ -18,6 +18,9 @@ use std::sync::{Arc, Once};
 use std::time::{Duration, Instant};
 
 const CACHE_BYTES: usize = 32 << 20;
+/// A file up to this size is verified as a whole when it is opened. Only that finds pages of different ages, as in a
+/// copy of a file that was in use. For a larger one it would take longer than a restart may.
+const VERIFIED_BYTES_MAX: u64 = 512 << 20;
 /// A crash loses the rows of this period, and the venue's streams supply them again.
 const COMMIT_INTERVAL: Duration = Duration::from_secs(5);
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(3600);
@@ -94,7 +97,11 @@ pub fn open_lock_file(database: &Path) -> io::Result<File> {
 }
 
 pub fn open_database(path: &Path) -> Result<Database, Error> {
-    Ok(Database::builder().set_cache_size(CACHE_BYTES).create_with_backend(CheckedFile(open_private(path)?))?)
+    let file = open_private(path)?;
+    let mut builder = Database::builder();
+    builder.set_cache_size(CACHE_BYTES);
+    builder.set_check_integrity_on_open(file.metadata()?.len() <= VERIFIED_BYTES_MAX);
+    Ok(builder.create_with_backend(CheckedFile(file))?)
 }
 
 /// Whether the file's content is wrong. Any other error, such as a full disk, leaves the last commit intact.

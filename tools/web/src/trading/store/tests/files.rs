@@ -94,6 +94,41 @@ fn damage_in_any_page_is_reported_or_changes_no_answer() {
     }
 }
 
+/// Regression: each page of such a file has a valid checksum, and redb panicked when it opened it.
+#[test]
+fn a_mix_of_two_versions_is_reported_or_is_one_of_them() {
+    let (_directory, path) = directory();
+    let mut script = Script::new();
+    let versions = [1..41, 41..81].map(|numbers| {
+        let database = open_database(&path).unwrap();
+        let transaction = database.begin_write().unwrap();
+        for number in numbers {
+            trade(&mut script, number);
+        }
+        save(&mut script, &mut Tables::open(&transaction).unwrap());
+        transaction.commit().unwrap();
+        drop(database);
+        fs::read(&path).unwrap()
+    });
+    let mut reported = 0;
+    for [head, tail] in [[&versions[0], &versions[1]], [&versions[1], &versions[0]]] {
+        for at in (HEADER_BYTES..head.len().min(tail.len())).step_by(BLOCK_BYTES) {
+            fs::write(&path, [&head[..at], &tail[at..]].concat()).unwrap();
+            match open_database(&path) {
+                Ok(database) => {
+                    let transaction = database.begin_write().unwrap();
+                    let tables = Tables::open(&transaction).unwrap();
+                    let fills = Reader::new(&tables, 1, 0, 0).unwrap().fills(&EVERYTHING, None).unwrap();
+                    assert!([40, 80].contains(&fills.len()), "offset {at}");
+                }
+                Err(error) if is_damage(&error) => reported += 1,
+                Err(other) => panic!("offset {at}: {other}"),
+            }
+        }
+    }
+    assert!(reported >= 5, "only {reported} mixes were noticed");
+}
+
 /// Regression: after a crash, redb takes any whole number of pages for the file's length, and panicked on too few.
 #[test]
 fn a_file_may_be_longer_than_it_was_made_but_not_shorter() {

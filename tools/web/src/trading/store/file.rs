@@ -9,12 +9,17 @@
 //! ```
 //! redb overwrites only its header, at the start of page 0. That shares a disk sector with its checksum, so a power
 //! loss cannot separate them.
+//!
+//! A copy of a file that was in use has pages of different ages, each with a valid checksum. Only redb's pass finds
+//! that. So a second file has a *receipt*: the inode, and the checksum of page 0 as it was last written. A restored
+//! copy does not match it.
 
 use redb::{BackendError, StorageBackend};
 use std::fs::File;
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::Path;
+use std::sync::{Arc, OnceLock};
 
 pub const HEADER_BYTES: usize = 8;
 const PAGE_BYTES: usize = 4096;
@@ -23,7 +28,11 @@ pub const BLOCK_BYTES: usize = CHECKSUM_BYTES + PAGE_BYTES;
 
 /// Reports damage as [`ErrorKind::InvalidData`].
 #[derive(Debug)]
-pub struct CheckedFile(pub File);
+pub struct CheckedFile {
+    pub file: File,
+    /// The file that gets the receipts. It is set only once the database is known to be consistent.
+    pub receipt_file: Arc<OnceLock<File>>,
+}
 
 /// Opens or creates a file that only its owner can read.
 pub fn open_private(path: &Path) -> io::Result<File> {
@@ -31,15 +40,32 @@ pub fn open_private(path: &Path) -> io::Result<File> {
 }
 
 impl CheckedFile {
+    pub fn open(path: &Path) -> io::Result<Self> {
+        Ok(Self { file: open_private(path)?, receipt_file: Arc::default() })
+    }
+
+    /// Whether this is the file for which the receipt was written, with the same commit.
+    pub fn matches(&self, receipt_file: &File) -> bool {
+        let Ok(expected) = self.receipt() else { return false };
+        let mut stored = vec![0; expected.len()];
+        receipt_file.read_exact_at(&mut stored, 0).is_ok() && stored == expected
+    }
+
+    fn receipt(&self) -> io::Result<Vec<u8>> {
+        let mut checksum = [0; CHECKSUM_BYTES];
+        self.file.read_exact_at(&mut checksum, block_offset(0))?;
+        Ok([&self.file.metadata()?.ino().to_le_bytes()[..], &checksum].concat())
+    }
+
     fn read_block(&self, index: u64, block: &mut [u8; BLOCK_BYTES]) -> io::Result<()> {
-        let result = self.0.read_exact_at(block, block_offset(index));
+        let result = self.file.read_exact_at(block, block_offset(index));
         result.map_err(|error| damage(format!("page {index} cannot be read: {error}")))
     }
 }
 
 impl StorageBackend for CheckedFile {
     fn len(&self) -> Result<u64, BackendError> {
-        let length = self.0.metadata()?.len();
+        let length = self.file.metadata()?.len();
         if length == 0 {
             return Ok(0);
         }
@@ -48,7 +74,7 @@ impl StorageBackend for CheckedFile {
             return Err(damage(format!("its {length} bytes are no whole number of pages")).into());
         }
         let mut header = [0; HEADER_BYTES];
-        self.0.read_exact_at(&mut header, 0)?;
+        self.file.read_exact_at(&mut header, 0)?;
         let expected = u64::from_le_bytes(header);
         if pages < expected {
             return Err(damage(format!("it has only {pages} of its {expected} pages")).into());
@@ -75,19 +101,23 @@ impl StorageBackend for CheckedFile {
         let pages = length.div_ceil(PAGE_BYTES as u64);
         // In this order, a power loss never leaves fewer pages than the header states.
         if length > self.len()? {
-            self.0.set_len(block_offset(pages))?;
-            self.0.sync_data()?;
-            self.0.write_all_at(&pages.to_le_bytes(), 0)?;
+            self.file.set_len(block_offset(pages))?;
+            self.file.sync_data()?;
+            self.file.write_all_at(&pages.to_le_bytes(), 0)?;
         } else {
-            self.0.write_all_at(&pages.to_le_bytes(), 0)?;
-            self.0.sync_data()?;
-            self.0.set_len(block_offset(pages))?;
+            self.file.write_all_at(&pages.to_le_bytes(), 0)?;
+            self.file.sync_data()?;
+            self.file.set_len(block_offset(pages))?;
         }
         Ok(())
     }
 
     fn sync_data(&self) -> Result<(), BackendError> {
-        Ok(self.0.sync_data()?)
+        self.file.sync_data()?;
+        if let Some(receipt_file) = self.receipt_file.get() {
+            receipt_file.sync_data()?;
+        }
+        Ok(())
     }
 
     fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
@@ -101,7 +131,10 @@ impl StorageBackend for CheckedFile {
             block[start..][..length].copy_from_slice(&data[done..][..length]);
             let checksum = checksum(index, &block);
             block[..CHECKSUM_BYTES].copy_from_slice(&checksum);
-            self.0.write_all_at(&block, block_offset(index))?;
+            self.file.write_all_at(&block, block_offset(index))?;
+            if let (0, Some(receipt_file)) = (index, self.receipt_file.get()) {
+                receipt_file.write_all_at(&self.receipt()?, 0)?;
+            }
             done += length;
         }
         Ok(())

@@ -18,8 +18,8 @@ use std::sync::{Arc, Once};
 use std::time::{Duration, Instant};
 
 const CACHE_BYTES: usize = 32 << 20;
-/// A file up to this size is verified as a whole when it is opened. Only that finds pages of different ages, as in a
-/// copy of a file that was in use. For a larger one it would take longer than a restart may.
+/// A file up to this size is verified as a whole whenever it is opened. For a larger one that takes longer than a
+/// restart may, so it is verified only if it has been replaced, or its disk has failed.
 const VERIFIED_BYTES_MAX: u64 = 512 << 20;
 /// A crash loses the rows of this period, and the venue's streams supply them again.
 const COMMIT_INTERVAL: Duration = Duration::from_secs(5);
@@ -91,17 +91,27 @@ impl Settings {
     }
 }
 
-/// The file whose lock protects the database, also while that is being replaced.
+/// The file whose lock protects the database, also while that is being replaced. It holds the receipt.
 pub fn open_lock_file(database: &Path) -> io::Result<File> {
     open_private(&database.with_added_extension("lock"))
 }
 
-pub fn open_database(path: &Path) -> Result<Database, Error> {
-    let file = open_private(path)?;
+/// Verifies the whole file unless it is larger than `verified_bytes_max`, and as it was last left here.
+pub fn open_database(path: &Path, verified_bytes_max: u64) -> Result<Database, Error> {
+    let checked = CheckedFile::open(path)?;
+    let lock_file = open_lock_file(path)?;
+    let is_small = checked.file.metadata()?.len() <= verified_bytes_max;
+    let is_replaced = !checked.matches(&lock_file);
+    if is_replaced && !is_small {
+        tracing::warn!("trading: verifying the history {path:?}, which may be a copy. Orders continue without it");
+    }
+    let receipt_file = Arc::clone(&checked.receipt_file);
     let mut builder = Database::builder();
     builder.set_cache_size(CACHE_BYTES);
-    builder.set_check_integrity_on_open(file.metadata()?.len() <= VERIFIED_BYTES_MAX);
-    Ok(builder.create_with_backend(CheckedFile(file))?)
+    builder.set_check_integrity_on_open(is_small || is_replaced);
+    let database = builder.create_with_backend(checked)?;
+    receipt_file.set(lock_file).expect("it is set only here");
+    Ok(database)
 }
 
 /// Whether the file's content is wrong. Any other error, such as a full disk, leaves the last commit intact.
@@ -184,7 +194,7 @@ impl Worker {
 
     /// Returns `Ok` when it is stopped.
     fn serve(&mut self, path: &Path) -> Result<(), Error> {
-        let database = open_database(path)?;
+        let database = open_database(path, VERIFIED_BYTES_MAX)?;
         loop {
             let mut transaction = database.begin_write()?;
             // Otherwise the start after a crash would read the whole file.

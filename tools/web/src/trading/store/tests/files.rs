@@ -4,13 +4,16 @@ use super::{EVERYTHING, save, trade};
 use crate::trading::history::{Batch, Write};
 use crate::trading::metrics::HistoryMetrics;
 use crate::trading::script::Script;
-use crate::trading::store::file::{BLOCK_BYTES, CheckedFile, HEADER_BYTES, open_private};
+use crate::trading::store::file::{BLOCK_BYTES, CheckedFile, HEADER_BYTES};
 use crate::trading::store::tables::Tables;
-use crate::trading::store::worker::{is_damage, open_database};
-use crate::trading::store::{BACKLOG_ROWS_MAX, Lease, QueryError, Reader, Settings, Statuses, Store};
+use crate::trading::store::worker::{is_damage, open_database, open_lock_file};
+use crate::trading::store::{
+    BACKLOG_ROWS_MAX, BACKLOG_ROWS_PAUSE, Lease, QueryError, Reader, Settings, Statuses, Store,
+};
 use redb::StorageBackend;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tempfile::TempDir;
 
@@ -53,7 +56,7 @@ fn damage_in_any_page_is_reported_or_changes_no_answer() {
     let (_directory, path) = directory();
     // As a crash leaves it. redb checks the length only of a file that it has closed.
     let intact = {
-        let database = open_database(&path).unwrap();
+        let database = open_database(&path, 0).unwrap();
         let mut transaction = database.begin_write().unwrap();
         transaction.set_quick_repair(true);
         let mut script = Script::new();
@@ -65,7 +68,7 @@ fn damage_in_any_page_is_reported_or_changes_no_answer() {
         fs::read(&path).unwrap()
     };
     let read = || -> Result<String, QueryError> {
-        let database = open_database(&path)?;
+        let database = open_database(&path, 0)?;
         let transaction = database.begin_write().map_err(redb::Error::from)?;
         let tables = Tables::open(&transaction)?;
         let reader = Reader::new(&tables, 1, 0, 0)?;
@@ -100,7 +103,7 @@ fn a_mix_of_two_versions_is_reported_or_is_one_of_them() {
     let (_directory, path) = directory();
     let mut script = Script::new();
     let versions = [1..41, 41..81].map(|numbers| {
-        let database = open_database(&path).unwrap();
+        let database = open_database(&path, 0).unwrap();
         let transaction = database.begin_write().unwrap();
         for number in numbers {
             trade(&mut script, number);
@@ -110,11 +113,13 @@ fn a_mix_of_two_versions_is_reported_or_is_one_of_them() {
         drop(database);
         fs::read(&path).unwrap()
     });
+    // The original continues after the copy.
+    open_database(&path, 0).unwrap().begin_write().unwrap().commit().unwrap();
     let mut reported = 0;
     for [head, tail] in [[&versions[0], &versions[1]], [&versions[1], &versions[0]]] {
         for at in (HEADER_BYTES..head.len().min(tail.len())).step_by(BLOCK_BYTES) {
             fs::write(&path, [&head[..at], &tail[at..]].concat()).unwrap();
-            match open_database(&path) {
+            match open_database(&path, 0) {
                 Ok(database) => {
                     let transaction = database.begin_write().unwrap();
                     let tables = Tables::open(&transaction).unwrap();
@@ -129,16 +134,32 @@ fn a_mix_of_two_versions_is_reported_or_is_one_of_them() {
     assert!(reported >= 5, "only {reported} mixes were noticed");
 }
 
+#[test]
+fn a_restart_needs_no_verification_but_a_restored_copy_does() {
+    let (directory, path) = directory();
+    let matches = |file: &Path| CheckedFile::open(file).unwrap().matches(&open_lock_file(&path).unwrap());
+    let database = open_database(&path, 0).unwrap();
+    database.begin_write().unwrap().commit().unwrap();
+    assert!(matches(&path), "as a crash leaves it");
+    let copy = directory.path().join("copy");
+    fs::copy(&path, &copy).unwrap();
+    assert!(!matches(&copy));
+    drop(database);
+    assert!(matches(&path), "after a stop");
+    fs::copy(&copy, &path).unwrap();
+    assert!(!matches(&path), "overwritten in place");
+}
+
 /// Regression: after a crash, redb takes any whole number of pages for the file's length, and panicked on too few.
 #[test]
 fn a_file_may_be_longer_than_it_was_made_but_not_shorter() {
     let (_directory, path) = directory();
-    let file = CheckedFile(open_private(&path).unwrap());
+    let file = CheckedFile::open(&path).unwrap();
     for pages in [5, 3] {
         file.set_len(pages * 4096).unwrap();
     }
     for (pages, expected) in [(4, Some(4 * 4096)), (3, Some(3 * 4096)), (2, None)] {
-        file.0.set_len((HEADER_BYTES + pages * BLOCK_BYTES) as u64).unwrap();
+        file.file.set_len((HEADER_BYTES + pages * BLOCK_BYTES) as u64).unwrap();
         assert_eq!(file.len().ok(), expected);
     }
 }
@@ -192,6 +213,22 @@ async fn a_disk_that_hangs_blocks_no_write_and_the_stream_supplies_the_dropped_r
     assert_eq!(count_fills(&lease, &mut script).await, None);
     let (lease, _) = attach(&store, &mut script).await;
     assert_eq!(count_fills(&lease, &mut script).await, Some(2));
+}
+
+/// Regression: a key that caught up waited for the rows of all other keys, however many more they added.
+#[tokio::test]
+async fn a_catch_up_waits_for_its_own_rows_but_not_for_an_empty_queue() {
+    let (_directory, path) = directory();
+    let store = start(&path, &HistoryMetrics::default());
+    let mut script = Script::new();
+    let (lease, _) = attach(&store, &mut script).await;
+    // Other keys keep so many rows in the queue.
+    let others = 2 * BACKLOG_ROWS_PAUSE;
+    store.shared.backlog_rows.fetch_add(others, Ordering::Relaxed);
+    trade(&mut script, 1);
+    lease.write(script.session.history.take_batch().unwrap());
+    tokio::time::timeout(Duration::from_secs(600), lease.pace()).await.unwrap();
+    assert_eq!(store.backlog_rows(), others);
 }
 
 #[tokio::test]

@@ -86,11 +86,12 @@ impl MasterKeys {
         let signature = BASE64.decode(credentials.signature.as_bytes()).ok()?;
         for kind in [KeyKind::Trading, KeyKind::ReadOnly, KeyKind::Legacy] {
             for master in &self.0 {
-                let key = master.derive(kind, credentials.key, credentials.passphrase).ok()?;
-                let mut mac = keyed(&key.secret).chain_update(credentials.timestamp);
+                let secret = master.secret(kind, credentials.key, credentials.passphrase).ok()?;
+                let mut mac = keyed(&secret).chain_update(credentials.timestamp);
                 parts.iter().for_each(|part| mac.update(part));
                 if mac.verify_slice(&signature).is_ok() {
-                    return Some(key);
+                    let login = master.login(kind, credentials.key, credentials.passphrase).ok()?;
+                    return Some(Key { login, kind, secret });
                 }
             }
         }
@@ -121,22 +122,33 @@ impl MasterKey {
     }
 
     pub fn derive(&self, kind: KeyKind, name: &str, passphrase: &str) -> Result<Key, CredentialError> {
+        Ok(Key { login: self.login(kind, name, passphrase)?, kind, secret: self.secret(kind, name, passphrase)? })
+    }
+
+    fn secret(&self, kind: KeyKind, name: &str, passphrase: &str) -> Result<[u8; 32], CredentialError> {
         let user = User::new(name)?;
-        // Each label is longer than the whole input of a legacy secret, so no input has two meanings.
-        let labels = match kind {
-            KeyKind::Trading => ["lockstep secret T", "lockstep password T"],
-            KeyKind::ReadOnly => ["lockstep secret R", "lockstep password R"],
+        // Each label, also of a password, is longer than the input of a legacy secret, so no input has two meanings.
+        let label = match kind {
+            KeyKind::Trading => b"lockstep secret T",
+            KeyKind::ReadOnly => b"lockstep secret R",
             KeyKind::Legacy => {
                 let login = Login::new(name, passphrase, 0)?;
-                let secret = self.mac(&[user.padded(), login.password.as_bytes()]);
-                return Ok(Key { login, kind, secret });
+                return Ok(self.mac(&[user.padded(), login.password.as_bytes()]));
             }
         };
-        let [secret, password] =
-            labels.map(|label| self.mac(&[label.as_bytes(), user.padded(), passphrase.as_bytes()]));
+        Ok(self.mac(&[label, user.padded(), passphrase.as_bytes()]))
+    }
+
+    fn login(&self, kind: KeyKind, name: &str, passphrase: &str) -> Result<Login, CredentialError> {
+        let label = match kind {
+            KeyKind::Trading => b"lockstep password T",
+            KeyKind::ReadOnly => b"lockstep password R",
+            KeyKind::Legacy => return Login::new(name, passphrase, 0),
+        };
+        let password = self.mac(&[label, User::new(name)?.padded(), passphrase.as_bytes()]);
         // The 64 characters from `!` on include no lower-case letter, which OUCH would fold.
         let password = String::from_iter(password[..PASSWORD_LENGTH].iter().map(|byte| char::from(b'!' + byte % 64)));
-        Ok(Key { login: Login::new(name, &password, 0)?, kind, secret })
+        Login::new(name, &password, 0)
     }
 
     fn mac(&self, parts: &[&[u8]]) -> [u8; 32] {

@@ -131,6 +131,12 @@ impl Entry {
         let Some(market) = candidates.into_iter().flatten().find(reaches) else { return Ok(()) };
         let side = if self.is_buy { "above" } else { "below" };
         let [stop, market] = [stop, market].map(|units| Decimal::price(units, self.scale));
+        if !candidates.iter().flatten().all(reaches) {
+            return Err(invalid_price(format_args!(
+                "stop_price {stop} may be already reached: the market data has had a gap, so until the next trade it \
+                 must be {side} {market}"
+            )));
+        }
         Err(invalid_price(format_args!(
             "stop_price {stop} is already reached: it must be {side} the market price {market}. To take a profit, use \
              a limit order"

@@ -208,6 +208,11 @@ fn a_stop_is_refused_if_and_only_if_it_is_reached() {
     // A promotion is a gap in the market data.
     assert_eq!(accepted("sell", Prices { best_bid: Some(15_000), last_trade: None, ..traded }), [true, false, false]);
     assert_eq!(accepted("sell", Prices::default()), [true; 3]);
+    let stop = convert(&json!({"side": "sell", "stop_price": "120"})).unwrap();
+    for (best_bid, verdict) in [(15_000, "may be already reached"), (11_000, "is already reached")] {
+        let refusal = stop.check_stop(Prices { best_bid: Some(best_bid), last_trade: None, ..traded }).unwrap_err();
+        assert!(refusal.1.contains(verdict), "{}", refusal.1);
+    }
 }
 
 #[test]

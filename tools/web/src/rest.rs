@@ -20,6 +20,7 @@ use axum::middleware::map_request_with_state;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Extension, Router};
+use jiff::civil::DateTime;
 use lockstep_runtime::notation::Decimal;
 use lockstep_service::cpu_budget::CpuBudgets;
 use lockstep_service::http::Connection;
@@ -250,8 +251,8 @@ async fn candles(
     // Coinbase ignores either bound without the other.
     let (starts, count) = match query.start.zip(query.end) {
         Some((start, end)) => {
-            let start = parse_time(&start)?;
-            let end = parse_time(&end)?;
+            let start = parse_seconds(&start)?;
+            let end = parse_seconds(&end)?;
             if end.checked_sub(start).is_none_or(|length| length > PERIODS_MAX * period) {
                 return Err(bad_request(format!("`end` must be 0 to {PERIODS_MAX} periods after `start`")));
             }
@@ -269,12 +270,21 @@ async fn candles(
     Ok(Json(api.memory.serialise(&rows(&candles, units))))
 }
 
-/// Seconds since the Unix epoch, from that number or from ISO 8601. A time without an offset is in UTC.
-pub(crate) fn parse_time(text: &str) -> Result<u64, Failure> {
-    let in_utc = || jiff::tz::Offset::UTC.to_timestamp(text.parse().ok()?).ok();
-    let iso = || u64::try_from(text.parse::<jiff::Timestamp>().ok().or_else(in_utc)?.as_second()).ok();
-    let invalid = || bad_request(format!("{} is not a time; use ISO 8601 or seconds since 1970", echo(text)));
-    text.parse().ok().or_else(iso).ok_or_else(invalid)
+/// Nanoseconds since the Unix epoch, from seconds or from ISO 8601. A time without an offset is in UTC.
+pub(crate) fn parse_time_ns(text: &str) -> Option<i128> {
+    if let Ok(seconds) = text.parse::<Decimal>() {
+        return Some(seconds.to_units::<u64>(-9).ok()?.into());
+    }
+    if let Ok(time) = text.parse::<jiff::Timestamp>() {
+        return Some(time.as_nanosecond());
+    }
+    let in_utc: DateTime = text.trim_end_matches('Z').parse().ok()?;
+    Some(in_utc.duration_since(DateTime::constant(1970, 1, 1, 0, 0, 0, 0)).as_nanos())
+}
+
+fn parse_seconds(text: &str) -> Result<u64, Failure> {
+    let seconds = text.parse().ok().or_else(|| u64::try_from(parse_time_ns(text)? / 1_000_000_000).ok());
+    seconds.ok_or_else(|| bad_request(format!("{} is not a time; use ISO 8601 or seconds since 1970", echo(text))))
 }
 
 /// Unlike all its other prices, those of Coinbase's candles are JSON numbers.

@@ -6,13 +6,11 @@ use super::rows::{Fill, Order};
 use super::signed::Signed;
 use super::store::{Cut, List, Page, Row, Statuses};
 use crate::request::echo;
-use crate::rest::{Failure, Json, bad_request};
+use crate::rest::{Failure, Json, bad_request, parse_time_ns};
 use axum::extract::Query;
 use axum::extract::rejection::QueryRejection;
 use axum::http::HeaderValue;
 use axum::response::{IntoResponse, Response};
-use jiff::civil::DateTime;
-use lockstep_runtime::notation::Decimal;
 use std::convert::Infallible;
 use std::ops::RangeInclusive;
 
@@ -146,15 +144,7 @@ impl Filter {
 
 /// The first and last nanosecond of a time as it is written: `12:00:00.123` is a whole millisecond.
 fn parse_period(text: &str) -> Option<RangeInclusive<u64>> {
-    let start_ns: i128 = if let Ok(seconds) = text.parse::<Decimal>() {
-        seconds.to_units::<u64>(-9).ok()?.into()
-    } else if let Ok(time) = text.parse::<jiff::Timestamp>() {
-        time.as_nanosecond()
-    } else {
-        let in_utc: DateTime = text.trim_end_matches('Z').parse().ok()?;
-        in_utc.duration_since(DateTime::constant(1970, 1, 1, 0, 0, 0, 0)).as_nanos()
-    };
-    let start_ns = start_ns.clamp(0, u64::MAX.into()) as u64;
+    let start_ns = parse_time_ns(text)?.clamp(0, u64::MAX.into()) as u64;
     let places = text.split_once('.').map_or(0, |(_, rest)| rest.bytes().take_while(u8::is_ascii_digit).count());
     let unit_ns = SECOND_NS / 10u64.pow(places.min(9) as u32);
     Some(start_ns..=start_ns.saturating_add(unit_ns - 1))

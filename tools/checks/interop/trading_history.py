@@ -6,6 +6,7 @@ Usage: trading_history.py BINARY DIRECTORY [CASE...], as root, with the Python e
 import asyncio
 import os
 import re
+import shutil
 import signal
 import sys
 import time
@@ -301,7 +302,34 @@ async def a_retry_executes_once_at_the_promoted_sites_new_api(venue):
     await check_promotion(venue, loses_history=True)
 
 
+async def a_full_disk_interrupts_no_key_and_loses_no_row(venue):
+    """Regression: a full disk could still open the file, and each time every key logged in again to catch up."""
+    disk = venue.directory / "disk"
+    disk.mkdir()
+    await venue.run("mount", "-t", "tmpfs", "-o", "size=16m", "none", str(disk))
+    await venue.serve(*SMALL, voters=1, history_file=f'"{disk}/history"', requests_per_second_max=10_000)
+    key, other = await venue.two_keys()
+    await other.order("sell", 1000, 1000)
+    await venue.run("fallocate", "--length", str(shutil.disk_usage(disk).free), str(disk / "filler"))
+
+    async def trade_until_available(value):
+        for _ in range(50):
+            await buy(key, str(uuid.uuid4()), LOT)
+        expect(await venue.metric("history_available"), value, "the history's availability")
+
+    await eventually(lambda: trade_until_available(0))
+    logins = await venue.metric("logins_total")
+    for _ in range(8):
+        await asyncio.sleep(0.5)
+        await trade_until_available(0)
+    expect(await venue.metric("logins_total"), logins, "logins while the disk is full")
+    (disk / "filler").unlink()
+    await check_history(venue, key)
+    expect(await venue.metric("history_rebuilds_total"), 0, "rebuilds")
+
+
 CASES = [ccxt_pages_through_2500_fills_after_a_restart, long_lists_are_charged_in_full,
+         a_full_disk_interrupts_no_key_and_loses_no_row,
          history_outlasts_upgrades_and_the_venues_streams, a_fill_that_expires_while_its_key_is_away_is_a_gap,
          a_deleted_file_leaves_a_gap_only_before_the_retained_days, a_venue_that_closes_keeps_its_history_across_days,
          a_promotion_voids_only_the_lost_rows_of_a_running_api, a_promotion_voids_only_the_lost_rows_of_a_stopped_api,

@@ -328,3 +328,25 @@ impl History {
         self.recent.push_back(watch);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::trading::script::Script;
+    use lockstep_translator::wire_client_id;
+
+    /// Regression: replaces can move a ClOrdID between two live orders. Each move queued it again, and once the queue
+    /// had only such entries, trimming it never ended.
+    #[test]
+    fn a_client_id_that_moves_between_live_orders_does_not_fill_the_window() {
+        let mut script = Script::new();
+        script.accept(1, "a");
+        script.accept(2, "a");
+        let history = &mut script.session.history;
+        let client_id = wire_client_id("a");
+        history.client_ids.extend(std::iter::repeat_n((client_id, 101), 2 * CLIENT_IDS_MAX));
+        history.register(client_id, 101);
+        assert_eq!(history.client_ids.len(), CLIENT_IDS_MAX + 2);
+        assert_eq!(history.find(&client_id), Some(101));
+    }
+}

@@ -79,3 +79,27 @@ fn the_apply_with_a_stale_difference_is_refused() {
     assert_eq!(apply(&mut cluster, first).records, [], "it is repeatable");
     assert_eq!(progress(&mut cluster).1, instruments + 1);
 }
+
+fn sign_up(cluster: &mut Cluster, code: &str) {
+    let leader = cluster.await_leader();
+    let result = cluster.admin(leader, &format!(r#"{{"define_firm":{{"code":"{code}"}}}}"#));
+    assert_eq!(result["records"][0]["outcome"], "applied");
+}
+
+/// Regression: any sign-up between the dry run and the confirmation refused the file, so a busy venue could apply none.
+#[test]
+fn a_sign_up_refuses_an_apply_only_if_it_changes_the_difference() {
+    let mut cluster = cluster();
+    let leader = cluster.await_leader();
+    cluster.admin(leader, r#"{"set_capacity":{"firms_max":300}}"#);
+    let [unrelated, related] = [["A1", "A2"], ["B1", "B2"]].map(|codes| {
+        let request = request(&codes.map(|code| format!("[[firm]]\ncode = \"{code}\"\n")).concat());
+        let shown = apply(&mut cluster, ApplyDefinition { dry_run: true, ..request.clone() });
+        ApplyDefinition { digest: shown.difference.unwrap().digest, ..request }
+    });
+    sign_up(&mut cluster, "B1");
+    assert_eq!(apply(&mut cluster, unrelated.clone()).records[0].outcome, RecordOutcome::Applied);
+    assert_eq!(apply(&mut cluster, unrelated).records, [], "it is repeatable");
+    let refused = cluster.command(leader, Command::ApplyDefinition(related));
+    assert!(matches!(&refused, Outcome::Error(it) if it.message.contains("has changed since")), "{refused:?}");
+}

@@ -49,11 +49,14 @@ impl CommandContext {
             }
             plan.notes.extend(notes);
         }
-        let mut result = CommandResult {
-            difference: Some(Difference::new(plan.revision.0, plan.changes())),
-            notes: plan.notes.clone(),
-            ..CommandResult::default()
-        };
+        let difference = Difference::new(plan.revision.0, plan.changes());
+        if request.digest.is_some() && request.digest != difference.digest && !plan.is_empty() {
+            return Err(refused(in_file(
+                "its difference from the venue has changed since it was shown. Nothing was changed; repeat the command",
+            )));
+        }
+        let mut result =
+            CommandResult { difference: Some(difference), notes: plan.notes.clone(), ..CommandResult::default() };
         result.notes.extend(plan.ranges.values().take(LOGGED_MAX).cloned());
         if plan.ranges.len() > LOGGED_MAX {
             let more = plan.ranges.len() - LOGGED_MAX;
@@ -95,17 +98,24 @@ impl CommandContext {
         &mut self,
         offset: u32,
     ) -> Result<(ExportedDefinition, Option<u32>), Problem> {
-        let venue = read_definition(&self.queries).await?;
-        let text = venue.export();
+        // Later pages come from the first one's text. Otherwise every sign-up would tear a long export.
+        let whole = match self.export.take() {
+            Some(whole) if offset != 0 => whole,
+            _ => {
+                let venue = read_definition(&self.queries).await?;
+                ExportedDefinition { revision: venue.settings.revision.0, text: venue.export(), is_torn: false }
+            }
+        };
+        let text = &whole.text;
         // The offset may be from another revision; the client detects that.
         let start = text.floor_char_boundary(offset as usize);
         let end = text.floor_char_boundary(start + EXPORT_PAGE_BYTES);
-        let page = ExportedDefinition {
-            revision: venue.settings.revision.0,
-            text: text[start..end].to_owned(),
-            is_torn: false,
-        };
-        Ok((page, (end < text.len()).then_some(end as u32)))
+        let page = ExportedDefinition { text: text[start..end].to_owned(), ..whole };
+        if end == text.len() {
+            return Ok((page, None));
+        }
+        self.export = Some(whole);
+        Ok((page, Some(end as u32)))
     }
 }
 
@@ -152,7 +162,8 @@ pub(super) async fn read_definition(queries: &EngineQueries) -> Result<VenueDefi
     };
     venue.instruments.sort_by_key(Instrument::id);
     if read_settings(queries).await?.revision != settings.revision {
-        let what = "the venue's definition changed while it was being read; repeat the command";
+        let what =
+            "the venue's definition changed while it was being read; repeat the command, on the leader if that recurs";
         return Err(Problem::new(ProblemCode::Refused, what));
     }
     Ok(venue)

@@ -10,7 +10,7 @@ use super::submit::Submitter;
 use super::uploads::Uploads;
 use crate::disk_space::SpaceMonitor;
 use crate::schedule::Schedule;
-use lockstep_api::admin::protocol::{Command, Reply};
+use lockstep_api::admin::protocol::{Command, ExportedDefinition, Reply};
 use lockstep_api::config::Config;
 use lockstep_cluster::ReplicaClient;
 use lockstep_order_entry::passwords::Passwords;
@@ -55,6 +55,8 @@ pub struct CommandContext {
     pub forwarder: Forwarder,
     pub repeats: RepeatFilter,
     pub uploads: Uploads,
+    /// The whole text of the latest export, until its last page has been read.
+    pub export: Option<ExportedDefinition>,
     pub restarts: Restarts,
 }
 

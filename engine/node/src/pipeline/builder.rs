@@ -452,6 +452,7 @@ impl<'a> Builder<'a> {
             passwords: state.passwords,
             followed: state.followed,
             uploads: Default::default(),
+            export: None,
             must_compare_file: state.must_compare_file,
             space: state.space,
             counters: self.counters.clone(),

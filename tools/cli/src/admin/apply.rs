@@ -35,10 +35,9 @@ impl ApplyArguments {
         for upload in uploads {
             connection.execute(Command::UploadDefinition(upload))?;
         }
-        let command = |dry_run, revision| {
-            Command::ApplyDefinition(ApplyDefinition { prune: self.prune, dry_run, revision, ..request.clone() })
-        };
-        let shown: CommandResult = connection.view(command(true, None))?;
+        let request = ApplyDefinition { prune: self.prune, ..request };
+        let dry_run = ApplyDefinition { dry_run: true, ..request.clone() };
+        let shown: CommandResult = connection.view(Command::ApplyDefinition(dry_run))?;
         let difference = shown.difference.clone().unwrap_or_default();
         let text = describe(&difference, &shown.notes);
         if self.dry_run || difference.count() == 0 {
@@ -54,9 +53,15 @@ impl ApplyArguments {
             connection.disconnect();
             confirm::confirm_changes()?;
         }
-        let command = command(false, self.revision.or(Some(difference.revision)));
+        // A leader of release 0.3.0 has no digest.
+        let revision = self.revision.or(difference.digest.is_none().then_some(difference.revision));
+        let command = Command::ApplyDefinition(ApplyDefinition { revision, digest: difference.digest, ..request });
         let hint = with_verification_hint(&command);
         let result: CommandResult = connection.view(command).map_err(&hint)?;
+        let applied = result.difference.as_ref().filter(|_| result.count(RecordOutcome::Applied) != 0);
+        if let Some(applied) = applied.filter(|applied| applied.changes != difference.changes && !options.json) {
+            output::print(&format!("some of these ids were taken meanwhile, so instead:\n{}", describe(applied, &[])))?;
+        }
         // Some warnings depend on the state after the change, so the preview did not have them.
         let warnings = result.notes.iter().filter(|note| note.starts_with("warning:") && !shown.notes.contains(note));
         print(options, &result, || warnings.fold(outcome(&result), |text, warning| text + warning + "\n"))?;

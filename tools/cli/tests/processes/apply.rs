@@ -7,6 +7,8 @@ use crate::support::fixture::{Fixture, plan, stop_cleanly};
 use crate::support::process::run;
 use crate::support::raw::{Packet, Raw, bid, login_packet};
 use crate::venue::{VenueDir, VenueProcess};
+use lockstep_api::admin::client::AdminClient;
+use lockstep_api::admin::protocol::{Command, ExportedDefinition, Request};
 use lockstep_api::config::{HashCost, hash_password};
 use lockstep_wire::soup::{Login, Password};
 use std::net::SocketAddr;
@@ -148,8 +150,15 @@ fn a_large_file_is_applied_entirely_or_not_at_all() {
     std::fs::write(&path, text).expect("write");
     good(directory, &command);
     assert_eq!(instruments(), Some(before + COUNT));
+    // Regression: a sign-up between two pages tore the export.
+    let mut pages = AdminClient::connect(&directory.admin_socket()).expect("the socket");
+    let mut request = Request::new(Command::ExportDefinition);
+    let first = ExportedDefinition::try_from(pages.exchange(&mut request).expect("a page")).expect("an export");
+    good(directory, &["define", "firm", "--code", "LATE"]);
+    let second = ExportedDefinition::try_from(pages.exchange(&mut request).expect("a page")).expect("an export");
+    assert_eq!(second.revision, first.revision);
     let export = good(directory, &["export"]);
-    assert!(export.len() > 1 << 20, "{}", export.len());
+    assert!(export.len() > 1 << 20 && export.contains("LATE"), "{}", export.len());
     std::fs::write(&path, export).expect("write");
     let again = good(directory, &[&command[..], &["--prune"]].concat());
     assert_eq!(again, "no changes\n");

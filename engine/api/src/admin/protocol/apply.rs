@@ -33,6 +33,10 @@ pub struct ApplyDefinition {
     /// Apply the changes only if the venue still has this revision, as reported by a dry run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revision: Option<u64>,
+    /// Apply the changes only if they still have this `digest`, as reported by a dry run. Unlike `revision`, it
+    /// tolerates unrelated changes of the venue, such as sign-ups.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub digest: Option<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Args)]
@@ -58,6 +62,7 @@ impl ApplyDefinition {
             prune: false,
             dry_run: false,
             revision: None,
+            digest: None,
         };
         let mut uploads = Vec::new();
         let mut offset = 0;
@@ -89,6 +94,9 @@ pub struct Difference {
     pub changed: u32,
     /// The number of removals, listed or not.
     pub removed: u32,
+    /// A hash of all changes, listed or not, without the ids of additions. Release 0.3.0 omits it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub digest: Option<String>,
 }
 
 impl Difference {
@@ -100,6 +108,7 @@ impl Difference {
         let count = |kind| changes.iter().filter(|it| it.kind == kind).count() as u32;
         Self {
             revision,
+            digest: Some(digest_of(&changes)),
             added: count(ChangeKind::Add),
             changed: count(ChangeKind::Change),
             removed: count(ChangeKind::Remove),
@@ -111,6 +120,16 @@ impl Difference {
     pub fn count(&self) -> u32 {
         self.added + self.changed + self.removed
     }
+}
+
+fn digest_of(changes: &[&Change]) -> String {
+    let mut hash = Sha256::new();
+    for Change { kind, section, name, id, fields } in changes {
+        // Each sign-up takes an id that the file's additions would have got.
+        let id = id.filter(|_| *kind != ChangeKind::Add);
+        hash.update(serde_json::to_vec(&(kind, section, name, id, fields)).expect("JSON can express a change"));
+    }
+    hex::encode(hash.finalize())
 }
 
 /// The change of one entry or section.

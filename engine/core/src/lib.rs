@@ -20,8 +20,8 @@
 //! - This crate never reads a clock, does I/O, uses external randomness or floats, iterates over an unordered map or
 //!   starts a thread.
 //! - It allocates only when an operator raises the capacity limits (`Bounds`), stages a definition, deploys an order
-//!   rule, transfers funds or defines a funded or the first pro-rata instrument, never because of a client. The
-//!   publisher's copy also grows between batches.
+//!   rule, transfers funds, changes a session or defines a funded or the first pro-rata instrument, never because of a
+//!   client. The publisher's copy also grows between batches.
 //! - Only this crate numbers the messages of a client's stream.
 //! - No client can make `apply` fail.
 //! - The cost of a request depends on what it executes or cancels, plus one search, and not on the number of resting

@@ -7,8 +7,8 @@
 use crate::obstacle_metrics::ObstacleMetrics;
 use crate::status::Status;
 use lockstep_core::{REGISTRY, StateMachine};
+use lockstep_record::Term;
 use lockstep_record::event::{Control, Event, FeatureChange, RejectReason};
-use lockstep_record::{Sequence, Term};
 use lockstep_runtime::agent::Now;
 use lockstep_runtime::counters::{CAPACITIES, Counter, CounterId, Counters};
 
@@ -76,8 +76,6 @@ pub(crate) struct TradingMetrics {
     term: Term,
     has_led: bool,
     due_ns: u64,
-    /// The definition whose sessions and firms were counted last.
-    revision: Option<Sequence>,
     accepted: Counter,
     replaced: Counter,
     canceled: Counter,
@@ -105,7 +103,6 @@ impl TradingMetrics {
             term: Term(0),
             has_led: false,
             due_ns: 0,
-            revision: None,
             accepted: counters.counter(CounterId::OrdersAccepted),
             replaced: counters.counter(CounterId::OrdersReplaced),
             canceled: counters.counter(CounterId::OrdersCanceled),
@@ -189,12 +186,8 @@ impl TradingMetrics {
         positions.set(machine.position_count().into());
         // The iterator is over a slice, so the hint is exact, and no instrument is read.
         instruments.set(machine.instruments().size_hint().0 as u64);
-        // These two scan their tables.
-        let revision = Some(machine.definition_revision());
-        if std::mem::replace(&mut self.revision, revision) != revision {
-            sessions.set(machine.sessions().count() as u64);
-            firms.set(machine.firms().count() as u64);
-        }
+        sessions.set(machine.session_count().into());
+        firms.set(machine.firm_count().into());
     }
 }
 

@@ -13,6 +13,7 @@ static PROCESS: AtomicU64 = AtomicU64::new(0);
 thread_local! {
     static THREAD: Cell<u64> = const { Cell::new(0) };
     static THREAD_BYTES: Cell<i64> = const { Cell::new(0) };
+    static THREAD_SCANS: Cell<u64> = const { Cell::new(0) };
 }
 
 /// Returns `long` if `LOCKSTEP_LONG=1` is set. Use it for repetitions and amounts, never to leave out a distinct case.
@@ -35,6 +36,16 @@ pub fn thread_allocations() -> u64 {
 /// Bytes that the calling thread has allocated so far, less those that it has freed.
 pub fn thread_bytes() -> i64 {
     THREAD_BYTES.get()
+}
+
+/// Marks a scan of a whole table, so that a unit test can rule it out without measuring time.
+pub fn count_scan() {
+    THREAD_SCANS.set(THREAD_SCANS.get() + 1);
+}
+
+/// The calling thread's calls of [`count_scan`] so far.
+pub fn thread_scans() -> u64 {
+    THREAD_SCANS.get()
 }
 
 struct CountingAllocator;

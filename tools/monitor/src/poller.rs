@@ -150,7 +150,7 @@ impl Poller {
 /// The least time between two requests for the status. It is 0 with the default capacities.
 pub(crate) fn status_pause(node: &Reading) -> Duration {
     let limits = node.series(CounterId::CapacityLimit).iter();
-    let scanned = limits.filter(|it| ["sessions", "firms", "instruments"].contains(&&*it.label_value));
+    let scanned = limits.filter(|it| ["sessions", "instruments"].contains(&&*it.label_value));
     Duration::from_secs(scanned.map(|it| it.value).max().unwrap_or(0) / STATUS_IDS_PER_SECOND)
 }
 

@@ -135,7 +135,7 @@ impl Names {
 }
 
 /// The unused ids of firms or sessions in the order of allocation: first those above the highest used one.
-pub fn free_ids(used: &BTreeSet<u32>, id_max: u32) -> impl Iterator<Item = u32> {
+pub(super) fn free_ids(used: &BTreeSet<u32>, id_max: u32) -> impl Iterator<Item = u32> {
     let highest = used.last().copied().unwrap_or(0);
     let gaps = (1..highest).filter(|id| !used.contains(id));
     (highest + 1..=id_max).chain(gaps)

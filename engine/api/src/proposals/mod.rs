@@ -17,7 +17,7 @@ use crate::config::{
 };
 use crate::day;
 pub use current::{Firm, Instrument, Session, Settings, VenueDefinition};
-pub use ids::{InstrumentIds, free_ids};
+pub use ids::InstrumentIds;
 use lockstep_core::{Bounds, Features, RiskBounds};
 use lockstep_record::command::{CommitDefinition, SetBounds, SetRiskBounds};
 use lockstep_record::{Amount, Sequence};

@@ -226,7 +226,7 @@ fn ids_are_matched_by_name_or_allocated() {
         ["Change capacity instruments_max 4 -> 5", "Add instrument E (id 5)"]
     );
     let used = [1, 3].into();
-    assert_eq!(free_ids(&used, 4).collect::<Vec<_>>(), [4, 2]);
+    assert_eq!(ids::free_ids(&used, 4).collect::<Vec<_>>(), [4, 2]);
 }
 
 /// Regression: a file gave a session to another firm, which could then replay the former firm's orders and executions.

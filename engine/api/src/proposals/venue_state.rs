@@ -1,9 +1,9 @@
 //! Reads the current definitions, from a state machine or from the running engine.
 
 use super::ids::InstrumentIds;
-use crate::config::definition::{InstrumentDefinition, SessionDefinition};
+use crate::config::definition::{InstrumentDefinition, SessionDefinition, padded};
 use lockstep_core::inspect::Schedule;
-use lockstep_core::{Bounds, Features, Limits, Rates, StateMachine};
+use lockstep_core::{Features, Limits, Rates, StateMachine};
 use lockstep_record::command::{DefineFirm, SetSchedule};
 use lockstep_record::{FirmId, InstrumentId, InstrumentName, SessionId};
 
@@ -36,23 +36,6 @@ pub trait VenueState {
 pub enum Table {
     Firm,
     Session,
-}
-
-impl Table {
-    pub fn id_max(self, bounds: &Bounds) -> u32 {
-        match self {
-            Self::Firm => bounds.firms_max,
-            Self::Session => bounds.sessions_max,
-        }
-    }
-
-    /// Whether the id is in use.
-    pub fn has(self, machine: &StateMachine, id: u32) -> bool {
-        match self {
-            Self::Firm => machine.firm_of(id).is_some(),
-            Self::Session => machine.session(SessionId(id)).is_some(),
-        }
-    }
 }
 
 /// The instrument with this symbol or name, which is padded right with spaces. If there is none, the only one whose
@@ -92,9 +75,10 @@ pub fn set_schedule(instrument: u32, schedule: &Schedule) -> SetSchedule {
 
 impl VenueState for StateMachine {
     async fn free_id(&self, table: Table) -> Option<u32> {
-        let id_max = table.id_max(&self.bounds());
-        let used = (1..=id_max).filter(|id| table.has(self, *id)).collect();
-        super::free_ids(&used, id_max).next()
+        match table {
+            Table::Firm => self.free_firm_id().map(|id| id.0),
+            Table::Session => self.free_session_id().map(|id| id.0),
+        }
     }
 
     async fn used_instrument_ids(&self) -> InstrumentIds {
@@ -127,14 +111,11 @@ impl VenueState for StateMachine {
     }
 
     async fn find_session(&self, user: &str) -> Option<u32> {
-        let is_named = |name: &[u8]| name.trim_ascii_end().eq_ignore_ascii_case(user.as_bytes());
-        let found = self.sessions().find(|session| is_named(&session.user));
-        found.map(|session| session.session.0)
+        Some(Self::find_session(self, padded_if_fits(user)?)?.0)
     }
 
     async fn find_firm(&self, code: &str) -> Option<u32> {
-        let is_named = |name: &[u8]| name.trim_ascii_end().eq_ignore_ascii_case(code.as_bytes());
-        (1..=self.bounds().firms_max).find(|id| self.firm_of(*id).is_some_and(|firm| is_named(&firm.code)))
+        Some(Self::find_firm(self, padded_if_fits(code)?)?.0)
     }
 
     async fn instrument_ids(&self) -> Vec<u32> {
@@ -149,4 +130,8 @@ impl VenueState for StateMachine {
     async fn firm_limits(&self, id: u32) -> Option<Limits> {
         Self::firm_limits(self, FirmId(id))
     }
+}
+
+fn padded_if_fits<const N: usize>(name: &str) -> Option<[u8; N]> {
+    (name.len() <= N).then(|| padded(name))
 }

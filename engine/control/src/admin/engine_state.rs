@@ -2,7 +2,7 @@
 
 use super::views;
 use lockstep_api::config::definition::{InstrumentDefinition, SessionDefinition};
-use lockstep_api::proposals::{InstrumentIds, Table, VenueState, free_ids};
+use lockstep_api::proposals::{InstrumentIds, Table, VenueState};
 use lockstep_core::{Features, Limits, Rates, StateMachine};
 use lockstep_pipeline::queries::EngineQueries;
 use lockstep_record::command::DefineFirm;
@@ -42,15 +42,7 @@ impl<'a> EngineState<'a> {
 
 impl VenueState for EngineState<'_> {
     async fn free_id(&self, table: Table) -> Option<u32> {
-        let id_max = self.ask(move |machine| Some(table.id_max(&machine.bounds())));
-        let id_max = id_max.await?;
-        let add = move |machine: &StateMachine, id, used: &mut Vec<u32>| {
-            used.extend(table.has(machine, id).then_some(id));
-        };
-        let used = Vec::with_capacity(id_max as usize);
-        let used = views::scan(self.queries, 1..=id_max, used, add).await;
-        self.failed.fetch_or(used.is_err(), Ordering::Relaxed);
-        free_ids(&used.ok()?.into_iter().collect(), id_max).next()
+        self.ask(move |machine| at_once(machine.free_id(table))).await
     }
 
     async fn used_instrument_ids(&self) -> InstrumentIds {

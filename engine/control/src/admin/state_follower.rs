@@ -4,7 +4,7 @@
 use super::context::CommandContext;
 use super::followed::Followed;
 use lockstep_core::{Credential, StateMachine};
-use lockstep_pipeline::queries::{EngineQueries, PAGE_ENTRIES, PAGE_SCAN};
+use lockstep_pipeline::queries::{EngineQueries, PAGE_ENTRIES};
 use lockstep_record::{Sequence, SessionId};
 
 impl CommandContext {
@@ -19,24 +19,18 @@ impl CommandContext {
     pub(crate) async fn follow_state(&mut self) -> bool {
         let query = self.queries.ask(None, |machine: &StateMachine, result| {
             let calendar = machine.calendar().copied();
-            *result = Some((Followed::of(machine), calendar, machine.bounds()));
+            *result = Some((Followed::of(machine), calendar));
         });
-        let Some((now, calendar, bounds)) = query.await.flatten() else {
+        let Some((now, calendar)) = query.await.flatten() else {
             return false;
         };
         if now == self.followed {
             return true;
         }
-        // A credential that changes during the scan has a sequence above `now`, so the next scan reads it again.
-        let mut next = 1;
-        while next <= bounds.sessions_max {
-            let page = changed_credentials(&self.queries, self.followed.sequence, next);
-            let Some((changed, after)) = page.await else {
-                return false;
-            };
-            changed.iter().for_each(|it| self.passwords.update(it));
-            next = after;
-        }
+        let Some(changed) = changed_credentials(&self.queries, self.followed.sequence).await else {
+            return false;
+        };
+        changed.iter().for_each(|it| self.passwords.update(it));
         self.passwords.set_copied(now.sequence);
         let calendar = now.calendar(calendar.as_ref());
         if *self.schedule.calendar() != calendar {
@@ -47,16 +41,19 @@ impl CommandContext {
     }
 }
 
-/// One page of the credentials that changed after record `copied`, from session `first` on, and the first id of the
-/// next page.
-async fn changed_credentials(queries: &EngineQueries, copied: Sequence, first: u32) -> Option<(Vec<Credential>, u32)> {
-    let page = (Vec::with_capacity(PAGE_ENTRIES), first);
-    let query = queries.ask(page, move |machine, (changed, next)| {
-        while *next < first + PAGE_SCAN && changed.len() < PAGE_ENTRIES {
-            let credential = machine.credential(SessionId(*next));
-            changed.extend(credential.filter(|credential| credential.sequence > copied));
-            *next += 1;
+/// The credentials that changed after record `copied`, oldest change first. One that changes meanwhile moves to the end
+/// of that order, so none is missed.
+pub(super) async fn changed_credentials(queries: &EngineQueries, copied: Sequence) -> Option<Vec<Credential>> {
+    let mut changed: Vec<Credential> = Vec::new();
+    loop {
+        let after = changed.last().map_or((copied, SessionId(u32::MAX)), |last| (last.sequence, last.session));
+        let query = queries.ask(Vec::with_capacity(PAGE_ENTRIES), move |machine, page| {
+            page.extend(machine.credentials_after(after).take(PAGE_ENTRIES));
+        });
+        let page = query.await?;
+        changed.extend_from_slice(&page);
+        if page.len() < PAGE_ENTRIES {
+            return Some(changed);
         }
-    });
-    query.await
+    }
 }

@@ -1,5 +1,7 @@
 //! Runs admin commands on a state machine, and checks their effects and results.
 
+mod many_customers;
+
 use super::translate;
 use lockstep_api::admin::protocol::{Command, IdOrName, Problem, ProblemCode, Request};
 use lockstep_api::config::definition;

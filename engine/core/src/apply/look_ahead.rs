@@ -245,7 +245,7 @@ impl StateMachine {
         let (firm, last_order) = self.sessions.peek(resolved.session);
         resolved.firm = firm;
         prefetch(&self.details, last_order as usize);
-        resolved.instrument = self.instruments.symbols.peek(resolved.symbol);
+        resolved.instrument = Locate(self.instruments.symbols.peek(resolved.symbol));
         self.instruments.warm(resolved.instrument, lane(resolved.side, false));
     }
 

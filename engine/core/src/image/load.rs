@@ -175,7 +175,10 @@ impl StateMachine {
             if id <= last || !self.firms.in_bounds(id) || code == BLANK_FIRM {
                 return Err(reader.invalid("a firm is out of order, out of range or has no code"));
             }
-            *self.firms.code_mut(id) = code;
+            if self.firms.find(code).is_some() {
+                return Err(reader.invalid("two firms have the same code"));
+            }
+            self.firms.set_code(id, code);
             last = id;
         }
         Ok(())
@@ -197,11 +200,15 @@ impl StateMachine {
             if session.level != 0 && !self.features.attribution {
                 return Err(reader.invalid("a session has a protocol level without the feature"));
             }
+            if self.sessions.index.find(session.user).is_some() {
+                return Err(reader.invalid("two sessions have the same user"));
+            }
             session.defined = true;
             let newest = &mut self.sessions.credential_sequence;
             *newest = session.credential_sequence.max(*newest);
             let level = core::mem::take(&mut session.level);
             *self.sessions.get_mut(id) = session;
+            self.sessions.reindex(id, &UNDEFINED);
             self.sessions.set_level(id, level);
             self.read_numbers(id, reader)?;
             last = id;

@@ -3,6 +3,7 @@
 mod checksums;
 mod counters;
 mod hash;
+mod indexes;
 mod round_trip;
 
 use super::*;
@@ -32,6 +33,11 @@ use lockstep_record::{FirmId, Timestamp};
 struct Aligned([u8; RECORD_LENGTH_MAX]);
 
 fn apply<B: Body>(machine: &mut StateMachine, session: u32, body: &B, parts: &[(PartTag, &[u8])]) {
+    apply_unchecked(machine, session, body, parts);
+    machine.check_invariants().unwrap();
+}
+
+fn apply_unchecked<B: Body>(machine: &mut StateMachine, session: u32, body: &B, parts: &[(PartTag, &[u8])]) {
     let epoch = machine.sessions.find(SessionId(session)).map_or(0, |session| session.epoch.0);
     let source = Source { session: SessionId(session), epoch: ConnectionEpoch(epoch), gateway: Gateway(7) };
     let mut bytes = Aligned([0; RECORD_LENGTH_MAX]);
@@ -50,7 +56,6 @@ fn apply<B: Body>(machine: &mut StateMachine, session: u32, body: &B, parts: &[(
         feature_set_version: 0,
     };
     machine.apply(&batch, &bytes.0[..length], &mut NullSink).unwrap();
-    machine.check_invariants().unwrap();
 }
 
 fn order(number: u32, side: u8, quantity: u32, price: i64) -> EnterOrder {

@@ -37,7 +37,7 @@ impl StateMachine {
         if !self.firms.is_defined(firm) {
             self.order_rules.reset_firm_state(firm);
         }
-        *self.firms.code_mut(firm) = body.code;
+        self.firms.set_code(firm, body.code);
         self.apply_firm_default(firm);
         Ok(())
     }
@@ -48,8 +48,8 @@ impl StateMachine {
         if body.code == BLANK_FIRM {
             return Err(Refusal::Value);
         }
-        let taken = |(id, code)| id != firm && code == body.code;
-        if self.firms.defined().any(taken) || pending.firms.is_taken(body.code, firm.0) {
+        if self.firms.find(body.code).is_some_and(|holder| holder != firm) || pending.firms.is_taken(body.code, firm.0)
+        {
             return Err(Refusal::Taken);
         }
         self.check_reserved_code(firm, body.code)
@@ -63,7 +63,6 @@ impl StateMachine {
     ) -> Result<CheckedSession, Refusal> {
         let id = SessionId(body.session.to_native());
         let user = body.user.map(|letter| letter.to_ascii_uppercase());
-        let taken = |other| other != id && self.sessions.get(other).user == user;
         check_id(id.0, pending.bounds.sessions_max, Refusal::SessionCapacity)?;
         let firm = FirmId(body.firm.to_native());
         if !self.has_firm(firm, pending) {
@@ -72,9 +71,7 @@ impl StateMachine {
         if user == [b' '; 6] || body.cancel_on_disconnect > 1 || body.order_entry > 1 {
             return Err(Refusal::Value);
         }
-        // A defined user is unique already, and the search visits every session.
-        let is_same_user = self.sessions.find(id).is_some_and(|now| now.user == user);
-        if !is_same_user && self.sessions.defined().any(taken) || pending.sessions.is_taken(user, id.0) {
+        if self.sessions.index.find(user).is_some_and(|holder| holder != id) || pending.sessions.is_taken(user, id.0) {
             return Err(Refusal::Taken);
         }
         let permitted = self.permitted_firms(record, pending);
@@ -110,10 +107,10 @@ impl StateMachine {
             // The connection was authorised by the former definition, whose cancel-on-disconnect setting applies.
             self.force_disconnect(id, out);
         }
+        let before = *self.sessions.get(id);
         self.set_credential(id, user, password);
         let session = self.sessions.get_mut(id);
         let is_new = !session.defined;
-        let before = *session;
         session.defined = true;
         session.firm = firm;
         session.user = user;
@@ -136,6 +133,7 @@ impl StateMachine {
         // permitted.
         let disabled = session.firms().zip(0u32..).filter(|(firm, _)| before.is_disabled(*firm));
         session.disabled = disabled.fold(0, |mask, (_, at)| mask | 1 << at);
+        self.sessions.reindex(id, &before);
         self.apply_session_default(id);
         if is_other_user && before.level != 0 {
             // The new user's client may not support the fields of that level, or Session Terms.

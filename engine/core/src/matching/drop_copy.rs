@@ -40,7 +40,9 @@ impl StateMachine {
         }
         let has_stream = |it: Option<DropCopySession>| it.is_some_and(|it| it.scope.has_stream());
         if scope.has_stream() && !has_stream(before) {
-            let ids = (1..=pending.bounds.sessions_max).map(SessionId);
+            let unchanged =
+                self.sessions.index.drop_copy_sessions().filter(|id| !pending.drop_copy.contains_key(&id.0));
+            let ids = unchanged.chain(pending.drop_copy.keys().copied().map(SessionId));
             let streams = ids.filter(|id| has_stream(self.drop_copy_session(*id, pending)));
             if streams.count() >= DROP_COPY_SESSIONS_MAX {
                 return Err(Refusal::DropCopyCapacity);
@@ -61,8 +63,10 @@ impl StateMachine {
     pub(crate) fn end_drop_copy_logins(&mut self, id: SessionId) {
         let session = self.sessions.get_mut(id);
         if session.drop_copy.is_some() {
+            let before = *session;
             session.credential_sequence = self.position.sequence;
             self.sessions.credential_sequence = self.position.sequence;
+            self.sessions.reindex(id, &before);
         }
     }
 }

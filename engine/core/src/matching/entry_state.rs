@@ -9,6 +9,7 @@ use crate::matching::outbox::Outbox;
 use crate::state::machine::StateMachine;
 use crate::state::risk::{EntryState, Scope};
 use crate::state::session::{owner, owner_ref};
+use crate::state::sweep::OrderFilter;
 use crate::table::NONE;
 use lockstep_record::command::{ArchivedDisableEntry, ArchivedEnableEntry, ArchivedSetEntryState};
 use lockstep_record::event::{CancelReason, EntryResponse, Event, EventSink, Refusal, RejectReason};
@@ -118,7 +119,14 @@ impl StateMachine {
             self.end_cancel_only(out);
         }
         if state == EntryState::Killed && self.day.open {
-            self.cancel_killed(out);
+            // While a day is open, no earlier kill has left an order.
+            match scope {
+                Scope::Session(id) => self.cancel_all(id, &OrderFilter::ALL, CancelReason::Supervisory, out),
+                Scope::Firm(id) => {
+                    self.cancel_in_all_sessions(&OrderFilter { firm: Some(id), ..OrderFilter::ALL }, out)
+                }
+                Scope::Venue | Scope::Node => self.cancel_killed(out),
+            }
         }
         Ok(())
     }

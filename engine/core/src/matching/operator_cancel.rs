@@ -29,10 +29,19 @@ impl StateMachine {
             self.cancel_all(session, &filter, CancelReason::Supervisory, out);
             return Ok(());
         }
-        for id in (1..self.sessions.id_end()).map(SessionId) {
-            self.cancel_all(id, &filter, CancelReason::Supervisory, out);
-        }
+        self.cancel_in_all_sessions(&filter, out);
         Ok(())
+    }
+
+    /// By session, oldest order reference first. For one firm, it ends at the last session with an order of that firm.
+    pub(super) fn cancel_in_all_sessions<S: EventSink>(&mut self, filter: &OrderFilter, out: &mut Outbox<'_, S>) {
+        for id in (1..self.sessions.id_end()).map(SessionId) {
+            let exposure = filter.firm.and_then(|firm| self.tracked_firm_exposure(firm));
+            if exposure.is_some_and(|exposure| exposure.open_orders == 0) {
+                return;
+            }
+            self.cancel_all(id, filter, CancelReason::Supervisory, out);
+        }
     }
 
     fn operator_filter(&self, body: &ArchivedOperatorMassCancel) -> Result<OrderFilter, Refusal> {

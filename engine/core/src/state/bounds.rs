@@ -58,8 +58,8 @@ pub fn state_bytes(bounds: &Bounds, risk: &RiskBounds) -> u64 {
         (bounds.open_orders_max, 267),
         (bounds.price_levels_max, 540),
         (bounds.instruments_max, 1_720),
-        (bounds.sessions_max, 2_128),
-        (bounds.firms_max, 741),
+        (bounds.sessions_max, 2_224),
+        (bounds.firms_max, 805),
         (risk.trades_max, 80),
         (risk.protections_max, 96),
     ];

@@ -1,7 +1,9 @@
-//! Firms: a table of their codes by id.
+//! Firms: a table of their codes by id, and an index of their ids by code.
 
+use crate::state::name_index::NameIndex;
 use crate::state::ouch::self_trade;
-use crate::table::grow_table;
+use crate::state::used_ids::UsedIds;
+use crate::table::{Progress, grow_table};
 use alloc::vec::Vec;
 use lockstep_record::FirmId;
 use lockstep_record::command::ArchivedSetFirmDefaults;
@@ -10,16 +12,19 @@ use lockstep_record::command::ArchivedSetFirmDefaults;
 #[derive(Debug)]
 pub(crate) struct Firms {
     codes: Vec<[u8; 4]>,
+    index: NameIndex,
+    pub ids: UsedIds,
 }
 
 pub(crate) const BLANK_FIRM: [u8; 4] = [b' '; 4];
 
 impl Firms {
     pub fn new() -> Self {
-        Self { codes: Vec::new() }
+        Self { codes: Vec::new(), index: NameIndex::default(), ids: UsedIds::default() }
     }
 
-    pub fn grow(&mut self, firms_max: u32) {
+    pub fn grow(&mut self, firms_max: u32, progress: Progress<'_>) {
+        self.index.grow(firms_max, progress);
         grow_table(&mut self.codes, firms_max as usize + 1, BLANK_FIRM);
     }
 
@@ -35,15 +40,55 @@ impl Firms {
         self.codes[id.0 as usize]
     }
 
-    pub fn code_mut(&mut self, id: FirmId) -> &mut [u8; 4] {
-        &mut self.codes[id.0 as usize]
+    /// The firm with exactly this code.
+    #[inline]
+    pub fn find(&self, code: [u8; 4]) -> Option<FirmId> {
+        self.index.find(name_of(code)).map(FirmId)
+    }
+
+    /// The lowest id with this code in any mix of upper and lower case.
+    pub fn find_alike(&self, code: [u8; 4]) -> Option<FirmId> {
+        self.index.find_alike(name_of(code)).min().map(FirmId)
+    }
+
+    /// Defines or renames a firm.
+    pub fn set_code(&mut self, id: FirmId, code: [u8; 4]) {
+        let before = core::mem::replace(&mut self.codes[id.0 as usize], code);
+        if before == BLANK_FIRM {
+            self.ids.add(id.0, |id| self.codes.get(id as usize).is_some_and(|code| *code != BLANK_FIRM));
+        } else {
+            self.index.remove(name_of(before));
+        }
+        assert_eq!(self.find(code), None, "a code is unique");
+        self.index.insert(name_of(code), id.0);
+    }
+
+    /// Whether the index and the used ids agree with the codes.
+    pub fn is_indexed(&self) -> bool {
+        let mut ids = UsedIds::default();
+        for (id, code) in self.defined() {
+            if self.find(code) != Some(id) {
+                return false;
+            }
+            ids.add(id.0, |id| self.is_defined(FirmId(id)));
+        }
+        ids == self.ids && self.index.count() == ids.count as usize
     }
 
     /// Defined firms by ascending id.
     pub fn defined(&self) -> impl Iterator<Item = (FirmId, [u8; 4])> + '_ {
+        #[cfg(test)]
+        lockstep_testkit_base::count_scan();
         let codes = self.codes.iter().zip(0..);
         codes.filter(|(code, _)| **code != BLANK_FIRM).map(|(code, id)| (FirmId(id), *code))
     }
+}
+
+#[inline]
+fn name_of(code: [u8; 4]) -> [u8; 8] {
+    let mut name = [b' '; 8];
+    name[..4].copy_from_slice(&code);
+    name
 }
 
 /// What applies to firms and sessions without a setting of their own. It requires the feature `corrections_0_4`.

@@ -4,10 +4,10 @@ use crate::book::allocation::Allocation;
 use crate::book::pool::Book;
 use crate::state::book_kind::BookKind;
 use crate::state::locates::Locates;
+use crate::state::name_index::NameIndex;
 use crate::state::price::{Grid, OptionalPrice};
 use crate::state::schedule::Phase;
 use crate::state::statistics::Statistics;
-use crate::state::symbols::Symbols;
 use crate::state::trading_state::TradingState;
 use crate::table::{Progress, grow_in_steps};
 use alloc::vec::Vec;
@@ -78,12 +78,12 @@ pub(crate) struct Instruments {
     /// The rarely used half of each instrument, by locate.
     phases: Vec<Phase>,
     pub locates: Locates,
-    pub symbols: Symbols,
+    pub symbols: NameIndex,
 }
 
 impl Instruments {
     pub fn new() -> Self {
-        Self { table: Vec::new(), phases: Vec::new(), locates: Locates::default(), symbols: Symbols::default() }
+        Self { table: Vec::new(), phases: Vec::new(), locates: Locates::default(), symbols: NameIndex::default() }
     }
 
     pub fn grow(&mut self, instruments_max: u32, progress: Progress<'_>) {
@@ -116,7 +116,7 @@ impl Instruments {
     /// The defined instrument with this symbol.
     #[inline(always)]
     pub fn find(&self, symbol: [u8; 8]) -> Option<Locate> {
-        self.symbols.find(symbol)
+        self.symbols.find(symbol).map(Locate)
     }
 
     /// The id of the instrument at a locate.
@@ -197,7 +197,7 @@ impl Instruments {
             if let Some(before) = before {
                 self.symbols.remove(before);
             }
-            self.symbols.insert(symbol, id);
+            self.symbols.insert(symbol, id.0);
         }
     }
 

@@ -45,7 +45,7 @@ impl StateMachine {
         let Bounds { open_orders_max: orders_max, instruments_max, sessions_max, firms_max, price_levels_max } =
             self.table_bounds();
         self.executions.reserve();
-        self.firms.grow(firms_max);
+        self.firms.grow(firms_max, progress);
         self.sessions.grow(sessions_max, progress);
         self.sessions.sweeps.grow(&self.features);
         self.instruments.grow(instruments_max, progress);

@@ -2,6 +2,8 @@
 //!
 //! They are in tables by session id, so that the hot path needs no hash lookup.
 
+mod index;
+
 use crate::state::NEVER;
 use crate::state::channel::Channel;
 use crate::state::credential::PasswordHash;
@@ -11,7 +13,9 @@ use crate::state::gateway::GatewayConnection;
 use crate::state::order::Detail;
 use crate::state::order_counts::OrderCounts;
 use crate::state::risk::EntryState;
+use crate::state::session::index::SessionIndex;
 use crate::state::sweep::Sweeps;
+use crate::state::used_ids::UsedIds;
 use crate::table::{NONE, Progress, grow_in_steps};
 use alloc::vec::Vec;
 use core::hint::select_unpredictable;
@@ -148,6 +152,11 @@ impl Session {
         self.through_gateway.filter(|it| it.ended.is_none())
     }
 
+    /// The epoch wraps around, so it can also be 0 during a connection.
+    pub fn has_logged_in(&self) -> bool {
+        self.epoch != ConnectionEpoch(0) || self.connected
+    }
+
     /// Makes later resumes fail. The first reason is kept.
     pub fn void_token(&mut self, why: ResumeRefusal) {
         if let Some(connection) = &mut self.through_gateway {
@@ -178,6 +187,8 @@ impl Session {
 pub(crate) struct Sessions {
     /// By session id; entry 0 is never used.
     table: Vec<Session>,
+    pub index: SessionIndex,
+    pub ids: UsedIds,
     /// Last user reference number of each owner (session and channel); 0 = none yet. Channel 0
     /// is here only once it has wrapped.
     numbers: Vec<u32>,
@@ -218,6 +229,8 @@ impl Sessions {
     pub fn new() -> Self {
         Self {
             table: Vec::new(),
+            index: SessionIndex::default(),
+            ids: UsedIds::default(),
             numbers: Vec::new(),
             balances_paid_at: Vec::new(),
             wants_terms: Vec::new(),
@@ -294,13 +307,41 @@ impl Sessions {
 
     /// Ids of the defined sessions, in ascending order.
     pub fn defined(&self) -> impl Iterator<Item = SessionId> + '_ {
+        #[cfg(test)]
+        lockstep_testkit_base::count_scan();
         let table = self.table.iter().zip(0..);
         table.filter(|(session, _)| session.defined).map(|(_, id)| SessionId(id))
     }
 
     /// The highest id plus one.
     pub fn id_end(&self) -> u32 {
+        #[cfg(test)]
+        lockstep_testkit_base::count_scan();
         self.table.len() as u32
+    }
+
+    /// Call it when a session's definition or credential has changed. `before` is its entry before the change.
+    pub fn reindex(&mut self, id: SessionId, before: &Session) {
+        if before.defined {
+            self.index.remove(id, before);
+        } else {
+            self.ids.add(id.0, |id| self.table.get(id as usize).is_some_and(|session| session.defined));
+        }
+        self.index.insert(id, &self.table[id.0 as usize]);
+    }
+
+    /// Whether the index and the used ids agree with the table.
+    pub fn is_indexed(&self) -> bool {
+        let mut index = SessionIndex::default();
+        let mut ids = UsedIds::default();
+        for id in self.defined() {
+            if index.find(self.get(id).user).is_some() {
+                return false;
+            }
+            index.insert(id, self.get(id));
+            ids.add(id.0, |id| self.find(SessionId(id)).is_some());
+        }
+        index == self.index && ids == self.ids
     }
 
     /// The state of an owner's channel.

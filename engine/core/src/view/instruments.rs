@@ -166,7 +166,7 @@ impl StateMachine {
 
     /// The instruments with this symbol in any mix of upper and lower case, in no particular order.
     pub fn instruments_alike(&self, symbol: [u8; 8]) -> impl Iterator<Item = InstrumentView> + '_ {
-        let locates = self.instruments.symbols.find_alike(symbol);
+        let locates = self.instruments.symbols.find_alike(symbol).map(Locate);
         locates.map(|locate| self.instrument_view(locate))
     }
 

@@ -188,6 +188,11 @@ impl StateMachine {
         })
     }
 
+    /// The credentials in the order of their sequence and session, from those above `after` on.
+    pub fn credentials_after(&self, after: (Sequence, SessionId)) -> impl Iterator<Item = Credential> + '_ {
+        self.sessions.index.credentials_after(after).filter_map(|id| self.credential(id))
+    }
+
     /// The last record that changed a credential or the calendar; 0 = none. Nodes keep copies of both outside the state
     /// machine, and refresh them when this increases.
     #[inline]
@@ -197,7 +202,40 @@ impl StateMachine {
 
     /// Whether the venue has a definition: a calendar, a firm or an instrument. No configuration file seeds it then.
     pub fn is_seeded(&self) -> bool {
-        self.calendar.is_set() || self.firms.defined().next().is_some() || self.instruments.defined().next().is_some()
+        self.calendar.is_set() || self.firm_count() != 0 || self.instruments.defined().next().is_some()
+    }
+
+    pub fn firm_count(&self) -> u32 {
+        self.firms.ids.count
+    }
+
+    pub fn session_count(&self) -> u32 {
+        self.sessions.ids.count
+    }
+
+    /// The id for a new firm: the one after the highest, or else the lowest unused one.
+    pub fn free_firm_id(&self) -> Option<FirmId> {
+        self.firms.ids.free(self.bounds.firms_max).map(FirmId)
+    }
+
+    /// Like [`Self::free_firm_id`].
+    pub fn free_session_id(&self) -> Option<SessionId> {
+        self.sessions.ids.free(self.bounds.sessions_max).map(SessionId)
+    }
+
+    /// The lowest id of a firm with this code, ignoring case.
+    pub fn find_firm(&self, code: [u8; 4]) -> Option<FirmId> {
+        self.firms.find_alike(code)
+    }
+
+    /// The session with this user, ignoring case.
+    pub fn find_session(&self, user: [u8; 6]) -> Option<SessionId> {
+        self.sessions.index.find(user.map(|letter| letter.to_ascii_uppercase()))
+    }
+
+    /// The session with the lowest id above `after` that may enter orders for this firm, or names it for drop copy.
+    pub fn next_session_of(&self, firm: FirmId, after: SessionId) -> Option<SessionView> {
+        self.session(self.sessions.index.next_of_firm(firm, after)?)
     }
 
     /// Defined firms by id.

@@ -158,10 +158,10 @@ impl Counts {
 
 pub async fn counts(queries: &EngineQueries) -> Result<Counts, Problem> {
     let bounds = capacity(queries).await?;
-    let last = bounds.firms_max.max(bounds.sessions_max).max(bounds.instruments_max);
+    let last = bounds.sessions_max.max(bounds.instruments_max);
     let count = |machine: &StateMachine, id, counts: &mut Counts| {
         let session = machine.session(SessionId(id));
-        counts.firms += u32::from(machine.firm_of(id).is_some());
+        counts.firms = machine.firm_count();
         counts.sessions += u32::from(session.is_some());
         counts.sessions_connected += u32::from(session.is_some_and(|it| it.connected));
         counts.sessions_through_gateway +=
@@ -200,28 +200,17 @@ pub async fn instrument_ids(
     Ok(ids)
 }
 
-/// The lowest id up to `last` whose padded name is `wanted`, in upper or lower case.
+/// Looks a name up in an index of the engine.
 async fn id_named<const N: usize>(
     queries: &EngineQueries,
-    last: u32,
-    wanted: &str,
-    name_of: fn(&StateMachine, u32) -> Option<[u8; N]>,
+    name: &str,
+    find: fn(&StateMachine, [u8; N]) -> Option<u32>,
 ) -> Result<Option<u32>, Problem> {
-    if wanted.len() > N {
+    if name.len() > N {
         return Ok(None);
     }
-    let wanted: [u8; N] = padded(wanted);
-    let compare = move |machine: &StateMachine, id, found: &mut Option<u32>| {
-        let is_it = name_of(machine, id).is_some_and(|name| name.eq_ignore_ascii_case(&wanted));
-        *found = found.or(is_it.then_some(id));
-    };
-    for first in (1..=last).step_by(PAGE_SCAN as usize) {
-        let ids = (first..=last).take(PAGE_SCAN as usize);
-        if let Some(id) = scan(queries, ids, None, compare).await? {
-            return Ok(Some(id));
-        }
-    }
-    Ok(None)
+    let name = padded(name);
+    queries.ask(None, move |machine, found| *found = find(machine, name)).await.ok_or_else(timed_out)
 }
 
 /// The capacities in force.

@@ -1,8 +1,7 @@
 //! Shows the limits of firms, how much of them is used, and positions.
 
 use super::{
-    Page, by_id, capacity, find_instrument, firm_view, id_named, not_found, refusal_text, scan, text, timed_out,
-    unknown_firm,
+    Page, by_id, capacity, find_instrument, firm_view, id_named, not_found, refusal_text, text, timed_out, unknown_firm,
 };
 use lockstep_api::admin::protocol::{
     ExposureView, FirmDetail, IdOrName, LimitsView, PositionView, Problem, ProblemCode, ShowFirm, ShowPositions,
@@ -10,7 +9,7 @@ use lockstep_api::admin::protocol::{
 };
 use lockstep_api::config::LimitsConfig;
 use lockstep_core::{Exposure, Limits, Notional, Scope, StateMachine, inspect};
-use lockstep_pipeline::queries::EngineQueries;
+use lockstep_pipeline::queries::{EngineQueries, PAGE_ENTRIES};
 use lockstep_record::Scale;
 use lockstep_record::event::Refusal;
 use lockstep_record::{FirmId, InstrumentId, Locate, MatchNumber, SessionId};
@@ -43,8 +42,7 @@ pub fn limits_view(usage: &LimitUsage) -> LimitsView {
 }
 
 pub async fn find_firm(queries: &EngineQueries, code: &str) -> Result<Option<u32>, Problem> {
-    let code_of = |machine: &StateMachine, id| Some(machine.firm_of(id)?.code);
-    id_named(queries, capacity(queries).await?.firms_max, code, code_of).await
+    id_named(queries, code, |machine, code| Some(machine.find_firm(code)?.0)).await
 }
 
 pub(super) async fn firm_id(queries: &EngineQueries, firm: &IdOrName) -> Result<u32, Problem> {
@@ -55,7 +53,6 @@ pub(super) async fn firm_id(queries: &EngineQueries, firm: &IdOrName) -> Result<
 }
 
 pub async fn firm(queries: &EngineQueries, request: &ShowFirm) -> Result<FirmDetail, Problem> {
-    let bounds = capacity(queries).await?;
     let id = firm_id(queries, &request.firm).await?;
     let details = (None, LimitUsage::default());
     let details = queries
@@ -68,16 +65,29 @@ pub async fn firm(queries: &EngineQueries, request: &ShowFirm) -> Result<FirmDet
         .await;
     let (firm, usage) = details.ok_or_else(timed_out)?;
     let firm = firm.ok_or_else(|| not_found(format!("no firm {id}")))?;
-    let count = move |machine: &StateMachine, session, (sessions, orders): &mut (u32, u64)| {
-        let session = SessionId(session);
-        if let Some(details) = machine.session(session)
-            && (details.firm.0 == id || machine.session_permitted_firms(session).contains(&FirmId(id)))
-        {
-            (*sessions, *orders) = (*sessions + 1, *orders + u64::from(details.open_orders));
-        }
-    };
-    let (sessions, open_orders) = scan(queries, 1..=bounds.sessions_max, (0, 0), count).await?;
+    let (sessions, open_orders) = count_sessions(queries, FirmId(id)).await?;
     Ok(FirmDetail { sessions, open_orders, firm: firm_view(&firm), limits: limits_view(&usage) })
+}
+
+/// The number of sessions that act for a firm, and of all their open orders.
+async fn count_sessions(queries: &EngineQueries, firm: FirmId) -> Result<(u32, u64), Problem> {
+    let mut counts = (0, 0);
+    let mut after = SessionId::NONE;
+    loop {
+        let query = queries.ask(Vec::with_capacity(PAGE_ENTRIES), move |machine, page| {
+            let next = |last: &inspect::SessionView| machine.next_session_of(firm, last.session);
+            page.extend(std::iter::successors(machine.next_session_of(firm, after), next).take(PAGE_ENTRIES));
+        });
+        let page = query.await.ok_or_else(timed_out)?;
+        for session in &page {
+            counts.0 += 1;
+            counts.1 += u64::from(session.open_orders);
+            after = session.session;
+        }
+        if page.len() < PAGE_ENTRIES {
+            return Ok(counts);
+        }
+    }
 }
 
 /// A trade that can be broken, with names instead of ids.

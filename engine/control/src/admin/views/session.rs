@@ -84,7 +84,7 @@ pub async fn users(queries: &EngineQueries, ids: &[u32]) -> Result<BTreeMap<u32,
 }
 
 pub async fn find_session(queries: &EngineQueries, user: &str) -> Result<Option<u32>, Problem> {
-    id_named(queries, capacity(queries).await?.sessions_max, user, user_of).await
+    id_named(queries, user, |machine, user| Some(machine.find_session(user)?.0)).await
 }
 
 pub async fn session_id(queries: &EngineQueries, session: &IdOrName) -> Result<u32, Problem> {

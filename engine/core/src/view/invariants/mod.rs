@@ -38,6 +38,9 @@ impl StateMachine {
     /// must not run on the hot path.
     pub fn check_invariants(&self) -> Result<(), InvariantError> {
         self.check_counts(self.check_books()?, self.check_sessions()?)?;
+        if !self.firms.is_indexed() || !self.sessions.is_indexed() {
+            return Err(state("the index of firms or sessions does not match their table"));
+        }
         if self.sessions.order_counts.agrees(&self.order_counts(&mut || ())) {
             Ok(())
         } else {

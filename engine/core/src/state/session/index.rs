@@ -1,0 +1,62 @@
+//! Finds sessions without a scan of their table, which may have an entry for each customer (decision 0151).
+//!
+//! **Invariant:** the index is derived from the sessions, and is not in the image. Only operator records change it, so
+//! it may allocate.
+
+use crate::state::session::Session;
+use alloc::collections::{BTreeMap, BTreeSet};
+use core::ops::Bound;
+use lockstep_record::{FirmId, Sequence, SessionId};
+
+#[derive(PartialEq, Eq, Debug, Default)]
+pub(crate) struct SessionIndex {
+    by_user: BTreeMap<[u8; 6], SessionId>,
+    by_firm: BTreeSet<(FirmId, SessionId)>,
+    by_credential: BTreeSet<(Sequence, SessionId)>,
+    drop_copy: BTreeSet<SessionId>,
+}
+
+impl SessionIndex {
+    /// No other session may have its user.
+    pub fn insert(&mut self, id: SessionId, session: &Session) {
+        self.by_user.insert(session.user, id);
+        self.by_firm.extend(session.firms().map(|firm| (firm, id)));
+        self.by_credential.insert((session.credential_sequence, id));
+        if session.drop_copy.is_some() {
+            self.drop_copy.insert(id);
+        }
+    }
+
+    /// `session` must be as it was inserted.
+    pub fn remove(&mut self, id: SessionId, session: &Session) {
+        assert_eq!(self.by_user.remove(&session.user), Some(id), "the session is in the index");
+        for firm in session.firms() {
+            self.by_firm.remove(&(firm, id));
+        }
+        self.by_credential.remove(&(session.credential_sequence, id));
+        self.drop_copy.remove(&id);
+    }
+
+    pub fn find(&self, user: [u8; 6]) -> Option<SessionId> {
+        self.by_user.get(&user).copied()
+    }
+
+    /// The lowest id above `after` of a session that acts for this firm.
+    pub fn next_of_firm(&self, firm: FirmId, after: SessionId) -> Option<SessionId> {
+        let (found, id) = *self.by_firm.range(above((firm, after))).next()?;
+        (found == firm).then_some(id)
+    }
+
+    /// The sessions in the order of their `credential_sequence` and id, from those above `after` on.
+    pub fn credentials_after(&self, after: (Sequence, SessionId)) -> impl Iterator<Item = SessionId> + '_ {
+        self.by_credential.range(above(after)).map(|(_, id)| *id)
+    }
+
+    pub fn drop_copy_sessions(&self) -> impl Iterator<Item = SessionId> + '_ {
+        self.drop_copy.iter().copied()
+    }
+}
+
+fn above<T>(key: T) -> (Bound<T>, Bound<T>) {
+    (Bound::Excluded(key), Bound::Unbounded)
+}

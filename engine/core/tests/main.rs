@@ -45,6 +45,7 @@ mod risk;
 mod robustness;
 mod roll;
 mod scenarios;
+mod sign_up;
 mod signed;
 mod staging;
 mod stopped_venue;

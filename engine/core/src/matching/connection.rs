@@ -30,6 +30,7 @@ impl StateMachine {
         // The stream of a past day is read-only, so such a login does not become the session's
         // connection.
         if self.day.open {
+            self.begin_idle_stream(id, out);
             let session = self.sessions.get_mut(id);
             session.timeline = self.day.timeline;
             session.has_new_user = false;

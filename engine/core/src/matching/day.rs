@@ -196,11 +196,41 @@ impl StateMachine {
         for id in 1..self.sessions.id_end() {
             let session = self.sessions.get(SessionId(id));
             if session.defined && session.drop_copy.is_none() {
-                out.deliver(&mut self.sessions, SessionId(id), Event::System(code));
+                self.send_system_event(SessionId(id), code, out);
                 if code == SystemEventCode::StartOfDay {
                     self.report_session_terms(SessionId(id), out);
                 }
             }
+        }
+    }
+
+    /// A session that has never logged in gets no system events, so that it costs no stream files (decision 0151).
+    pub(super) fn send_system_event<S: EventSink>(
+        &mut self,
+        id: SessionId,
+        code: SystemEventCode,
+        out: &mut Outbox<'_, S>,
+    ) {
+        let session = self.sessions.get(id);
+        let is_idle = self.features.corrections_0_4 && !session.has_logged_in();
+        // A stream from before the feature may have begun a day or a cancel-only window, and must get their ends.
+        let is_needed = session.next_outbound != 1 && code != SystemEventCode::StartOfDay;
+        if !is_idle || is_needed {
+            out.deliver(&mut self.sessions, id, Event::System(code));
+        }
+    }
+
+    /// Call it before a login connects. At the first one, it sends what [`Self::send_system_event`] has withheld.
+    pub(super) fn begin_idle_stream<S: EventSink>(&mut self, id: SessionId, out: &mut Outbox<'_, S>) {
+        if !self.features.corrections_0_4 || self.sessions.get(id).has_logged_in() {
+            return;
+        }
+        if self.sessions.get(id).next_outbound == 1 {
+            out.deliver(&mut self.sessions, id, Event::System(SystemEventCode::StartOfDay));
+        }
+        // One stands for all rolls. Clients conclude from it that the session's name does not have today's date.
+        if self.day.has_rolled {
+            out.deliver(&mut self.sessions, id, Event::System(SystemEventCode::StartOfDay));
         }
     }
 

@@ -21,7 +21,7 @@ use crate::state::schedule::{AuctionParameters, collar_action};
 use crate::state::session::PERMITTED_FIRMS_MAX;
 use crate::state::tick::TickTable;
 use lockstep_record::command::{ArchivedDefineFirm, ArchivedDefineInstrument, ArchivedDefineSession};
-use lockstep_record::event::{Event, EventSink, Refusal, SystemEventCode};
+use lockstep_record::event::{EventSink, Refusal, SystemEventCode};
 use lockstep_record::{FirmId, InstrumentId, Locate, PartTag, Record, SessionId};
 
 impl StateMachine {
@@ -146,7 +146,7 @@ impl StateMachine {
             }
         } else if is_new && self.day.open {
             // A session defined while a day is open begins its stream like all others.
-            out.deliver(&mut self.sessions, id, Event::System(SystemEventCode::StartOfDay));
+            self.send_system_event(id, SystemEventCode::StartOfDay, out);
         }
         Ok(())
     }

@@ -28,6 +28,11 @@ impl Oracle {
             return;
         }
         if self.day_open {
+            if self.is_idle(id) {
+                for _ in 0..u8::from(self.sessions[&id].next_outbound == 1) + u8::from(self.has_rolled) {
+                    self.emit(id, Message::System(SystemEventCode::StartOfDay));
+                }
+            }
             if self.sessions[&id].connected {
                 self.end(id, ConnectionEnd::Superseded);
             }

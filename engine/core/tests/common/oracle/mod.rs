@@ -470,9 +470,14 @@ impl Oracle {
         self.output.push(Output::Event { session, number, time_ns, message });
     }
 
+    fn is_idle(&self, session: u32) -> bool {
+        self.feature("corrections_0_4") == 1 && self.sessions[&session].epoch == 0
+    }
+
     fn broadcast(&mut self, code: SystemEventCode) {
         for session in self.sessions.keys().copied().collect::<Vec<_>>() {
-            if self.sessions[&session].drop_copy.is_none() {
+            let begins = code == SystemEventCode::StartOfDay || self.sessions[&session].next_outbound == 1;
+            if self.sessions[&session].drop_copy.is_none() && !(begins && self.is_idle(session)) {
                 self.emit(session, Message::System(code));
             }
         }

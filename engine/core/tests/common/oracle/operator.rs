@@ -174,7 +174,7 @@ impl Oracle {
         session.self_trade_mode = mode;
         session.cancel_on_disconnect = body.cancel_on_disconnect == 1;
         session.drop_copy = drop_copy;
-        if is_new && self.day_open && drop_copy.is_none() {
+        if is_new && self.day_open && drop_copy.is_none() && !self.is_idle(body.session) {
             self.emit(body.session, Message::System(SystemEventCode::StartOfDay));
         }
     }

@@ -39,9 +39,9 @@ fn estimated_and_allocated(limits: [u32; 8], has_rule: bool) -> (i64, i64) {
 /// Every order of the capacity can be a day, GTC or GTD order, and a quarter of them can be icebergs, stops or pegged.
 /// Its long client order id takes 77 bytes.
 #[test]
-fn an_order_of_the_capacity_takes_237_bytes() {
+fn an_order_of_the_capacity_takes_245_bytes() {
     let allocated = |orders| estimated_and_allocated([orders, 1, 1, 1, 1, 1, 1, 1], false).1;
-    assert_eq!(allocated(1 << 15) - allocated(1 << 14), 237 << 14);
+    assert_eq!(allocated(1 << 15) - allocated(1 << 14), 245 << 14);
 }
 
 /// The leader raises a capacity if the estimate fits every node. If it were too low, all nodes could run out of memory

@@ -7,7 +7,7 @@
 
 use crate::common::flow::{Mix, Step, step};
 use crate::common::oracle::fault::{
-    BATCH_FAULTS, CORRECTED_FUNDS_FAULTS, EXPIRY_FAULTS, FAULTS, FUNDS_FAULTS, Fault, SIGNED_FAULTS,
+    BATCH_FAULTS, BROKER_FAULTS, CORRECTED_FUNDS_FAULTS, EXPIRY_FAULTS, FAULTS, FUNDS_FAULTS, Fault, SIGNED_FAULTS,
 };
 use crate::common::pair::{BOUNDS, Coverage, Pair};
 use crate::common::scaled::{SCALINGS, set_rates};
@@ -444,6 +444,74 @@ fn detects_each_injected_fault_of_funds() {
         let mut streams = (0..100).map(|_| streams.new_tree(&mut runner).unwrap().current());
         let is_detected = streams.any(|steps| run_funded(&steps, Mix::All, fault, has_market_buys).is_err());
         assert!(is_detected, "{fault:?} was not detected");
+    }
+}
+
+/// Applies the steps with broker sessions, every second stream to funded instruments. Returns the brokers' messages.
+fn run_brokers(steps: &[Step], mix: Mix, fault: Fault) -> Result<Vec<Message>, String> {
+    let is_funded = steps[5].pick.is_multiple_of(2);
+    let mut pair = pair_for(steps, mix, fault);
+    if is_funded {
+        pair.fund(&steps[2], 7)?;
+    }
+    pair.add_brokers(&steps[7])?;
+    let subject = [Step::about_depth, Step::about_rolls, Step::about_limits][usize::from(steps[6].pick % 3)];
+    let mut messages = Vec::new();
+    for step in steps.iter().copied().map(subject) {
+        between_batches(&mut pair, &step)?;
+        let usual = if is_funded { step.funded_command(&pair.oracle, mix) } else { step.command_of(&pair.oracle, mix) };
+        pair.events = Some(Vec::new());
+        pair.send(&step.for_brokers(usual, &pair.oracle))?;
+        pair.compare_books()?;
+        for output in pair.events.take().unwrap() {
+            if let Output::Event { session, message, .. } = output
+                && pair.oracle.is_broker(session)
+            {
+                messages.push(message);
+            }
+        }
+    }
+    Ok(messages)
+}
+
+#[test]
+fn matches_oracle_with_brokers() {
+    let mut counts = std::collections::BTreeMap::new();
+    let mut runner = runner(1, b"lockstep differential stream 152");
+    let streams = proptest::collection::vec(step(), STREAM_LENGTH);
+    for mix in [Mix::All, Mix::Stops, Mix::Auctions, Mix::Allocations, Mix::Pegs] {
+        for stream in 0..operations().div_ceil(STREAM_LENGTH * 4) {
+            let steps = streams.new_tree(&mut runner).unwrap().current();
+            let messages = run_brokers(&steps, mix, Fault::None);
+            for message in messages.unwrap_or_else(|why| panic!("{mix:?}, stream {stream}: {why}")) {
+                let name = match message {
+                    Message::Executed(_) => "executed",
+                    Message::ExecutedWithFee(_) => "settled",
+                    Message::SelfMatchCanceled(_) => "self-match",
+                    Message::Replaced(..) => "replaced",
+                    Message::OpenOrder(..) => "listed",
+                    Message::Balance(_) => "balance",
+                    Message::MassCancelResponse(_) => "mass cancel",
+                    Message::Rejected(it) if it.reason == RejectReason::FirmNotAuthorized => "no firm",
+                    _ => continue,
+                };
+                *counts.entry(name).or_insert(0) += 1;
+            }
+        }
+    }
+    println!("{counts:?}");
+    assert!(counts.len() == 8 && counts.values().all(|count| count * 1_000 > operations()), "{counts:?}");
+}
+
+#[test]
+fn detects_each_injected_fault_of_brokers() {
+    for fault in BROKER_FAULTS {
+        let mut runner = runner(1, b"lockstep differential stream 153");
+        let streams = proptest::collection::vec(step(), STREAM_LENGTH);
+        let mut streams = (0..200).map(|_| streams.new_tree(&mut runner).unwrap().current());
+        let detected = streams.find(|steps| run_brokers(steps, Mix::All, fault).is_err());
+        let steps = detected.unwrap_or_else(|| panic!("{fault:?} was not detected"));
+        run_brokers(&steps, Mix::All, Fault::None).unwrap();
     }
 }
 

@@ -245,7 +245,7 @@ fn balance_queries_are_limited_by_the_balances_that_they_return() {
     let served = |driver: &mut Driver, session: u32, balances: usize| {
         let query = command(session, 1, lockstep_record::command::AccountQuery { _reserved: 0 });
         let output = driver.send(&vec![query.option(PartTag::BALANCES, "Y"); 1_000]);
-        let is_served = |it: &&Output| matches!(it, Output::Event { message: Message::AccountQueryResponse(response), .. } if !response.withholds_balances);
+        let is_served = |it: &&Output| matches!(it, Output::Event { message: Message::AccountQueryResponse(response), .. } if response.withheld_balances.is_none());
         let served = output.iter().filter(is_served).count();
         assert_eq!(output.len(), 1_000 + served * balances);
         served

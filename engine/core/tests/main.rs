@@ -12,6 +12,7 @@ mod amendments;
 mod attribution;
 mod auctions;
 mod book;
+mod brokers;
 mod cancel_only;
 mod client_order_ids;
 mod confirmation;

@@ -113,8 +113,9 @@ fn result_requires_request_number_and_changes_digest() {
 #[test]
 fn refusals_keep_their_numbers() {
     // The numbers in between are unassigned.
-    let ranges = [1..=36, 40..=46, 50..=55, 57..=59, 63..=65, 75..=92, 100..=100, 110..=110, 120..=usize::MAX];
-    for (number, refusal) in ranges.into_iter().flatten().zip(Refusal::ALL) {
+    let ranges = [1..=36, 40..=46, 50..=55, 57..=59, 63..=65, 75..=92, 100..=100, 110..=110, 120..=136];
+    let ranges = ranges.into_iter().chain([160..=160, 170..=173, 180..=usize::MAX]);
+    for (number, refusal) in ranges.flatten().zip(Refusal::ALL) {
         assert_eq!(*refusal as usize, number);
         assert_eq!(Refusal::from_u16(*refusal as u16), Some(*refusal));
     }

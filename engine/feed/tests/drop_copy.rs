@@ -384,6 +384,17 @@ fn order_for_another_firm_goes_to_that_firm_without_the_session() {
 }
 
 #[test]
+fn order_of_a_broker_goes_to_its_customer_even_in_the_batch_of_the_sign_up() {
+    let mut script = Script::new();
+    script.send(&[activate("corrections_0_3", 1), activate("corrections_0_4", 1)]);
+    script.send(&[define_drop_copy(VENUE, b'V', &[1]), define_broker(1), login(1, &USERS[0], 0)]);
+    let order = |number, side, firm| command(1, 2, enter(number, side, 1, 10_000)).option(PartTag::FIRM, firm);
+    let sent = script.send(&[define_firm(3, b"CORP"), order(1, b'B', "CORP"), order(2, b'S', "BEST")]);
+    let firms = |stream| Vec::from_iter(sent.reports(stream).iter().map(|it| text(&it.firm))).join(" ");
+    assert_eq!([5, 6, VENUE].map(firms), ["", "BEST BEST", "CORP BEST CORP BEST"]);
+}
+
+#[test]
 fn entitlement_narrows_at_its_record_and_widens_with_the_live_orders() {
     let mut script = Script::new();
     let widen = define_drop_copy(5, b'F', &[1, 2]);

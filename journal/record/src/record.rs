@@ -172,6 +172,8 @@ impl PartTag {
     /// In the definition of a drop copy session: whose orders it receives. `F` those of its own and its permitted
     /// firms, `V` those of the whole venue, `O` none. Absent = an order entry session.
     pub const DROP_COPY: Self = Self(366);
+    /// u8 1 in the definition of a broker session, which trades for any firm. Requires the feature `corrections_0_4`.
+    pub const BROKER: Self = Self(490);
     // Parts of an instrument's definition
     /// u32: maximum distance between a trade and the reference price, in 1/10,000 of that price; 0
     /// or absent = no limit.

@@ -142,7 +142,8 @@ pub fn event_fields(event: &Event<'_>) -> Fields {
             fields.extend(e.restatement.map(|mark| ("open_orders", letter(mark as u8))));
             let until = e.cancel_only_until;
             fields.extend(until.map(|until| ("cancel_only_until", until.into())));
-            fields.extend(e.withholds_balances.then(|| ("balances", letter(b'L'))));
+            fields.extend(e.withheld_balances.map(|why| ("balances", letter(why as u8))));
+            fields.extend(e.customer.map(|code| ("firm", trimmed(&code).into())));
         }
         Event::SessionTerms(e) => fields.push(("date", u64::from(e.date).into())),
         Event::TradingTerms(e) => fields.push(("symbol", trimmed(&e.symbol).into())),

@@ -188,6 +188,7 @@ fn part_known(tag: PartTag) -> Option<(&'static str, PartValue)> {
         PartTag::HALF_DAYS => ("half_days", List),
         PartTag::TOP_SHARE => ("top_share", Integer),
         PartTag::PERMITTED_FIRM => ("permitted_firm", Integer),
+        PartTag::BROKER => ("broker", Integer),
         PartTag::SELF_TRADE_GROUP => ("self_trade_group", Integer),
         PartTag::SELF_TRADE_MODE => ("self_trade_mode", Text),
         PartTag::DROP_COPY => ("drop_copy", Text),

@@ -329,6 +329,10 @@ pub enum DefinitionError {
          --password-argon2id none`"
     )]
     FirmChanged { id: u32 },
+    #[error("broker: a drop copy session enters no orders; for the orders of all firms, set drop_copy = \"venue\"")]
+    BrokerWithDropCopy,
+    #[error("broker: an API key trades only for its own firm, so it cannot be a broker; choose another user")]
+    BrokerWithApiKey,
     #[error("notional.rates: rates need a currency: set notional.currency in a file, and apply it")]
     RatesWithoutCurrency,
     #[error("notional.rates: {count} currencies; the limit is {max}")]

@@ -99,6 +99,8 @@ impl SessionConfig {
         if let Some(hash) = &self.password_argon2id {
             definition.password = parse_hash(hash.expose())?;
         }
-        Ok(definition.with(&self.fields))
+        let definition = definition.with(&self.fields);
+        definition.check_broker()?;
+        Ok(definition)
     }
 }

@@ -89,6 +89,9 @@ impl Plan {
             }
             let changed = session(config, id, before, firms);
             let (after, records) = changed.map_err(|e| entry.invalid(e))?;
+            let required = after.definition.required_features().into_iter();
+            let unmet = required.filter(|it| !it.is_met(&venue.settings.features));
+            self.unmet.extend(unmet.map(|it| (entry.clone(), it)));
             if !after.definition.password.is_set() {
                 without_password.push(trimmed(&after.definition.user));
             }

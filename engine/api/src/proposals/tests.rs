@@ -96,6 +96,18 @@ impl Venue {
     }
 }
 
+#[test]
+fn a_broker_in_a_file_needs_its_feature_and_stays_one_if_the_key_is_omitted() {
+    let with = |value: bool| entries().replace("user = \"BOB\",", &format!("user = \"BOB\", broker = {value},"));
+    let required = |value| Venue::new().plan(&with(value), false).unwrap().required_features().count();
+    assert_eq!((required(true), required(false)), (2, 0));
+    let mut venue = Venue::seeded(&with(true));
+    for (text, is_broker) in [(entries(), true), (with(false), false)] {
+        venue.apply(&text, false);
+        assert_eq!(venue.0.session(SessionId(2)).unwrap().is_broker, is_broker);
+    }
+}
+
 const FUNDED: &str =
     "[[instrument]]\nsymbol = \"A\"\nbase_currency = \"BTC\"\nquote_currency = \"USD\"\nfunded = true\n";
 

@@ -95,6 +95,10 @@ pub(super) async fn session(define: &DefineSession, known: &impl VenueState) -> 
         permitted_firms: permitted.unwrap_or(current.permitted_firms),
         ..current.with(&define.fields)
     };
+    definition.check_broker().map_err(refused)?;
+    for required in definition.required_features() {
+        required.check(&known.active_features().await).map_err(refused)?;
+    }
     let key = KeyMark::of(&current.password);
     if let Some(key) = key {
         check_key_change(key, &current, &definition)?;

@@ -221,6 +221,25 @@ fn session_change_keeps_omitted_fields() {
     assert_eq!(now.self_trade_group, 9);
 }
 
+#[test]
+fn a_broker_needs_its_feature_and_is_never_an_api_key() {
+    let mut venue = Venue::new();
+    let broker = |id: u32| format!(r#"{{"define_session":{{"id":{id},"broker":true}}}}"#);
+    let password = |id: u32, hash: &str| format!(r#"{{"define_session":{{"id":{id},"password_argon2id":"{hash}"}}}}"#);
+    let key = "$argon2id$v=19$m=19456,t=2,p=1,keyid=TEthYmNkZWY$c29tZXNhbHQ$aGFzaGhhc2hoYXNo";
+    venue.rejects(&broker(1), ProblemCode::Refused, "corrections_0_3");
+    let required = definition::Requirement::corrections_0_4("broker").into();
+    venue.put(&definition::activations(required, &venue.machine.features(), &[], ""));
+    venue.accepts(&broker(1));
+    venue.accepts(&password(2, key));
+    venue.rejects(&broker(2), ProblemCode::Refused, "API key");
+    venue.rejects(&password(1, key), ProblemCode::Refused, "API key");
+    venue.accepts(&password(1, "revoked"));
+    assert!(at_once(VenueState::session(&venue.machine, 1)).unwrap().is_broker);
+    let drop_copy = r#"{"define_session":{"user":"COPY","firm":1,"drop_copy":"firms","broker":true}}"#;
+    venue.rejects(drop_copy, ProblemCode::Refused, "venue");
+}
+
 /// Regression: an operator who lowered one limit of a firm removed all others.
 #[test]
 fn limit_change_keeps_omitted_limits() {

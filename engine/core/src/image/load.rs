@@ -197,6 +197,9 @@ impl StateMachine {
             if !session.firms().all(|firm| self.firms.is_defined(firm)) {
                 return Err(reader.invalid("a session has a firm that is not defined"));
             }
+            if session.is_broker && (!self.features.corrections_0_4 || session.drop_copy.is_some()) {
+                return Err(reader.invalid("a session is a broker without the feature, or also a drop copy session"));
+            }
             if session.level != 0 && !self.features.attribution {
                 return Err(reader.invalid("a session has a protocol level without the feature"));
             }
@@ -500,7 +503,7 @@ impl StateMachine {
                 let in_bounds = (1..self.sessions.id_end()).contains(&sweep.session.0);
                 (in_bounds, !self.sessions.sweeps.iter().any(|other| other.reason == sweep.reason))
             } else {
-                let has_capacity = self.sessions.sweeps.has_capacity(sweep.session, &self.features);
+                let has_capacity = self.sessions.may_sweep(sweep.session, sweep.filter.firm, &self.features);
                 (self.sessions.find(sweep.session).is_some(), has_capacity)
             };
             if !has_session || !known {
@@ -516,15 +519,18 @@ impl StateMachine {
 
     fn read_restatements(&mut self, reader: &mut Reader<'_>) -> Loaded {
         for _ in 0..reader.get()? {
-            let mut restatement = Restatement { owner: 0, slot: NONE };
+            let mut restatement = Restatement { owner: 0, customer: None, slot: NONE };
             let mut next = (0, 0);
-            walk_restatement(reader, &mut restatement, &mut next);
+            walk_restatement(reader, &mut restatement, &mut next, &self.sessions);
             reader.check()?;
             let session = owner_session(restatement.owner);
             restatement.slot = self.pool.find(next.0, next.1);
             let is_own = restatement.slot != NONE && owner_session(next.0) == session;
             if self.sessions.find(session).is_none() || !(next == (0, 0) || is_own) {
                 return Err(reader.invalid("a restatement refers to an unknown session or order"));
+            }
+            if restatement.customer.is_some_and(|firm| !self.firms.is_defined(firm)) {
+                return Err(reader.invalid("a restatement refers to an unknown firm"));
             }
             let restatements = &mut self.sessions.sweeps.restatements;
             if restatements.len() == RESTATEMENTS_MAX {

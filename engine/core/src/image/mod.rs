@@ -396,7 +396,7 @@ impl StateMachine {
         writer.put(self.sessions.sweeps.restatements.len() as u32);
         for &(mut restatement) in &self.sessions.sweeps.restatements {
             let mut next = self.key_of(restatement.slot);
-            walk_restatement(writer, &mut restatement, &mut next);
+            walk_restatement(writer, &mut restatement, &mut next, &self.sessions);
         }
     }
 

@@ -7,7 +7,7 @@ use super::walk::walk_flags;
 use crate::state::channel::Channel;
 use crate::state::drop_copy::DropCopy;
 use crate::state::gateway::GatewayConnection;
-use crate::state::session::{LEVEL_MAX, PERMITTED_FIRMS_MAX, Session};
+use crate::state::session::{LEVEL_MAX, PERMITTED_FIRMS_MAX, Session, Sessions, owner_session};
 use crate::state::sweep::{OrderFilter, Restatement, Sweep};
 use crate::table::NONE;
 use lockstep_record::event::CancelReason;
@@ -17,6 +17,7 @@ pub(super) fn walk_session(walk: &mut impl Walk, session: &mut Session) {
     let Session {
         defined: _, // only defined sessions are written
         connected,
+        is_broker,
         cancel_on_disconnect,
         order_entry,
         entry,
@@ -71,6 +72,7 @@ pub(super) fn walk_session(walk: &mut impl Walk, session: &mut Session) {
             has_new_user,
             &mut has_credential,
             &mut has_drop_copy,
+            is_broker,
         ],
     );
     if has_credential {
@@ -146,12 +148,23 @@ pub(super) fn walk_channel(walk: &mut impl Walk, index: &mut u8, channel: &mut C
 }
 
 /// Walks a restatement. `next` is as in [`walk_sweep`].
-pub(super) fn walk_restatement(walk: &mut impl Walk, restatement: &mut Restatement, next: &mut (u32, u32)) {
+pub(super) fn walk_restatement(
+    walk: &mut impl Walk,
+    restatement: &mut Restatement,
+    next: &mut (u32, u32),
+    sessions: &Sessions,
+) {
     let Restatement {
         owner,
+        customer,
         slot: _, // found by its key
     } = restatement;
     walk.u32(owner);
+    if sessions.find(owner_session(*owner)).is_some_and(|session| session.is_broker) {
+        let mut id = customer.map_or(0, |id| id.0);
+        walk.u32(&mut id);
+        *customer = (id != 0).then_some(FirmId(id));
+    }
     walk.u32(&mut next.0);
     walk.u32(&mut next.1);
 }

@@ -77,7 +77,7 @@ pub(crate) fn walk_flags<const N: usize>(walk: &mut impl Walk, flags: [&mut bool
     let bits = flags.iter().enumerate();
     let mut byte = bits.fold(0, |byte, (at, flag)| byte | u8::from(**flag) << at);
     walk.u8(&mut byte);
-    if byte >> N != 0 {
+    if u16::from(byte) >> N != 0 {
         walk.refuse("a flag has unknown bits");
     }
     for (at, flag) in flags.into_iter().enumerate() {

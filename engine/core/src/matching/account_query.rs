@@ -5,19 +5,22 @@
 //! A restatement walks the session's list of orders in slices, like a sweep. It ends at the end of
 //! the list, not at the newest order that existed when it began: an order that gets a new reference
 //! moves there, and would otherwise be missed.
+//!
+//! A broker's queries about one customer have no budget: the session's would let one customer block all others.
 
 use crate::matching::entry::echo_of;
 use crate::matching::options::{ECHO_LENGTH_MAX, Options};
 use crate::matching::outbox::Outbox;
+use crate::state::firm::BLANK_FIRM;
 use crate::state::machine::StateMachine;
 use crate::state::ouch::flag;
 use crate::state::session::{owner, owner_ref, owner_session};
 use crate::state::sweep::{RESTATEMENTS_MAX, Restatement};
 use crate::table::NONE;
 use lockstep_record::event::{
-    AccountQueryResponse, Event, EventSink, OpenOrder, RestatementMark, SessionTerms, TradingTerms,
+    AccountQueryResponse, Event, EventSink, OpenOrder, RestatementMark, SessionTerms, TradingTerms, WithheldBalances,
 };
-use lockstep_record::{InstrumentName, PartTag, Parts, SessionId, Timestamp};
+use lockstep_record::{FirmId, InstrumentName, PartTag, Parts, SessionId, Timestamp};
 
 /// How long a session waits for its next restatement, for each order that it had at the last one.
 /// So queries make it receive at most 10,000 orders a second on average.
@@ -50,35 +53,55 @@ impl StateMachine {
         }
         // Without the feature `funds` there are no balances, so the option is ignored.
         let asks_for_balances = parts.find(PartTag::BALANCES).and_then(|part| part.u8()) == Some(flag::YES);
-        let withholds_balances = asks_for_balances && !self.may_report_balances(session, out.timestamp);
-        if asks_for_balances && !withholds_balances {
-            let count = self.report_balances(session, options.firm, out);
-            self.charge_balances(session, count, out.timestamp);
-        }
+        let withheld_balances = if asks_for_balances { self.query_balances(session, options, out).err() } else { None };
         let asked = parts.find(PartTag::CANCEL_ONLY_UNTIL);
         let until = asked.and_then(|part| part.u64()).map(|_| self.cancel_only_until().map_or(0, |until| until.0));
-        let response =
-            AccountQueryResponse { cancel_only_until: until, withholds_balances, ..self.query_response(owner) };
+        let customer = self.named_customer(session, options);
+        let response = AccountQueryResponse {
+            cancel_only_until: until,
+            withheld_balances,
+            ..self.query_response(owner, customer)
+        };
         if parts.find(PartTag::OPEN_ORDERS).and_then(|part| part.u8()) != Some(flag::YES) {
             return self.respond_to_query(session, None, response, out);
         }
-        if !self.may_restate(session, out.timestamp) {
+        // Not even a malformed option may select the orders of all customers.
+        if self.sessions.get(session).is_broker && customer.is_none() && parts.find(PartTag::FIRM).is_some() {
+            return self.respond_to_query(session, Some(RestatementMark::UnknownFirm), response, out);
+        }
+        if !self.may_restate(session, customer, out.timestamp) {
             return self.respond_to_query(session, Some(RestatementMark::Limited), response, out);
         }
         self.respond_to_query(session, Some(RestatementMark::Begin), response, out);
-        let session = self.sessions.get_mut(session);
-        let wait = u64::from(session.open_orders) * WAIT_PER_ORDER_NS;
-        session.restate_from = Timestamp(out.timestamp.0.saturating_add(wait));
-        let slot = session.first_order;
-        self.restate_some(Restatement { owner, slot }, self.features.sweep_first, out);
+        self.begin_restatement(owner, customer, out);
+    }
+
+    fn query_balances<S: EventSink>(
+        &mut self,
+        session: SessionId,
+        options: &Options,
+        out: &mut Outbox<'_, S>,
+    ) -> Result<(), WithheldBalances> {
+        if self.sessions.get(session).is_broker {
+            self.named_customer(session, options).ok_or(WithheldBalances::UnknownFirm)?;
+            self.report_balances(session, options.firm, out);
+            return Ok(());
+        }
+        if !self.may_report_balances(session, out.timestamp) {
+            return Err(WithheldBalances::Limited);
+        }
+        let count = self.report_balances(session, options.firm, out);
+        self.charge_balances(session, count, out.timestamp);
+        Ok(())
     }
 
     /// Sends nothing unless the session has asked for its terms.
     pub(super) fn report_session_terms<S: EventSink>(&mut self, session: SessionId, out: &mut Outbox<'_, S>) {
         if self.sessions.wants_terms[session.0 as usize] {
+            let who = self.sessions.get(session);
             let terms = SessionTerms {
                 session,
-                firm: self.firms.code(self.sessions.get(session).firm),
+                firm: if who.is_broker { BLANK_FIRM } else { self.firms.code(who.firm) },
                 partition: self.features.partition,
                 timeline: self.day.timeline,
                 date: self.day.date,
@@ -125,43 +148,69 @@ impl StateMachine {
         })
     }
 
-    fn may_restate(&self, id: SessionId, now: Timestamp) -> bool {
+    fn may_restate(&self, id: SessionId, customer: Option<FirmId>, now: Timestamp) -> bool {
         let session = self.sessions.get(id);
         let running = &self.sessions.sweeps.restatements;
-        let needs_slices = session.open_orders > self.features.sweep_first;
-        now >= session.restate_from
-            && running.iter().all(|other| owner_session(other.owner) != id)
+        let needs_slices = session.open_orders > self.features.sweep_first && !self.is_small_customer(id, customer);
+        (customer.is_some() || now >= session.restate_from)
+            && running.iter().all(|other| (owner_session(other.owner), other.customer) != (id, customer))
             && !(needs_slices && running.len() == RESTATEMENTS_MAX)
+    }
+
+    fn begin_restatement<S: EventSink>(&mut self, owner: u32, customer: Option<FirmId>, out: &mut Outbox<'_, S>) {
+        let id = owner_session(owner);
+        if let Some(firm) = customer
+            && self.is_small_customer(id, customer)
+        {
+            self.visit_customer_orders(id, firm, |machine, slot| machine.restate_order(slot, out));
+            return self.end_restatement(owner, customer, out);
+        }
+        let session = self.sessions.get_mut(id);
+        if customer.is_none() {
+            let wait = u64::from(session.open_orders) * WAIT_PER_ORDER_NS;
+            session.restate_from = Timestamp(out.timestamp.0.saturating_add(wait));
+        }
+        let slot = session.first_order;
+        self.restate_some(Restatement { owner, customer, slot }, self.features.sweep_first, 1, out);
     }
 
     /// Runs one slice of the restatement that has waited longest.
     pub(crate) fn restatement_slice<S: EventSink>(&mut self, out: &mut Outbox<'_, S>) {
         if let Some(restatement) = self.sessions.sweeps.restatements.pop_front() {
-            let slice = self.features.sweep_slice / self.features.sweep_cancel_cost.max(1);
-            self.restate_some(restatement, slice.max(1), out);
+            let cost = self.features.sweep_cancel_cost.max(1);
+            self.restate_some(restatement, self.features.sweep_slice.max(cost), cost, out);
         }
     }
 
-    /// Restates up to `slice` orders. Then ends the restatement, or queues it behind the others.
+    /// Visits orders within a budget, of which a restated order takes `cost`, and another customer's takes 1. Then ends
+    /// the restatement, or queues it behind the others.
     fn restate_some<S: EventSink>(
         &mut self,
-        Restatement { owner, mut slot }: Restatement,
-        slice: u32,
+        Restatement { owner, customer, mut slot }: Restatement,
+        mut budget: u32,
+        cost: u32,
         out: &mut Outbox<'_, S>,
     ) {
-        for _ in 0..slice {
-            if slot == NONE {
-                break;
+        while slot != NONE && budget >= cost {
+            if customer.is_none_or(|firm| firm == self.details[slot as usize].firm()) {
+                self.restate_order(slot, out);
+                budget -= cost;
+            } else {
+                budget -= 1;
             }
-            self.restate_order(slot, out);
             slot = self.details[slot as usize].next;
         }
         if slot == NONE {
-            self.respond_to_query(owner_session(owner), Some(RestatementMark::End), self.query_response(owner), out);
+            self.end_restatement(owner, customer, out);
         } else {
             let restatements = &mut self.sessions.sweeps.restatements;
-            restatements.push_back(Restatement { owner, slot });
+            restatements.push_back(Restatement { owner, customer, slot });
         }
+    }
+
+    fn end_restatement<S: EventSink>(&mut self, owner: u32, customer: Option<FirmId>, out: &mut Outbox<'_, S>) {
+        let response = self.query_response(owner, customer);
+        self.respond_to_query(owner_session(owner), Some(RestatementMark::End), response, out);
     }
 
     fn restate_order<S: EventSink>(&mut self, slot: u32, out: &mut Outbox<'_, S>) {
@@ -188,10 +237,11 @@ impl StateMachine {
         out.deliver(&mut self.sessions, session, Event::OpenOrder(&open));
     }
 
-    /// The response without options.
-    fn query_response(&self, owner: u32) -> AccountQueryResponse {
+    /// The response to a query that asks for nothing else.
+    fn query_response(&self, owner: u32, customer: Option<FirmId>) -> AccountQueryResponse {
         let next = owner_ref(owner, self.next_number(owner));
-        AccountQueryResponse { next, restatement: None, cancel_only_until: None, withholds_balances: false }
+        let customer = customer.map(|firm| self.firms.code(firm));
+        AccountQueryResponse { next, restatement: None, cancel_only_until: None, withheld_balances: None, customer }
     }
 
     fn respond_to_query<S: EventSink>(

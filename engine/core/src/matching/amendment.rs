@@ -45,7 +45,7 @@ impl StateMachine {
         };
         if self.active.is_guarded {
             let session = owner_session(order.owner);
-            self.count_reject(session, reason, |machine| machine.would_rule_accept(subject, &request));
+            self.count_reject((session, subject.firm), reason, |machine| machine.would_rule_accept(subject, &request));
         }
         false
     }

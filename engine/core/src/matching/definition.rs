@@ -81,6 +81,7 @@ impl StateMachine {
             self_trade: self_trade(record).ok_or(Refusal::Value)?,
             password: password_of(record).ok_or(Refusal::Value)?,
             drop_copy: self.check_drop_copy(record, id, user, firm, pending)?,
+            is_broker: self.check_broker(record, id)?,
         })
     }
 
@@ -96,12 +97,13 @@ impl StateMachine {
             user,
             password,
             drop_copy,
+            is_broker,
             permitted: (permitted, permitted_count),
             self_trade: (self_trade_group, self_trade_mode),
         } = self.check_session_definition(record, body, &self.nothing_pending())?;
         let is_revoked = self.sessions.find(id).is_some_and(|now| {
             let loses_password = now.password.is_set() && !password.is_set();
-            now.user != user || now.firm != firm || loses_password
+            now.user != user || now.firm != firm || now.is_broker != is_broker || loses_password
         });
         if is_revoked {
             // The connection was authorised by the former definition, whose cancel-on-disconnect setting applies.
@@ -124,14 +126,15 @@ impl StateMachine {
         }
         session.cancel_on_disconnect = body.cancel_on_disconnect == 1;
         session.order_entry = body.order_entry == 1;
+        session.is_broker = is_broker;
         session.permitted = permitted;
         session.permitted_count = permitted_count;
         session.self_trade_group = self_trade_group;
         session.self_trade_mode = self_trade_mode;
         session.drop_copy = drop_copy.map(|it| it.scope);
-        // Order entry that the client disabled stays disabled for each firm that is still
-        // permitted.
-        let disabled = session.firms().zip(0u32..).filter(|(firm, _)| before.is_disabled(*firm));
+        // Order entry that the client disabled stays disabled for each firm that is still permitted. A broker
+        // could not enable it again.
+        let disabled = session.firms().zip(0u32..).filter(|(firm, _)| before.is_disabled(*firm) && !is_broker);
         session.disabled = disabled.fold(0, |mask, (_, at)| mask | 1 << at);
         self.sessions.reindex(id, &before);
         self.apply_session_default(id);
@@ -330,6 +333,7 @@ pub(crate) struct CheckedSession {
     pub user: [u8; 6],
     password: PasswordHash,
     pub drop_copy: Option<DropCopySession>,
+    is_broker: bool,
     /// The firms and their count.
     permitted: ([FirmId; PERMITTED_FIRMS_MAX], u8),
     /// Group and mode.

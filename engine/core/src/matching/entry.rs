@@ -104,7 +104,11 @@ impl StateMachine {
         reason: RejectReason,
     ) {
         let request = request_of(body);
-        self.count_reject(session, reason, |machine| {
+        // No value of a feature admits an order without a valid firm.
+        let Some(firm) = self.named_firm(session, options.firm) else {
+            return;
+        };
+        self.count_reject((session, firm), reason, |machine| {
             let checked = machine.check_entry(session, body.symbol, &request, options);
             checked.is_ok_and(|(instrument, firm, admitted)| {
                 let subject = machine.rule_subject(firm, instrument, admitted.stop_side(), options);
@@ -172,10 +176,14 @@ impl StateMachine {
         if full { Err(cold(RejectReason::BookFull)) } else { Ok((instrument, firm, admitted)) }
     }
 
-    /// The firm that a request names: the session's own if the code is blank, or a permitted one.
+    /// The firm that a request names: the session's own if the code is blank, or a permitted one. A broker may
+    /// name any firm, and must name one.
     #[inline(always)]
     pub(crate) fn named_firm(&self, session: SessionId, code: [u8; 4]) -> Option<FirmId> {
         let session = self.sessions.get(session);
+        if session.is_broker {
+            return if code == BLANK_FIRM { None } else { self.firms.find(code) };
+        }
         if code == BLANK_FIRM {
             return Some(session.firm);
         }

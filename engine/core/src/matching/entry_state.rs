@@ -58,6 +58,9 @@ impl StateMachine {
             Err(RejectReason::Stale)
         } else if options.faulty {
             Err(RejectReason::InvalidOption)
+        } else if self.sessions.get(session).is_broker {
+            // `Session::disabled` has no bit for a customer, so the request would be confirmed without an effect.
+            Err(RejectReason::FirmNotAuthorized)
         } else {
             selected
         };

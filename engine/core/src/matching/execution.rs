@@ -600,7 +600,7 @@ impl StateMachine {
             instrument.statistics.traded(prices[0], prices[1], u64::from(traded), trades);
             self.traded_at(order.instrument, prices[0], prices[1]);
             if first != last && self.active.is_guarded {
-                self.count_order_event(Guarded::TradesThrough, order, Limit::Tick(first.max(last)));
+                self.count_order_event(Guarded::TradesThrough, order, detail.firm(), Limit::Tick(first.max(last)));
             }
         }
         let limited = executions_left == 0 && !left.is_zero() && self.would_take(order);

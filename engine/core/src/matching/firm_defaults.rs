@@ -5,6 +5,7 @@
 use crate::matching::outbox::Outbox;
 use crate::state::firm::FirmDefaults;
 use crate::state::machine::StateMachine;
+use crate::state::ouch::self_trade;
 use lockstep_record::command::ArchivedSetFirmDefaults;
 use lockstep_record::event::{EventSink, Refusal};
 use lockstep_record::{FirmId, Record, SessionId};
@@ -50,7 +51,12 @@ impl StateMachine {
     pub(crate) fn apply_session_default(&mut self, id: SessionId) {
         let default = self.firm_defaults().self_trade_mode;
         let session = self.sessions.get_mut(id);
-        session.default_self_trade_mode = if session.self_trade_mode == 0 { default } else { session.self_trade_mode };
+        session.default_self_trade_mode = match (session.self_trade_mode, default) {
+            // A customer gets the same protection from a broker as from an API key.
+            (0, 0) if session.is_broker => self_trade::DECREMENT,
+            (0, default) => default,
+            (own, _) => own,
+        };
         let usage = self.risk.session_mut(id);
         usage.open_orders_max = usage.limits.open_orders_max;
     }

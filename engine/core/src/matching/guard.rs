@@ -13,7 +13,7 @@ use crate::state::machine::StateMachine;
 use crate::state::registry::{DISPLAYS_MAX, Feature, ORDER_RULE, PRICE_MAX, QUANTITY_MAX, REGISTRY};
 use crate::state::session::owner_session;
 use lockstep_record::event::{EventSink, FeatureChange, Refusal, RejectReason};
-use lockstep_record::{Locate, SessionId};
+use lockstep_record::{FirmId, Locate, SessionId};
 
 impl Feature {
     /// Returns whether a change between these values can cause such events. If not, a guard on them never counts one.
@@ -32,7 +32,7 @@ impl StateMachine {
     /// it.
     pub(super) fn count_reject(
         &mut self,
-        session: SessionId,
+        whose: (SessionId, FirmId),
         reason: RejectReason,
         is_admitted: impl Fn(&mut Self) -> bool,
     ) {
@@ -46,12 +46,12 @@ impl StateMachine {
             machine.features = in_force;
             is_caused
         };
-        self.count_for_guards(Guarded::Rejects, reason as u16, session, is_caused);
+        self.count_for_guards(Guarded::Rejects, reason as u16, whose, is_caused);
     }
 
     /// Counts an event of an order whose quantity or `price` is above the previous limit.
     #[cold]
-    pub(super) fn count_order_event(&mut self, what: Guarded, order: &Aggressor, price: Limit) {
+    pub(super) fn count_order_event(&mut self, what: Guarded, order: &Aggressor, firm: FirmId, price: Limit) {
         let grid = self.instruments.get(order.instrument).grid();
         let price = match price {
             Limit::Tick(tick) => grid.price(tick).max(0).cast_unsigned(),
@@ -68,20 +68,22 @@ impl StateMachine {
             };
             is_above && machine.active.own(feature, machine.instruments.id(order.instrument)).is_none()
         };
-        self.count_for_guards(what, 0, owner_session(order.owner), is_caused);
+        self.count_for_guards(what, 0, (owner_session(order.owner), firm), is_caused);
     }
 
     /// `is_caused` gets a feature and its previous value. The event counts for the session's own firm, whichever firm
-    /// the order names: a session that may enter orders for several firms is still one participant.
+    /// the order names: a session that may enter orders for several firms is still one participant. Only a
+    /// broker's customers count separately, because they may be all the participants of the venue.
     fn count_for_guards(
         &mut self,
         what: Guarded,
         reason: u16,
-        session: SessionId,
+        (session, named): (SessionId, FirmId),
         is_caused: impl Fn(&mut Self, &Feature, u64) -> bool,
     ) {
         let now = self.position.timestamp;
-        let firm = self.sessions.get(session).firm;
+        let session = self.sessions.get(session);
+        let firm = if session.is_broker { named } else { session.firm };
         for (at, feature) in REGISTRY.iter().enumerate() {
             let active = self.active.get(feature).active.as_ref();
             let active = active.filter(|active| active.guards.apply_to(what, reason, now));

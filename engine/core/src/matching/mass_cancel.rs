@@ -4,6 +4,7 @@
 
 use crate::matching::options::Options;
 use crate::matching::outbox::Outbox;
+use crate::state::firm::BLANK_FIRM;
 use crate::state::machine::StateMachine;
 use crate::state::ouch::side;
 use crate::state::session::{owner, owner_ref};
@@ -47,7 +48,11 @@ impl StateMachine {
         if options.faulty {
             return Err(RejectReason::InvalidOption);
         }
-        let firm = self.named_firm(session, body.firm).ok_or(RejectReason::FirmNotAuthorized)?;
+        let firm = if body.firm == BLANK_FIRM && self.sessions.get(session).is_broker {
+            None
+        } else {
+            Some(self.named_firm(session, body.firm).ok_or(RejectReason::FirmNotAuthorized)?)
+        };
         let instrument = match self.instruments.find(body.symbol) {
             _ if body.symbol == [b' '; 8] => None,
             None => return Err(RejectReason::InvalidSymbol),
@@ -58,15 +63,14 @@ impl StateMachine {
         {
             return Err(RejectReason::InvalidSide);
         }
-        if !self.sessions.sweeps.has_capacity(session, &self.features) {
+        if !self.is_small_customer(session, firm) && !self.sessions.may_sweep(session, firm, &self.features) {
             return Err(RejectReason::TooManyMassCancels);
         }
         let group_id = options.has(PartTag::GROUP_ID).then_some(options.group_id);
-        Ok(OrderFilter { firm: Some(firm), instrument, side, group_id })
+        Ok(OrderFilter { firm, instrument, side, group_id })
     }
 
-    /// Cancels all selected orders in one step, oldest order reference first. Used for operators' commands and tripped
-    /// protections.
+    /// Cancels all selected orders in one step, oldest order reference first.
     pub(crate) fn cancel_all<S: EventSink>(
         &mut self,
         session: SessionId,
@@ -75,6 +79,19 @@ impl StateMachine {
         out: &mut Outbox<'_, S>,
     ) {
         let mut slot = self.sessions.get(session).first_order;
+        if slot == NONE || self.sessions.order_counts.upper_bound(session, filter) == 0 {
+            return;
+        }
+        if let Some(firm) = filter.firm
+            && self.sessions.get(session).is_broker
+        {
+            return self.visit_customer_orders(session, firm, |machine, slot| {
+                out.sink.progress();
+                if machine.matches_filter(slot, filter) {
+                    machine.cancel_live(slot, reason, out);
+                }
+            });
+        }
         while slot != NONE {
             out.sink.progress();
             let next = self.details[slot as usize].next;

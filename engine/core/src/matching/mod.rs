@@ -8,6 +8,7 @@ pub(crate) mod amendment;
 pub(crate) mod attribution;
 pub(crate) mod auction;
 mod band;
+mod broker;
 mod budget;
 pub(crate) mod calendar;
 pub(crate) mod call;

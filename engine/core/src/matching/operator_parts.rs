@@ -27,6 +27,7 @@ impl Feature {
             PartTag::INITIAL_REFERENCE_PRICE | PartTag::REFERENCE_NOTIONAL_MIN | PartTag::REFERENCE_DRIFT_MAX => {
                 Some(Self::get(CORRECTIONS_0_4))
             }
+            PartTag::BROKER => Some(Self::get(CORRECTIONS_0_4)),
             _ => None,
         }
     }

@@ -92,7 +92,9 @@ impl StateMachine {
         {
             self.reject(owner, number, reason, body.client_order_id, out);
             if self.active.is_guarded {
-                self.count_reject(session, reason, |machine| machine.would_rule_accept(subject, &request));
+                self.count_reject((session, subject.firm), reason, |machine| {
+                    machine.would_rule_accept(subject, &request)
+                });
             }
             return;
         }
@@ -215,7 +217,7 @@ impl StateMachine {
         match listing.state {
             TradingState::Closed => Err(RejectReason::DestinationClosed),
             // The session may have lost its permission, or have moved to another firm, since it entered the original.
-            _ if !who.firms().any(|own| own == firm) => Err(RejectReason::FirmNotAuthorized),
+            _ if !who.firms().any(|own| own == firm) && !who.is_broker => Err(RejectReason::FirmNotAuthorized),
             _ if !allowed => Err(self.why_disabled(session, firm)),
             TradingState::Halted => Err(RejectReason::Halted),
             _ => Ok(()),

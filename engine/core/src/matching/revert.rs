@@ -196,6 +196,7 @@ impl StateMachine {
     pub(crate) fn has_keys_of_0_4(&self) -> bool {
         let mut phases = self.instruments.defined().map(|id| self.instruments.phase(id));
         self.firm_defaults() != FirmDefaults::default()
+            || self.has_brokers()
             || phases.any(|phase| {
                 phase.band.parameters != ReferenceParameters::NONE
                     || phase.parameters.collar_action == collar_action::REPRICE

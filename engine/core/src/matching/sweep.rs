@@ -32,6 +32,9 @@ impl StateMachine {
         reason: CancelReason,
         out: &mut Outbox<'_, S>,
     ) {
+        if self.is_small_customer(session, filter.firm) {
+            return self.cancel_all(session, filter, reason, out);
+        }
         if self.cancel_few(session, filter, reason, out) {
             return;
         }
@@ -42,7 +45,7 @@ impl StateMachine {
             last_reference: self.last.reference,
             slot: self.sessions.get(session).first_order,
         };
-        let sliced = self.sessions.sweeps.has_capacity(session, &self.features);
+        let sliced = self.sessions.may_sweep(session, filter.firm, &self.features);
         let slice = if sliced { self.features.sweep_first } else { u32::MAX };
         if !self.run_sweep(&mut sweep, slice, 1, out) {
             self.sessions.sweeps.add(sweep);

@@ -75,7 +75,7 @@ impl StateMachine {
             }
             Remainder::Canceled(reason) => {
                 if self.active.is_guarded && reason == CancelReason::MarketCollar {
-                    self.count_order_event(Guarded::CollarCancels, order, order.admitted.limit);
+                    self.count_order_event(Guarded::CollarCancels, order, detail.firm(), order.admitted.limit);
                 }
                 self.cancel_remainder(order, outcome.left, reason, out);
             }
@@ -88,7 +88,7 @@ impl StateMachine {
                 out.book(order.instrument, || auction);
                 self.rest_remainder(order, outcome, CancelReason::MarketCollar, detail, out);
                 if self.active.is_guarded {
-                    self.count_order_event(Guarded::VolatilityAuctions, order, order.admitted.limit);
+                    self.count_order_event(Guarded::VolatilityAuctions, order, detail.firm(), order.admitted.limit);
                 }
                 self.call_volatility_auction(order.instrument, out);
             }

@@ -55,11 +55,11 @@ pub fn state_bytes(bounds: &Bounds, risk: &RiskBounds) -> u64 {
     // The position table has a power of two of entries, and is at most half full.
     let position_slots = (2 * u64::from(risk.positions_max)).next_power_of_two();
     let tables = [
-        (bounds.open_orders_max, 267),
+        (bounds.open_orders_max, 275),
         (bounds.price_levels_max, 540),
         (bounds.instruments_max, 1_720),
         (bounds.sessions_max, 2_224),
-        (bounds.firms_max, 805),
+        (bounds.firms_max, 817),
         (risk.trades_max, 80),
         (risk.protections_max, 96),
     ];

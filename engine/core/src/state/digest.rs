@@ -7,7 +7,7 @@
 
 use lockstep_record::event::{
     Accepted, Balance, ConnectionEnd, Control, Delivery, Event, ExecutedWithFee, OrderTerms, Payment, Replaced,
-    Settlement, Transferred, UserRef,
+    Settlement, Transferred, UserRef, WithheldBalances,
 };
 use lockstep_record::{Amount, ConnectionEpoch, Currency, Gateway, SessionId, TransferTerms};
 
@@ -327,7 +327,13 @@ fn rare_event(event: &Event<'_>) -> (u64, u64) {
         Event::DisableResponse(e) => (15, fold([user_ref(e.user_ref), u64::from(u32::from_le_bytes(e.firm))])),
         Event::EnableResponse(e) => (16, fold([user_ref(e.user_ref), u64::from(u32::from_le_bytes(e.firm))])),
         Event::AccountQueryResponse(a) => {
-            let mark = a.restatement.map_or(0, |mark| mark as u64) | u64::from(a.withholds_balances) << 8;
+            let withheld = match a.withheld_balances {
+                None => 0,
+                Some(WithheldBalances::Limited) => 1,
+                Some(WithheldBalances::UnknownFirm) => 2,
+            };
+            let customer = u64::from(a.customer.map_or(0, u32::from_le_bytes));
+            let mark = a.restatement.map_or(0, |mark| mark as u64) | withheld << 8 | customer << 16;
             let next = user_ref(a.next);
             match a.cancel_only_until {
                 None => (17, fold([next, mark])),

@@ -71,6 +71,7 @@ impl StateMachine {
         let details = orders_max as usize + 1;
         grow_in_steps(&mut self.details, details, FREE_DETAIL, progress);
         self.client_order_ids.grow(orders_max, progress);
+        self.sessions.broker_orders.grow(firms_max, orders_max, progress);
         if orders_max != slots_before {
             self.sessions.order_counts = self.order_counts(progress);
         }

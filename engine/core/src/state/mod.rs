@@ -6,6 +6,7 @@ pub(crate) mod active;
 pub(crate) mod band;
 pub(crate) mod book_kind;
 pub(crate) mod bounds;
+pub(crate) mod broker_orders;
 pub(crate) mod calendar;
 pub(crate) mod channel;
 pub(crate) mod client_order_ids;

@@ -5,9 +5,11 @@
 mod index;
 
 use crate::state::NEVER;
+use crate::state::broker_orders::BrokerOrders;
 use crate::state::channel::Channel;
 use crate::state::credential::PasswordHash;
 use crate::state::drop_copy::DropCopy;
+use crate::state::features::Features;
 use crate::state::firm::FirmDefaults;
 use crate::state::gateway::GatewayConnection;
 use crate::state::order::Detail;
@@ -58,13 +60,14 @@ pub(crate) struct Session {
     pub gateway: Gateway,
     /// Self-trade prevention mode in its definition: `N`, `O`, `B`, `D`; 0 = none.
     pub self_trade_mode: u8,
-    /// The mode of orders which choose none: its own, or else the venue's. It is derived.
+    /// The mode of orders which choose none: its own, the venue's, or `D` for a broker. It is derived.
     pub default_self_trade_mode: u8,
     pub permitted_count: u8,
     pub defined: bool,
     /// True if a connection of the current epoch exists.
     pub connected: bool,
-    pub cancel_on_disconnect: bool,
+    /// True if it trades for any firm, and must name one in each order (`matching/broker.rs`).
+    pub is_broker: bool,
     /// True if the definition permits it to enter and replace orders.
     pub order_entry: bool,
     /// The order entry state that the operator has set.
@@ -98,6 +101,7 @@ pub(crate) struct Session {
     /// See [`Credential::sequence`](crate::Credential::sequence).
     pub credential_sequence: Sequence,
     pub password: PasswordHash,
+    pub cancel_on_disconnect: bool,
     /// One bit for each channel: [`Channel::wrapped`].
     pub wrapped: [u64; CHANNELS / 64],
     /// The earliest time at which its open orders may be restated again.
@@ -126,6 +130,7 @@ pub(crate) const UNDEFINED: Session = Session {
     permitted_count: 0,
     defined: false,
     connected: false,
+    is_broker: false,
     cancel_on_disconnect: false,
     order_entry: false,
     entry: EntryState::Enabled,
@@ -200,6 +205,7 @@ pub(crate) struct Sessions {
     pub sweeps: Sweeps,
     /// Counts the orders in the sessions' lists.
     pub order_counts: OrderCounts,
+    pub broker_orders: BrokerOrders,
     /// Number of sessions with a protocol level above 0.
     with_level: u32,
     /// The highest `credential_sequence` of all sessions.
@@ -236,6 +242,7 @@ impl Sessions {
             wants_terms: Vec::new(),
             sweeps: Sweeps::new(),
             order_counts: OrderCounts::new(),
+            broker_orders: BrokerOrders::default(),
             with_level: 0,
             firm_defaults: FirmDefaults::default(),
             credential_sequence: Sequence(0),
@@ -451,14 +458,18 @@ impl Sessions {
         detail.prev = last;
         detail.next = NONE;
         self.order_counts.enter(id, instrument, detail);
-        if !self.sweeps.restatements.is_empty() {
-            self.resume_restatement(id, slot);
+        if session.is_broker || !self.sweeps.restatements.is_empty() {
+            self.link_slow(id, detail.firm(), slot);
         }
     }
 
-    /// A restatement that has reached the end of the session's list, but has not ended yet, continues with `slot`.
     #[cold]
-    fn resume_restatement(&mut self, id: SessionId, slot: u32) {
+    #[inline(never)]
+    fn link_slow(&mut self, id: SessionId, firm: FirmId, slot: u32) {
+        if self.get(id).is_broker {
+            self.broker_orders.push(firm, slot);
+        }
+        // A restatement that has reached the end of the session's list, but has not ended yet, continues with `slot`.
         for restatement in &mut self.sweeps.restatements {
             if restatement.slot == NONE && owner_session(restatement.owner) == id {
                 restatement.slot = slot;
@@ -473,9 +484,12 @@ impl Sessions {
         let one = owner_session(aggressor.0);
         let other = owner_session(resting.0);
         let session = self.get(one);
+        let is_same_firm = aggressor.1.firm() == resting.1.firm();
+        if session.is_broker || self.get(other).is_broker {
+            return is_same_firm;
+        }
         if self.firm_defaults.self_trade_mode != 0 {
-            let is_same_firm = aggressor.1.firm() == resting.1.firm();
-            // The venue's mode must not keep the customers of one broker's session from trading with each other.
+            // The venue's mode must not keep the permitted firms of one session from trading with each other.
             if is_same_firm || (session.self_trade_mode == 0 && aggressor.1.options.self_trade() == 0) {
                 return is_same_firm;
             }
@@ -490,15 +504,33 @@ impl Sessions {
         let detail = &details[slot as usize];
         self.order_counts.leave(id, instrument, detail);
         let Detail { next, prev, .. } = *detail;
-        if self.sweeps.any() {
-            self.sweeps.skip(slot, next);
-        }
         let session = &mut self.table[id.0 as usize];
         session.open_orders -= 1;
         session.first_order = select_unpredictable(prev == NONE, next, session.first_order);
         session.last_order = select_unpredictable(next == NONE, prev, session.last_order);
         neighbour(details, prev).next = next;
         neighbour(details, next).prev = prev;
+        if session.is_broker || self.sweeps.any() {
+            self.unlink_slow(id, &details[slot as usize], slot);
+        }
+    }
+
+    #[cold]
+    #[inline(never)]
+    fn unlink_slow(&mut self, id: SessionId, detail: &Detail, slot: u32) {
+        if self.get(id).is_broker {
+            self.broker_orders.remove(detail.firm(), slot);
+        }
+        self.sweeps.skip(slot, detail.next);
+    }
+
+    /// Returns whether a session may begin another sweep, of one firm or of all. For a broker, the session's limit
+    /// applies to each customer.
+    pub fn may_sweep(&self, id: SessionId, firm: Option<FirmId>, features: &Features) -> bool {
+        let is_broker = self.find(id).is_some_and(|session| session.is_broker);
+        let of_sessions = self.sweeps.queue.iter().filter(|sweep| !sweep.is_venue_wide());
+        let own = of_sessions.clone().filter(|sweep| sweep.session == id && (!is_broker || sweep.filter.firm == firm));
+        of_sessions.count() < features.sweeps_max as usize && own.count() < features.sweeps_of_session_max as usize
     }
 }
 

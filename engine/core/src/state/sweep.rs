@@ -60,6 +60,8 @@ pub(crate) const RESTATEMENTS_MAX: usize = 16;
 pub(crate) struct Restatement {
     /// The session and channel of the query.
     pub owner: u32,
+    /// Set if a broker session asked for the orders of one firm.
+    pub customer: Option<FirmId>,
     /// The next order to restate, or `NONE`.
     pub slot: u32,
 }
@@ -68,7 +70,7 @@ pub(crate) struct Restatement {
 #[derive(Debug)]
 pub(crate) struct Sweeps {
     pub queue: Vec<Sweep>,
-    /// At most one per session. They take turns, and advance only while no cancel is waiting.
+    /// At most one per session and customer. They take turns, and advance only while no cancel is waiting.
     pub restatements: VecDeque<Restatement>,
     /// Scratch space for `cancel_few`: order references and slots of the selected orders.
     pub few: Vec<(u64, u32)>,
@@ -94,13 +96,6 @@ impl Sweeps {
 
     pub fn iter(&self) -> impl ExactSizeIterator<Item = &Sweep> {
         self.queue.iter()
-    }
-
-    /// Returns whether a session may begin another sweep.
-    pub fn has_capacity(&self, session: SessionId, features: &Features) -> bool {
-        let of_sessions = self.queue.iter().filter(|sweep| !sweep.is_venue_wide());
-        let own = of_sessions.clone().filter(|sweep| sweep.session == session);
-        of_sessions.count() < features.sweeps_max as usize && own.count() < features.sweeps_of_session_max as usize
     }
 
     pub fn add(&mut self, sweep: Sweep) {

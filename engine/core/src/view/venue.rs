@@ -54,6 +54,8 @@ pub struct SessionView {
     /// The order entry state that the operator has set for the session.
     pub entry: EntryState,
     pub cancel_on_disconnect: bool,
+    /// True if it trades for any firm.
+    pub is_broker: bool,
     /// Sessions of one group do not trade with each other; 0 = the session is a group of its own.
     pub self_trade_group: u32,
     /// Self-trade prevention mode: `N`, `O`, `B`, `D`; 0 = none.
@@ -272,6 +274,7 @@ impl StateMachine {
             order_entry: session.order_entry,
             entry: session.entry,
             cancel_on_disconnect: session.cancel_on_disconnect,
+            is_broker: session.is_broker,
             self_trade_group: session.self_trade_group,
             self_trade_mode: session.self_trade_mode,
             protocol_level: session.level,

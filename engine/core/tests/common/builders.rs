@@ -21,6 +21,11 @@ pub fn define_session(session: u32, firm: u32, user: &[u8; 6]) -> Command {
     operator(DefineSession { session, firm, user: *user, cancel_on_disconnect: 0, order_entry: 1, _reserved: [0; 8] })
 }
 
+/// Defines a session of the small venue as a broker of firm 1.
+pub fn define_broker(session: u32) -> Command {
+    define_session(session, 1, &USERS[session as usize - 1]).option(PartTag::BROKER, [1])
+}
+
 pub fn define_instrument(instrument: u32, symbol: &[u8; 8], tick_size: u32, lot_size: u32) -> Command {
     operator(DefineInstrument { symbol: *symbol, instrument, tick_size, lot_size, _reserved: [0; 12] })
 }

@@ -9,6 +9,7 @@ mod driver;
 mod events;
 pub mod flow;
 mod flow_band;
+mod flow_brokers;
 mod flow_contracts;
 mod flow_drop_copy;
 mod flow_gateway;

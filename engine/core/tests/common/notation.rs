@@ -154,6 +154,7 @@ impl fmt::Display for Message {
             }
             Message::AccountQueryResponse(r) => {
                 write!(f, "next {}", user_ref(r.next))?;
+                r.customer.map_or(Ok(()), |code| write!(f, " for {}", text(&code)))?;
                 r.restatement.map_or(Ok(()), |mark| write!(f, " {mark:?}"))
             }
             Message::OpenOrder(executed, terms) => write!(f, "open {terms} executed {executed}"),

@@ -55,6 +55,7 @@ pub const OPTIONS: &[(&str, PartTag, Form)] = &[
     ("id", PartTag::LONG_CLIENT_ORDER_ID, Text),
     // Options of definitions.
     ("permitted", PartTag::PERMITTED_FIRM, Unsigned(4)),
+    ("broker", PartTag::BROKER, Unsigned(1)),
     ("stp-group", PartTag::SELF_TRADE_GROUP, Unsigned(4)),
     ("stp-mode", PartTag::SELF_TRADE_MODE, Letters(1)),
     ("drop-copy", PartTag::DROP_COPY, Letters(1)),

@@ -335,8 +335,20 @@ pub struct AccountQueryResponse {
     /// Set if the query asked for it: the end of the cancel-only window in ns since the Unix epoch, or 0 if there is
     /// none.
     pub cancel_only_until: Option<u64>,
-    /// True if the query asked for the balances, and a limit withheld them. The client may ask again later.
-    pub withholds_balances: bool,
+    /// Set if the query asked for the balances, and did not get them.
+    pub withheld_balances: Option<WithheldBalances>,
+    /// The code of the firm that a broker session's query named, if that firm is defined.
+    pub customer: Option<[u8; 4]>,
+}
+
+/// The option Balances of an Account Query Response. The value is the letter on the wire.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[repr(u8)]
+pub enum WithheldBalances {
+    /// A limit applies. The client may ask again later.
+    Limited = b'L',
+    /// A broker session named no defined firm.
+    UnknownFirm = b'F',
 }
 
 /// The option OpenOrders of an Account Query Response. The value is the letter on the wire.
@@ -349,6 +361,8 @@ pub enum RestatementMark {
     End = b'E',
     /// Nothing is restated, because of a limit. The client may ask again later.
     Limited = b'L',
+    /// Nothing is restated, because a broker session named a firm that is not defined.
+    UnknownFirm = b'F',
 }
 
 /// The units and limits in which a session trades an instrument. Sent at the client's request.
@@ -377,7 +391,7 @@ pub struct TradingTerms {
 pub struct SessionTerms {
     /// Unlike the user, it stays the same for the life of the stream.
     pub session: SessionId,
-    /// The code of the session's firm, padded right with spaces.
+    /// The code of the session's firm, padded right with spaces. Blank for a broker session.
     pub firm: [u8; 4],
     /// The cluster's number in a venue of several.
     pub partition: u8,

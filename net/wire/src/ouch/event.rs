@@ -250,7 +250,11 @@ fn encode_rare(timestamp: u64, event: &Event<'_>, out: &mut [u8]) -> usize {
             let next_user_ref_num = response.next.number;
             let message = outbound::AccountQueryResponse { timestamp, next_user_ref_num };
             let length = message.write_fields(out);
-            if response.restatement.is_none() && response.cancel_only_until.is_none() && !response.withholds_balances {
+            if response.restatement.is_none()
+                && response.cancel_only_until.is_none()
+                && response.withheld_balances.is_none()
+                && response.customer.is_none()
+            {
                 let block = outbound::AccountQueryResponse::BLOCK;
                 return finish(length, block, response.next, out);
             }
@@ -261,8 +265,11 @@ fn encode_rare(timestamp: u64, event: &Event<'_>, out: &mut [u8]) -> usize {
             if let Some(until) = response.cancel_only_until {
                 options.push(OptionTag::CANCEL_ONLY_UNTIL, until);
             }
-            if response.withholds_balances {
-                options.push(OptionTag::BALANCES, b'L');
+            if let Some(why) = response.withheld_balances {
+                options.push(OptionTag::BALANCES, why as u8);
+            }
+            if let Some(code) = response.customer {
+                options.push(OptionTag::FIRM, code);
             }
             options.push_user_ref_idx(response.next);
             options.finish()

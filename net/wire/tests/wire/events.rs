@@ -247,7 +247,8 @@ fn mass_cancel_entry_and_query_responses() {
             next,
             restatement: None,
             cancel_only_until: None,
-            withholds_balances: false,
+            withheld_balances: None,
+            customer: None,
         }))
     });
 }
@@ -258,10 +259,30 @@ fn the_end_of_the_window_is_between_the_mark_and_the_channel() {
         next: UserRef { number: 7, index: 3 },
         restatement: Some(RestatementMark::Begin),
         cancel_only_until: Some(0x0102),
-        withholds_balances: true,
+        withheld_balances: Some(WithheldBalances::Limited),
+        customer: None,
     }));
     let options = b"\0\x13\x02\xD0B\x09\xD3\0\0\0\0\0\0\x01\x02\x02\xD4L\x02\x1C\x03";
     assert_eq!(response[13..], *options);
+}
+
+#[test]
+fn the_response_to_a_broker_states_the_customer_or_that_it_is_unknown() {
+    let known = AccountQueryResponse {
+        next: UserRef { number: 7, index: 0 },
+        restatement: None,
+        cancel_only_until: None,
+        withheld_balances: None,
+        customer: Some(*b"ACME"),
+    };
+    assert_eq!(encoded(&Event::AccountQueryResponse(&known))[13..], *b"\0\x06\x05\x02ACME");
+    let unknown = AccountQueryResponse {
+        restatement: Some(RestatementMark::UnknownFirm),
+        withheld_balances: Some(WithheldBalances::UnknownFirm),
+        customer: None,
+        ..known
+    };
+    assert_eq!(encoded(&Event::AccountQueryResponse(&unknown))[13..], *b"\0\x06\x02\xD0F\x02\xD4F");
 }
 
 #[test]
@@ -272,7 +293,8 @@ fn open_orders_and_their_marks() {
         next,
         restatement,
         cancel_only_until: None,
-        withholds_balances: false,
+        withheld_balances: None,
+        customer: None,
     }));
     assert_eq!(response[9..], *b"\0\0\0\x07\0\x03\x02\xD0E");
     let terms = OrderTerms {

@@ -154,6 +154,7 @@ impl IssueKey {
             // Orders must outlast a crash or an upgrade of the API.
             cancel_on_disconnect: Some(false),
             order_entry: Some(!self.read_only),
+            broker: None,
             self_trade_group: existing
                 .is_none_or(|it| it.self_trade_group == 0)
                 .then_some(SELF_TRADE_GROUP_BASE + firm),

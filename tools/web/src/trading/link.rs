@@ -165,6 +165,10 @@ impl Link<'_> {
         let Some(terms) = response.session_terms else {
             return refused(errors::not_sent("the trading API needs the venue's feature corrections_0_3"));
         };
+        // A key of release 0.3.0 has no mark, so the venue cannot refuse to make it a broker.
+        if terms.firm.trim_ascii().is_empty() {
+            return refused(errors::not_sent("a broker session cannot be an API key"));
+        }
         let Self { account, venue, metrics } = *self;
         let user = *route.client.login.user.padded();
         let owner = Owner { session_id: terms.session_id, user };

@@ -294,6 +294,9 @@ pub struct SessionView {
     /// The order entry state: `enabled`, `disabled` or `killed`.
     pub entry: String,
     pub cancel_on_disconnect: bool,
+    /// Whether it trades for any firm.
+    #[serde(default)]
+    pub broker: bool,
     /// 0 = a group of its own.
     pub self_trade_group: u32,
     /// As in the configuration: `none`, `newest`, `oldest`, `both` or `decrement`.

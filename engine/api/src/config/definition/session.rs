@@ -1,5 +1,6 @@
 //! A session's fields, and its definition as the state stores it.
 
+use super::features::Requirement;
 use super::record::record;
 use crate::config::api_key::KeyMark;
 use crate::config::error::DefinitionError;
@@ -22,6 +23,11 @@ pub struct SessionFields {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     pub order_entry: Option<bool>,
+    /// Let the session trade for any firm, which each of its orders must name. Its password can then trade everyone's
+    /// money. It changes only while the session has no open orders, and requires the feature `corrections_0_4`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[arg(long, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
+    pub broker: Option<bool>,
     /// Self-trade prevention applies among the sessions of one group. With 0, the session is its own group.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long, value_name = "ID")]
@@ -107,6 +113,7 @@ pub struct SessionDefinition {
     pub permitted_firms: PermittedFirms,
     pub cancel_on_disconnect: bool,
     pub order_entry: bool,
+    pub is_broker: bool,
     pub self_trade_group: u32,
     /// The letter of a [`SelfTradeMode`].
     pub self_trade_mode: u8,
@@ -125,6 +132,7 @@ impl SessionDefinition {
             permitted_firms: [0; PERMITTED_FIRMS_MAX],
             cancel_on_disconnect: false,
             order_entry: true,
+            is_broker: false,
             self_trade_group: 0,
             self_trade_mode: 0,
             drop_copy: None,
@@ -143,6 +151,7 @@ impl SessionDefinition {
             permitted_firms: permitted_firms(firms.iter().map(|firm| firm.0))?,
             cancel_on_disconnect: session.cancel_on_disconnect,
             order_entry: session.order_entry,
+            is_broker: session.is_broker,
             self_trade_group: session.self_trade_group,
             self_trade_mode: session.self_trade_mode,
             drop_copy: session.drop_copy,
@@ -159,17 +168,40 @@ impl SessionDefinition {
         Err(DefinitionError::FirmChanged { id })
     }
 
+    /// Checks that the session may be a broker, if it is one. A revoked key passes, because `revoke-key` must work on
+    /// every session.
+    pub fn check_broker(&self) -> Result<(), DefinitionError> {
+        if self.is_broker && self.drop_copy.is_some() {
+            return Err(DefinitionError::BrokerWithDropCopy);
+        }
+        if self.is_broker && KeyMark::of(&self.password).is_some_and(|key| !key.is_revoked) {
+            return Err(DefinitionError::BrokerWithApiKey);
+        }
+        Ok(())
+    }
+
     /// Whether the session is a key of the trading API, even a revoked one.
     pub fn is_api_key(&self) -> bool {
         KeyMark::of(&self.password).is_some()
     }
 
+    /// The features without which the state machine refuses this definition.
+    pub fn required_features(&self) -> Vec<Requirement> {
+        let mut required = Vec::new();
+        if self.is_broker {
+            required.extend(Requirement::corrections_0_4("broker"));
+        }
+        required
+    }
+
     /// Overrides the fields that are set.
     pub fn with(self, fields: &SessionFields) -> Self {
-        let SessionFields { cancel_on_disconnect, order_entry, self_trade_group, self_trade_mode, drop_copy } = *fields;
+        let SessionFields { cancel_on_disconnect, order_entry, broker, self_trade_group, self_trade_mode, drop_copy } =
+            *fields;
         Self {
             cancel_on_disconnect: cancel_on_disconnect.unwrap_or(self.cancel_on_disconnect),
             order_entry: order_entry.unwrap_or(self.order_entry),
+            is_broker: broker.unwrap_or(self.is_broker),
             self_trade_group: self_trade_group.unwrap_or(self.self_trade_group),
             self_trade_mode: self_trade_mode.map_or(self.self_trade_mode, |mode| mode as u8),
             drop_copy: drop_copy.map(Into::into).or(self.drop_copy),
@@ -182,6 +214,7 @@ impl SessionDefinition {
         SessionFields {
             cancel_on_disconnect: Some(self.cancel_on_disconnect),
             order_entry: Some(self.order_entry),
+            broker: Some(self.is_broker),
             self_trade_group: Some(self.self_trade_group),
             self_trade_mode: Some(SelfTradeMode::from_letter(self.self_trade_mode)),
             drop_copy: self.drop_copy.map(Into::into),
@@ -213,6 +246,9 @@ impl SessionDefinition {
             parts.push((PartTag::SELF_TRADE_MODE, vec![self.self_trade_mode]));
         }
         parts.extend(self.drop_copy.map(|scope| (PartTag::DROP_COPY, vec![scope as u8])));
+        if self.is_broker {
+            parts.push((PartTag::BROKER, vec![1]));
+        }
         if self.password.is_set() {
             parts.push((PartTag::PASSWORD_HASH, self.password.expose().to_vec()));
         }

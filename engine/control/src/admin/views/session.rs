@@ -60,6 +60,7 @@ fn session_view(entry: &SessionEntry) -> SessionView {
         order_entry: session.order_entry,
         entry: lower(session.entry),
         cancel_on_disconnect: session.cancel_on_disconnect,
+        broker: session.is_broker,
         self_trade_group: session.self_trade_group,
         self_trade_mode: lower(SelfTradeMode::from_letter(session.self_trade_mode)),
         protocol_level: session.protocol_level,

@@ -195,6 +195,7 @@ fn every_field_changes_the_hash() {
         |m| session(m).permitted[0].0 += 1,
         |m| session(m).permitted_count -= 1,
         |m| session(m).disabled += 1,
+        |m| session(m).is_broker ^= true,
         |m| session(m).self_trade_group += 1,
         |m| session(m).self_trade_mode += 1,
         |m| m.sessions.consume(1 << 8, 5),

@@ -1,6 +1,7 @@
 //! The invariant check of the whole state, which tests and the simulator run after every step.
 
 mod band;
+mod brokers;
 mod directory;
 mod expiry;
 mod funds;
@@ -38,6 +39,7 @@ impl StateMachine {
     /// must not run on the hot path.
     pub fn check_invariants(&self) -> Result<(), InvariantError> {
         self.check_counts(self.check_books()?, self.check_sessions()?)?;
+        self.check_broker_orders().map_err(state)?;
         if !self.firms.is_indexed() || !self.sessions.is_indexed() {
             return Err(state("the index of firms or sessions does not match their table"));
         }

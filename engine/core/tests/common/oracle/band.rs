@@ -121,7 +121,9 @@ impl Oracle {
     /// Whether the feature cannot be reverted.
     pub(super) fn needs_bands(&self) -> bool {
         let has_keys = |it: &Instrument| it.keys != Keys::default() || it.parameters.reprices;
-        self.firm_defaults != (0, 0) || self.instruments.values().any(has_keys)
+        self.firm_defaults != (0, 0)
+            || self.sessions.values().any(|it| it.is_broker)
+            || self.instruments.values().any(has_keys)
     }
 
     /// After a definition, or a change of the feature. `centre` is the instrument's earlier `market_centre`.

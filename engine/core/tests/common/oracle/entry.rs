@@ -346,7 +346,7 @@ impl Oracle {
         let blocked = match state {
             _ if restriction.is_some() => restriction,
             b'C' => Some(RejectReason::DestinationClosed),
-            _ if who.firm != original.firm && !who.permitted.contains(&original.firm) => {
+            _ if !who.is_broker && who.firm != original.firm && !who.permitted.contains(&original.firm) => {
                 Some(RejectReason::FirmNotAuthorized)
             }
             _ if !who.order_entry => Some(RejectReason::NoOrderEntry),

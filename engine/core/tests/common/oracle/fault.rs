@@ -248,6 +248,22 @@ pub enum Fault {
     SpentBudgetIgnored,
     /// Self-trade prevention cancels only what a market buy could pay for at the current price.
     SelfTradeEndsOnlySlice,
+    /// A broker's request without a defined firm is for the session's own.
+    BrokerFallsBackToItsFirm,
+    /// Two customers of one broker session do not trade with each other.
+    BrokerIsOneParty,
+    /// A broker's customer trades with itself unless a mode is set.
+    BrokerHasNoMode,
+    /// A firm's own session trades with the order that a broker entered for it.
+    KeyTradesWithItsBrokerOrder,
+    /// A Mass Cancel reaches the firm's orders in every broker session.
+    BrokerCancelsOtherSessions,
+    /// A query for one customer restates all orders of the session.
+    AllCustomersListed,
+    /// One customer's restatement delays that of another.
+    CustomersShareQueryBudget,
+    /// A guard counts a broker's customers as one firm.
+    GuardCountsBrokerOnce,
 }
 
 pub const FAULTS: [Fault; 88] = [
@@ -358,6 +374,18 @@ pub const SIGNED_FAULTS: [(Fault, Mix); 3] = [
     (Fault::ZeroIsNoPrice, Mix::Stops),
     (Fault::MidpointTowardsZero, Mix::Pegs),
     (Fault::CollarTicksOffByOne, Mix::Auctions),
+];
+
+/// Faults that need broker sessions.
+pub const BROKER_FAULTS: [Fault; 8] = [
+    Fault::BrokerFallsBackToItsFirm,
+    Fault::BrokerIsOneParty,
+    Fault::BrokerHasNoMode,
+    Fault::KeyTradesWithItsBrokerOrder,
+    Fault::BrokerCancelsOtherSessions,
+    Fault::AllCustomersListed,
+    Fault::CustomersShareQueryBudget,
+    Fault::GuardCountsBrokerOnce,
 ];
 
 /// Faults that need funded instruments.

@@ -505,10 +505,10 @@ impl Oracle {
         for (number, previous) in self.guarded() {
             let in_force = self.features.values.clone();
             self.features.values.insert(number, previous);
-            let is_caused = self.may_enter(session, terms, options).is_ok();
+            let admitted = self.may_enter(session, terms, options);
             self.features.values = in_force;
-            if is_caused {
-                self.count_for_guards(number, b'R', reason as u16, session);
+            if let Ok(firm) = admitted {
+                self.count_for_guards(number, b'R', reason as u16, session, firm);
             }
         }
     }
@@ -526,13 +526,14 @@ impl Oracle {
             let has_override = self.features.own.contains_key(&(number, order.terms.instrument));
             let limit = self.instruments[&order.terms.instrument].feature(name, previous);
             if amount > limit && self.feature(name) > previous && !has_override {
-                self.count_for_guards(number, b'T', 0, order.session);
+                self.count_for_guards(number, b'T', 0, order.session, order.firm);
             }
         }
     }
 
-    fn count_for_guards(&mut self, number: u32, kind: u8, reason: u16, session: u32) {
-        let firm = self.sessions[&session].firm;
+    fn count_for_guards(&mut self, number: u32, kind: u8, reason: u16, session: u32, named: u32) {
+        let is_customer = self.is_broker(session) && self.fault != Fault::GuardCountsBrokerOnce;
+        let firm = if is_customer { named } else { self.sessions[&session].firm };
         for guard in self.features.guards.get_mut(&number).unwrap() {
             let is_expired = self.now >= guard.since + guard.lifetime;
             if guard.kind != kind || ![0, reason].contains(&guard.reason) || is_expired {

@@ -352,7 +352,7 @@ impl Oracle {
 
     pub(super) fn report_balances(&mut self, session: u32, options: &Read) {
         let named = self.firm_named(session, options.values.get(&2).map_or(&b"    "[..], |code| code));
-        if self.feature("corrections_0_3") == 1 {
+        if self.feature("corrections_0_3") == 1 && !self.is_broker(session) {
             let charged = self.balances().into_iter().filter(|balance| Some(balance.0) == named).skip(2).count();
             let paid_at = self.balances_paid_at.entry(session).or_default();
             *paid_at = self.now.max(*paid_at) + 1_000_000 * charged as u64;

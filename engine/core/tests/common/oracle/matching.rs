@@ -332,10 +332,17 @@ impl Oracle {
     }
 
     pub(super) fn self_trade_mode(&self, order: &Order) -> u8 {
-        Some(self.chosen_self_trade_mode(order)).filter(|mode| *mode != 0).unwrap_or(self.firm_defaults.1)
+        let of_broker = if self.is_broker(order.session) && self.fault != Fault::BrokerHasNoMode { b'D' } else { 0 };
+        let modes = [self.chosen_self_trade_mode(order), self.firm_defaults.1];
+        modes.into_iter().find(|mode| *mode != 0).unwrap_or(of_broker)
     }
 
     pub(super) fn same_party(&self, aggressor: &Order, resting: &Order) -> bool {
+        let rests_at_broker = self.is_broker(resting.session) && self.fault != Fault::KeyTradesWithItsBrokerOrder;
+        if self.is_broker(aggressor.session) || rests_at_broker {
+            return aggressor.firm == resting.firm
+                || self.fault == Fault::BrokerIsOneParty && aggressor.session == resting.session;
+        }
         let group = |order: &Order| self.sessions[&order.session].self_trade_group;
         let is_same_group =
             aggressor.session == resting.session || (group(aggressor) != 0 && group(aggressor) == group(resting));

@@ -46,6 +46,7 @@ struct Session {
     firm: u32,
     user: [u8; 6],
     permitted: Vec<u32>,
+    is_broker: bool,
     order_entry: bool,
     cancel_on_disconnect: bool,
     connected: bool,

@@ -18,6 +18,7 @@ impl Oracle {
                 || ((421..=423).contains(&tag) && self.has_feature("corrections_0_3"))
                 || (430..=432).contains(&tag) && self.feature("instrument_limits") == 1
                 || (470..=472).contains(&tag) && self.has_bands()
+                || tag == 490 && self.has_bands()
                 || [280, 290, 291, 292, 293, 294, 300, 310, 350, 366].contains(&tag)
         };
         let unknown = |part: &&(u16, Policy, Vec<u8>)| !known(part.0) && part.1 == Policy::Reject;
@@ -132,7 +133,16 @@ impl Oracle {
         if !self.may_get_drop_copy(body, user, drop_copy) {
             return;
         }
+        let is_broker = match part(490) {
+            None => false,
+            Some([1]) if drop_copy.is_none() => true,
+            Some(_) => return,
+        };
+        if self.oldest_of(body.session).is_some() && self.is_broker(body.session) != is_broker {
+            return;
+        }
         let fresh = Session {
+            is_broker,
             drop_copy,
             firm: 0,
             user,
@@ -153,7 +163,7 @@ impl Oracle {
             through: None,
         };
         let before = self.sessions.get(&body.session);
-        if before.is_some_and(|before| (before.user, before.firm) != (user, body.firm)) {
+        if before.is_some_and(|before| (before.user, before.firm, before.is_broker) != (user, body.firm, is_broker)) {
             self.force_disconnect(body.session);
         }
         let is_new = !self.sessions.contains_key(&body.session);
@@ -167,7 +177,8 @@ impl Oracle {
             session.level = 0;
         }
         session.user = user;
-        session.disabled.retain(|firm| *firm == body.firm || permitted.contains(firm));
+        session.disabled.retain(|firm| !is_broker && (*firm == body.firm || permitted.contains(firm)));
+        session.is_broker = is_broker;
         session.permitted = permitted;
         session.order_entry = body.order_entry == 1;
         session.self_trade_group = group;

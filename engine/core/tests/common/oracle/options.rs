@@ -8,6 +8,8 @@ pub struct Read {
     pub faulty: bool,
     pub asks_for_open_orders: bool,
     pub asks_for_balances: bool,
+    /// Even a malformed option counts.
+    pub names_firm: bool,
     pub is_marked_stale: bool,
 }
 
@@ -28,6 +30,7 @@ pub fn read(parts: &[(u16, Policy, Vec<u8>)], attribution: bool, amounts: bool) 
     let mut options = Read {
         values: BTreeMap::new(),
         faulty: false,
+        names_firm: parts.iter().any(|part| part.0 == 2),
         is_marked_stale: parts.iter().any(|part| part.0 == 401),
         asks_for_balances: parts.iter().any(|part| part.0 == 212 && part.2 == b"Y"),
         asks_for_open_orders: parts.iter().any(|part| part.0 == 208 && part.2 == b"Y"),

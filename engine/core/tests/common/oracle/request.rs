@@ -50,9 +50,15 @@ impl Oracle {
         let side = options.values.get(&27).map(|value| value[0]);
         let group = options.values.get(&24).map(|_| options.integer(24));
         let firm = self.firm_named(session, &body.firm);
+        let is_of_all = self.is_broker(session) && body.firm == *b"    ";
+        let is_own = |order: &Order| {
+            order.session == session || self.fault == Fault::BrokerCancelsOtherSessions && self.is_broker(order.session)
+        };
+        let own = self.orders.iter().filter(|order| is_own(order) && (is_of_all || Some(order.firm) == firm));
+        let own: Vec<Order> = own.cloned().collect();
         let reason = if options.faulty {
             Some(RejectReason::InvalidOption)
-        } else if firm.is_none() {
+        } else if firm.is_none() && !is_of_all {
             Some(RejectReason::FirmNotAuthorized)
         } else if !blank && instrument.is_none() {
             Some(RejectReason::InvalidSymbol)
@@ -72,10 +78,8 @@ impl Oracle {
             let option = order.terms.options.iter().find(|(tag, _)| *tag == 24);
             option.map_or(0, |(_, value)| u64::from(u16::from_le_bytes([value[0], value[1]])))
         };
-        let mut selected: Vec<u64> = self
-            .orders
+        let mut selected: Vec<u64> = own
             .iter()
-            .filter(|order| order.session == session && Some(order.firm) == firm)
             .filter(|order| blank || Some(order.terms.instrument) == instrument)
             .filter(|order| side.is_none_or(|side| side == order.terms.side) || self.fault == Fault::SideNotCompared)
             .filter(|order| group.is_none_or(|group| group == group_of(order)) || self.fault == Fault::GroupNotCompared)
@@ -100,7 +104,7 @@ impl Oracle {
             return self.reject(session, user_ref, RejectReason::Stale, [b' '; 14]);
         }
         let firm = self.firm_named(session, &code);
-        let Some(firm) = firm.filter(|_| !options.faulty) else {
+        let Some(firm) = firm.filter(|_| !options.faulty && !self.is_broker(session)) else {
             let other = options.faulty;
             let reason = if other { RejectReason::InvalidOption } else { RejectReason::FirmNotAuthorized };
             return self.reject(session, user_ref, reason, [b' '; 14]);
@@ -117,9 +121,17 @@ impl Oracle {
         }
     }
 
+    pub fn is_broker(&self, session: u32) -> bool {
+        self.sessions.get(&session).is_some_and(|it| it.is_broker)
+    }
+
     /// Returns the session's own firm if the code is blank, or a firm for which the session may enter orders.
     pub(super) fn firm_named(&self, session: u32, code: &[u8]) -> Option<u32> {
         let who = &self.sessions[&session];
+        if who.is_broker {
+            let named = self.firms.iter().find(|(_, known)| known[..] == *code).map(|(id, _)| *id);
+            return named.or((self.fault == Fault::BrokerFallsBackToItsFirm).then_some(who.firm));
+        }
         if code == b"    " {
             return Some(who.firm);
         }

@@ -60,28 +60,43 @@ impl Oracle {
         };
         let next = UserRef { number, index };
         let is_in_debt = self.balances_paid_at.get(&session).is_some_and(|at| *at > self.now + 1_000_000_000);
-        let withholds_balances = options.asks_for_balances && is_in_debt;
+        let is_broker = self.is_broker(session);
+        let firm = options.values.get(&2).filter(|_| is_broker).and_then(|code| self.firm_named(session, code));
+        let customer = firm.map(|firm| self.firms[&firm]);
+        let withheld = match is_broker {
+            _ if !options.asks_for_balances => None,
+            true => firm.is_none().then_some(WithheldBalances::UnknownFirm),
+            false => is_in_debt.then_some(WithheldBalances::Limited),
+        };
         let response = |restatement| {
             Message::AccountQueryResponse(AccountQueryResponse {
                 next,
                 restatement,
                 cancel_only_until: None,
-                withholds_balances,
+                withheld_balances: withheld,
+                customer,
             })
         };
-        if options.asks_for_balances && !withholds_balances {
+        if options.asks_for_balances && withheld.is_none() {
             self.report_balances(session, options);
         }
         if !options.asks_for_open_orders {
             return self.emit(session, response(None));
         }
-        if self.now < self.restate_from.get(&session).copied().unwrap_or(0) {
+        if is_broker && options.names_firm && firm.is_none() {
+            return self.emit(session, response(Some(RestatementMark::UnknownFirm)));
+        }
+        let has_budget = firm.is_none() || self.fault == Fault::CustomersShareQueryBudget;
+        if has_budget && self.now < self.restate_from.get(&session).copied().unwrap_or(0) {
             return self.emit(session, response(Some(RestatementMark::Limited)));
         }
         let mut open = self.orders.clone();
         open.retain(|order| order.session == session);
+        open.retain(|order| firm.is_none_or(|firm| firm == order.firm) || self.fault == Fault::AllCustomersListed);
         open.sort_by_key(|order| order.terms.order_reference);
-        self.restate_from.insert(session, self.now + 100_000 * open.len() as u64);
+        if has_budget {
+            self.restate_from.insert(session, self.now + 100_000 * open.len() as u64);
+        }
         self.emit(session, response(Some(RestatementMark::Begin)));
         for order in open {
             let mut terms = order.terms.clone();

@@ -51,7 +51,6 @@ pub fn firm(detail: &FirmDetail) -> String {
 
 pub fn session(detail: &SessionDetail) -> String {
     let session = &detail.session;
-    let permitted: Vec<_> = session.permitted_firms.iter().map(u32::to_string).collect();
     let throttle = detail.throttle.map_or("-".to_owned(), |throttle| {
         format!("{} messages in {}, {} used", throttle.messages_max, period(throttle.window_ns), throttle.messages)
     });
@@ -60,7 +59,7 @@ pub fn session(detail: &SessionDetail) -> String {
         ("session", session.id.to_string()),
         ("user", session.user.clone()),
         ("firm", format!("{} ({})", session.firm_code, session.firm)),
-        ("permitted firms", permitted.join(",")),
+        ("permitted firms", super::permitted_firms(session)),
         ("connected", super::connection(session)),
         ("next outbound", session.next_outbound.to_string()),
         ("open orders", session.open_orders.to_string()),

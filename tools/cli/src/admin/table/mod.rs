@@ -311,12 +311,11 @@ fn sessions(sessions: &[SessionView]) -> String {
     ];
     let mut table = Table::new(names).align_numbers();
     table.extend(sessions.iter().map(|s| {
-        let permitted: Vec<_> = s.permitted_firms.iter().map(u32::to_string).collect();
         vec![
             s.id.to_string(),
             s.user.clone(),
             s.firm_code.clone(),
-            permitted.join(","),
+            permitted_firms(s),
             match &s.master_key {
                 Some(fingerprint) if s.has_password => format!("key:{fingerprint}"),
                 Some(_) => "key:REVOKED".to_owned(),
@@ -336,6 +335,13 @@ fn sessions(sessions: &[SessionView]) -> String {
         ]
     }));
     table.to_string()
+}
+
+fn permitted_firms(session: &SessionView) -> String {
+    if session.broker {
+        return "any (broker)".to_owned();
+    }
+    Vec::from_iter(session.permitted_firms.iter().map(u32::to_string)).join(",")
 }
 
 fn instruments_line(status: &StatusView) -> String {

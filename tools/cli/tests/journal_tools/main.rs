@@ -1,6 +1,7 @@
 //! Runs `lockstep journal …` as an operator does, on complete, live and damaged journals.
 
 mod auditor;
+mod brokers;
 mod damage;
 mod decimals;
 mod diff;

@@ -260,6 +260,7 @@ const SESSIONS: &[Column] = columns![
     column("user", Text),
     column("order_entry", Text),
     column("cancel_on_disconnect", Text),
+    column("broker", Text),
 ];
 
 const INSTRUMENTS: &[Column] = columns![

@@ -4,7 +4,7 @@ use super::super::super::fields::{address, kind_name, trimmed};
 use super::super::super::readable::{is_market, unscaled};
 use super::super::super::record_line::fields_text;
 use super::super::table::{Cell, Table};
-use super::definitions::Definitions;
+use super::definitions::{Definitions, Owner};
 use super::{Location, Out};
 use lockstep_core::StateMachine;
 use lockstep_record::command::{Disconnect, EnterOrder, Login, ReplaceOrder, Resume};
@@ -192,15 +192,7 @@ impl AuditTrail {
         self.client_order_id.or(&rejected.client_order_id)
     }
 
-    pub fn rejected(
-        &self,
-        to: &Delivery,
-        rejected: &Rejected,
-        location: &Location,
-        definitions: &Definitions,
-        out: &mut Out,
-    ) {
-        let owner = definitions.owner(to.session.0);
+    pub fn rejected(&self, to: &Delivery, rejected: &Rejected, location: &Location, owner: Owner, out: &mut Out) {
         let text = |units: i64, decimal: fn(i64, Scale) -> Decimal| match self.scale {
             Some(scale) => decimal(units, scale).to_string(),
             None => unscaled(units.into()),

@@ -4,7 +4,7 @@ use super::super::table::{Cell, Table};
 use super::{Location, Out};
 use lockstep_core::StateMachine;
 use lockstep_record::command::{DefineFirm, DefineInstrument, DefineSession, RetireInstrument};
-use lockstep_record::{FirmId, InstrumentId, Record, SessionId};
+use lockstep_record::{FirmId, InstrumentId, PartTag, Record, SessionId};
 use lockstep_runtime::notation::Decimal;
 use std::collections::{HashMap, HashSet};
 
@@ -13,9 +13,10 @@ use std::collections::{HashMap, HashSet};
 pub struct Owner {
     pub firm: [u8; 4],
     pub user: [u8; 6],
+    pub is_broker: bool,
 }
 
-const UNKNOWN_OWNER: Owner = Owner { firm: [b' '; 4], user: [b' '; 6] };
+const UNKNOWN_OWNER: Owner = Owner { firm: [b' '; 4], user: [b' '; 6], is_broker: false };
 
 /// A definition in the current batch.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -27,6 +28,8 @@ enum Defined {
 #[derive(Debug, Default)]
 pub struct Definitions {
     firms: HashMap<u32, [u8; 4]>,
+    /// The last holder of each code, also of a former one. A live order has the code with which it was entered.
+    holders: HashMap<[u8; 4], FirmId>,
     owners: HashMap<u32, Owner>,
     /// Definitions of the current batch.
     defined: Vec<(Location, Defined)>,
@@ -50,9 +53,12 @@ impl Definitions {
         self.defined.push((*location, Defined::Instrument(id)));
     }
 
-    /// The firm of an order: the one that it names, otherwise its session's.
+    /// The current code of an order's firm: the one that it names, otherwise its session's.
     pub fn firm(&self, session: u32, named: [u8; 4]) -> [u8; 4] {
-        if named == UNKNOWN_OWNER.firm { self.owner(session).firm } else { named }
+        if named == UNKNOWN_OWNER.firm {
+            return self.owner(session).firm;
+        }
+        self.holders.get(&named).map_or(named, |firm| self.firm_code(*firm))
     }
 
     /// Gives every session and instrument a row at the end of the batch, so that the tables describe all that is in
@@ -65,15 +71,18 @@ impl Definitions {
     /// it.
     pub fn define(&mut self, record: &Record<'_>, location: &Location) {
         if let Some(firm) = record.body::<DefineFirm>() {
-            self.changed = true;
-            self.firms.insert(firm.firm.to_native(), firm.code);
+            // Only a rename changes the owners. Loading all firms at each sign-up would take quadratic time.
+            let before = self.firms.insert(firm.firm.to_native(), firm.code);
+            self.changed |= before.is_some_and(|code| code != firm.code);
+            self.holders.insert(firm.code, FirmId(firm.firm.to_native()));
         } else if let Some(session) = record.body::<DefineSession>() {
             self.changed = true;
             let id = session.session.to_native();
             let firm = self.firms.get(&session.firm.to_native());
             let firm = firm.copied().unwrap_or(UNKNOWN_OWNER.firm);
             let user = session.user;
-            self.owners.insert(id, Owner { firm, user });
+            let is_broker = record.parts().find(PartTag::BROKER).is_some();
+            self.owners.insert(id, Owner { firm, user, is_broker });
             self.defined.push((*location, Defined::Session(SessionId(id))));
         } else if let Some(instrument) = record.body::<DefineInstrument>() {
             let id = InstrumentId(instrument.instrument.to_native());
@@ -107,10 +116,11 @@ impl Definitions {
     /// Loads the firms and users from a state.
     pub fn take(&mut self, machine: &StateMachine) {
         self.firms = machine.firms().map(|f| (f.firm.0, f.code)).collect();
-        let owner =
-            |firm: FirmId, user| Owner { firm: self.firms.get(&firm.0).copied().unwrap_or(UNKNOWN_OWNER.firm), user };
-        let sessions = machine.sessions();
-        self.owners = sessions.map(|s| (s.session.0, owner(s.firm, s.user))).collect();
+        self.holders.extend(machine.firms().map(|f| (f.code, f.firm)));
+        for session in machine.sessions() {
+            let owner = Owner { firm: self.firm_code(session.firm), user: session.user, is_broker: session.is_broker };
+            self.owners.insert(session.session.0, owner);
+        }
     }
 }
 
@@ -133,6 +143,7 @@ fn row(machine: &StateMachine, location: &Location, defined: Defined, out: &mut 
                 (&session.user).into(),
                 yes_or_no(session.order_entry && session.drop_copy.is_none()),
                 yes_or_no(session.cancel_on_disconnect),
+                yes_or_no(session.is_broker),
             ];
             out.row(Table::Sessions, location, &cells);
         }

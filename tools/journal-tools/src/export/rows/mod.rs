@@ -5,6 +5,7 @@ mod definitions;
 mod postings;
 
 use super::super::event_fields::{event_name, event_user_ref};
+use super::super::filter::key;
 use super::super::output::Failure;
 use super::super::replay::LogSink;
 use super::super::scales::scale_of_record;
@@ -12,12 +13,13 @@ use super::Written;
 use super::selection::{Day, Selection};
 use super::table::{Cell, Table, TableWriter, Writers};
 use audit::AuditTrail;
-use definitions::Definitions;
+use definitions::{Definitions, Owner};
 use lockstep_core::StateMachine;
 use lockstep_feed::order_tracker::{LIFE_BEFORE, LiveOrder, OrderTracker};
 use lockstep_journal::BatchHeader;
+use lockstep_record::command::{MassCancel, ReplaceOrder};
 use lockstep_record::event::{Control, Delivery, Event, EventSink, Executed, ExecutedWithFee, Posting};
-use lockstep_record::{FirmId, InstrumentId, Locate, Price, Record, Sequence};
+use lockstep_record::{FirmId, InstrumentId, Locate, PartTag, Price, Record, Sequence};
 use lockstep_runtime::notation::Decimal;
 use postings::{Cause, Postings, amount_cell};
 use serde_json::{Value, json};
@@ -95,6 +97,8 @@ pub struct Rows {
     tracker: OrderTracker,
     definitions: Definitions,
     audit: AuditTrail,
+    /// The firm that the current record concerns, if it is a broker's request.
+    customer: Option<[u8; 4]>,
     postings: Postings,
     pending_sides: HashMap<u64, MatchSide>,
     location: Location,
@@ -116,6 +120,7 @@ impl Rows {
             tracker: OrderTracker::default(),
             definitions: Definitions::default(),
             audit: AuditTrail::default(),
+            customer: None,
             postings: Postings::default(),
             pending_sides: HashMap::new(),
             location: Location::default(),
@@ -149,6 +154,23 @@ impl Rows {
             self.definitions.list_all(self.location);
             self.postings.open(&self.location, &self.definitions, &mut self.out);
         }
+    }
+
+    /// `None` unless the record is a broker's request. Blank if that names no firm.
+    fn customer_of(&self, record: &Record<'_>) -> Option<[u8; 4]> {
+        let session = record.header().source.session.0;
+        if !self.definitions.owner(session).is_broker {
+            return None;
+        }
+        let named = if let Some(replace) = record.body::<ReplaceOrder>() {
+            let original = self.tracker.get(&key(record, replace.original_user_ref_num.to_native()));
+            original.map(|order| self.definitions.firm(session, order.firm))
+        } else if let Some(cancel) = record.body::<MassCancel>() {
+            Some(cancel.firm)
+        } else {
+            record.parts().find(PartTag::FIRM).and_then(|part| part.alpha())
+        };
+        Some(named.unwrap_or([b' '; 4]))
     }
 
     fn order_row(&mut self, to: &Delivery, event: &Event<'_>, order: Option<&LiveOrder>) {
@@ -190,7 +212,11 @@ impl Rows {
         };
         let life = order.map(|o| o.life).filter(|life| *life < LIFE_BEFORE);
         let owner = self.definitions.owner(to.session.0);
-        let firm = order.map_or(owner.firm, |o| self.definitions.firm(to.session.0, o.firm));
+        let firm = match (order, event) {
+            (_, Event::Broken(broken)) => self.definitions.firm_code(broken.firm),
+            (Some(order), _) => self.definitions.firm(to.session.0, order.firm),
+            (None, _) => self.customer.unwrap_or(owner.firm),
+        };
         let cells = [
             to.session.0.into(),
             (&firm).into(),
@@ -322,6 +348,7 @@ impl EventSink for Rows {
         self.location.sequence = sequence.0;
         self.location.cause = header.kind.name().unwrap_or("unknown");
         self.location.session = Some(header.source.session.0);
+        self.customer = self.customer_of(record);
         let scale = scale_of_record(record, &self.tracker);
         self.audit.record(record, scale, &self.location, &self.definitions, &mut self.out);
     }
@@ -359,7 +386,9 @@ impl EventSink for Rows {
                 }
             }
             (Event::Rejected(rejected), _) if self.out.wants(Table::Rejects) => {
-                self.audit.rejected(to, rejected, &self.location, &self.definitions, &mut self.out);
+                let owner = self.definitions.owner(to.session.0);
+                let owner = Owner { firm: self.customer.unwrap_or(owner.firm), ..owner };
+                self.audit.rejected(to, rejected, &self.location, owner, &mut self.out);
             }
             _ => {}
         }

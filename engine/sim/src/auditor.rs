@@ -6,6 +6,7 @@
 //! When a feature is reverted, the auditor reloads its state from an image, as a restarting node
 //! would. That exposes anything the feature left behind in the tables of running nodes.
 
+use crate::brokers::Brokers;
 use crate::budgets::Budgets;
 use crate::feed::Reference;
 use crate::gateway::ConnectionModel;
@@ -62,6 +63,7 @@ struct Streams {
     has_enabled: bool,
     lifetimes: Lifetimes,
     budgets: Budgets,
+    brokers: Brokers,
     connection_model: ConnectionModel,
 }
 
@@ -118,12 +120,14 @@ impl EventSink for Streams {
         }
         self.new.push(message);
         self.lifetimes.handle_event(to.session.0, event);
+        self.brokers.handle_event(to.session.0, event);
         self.budgets.handle_event(to.session.0, event);
         self.connection_model.handle_event(to.session.0, event);
     }
 
     fn record(&mut self, sequence: Sequence, record: &Record<'_>) {
         self.connection_model.handle_record(sequence, record);
+        self.brokers.handle_record(record);
         self.command = Idempotency::of(record);
         let operator = record.parts().find(PartTag::OPERATOR);
         self.has_enabled |= record.header().kind == Kind::SET_ENTRY_STATE
@@ -234,6 +238,10 @@ impl Auditor {
         self.streams.budgets.executions != 0
     }
 
+    pub fn broker_trades(&self) -> u64 {
+        self.streams.brokers.trades
+    }
+
     pub fn lifetimes(&self) -> &Lifetimes {
         &self.streams.lifetimes
     }
@@ -333,7 +341,7 @@ impl Auditor {
         if let Some(what) = self.streams.executed_twice.take() {
             return Err(Violation::new(Invariant::Durability, what));
         }
-        if let Some(what) = self.streams.budgets.violation.take() {
+        if let Some(what) = self.streams.budgets.violation.take().or(self.streams.brokers.violation.take()) {
             return Err(Violation::new(Invariant::Consistency, what));
         }
         if let Some(what) = self.streams.lifetimes.violation.take() {

@@ -48,8 +48,8 @@ const LIMITS: Limits = Limits {
 };
 const TRADER_LIMITS: TraderLimits =
     TraderLimits { orders_max: 1 << 20, messages_max: 1 << 22, requests_max: 256, stale_after: Duration::MAX };
-/// An Enter Order message with the options MaxFloor and CashOrderQty.
-const ORDER_LENGTH_MAX: usize = REQUEST_LENGTH_MAX + 6 + 18;
+/// An Enter Order message with the options MaxFloor, CashOrderQty and Firm.
+const ORDER_LENGTH_MAX: usize = REQUEST_LENGTH_MAX + 6 + 18 + 6;
 /// A client cancels a GTC order after it has entered this many later ones, which takes several days.
 const GTC_ORDERS_MAX: usize = 30;
 /// The ClOrdID that aborts a node (`lockstep_pipeline::poison::mark`).
@@ -110,6 +110,8 @@ pub struct SimClient {
     pub gtc_orders: Option<VecDeque<u32>>,
     /// Whether some of its buys of the first instrument are market orders.
     pub buys_at_market: bool,
+    /// Whether its orders name a firm. A few do not, and must be rejected.
+    pub is_broker: bool,
     pub requests: u64,
     pub logins: u32,
 }
@@ -215,6 +217,7 @@ impl SimClient {
             is_poisonous: false,
             gtc_orders: None,
             buys_at_market: false,
+            is_broker: false,
             requests: 0,
             logins: 0,
         }
@@ -532,6 +535,9 @@ impl SimClient {
                 options.push(OptionTag::CASH_ORDER_QUANTITY, amount).expect("one option fits");
                 order.quantity *= u32::from(self.random.happens(50));
             }
+        }
+        if self.is_broker && self.random.happens(97) {
+            options.push(OptionTag::FIRM, *self.random.pick(&venue::CUSTOMERS)).expect("two options fit");
         }
         order.encode(options.appendage(), message)
     }

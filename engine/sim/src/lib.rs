@@ -20,6 +20,7 @@
 
 mod aim;
 mod auditor;
+mod brokers;
 mod budgets;
 pub mod cli;
 mod client;

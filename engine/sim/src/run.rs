@@ -91,6 +91,8 @@ pub struct Summary {
     pub commands: u64,
     /// Retried commands that got the result of an earlier attempt.
     pub deduplicated: u64,
+    /// Trades between two customers of one broker session.
+    pub broker_trades: u64,
     /// Raises of the capacities that took effect, and those that were refused because a node lacks the memory.
     pub raised: u64,
     pub raises_refused: u64,
@@ -121,6 +123,7 @@ impl Summary {
         self.states += other.states;
         self.commands += other.commands;
         self.deduplicated += other.deduplicated;
+        self.broker_trades += other.broker_trades;
         self.raised += other.raised;
         self.raises_refused += other.raises_refused;
         self.resumes += other.resumes;

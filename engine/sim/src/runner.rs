@@ -45,6 +45,7 @@ fn summary(world: &World) -> Summary {
         states: world.auditor.compared_states,
         commands: world.operator.completed,
         deduplicated: world.operator.deduplicated,
+        broker_trades: world.auditor.broker_trades(),
         raised: world.operator.raised,
         raises_refused: world.operator.raises_refused,
         resumes: checker.map_or(0, |it| it.resumes),

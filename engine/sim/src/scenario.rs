@@ -34,6 +34,8 @@ pub struct Scenario {
     /// Whether most clients trade through two gateways. Each seed then has a random subset of [`FaultKind::GATEWAY`]
     /// too.
     pub has_gateways: bool,
+    /// Whether half of the clients are broker sessions.
+    pub has_brokers: bool,
 }
 
 const PLAIN: Scenario = Scenario {
@@ -50,6 +52,7 @@ const PLAIN: Scenario = Scenario {
     days_min: 0,
     feed_every: Some(4),
     has_gateways: false,
+    has_brokers: false,
 };
 
 use FaultKind::*;
@@ -309,6 +312,17 @@ pub const SCENARIOS: &[Scenario] = &[
         kill_interval: Some(Duration::from_secs(20)),
         nodes: 3,
         days_min: 1,
+        ..PLAIN
+    },
+    Scenario {
+        name: "brokers",
+        about: "like funds, with two broker sessions that trade for three firms",
+        faults: &[Kill, PowerCut, Clients, Operator, Days, Funds],
+        essential: &[Funds],
+        kill_interval: Some(Duration::from_secs(20)),
+        nodes: 3,
+        feed_every: Some(2),
+        has_brokers: true,
         ..PLAIN
     },
     Scenario {

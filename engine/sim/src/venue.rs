@@ -1,7 +1,8 @@
 //! The simulated venue. It is small, so that starts are fast and most orders match.
 
 use lockstep_api::config::{
-    AcknowledgementPolicy, CloseAt, ClusterConfig, ClusterNode, Config, DayConfig, DayOpening, FeedConfig, TimeOfDay,
+    AcknowledgementPolicy, CloseAt, ClusterConfig, ClusterNode, Config, DayConfig, DayOpening, FeedConfig, FirmConfig,
+    TimeOfDay,
 };
 use lockstep_cluster::keys::Keyring;
 use lockstep_journal::seal::SealKey;
@@ -23,6 +24,10 @@ pub const GATEWAY_CLIENTS: u32 = 3;
 pub const GATEWAYS: u8 = 2;
 /// The drop copy sessions of a venue with the feed: one for the venue, and one for a firm.
 pub const DROP_COPIES: [u32; 2] = [CLIENTS + 1, CLIENTS + 2];
+/// The broker sessions of a venue that has them. The first has cancel-on-disconnect.
+pub const BROKERS: [u32; 2] = [1, 4];
+/// The firms for which they trade. The last has no session.
+pub const CUSTOMERS: [[u8; 4]; 3] = [*b"ACME", *b"BETA", *b"CUST"];
 pub const FEED_PORT: u16 = 9100;
 pub const DROP_COPY_PORT: u16 = 9101;
 pub const SYMBOLS: [&str; 2] = ["AAAA", "BBBB"];
@@ -56,6 +61,15 @@ pub fn make_stale(config: &mut Config, is_empty: bool) {
     }
     for instrument in &mut config.instruments {
         instrument.fields.lot_size = Some(7u64.into());
+    }
+}
+
+pub fn add_brokers(config: &mut Config) {
+    config.firms.push(FirmConfig { id: Some(3), code: "CUST".to_owned(), limits: None });
+    // With the brokers' feature, a funded instrument takes no orders without a reference price.
+    config.instruments[0].fields.initial_reference_price = Some("100".parse().expect("a constant"));
+    for session in BROKERS {
+        config.sessions[session as usize - 1].fields.broker = Some(true);
     }
 }
 

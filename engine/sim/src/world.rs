@@ -140,6 +140,9 @@ impl World {
         let collar_action = *Random::new(seed, "band").pick(&[None, None, Some("reprice"), Some("auction")]);
         let collar_action = collar_action.filter(|_| !scenario.faults.contains(&FaultKind::Releases));
         let mut config = venue::config(scenario.policy, scenario.has_feed(seed), quote_fee_max, collar_action);
+        if scenario.has_brokers {
+            venue::add_brokers(&mut config);
+        }
         let mut first_direct = 1;
         if scenario.has_gateways {
             first_direct += venue::GATEWAY_CLIENTS;
@@ -249,6 +252,7 @@ impl World {
         }
         for client in &mut world.clients {
             client.buys_at_market = is_funded;
+            client.is_broker = scenario.has_brokers && venue::BROKERS.contains(&client.session);
         }
         if world.rolls.is_some() {
             for client in &mut world.clients {

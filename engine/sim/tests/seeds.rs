@@ -182,6 +182,13 @@ fn transfers_that_are_repeated_after_a_failover_pay_once() {
     }
 }
 
+/// The nodes of these seeds also publish drop copy.
+#[test]
+fn customers_of_one_broker_trade_with_each_other_across_restarts() {
+    let mut runs = [2, 4, 6, 8].into_iter().map(|seed| run(seed, "brokers", 8_000));
+    assert!(runs.any(|summary| summary.broker_trades >= 3 && summary.starts > 3), "too few trades, or no restart");
+}
+
 /// Relays, their tokens and their handovers follow from the seed alone. `cargo xtask ci sim` runs the other scenarios.
 #[test]
 fn clients_keep_their_connections_through_gateways_repeatably() {

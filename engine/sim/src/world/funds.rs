@@ -39,7 +39,7 @@ impl World {
             let command = if random.happens(30) {
                 some_batch(&mut self.transfers.numbered, random)
             } else {
-                some_transfer(sent.len() as u64 + 1, random)
+                some_transfer(sent.len() as u64 + 1, self.machines[0].config.firms.len() as u64, random)
             };
             sent.push(command.clone());
             command_node(self, leader, command.clone(), None);
@@ -55,10 +55,10 @@ impl World {
 }
 
 /// It is worth a few orders, so that clients exhaust their balances, and some withdrawals exceed what is available.
-fn some_transfer(id: u64, random: &mut Random) -> Command {
+fn some_transfer(id: u64, firm_count: u64, random: &mut Random) -> Command {
     let (asset, whole_max) = *random.pick(&[("BTC", 5_000), ("USD", 500_000)]);
     let transfer = TransferFunds {
-        firm: (1 + random.below(2) as u32).into(),
+        firm: (1 + random.below(firm_count) as u32).into(),
         amount: format!("{}.{:018}", 1 + random.below(whole_max), random.below(10u64.pow(18))),
         asset: asset.to_owned(),
         id,

@@ -47,6 +47,7 @@ const SCENARIOS: &[(&str, u64, Group)] = &[
     ("rolls", 2, Group::Cluster),
     ("rules", 1, Group::Cluster),
     ("funds", 1, Group::Cluster),
+    ("brokers", 1, Group::Cluster),
     ("cluster", 4, Group::Cluster),
     ("cluster-five", 1, Group::Cluster),
     ("poison", 2, Group::Cluster),

@@ -495,6 +495,7 @@ fn generate_release_days() {
             [crate::transfers::series_day, crate::restatement::session_terms_day, crate::stopped_venue::frozen_day]
                 .map(|day| Ok(day(Driver::logging()).log.take().unwrap())),
         )
+        .chain([Ok(crate::transfers::canceled_day(Driver::logging()).log.take().unwrap())])
         .chain(gateway_days().into_iter().map(Ok))
         .collect();
     let mut written = written.unwrap();

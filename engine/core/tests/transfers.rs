@@ -1,8 +1,11 @@
 //! Transfers under the feature `corrections_0_3`: final outcomes, series, payees, precisions and the two-operator rule.
 
 use crate::common::funded::*;
+use crate::common::oracle::fault::Fault;
+use crate::common::pair::{BOUNDS, Pair};
 use crate::common::*;
 use lockstep_core::{TRANSFERS_KEPT, TRANSFERS_KEPT_MAX, UNREPORTED_MAX};
+use lockstep_random::Random;
 use lockstep_record::command::SetFeatureOperators;
 use lockstep_record::event::{Control, Refusal};
 use lockstep_record::{Amount, FirmId, PartTag, TransferTerms};
@@ -25,6 +28,14 @@ fn send(driver: &mut Driver, terms: TransferTerms) -> Option<Refusal> {
 
 fn numbered(id: u64, terms: TransferTerms) -> TransferTerms {
     TransferTerms { series: 3, id, ..terms }
+}
+
+fn two_operators() -> Command {
+    operator(SetFeatureOperators { operators: 2, _reserved: [0; 7] })
+}
+
+fn unconfirmed_ids(driver: &Driver) -> Vec<u64> {
+    driver.machine.unconfirmed_transfers().map(|terms| terms.id).collect()
 }
 
 fn usd(driver: &Driver) -> [String; 2] {
@@ -116,7 +127,7 @@ fn outcomes_between_sessions_are_reported_once_and_their_number_is_bounded() {
 #[test]
 fn a_manual_transfer_needs_the_same_terms_from_two_operators() {
     let mut driver = corrected(Driver::default());
-    driver.send(&[operator(SetFeatureOperators { operators: 2, _reserved: [0; 7] })]);
+    driver.send(&[two_operators()]);
     let terms = deposit(1, 3, "USD", amount("5"));
     for (who, terms, outcome) in [
         ("anna (uid 1, pid 1)", terms, Some(Refusal::TransferUnconfirmed)),
@@ -150,4 +161,104 @@ fn no_used_id_pays_after_a_revert() {
     driver.send(&[activate("corrections_0_3", 1)]);
     assert_eq!(send(&mut driver, paid), Some(Refusal::TransferConflict));
     assert_eq!(usd(&driver), ["7400", "1001"]);
+}
+
+/// Returns the driver, so that `released.rs` can keep the day.
+pub fn canceled_day(driver: Driver) -> Driver {
+    let mut driver = corrected(driver);
+    assert_eq!(refusal(&mut driver, cancel_transfer(1, 3)), Some(Refusal::UnknownKind));
+    driver.send(&[activate("corrections_0_4", 1), two_operators()]);
+    let request = |id, text| transfer_command(&withdrawal(1, id, "USD", amount(text)));
+    for (who, command, outcome, waiting) in [
+        ("anna", cancel_transfer(1, 3), Some(Refusal::TransferNotPending), &[][..]),
+        ("anna", request(3, "500"), Some(Refusal::TransferUnconfirmed), &[3]),
+        ("anna", request(4, "5"), Some(Refusal::TransferUnconfirmed), &[3, 4]),
+        ("anna", cancel_transfer(2, 3), Some(Refusal::TransferNotPending), &[3, 4]),
+        ("anna", cancel_transfer(u32::MAX, 3), Some(Refusal::TransferNotPending), &[3, 4]),
+        ("anna", cancel_transfer(1, 3), None, &[4]),
+        ("ben", request(3, "500"), Some(Refusal::TransferCanceled), &[4]),
+        ("anna", request(3, "500"), Some(Refusal::TransferCanceled), &[4]),
+        ("anna", request(3, "50"), Some(Refusal::TransferConflict), &[4]),
+        ("ben", cancel_transfer(1, 3), Some(Refusal::TransferCanceled), &[4]),
+        ("ben", request(4, "5"), None, &[]),
+        ("anna", cancel_transfer(1, 4), Some(Refusal::TransferApplied), &[]),
+        ("anna", request(5, "5000"), Some(Refusal::InsufficientFunds), &[]),
+        ("anna", cancel_transfer(1, 5), Some(Refusal::TransferNotPending), &[]),
+        ("anna", request(6, "7"), Some(Refusal::TransferUnconfirmed), &[6]),
+        ("ben", cancel_transfer(1, 6), None, &[]),
+        ("anna", revert("corrections_0_4"), Some(Refusal::CancelsInUse), &[]),
+    ] {
+        let command = command.option(PartTag::OPERATOR, who);
+        assert_eq!(refusal(&mut driver, command.clone()), outcome, "{command:?}");
+        assert_eq!(unconfirmed_ids(&driver), waiting, "{command:?}");
+        driver.reload().unwrap();
+    }
+    driver
+}
+
+/// A mistaken request waited for ever, unseen, and any second operator could still make it pay.
+#[test]
+fn a_canceled_transfer_never_pays_and_a_late_cancel_is_refused() {
+    assert_eq!(usd(&canceled_day(Driver::default())), ["995", "1000"]);
+}
+
+#[test]
+fn a_transfer_that_can_no_longer_be_confirmed_is_not_listed() {
+    let mut driver = corrected(Driver::default());
+    driver.send(&[activate("corrections_0_4", 1), two_operators()]);
+    let request = |id| transfer_command(&deposit(1, id, "USD", Amount::ONE));
+    driver.send(&Vec::from_iter((3..).take(TRANSFERS_KEPT_MAX + 1).map(request)));
+    assert_eq!(unconfirmed_ids(&driver), Vec::from_iter((4..).take(TRANSFERS_KEPT_MAX)));
+    assert_eq!(refusal(&mut driver, cancel_transfer(1, 3)), Some(Refusal::TransferNotPending));
+    assert_eq!(refusal(&mut driver, request(3).option(PartTag::OPERATOR, "ben")), Some(Refusal::TransferIdOld));
+    for feature in ["corrections_0_4", "corrections_0_3"] {
+        assert_eq!(refusal(&mut driver, revert(feature)), None);
+    }
+    assert!(unconfirmed_ids(&driver).is_empty());
+}
+
+/// Two operators request, confirm and cancel transfers with few ids, on open and closed days. Returns the outcomes.
+fn race(seed: u64, fault: Fault) -> Result<Vec<Option<Refusal>>, String> {
+    let mut random = Random(seed);
+    let mut pair = Pair::new(fault, BOUNDS[1], 0);
+    let mut setup = fund_small_venue(0, 0);
+    setup.push(activate("corrections_0_3", 1));
+    if !seed.is_multiple_of(4) {
+        setup.push(activate("corrections_0_4", 1));
+    }
+    setup.push(two_operators());
+    setup.iter().try_for_each(|command| pair.send(command))?;
+    for step in 0..250 {
+        let firm = random.below(3) as u32;
+        let id = 1 + step / 12 + random.below(2);
+        let taken = withdrawal(firm, id, "USD", amount("400"));
+        let paid = TransferTerms { payee: Some(FirmId((firm + 1) % 3)), ..taken };
+        let terms = [deposit(firm, id, "USD", amount("300")), taken, paid][id as usize % 3];
+        let command = match random.below(20) {
+            0 => close_day(),
+            1 => open_day(20_250_102 + step as u32 / 10),
+            2 => transfer_command(&TransferTerms { amount: Amount::ONE, ..terms }),
+            3..=7 => cancel_transfer(firm, id),
+            _ => transfer_command(&terms),
+        };
+        pair.send(&command.option(PartTag::OPERATOR, *random.pick(&["anna", "ben"])))?;
+        if random.below(20) == 0 {
+            pair.reload()?;
+        }
+        if !pair.driver.machine.unconfirmed_transfers().eq(pair.oracle.unconfirmed_transfers()) {
+            return Err(format!("step {step}: other transfers await a second operator"));
+        }
+    }
+    Ok(pair.oracle.transfers().iter().map(|(_, refusal)| *refusal).collect())
+}
+
+#[test]
+fn confirmations_and_cancels_match_the_oracle() {
+    let run = |seed| race(seed, Fault::None).unwrap_or_else(|why| panic!("seed {seed}: {why}"));
+    let outcomes = Vec::from_iter((0..20).flat_map(run));
+    for outcome in [None, Some(Refusal::TransferCanceled), Some(Refusal::InsufficientFunds)] {
+        let count = outcomes.iter().filter(|it| **it == outcome).count();
+        assert!(count >= 100, "{outcome:?}: {count}");
+    }
+    assert!(race(1, Fault::CancelLeavesIdFree).is_err());
 }

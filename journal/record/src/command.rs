@@ -701,6 +701,14 @@ bodies! {
         5 _reserved: [u8; 3],
     }
 
+    /// Refuses, for good, a manual transfer that awaits a second operator. Requires the feature `corrections_0_4`.
+    CancelTransfer / ArchivedCancelTransfer = CANCEL_TRANSFER(134, "cancel_transfer") v 1 Reject, 16 bytes {
+        0 id: u64 => id,
+        /// 0: the venue's fee account.
+        8 firm: u32,
+        12 _reserved: [u8; 4],
+    }
+
     /// The cluster's membership and acknowledgement policy. Only Raft reads it. It is the only
     /// record of a `Membership` batch and takes effect when that batch is committed. The first
     /// three fields hold node ids in ascending order, then zeros.

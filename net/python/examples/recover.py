@@ -14,7 +14,7 @@ from lockstep_client import Wallet
 db = sqlite3.connect("file:wallet.db?mode=rw", uri=True, timeout=30)
 db.execute("PRAGMA synchronous = FULL")
 #: The outcomes after which an id can never move the money.
-REFUSALS = ("insufficient_funds", "unknown_asset", "too_precise", "supply_exceeded", "conflict")
+REFUSALS = ("insufficient_funds", "unknown_asset", "too_precise", "supply_exceeded", "conflict", "canceled")
 
 
 def admin(*words: str) -> Any:

@@ -181,7 +181,11 @@ fn read_sessions(client: &mut AdminClient) -> Result<(Vec<SessionView>, bool), C
 fn read_balances(client: &mut AdminClient) -> Result<Balances, ClientError> {
     let mut request = Request::new(Command::ShowBalances(ShowBalances::default()));
     let page = Vec::<AccountView>::try_from(client.exchange(&mut request)?);
-    let accounts = page.map_err(|e| ClientError::InvalidResponse(e.to_string()))?;
+    let mut accounts = page.map_err(|e| ClientError::InvalidResponse(e.to_string()))?;
+    if let Some(fee_account) = accounts.first_mut() {
+        // The console does not show it, and it can have thousands of assets.
+        fee_account.supply = None;
+    }
     Ok(Balances { accounts, truncated: request.after.is_some() })
 }
 

@@ -126,6 +126,7 @@ impl CommandContext {
             Command::Deposit(_) | Command::Withdraw(_) | Command::TransferBetween(_) => {
                 self.transfer_funds(command, identity).await?.into()
             }
+            Command::CancelTransfer(cancel) => self.cancel_transfer(cancel, identity).await?.into(),
             Command::Transfers(batch) => self.transfer_batch(batch, identity).await?.into(),
             Command::ShowWithdrawal(wanted) => self.show_withdrawal(wanted).await?.into(),
             Command::OpenDay(open) => self.open_day(open, identity).await?.into(),

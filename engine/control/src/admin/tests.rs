@@ -2,17 +2,20 @@
 
 mod many_customers;
 
-use super::translate;
-use lockstep_api::admin::protocol::{Command, IdOrName, Problem, ProblemCode, Request};
+use super::{translate, views};
+use lockstep_api::admin::protocol::{AccountView, Command, IdOrName, Problem, ProblemCode, Request, ShowBalances};
 use lockstep_api::config::definition;
 use lockstep_api::proposals::VenueState;
 use lockstep_core::{Capacity, StateMachine};
+use lockstep_pipeline::queries::{EngineQueries, QuerySlot};
 use lockstep_record::batch::BatchKind;
 use lockstep_record::event::{Control, Delivery, Event, EventSink, Refusal};
 use lockstep_record::{BatchInfo, LogIndex, Sequence, Term, Timestamp};
+use lockstep_runtime::agent::Now;
 use lockstep_runtime::notation;
-use lockstep_runtime::task::at_once;
+use lockstep_runtime::task::{Steps, Task, at_once};
 use proptest::prelude::*;
+use std::sync::{Arc, mpsc};
 
 const MIDNIGHT: u64 = 1_795_219_200_000_000_000;
 
@@ -543,6 +546,7 @@ fn commands() -> impl Strategy<Value = String> {
         r#"{"deposit":{"firm":NUMBER,"amount":"OTHER_PRICE","asset":"USD","id":OTHER}}"#,
         r#"{"withdraw":{"firm":"WORD","amount":"NUMBER","asset":"WORD","id":OTHER}}"#,
         r#"{"transfer_between":{"from":NUMBER,"to":OTHER,"amount":"NUMBER","asset":"WORD","id":OTHER}}"#,
+        r#"{"cancel_transfer":{"firm":NUMBER,"id":OTHER}}"#,
         r#"{"set_precision":{"asset":"WORD","decimals":2}}"#,
         r#"{"set_protocol_level":{"session":NUMBER,"level":1}}"#,
         r#"{"activate_feature":{"name":"quantity_max","value":"NUMBER"}}"#,
@@ -628,6 +632,67 @@ fn a_transfer_is_exact_or_refused() {
     let balances: Vec<_> =
         venue.machine.balances().map(|it| format!("{} {} {}", it.firm.0, it.total, it.asset)).collect();
     assert_eq!(balances, ["0 2 USD", "1 0.000000000000000001 USD"]);
+}
+
+/// All pages of `show balances`. After each query, firm 1 pays a dollar to the firm `payee`.
+fn balances_while_money_moves(venue: &mut Venue, payee: u32) -> Vec<AccountView> {
+    let slot = Arc::new(QuerySlot::default());
+    let steps = Steps::default();
+    let queries = EngineQueries::new(Arc::clone(&slot), steps.clone());
+    let (sender, receiver) = mpsc::channel();
+    let mut task = Task::new(steps, async move {
+        let mut accounts = Vec::new();
+        let mut next = Some(0);
+        while let Some(first) = next {
+            let page = views::accounts(&queries, &ShowBalances::default(), first).await.unwrap();
+            accounts.extend(page.entries);
+            next = page.next;
+        }
+        sender.send(accounts).unwrap();
+    });
+    loop {
+        task.do_work(Now { monotonic_ns: venue.now });
+        if let Ok(accounts) = receiver.try_recv() {
+            return accounts;
+        }
+        slot.serve(&venue.machine);
+        let id = venue.now;
+        venue.accepts(&format!(
+            r#"{{"transfer_between":{{"from":1,"to":{payee},"amount":"1","asset":"USD","id":"{id}"}}}}"#
+        ));
+    }
+}
+
+/// Regression: with 43 firms, a tenth of the sums were wrong during trading, and no view had the supply.
+#[test]
+fn shown_balances_add_up_to_the_supply_or_say_that_they_may_not() {
+    for (firms, last_id, is_consistent) in [(499, 999, true), (600, 600, false), (3, 1_500, false)] {
+        let mut venue = Venue::new();
+        let bounds = lockstep_record::command::SetBounds {
+            open_orders_max: 64,
+            instruments_max: 8,
+            sessions_max: 8,
+            firms_max: 2_000,
+            price_levels_max: 64,
+            _reserved: [0; 12],
+        };
+        venue.put(&[definition::record(&bounds, &[], "")]);
+        for command in [FUNDS_ON, FUND_AAPL, r#"{"activate_feature":{"name":"corrections_0_3","value":"on"}}"#] {
+            venue.accepts(command);
+        }
+        for id in (1..firms).chain([last_id]) {
+            venue.accepts(&format!(r#"{{"define_firm":{{"id":{id},"code":"F{id:X}","rename":true}}}}"#));
+            venue.accepts(&deposit(&id.to_string(), "1000", "USD", 1));
+        }
+        let accounts = balances_while_money_moves(&mut venue, last_id);
+        assert_eq!(accounts.len(), firms as usize + 1);
+        assert!(accounts[1..].iter().all(|account| account.supply.is_none()));
+        let supply = accounts[0].supply.as_ref().unwrap();
+        let dollars = |amount: notation::Decimal| amount.to_string().parse::<u32>().unwrap();
+        assert_eq!(supply.assets.iter().map(|it| dollars(it.total)).sum::<u32>(), firms * 1_000);
+        let sum: u32 = accounts.iter().flat_map(|account| &account.balances).map(|it| dollars(it.total)).sum();
+        assert_eq!([supply.consistent, sum == firms * 1_000], [is_consistent; 2], "{firms} firms");
+    }
 }
 
 /// Regression: a deposit and a new session for the firm `0002` went to the firm with the id 2.

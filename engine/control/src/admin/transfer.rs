@@ -1,4 +1,4 @@
-//! Executes manual transfers, and explains their results.
+//! Executes and cancels manual transfers, and explains their results.
 //!
 //! **Invariant:** only the state machine decides whether a transfer is a repetition. One is logged too, so that its
 //! result is committed, and a standby that has its sequence also has the original.
@@ -6,9 +6,9 @@
 use super::context::CommandContext;
 use super::engine_state::EngineState;
 use super::records::transfer_record;
-use super::translate::manual_transfer;
+use super::translate::{cancel_record, manual_transfer};
 use super::{payout, views};
-use lockstep_api::admin::protocol::{Command, CommandResult, Problem, RecordOutcome, TransferOutcome};
+use lockstep_api::admin::protocol::{CancelTransfer, Command, CommandResult, Problem, RecordOutcome, TransferOutcome};
 use lockstep_core::{ASSETS_MAX, StateMachine, StoredTransfer, TransferState, inspect};
 use lockstep_record::event::Refusal;
 use lockstep_record::{Amount, Currency, Kind, TransferTerms};
@@ -35,18 +35,50 @@ impl CommandContext {
         result.balance = balance.as_ref().map(views::balance_view);
         Ok(result)
     }
+
+    pub(super) async fn cancel_transfer(
+        &mut self,
+        cancel: &CancelTransfer,
+        identity: &str,
+    ) -> Result<CommandResult, Problem> {
+        let state = EngineState::new(&self.queries);
+        let record = cancel_record(cancel, &state).await;
+        if state.has_failed() {
+            return Err(views::timed_out());
+        }
+        let records = self.apply_with_refusals(&[record?], identity).await;
+        let (record, refusal) = records.into_iter().next().expect("each record has a result");
+        let mut result = CommandResult::from(vec![record]);
+        set_outcome(&mut result, refusal);
+        Ok(result)
+    }
 }
 
-/// Adds the code to the result of a transfer's record, and changes no other result. The state machine refuses a
-/// repeated transfer, but its sender has the result that it wanted.
+/// Adds the code to the result of a transfer or its cancel, and changes no other result. The state machine refuses a
+/// repetition of either, but its sender has the result that it wanted.
 pub(super) fn set_outcome(result: &mut CommandResult, refusal: Option<Refusal>) {
-    let Some(record) = result.records.first().filter(|record| Some(&*record.kind) == Kind::TRANSFER.name()) else {
+    let Some(record) = result.records.first() else {
         return;
     };
-    let is_known = record.outcome != RecordOutcome::Unknown;
-    result.transfer = Some(if is_known { TransferOutcome::of(refusal) } else { TransferOutcome::Unknown });
+    let kind = Some(&*record.kind);
+    let repetition = if kind == Kind::TRANSFER.name() {
+        result.transfer = Some(TransferOutcome::of(refusal));
+        Refusal::TransferRepeated
+    } else if kind == Kind::CANCEL_TRANSFER.name() {
+        result.transfer = match refusal {
+            None | Some(Refusal::TransferCanceled) => Some(TransferOutcome::Canceled),
+            Some(Refusal::TransferApplied) => Some(TransferOutcome::Applied),
+            Some(_) => None,
+        };
+        Refusal::TransferCanceled
+    } else {
+        return;
+    };
+    if record.outcome == RecordOutcome::Unknown {
+        result.transfer = Some(TransferOutcome::Unknown);
+    }
     result.pending = refusal == Some(Refusal::TransferUnconfirmed);
-    if refusal == Some(Refusal::TransferRepeated) {
+    if refusal == Some(repetition) {
         result.repeated = true;
         for record in &mut result.records {
             record.outcome = RecordOutcome::Applied;

@@ -11,7 +11,7 @@ use lockstep_api::admin::protocol::{
     SettleInstrument, StartAuction, State,
 };
 use lockstep_api::admin::protocol::{
-    SetPosition, SetProtection, SetRate, SetReferencePrice, TransferBetween, TransferFunds,
+    CancelTransfer, SetPosition, SetProtection, SetRate, SetReferencePrice, TransferBetween, TransferFunds,
 };
 use lockstep_api::config::definition::{InstrumentDefinition, Requirement, record};
 use lockstep_api::config::real::{common_exponent, exponent_part, units};
@@ -96,6 +96,7 @@ pub async fn records(command: &Command, known: &impl VenueState) -> Result<Optio
         Command::Deposit(_) | Command::Withdraw(_) | Command::TransferBetween(_) => {
             transfer_record(&manual_transfer(command, known).await?)
         }
+        Command::CancelTransfer(cancel) => cancel_record(cancel, known).await?,
         Command::SetPrecision(set) => {
             let features = known.active_features().await;
             for required in PrecisionConfig::requirements() {
@@ -360,6 +361,14 @@ pub(super) async fn transfer_terms(
     let firm = account(firm, known).await?;
     Requirement::new("a transfer", "funds").check(&known.active_features().await).map_err(refused)?;
     Ok(TransferTerms::manual(firm, *id, asset, direction, amount))
+}
+
+/// The state machine checks that the transfer awaits a second operator.
+pub(super) async fn cancel_record(cancel: &CancelTransfer, known: &impl VenueState) -> Result<Vec<u8>, Problem> {
+    let firm = account(&cancel.firm, known).await?;
+    let required = Requirement::new("cancelling a transfer", "corrections_0_4");
+    required.check(&known.active_features().await).map_err(refused)?;
+    Ok(unsigned(&body::CancelTransfer { id: cancel.id, firm: firm.0, _reserved: [0; 4] }))
 }
 
 pub(super) fn parse_asset(asset: &str) -> Result<Currency, String> {

@@ -9,8 +9,8 @@ use crate::state::bounds::Bounds;
 use crate::state::machine::StateMachine;
 use crate::state::member::BACK_OUT_COMMAND;
 use lockstep_record::command::{
-    AccountQuery, ActivateFeature, BreakTrade, CancelOrder, CommitDefinition, ConfirmFeature, DayClose, DayOpen,
-    DayRoll, DefineFirm, DefineInstrument, DefineRule, DefineSession, DisableEntry, Disconnect, EnableEntry,
+    AccountQuery, ActivateFeature, BreakTrade, CancelOrder, CancelTransfer, CommitDefinition, ConfirmFeature, DayClose,
+    DayOpen, DayRoll, DefineFirm, DefineInstrument, DefineRule, DefineSession, DisableEntry, Disconnect, EnableEntry,
     EnterOrder, FinaliseFeature, Handover, Login, Logout, MassCancel, ModifyOrder, OperatorCancel, OperatorDisconnect,
     OperatorMassCancel, ReplaceOrder, ReportMember, ResetProtection, Resume, RetireInstrument, RevertFeature,
     SetBounds, SetCalendar, SetDayTimes, SetEntryState, SetFeatureOperators, SetFirmDefaults, SetGrace,
@@ -184,6 +184,9 @@ impl StateMachine {
                 self.operator::<SetProtocolLevel, S>(record, out, Self::set_protocol_level)
             }
             Kind::TRANSFER if self.features.funds => self.operator::<Transfer, S>(record, out, Self::transfer),
+            Kind::CANCEL_TRANSFER if self.features.corrections_0_4 => {
+                self.operator::<CancelTransfer, S>(record, out, Self::cancel_transfer)
+            }
             Kind::SET_PRECISION if self.has_precisions() => {
                 self.operator::<SetPrecision, S>(record, out, Self::set_precision)
             }

@@ -165,6 +165,8 @@ impl StateMachine {
             Err(Refusal::KeysInUse)
         } else if feature.number == CORRECTIONS_0_4 && (self.suspension.is_some() || has_frozen_outcome()) {
             Err(Refusal::Suspended)
+        } else if feature.number == CORRECTIONS_0_4 && self.risk.ledger.transfers.has_canceled() {
+            Err(Refusal::CancelsInUse)
         } else {
             Ok(())
         }

@@ -9,7 +9,7 @@ use crate::state::digest;
 use crate::state::machine::StateMachine;
 use crate::state::risk::EntryState;
 use crate::state::risk::ledger::{ASSETS_MAX, StoredTransfer, TRANSFERS_KEPT, TRANSFERS_KEPT_MAX, TransferState};
-use lockstep_record::command::{ArchivedSetPrecision, ArchivedTransfer, Transfer};
+use lockstep_record::command::{ArchivedCancelTransfer, ArchivedSetPrecision, ArchivedTransfer, Transfer};
 use lockstep_record::event::{Control, EventSink, Refusal, Transferred};
 use lockstep_record::{Amount, Body, Currency, Direction, FirmId, Parts, Record, TransferTerms};
 
@@ -38,12 +38,38 @@ impl StateMachine {
                 self.risk.ledger.transfer(&terms)
             }
         };
-        self.store_transfer(terms, outcome.refusal.map_or(TransferState::Applied, TransferState::Refused));
-        if is_final && !self.day.open {
+        self.decide_transfer(outcome, out);
+        verdict
+    }
+
+    /// Gives a transfer that awaits a second operator a refusal as its one outcome. No money moves, so any one operator
+    /// may do that (decision 0154).
+    pub(crate) fn cancel_transfer<S: EventSink>(
+        &mut self,
+        _: &Record<'_>,
+        body: &ArchivedCancelTransfer,
+        out: &mut Outbox<'_, S>,
+    ) -> Result<(), Refusal> {
+        let stored = self.stored_transfer(FirmId(body.firm.to_native()), body.id.to_native());
+        let StoredTransfer { terms, state } = stored.ok_or(Refusal::TransferNotPending)?;
+        match state {
+            TransferState::Unconfirmed(_) => self.check_undecided(&terms)?,
+            // A revert of `corrections_0_3` stores transfers as applied that never were, with an impossible amount.
+            TransferState::Applied if terms.amount <= Amount::MAX => return Err(Refusal::TransferApplied),
+            TransferState::Refused(Refusal::TransferCanceled) => return Err(Refusal::TransferCanceled),
+            TransferState::Applied | TransferState::Refused(_) => return Err(Refusal::TransferNotPending),
+        }
+        self.decide_transfer(Transferred::refused(terms, Refusal::TransferCanceled), out);
+        Ok(())
+    }
+
+    /// Uses up the id or the number of a transfer, and reports its outcome.
+    fn decide_transfer<S: EventSink>(&mut self, outcome: Transferred, out: &mut Outbox<'_, S>) {
+        self.store_transfer(outcome.terms, outcome.refusal.map_or(TransferState::Applied, TransferState::Refused));
+        if self.features.corrections_0_3 && !self.day.open {
             self.risk.ledger.transfers.unreported.push(outcome);
         }
         out.control(&Control::Transferred(outcome));
-        verdict
     }
 
     /// Checks a transfer as applying its record would, except for the two-operator rule.

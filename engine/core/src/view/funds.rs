@@ -2,7 +2,7 @@
 
 use crate::state::machine::StateMachine;
 use crate::state::risk::ledger::StoredTransfer;
-use lockstep_record::{Amount, Currency, FirmId, Funding, InstrumentId};
+use lockstep_record::{Amount, Currency, FirmId, Funding, InstrumentId, TransferTerms};
 
 /// What an account has of an asset.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -61,6 +61,11 @@ impl StateMachine {
     /// The one of them with this id.
     pub fn stored_transfer(&self, firm: FirmId, id: u64) -> Option<StoredTransfer> {
         self.risk.ledger.transfers.find(firm, id)
+    }
+
+    /// The manual transfers that await a second operator, by firm, then by id.
+    pub fn unconfirmed_transfers(&self) -> impl ExactSizeIterator<Item = TransferTerms> + '_ {
+        self.risk.ledger.transfers.unconfirmed()
     }
 
     /// The number that the next transfer of a series must have. `None` if there is no such series.

@@ -31,6 +31,10 @@ pub fn transfer_command(terms: &TransferTerms) -> Command {
     terms.parts::<Vec<u8>>().fold(operator(terms.body()), |command, (tag, value)| command.option(tag, value))
 }
 
+pub fn cancel_transfer(firm: u32, id: u64) -> Command {
+    operator(CancelTransfer { id, firm, _reserved: [0; 4] })
+}
+
 pub fn set_precision(code: &str, decimals: u8) -> Command {
     operator(SetPrecision { asset: asset(code).padded(), decimals, _reserved: [0; 7] })
 }

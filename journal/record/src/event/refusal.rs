@@ -216,6 +216,14 @@ refusals! {
     Suspended = 135: "trading is suspended after possible data loss, or frozen transfers await the next trading day: repeat this once the venue trades",
     /// A transfer of a series would take money out of a firm that is stopped.
     TransferFrozen = 136: "the payer's funds are frozen, because it or the venue is killed, or trading is suspended after possible data loss",
+    /// An operator has cancelled the manual transfer while it awaited a second one.
+    TransferCanceled = 170: "the transfer was cancelled, so this id never pays: use a new id",
+    /// A cancel has lost the race with the confirmation.
+    TransferApplied = 171: "too late: the transfer is applied, and its money has moved. Reverse it with a new transfer",
+    /// A cancel names a transfer that was refused, or that is not stored.
+    TransferNotPending = 172: "no transfer with this firm and id awaits a second operator: `lockstep feature operators` lists those that do",
+    /// The feature `corrections_0_4` would be reverted while the state has a cancelled transfer.
+    CancelsInUse = 173: "a transfer has been cancelled, so the feature corrections_0_4 can no longer be reverted",
     /// A session would become a broker, or stop being one, while it has orders or is listing or cancelling them.
     BrokerBusy = 180: "broker changes only while the session has no open orders: cancel them first, as with `lockstep admin kill --session`",
 }

@@ -15,7 +15,7 @@ EVENTS = {"A": "accepted", "U": "replaced", "M": "modified", "R": "restated", "O
 DIRECTIONS = {"D": "deposit", "W": "withdrawal", "P": "paid", "R": "received"}
 #: The reasons of a transfer, with their names in the admin protocol.
 OUTCOMES = {0: "applied", 85: "unknown_asset", 86: "insufficient_funds", 87: "supply_exceeded", 127: "void",
-            128: "unknown_firm", 129: "too_precise", 136: "frozen"}
+            128: "unknown_firm", 129: "too_precise", 136: "frozen", 170: "canceled"}
 
 
 @dataclass(frozen=True)

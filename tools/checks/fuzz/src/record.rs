@@ -47,7 +47,7 @@ pub mod record {
         ResetProtection SetPosition RetireInstrument SettleInstrument SetRiskBounds SetGrace Handover SetCalendar
         ActivateFeature RevertFeature FinaliseFeature SetMembers ReportMember ClusterCommand
         ConfirmFeature SetFeatureOperators SkipRecord SetProtocolLevel OperatorDisconnect
-        StartTimeline CommitDefinition DefineRule SetPrecision SetFirmDefaults
+        StartTimeline CommitDefinition DefineRule SetPrecision SetFirmDefaults CancelTransfer
     }
 
     pub fn run(data: &[u8]) {

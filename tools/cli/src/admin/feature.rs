@@ -116,7 +116,7 @@ enum Subcommands {
     #[command(flatten)]
     Protocol(FeatureCommand),
     /// Show or set how many operators a change requires. With 2, one requests it and another confirms within ten
-    /// minutes
+    /// minutes. Also lists the change and the transfers that await confirmation
     Operators {
         /// The new number, 1 or 2 [default: only show it]
         #[arg(value_parser = clap::value_parser!(u8).range(1..=2))]

@@ -191,6 +191,10 @@ impl<N: Names> Effect<'_, N> {
                     &format!("moved from {from} to {to}"),
                 )
             }
+            C::CancelTransfer(cancel) => {
+                let account = self.account(&cancel.firm);
+                self.moved(&format!("transfer {} of {account}", cancel.id), "cancelled")
+            }
             C::SetPrecision(set) => {
                 format!(
                     "deposits and withdrawals of {} have at most {} decimal places",

@@ -156,6 +156,48 @@ fn refused(directory: &VenueDir, line: &str) -> String {
     String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
 }
 
+/// Regression: with a million dollars pending, `feature operators` printed "none", and nothing could end the request.
+#[test]
+fn a_pending_transfer_is_listed_and_stays_canceled_after_a_failover() {
+    let temporary = tempfile::tempdir().expect("temporary directory");
+    let mut cluster = start_cluster(temporary.path(), &funded_plan());
+    let leader = await_leader(&cluster);
+    let follower = cluster.nodes[(leader + 1) % NODES].directory.clone();
+    let run = |script: &str| succeed(&mut shell(script, &follower.path));
+    transfer(&follower, "deposit DEMO 5 USD --id 1");
+    assert!(refused(&follower, "cancel-transfer DEMO --id 1").contains("feature activate corrections_0_4=on"));
+    wait_until("all capabilities", || run("lockstep feature nodes --json").matches("binary_hash").count() == NODES);
+    run("lockstep feature activate corrections_0_3=on; lockstep feature activate corrections_0_4=on");
+    run("lockstep feature operators 2");
+    let requests =
+        ["deposit DEMO 1000000 USD --id 2", "withdraw DEMO 0.5 USD --id 3", "transfer DEMO fee-account 1 USD --id 4"];
+    for request in requests {
+        assert!(run(&format!("lockstep admin {request} || true")).starts_with("pending: "));
+    }
+    let await_list = |wanted: &[&str]| {
+        wait_until("the pending transfers", || {
+            let printed = run("lockstep feature operators");
+            printed.lines().filter_map(|line| line.strip_prefix("awaiting confirmation  ")).eq(wanted.iter().copied())
+        });
+    };
+    await_list(&requests);
+    assert!(run("lockstep admin cancel-transfer DEMO --id 2").starts_with("transfer 2 of firm DEMO is cancelled"));
+
+    cluster.kill(leader).expect("an exit");
+    assert!(transfer(&follower, "cancel-transfer DEMO --id 2").repeated);
+    await_list(&requests[1..]);
+    for (line, expected) in [
+        ("deposit DEMO 1000000 USD --id 2 --json", r#""transfer":"canceled""#),
+        ("cancel-transfer DEMO --id 1", "too late"),
+        ("cancel-transfer DEMO --id 1 --json", r#""transfer":"applied""#),
+        ("cancel-transfer BETA --id 3", "no transfer with this firm and id"),
+    ] {
+        let printed = refused(&follower, line);
+        assert!(printed.contains(expected), "{printed}");
+    }
+    assert_eq!(shown_balances(&follower), [(("DEMO".to_owned(), "USD".to_owned()), units("5"))].into());
+}
+
 /// The site has one voter, so no election can interrupt a command.
 #[test]
 fn every_command_of_the_guide_works_as_written() {

@@ -9,8 +9,8 @@ use lockstep_command::reasons::{cancel_reason, reject_reason};
 use lockstep_core::{Feature, StateMachine};
 use lockstep_feed::order_tracker::LiveOrder;
 use lockstep_record::command::{
-    ActivateFeature, DefineFirm, DefineInstrument, DefineSession, OperatorMassCancel, RevertFeature, SetEntryState,
-    SetInstrumentState, Transfer,
+    ActivateFeature, CancelTransfer, DefineFirm, DefineInstrument, DefineSession, OperatorMassCancel, RevertFeature,
+    SetEntryState, SetInstrumentState, Transfer,
 };
 use lockstep_record::event::{Event, SystemEventCode};
 use lockstep_record::{Body, Direction, FirmId, PartTag, Price, Record, Scale, TransferTerms};
@@ -94,10 +94,13 @@ impl Names {
     }
 
     fn transfer(&self, record: &Record<'_>) -> Option<String> {
-        let TransferTerms { firm, series, id, asset, direction, amount, payee } =
-            TransferTerms::read(&Transfer::from_archived(record.body::<Transfer>()?), record.parts())?;
         let account =
             |firm: FirmId| if firm == FirmId::FEES { FEE_ACCOUNT.to_owned() } else { self.name("firm", firm.0) };
+        if let Some(cancel) = record.body::<CancelTransfer>().map(CancelTransfer::from_archived) {
+            return Some(format!("cancel-transfer {} --id {}", account(FirmId(cancel.firm)), cancel.id));
+        }
+        let TransferTerms { firm, series, id, asset, direction, amount, payee } =
+            TransferTerms::read(&Transfer::from_archived(record.body::<Transfer>()?), record.parts())?;
         let action = match (direction, payee) {
             (Direction::Deposit, _) => format!("deposit {}", account(firm)),
             (Direction::Withdrawal, None) => format!("withdraw {}", account(firm)),
@@ -269,5 +272,6 @@ mod tests {
         assert_eq!(words(&deposit.body(), &[]), "deposit ALFA 0.25 BTC --id 7");
         let withdrawal = TransferTerms { firm: FirmId::FEES, direction: Direction::Withdrawal, ..deposit };
         assert_eq!(words(&withdrawal.body(), &[]), "withdraw fee-account 0.25 BTC --id 7");
+        assert_eq!(words(&CancelTransfer { id: 7, firm: 1, _reserved: [0; 4] }, &[]), "cancel-transfer ALFA --id 7");
     }
 }

@@ -160,6 +160,12 @@ commands! {
         #[command(name = "transfer")]
         TransferBetween(TransferBetween) -> CommandResult, OPERATE.verify("admin show balances");
 
+        /// Cancel a deposit, withdrawal or transfer that awaits a second operator, so that its id never pays.
+        ///
+        /// `lockstep feature operators` lists them. It is safe to repeat, and needs the feature `corrections_0_4`.
+        #[command(name = "cancel-transfer")]
+        CancelTransfer(CancelTransfer) -> CommandResult, OPERATE.verify("feature operators");
+
         /// Execute a program's transfers in the order of their numbers. Each number takes effect once, so it is safe to
         /// repeat.
         ///
@@ -295,7 +301,7 @@ commands! {
         #[command(name = "positions")]
         ShowPositions(ShowPositions) -> Vec<PositionView>, VIEW;
 
-        /// The total, held and available balances of one firm or all, and the collected fees.
+        /// The total, held and available balances of one firm or all, the collected fees, and each asset's supply.
         #[command(name = "balances")]
         ShowBalances(ShowBalances) -> Vec<AccountView>, VIEW;
 
@@ -421,7 +427,7 @@ commands! {
         #[command(skip)]
         ShowFeatureOrders(ShowFeatureOrders) -> FeatureOrders, VIEW;
 
-        /// Show how many operators a feature change requires, and the change that awaits confirmation.
+        /// Show how many operators a feature change requires, and the change and the transfers that await confirmation.
         #[command(skip)]
         ShowFeatureOperators -> FeatureOperators, VIEW;
 

@@ -321,6 +321,12 @@ pub struct FeatureOperators {
     pub operators: u8,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pending: Option<PendingChange>,
+    /// The first 250 manual transfers that await a second operator, by firm, then by id.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub transfers: Vec<super::PendingTransfer>,
+    /// The number of further ones.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub more_transfers: Option<u64>,
 }
 
 /// A scheduled change.

@@ -61,11 +61,47 @@ pub struct TransferBetween {
     pub id: u64,
 }
 
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Args)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct CancelTransfer {
+    /// The transfer's first firm: its code or id, or `fee-account`.
+    pub firm: IdOrName,
+    /// The transfer's id.
+    #[arg(long, value_name = "ID")]
+    #[serde(with = "super::id")]
+    #[cfg_attr(test, schemars(with = "String"))]
+    pub id: u64,
+}
+
+/// The most pending transfers in one reply.
+pub const PENDING_TRANSFERS_MAX: usize = 250;
+
+/// A manual transfer that awaits a second operator.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct PendingTransfer {
+    /// The id of the first firm, to which `id` belongs; 0 for the fee account.
+    pub firm: u32,
+    #[serde(with = "super::id")]
+    #[cfg_attr(test, schemars(with = "String"))]
+    pub id: u64,
+    /// The code of the firm that pays. A deposit has none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub from: Option<String>,
+    /// The code of the firm that receives. A withdrawal has none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub to: Option<String>,
+    pub amount: String,
+    pub asset: String,
+}
+
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, Args)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct ShowBalances {
-    /// The firm's code or id, or `fee-account`. Default: all that have a balance or have had a transfer.
+    /// The firm's code or id, or `fee-account`, which also shows the supply. Default: that account, and all that have a
+    /// balance or have had a transfer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub firm: Option<IdOrName>,
     /// Also show the firm's manual transfer with this id, and fail unless it is applied and stored as `show withdrawal`
@@ -110,6 +146,30 @@ pub struct AccountView {
     /// The transfer that the request has named.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub transfer: Option<StoredTransferView>,
+    /// Only in the fee account, which begins the list once the venue has an asset.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub supply: Option<SupplyView>,
+}
+
+/// What all accounts have together, at one moment.
+#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct SupplyView {
+    /// The last record before that moment.
+    pub sequence: u64,
+    /// Whether this response has all accounts as of that moment. Otherwise their sum can differ from the supply.
+    pub consistent: bool,
+    /// All assets, in ascending order.
+    pub assets: Vec<AssetSupply>,
+}
+
+/// The supply of one asset.
+#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct AssetSupply {
+    pub asset: String,
+    /// All deposits minus all withdrawals.
+    pub total: Decimal,
 }
 
 /// An account's balance of one asset.
@@ -188,6 +248,8 @@ pub enum TransferOutcome {
     SupplyExceeded,
     /// Refused: the payer or the venue is killed, or trading is suspended after possible data loss.
     Frozen,
+    /// Refused: an operator has cancelled the manual transfer while it awaited a second one.
+    Canceled,
     /// The amount was 0.
     Void,
     /// The id or the number was used earlier, and drop copy has its outcome. This request has changed nothing.
@@ -214,6 +276,7 @@ impl TransferOutcome {
             Some(Refusal::TransferTooPrecise) => Self::TooPrecise,
             Some(Refusal::SupplyExceeded) => Self::SupplyExceeded,
             Some(Refusal::TransferFrozen) => Self::Frozen,
+            Some(Refusal::TransferCanceled) => Self::Canceled,
             Some(Refusal::TransferVoid) => Self::Void,
             Some(Refusal::TransferDecided | Refusal::TransferIdOld) => Self::DecidedEarlier,
             Some(Refusal::TransferConflict) => Self::Conflict,

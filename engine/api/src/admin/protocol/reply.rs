@@ -138,11 +138,11 @@ pub struct CommandResult {
     /// For `define_rule`: the number of the stored rule.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rule: Option<u32>,
-    /// For a manual transfer: its outcome as a code.
+    /// For a manual transfer: its outcome as a code. For its cancel: `canceled`, or `applied` if it came too late.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub transfer: Option<TransferOutcome>,
-    /// For a manual transfer: it was applied earlier, and this command has changed nothing. Its record counts
-    /// as applied, and follows the earlier one in the log.
+    /// For a manual transfer or its cancel: it was applied earlier, and this command has changed nothing. Its record
+    /// counts as applied, and follows the earlier one in the log.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub repeated: bool,
     /// For a manual transfer: the first firm's balance shortly after the transfer, unless the query timed out or the

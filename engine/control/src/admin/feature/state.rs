@@ -1,7 +1,7 @@
 //! A point-in-time copy of the feature state, and its admin views.
 
 use super::{guard_view, time_of};
-use crate::admin::views;
+use crate::admin::views::{self, PendingTransfers};
 use lockstep_api::admin::protocol::{
     Applied, FeatureGuard, FeatureOperators, FeatureValue, FeatureView, OverrideView, PendingAction, PendingChange,
     PlannedView, Problem, SinceView,
@@ -164,8 +164,13 @@ impl FeatureSnapshot {
         all.collect()
     }
 
-    fn operators(self) -> FeatureOperators {
-        FeatureOperators { operators: if self.needs_confirmation { 2 } else { 1 }, pending: self.pending }
+    fn operators(self, transfers: &PendingTransfers) -> FeatureOperators {
+        FeatureOperators {
+            operators: if self.needs_confirmation { 2 } else { 1 },
+            pending: self.pending,
+            transfers: transfers.views(),
+            more_transfers: transfers.unlisted(),
+        }
     }
 }
 
@@ -179,13 +184,16 @@ pub fn features_in(machine: &StateMachine) -> Vec<FeatureView> {
 }
 
 pub(in crate::admin) async fn operators(queries: &EngineQueries) -> Result<FeatureOperators, Problem> {
-    Ok(FeatureSnapshot::now(queries).await?.operators())
+    let transfers = queries.ask(PendingTransfers::new(), |machine, transfers| transfers.read(machine)).await;
+    let transfers = transfers.ok_or_else(views::timed_out)?;
+    Ok(FeatureSnapshot::now(queries).await?.operators(&transfers))
 }
 
-/// The required number of operators and the pending change, in a state that a tool has replayed
-/// from the log.
+/// The required number of operators and what awaits confirmation, in a state that a tool has replayed from the log.
 pub fn operators_in(machine: &StateMachine) -> FeatureOperators {
-    FeatureSnapshot::of(machine).operators()
+    let mut transfers = PendingTransfers::new();
+    transfers.read(machine);
+    FeatureSnapshot::of(machine).operators(&transfers)
 }
 
 pub fn symbol_of(machine: &StateMachine, instrument: InstrumentId) -> Option<String> {

@@ -9,7 +9,7 @@ mod session;
 
 use crate::schedule::Schedule;
 pub use book::book;
-pub use funds::{accounts, balance_view};
+pub use funds::{PendingTransfers, accounts, balance_view};
 pub use instrument::{collar_warning, definition, instrument, instruments, name_in_event_log, statistics, symbols};
 use lockstep_api::admin::protocol::ObstructedView;
 use lockstep_api::admin::protocol::{DayView, ENTRIES_MAX, FirmView, Problem, ProblemCode};

@@ -234,6 +234,8 @@ pub enum Fault {
     TransferPaysTwice,
     /// The retry of a refused transfer is checked again, and may pay.
     RefusalLeavesIdFree,
+    /// A cancelled transfer is forgotten, so two delayed requests pay it.
+    CancelLeavesIdFree,
     /// A withdrawal may take what orders hold.
     HeldFundsWithdrawn,
     /// A trade in a funded instrument can be broken.

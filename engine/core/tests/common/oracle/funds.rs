@@ -31,6 +31,10 @@ pub(super) struct Ledger {
     totals: BTreeMap<(u32, Currency), i128>,
     /// Every manual transfer that has used its id, with its refusal.
     transfers: Vec<(TransferTerms, Option<Refusal>)>,
+    /// The oracle applies this rule only to transfers, so a stream that turns it on must change no feature afterwards.
+    pub needs_two_operators: bool,
+    /// The transfers that await a second operator, by account and id, with the first one's identity.
+    unconfirmed: BTreeMap<(u32, u64), (TransferTerms, Vec<u8>)>,
     /// The series of each transfer that has used a number.
     numbered: Vec<u8>,
     precisions: BTreeMap<Currency, u8>,
@@ -251,6 +255,9 @@ impl Oracle {
             return refuse(terms.id > self.last_transfer(terms.series) + 1, Refusal::TransferGap);
         }
         refuse(!self.is_account(terms.firm), Refusal::Undefined)?;
+        if let Some((waiting, _)) = self.ledger.unconfirmed.get(&(terms.firm.0, terms.id)) {
+            return refuse(waiting != terms, Refusal::TransferConflict);
+        }
         let earlier = || self.ledger.transfers.iter().filter(|(earlier, _)| earlier.firm == terms.firm);
         refuse(earlier().filter(|(earlier, _)| earlier.id > terms.id).count() >= 64, Refusal::TransferIdOld)?;
         match earlier().find(|(earlier, _)| earlier.id == terms.id) {
@@ -303,6 +310,15 @@ impl Oracle {
             return;
         };
         let refusal = self.check_transfer_terms(&terms).err();
+        if series == 0 && is_corrected && self.ledger.needs_two_operators {
+            let key = (terms.firm.0, terms.id);
+            let sender = part(PartTag::OPERATOR).unwrap_or_default().to_vec();
+            let (_, first) = self.ledger.unconfirmed.entry(key).or_insert((terms, sender.clone()));
+            if refusal.is_none() && *first == sender {
+                return;
+            }
+            self.ledger.unconfirmed.remove(&key);
+        }
         let is_final = is_corrected && !self.ledger.assets.is_empty();
         let mut outcome = Transferred { terms, refusal, total: Amount::ZERO, payee_total: Amount::ZERO };
         if refusal.is_none() {
@@ -323,6 +339,27 @@ impl Oracle {
             self.ledger.unreported.push(outcome);
         }
         self.output.push(Output::Control(Control::Transferred(outcome)));
+    }
+
+    pub(super) fn cancel_transfer(&mut self, body: &CancelTransfer) {
+        if !self.has_feature("corrections_0_4") {
+            return;
+        }
+        let Some((terms, _)) = self.ledger.unconfirmed.remove(&(body.firm, body.id)) else {
+            return;
+        };
+        let outcome = Transferred::refused(terms, Refusal::TransferCanceled);
+        if self.fault != Fault::CancelLeavesIdFree {
+            self.ledger.transfers.push((terms, outcome.refusal));
+        }
+        if !self.day_open {
+            self.ledger.unreported.push(outcome);
+        }
+        self.output.push(Output::Control(Control::Transferred(outcome)));
+    }
+
+    pub fn unconfirmed_transfers(&self) -> Vec<TransferTerms> {
+        self.ledger.unconfirmed.values().map(|(terms, _)| *terms).collect()
     }
 
     pub(super) fn report_transfers(&mut self) {

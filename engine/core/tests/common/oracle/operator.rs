@@ -64,6 +64,8 @@ impl Oracle {
                 self.command_feature(body.feature, None, &command.parts);
             }
             Request::Transfer(body) => self.transfer(body, &command.parts),
+            Request::CancelTransfer(body) => self.cancel_transfer(body),
+            Request::SetFeatureOperators(body) => self.ledger.needs_two_operators |= body.operators == 2,
             Request::SetPrecision(body) => self.set_precision(body),
             Request::SetFirmDefaults(body) => {
                 if self.has_bands() && b"\0NOBD".contains(&body.self_trade_mode) {

@@ -3,7 +3,7 @@
 use super::{optional, pairs, yes};
 use lockstep_api::admin::protocol::{
     AccountView, Durability, FirmDetail, InstrumentDetail, LimitsView, PositionView, ProtectionView, SessionDetail,
-    StatisticsView, StoredTransferView,
+    StatisticsView, StoredTransferView, SupplyView,
 };
 use lockstep_api::config::definition::Expiry;
 use lockstep_api::config::definition::{ScheduleTimes, entries};
@@ -190,8 +190,23 @@ pub fn balances(accounts: &[AccountView]) -> String {
         }
         account.balances.iter().for_each(|it| row(&it.asset, [it.total, it.held, it.available]));
     }
-    let named = accounts.iter().filter_map(|account| account.transfer.as_ref());
-    table.to_string() + &named.map(stored_transfer).collect::<String>()
+    let mut text = table.to_string();
+    for account in accounts {
+        text.extend(account.transfer.as_ref().map(stored_transfer));
+        text.extend(account.supply.as_ref().map(supply));
+    }
+    text
+}
+
+fn supply(view: &SupplyView) -> String {
+    let mut table = Table::new(["asset", "supply"]).align_numbers();
+    table.extend(view.assets.iter().map(|it| [it.asset.clone(), it.total.to_string()]));
+    let accounts = if view.consistent {
+        "the balances above add up to it"
+    } else {
+        "do not add up the balances above: they are not those of all accounts at one moment"
+    };
+    format!("\n{table}the supply is deposits minus withdrawals up to sequence {}\n{accounts}\n", view.sequence)
 }
 
 pub fn stored_transfer(view: &StoredTransferView) -> String {

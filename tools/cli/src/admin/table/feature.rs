@@ -3,7 +3,7 @@
 use super::pairs;
 use lockstep_api::admin::protocol::{
     FeatureChecked, FeatureGuard, FeatureOperators, FeatureOrders, FeatureTime, FeatureValue, FeatureView,
-    NodeCapabilities, PendingAction, PendingChange,
+    NodeCapabilities, PendingAction, PendingChange, PendingTransfer,
 };
 use lockstep_core::Feature;
 use lockstep_runtime::notation::Table;
@@ -193,14 +193,32 @@ fn wanted(feature: &FeatureValue) -> String {
 }
 
 pub fn operators(o: &FeatureOperators) -> String {
-    let pending = o.pending.as_ref().map_or_else(
-        || "none".to_owned(),
-        |pending| match &pending.feature {
+    let mut waiting = Vec::new();
+    if let Some(pending) = &o.pending {
+        waiting.push(match &pending.feature {
             Some(feature) => format!("{}: {}", escaped(&feature.name), pending_change(pending)),
             None => pending_change(pending),
-        },
-    );
-    pairs(&[("operators required", o.operators.to_string()), ("awaiting confirmation", pending)])
+        });
+    }
+    waiting.extend(o.transfers.iter().map(pending_transfer));
+    waiting.extend(o.more_transfers.map(|count| format!("{count} more, which are listed once these are decided")));
+    if waiting.is_empty() {
+        waiting.push("none".to_owned());
+    }
+    let mut rows = vec![("operators required", o.operators.to_string())];
+    rows.extend(waiting.into_iter().map(|what| ("awaiting confirmation", what)));
+    pairs(&rows)
+}
+
+/// The arguments of `lockstep admin` that confirm the transfer.
+fn pending_transfer(transfer: &PendingTransfer) -> String {
+    let PendingTransfer { from, to, amount, asset, id, .. } = transfer;
+    let action = match (from, to) {
+        (Some(from), Some(to)) => format!("transfer {from} {to}"),
+        (Some(from), None) => format!("withdraw {from}"),
+        (None, to) => format!("deposit {}", to.as_deref().unwrap_or_default()),
+    };
+    format!("{action} {amount} {asset} --id {id}")
 }
 
 pub fn checked(c: &FeatureChecked) -> String {

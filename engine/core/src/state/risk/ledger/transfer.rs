@@ -5,7 +5,7 @@
 //! may arrive in any order.
 
 use super::Ledger;
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use lockstep_record::event::{Refusal, Transferred};
 use lockstep_record::{Amount, Currency, Direction, FirmId, SERIES_MAX, TransferTerms};
@@ -36,6 +36,8 @@ pub enum TransferState {
 pub(crate) struct Transfers {
     /// By account, in ascending order of id.
     manual: BTreeMap<FirmId, Vec<StoredTransfer>>,
+    /// The account and id of those in `manual` that await a second operator. An image omits this index.
+    unconfirmed: BTreeSet<(FirmId, u64)>,
     /// The last decided number of each series, from series 1 on.
     pub last_numbers: [u64; SERIES_MAX as usize],
     /// The most decimal places of a deposit or a withdrawal, for the assets with fewer than [`Amount::DECIMALS`].
@@ -73,10 +75,29 @@ impl Transfers {
         }
         let stored = self.manual.entry(firm).or_default();
         match stored.binary_search_by_key(&id, |other| other.terms.id) {
-            Ok(at) => stored[at] = transfer,
+            Ok(at) => {
+                assert!(self.unconfirmed.remove(&(firm, id)), "an outcome never changes");
+                stored[at] = transfer;
+            }
             Err(at) => stored.insert(at, transfer),
         }
-        stored.drain(..stored.len().saturating_sub(kept));
+        if matches!(transfer.state, TransferState::Unconfirmed(_)) {
+            self.unconfirmed.insert((firm, id));
+        }
+        for evicted in stored.drain(..stored.len().saturating_sub(kept)) {
+            self.unconfirmed.remove(&(firm, evicted.terms.id));
+        }
+    }
+
+    /// The transfers that await a second operator, by firm, then by id.
+    pub fn unconfirmed(&self) -> impl ExactSizeIterator<Item = TransferTerms> {
+        self.unconfirmed.iter().map(|&(firm, id)| self.find(firm, id).expect("the index has stored transfers").terms)
+    }
+
+    /// Returns whether an image would have a cancelled transfer. It reads all of them.
+    pub fn has_canceled(&self) -> bool {
+        self.all().any(|it| it.state == TransferState::Refused(Refusal::TransferCanceled))
+            || self.unreported.iter().any(|it| it.refusal == Some(Refusal::TransferCanceled))
     }
 
     /// An account's manual transfers, by id.
@@ -143,6 +164,7 @@ impl Ledger {
     pub fn remove_corrections_state(&mut self) {
         self.transfers.precisions.clear();
         self.transfers.unreported.clear();
+        self.transfers.unconfirmed.clear();
         for stored in self.transfers.manual.values_mut() {
             stored.drain(..stored.len().saturating_sub(TRANSFERS_KEPT));
             for other in stored.iter_mut().filter(|it| it.state != TransferState::Applied || it.terms.payee.is_some()) {

@@ -16,6 +16,7 @@ mod bypass_preflight;
 mod capacity;
 mod checksums;
 mod clock;
+mod close_day;
 mod command_line;
 mod continuous;
 mod copies;

@@ -35,11 +35,11 @@ pub(super) async fn firm_id(firm: &IdOrName, known: &impl VenueState) -> Result<
 /// Like [`firm_id`], where the wrong firm would get access to money: it refuses an id that is also another firm's code.
 pub(super) async fn unambiguous_firm_id(firm: &IdOrName, known: &impl VenueState) -> Result<u32, Problem> {
     if let IdOrName::Id(id) = firm
-        && let Some(other) = known.find_firm(&id.to_string()).await.filter(|other| other != id)
+        && known.find_firm(&id.to_string()).await.is_some_and(|other| other != *id)
     {
         return Err(malformed(format!(
-            "firm = {id} is ambiguous, because a number is read as an id: write {other} for the firm whose code is {id}, or the code \
-             of the firm whose id is {id}; nothing was done"
+            "firm = {id} is ambiguous, because a number is read as an id: write name:{id} (in JSON, a string) for the \
+             firm whose code is {id}, or the code of the firm whose id is {id}; nothing was done"
         )));
     }
     firm_id(firm, known).await

@@ -704,7 +704,7 @@ fn a_code_of_digits_is_not_taken_for_another_firms_id() {
     venue.accepts(r#"{"define_firm":{"id":3,"code":"1"}}"#);
     assert_eq!("0002".parse(), Ok(IdOrName::Name("0002".to_owned())));
     for command in [&deposit("1", "1", "USD", 1), r#"{"define_session":{"id":3,"user":"NEW01","firm":1}}"#] {
-        venue.rejects(command, ProblemCode::Malformed, "write 3 for the firm whose code is 1");
+        venue.rejects(command, ProblemCode::Malformed, "name:1 (in JSON, a string) for the firm whose code is 1");
     }
     venue.accepts(&deposit("3", "1", "USD", 1));
 }

@@ -5,6 +5,7 @@
 //! refused the command, and 26 if the result is unknown. They must also work with an invalid
 //! configuration file (`--socket`) and with an unresponsive node (`--timeout`).
 
+mod ambiguity;
 mod apply;
 mod capture;
 mod change_deadline;
@@ -208,11 +209,13 @@ fn admin(arguments: &AdminArguments) -> Result<(), Fatal> {
 
 fn show_view(options: &ClientOptions, command: Command, connection: &mut NodeConnection<'_>) -> Result<(), Fatal> {
     connection.connect(matches!(command, Command::ShowStatus | Command::ShowCluster))?;
+    ambiguity::check_firm(&command, connection)?;
     execute(options, command, connection)
 }
 
 fn change(options: &ClientOptions, change: &AdminCommand, connection: &mut NodeConnection<'_>) -> Result<(), Fatal> {
     let command = Command::from(change.clone());
+    ambiguity::check_firm(&command, connection)?;
     confirm::confirm(options, &command, connection)?;
     if let AdminCommand::SetBypass(set) = change {
         let hint = with_verification_hint(&command);

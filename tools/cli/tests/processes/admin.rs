@@ -13,6 +13,23 @@ use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
 
+/// Regression: a backend gave its customers numbers as codes, and `kill --firm 1` stopped another customer.
+#[test]
+fn a_number_that_is_the_code_of_another_firm_is_refused() {
+    let (fixture, venue) = Fixture::serving(plan());
+    let directory = &fixture.directory;
+    good(directory, &["define", "firm", "--id", "5", "--code", "1"]);
+    good(directory, &["define", "firm", "--id", "6", "--code", "6"]);
+    for line in ["--yes kill --firm 1", "--yes mass-cancel --firm 1", "disable --firm 1", "show balances 1"] {
+        bad(directory, &Vec::from_iter(line.split(' ')), 2, "name:1 for the firm with that code, or name:DEMO");
+    }
+    good(directory, &["--yes", "kill", "--firm", "name:1"]);
+    for (firm, entry) in [("name:DEMO", "enabled"), ("5", "killed"), ("6", "enabled")] {
+        assert_eq!(json(directory, &["show", "firm", firm])["firm"]["entry"], entry);
+    }
+    stop_cleanly(venue);
+}
+
 #[test]
 fn show_commands_report_venue_state() {
     let (fixture, venue) = Fixture::serving(plan());

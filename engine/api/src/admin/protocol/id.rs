@@ -30,8 +30,11 @@ impl FromStr for IdOrName {
     type Err = Infallible;
 
     /// A number without leading zeros is always an id. An id needs no lookup, which minimises the dependencies
-    /// of an emergency command.
+    /// of an emergency command. After the prefix `name:`, a number is a name.
     fn from_str(text: &str) -> Result<Self, Infallible> {
+        if let Some(name) = text.strip_prefix("name:") {
+            return Ok(Self::Name(name.to_owned()));
+        }
         let id = text.parse::<u32>().ok().filter(|id| id.to_string() == text);
         Ok(id.map_or_else(|| Self::Name(text.to_owned()), Self::Id))
     }

@@ -503,7 +503,8 @@ pub struct ExposureView {
 pub struct FirmDetail {
     pub firm: FirmView,
     pub limits: LimitsView,
-    /// The sessions that may enter orders for the firm, and all their open orders.
+    /// The sessions that may enter orders for the firm, and all their open orders. If one is a broker and the venue
+    /// tracks risk totals, only the firm's orders count.
     pub sessions: u32,
     pub open_orders: u64,
 }

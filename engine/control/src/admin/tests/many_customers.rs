@@ -77,3 +77,18 @@ fn a_command_for_one_customer_takes_few_queries() {
     });
     assert_eq!(count, 8);
 }
+
+#[test]
+fn a_broker_counts_once_among_the_sessions_of_each_firm() {
+    let mut venue = Venue::new();
+    let required = ["corrections_0_3", "corrections_0_4"].map(|name| definition::Requirement::new("broker", name));
+    venue.put(&definition::activations(Vec::from(required), &venue.machine.features(), &[], ""));
+    for (is_broker, counts) in [(true, [1, 2]), (false, [1, 1])] {
+        venue.accepts(&format!(r#"{{"define_session":{{"id":1,"broker":{is_broker}}}}}"#));
+        query_count(&venue, |queries| async move {
+            for (id, count) in (1..).zip(counts) {
+                assert_eq!(views::firm(&queries, &ShowFirm { firm: IdOrName::Id(id) }).await.unwrap().sessions, count);
+            }
+        });
+    }
+}

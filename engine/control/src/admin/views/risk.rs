@@ -65,27 +65,28 @@ pub async fn firm(queries: &EngineQueries, request: &ShowFirm) -> Result<FirmDet
         .await;
     let (firm, usage) = details.ok_or_else(timed_out)?;
     let firm = firm.ok_or_else(|| not_found(format!("no firm {id}")))?;
-    let (sessions, open_orders) = count_sessions(queries, FirmId(id)).await?;
-    Ok(FirmDetail { sessions, open_orders, firm: firm_view(&firm), limits: limits_view(&usage) })
+    let sessions = sessions_of(queries, FirmId(id)).await?;
+    let open_orders = match usage.used {
+        // Most orders of a broker belong to other customers.
+        Some(used) if sessions.iter().any(|it| it.is_broker) => used.open_orders.into(),
+        _ => sessions.iter().map(|it| u64::from(it.open_orders)).sum(),
+    };
+    Ok(FirmDetail { sessions: sessions.len() as u32, open_orders, firm: firm_view(&firm), limits: limits_view(&usage) })
 }
 
-/// The number of sessions that act for a firm, and of all their open orders.
-async fn count_sessions(queries: &EngineQueries, firm: FirmId) -> Result<(u32, u64), Problem> {
-    let mut counts = (0, 0);
-    let mut after = SessionId::NONE;
+/// The sessions that act for a firm.
+async fn sessions_of(queries: &EngineQueries, firm: FirmId) -> Result<Vec<inspect::SessionView>, Problem> {
+    let mut sessions: Vec<inspect::SessionView> = Vec::new();
     loop {
+        let after = sessions.last().map_or(SessionId::NONE, |last| last.session);
         let query = queries.ask(Vec::with_capacity(PAGE_ENTRIES), move |machine, page| {
             let next = |last: &inspect::SessionView| machine.next_session_of(firm, last.session);
             page.extend(std::iter::successors(machine.next_session_of(firm, after), next).take(PAGE_ENTRIES));
         });
         let page = query.await.ok_or_else(timed_out)?;
-        for session in &page {
-            counts.0 += 1;
-            counts.1 += u64::from(session.open_orders);
-            after = session.session;
-        }
+        sessions.extend_from_slice(&page);
         if page.len() < PAGE_ENTRIES {
-            return Ok(counts);
+            return Ok(sessions);
         }
     }
 }

@@ -14,6 +14,7 @@ pub(crate) struct SessionIndex {
     by_firm: BTreeSet<(FirmId, SessionId)>,
     by_credential: BTreeSet<(Sequence, SessionId)>,
     drop_copy: BTreeSet<SessionId>,
+    brokers: BTreeSet<SessionId>,
 }
 
 impl SessionIndex {
@@ -22,6 +23,9 @@ impl SessionIndex {
         self.by_user.insert(session.user, id);
         self.by_firm.extend(session.firms().map(|firm| (firm, id)));
         self.by_credential.insert((session.credential_sequence, id));
+        if session.is_broker {
+            self.brokers.insert(id);
+        }
         if session.drop_copy.is_some() {
             self.drop_copy.insert(id);
         }
@@ -34,6 +38,7 @@ impl SessionIndex {
             self.by_firm.remove(&(firm, id));
         }
         self.by_credential.remove(&(session.credential_sequence, id));
+        self.brokers.remove(&id);
         self.drop_copy.remove(&id);
     }
 
@@ -43,8 +48,9 @@ impl SessionIndex {
 
     /// The lowest id above `after` of a session that acts for this firm.
     pub fn next_of_firm(&self, firm: FirmId, after: SessionId) -> Option<SessionId> {
-        let (found, id) = *self.by_firm.range(above((firm, after))).next()?;
-        (found == firm).then_some(id)
+        let own = self.by_firm.range(above((firm, after))).next().filter(|(found, _)| *found == firm);
+        let broker = self.brokers.range(above(after)).next();
+        [own.map(|(_, id)| *id), broker.copied()].into_iter().flatten().min()
     }
 
     /// The sessions in the order of their `credential_sequence` and id, from those above `after` on.

@@ -11,6 +11,10 @@ pub const HUGE_PAGE: usize = 2 << 20;
 /// unmapped.
 pub const MAPPING_MIN: usize = 32 << 20;
 
+/// A block of at least this size fills its mapping. A small block behind it would keep all its pages resident after it
+/// is freed.
+const UNSHARED_MIN: usize = 64 << 20;
+
 const MAPPINGS_MAX: usize = 64;
 const GAPS_MAX: usize = 1_024;
 
@@ -46,7 +50,7 @@ pub struct Arena {
 
 /// Length of the block for `size` bytes, or `None` on overflow.
 pub fn block_length(size: usize) -> Option<usize> {
-    size.checked_next_multiple_of(PAGE)
+    size.checked_next_multiple_of(if size >= UNSHARED_MIN { HUGE_PAGE } else { PAGE })
 }
 
 /// Length of a new mapping for a block.
@@ -242,6 +246,16 @@ mod tests {
             arena.free(begin, length);
         }
         assert_eq!((arena.mapping_count, arena.gap_count, arena.blocks), (1, 1, 0));
+    }
+
+    /// Regression: after a raise of `assets_max`, a node kept 470 MiB of its old tables.
+    #[test]
+    fn a_later_small_block_does_not_retain_a_huge_one() {
+        let mut arena = Arena::new();
+        let mut end = HUGE_PAGE;
+        let (begin, length) = allocate(&mut arena, UNSHARED_MIN + PAGE, &mut end).unwrap();
+        allocate(&mut arena, 512 << 10, &mut end).unwrap();
+        assert!(arena.free(begin, length).is_some());
     }
 
     #[test]

@@ -78,7 +78,7 @@ pub use matching::rehearsal::RuleRefusal;
 pub use matching::revert::UNDO_TIME;
 pub use matching::transfer::UNREPORTED_MAX;
 pub use state::active::{AT_DAY_OPEN, Active, FeatureState, OVERRIDES_MAX, Override, Planned, PreviousValue, Since};
-pub use state::bounds::{Bounds, Capacity, SESSIONS_MAX, state_bytes};
+pub use state::bounds::{Bounds, Capacity, SESSIONS_MAX, balances_bytes, state_bytes, state_bytes_required};
 pub use state::calendar::{Calendar, HALF_DAYS_MAX, HOLIDAYS_MAX, TIME_ZONE_MAX};
 pub use state::confirmation::UnconfirmedChange;
 pub use state::credential::{Access, Credential, PASSWORD_HASH_MAX, PasswordHash};
@@ -99,7 +99,9 @@ pub use state::order_rule::{RULES_MAX, RuleStatus, StoredRule};
 pub use state::registry::{Feature, FeatureType, REGISTRY};
 pub use state::risk::bounds::{POSITIONS_MAX, PROTECTIONS_MAX, TRADES_MAX};
 pub use state::risk::conversion::{LIMIT_DECIMALS, Notional, QUANTITY_DECIMALS};
-pub use state::risk::ledger::{ASSETS_MAX, StoredTransfer, TRANSFERS_KEPT, TRANSFERS_KEPT_MAX, TransferState};
+pub use state::risk::ledger::{
+    ASSETS_DEFAULT, ASSETS_MAX, StoredTransfer, TRANSFERS_KEPT, TRANSFERS_KEPT_MAX, TransferState,
+};
 pub use state::risk::limits::Limits;
 pub use state::risk::rates::{RATE_DECIMALS, RATE_MAX, RATES_MAX, Rates};
 pub use state::risk::{EntryState, Exposure, RiskBounds, Scope};

@@ -1,7 +1,7 @@
 //! The memory that capacities need.
 
 use crate::common::*;
-use lockstep_core::state_bytes;
+use lockstep_core::{balances_bytes, state_bytes};
 use lockstep_record::command::{SetBounds, SetRiskBounds};
 use lockstep_testkit_base::thread_bytes;
 
@@ -31,8 +31,9 @@ fn estimated_and_allocated(limits: [u32; 8], has_rule: bool) -> (i64, i64) {
         driver.send(&[activate("rules", 1), activate("rules_2", 1), rule, activate("order_rule", 1)]);
         assert!(driver.machine.rule_in_force().is_some());
     }
-    let machine = &driver.machine;
-    let estimated = state_bytes(&machine.bounds(), &machine.risk_bounds());
+    let (bounds, risk) = (driver.machine.bounds(), driver.machine.risk_bounds());
+    // This venue has no balances. `assets.rs` checks their estimate.
+    let estimated = state_bytes(&bounds, &risk) - balances_bytes(&bounds, &risk);
     (estimated as i64, thread_bytes() - before)
 }
 

@@ -3,7 +3,7 @@
 use crate::common::funded::*;
 use crate::common::scaled::with_scale;
 use crate::common::*;
-use lockstep_core::{ASSETS_MAX, TRANSFERS_KEPT};
+use lockstep_core::{ASSETS_DEFAULT, TRANSFERS_KEPT};
 use lockstep_record::batch::BatchKind;
 use lockstep_record::command::{EnterOrder, Transfer};
 use lockstep_record::event::{CancelReason, Control, NullSink, Refusal};
@@ -143,9 +143,9 @@ fn funds_are_unknown_without_the_feature() {
 fn the_number_of_assets_is_limited() {
     let mut driver = venue();
     driver.send(&[activate("funds", 1)]);
-    for base in 1..=ASSETS_MAX {
+    for base in 1..=ASSETS_DEFAULT {
         let definition = with_currencies(define_instrument(3, b"COIN    ", 1, 1), &format!("A{base}"), "USD");
-        let wanted = (base == ASSETS_MAX).then_some(Refusal::AssetCapacity);
+        let wanted = (base == ASSETS_DEFAULT).then_some(Refusal::AssetCapacity);
         assert_eq!(refusal(&mut driver, with_funding(definition, 0, 0)), wanted, "asset {base}");
     }
     driver.reload().unwrap();

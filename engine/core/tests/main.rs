@@ -9,6 +9,7 @@ mod capacity;
 mod access;
 mod adversary;
 mod amendments;
+mod assets;
 mod attribution;
 mod auctions;
 mod book;

@@ -496,6 +496,7 @@ fn generate_release_days() {
                 .map(|day| Ok(day(Driver::logging()).log.take().unwrap())),
         )
         .chain([Ok(crate::transfers::canceled_day(Driver::logging()).log.take().unwrap())])
+        .chain([Ok(crate::assets::raised_day(Driver::logging()).log.take().unwrap())])
         .chain(gateway_days().into_iter().map(Ok))
         .collect();
     let mut written = written.unwrap();

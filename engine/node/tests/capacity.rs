@@ -129,6 +129,22 @@ fn a_small_standby_blocks_a_raise_even_while_it_is_down() {
     assert_eq!(capacity(&mut venue.cluster, STANDBY).open_orders_max, 20_000);
 }
 
+/// Regression: balances were not counted, so these firms were accepted, and listing assets could exhaust every node.
+#[test]
+fn balances_count_against_the_memory_of_every_node_also_by_default() {
+    let mut venue = Venue::with_standby();
+    let cluster = &mut venue.cluster;
+    cluster.await_leader();
+    restart_with_memory(cluster, STANDBY, SMALL);
+    let firms = |max| Command::SetCapacity(SetCapacity { firms_max: Some(max), ..SetCapacity::default() });
+    let why = raise(cluster, firms(300)).unwrap_err();
+    assert!(why.contains("node 4:"), "{why}");
+    raise(cluster, firms(50)).unwrap();
+    let assets = Command::SetCapacity(SetCapacity { assets_max: Some(257), ..SetCapacity::default() });
+    let why = raise(cluster, assets).unwrap_err();
+    assert!(why.contains("capacity.assets_max") && why.contains("lockstep feature activate"), "{why}");
+}
+
 /// Each raise fits by itself. The first one times out without a quorum, so the second is checked against the old
 /// capacities. If both took effect, every node would stop.
 #[test]

@@ -89,8 +89,8 @@ pub(crate) struct TradingMetrics {
     cancel_only_window: Counter,
     suspended: Counter,
     obstacles: ObstacleMetrics,
-    /// Open orders, instruments, sessions, firms, price levels, positions.
-    used: [Counter; 6],
+    /// Open orders, instruments, sessions, firms, price levels, positions, assets.
+    used: [Counter; 7],
     limits: Vec<Counter>,
 }
 
@@ -115,7 +115,7 @@ impl TradingMetrics {
             cancel_only_window: counters.counter(CounterId::CancelOnlyWindow),
             suspended: counters.counter(CounterId::TradingSuspended),
             obstacles: ObstacleMetrics::new(counters),
-            used: ["open_orders", "instruments", "sessions", "firms", "price_levels", "positions"].map(used),
+            used: ["open_orders", "instruments", "sessions", "firms", "price_levels", "positions", "assets"].map(used),
             limits: counters.family(CounterId::CapacityLimit),
         };
         metrics.publish_state(machine);
@@ -180,7 +180,8 @@ impl TradingMetrics {
         for (gauge, (_, limit)) in self.limits.iter().zip(capacities(machine)) {
             gauge.set(limit.into());
         }
-        let [orders, instruments, sessions, firms, levels, positions] = &self.used;
+        let [orders, instruments, sessions, firms, levels, positions, assets] = &self.used;
+        assets.set(machine.asset_count() as u64);
         orders.set(machine.open_order_count().into());
         levels.set(machine.price_level_count().into());
         positions.set(machine.position_count().into());

@@ -179,6 +179,7 @@ impl Operator {
                     positions_max: raised(16),
                     trades_max: raised(64),
                     protections_max: raised(8),
+                    assets_max: self.raises.is_multiple_of(3).then_some(lockstep_core::ASSETS_DEFAULT + self.raises),
                 })
             }
             _ if random.happens(50) => Command::SetLimits(SetLimits {

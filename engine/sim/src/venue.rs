@@ -16,7 +16,7 @@ pub const LATE_NS: u64 = BEGIN_NS + (14 * 3_600 - 30) * 1_000_000_000;
 
 /// The memory of each node. The operator's second raise of the capacities usually needs more. If the leader accepted
 /// it, the nodes would exit, which is a violation.
-pub const STATE_BYTES_MAX: u64 = 5 << 18;
+pub const STATE_BYTES_MAX: u64 = 11 << 17;
 
 pub const CLIENTS: u32 = 4;
 /// With gateways, the sessions up to this one trade through them.

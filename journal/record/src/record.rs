@@ -339,6 +339,9 @@ impl PartTag {
     /// u32: how far its reference price may move without an operator, in 1/10,000; 0 or absent = the default.
     pub const REFERENCE_DRIFT_MAX: Self = Self(472);
 
+    /// u32 in `SetRiskBounds`, under the feature `corrections_0_4`: the most assets; absent = unchanged.
+    pub const ASSETS_MAX: Self = Self(480);
+
     /// Highest tag that an OUCH client can send.
     pub const OUCH_MAX: u16 = 255;
 }

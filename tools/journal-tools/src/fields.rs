@@ -223,6 +223,7 @@ fn part_known(tag: PartTag) -> Option<(&'static str, PartValue)> {
         PartTag::ORDER_NOTIONAL_MIN => ("order_notional_min", Integer),
         PartTag::INITIAL_REFERENCE_PRICE => ("initial_reference_price", Signed),
         PartTag::REFERENCE_NOTIONAL_MIN => ("reference_notional_min", Integer),
+        PartTag::ASSETS_MAX => ("assets_max", Integer),
         PartTag::REFERENCE_DRIFT_MAX => ("reference_drift_max", Integer),
         PartTag::STATIC_COLLAR_TICKS => ("static_collar_ticks", Integer),
         PartTag::DYNAMIC_COLLAR_TICKS => ("dynamic_collar_ticks", Integer),

@@ -13,7 +13,7 @@ pub struct SetCapacity {
     #[arg(long, value_name = "N")]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub open_orders_max: Option<u32>,
-    /// Highest instrument id.
+    /// Instruments at one time.
     #[arg(long, value_name = "N")]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub instruments_max: Option<u32>,
@@ -41,6 +41,11 @@ pub struct SetCapacity {
     #[arg(long, value_name = "N")]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub protections_max: Option<u32>,
+    /// Assets of funded instruments, at most 4,096. A raise requires the feature `corrections_0_4`, and prevents its
+    /// revert.
+    #[arg(long, value_name = "N")]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub assets_max: Option<u32>,
 }
 
 /// The keys of `[capacity]`, each of them set.
@@ -54,5 +59,6 @@ pub fn capacity_fields(bounds: &Bounds, risk: &RiskBounds) -> SetCapacity {
         positions_max: Some(risk.positions_max),
         trades_max: Some(risk.trades_max),
         protections_max: Some(risk.protections_max),
+        assets_max: Some(risk.assets_max),
     }
 }

@@ -4,7 +4,7 @@
 use super::error::SettingError;
 use super::units::{Bytes, Seconds, Unit};
 use super::validate;
-use lockstep_core::{Bounds, RiskBounds};
+use lockstep_core::{ASSETS_DEFAULT, Bounds, RiskBounds};
 use lockstep_journal::BATCH_LENGTH_MAX;
 use lockstep_journal::directory::AcknowledgementPolicy;
 use lockstep_journal::storage::LANE_DEPTH_MAX;
@@ -211,7 +211,7 @@ pub struct ArchiveConfig {
 pub struct CapacityConfig {
     /// Open orders of all sessions.
     pub open_orders_max: u32,
-    /// Highest instrument id.
+    /// Instruments at one time.
     pub instruments_max: u32,
     /// Highest session id; at most 16,777,215.
     pub sessions_max: u32,
@@ -228,6 +228,9 @@ pub struct CapacityConfig {
     pub trades_max: u32,
     /// Market-maker protections of all sessions.
     pub protections_max: u32,
+    /// Assets of funded instruments, including deleted ones; 256 to 4,096. More than 256 require the feature
+    /// `corrections_0_4`, and prevent its revert.
+    pub assets_max: u32,
 }
 
 impl Default for CapacityConfig {
@@ -241,6 +244,7 @@ impl Default for CapacityConfig {
             positions_max: None,
             trades_max: 1 << 18,
             protections_max: 4096,
+            assets_max: ASSETS_DEFAULT,
         }
     }
 }
@@ -301,6 +305,7 @@ impl CapacityConfig {
             positions_max: self.positions_max(),
             trades_max: self.trades_max,
             protections_max: self.protections_max,
+            assets_max: self.assets_max,
         };
         (bounds, risk)
     }
@@ -308,7 +313,7 @@ impl CapacityConfig {
     pub(super) fn check(&self) -> Result<(), SettingError> {
         let (bounds, risk) = self.bounds();
         let required = bounds.rows().map(|row| (row, 1));
-        let optional = risk.rows().map(|row| (row, 0));
+        let optional = risk.rows().into_iter().zip(RiskBounds::default().rows().map(|(_, lowest, _)| lowest));
         let mut rows = required.into_iter().chain(optional);
         rows.try_for_each(|((key, value, max), min)| validate::range(&format!("capacity.{key}"), value, min..=max))
     }

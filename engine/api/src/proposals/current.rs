@@ -198,7 +198,11 @@ impl VenueDefinition {
         if settings.features.partition != 0 {
             let _ = writeln!(text, "\n[cluster]\npartition = {}", settings.features.partition);
         }
-        let capacity = capacity_fields(&settings.bounds, &settings.risk_bounds);
+        let mut capacity = capacity_fields(&settings.bounds, &settings.risk_bounds);
+        if !settings.features.corrections_0_4 {
+            // A node of release 0.3.0 would refuse the key.
+            capacity.assets_max = None;
+        }
         write_table(&mut text, "[capacity]", &capacity);
         if let Some(calendar) = settings.calendar() {
             write_table(&mut text, "[day]", &calendar);

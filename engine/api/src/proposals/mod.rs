@@ -20,7 +20,7 @@ pub use current::{Firm, Instrument, Session, Settings, VenueDefinition};
 pub use ids::InstrumentIds;
 use lockstep_core::{Bounds, Features, RiskBounds};
 use lockstep_record::command::{CommitDefinition, SetBounds, SetRiskBounds};
-use lockstep_record::{Amount, Sequence};
+use lockstep_record::{Amount, PartTag, Sequence};
 use serde::Serialize;
 use std::collections::BTreeMap;
 pub use venue_state::{Table, VenueState, instrument_named, set_schedule};
@@ -79,6 +79,7 @@ pub fn plan(file: &DefinitionFile, venue: &VenueDefinition, prune: bool) -> Resu
         day_times: None,
     };
     plan.raise_capacity(&file.capacity)?;
+    plan.require(capacity_requirements(&plan.risk_bounds), settings);
     let before = settings.calendar();
     let new_calendar = file.day.as_ref().filter(|day| Some(*day) != before.as_ref());
     if let Some(calendar) = new_calendar {
@@ -169,6 +170,7 @@ impl Plan {
             (wanted.positions_max, &mut risk.positions_max),
             (wanted.trades_max, &mut risk.trades_max),
             (wanted.protections_max, &mut risk.protections_max),
+            (wanted.assets_max, &mut risk.assets_max),
         ];
         let mut is_lower = false;
         for (wanted, value) in fields {
@@ -215,10 +217,9 @@ impl Plan {
                     vec![format!("decimals.{asset} {before} -> {decimals}")],
                     vec![record],
                 );
-                self.unmet_by_sections = PrecisionConfig::requirements().into();
+                self.require(PrecisionConfig::requirements(), &venue.settings);
             }
         }
-        self.unmet_by_sections.retain(|required| !required.is_met(&venue.settings.features));
         Ok(())
     }
 
@@ -228,9 +229,12 @@ impl Plan {
         if after != before {
             let fields = differences::<FirmDefaultsConfig>(&before.into(), &after.into());
             self.change_section("firm_defaults", fields, vec![FirmDefaultsConfig::record(after, OPERATOR)]);
-            let required = FirmDefaultsConfig::requirements().into_iter();
-            self.unmet_by_sections.extend(required.filter(|required| !required.is_met(&settings.features)));
+            self.require(FirmDefaultsConfig::requirements(), settings);
         }
+    }
+
+    fn require(&mut self, all: impl IntoIterator<Item = Requirement>, settings: &Settings) {
+        self.unmet_by_sections.extend(all.into_iter().filter(|required| !required.is_met(&settings.features)));
     }
 
     fn change_section(&mut self, section: &str, fields: Vec<String>, records: Vec<Vec<u8>>) {
@@ -244,6 +248,11 @@ fn differences<T: Serialize>(before: &T, after: &T) -> Vec<String> {
     definition::changes(&definition::entries(before), &definition::entries(after))
 }
 
+/// The features without which these capacities cannot be set.
+pub fn capacity_requirements(risk: &RiskBounds) -> Vec<Requirement> {
+    if risk.has_raised_assets() { Requirement::corrections_0_4("capacity.assets_max").into() } else { Vec::new() }
+}
+
 /// The records that set these capacities.
 pub fn capacity_records(bounds: &Bounds, risk: &RiskBounds) -> [Vec<u8>; 2] {
     let bounds = SetBounds {
@@ -254,13 +263,14 @@ pub fn capacity_records(bounds: &Bounds, risk: &RiskBounds) -> [Vec<u8>; 2] {
         price_levels_max: bounds.price_levels_max,
         _reserved: [0; 12],
     };
+    let assets_max = risk.has_raised_assets().then(|| (PartTag::ASSETS_MAX, risk.assets_max.to_le_bytes().to_vec()));
     let risk = SetRiskBounds {
         positions_max: risk.positions_max,
         trades_max: risk.trades_max,
         protections_max: risk.protections_max,
         _reserved: [0; 4],
     };
-    [record(&bounds, &[], OPERATOR), record(&risk, &[], OPERATOR)]
+    [record(&bounds, &[], OPERATOR), record(&risk, assets_max.as_slice(), OPERATOR)]
 }
 
 /// The records as staged ones, followed by their commit, which is refused unless the venue has `revision`. Empty

@@ -130,6 +130,30 @@ fn a_new_venue_starts_with_the_features_that_its_file_needs() {
     assert!(error.contains("\"work_max\" is not a feature that is on or off"), "{error}");
 }
 
+#[test]
+fn one_file_raises_assets_max_and_fills_it() {
+    let file = |coins: u32| {
+        let mut text = "[capacity]\nassets_max = 300\ninstruments_max = 400\n[precision.decimals]\n".to_owned();
+        text.extend((0..coins).map(|coin| format!("C{coin} = 8\n")));
+        let pair = FUNDED.replace("\"A\"", "\"BTC\"");
+        text.extend((0..coins).map(|coin| pair.replace("BTC", &format!("C{coin}"))));
+        text
+    };
+    let old = Venue::seeded("[seed]\nfeatures = ['funds', 'corrections_0_3']\n");
+    let why = old.plan(&file(1), false).unwrap().check_features(&old.0.features()).unwrap_err().in_text("");
+    assert!(why.contains("capacity.assets_max") && why.contains("corrections_0_4"), "{why}");
+    assert!(!old.definition().export().contains("assets_max"));
+
+    let mut venue = Venue::seeded("[seed]\nfeatures = ['funds', 'corrections_0_3', 'corrections_0_4']\n");
+    let (_, refusal) = venue.0.check_definition(venue.plan(&file(300), false).unwrap().records()).unwrap_err();
+    assert!(refusal.text().contains("capacity.assets_max"));
+    venue.apply(&file(299), false);
+    assert_eq!(venue.0.asset_count(), 300);
+    let export = venue.definition().export();
+    assert!(export.contains("assets_max = 300") && venue.apply(&export, false).is_empty());
+    Config::parse(&format!("{NODE}{}", file(299))).unwrap().check_seed().unwrap();
+}
+
 const BANDED: &str = "static_collar = '5%'\ncollar_action = 'reprice'\n";
 
 #[test]

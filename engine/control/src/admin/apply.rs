@@ -152,7 +152,7 @@ pub(super) async fn read_definition(queries: &EngineQueries) -> Result<VenueDefi
     let settings = read_settings(queries).await?;
     let bounds = settings.bounds;
     let read = |machine: &StateMachine, all: &mut Vec<_>| all.extend(machine.precisions());
-    let precisions = queries.ask(Vec::with_capacity(lockstep_core::ASSETS_MAX), read).await;
+    let precisions = queries.ask(Vec::with_capacity(lockstep_core::ASSETS_MAX as usize), read).await;
     let mut venue = VenueDefinition {
         settings,
         precisions: precisions.ok_or_else(views::timed_out)?,

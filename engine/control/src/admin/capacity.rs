@@ -5,12 +5,12 @@
 
 use super::apply::read_settings;
 use super::context::CommandContext;
-use super::records::malformed;
+use super::records::{malformed, refused};
 use super::{members, views};
 use lockstep_api::admin::protocol::{CapacityView, CommandResult, NodeMemory, Problem, ProblemCode, SetCapacity};
-use lockstep_api::proposals::{capacity_records, staged};
+use lockstep_api::proposals::{capacity_records, capacity_requirements, staged};
 use lockstep_cluster::ClusterStatus;
-use lockstep_core::{Bounds, RiskBounds, TooSmall, state_bytes};
+use lockstep_core::{Bounds, RiskBounds, TooSmall, balances_bytes, state_bytes};
 
 impl CommandContext {
     pub(super) async fn show_capacity(&mut self) -> Result<CapacityView, Problem> {
@@ -24,7 +24,9 @@ impl CommandContext {
             positions_max: risk.positions_max,
             trades_max: risk.trades_max,
             protections_max: risk.protections_max,
+            assets_max: Some(risk.assets_max),
             state_bytes: state_bytes(&bounds, &risk),
+            balances_bytes: Some(balances_bytes(&bounds, &risk)),
             nodes: self.node_memory().await?,
         })
     }
@@ -44,7 +46,11 @@ impl CommandContext {
             positions_max: set.positions_max.unwrap_or(risk.positions_max),
             trades_max: set.trades_max.unwrap_or(risk.trades_max),
             protections_max: set.protections_max.unwrap_or(risk.protections_max),
+            assets_max: set.assets_max.unwrap_or(risk.assets_max),
         };
+        for required in capacity_requirements(&risk) {
+            required.check(&before.features).map_err(refused)?;
+        }
         self.check_capacity(&bounds, &risk).await?;
         let records = capacity_records(&bounds, &risk);
         // An earlier raise whose result timed out may still be in the log. Together they could exceed a node's memory,

@@ -3,7 +3,7 @@
 
 use super::context::CommandContext;
 use lockstep_cluster::BuildVersion;
-use lockstep_core::{MEMBERS_MAX, StateMachine, state_bytes};
+use lockstep_core::{MEMBERS_MAX, StateMachine, state_bytes_required};
 use lockstep_runtime::agent::Now;
 use std::time::Duration;
 
@@ -25,7 +25,7 @@ impl CommandContext {
             let empty = (0, 0, Vec::with_capacity(MEMBERS_MAX));
             let query = self.queries.ask(empty, |machine: &StateMachine, (served, bytes, releases)| {
                 *served = machine.handover().term.0;
-                *bytes = state_bytes(&machine.bounds(), &machine.risk_bounds());
+                *bytes = state_bytes_required(&machine.bounds(), &machine.risk_bounds());
                 let reported = machine.members().iter().filter(|it| it.since.sequence.0 != 0);
                 releases.extend(reported.map(|it| (it.report.node, BuildVersion(it.report.release))));
             });

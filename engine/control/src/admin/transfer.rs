@@ -9,7 +9,7 @@ use super::records::transfer_record;
 use super::translate::{cancel_record, manual_transfer};
 use super::{payout, views};
 use lockstep_api::admin::protocol::{CancelTransfer, Command, CommandResult, Problem, RecordOutcome, TransferOutcome};
-use lockstep_core::{ASSETS_MAX, StateMachine, StoredTransfer, TransferState, inspect};
+use lockstep_core::{StateMachine, StoredTransfer, TransferState, inspect};
 use lockstep_record::event::Refusal;
 use lockstep_record::{Amount, Currency, Kind, TransferTerms};
 
@@ -96,9 +96,13 @@ struct After {
     lowest_id: u64,
     supply: Amount,
     assets: Vec<Currency>,
+    asset_count: usize,
 }
 
 impl After {
+    /// An error lists the venue's assets only if it has at most so many.
+    const ASSETS_NAMED_MAX: usize = 32;
+
     fn new() -> Self {
         Self {
             balance: None,
@@ -106,7 +110,8 @@ impl After {
             precision: None,
             lowest_id: 0,
             supply: Amount::ZERO,
-            assets: Vec::with_capacity(ASSETS_MAX),
+            assets: Vec::with_capacity(Self::ASSETS_NAMED_MAX),
+            asset_count: 0,
         }
     }
 
@@ -116,8 +121,9 @@ impl After {
         self.stored = machine.stored_transfer(terms.firm, terms.id);
         self.precision = machine.precision(terms.asset);
         self.lowest_id = machine.transfers(terms.firm).first().map_or(0, |it| it.terms.id);
-        self.supply = machine.assets().find(|it| it.asset == terms.asset).map_or(Amount::ZERO, |it| it.supply);
-        self.assets.extend(machine.assets().map(|it| it.asset));
+        self.supply = machine.supply(terms.asset);
+        self.asset_count = machine.asset_count();
+        self.assets.extend(machine.assets().take(Self::ASSETS_NAMED_MAX).map(|it| it.asset));
     }
 
     /// The text of a refusal, with the values that caused it.
@@ -125,6 +131,9 @@ impl After {
         let TransferTerms { id, asset, amount, .. } = terms;
         let values = match why {
             Refusal::AssetUnknown if self.assets.is_empty() => format!("asset {asset}; the venue has none"),
+            Refusal::AssetUnknown if self.asset_count > self.assets.len() => {
+                format!("asset {asset}; the venue has {} others", self.asset_count)
+            }
             Refusal::AssetUnknown => {
                 let assets: Vec<_> = self.assets.iter().map(Currency::as_str).collect();
                 format!("asset {asset}; the venue has {}", assets.join(", "))

@@ -152,8 +152,8 @@ impl StateMachine {
             Kind::SETTLE_INSTRUMENT => self.operator::<SettleInstrument, S>(record, out, Self::settle_instrument),
             Kind::SET_RISK_BOUNDS => {
                 let mut beyond = None;
-                self.operator::<SetRiskBounds, S>(record, out, |machine, _, body, out| {
-                    let result = machine.set_risk_bounds(body, &mut || out.sink.progress());
+                self.operator::<SetRiskBounds, S>(record, out, |machine, record, body, out| {
+                    let result = machine.set_risk_bounds(record, body, &mut || out.sink.progress());
                     result.unwrap_or_else(|error| {
                         beyond = Some(error);
                         Ok(())

@@ -5,7 +5,7 @@ use super::walk::{Reader, Walk, Writer};
 use crate::state::band::{BandState, ReferenceParameters};
 use crate::state::firm::FirmDefaults;
 use crate::state::machine::StateMachine;
-use crate::state::risk::EntryState;
+use crate::state::risk::{EntryState, RiskBounds};
 use crate::state::session::owner_session;
 use crate::state::suspension::Suspension;
 use crate::table::NONE;
@@ -13,6 +13,7 @@ use lockstep_record::{ClientOrderId, InstrumentId, Locate};
 
 impl StateMachine {
     pub(super) fn write_corrections_0_4(&self, writer: &mut Writer<'_>) {
+        writer.put(self.risk.bounds.assets_max);
         for id in self.instruments.defined() {
             walk_band(writer, &mut self.instruments.phase(id).band.clone());
             writer.i32(&mut self.instruments.phase(id).close_before_date.0.clone());
@@ -31,6 +32,7 @@ impl StateMachine {
     }
 
     pub(super) fn read_corrections_0_4(&mut self, reader: &mut Reader<'_>) -> Loaded {
+        self.read_assets_max(reader)?;
         for id in (1..self.instruments.id_end()).map(Locate) {
             if self.instruments.is_defined(id) {
                 walk_band(reader, &mut self.instruments.phase_mut(id).band);
@@ -41,6 +43,16 @@ impl StateMachine {
         walk_firm_defaults(reader, &mut self.sessions.firm_defaults);
         self.read_client_order_ids(reader)?;
         self.read_suspension(reader)
+    }
+
+    fn read_assets_max(&mut self, reader: &mut Reader<'_>) -> Loaded {
+        let bounds = RiskBounds { assets_max: reader.get()?, ..self.risk.bounds };
+        if !bounds.may_follow(&self.risk.bounds) {
+            return Err(reader.invalid("assets_max is out of range"));
+        }
+        self.capacity.check(&self.bounds, &bounds)?;
+        self.risk.grow_assets(bounds.assets_max, &mut || ());
+        Ok(())
     }
 
     /// Writes the length, the bytes and the order's key of each id, by session and order reference. The length 0 ends

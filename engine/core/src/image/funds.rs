@@ -5,7 +5,7 @@ use super::directory::walk_currency;
 use super::load::Loaded;
 use super::walk::{Reader, Walk, Writer, walk_flags};
 use crate::state::machine::StateMachine;
-use crate::state::risk::ledger::{ASSETS_MAX, is_fundable};
+use crate::state::risk::ledger::is_fundable;
 use alloc::vec::Vec;
 
 use lockstep_record::{Amount, Currency, FirmId, Funding, Locate};
@@ -14,13 +14,13 @@ impl StateMachine {
     pub(super) fn write_funds(&self, writer: &mut Writer<'_>) {
         let ledger = &self.risk.ledger;
         writer.put(ledger.assets().len() as u32);
-        for (mut code, mut supply, balances) in ledger.assets() {
+        for (mut code, mut supply) in ledger.assets() {
             walk_currency(writer, &mut code);
             writer.u128(&mut supply.0);
-            let used = balances.iter().zip(0..).filter(|(balance, _)| balance.total != 0);
-            writer.put(used.clone().count() as u32);
-            for (balance, firm) in used {
-                writer.put(firm);
+            let used = || ledger.holders(code).filter(|(_, balance)| balance.total != 0);
+            writer.put(used().count() as u32);
+            for (firm, balance) in used() {
+                writer.put(firm.0);
                 writer.u128(&mut { balance.total });
             }
         }
@@ -61,9 +61,9 @@ impl StateMachine {
     }
 
     fn read_assets(&mut self, reader: &mut Reader<'_>) -> Loaded {
-        let count = reader.get()? as usize;
+        let count = reader.get()?;
         // Before the first `SetBounds`, not even the fee account exists.
-        if count > ASSETS_MAX || (count != 0 && self.bounds.firms_max == 0) {
+        if count > self.risk.bounds.assets_max || (count != 0 && self.bounds.firms_max == 0) {
             return Err(reader.invalid("there are too many assets"));
         }
         // It sorts before every code.

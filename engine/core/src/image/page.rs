@@ -1,8 +1,8 @@
 //! Page-by-page checksums of the state, so that two copies can be compared while they change.
 //!
 //! A page takes a few microseconds. If both copies have applied the same batches, a page has the same checksum in both,
-//! regardless of memory layout. A pass covers instruments with their rule state, sessions with their limits and their
-//! firm's balances, and live orders with their prices and links, but not positions or past trades.
+//! regardless of memory layout. A pass covers instruments with their rule state, sessions with their limits, live
+//! orders with their prices and links, and accounts with their balances and rule state, but no positions or trades.
 
 use super::instrument::{walk_instrument, walk_phase, walk_ticks};
 use super::session::walk_session;
@@ -12,7 +12,7 @@ use crate::state::digest;
 use crate::state::machine::StateMachine;
 use crate::table::NONE;
 use core::fmt;
-use lockstep_record::{Locate, SessionId};
+use lockstep_record::{FirmId, Locate, SessionId};
 
 /// Maximum number of orders in a page.
 const ORDERS_MAX: u32 = 16;
@@ -28,11 +28,16 @@ pub struct PageCursor {
     /// The session's last checksummed order, by reference and by (owner, number); 0 = none.
     reference: u64,
     key: (u32, u32),
+    /// The next account, once the sessions are done.
+    account: Option<u32>,
 }
 
 /// Describes the contents of the page for log messages.
 impl fmt::Display for PageCursor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(account) = self.account {
+            return write!(f, "an account from {account} on");
+        }
         match (self.session, self.reference) {
             (0, _) => write!(f, "an instrument from {} on", self.instrument),
             (session, 0) => write!(f, "a session from {session} on, or its orders"),
@@ -64,12 +69,14 @@ impl StateMachine {
     pub fn page(&self, cursor: PageCursor) -> StatePage {
         let mut sum = Sum::default();
         let mut writer = Writer::new(&mut sum);
-        let next = if cursor.instrument < self.instruments.id_end() {
+        let next = if let Some(account) = cursor.account {
+            self.sum_account(account, &mut writer)
+        } else if cursor.instrument < self.instruments.id_end() {
             self.sum_instrument(cursor.instrument, &mut writer)
         } else if cursor.session < self.sessions.id_end() {
             self.sum_session(cursor, &mut writer)
         } else {
-            PageCursor::default()
+            PageCursor { account: Some(FirmId::FEES.0), ..PageCursor::default() }
         };
         writer.flush();
         StatePage { sum: sum.0, next }
@@ -115,8 +122,6 @@ impl StateMachine {
             walk_session(writer, &mut session.clone());
             self.write_numbers(id, writer);
             self.write_session_risk(id, writer);
-            self.write_balances(session.firm, writer);
-            self.write_firm_rule_state(session.firm, writer);
         }
         // Resume at the last order of the previous page, if it is still live.
         let mut slot = match self.pool.find(cursor.key.0, cursor.key.1) {
@@ -149,6 +154,19 @@ impl StateMachine {
         } else {
             PageCursor { session: id.0, ..last }
         }
+    }
+
+    fn sum_account(&self, from: u32, writer: &mut Writer<'_>) -> PageCursor {
+        let mut next = from + SKIPPED_MAX;
+        if let Some(firm) = (from..next).map(FirmId).find(|firm| self.is_account(*firm)) {
+            writer.put(firm.0);
+            self.write_balances(firm, writer);
+            if firm != FirmId::FEES {
+                self.write_firm_rule_state(firm, writer);
+            }
+            next = firm.0 + 1;
+        }
+        PageCursor { account: (next <= self.bounds.firms_max).then_some(next), ..PageCursor::default() }
     }
 
     /// Checksums an order, its price, and whether its links agree with those of its neighbours.

@@ -291,7 +291,8 @@ impl Limits {
 }
 
 fn walk_bounds(walk: &mut impl Walk, bounds: &mut RiskBounds) {
-    let RiskBounds { positions_max, trades_max, protections_max } = bounds;
+    // `write_corrections_0_4` writes `assets_max`.
+    let RiskBounds { positions_max, trades_max, protections_max, assets_max: _ } = bounds;
     walk.u32(positions_max);
     walk.u32(trades_max);
     walk.u32(protections_max);

@@ -6,7 +6,7 @@ use super::load::Loaded;
 use super::walk::{Reader, Walk, Writer};
 use crate::matching::transfer::UNREPORTED_MAX;
 use crate::state::machine::StateMachine;
-use crate::state::risk::ledger::{ASSETS_MAX, StoredTransfer, TransferState};
+use crate::state::risk::ledger::{StoredTransfer, TransferState};
 use lockstep_record::event::{Refusal, Transferred};
 use lockstep_record::{Amount, Currency, Direction, FirmId, TransferTerms};
 
@@ -72,7 +72,8 @@ impl StateMachine {
             walk_currency(reader, &mut asset);
             reader.u8(&mut decimals);
             reader.check()?;
-            if asset <= last || u32::from(decimals) >= Amount::DECIMALS || transfers.precisions.len() == ASSETS_MAX {
+            let is_full = transfers.precisions.len() == self.risk.bounds.assets_max as usize;
+            if asset <= last || u32::from(decimals) >= Amount::DECIMALS || is_full {
                 return Err(reader.invalid("a precision is invalid or out of order, or there are too many"));
             }
             transfers.precisions.insert(asset, decimals);

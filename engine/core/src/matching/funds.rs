@@ -10,11 +10,11 @@ use crate::state::firm::Firms;
 use crate::state::machine::StateMachine;
 use crate::state::order::Detail;
 use crate::state::risk::OrderRisk;
-use crate::state::risk::ledger::{ASSETS_MAX, is_fundable};
+use crate::state::risk::ledger::is_fundable;
 use crate::state::session::Sessions;
 use lockstep_record::command::ArchivedDefineInstrument;
 use lockstep_record::event::{Balance, Event, EventSink, Executed, ExecutedWithFee, Refusal, RejectReason, Settlement};
-use lockstep_record::{Amount, Funding, Locate, PartTag, Record, ReferenceData, SessionId, Side};
+use lockstep_record::{Amount, Currency, Funding, Locate, PartTag, Record, ReferenceData, SessionId, Side};
 
 impl StateMachine {
     /// Returns the funding in an instrument's definition, whose other parts have been checked.
@@ -47,13 +47,17 @@ impl StateMachine {
         {
             return Err(Refusal::QuoteFeeFixed);
         }
-        let staged = &pending.units.assets;
-        let own = [data.base_currency, data.quote_currency].into_iter().filter(|code| !staged.contains(code));
-        let added = own.chain(staged.iter().copied()).filter(|code| !ledger.has_asset(*code));
-        if ledger.assets().len() + added.count() > ASSETS_MAX {
+        let staged = &pending.units.new_assets;
+        let added = self.new_assets(data).filter(|code| !staged.contains(code)).count();
+        if self.asset_count() + staged.len() + added > pending.risk_bounds.assets_max as usize {
             return Err(Refusal::AssetCapacity);
         }
         Ok(Some(funding))
+    }
+
+    /// The currencies of an instrument that are not assets yet.
+    pub(crate) fn new_assets(&self, data: &ReferenceData) -> impl Iterator<Item = Currency> {
+        [data.base_currency, data.quote_currency].into_iter().filter(|code| !self.risk.ledger.has_asset(*code))
     }
 
     /// Stores the funding of an instrument that has its directory entry.

@@ -24,9 +24,10 @@ impl Feature {
             PartTag::QUOTE_FEE_MAX | PartTag::CLOCK_CHANGE | PartTag::TRANSFER_SERIES | PartTag::TRANSFER_PAYEE => {
                 Some(Self::get(CORRECTIONS_0_3))
             }
-            PartTag::INITIAL_REFERENCE_PRICE | PartTag::REFERENCE_NOTIONAL_MIN | PartTag::REFERENCE_DRIFT_MAX => {
-                Some(Self::get(CORRECTIONS_0_4))
-            }
+            PartTag::ASSETS_MAX
+            | PartTag::INITIAL_REFERENCE_PRICE
+            | PartTag::REFERENCE_NOTIONAL_MIN
+            | PartTag::REFERENCE_DRIFT_MAX => Some(Self::get(CORRECTIONS_0_4)),
             PartTag::BROKER => Some(Self::get(CORRECTIONS_0_4)),
             _ => None,
         }

@@ -13,8 +13,8 @@ pub(crate) struct PendingUnits {
     pub rates: Option<Rates>,
     pub has_notional_limit: bool,
     pub quote_currencies: BTreeSet<Currency>,
-    /// The currencies of funded instruments.
-    pub assets: BTreeSet<Currency>,
+    /// The currencies of funded instruments that the ledger lacks.
+    pub new_assets: BTreeSet<Currency>,
     /// The number of precisions for assets that have none.
     pub new_precisions: usize,
     /// Names and symbols, with the ids of their instruments.

@@ -161,6 +161,8 @@ impl StateMachine {
             Err(Refusal::QuoteFeesInUse)
         } else if feature.number == CORRECTIONS_0_3 && self.risk.ledger.transfers.has_used_series() {
             Err(Refusal::SeriesInUse)
+        } else if feature.number == CORRECTIONS_0_4 && self.risk.bounds.has_raised_assets() {
+            Err(Refusal::AssetsRaised)
         } else if feature.number == CORRECTIONS_0_4 && self.has_keys_of_0_4() {
             Err(Refusal::KeysInUse)
         } else if feature.number == CORRECTIONS_0_4 && (self.suspension.is_some() || has_frozen_outcome()) {

@@ -1,4 +1,4 @@
-//! Sets the capacity for positions, trades and protections, and starts tracking live orders against
+//! Sets the capacity for positions, trades, protections and assets, and starts tracking live orders against
 //! risk limits.
 
 use crate::error::ApplyError;
@@ -8,22 +8,23 @@ use crate::state::machine::StateMachine;
 use crate::state::risk::RiskBounds;
 use crate::table::{NONE, Progress};
 use alloc::collections::BTreeSet;
-use lockstep_record::SessionId;
 use lockstep_record::command::ArchivedSetRiskBounds;
 use lockstep_record::event::Refusal;
+use lockstep_record::{PartTag, Record, SessionId};
 
 impl StateMachine {
     /// Sets the capacities. Unlike most operator records, this one stops the node if it exceeds the
     /// node's capacity.
     pub(crate) fn set_risk_bounds(
         &mut self,
+        record: &Record<'_>,
         body: &ArchivedSetRiskBounds,
         progress: Progress<'_>,
     ) -> Result<Result<(), Refusal>, ApplyError> {
-        let bounds = RiskBounds::of(body);
-        if let Err(refusal) = self.check_risk_bounds(&bounds, &self.nothing_pending()) {
-            return Ok(Err(refusal));
-        }
+        let bounds = match self.check_risk_bounds(record, body, &self.nothing_pending()) {
+            Ok(bounds) => bounds,
+            Err(refusal) => return Ok(Err(refusal)),
+        };
         self.check_capacity(&self.bounds, &bounds)?;
         Ok(self.grow_risk(&bounds, progress))
     }
@@ -35,7 +36,24 @@ impl StateMachine {
         checked.map_err(|source| ApplyError::BoundsExceedNode { sequence, source })
     }
 
-    pub(crate) fn check_risk_bounds(&self, bounds: &RiskBounds, pending: &Pending) -> Result<(), Refusal> {
+    /// Returns the limits that a record sets.
+    pub(crate) fn check_risk_bounds(
+        &self,
+        record: &Record<'_>,
+        body: &ArchivedSetRiskBounds,
+        pending: &Pending,
+    ) -> Result<RiskBounds, Refusal> {
+        // With the policy `Ignore`, the part reaches this rule even without the feature.
+        let assets_max = match record.parts().find(PartTag::ASSETS_MAX) {
+            Some(part) if self.features.corrections_0_4 => part.u32().ok_or(Refusal::Value)?,
+            _ => pending.risk_bounds.assets_max,
+        };
+        let bounds = RiskBounds {
+            positions_max: body.positions_max.to_native(),
+            trades_max: body.trades_max.to_native(),
+            protections_max: body.protections_max.to_native(),
+            assets_max,
+        };
         if !bounds.may_follow(&pending.risk_bounds) {
             return Err(Refusal::BoundLowered);
         }
@@ -43,7 +61,7 @@ impl StateMachine {
         if begins_positions && self.positions_of_live_orders() > bounds.positions_max as usize {
             return Err(Refusal::PositionCapacity);
         }
-        Ok(())
+        Ok(bounds)
     }
 
     /// The number of pairs of firm and instrument that have a live order.
@@ -76,6 +94,7 @@ impl StateMachine {
         }
         self.risk.trades.grow(bounds.trades_max, progress);
         self.risk.protections.grow(bounds.protections_max, progress);
+        self.risk.grow_assets(bounds.assets_max, progress);
         self.risk.bounds = *bounds;
         Ok(())
     }

@@ -230,9 +230,7 @@ impl StateMachine {
             }
             pending.bounds = bounds;
         } else if let Some(body) = record.body::<SetRiskBounds>() {
-            let bounds = RiskBounds::of(body);
-            self.check_risk_bounds(&bounds, pending)?;
-            pending.risk_bounds = bounds;
+            pending.risk_bounds = self.check_risk_bounds(record, body, pending)?;
         } else if let Some(body) = record.body::<DefineFirm>() {
             self.check_firm(body, pending)?;
             pending.firms.claim(body.firm.to_native(), body.code);
@@ -245,7 +243,7 @@ impl StateMachine {
             self.check_instrument(record, body, pending)?;
             let entry = self.check_directory_entry(record, body, pending)?;
             if self.check_funding(record, body, &entry.data, pending)?.is_some() {
-                pending.units.assets.extend([entry.data.base_currency, entry.data.quote_currency]);
+                pending.units.new_assets.extend(self.new_assets(&entry.data));
             }
             pending.units.define(body, &entry);
             let id = body.instrument.to_native();
@@ -262,7 +260,7 @@ impl StateMachine {
         } else if let Some(body) = record.body::<SetRates>() {
             pending.units.rates = Some(self.check_rates(record, body, pending)?);
         } else if let Some(body) = record.body::<SetPrecision>().filter(|_| self.has_precisions()) {
-            let asset = self.check_precision(body, pending.units.new_precisions)?;
+            let asset = self.check_precision(body, pending)?;
             pending.units.new_precisions += usize::from(self.precision(asset).is_none());
         } else if let Some(body) = record.body::<SetFirmDefaults>().filter(|_| self.features.corrections_0_4) {
             FirmDefaults::of(body).ok_or(Refusal::Value)?;

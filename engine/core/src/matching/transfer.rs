@@ -5,10 +5,11 @@
 
 use crate::matching::confirmation::user;
 use crate::matching::outbox::Outbox;
+use crate::matching::staging::Pending;
 use crate::state::digest;
 use crate::state::machine::StateMachine;
 use crate::state::risk::EntryState;
-use crate::state::risk::ledger::{ASSETS_MAX, StoredTransfer, TRANSFERS_KEPT, TRANSFERS_KEPT_MAX, TransferState};
+use crate::state::risk::ledger::{StoredTransfer, TRANSFERS_KEPT, TRANSFERS_KEPT_MAX, TransferState};
 use lockstep_record::command::{ArchivedCancelTransfer, ArchivedSetPrecision, ArchivedTransfer, Transfer};
 use lockstep_record::event::{Control, EventSink, Refusal, Transferred};
 use lockstep_record::{Amount, Body, Currency, Direction, FirmId, Parts, Record, TransferTerms};
@@ -151,13 +152,13 @@ impl StateMachine {
         self.features.funds && self.features.corrections_0_3
     }
 
-    /// Returns the asset. `staged` is the number of precisions that earlier records of the same commit add.
-    pub(crate) fn check_precision(&self, body: &ArchivedSetPrecision, staged: usize) -> Result<Currency, Refusal> {
+    /// Returns the asset.
+    pub(crate) fn check_precision(&self, body: &ArchivedSetPrecision, pending: &Pending) -> Result<Currency, Refusal> {
         let asset = Currency::from_padded(body.asset).filter(|asset| *asset != Currency::NONE);
         let asset = asset.filter(|_| u32::from(body.decimals) <= Amount::DECIMALS).ok_or(Refusal::Value)?;
         let precisions = &self.risk.ledger.transfers.precisions;
-        let others = precisions.len() + staged - usize::from(precisions.contains_key(&asset));
-        if others < ASSETS_MAX { Ok(asset) } else { Err(Refusal::AssetCapacity) }
+        let others = precisions.len() + pending.units.new_precisions - usize::from(precisions.contains_key(&asset));
+        if others < pending.risk_bounds.assets_max as usize { Ok(asset) } else { Err(Refusal::AssetCapacity) }
     }
 
     pub(crate) fn set_precision<S: EventSink>(
@@ -166,7 +167,7 @@ impl StateMachine {
         body: &ArchivedSetPrecision,
         _: &mut Outbox<'_, S>,
     ) -> Result<(), Refusal> {
-        let asset = self.check_precision(body, 0)?;
+        let asset = self.check_precision(body, &self.nothing_pending())?;
         let precisions = &mut self.risk.ledger.transfers.precisions;
         if u32::from(body.decimals) == Amount::DECIMALS {
             precisions.remove(&asset);

@@ -20,7 +20,7 @@ pub const FIRMS_MAX: u32 = 65_535;
 /// snapshot that needs more.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Capacity {
-    /// The highest [`state_bytes`] for which tables are allocated.
+    /// The highest [`state_bytes_required`] for which tables are allocated.
     pub state_bytes_max: u64,
     /// Number of the last feature that the binary supports. Only the simulator lowers it, to model
     /// earlier releases.
@@ -64,13 +64,28 @@ pub fn state_bytes(bounds: &Bounds, risk: &RiskBounds) -> u64 {
         (risk.protections_max, 96),
     ];
     let tables = tables.map(|(entries, entry_bytes)| u64::from(entries) * entry_bytes);
-    tables.iter().sum::<u64>() + 64 * position_slots
+    tables.iter().sum::<u64>() + 64 * position_slots + balances_bytes(bounds, risk)
+}
+
+/// The part of [`state_bytes`] for balances. It is reached only if every account has held every asset.
+pub fn balances_bytes(bounds: &Bounds, risk: &RiskBounds) -> u64 {
+    const BALANCE_BYTES: u64 = 37;
+    const ASSET_BYTES: u64 = 128;
+    let accounts = u64::from(bounds.firms_max) + 1;
+    u64::from(risk.assets_max) * (ASSET_BYTES + accounts * BALANCE_BYTES)
+}
+
+/// The memory without which a node stops at these limits. Releases before 0.4.0 did not count balances, and an upgraded
+/// node must accept their logs. So balances count here only once `assets_max` has been raised.
+pub fn state_bytes_required(bounds: &Bounds, risk: &RiskBounds) -> u64 {
+    let all = state_bytes(bounds, risk);
+    if risk.has_raised_assets() { all } else { all - balances_bytes(bounds, risk) }
 }
 
 impl Capacity {
     /// Checks that the tables for these limits fit.
     pub fn check(&self, bounds: &Bounds, risk: &RiskBounds) -> Result<(), TooSmall> {
-        let needed_bytes = state_bytes(bounds, risk);
+        let needed_bytes = state_bytes_required(bounds, risk);
         let held_bytes = self.state_bytes_max;
         if needed_bytes > held_bytes {
             return Err(TooSmall { needed_bytes, held_bytes });

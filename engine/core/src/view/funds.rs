@@ -32,7 +32,16 @@ impl StateMachine {
 
     /// All assets, in ascending order.
     pub fn assets(&self) -> impl Iterator<Item = AssetView> + '_ {
-        self.risk.ledger.assets().map(|(asset, supply, _)| AssetView { asset, supply })
+        self.risk.ledger.assets().map(|(asset, supply)| AssetView { asset, supply })
+    }
+
+    pub fn asset_count(&self) -> usize {
+        self.risk.ledger.assets().len()
+    }
+
+    /// An asset's deposits minus its withdrawals; 0 if it is unknown.
+    pub fn supply(&self, asset: Currency) -> Amount {
+        self.risk.ledger.supply(asset)
     }
 
     /// All balances that are not 0, by firm, then by asset. The fee account comes first.
@@ -49,8 +58,8 @@ impl StateMachine {
 
     /// One balance; 0 if the firm or the asset is unknown.
     pub fn balance(&self, firm: FirmId, asset: Currency) -> BalanceView {
-        let found = self.balances_of(firm).find(|balance| balance.asset == asset);
-        found.unwrap_or(BalanceView { firm, asset, total: Amount::ZERO, held: Amount::ZERO })
+        let balance = self.risk.ledger.balance(firm, asset);
+        BalanceView { firm, asset, total: Amount(balance.total), held: Amount(balance.held) }
     }
 
     /// An account's manual transfers with the [highest ids](Self::transfers_kept), in ascending order.
@@ -79,7 +88,7 @@ impl StateMachine {
         self.risk.ledger.transfers.precisions.get(&asset).copied()
     }
 
-    /// All precisions, in ascending order of asset. There are at most [`ASSETS_MAX`](crate::ASSETS_MAX).
+    /// All precisions, in ascending order of asset. There are at most `assets_max`.
     pub fn precisions(&self) -> impl Iterator<Item = (Currency, u8)> + '_ {
         self.risk.ledger.transfers.precisions.iter().map(|(asset, decimals)| (*asset, *decimals))
     }

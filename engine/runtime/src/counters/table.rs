@@ -15,8 +15,17 @@ pub const STAGES: &[&str] = &["sequence", "commit", "apply", "send", "total"];
 /// Values of the label `queue`.
 pub const QUEUES: &[&str] = &["ingress", "log_buffer", "egress"];
 /// Values of the label `capacity`: the keys of `[capacity]` without `_max`.
-pub const CAPACITIES: &[&str] =
-    &["open_orders", "instruments", "sessions", "firms", "price_levels", "positions", "trades", "protections"];
+pub const CAPACITIES: &[&str] = &[
+    "open_orders",
+    "instruments",
+    "sessions",
+    "firms",
+    "price_levels",
+    "positions",
+    "trades",
+    "protections",
+    "assets",
+];
 /// Values of the label `reason` of `node_unhealthy`.
 pub const HEALTH_FAULTS: &[&str] = &[
     "engine_lag",

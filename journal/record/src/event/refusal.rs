@@ -161,7 +161,7 @@ refusals! {
     /// An instrument would stop being funded after it was used.
     FundingFixed = 83: "the instrument has had an order or a position, so it stays funded: list a new instrument",
     /// The limit of assets is reached.
-    AssetCapacity = 84: "the funded instruments, with the deleted ones, would exceed the limit of 256 assets",
+    AssetCapacity = 84: "with those of deleted instruments, it needs more assets than capacity.assets_max",
     /// No funded instrument has ever had the asset of a transfer.
     AssetUnknown = 85: "no funded instrument has this asset as its base or quote currency: check the code, or define the instrument first",
     /// A withdrawal exceeds the balance less the holds.
@@ -216,6 +216,8 @@ refusals! {
     Suspended = 135: "trading is suspended after possible data loss, or frozen transfers await the next trading day: repeat this once the venue trades",
     /// A transfer of a series would take money out of a firm that is stopped.
     TransferFrozen = 136: "the payer's funds are frozen, because it or the venue is killed, or trading is suspended after possible data loss",
+    /// The feature `corrections_0_4` would be reverted, but a capacity is never lowered.
+    AssetsRaised = 160: "capacity.assets_max has been raised, so the feature corrections_0_4 can no longer be reverted",
     /// An operator has cancelled the manual transfer while it awaited a second one.
     TransferCanceled = 170: "the transfer was cancelled, so this id never pays: use a new id",
     /// A cancel has lost the race with the confirmation.

@@ -233,8 +233,14 @@ pub struct CapacityView {
     pub positions_max: u32,
     pub trades_max: u32,
     pub protections_max: u32,
+    /// Absent before release 0.4.0, like `balances_bytes`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub assets_max: Option<u32>,
     /// The memory that the tables for these capacities need on each node.
     pub state_bytes: u64,
+    /// The part of `state_bytes` for balances, if every firm holds every asset.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub balances_bytes: Option<u64>,
     /// What each node can hold. The smallest one limits the capacities.
     pub nodes: Vec<NodeMemory>,
 }

@@ -269,6 +269,7 @@ pub async fn refusal_text(queries: &EngineQueries, why: Refusal) -> String {
         Refusal::InstrumentCapacity => |(bounds, _)| bounds.instruments_max,
         Refusal::PositionCapacity => |(_, risk)| risk.positions_max,
         Refusal::ProtectionCapacity => |(_, risk)| risk.protections_max,
+        Refusal::AssetCapacity => |(_, risk)| risk.assets_max,
         Refusal::TradeCapacity => |(_, risk)| risk.trades_max,
         _ => return text.to_owned(),
     };

@@ -333,6 +333,7 @@ fn every_field_of_corrections_0_4_changes_the_hash() {
         |m| phase(m).close_before_date.0 += 1,
         |m| m.sessions.firm_defaults.open_orders_max += 1,
         |m| m.sessions.firm_defaults.self_trade_mode = b'O',
+        |m| m.risk.bounds.assets_max += 1,
         |m| _ = suspension(m),
         |m| suspension(m).are_halts_done = true,
         |m| _ = suspension(m).halted.insert(InstrumentId(1), 0),

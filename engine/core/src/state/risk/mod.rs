@@ -121,8 +121,8 @@ pub(crate) struct Firm {
 
 const _: () = assert!(size_of::<Firm>() == 128);
 
-/// Capacity limits of the risk tables; all 0 before the first `SetRiskBounds`.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+/// Capacity limits of the risk tables.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct RiskBounds {
     /// Highest number of pairs of firm and instrument with a position.
     pub positions_max: u32,
@@ -130,6 +130,8 @@ pub struct RiskBounds {
     pub trades_max: u32,
     /// Highest number of market-maker protections of all sessions together.
     pub protections_max: u32,
+    /// Highest number of assets, and of their precisions.
+    pub assets_max: u32,
 }
 
 /// How long sessions have to reconnect after a leader change.
@@ -199,7 +201,12 @@ impl Risk {
         self.conversion.grow(instruments, sessions, firms, progress);
         grow_in_steps(&mut self.sessions, sessions, SessionRisk::default(), progress);
         grow_in_steps(&mut self.firms, firms, Firm::default(), progress);
-        self.ledger.grow(firms, progress);
+        self.ledger.grow(self.bounds.assets_max, firms, progress);
+    }
+
+    pub fn grow_assets(&mut self, assets_max: u32, progress: Progress<'_>) {
+        self.bounds.assets_max = assets_max;
+        self.ledger.grow(assets_max, self.firms.len(), progress);
     }
 
     /// Prefetches a session's limits and totals; see `apply/look_ahead.rs`.

@@ -16,20 +16,27 @@ impl StateMachine {
         if !self.features.funds || !self.risk.is_tracking() {
             return Err("there are assets without the feature `funds`, or orders are not tracked");
         }
-        let holds = self.holds_of_live_orders()?;
-        for (asset, supply, balances) in self.risk.ledger.assets() {
-            let sum = balances.iter().try_fold(0u128, |sum, balance| sum.checked_add(balance.total));
-            if sum != Some(supply.0) || supply > Amount::MAX {
-                return Err("an asset's balances do not add up to its deposits minus its withdrawals");
-            }
-            for (balance, firm) in balances.iter().zip((0..).map(FirmId)) {
-                if balance.held != holds.get(&(asset, firm)).copied().unwrap_or(0) {
+        let mut holds = self.holds_of_live_orders()?;
+        for (asset, supply) in self.risk.ledger.assets() {
+            let mut sum = 0u128;
+            for (firm, balance) in self.risk.ledger.holders(asset) {
+                sum = sum.saturating_add(balance.total);
+                if balance.held != holds.remove(&(asset, firm)).unwrap_or(0) {
                     return Err("a hold does not match the firm's live orders");
                 }
                 if balance.held > balance.total {
                     return Err("a hold exceeds its balance");
                 }
             }
+            if sum != supply.0 || supply > Amount::MAX {
+                return Err("an asset's balances do not add up to its deposits minus its withdrawals");
+            }
+        }
+        if holds.values().any(|held| *held != 0) {
+            return Err("a live order holds an asset that its firm does not have");
+        }
+        if !self.risk.ledger.is_consistent() {
+            return Err("the table of balances is inconsistent");
         }
         Ok(())
     }

@@ -338,6 +338,7 @@ impl Oracle {
             Some(_) if !self.has_needed(feature, 0) => Refusal::FeatureNeeds,
             Some(_) if feature.name == "price_max" => Refusal::FeatureTick,
             Some(_) => Refusal::FeatureLot,
+            None if feature.name == "corrections_0_4" && self.ledger.assets_raised_by != 0 => Refusal::AssetsRaised,
             None if feature.name == "corrections_0_4" && self.needs_bands() => Refusal::KeysInUse,
             None if self.ledger.needs(feature) && feature.name == "funds" => Refusal::FundsInUse,
             None if self.ledger.needs(feature) => Refusal::QuoteFeesInUse,

@@ -27,6 +27,7 @@ pub(super) struct Ledger {
     funded: BTreeMap<u32, Funded>,
     /// The assets of all instruments that were ever funded.
     assets: BTreeSet<Currency>,
+    pub assets_raised_by: usize,
     /// By account and asset. Only an injected fault makes one negative.
     totals: BTreeMap<(u32, Currency), i128>,
     /// Every manual transfer that has used its id, with its refusal.
@@ -44,6 +45,10 @@ pub(super) struct Ledger {
 }
 
 impl Ledger {
+    pub fn assets_max(&self) -> usize {
+        256 + self.assets_raised_by
+    }
+
     pub fn is_funded(&self, instrument: u32) -> bool {
         self.funded.contains_key(&instrument)
     }
@@ -51,6 +56,7 @@ impl Ledger {
     /// Whether a feature can no longer be reverted because of the ledger.
     pub fn needs(&self, feature: &Feature) -> bool {
         feature.name == "funds" && !self.assets.is_empty()
+            || feature.name == "corrections_0_4" && self.assets_raised_by != 0
             || feature.name == "corrections_0_3" && self.funded.values().any(|it| it.quote_fee_max != 0)
             || feature.name == "corrections_0_3" && !self.numbered.is_empty()
     }
@@ -137,6 +143,8 @@ impl Oracle {
         if holds_change && self.orders.iter().any(|order| order.terms.instrument == id) {
             return Err(Refusal::LiveOrders);
         }
+        let assets = self.ledger.assets.union(&[base, quote].into()).count();
+        refuse(assets > self.ledger.assets_max(), Refusal::AssetCapacity)?;
         let [base_unit, quote_unit] = [base_digits, quote_digits].map(|digits| 10i128.pow(digits.cast_unsigned()));
         Ok(Some(Funded { base, quote, base_unit, quote_unit, maker_fee, taker_fee, quote_fee_max }))
     }

@@ -17,6 +17,7 @@ impl Oracle {
                 || (tag == 420 && self.has_feature("funds"))
                 || ((421..=423).contains(&tag) && self.has_feature("corrections_0_3"))
                 || (430..=432).contains(&tag) && self.feature("instrument_limits") == 1
+                || (tag == 480 && self.has_feature("corrections_0_4"))
                 || (470..=472).contains(&tag) && self.has_bands()
                 || tag == 490 && self.has_bands()
                 || [280, 290, 291, 292, 293, 294, 300, 310, 350, 366].contains(&tag)
@@ -27,6 +28,7 @@ impl Oracle {
         }
         match &command.request {
             Request::SetBounds(body) => self.set_bounds(body),
+            Request::SetRiskBounds(body) => self.set_risk_bounds(body, &command.parts),
             Request::DefineFirm(body) => self.define_firm(body),
             Request::DefineSession(body) => self.define_session(body, &command.parts),
             Request::DefineInstrument(body) => self.define_instrument(body, &command.parts),

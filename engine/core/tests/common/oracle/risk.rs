@@ -108,7 +108,6 @@ impl Oracle {
     /// Handles the operator's records about limits, positions and trades.
     pub(super) fn limit(&mut self, request: &Request) {
         match request {
-            Request::SetRiskBounds(body) => self.set_risk_bounds(body),
             Request::SetThrottle(body) => self.set_throttle(body),
             Request::ResetProtection(body) => {
                 let by_group = body.by_group == 1;
@@ -138,13 +137,18 @@ impl Oracle {
         }
     }
 
-    fn set_risk_bounds(&mut self, body: &SetRiskBounds) {
+    pub(super) fn set_risk_bounds(&mut self, body: &SetRiskBounds, parts: &[(u16, Policy, Vec<u8>)]) {
+        let assets_max = match parts.iter().find(|part| part.0 == 480 && self.has_feature("corrections_0_4")) {
+            Some(part) => part.2[..].try_into().map_or(0, u32::from_le_bytes) as usize,
+            None => self.ledger.assets_max(),
+        };
         let pairs: BTreeSet<(u32, u32)> =
             self.orders.iter().map(|order| (order.firm, order.terms.instrument)).collect();
         let risk = &mut self.protection.risk;
         if body.positions_max < risk.positions_max
             || body.trades_max < risk.trades_max
             || body.protections_max < risk.protections_max
+            || !(self.ledger.assets_max()..=4_096).contains(&assets_max)
         {
             return;
         }
@@ -160,6 +164,7 @@ impl Oracle {
         risk.positions_max = body.positions_max;
         risk.trades_max = body.trades_max;
         risk.protections_max = body.protections_max;
+        self.ledger.assets_raised_by += assets_max - self.ledger.assets_max();
     }
 
     pub(super) fn set_limits(&mut self, body: &SetLimits, parts: &[(u16, Policy, Vec<u8>)]) {

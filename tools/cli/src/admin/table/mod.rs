@@ -252,6 +252,10 @@ fn day(d: &DayView) -> String {
 }
 
 fn capacity(b: &CapacityView) -> String {
+    let balances = match b.balances_bytes {
+        Some(bytes) => format!("{} MiB, if every firm holds every asset", bytes.div_ceil(1 << 20)),
+        None => "not counted by this node's release".to_owned(),
+    };
     let limits = pairs(&[
         ("open_orders_max", b.open_orders_max.to_string()),
         ("instruments_max", b.instruments_max.to_string()),
@@ -261,7 +265,9 @@ fn capacity(b: &CapacityView) -> String {
         ("positions_max", b.positions_max.to_string()),
         ("trades_max", b.trades_max.to_string()),
         ("protections_max", b.protections_max.to_string()),
+        ("assets_max", b.assets_max.unwrap_or(lockstep_core::ASSETS_DEFAULT).to_string()),
         ("memory needed", format!("{} MiB", b.state_bytes.div_ceil(1 << 20))),
+        ("of that, balances", balances),
     ]);
     let smallest = b.nodes.iter().map(|node| node.state_bytes_max).min();
     let is_uneven = b.nodes.iter().any(|n| Some(n.state_bytes_max) != smallest);

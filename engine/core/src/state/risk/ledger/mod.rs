@@ -7,15 +7,16 @@
 //! The ledger knows nothing of orders or books. Holds and settlements are reachable only through `exposure.rs`. It
 //! allocates only for an operator's record.
 
+mod balances;
 mod market;
 #[cfg(test)]
 mod tests;
 mod transfer;
 
 use super::OrderRisk;
-use crate::table::{Progress, grow_in_steps};
-use alloc::collections::BTreeMap;
+use crate::table::Progress;
 use alloc::vec::Vec;
+use balances::{Balance, Balances, WORD_BITS, set_bits};
 use lockstep_record::event::{Payment, Settlement};
 use lockstep_record::{
     Amount, Currency, FirmId, Funding, InstrumentId, Locate, MatchNumber, Quantity, ReferenceData, Side,
@@ -25,21 +26,26 @@ use market::{Leg, Market};
 use transfer::Transfers;
 pub use transfer::{StoredTransfer, TRANSFERS_KEPT, TRANSFERS_KEPT_MAX, TransferState};
 
-/// The most assets that a venue's funded instruments can ever have.
-pub const ASSETS_MAX: usize = 256;
+/// The capacity `assets_max` until it is raised. Releases before 0.4.0 have no other.
+pub const ASSETS_DEFAULT: u32 = 256;
+/// The highest `assets_max`. It also bounds the response to one query for balances.
+pub const ASSETS_MAX: u32 = 4_096;
 
 #[derive(Debug, Default)]
 pub(crate) struct Ledger {
     /// In the order of their first use, which an image does not preserve. An asset is never removed.
     assets: Vec<Asset>,
-    /// Indices into `assets`.
-    indices: BTreeMap<Currency, usize>,
+    /// Indices into `assets`, in ascending order of code.
+    sorted: Vec<usize>,
+    /// It takes no memory before the first asset.
+    balances: Balances,
     /// By locate, up to the highest that was funded. The entry of a deleted instrument stays until its locate is
     /// reused.
     markets: Vec<Option<Market>>,
     pub transfers: Transfers,
     /// The highest firm id plus one.
     account_count: usize,
+    assets_max: usize,
 }
 
 #[derive(Debug)]
@@ -47,23 +53,8 @@ struct Asset {
     code: Currency,
     /// Deposits minus withdrawals.
     supply: u128,
-    /// By firm id; entry 0 is the fee account.
-    balances: Vec<Balance>,
-}
-
-/// What an account has of an asset, in the units of [`Amount`].
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) struct Balance {
-    pub total: u128,
-    /// The part of `total` that live orders could cost.
-    pub held: u128,
-}
-
-impl Balance {
-    #[inline(always)]
-    fn available(self) -> u128 {
-        self.total.checked_sub(self.held).expect("a hold is part of its balance")
-    }
+    /// Its position in `Ledger::sorted`.
+    rank: usize,
 }
 
 /// A trade to settle.
@@ -80,11 +71,12 @@ pub(super) struct Sale {
 }
 
 impl Ledger {
-    /// Grows every asset to `account_count` balances.
-    pub fn grow(&mut self, account_count: usize, progress: Progress<'_>) {
+    /// Sets the capacities, which never shrink.
+    pub fn grow(&mut self, assets_max: u32, account_count: usize, progress: Progress<'_>) {
+        self.assets_max = assets_max as usize;
         self.account_count = account_count;
-        for asset in &mut self.assets {
-            grow_in_steps(&mut asset.balances, account_count, Balance::default(), progress);
+        if self.is_used() {
+            self.balances.reserve(self.assets_max, account_count, progress);
         }
     }
 
@@ -113,22 +105,28 @@ impl Ledger {
 
     /// Returns the index of an asset, which is added if it is new.
     fn add_asset(&mut self, code: Currency, progress: Progress<'_>) -> usize {
-        *self.indices.entry(code).or_insert_with(|| {
-            assert!(self.assets.len() < ASSETS_MAX, "the number of assets was checked");
-            let mut balances = Vec::new();
-            grow_in_steps(&mut balances, self.account_count, Balance::default(), progress);
-            self.assets.push(Asset { code, supply: 0, balances });
-            self.assets.len() - 1
-        })
+        let rank = match self.rank(code) {
+            Ok(rank) => return self.sorted[rank],
+            Err(rank) => rank,
+        };
+        let index = self.assets.len();
+        assert!(index < self.assets_max, "the number of assets was checked");
+        self.balances.reserve(self.assets_max, self.account_count, progress);
+        self.balances.add_row(index, progress);
+        for later in &self.sorted[rank..] {
+            self.assets[*later].rank += 1;
+        }
+        self.sorted.insert(rank, index);
+        self.assets.push(Asset { code, supply: 0, rank });
+        index
     }
 
     /// Adds a new asset from an image. The firms must be in range; `check_invariants` compares the amounts.
     pub fn load_asset(&mut self, code: Currency, supply: Amount, totals: &[(FirmId, Amount)]) {
         let index = self.add_asset(code, &mut || ());
-        let asset = &mut self.assets[index];
-        asset.supply = supply.0;
+        self.assets[index].supply = supply.0;
         for (firm, total) in totals {
-            asset.balances[firm.0 as usize].total = total.0;
+            self.balances.credit(index, *firm, total.0);
         }
     }
 
@@ -138,13 +136,13 @@ impl Ledger {
         self.market(order.instrument).is_none_or(|market| {
             let (asset, cost) = market.cost(order.side, order.price, quantity);
             let freed = replaced.map_or(0, |(old, open)| market.cost(old.side, old.price, open).1);
-            cost <= self.assets[asset].balances[order.firm.0 as usize].available().strict_add(freed)
+            cost <= self.balances.get(asset, order.firm).available().strict_add(freed)
         })
     }
 
     /// What a firm's live orders leave of its balance of a funded instrument's quote currency.
     pub fn available_to_buy(&self, firm: FirmId, instrument: Locate) -> Amount {
-        let balance = self.market(instrument).map(|market| self.assets[market.quote.asset].balances[firm.0 as usize]);
+        let balance = self.market(instrument).map(|market| self.balances.get(market.quote.asset, firm));
         Amount(balance.map_or(0, Balance::available))
     }
 
@@ -193,13 +191,11 @@ impl Ledger {
         quantity: Quantity,
     ) -> Option<(&mut u128, u128)> {
         let (asset, cost) = self.market(instrument)?.cost(side, price, quantity);
-        Some((&mut self.assets[asset].balances[firm.0 as usize].held, cost))
+        Some((self.balances.held_mut(asset, firm), cost))
     }
 
     pub(super) fn reset_holds(&mut self) {
-        for balance in self.assets.iter_mut().flat_map(|asset| &mut asset.balances) {
-            balance.held = 0;
-        }
+        self.balances.reset_holds();
     }
 
     /// Moves both assets of a trade and the fees. `None` if the instrument is not funded.
@@ -216,10 +212,10 @@ impl Ledger {
         Some(Settlement {
             instrument: *instrument,
             match_number: sale.match_number,
-            base: self.assets[base.asset].pay([seller, buyer], base, quantity, base_rate),
-            quote: self.assets[quote.asset].pay([buyer, seller], quote, notional, rate(Side::Sell)),
+            base: self.balances.pay(self.assets[base.asset].code, [seller, buyer], base, quantity, base_rate),
+            quote: self.balances.pay(self.assets[quote.asset].code, [buyer, seller], quote, notional, rate(Side::Sell)),
             quote_fee: if pays_in_quote {
-                Some(self.assets[quote.asset].charge(buyer, quote.fee(notional, rate(Side::Buy))))
+                Some(self.balances.charge(quote.asset, buyer, quote.fee(notional, rate(Side::Buy))))
             } else {
                 None
             },
@@ -249,19 +245,62 @@ impl Ledger {
     }
 
     pub fn has_asset(&self, code: Currency) -> bool {
-        self.indices.contains_key(&code)
+        self.index(code).is_some()
     }
 
-    /// Each asset with its supply and its balances by firm id, in ascending order of code.
-    pub fn assets(&self) -> impl ExactSizeIterator<Item = (Currency, Amount, &[Balance])> {
-        let assets = self.indices.values().map(|index| &self.assets[*index]);
-        assets.map(|asset| (asset.code, Amount(asset.supply), &asset.balances[..]))
+    /// Each asset with its supply, in ascending order of code.
+    pub fn assets(&self) -> impl ExactSizeIterator<Item = (Currency, Amount)> {
+        let assets = self.sorted.iter().map(|index| &self.assets[*index]);
+        assets.map(|asset| (asset.code, Amount(asset.supply)))
+    }
+
+    /// 0 if the asset is unknown.
+    pub fn supply(&self, code: Currency) -> Amount {
+        Amount(self.index(code).map_or(0, |index| self.assets[index].supply))
+    }
+
+    /// 0 if the firm or the asset is unknown.
+    pub fn balance(&self, firm: FirmId, code: Currency) -> Balance {
+        match self.index(code) {
+            Some(asset) if (firm.0 as usize) < self.account_count => self.balances.get(asset, firm),
+            _ => Balance::default(),
+        }
+    }
+
+    /// The balances of an existing asset that have a total or a hold, by ascending firm id.
+    pub fn holders(&self, code: Currency) -> impl Iterator<Item = (FirmId, Balance)> {
+        let all = self.balances.of_asset(self.index(code).expect("the asset exists"));
+        all.filter(|(_, balance)| *balance != Balance::default())
     }
 
     /// An account's balances that are not 0, in ascending order of asset.
     pub fn balances_of(&self, firm: FirmId) -> impl Iterator<Item = (Currency, Balance)> {
-        let all = self.assets().filter_map(move |(code, _, balances)| Some((code, *balances.get(firm.0 as usize)?)));
-        all.filter(|(_, balance)| balance.total != 0)
+        // A bitmap of the ranks sorts the assets without an allocation.
+        let mut ranks = [0u64; (ASSETS_MAX as usize).div_ceil(WORD_BITS)];
+        for asset in self.balances.assets_of(firm) {
+            let rank = self.assets[asset].rank;
+            ranks[rank / WORD_BITS] |= 1 << (rank % WORD_BITS);
+        }
+        let words = ranks.into_iter().take(self.assets.len().div_ceil(WORD_BITS));
+        set_bits(words).filter_map(move |rank| {
+            let asset = self.sorted[rank];
+            let balance = self.balances.get(asset, firm);
+            (balance.total != 0).then_some((self.assets[asset].code, balance))
+        })
+    }
+
+    /// Checks the table of a ledger that has assets.
+    pub fn is_consistent(&self) -> bool {
+        self.balances.is_consistent()
+    }
+
+    fn index(&self, code: Currency) -> Option<usize> {
+        self.rank(code).ok().map(|rank| self.sorted[rank])
+    }
+
+    /// The position of an asset in `sorted`, or else where it belongs.
+    fn rank(&self, code: Currency) -> Result<usize, usize> {
+        self.sorted.binary_search_by_key(&code, |index| self.assets[*index].code)
     }
 
     #[inline(always)]
@@ -270,41 +309,24 @@ impl Ledger {
     }
 }
 
-impl Asset {
+impl Balances {
     /// Pays `units` of a leg, less the payee's fee at `rate`, which goes to the fee account.
     #[inline(always)]
-    fn pay(&mut self, [payer, payee]: [FirmId; 2], leg: &Leg, units: u64, rate: u32) -> Payment {
+    fn pay(&mut self, asset: Currency, [payer, payee]: [FirmId; 2], leg: &Leg, units: u64, rate: u32) -> Payment {
         let amount = leg.amount(units);
         let fee = leg.fee(units, rate);
-        let payer_total = self.debit(payer, amount);
-        let payee_total = self.credit(payee, amount.strict_sub(fee));
-        let fees_total = self.credit(FirmId::FEES, fee);
-        let asset = self.code;
+        let payer_total = self.debit(leg.asset, payer, amount);
+        let payee_total = self.credit(leg.asset, payee, amount.strict_sub(fee));
+        let fees_total = self.credit(leg.asset, FirmId::FEES, fee);
         let amount = Amount(amount);
         let fee = Amount(fee);
         Payment { asset, payer, payee, amount, fee, payer_total, payee_total, fees_total }
     }
 
     /// Moves a fee from a firm to the fee account.
-    fn charge(&mut self, firm: FirmId, fee: u128) -> Amount {
-        self.debit(firm, fee);
-        self.credit(FirmId::FEES, fee);
+    fn charge(&mut self, asset: usize, firm: FirmId, fee: u128) -> Amount {
+        self.debit(asset, firm, fee);
+        self.credit(asset, FirmId::FEES, fee);
         Amount(fee)
-    }
-
-    /// Returns the balance afterwards.
-    #[inline(always)]
-    fn debit(&mut self, firm: FirmId, amount: u128) -> Amount {
-        let total = &mut self.balances[firm.0 as usize].total;
-        *total = total.checked_sub(amount).expect("a payment is covered by a hold, a budget or a check");
-        Amount(*total)
-    }
-
-    /// Returns the balance afterwards.
-    #[inline(always)]
-    fn credit(&mut self, firm: FirmId, amount: u128) -> Amount {
-        let total = &mut self.balances[firm.0 as usize].total;
-        *total = total.strict_add(amount);
-        Amount(*total)
     }
 }

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::state::risk::u256::U256;
+use alloc::collections::BTreeMap;
 use lockstep_record::event::{Refusal, Transferred};
 use lockstep_record::{Direction, Quantity, Scale, SessionId, TransferTerms};
 
@@ -36,7 +37,7 @@ fn pair(price_decimals: u8, quantity_exponent: i8) -> ReferenceData {
 fn ledger(data: &ReferenceData) -> Ledger {
     let mut ledger = Ledger::default();
     let funding = Funding { maker_fee: 1_000, taker_fee: 2_500, quote_fee_max: 0 };
-    ledger.grow(3, &mut || ());
+    ledger.grow(2, 3, &mut || ());
     ledger.set_funding(MARKET, InstrumentId(7), data, Some(funding), &mut || ());
     ledger
 }
@@ -188,4 +189,26 @@ proptest::proptest! {
         let (whole, rest) = U256::new(leg.amount(units)).times(rate.into()).divided(Funding::FEE_UNIT.into());
         assert_eq!(U256::new(leg.fee(units, rate)), whole.plus(U256::new((rest != 0).into())));
     }
+}
+
+#[test]
+fn every_account_can_hold_every_asset_after_a_raise() {
+    let mut ledger = ledger(&pair(0, 0));
+    ledger.grow(2, 100, &mut || ());
+    let deposits = ["BTC", "USD"].map(|asset| deposit(BUYER, 1, asset, "1"));
+    for firm in (0..100).map(FirmId) {
+        for terms in deposits {
+            ledger.transfer(&TransferTerms { firm, ..terms });
+        }
+        assert_eq!(ledger.balances_of(firm).count(), 2);
+    }
+    assert_eq!(ledger.balance(FirmId(100), deposits[0].asset), Balance::default(), "it is not in the next row");
+}
+
+#[test]
+fn a_hold_without_a_balance_is_inconsistent() {
+    let mut ledger = ledger(&pair(0, 0));
+    assert!(ledger.is_consistent());
+    ledger.hold(&buy(10), Quantity(1));
+    assert!(!ledger.is_consistent());
 }

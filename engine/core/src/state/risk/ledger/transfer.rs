@@ -124,36 +124,37 @@ impl Transfers {
 impl Ledger {
     /// Checks the asset and the amount of a transfer whose firms are in range.
     pub fn check_transfer(&self, terms: &TransferTerms) -> Result<(), Refusal> {
-        let asset = &self.assets[*self.indices.get(&terms.asset).ok_or(Refusal::AssetUnknown)?];
+        let asset = self.index(terms.asset).ok_or(Refusal::AssetUnknown)?;
         // Trades and fees leave finer amounts, which a transfer within the venue must be able to correct.
         let precision = self.transfers.precisions.get(&terms.asset).filter(|_| terms.payee.is_none());
         if precision.is_some_and(|decimals| !terms.amount.has_at_most(*decimals)) {
             return Err(Refusal::TransferTooPrecise);
         }
         let (limit, refusal) = match terms.direction {
-            Direction::Deposit => (Amount::MAX.0.strict_sub(asset.supply), Refusal::SupplyExceeded),
-            Direction::Withdrawal => (asset.balances[terms.firm.0 as usize].available(), Refusal::InsufficientFunds),
+            Direction::Deposit => (Amount::MAX.0.strict_sub(self.assets[asset].supply), Refusal::SupplyExceeded),
+            Direction::Withdrawal => (self.balances.get(asset, terms.firm).available(), Refusal::InsufficientFunds),
         };
         if terms.amount.0 > limit { Err(refusal) } else { Ok(()) }
     }
 
     /// Moves the amount of a transfer that [`Self::check_transfer`] accepts.
     pub fn transfer(&mut self, terms: &TransferTerms) -> Transferred {
-        let asset = &mut self.assets[self.indices[&terms.asset]];
+        let asset = self.index(terms.asset).expect("the transfer was checked");
+        let supply = &mut self.assets[asset].supply;
         let amount = terms.amount.0;
         let mut payee_total = Amount::ZERO;
         let total = match (terms.direction, terms.payee) {
             (Direction::Deposit, _) => {
-                asset.supply = asset.supply.strict_add(amount);
-                asset.credit(terms.firm, amount)
+                *supply = supply.strict_add(amount);
+                self.balances.credit(asset, terms.firm, amount)
             }
             (Direction::Withdrawal, None) => {
-                asset.supply = asset.supply.strict_sub(amount);
-                asset.debit(terms.firm, amount)
+                *supply = supply.strict_sub(amount);
+                self.balances.debit(asset, terms.firm, amount)
             }
             (Direction::Withdrawal, Some(payee)) => {
-                payee_total = asset.credit(payee, amount);
-                asset.debit(terms.firm, amount)
+                payee_total = self.balances.credit(asset, payee, amount);
+                self.balances.debit(asset, terms.firm, amount)
             }
         };
         Transferred { terms: *terms, refusal: None, total, payee_total }
@@ -168,7 +169,8 @@ impl Ledger {
         for stored in self.transfers.manual.values_mut() {
             stored.drain(..stored.len().saturating_sub(TRANSFERS_KEPT));
             for other in stored.iter_mut().filter(|it| it.state != TransferState::Applied || it.terms.payee.is_some()) {
-                let asset = *self.indices.keys().next().expect("a transfer is stored only in a ledger with assets");
+                let first = self.sorted.first().expect("a transfer is stored only in a ledger with assets");
+                let asset = self.assets[*first].code;
                 other.terms = TransferTerms { asset, amount: Amount(u128::MAX), payee: None, ..other.terms };
                 other.state = TransferState::Applied;
             }

@@ -165,6 +165,7 @@ pub(super) async fn instrument(define: &DefineInstrument, known: &impl VenueStat
     let names = current.map(|it| it.symbol).zip(symbol);
     check_name("instrument", id, names, define.rename)?;
     let symbol = required(symbol.or(current.map(|c| c.symbol)), "instrument", id, "symbol")?;
+    let is_new = current.is_none();
     let current = current.unwrap_or(InstrumentDefinition::new(id, symbol));
     let definition = InstrumentDefinition { symbol, ..current }.with(&define.fields);
     let definition = definition.map_err(malformed)?;
@@ -172,7 +173,10 @@ pub(super) async fn instrument(define: &DefineInstrument, known: &impl VenueStat
     for required in definition.required_features() {
         required.check(&active).map_err(refused)?;
     }
-    if active.funds && define.fields.funded.is_none() && definition.is_unfunded_pair() && !current.is_unfunded_pair() {
+    let becomes_pair = definition.is_unfunded_pair() && !current.is_unfunded_pair();
+    // A symbol such as SOL-USD whose currencies were omitted could never be funded after its first order.
+    let looks_like_pair = is_new && definition.is_unfunded_spot() && (symbol.contains(&b'-') || symbol.contains(&b'/'));
+    if active.funds && define.fields.funded.is_none() && (becomes_pair || looks_like_pair) {
         return Err(refused(format!(
             "{} is a new pair on a venue with funds: add --funded, or --funded=false to let firms trade it without a balance",
             trimmed(&symbol)

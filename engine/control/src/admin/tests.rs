@@ -805,6 +805,7 @@ fn a_new_pair_on_a_venue_with_funds_must_say_whether_it_is_funded() {
     venue.accepts(&define(1, r#","lot_size":"2""#));
     venue.rejects(&define(2, ""), ProblemCode::Refused, "MSFT is a new pair");
     venue.rejects(&define(3, r#","symbol":"E""#), ProblemCode::Refused, "--funded=false");
+    venue.rejects(r#"{"define_instrument":{"symbol":"SOL-USD"}}"#, ProblemCode::Refused, "SOL-USD is a new pair");
     venue.accepts(&define(3, r#","symbol":"E","funded":false"#));
     venue.accepts(&define(4, r#","symbol":"F","funded":true"#));
 }

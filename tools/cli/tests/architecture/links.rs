@@ -157,6 +157,33 @@ fn code_fences_begin_a_line() {
     }
 }
 
+/// Regression: a guide listed a pair that traded without money, and another one a pair that traded at any price.
+/// `cli.md` has the help texts, so their examples are checked too.
+#[test]
+fn every_documented_listing_is_funded_and_protected() {
+    const PAIR: &[&str] =
+        &["--funded", "--base-currency", "--quote-currency", "--static-collar", "--initial-reference-price"];
+    // A contract cannot be funded.
+    const CONTRACT: &[&str] = &["--price-max", "--position-max"];
+    let mut listings = 0;
+    for (path, text) in files().iter().filter(|(path, _)| path.extension().is_some_and(|it| it == "md")) {
+        let text = text.replace("\\\n", " ");
+        for rest in text.split("define instrument ").skip(1) {
+            let command = rest.split(['\n', '`']).next().unwrap_or_default();
+            let options = Vec::from_iter(command.split_whitespace().filter(|word| word.starts_with("--")));
+            let only_renames = options == ["--symbol", "--name"];
+            if options.is_empty() || only_renames {
+                continue;
+            }
+            for needed in if options.contains(&"--expires-at") { CONTRACT } else { PAIR } {
+                assert!(options.contains(needed), "{}: no {needed} in `{command}`", path.display());
+            }
+            listings += 1;
+        }
+    }
+    assert!(listings >= 4, "only {listings} listings were found");
+}
+
 /// A guide is read during an incident, so exceptions belong in docs/reference. Words are counted as by `wc -w`.
 #[test]
 fn guides_are_short() {

@@ -41,6 +41,7 @@ mod handover;
 mod json_feed;
 mod key_rotation;
 mod kill_loop;
+mod listing;
 mod login_storm;
 mod logins;
 mod market_buy;

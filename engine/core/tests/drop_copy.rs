@@ -31,6 +31,29 @@ fn has_no_order_entry_login_and_no_private_stream() {
     assert_eq!(session.drop_copy, Some(DropCopy::Venue));
 }
 
+#[test]
+fn the_entitlement_funds_needs_its_feature_and_prevents_a_revert() {
+    let mut pair = Pair::with(Driver::logging(), Fault::None, BOUNDS[0], 7);
+    let funds = || define_drop_copy(5, b'M', &[1]);
+    assert_eq!(check(&pair.driver, &[funds()]), Err((0, Refusal::Value)));
+    for (command, scope, is_active) in [
+        (activate("corrections_0_3", 1), None, false),
+        (funds(), None, false),
+        (activate("corrections_0_4", 1), None, true),
+        (funds(), Some(DropCopy::Funds), true),
+        (revert("corrections_0_4"), Some(DropCopy::Funds), true),
+        (define_drop_copy(5, b'V', &[1]), Some(DropCopy::Venue), true),
+        (revert("corrections_0_4"), Some(DropCopy::Venue), false),
+        (funds(), Some(DropCopy::Venue), false),
+    ] {
+        pair.send(&command).unwrap();
+        pair.driver.reload().unwrap();
+        let machine = &pair.driver.machine;
+        assert_eq!(machine.session(SessionId(5)).and_then(|it| it.drop_copy), scope);
+        assert_eq!(machine.features().corrections_0_4, is_active);
+    }
+}
+
 /// Otherwise the new owner could replay the stream of the former one.
 #[test]
 fn kind_user_and_firm_never_change() {

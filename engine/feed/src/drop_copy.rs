@@ -182,12 +182,13 @@ impl DropCopies {
                 Some(_) => {}
                 None => out.system_event(entitlement, SystemEventCode::StartOfDay),
             }
-            let is_added = |firm| entitlement.covers(firm) && !former.is_some_and(|it| it.covers(firm));
-            for view in live_orders(machine).filter(|view| is_added(view.firm)) {
+            let gains = |firm| entitlement.covers_orders(firm) && !former.is_some_and(|it| it.covers_orders(firm));
+            for view in live_orders(machine).filter(|view| gains(view.firm)) {
                 let order = Order::of_view(&view);
                 let report = out.report(&active.directory, &order, event::OPEN);
                 out.send(&active.directory, [entitlement], &order, report, None);
             }
+            let is_added = |firm| entitlement.covers(firm) && !former.is_some_and(|it| it.covers(firm));
             for balance in machine.balances().filter(|balance| is_added(balance.firm)) {
                 out.balance(&active.directory, [entitlement], &balance);
             }

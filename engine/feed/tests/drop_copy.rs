@@ -94,14 +94,14 @@ impl Nodes {
     }
 }
 
-/// The codes of the firms that a drop copy session covers.
+/// The codes of the firms whose orders a drop copy session covers.
 fn covered(machine: &StateMachine, session: u32) -> Vec<[u8; 4]> {
     let view = machine.session(SessionId(session));
     let permitted = machine.session_permitted_firms(SessionId(session));
     let covers = |firm| match view.and_then(|view| view.drop_copy) {
         Some(DropCopy::Venue) => true,
         Some(DropCopy::Firms) => view.unwrap().firm == firm || permitted.contains(&firm),
-        Some(DropCopy::Off) | None => false,
+        Some(DropCopy::Off | DropCopy::Funds) | None => false,
     };
     let firms = machine.firms().filter(|firm| covers(firm.firm));
     firms.map(|firm| firm.code).collect()
@@ -540,6 +540,33 @@ fn corrections_make_the_stream_enough_to_keep_books() {
     assert_eq!(send(&mut script, &[moved(2, 1, -100, "USD")]), Sent::default());
     let sent = send(&mut script, &[open_day(20_250_103)]);
     assert_eq!(sent.money(5), ["0/2 W1 [ACME] -100 USD = 170, reason 0", "[ACME] 170 USD", "[ACME] 196 XAU"]);
+}
+
+/// A wallet had to read every order event of the venue, so one trader delayed all withdrawals.
+#[test]
+fn the_entitlement_funds_has_all_the_money_and_no_other_reports() {
+    let mut script = funded_script();
+    script.send(&[activate("corrections_0_3", 1), activate("corrections_0_4", 1), define_drop_copy(7, b'V', &[1])]);
+    let scope = |letter| define_drop_copy(7, letter, &[1]);
+    for (commands, outline) in [
+        (vec![moved(1, 1, 500, "USD"), moved(1, 2, 300, "XAU")], "2n 3n"),
+        // The numbers continue, and no balance is repeated.
+        (vec![order(2, 1, b'S', 10), scope(b'M'), order(2, 2, b'S', 10)], "4A"),
+        (vec![order(1, 1, b'B', 10), moved(2, 2, -1, "USD")], "5E 6E 7n"),
+        (vec![roll_day(20_250_102)], "8s 9l 10l 11l 12l 13l 14l"),
+        // It widens after the batch, with the live orders.
+        (vec![scope(b'V'), order(2, 3, b'S', 10), order(1, 2, b'B', 1)], "15E 16E 17O 18O"),
+        (vec![scope(b'M'), close_day()], "19e"),
+        (vec![open_day(20_250_103)], "1s 2l 3l 4l 5l 6l 7l"),
+    ] {
+        let sent = script.send(&commands);
+        assert_eq!(sent.outline(7), outline);
+        assert_eq!(sent.money(7), sent.money(VENUE));
+    }
+    // Until the end of a batch, a stream has only what both entitlements cover.
+    let transfers = |id| [moved(id, 1, 1, "USD"), moved(id, 2, 1, "USD")];
+    assert_eq!(script.send(&[&[scope(b'F')], &transfers(3)[..]].concat()).outline(7), "8n");
+    assert_eq!(script.send(&[&[scope(b'M')], &transfers(4)[..]].concat()).outline(7), "9n 10l 11l 12l 13l");
 }
 
 /// A contract's settlement price reached only the operator's export.

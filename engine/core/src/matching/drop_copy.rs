@@ -24,6 +24,10 @@ impl StateMachine {
         let part = record.parts().find(PartTag::DROP_COPY);
         let scope = part.map(|part| part.u8().and_then(DropCopy::from_u8).ok_or(Refusal::Value));
         let scope = scope.transpose()?;
+        // Release 0.3.0 refuses this letter in the same way.
+        if scope == Some(DropCopy::Funds) && !self.features.corrections_0_4 {
+            return Err(Refusal::Value);
+        }
         let before = self.drop_copy_session(id, pending);
         if self.has_session(id, pending) && before.is_some() != scope.is_some() {
             return Err(Refusal::SessionKindFixed);
@@ -49,6 +53,10 @@ impl StateMachine {
             }
         }
         Ok(Some(DropCopySession { user, firm, scope }))
+    }
+
+    pub(crate) fn has_funds_drop_copy(&self) -> bool {
+        self.sessions.defined().any(|id| self.sessions.get(id).drop_copy == Some(DropCopy::Funds))
     }
 
     fn drop_copy_session(&self, id: SessionId, pending: &Pending) -> Option<DropCopySession> {

@@ -205,6 +205,7 @@ impl StateMachine {
                 phase.band.parameters != ReferenceParameters::NONE
                     || phase.parameters.collar_action == collar_action::REPRICE
             })
+            || self.has_funds_drop_copy()
     }
 
     /// Like [`Self::remove_corrections_state`], after a revert of `corrections_0_4`.

@@ -5,7 +5,7 @@ use lockstep_record::FirmId;
 /// Most drop copy sessions that are entitled to a stream at the same time.
 pub const DROP_COPY_SESSIONS_MAX: usize = 256;
 
-/// Whose orders a drop copy session receives. The discriminant is the letter in the log.
+/// What a drop copy session receives. The discriminant is the letter in the log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
 pub enum DropCopy {
@@ -15,6 +15,8 @@ pub enum DropCopy {
     Firms = b'F',
     /// The orders of all firms.
     Venue = b'V',
+    /// Only the funded executions, transfers and balances of all firms. Requires the feature `corrections_0_4`.
+    Funds = b'M',
 }
 
 impl DropCopy {
@@ -23,6 +25,7 @@ impl DropCopy {
             b'O' => Some(Self::Off),
             b'F' => Some(Self::Firms),
             b'V' => Some(Self::Venue),
+            b'M' => Some(Self::Funds),
             _ => None,
         }
     }

@@ -3,7 +3,7 @@
 use super::flow::Step;
 use super::*;
 
-/// Defines the drop copy session whose user is `D` and its id. `scope` is `F`, `V` or `O`; the first firm is its own.
+/// Defines the drop copy session whose user is `D` and its id. `scope` is its letter; the first firm is its own.
 pub fn define_drop_copy(session: u32, scope: u8, firms: &[u32]) -> Command {
     let define = define_session(session, firms[0], &drop_copy_user(session));
     let permit = |it: Command, firm: &u32| it.option(PartTag::PERMITTED_FIRM, firm.to_le_bytes());

@@ -10,6 +10,9 @@ use lockstep_record::{FirmId, PartTag, Record};
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Entitlement {
     pub stream: StreamId,
+    /// False if its only reports are funded executions.
+    pub has_orders: bool,
+    /// [`DropCopy::Funds`] is stored as [`DropCopy::Venue`] without `has_orders`.
     scope: DropCopy,
     /// Sorted and unique. Empty unless the scope is [`DropCopy::Firms`].
     firms: Vec<FirmId>,
@@ -20,7 +23,9 @@ impl Entitlement {
         let mut firms: Vec<_> = firms.filter(|_| scope == DropCopy::Firms).collect();
         firms.sort_unstable();
         firms.dedup();
-        Self { stream: StreamId(session), scope, firms }
+        let has_orders = scope != DropCopy::Funds;
+        let scope = if has_orders { scope } else { DropCopy::Venue };
+        Self { stream: StreamId(session), has_orders, scope, firms }
     }
 
     fn of_view(machine: &StateMachine, view: &SessionView) -> Option<Self> {
@@ -39,6 +44,10 @@ impl Entitlement {
 
     pub fn covers(&self, firm: FirmId) -> bool {
         self.scope == DropCopy::Venue || self.firms.binary_search(&firm).is_ok()
+    }
+
+    pub fn covers_orders(&self, firm: FirmId) -> bool {
+        self.has_orders && self.covers(firm)
     }
 }
 
@@ -80,8 +89,10 @@ impl Entitlements {
         let Some(old) = self.all.iter_mut().find(|it| it.stream == new.stream) else {
             return;
         };
+        old.has_orders &= new.has_orders;
         if old.scope == DropCopy::Venue || new.scope == DropCopy::Off {
-            old.clone_from(new);
+            old.scope = new.scope;
+            old.firms.clone_from(&new.firms);
         } else {
             old.firms.retain(|firm| new.covers(*firm));
         }

@@ -203,6 +203,9 @@ impl<'a, O: Output> Sender<'a, O> {
     ) {
         let entered_by = directory.session(order.session).firm;
         for to in recipients {
+            if !to.has_orders && fee.is_none() {
+                continue;
+            }
             let is_named = entered_by == order.firm || to.covers(entered_by);
             let shown = if is_named { report } else { Report { session: 0, user: [b' '; 6], ..report } };
             match fee {

@@ -51,6 +51,9 @@ pub enum DropCopyScope {
     Firms,
     /// The orders of all firms.
     Venue,
+    /// For a wallet: only the funded executions, transfers and balances of all firms. Requires the feature
+    /// `corrections_0_4`.
+    Funds,
     /// No orders. The session cannot log in.
     Off,
 }
@@ -60,6 +63,7 @@ impl From<DropCopy> for DropCopyScope {
         match scope {
             DropCopy::Firms => Self::Firms,
             DropCopy::Venue => Self::Venue,
+            DropCopy::Funds => Self::Funds,
             DropCopy::Off => Self::Off,
         }
     }
@@ -70,6 +74,7 @@ impl From<DropCopyScope> for DropCopy {
         match scope {
             DropCopyScope::Firms => Self::Firms,
             DropCopyScope::Venue => Self::Venue,
+            DropCopyScope::Funds => Self::Funds,
             DropCopyScope::Off => Self::Off,
         }
     }
@@ -190,6 +195,9 @@ impl SessionDefinition {
         let mut required = Vec::new();
         if self.is_broker {
             required.extend(Requirement::corrections_0_4("broker"));
+        }
+        if self.drop_copy == Some(DropCopy::Funds) {
+            required.extend(Requirement::corrections_0_4("drop_copy = \"funds\""));
         }
         required
     }

@@ -13,6 +13,7 @@ use crate::book::ladder::market_tick;
 use crate::book::pool::{Book, LANES, side_of};
 use crate::error::InvariantError;
 use crate::state::book_kind::BookKind;
+use crate::state::drop_copy::DropCopy;
 use crate::state::features::QUANTITY_CEILING;
 use crate::state::instrument::Instrument;
 use crate::state::machine::StateMachine;
@@ -348,6 +349,9 @@ impl StateMachine {
         let is_used = session.connected || session.open_orders != 0 || session.next_outbound != 1;
         if session.drop_copy.is_some() && is_used {
             return Err(state("a drop copy session has a connection, an order or an outbound message"));
+        }
+        if session.drop_copy == Some(DropCopy::Funds) && !self.features.corrections_0_4 {
+            return Err(state("a drop copy session has the entitlement funds without its feature"));
         }
         if session.next_outbound == 0 {
             return Err(state("an outbound number is 0"));

@@ -120,6 +120,9 @@ impl Oracle {
 
     /// Whether the feature cannot be reverted.
     pub(super) fn needs_bands(&self) -> bool {
+        if self.sessions.values().any(|it| it.drop_copy == Some(b'M')) {
+            return true;
+        }
         let has_keys = |it: &Instrument| it.keys != Keys::default() || it.parameters.reprices;
         self.firm_defaults != (0, 0)
             || self.sessions.values().any(|it| it.is_broker)

@@ -132,6 +132,7 @@ impl Oracle {
         let drop_copy = match part(366) {
             None => None,
             Some(&[letter @ (b'O' | b'F' | b'V')]) => Some(letter),
+            Some(b"M") if self.has_bands() => Some(b'M'),
             Some(_) => return,
         };
         if !self.may_get_drop_copy(body, user, drop_copy) {
@@ -195,7 +196,7 @@ impl Oracle {
     }
 
     fn may_get_drop_copy(&self, body: &DefineSession, user: [u8; 6], letter: Option<u8>) -> bool {
-        let has_stream = |letter| matches!(letter, Some(b'F' | b'V'));
+        let has_stream = |letter| matches!(letter, Some(b'F' | b'V' | b'M'));
         let others = self.sessions.iter().filter(|(id, _)| **id != body.session);
         let streams = others.filter(|(_, other)| has_stream(other.drop_copy));
         let is_kept = |before: &Session| match before.drop_copy {

@@ -135,7 +135,7 @@ impl ImageSink for Image {
 
 /// Flips one bit of the digest, which simulates any divergent event.
 #[allow(clippy::needless_pass_by_value)] // `start_with` passes it by value.
-fn flipped(machine: StateMachine) -> StateMachine {
+pub fn flipped(machine: StateMachine) -> StateMachine {
     let mut image = Image::default();
     machine.write_image(&mut image);
     let digest = machine.digest().to_le_bytes();

@@ -30,6 +30,7 @@ mod links;
 mod long_batch;
 mod loss;
 mod missed_rotation;
+mod payouts;
 mod poison;
 mod policy;
 mod power;

@@ -30,13 +30,14 @@ use tempfile::TempDir;
 pub const TEN_O_CLOCK_NS: u64 = 1_797_501_600_000_000_000;
 pub const STEP: Duration = Duration::from_millis(1);
 pub const CLIENTS: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 1, 1));
+/// The hash of `secret`. It is part of the state, so a random salt would change the state hash of each run.
+pub const SECRET_HASH: &str =
+    "$argon2id$v=19$m=64,t=1,p=1$H8Q1MFWgDGm+uSFWaI+5sQ$9NiQeKLbRdmna59WBPZhJQlZF4ckgR0Ln7qNsq+wa3I";
 
 /// Returns the text of a configuration file, with `more` appended.
 pub fn config_text(host: IpAddr, more: &str) -> String {
-    // The hash of `secret`. It is part of the state, so a random salt would change the state hash of each run.
-    let hash = "$argon2id$v=19$m=64,t=1,p=1$H8Q1MFWgDGm+uSFWaI+5sQ$9NiQeKLbRdmna59WBPZhJQlZF4ckgR0Ln7qNsq+wa3I";
     let session = |id, user, firm| {
-        format!("[[session]]\nid = {id}\nuser = {user:?}\nfirm = {firm:?}\npassword_argon2id = {hash:?}\n")
+        format!("[[session]]\nid = {id}\nuser = {user:?}\nfirm = {firm:?}\npassword_argon2id = {SECRET_HASH:?}\n")
     };
     format!(
         "[data]\ndirectory = \"on no disk\"\n[acknowledge]\npolicy = \"durable\"\nallow_volatile = true\n\

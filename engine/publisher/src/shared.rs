@@ -2,7 +2,6 @@
 //!
 //! Neither agent waits for the other: a lock here is held only to move a value.
 
-use lockstep_api::admin::protocol::Durability;
 use lockstep_api::config::AgentName;
 use lockstep_net::Waker;
 use lockstep_pipeline::status::Status;
@@ -70,9 +69,8 @@ impl Shared {
         }
     }
 
-    /// See [`Status::durability`].
-    pub fn durability(&self) -> Option<Durability> {
-        self.status.as_ref().map(|status| status.durability())
+    pub fn status(&self) -> Option<&Status> {
+        self.status.as_deref()
     }
 
     /// Whether the node has a leader and the publisher has caught up. False at the start.

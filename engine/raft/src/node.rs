@@ -529,6 +529,13 @@ impl RaftNode {
         Some((Term(term), LogIndex(index)))
     }
 
+    /// The last batch that is committed here, and that a peer's [`Self::acknowledged`] proves to be on that peer's
+    /// stable storage. Batches of one term come from one log, so the peer may be ahead of this node within its term.
+    pub fn stored_by_peer(&self, (term, index): (Term, LogIndex)) -> Option<LogIndex> {
+        let index = index.0.min(self.raft.raft_log.committed);
+        (self.log().term(index) == Some(term.0)).then_some(LogIndex(index))
+    }
+
     /// Whether the log ends before a position that [`Self::acknowledged`] once returned.
     pub fn is_behind(&self, (term, index): (Term, LogIndex)) -> bool {
         (self.log().last_term(), self.log().last()) < (term.0, index.0)

@@ -182,6 +182,9 @@ impl HealthMonitor {
             PeerEvent::Control(from, ControlMessage::FeedReceivers(has_receivers)) => {
                 self.feed.handle_receivers(from, has_receivers)
             }
+            PeerEvent::Control(from, ControlMessage::Acknowledged(batch)) => {
+                self.peer_reports.handle_acknowledged(from, batch)
+            }
             PeerEvent::Control(from, ControlMessage::Unreached(nodes)) => {
                 self.peer_reports.handle_unreached(from, nodes)
             }

@@ -4,7 +4,7 @@
 //! the log, so two states that diverge stay different. A node that diverges from a quorum halts.
 
 use crate::protocol::control::{LogReport, StateDigest};
-use lockstep_journal::directory::NodeIds;
+use lockstep_journal::directory::{Acknowledged, NodeIds};
 use lockstep_journal::state_sync::TransferProgress;
 use lockstep_raft::{NodeId, NodeSet};
 use lockstep_runtime::counters::ChecksumHistory;
@@ -18,6 +18,8 @@ const SEARCH_STEPS_MAX: u32 = 32;
 pub struct PeerReport {
     pub node: NodeId,
     pub position: Option<LogReport>,
+    /// Its last batch that is both committed and on its disk.
+    pub acknowledged: Option<Acknowledged>,
     /// If it has no vote: the voters that it has never reached. `None`: not reported yet.
     unreached: Option<NodeIds>,
     /// The progress of its state sync; `None`: it is not in state sync.
@@ -66,6 +68,7 @@ impl PeerReport {
         Self {
             node,
             position: None,
+            acknowledged: None,
             unreached: None,
             copied: None,
             pending: None,
@@ -156,6 +159,12 @@ impl PeerReports {
     pub fn handle_position(&mut self, from: NodeId, position: LogReport) {
         if let Some(other) = self.find(from) {
             other.position = Some(position);
+        }
+    }
+
+    pub fn handle_acknowledged(&mut self, from: NodeId, batch: Acknowledged) {
+        if let Some(other) = self.find(from) {
+            other.acknowledged = Some(batch);
         }
     }
 

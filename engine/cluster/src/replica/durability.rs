@@ -1,13 +1,16 @@
-//! What a node's applied state proves about the disks (decision 0133).
+//! What a node's applied state proves about the disks (decisions 0133 and 0153).
 //!
 //! **Invariant:** a standby applies only batches that are on its own disk, under every policy. So nothing that it
-//! reports, by a query or by drop copy, is lost if it is promoted after a power loss at both sites.
+//! reports, by a query or by drop copy, is lost if it is promoted after a power loss at both sites. Any other
+//! node relies only on what a standby has reported on its current connection.
 
 use super::Replica;
+use crate::PeerReport;
 use lockstep_api::admin::protocol::Durability;
+use lockstep_api::config::AgentName;
 use lockstep_net::Driver;
 use lockstep_pipeline::consensus::LogEnd;
-use lockstep_raft::AcknowledgePolicy;
+use lockstep_raft::{AcknowledgePolicy, LogIndex, Term};
 
 impl<D: Driver> Replica<D> {
     /// The end of the part of the committed log that a standby may apply.
@@ -37,5 +40,35 @@ impl<D: Driver> Replica<D> {
         if wanted < current || (wanted > current && self.committed.index <= self.log.raft.stored_index()) {
             status.set_durability(wanted);
         }
+    }
+
+    /// Call it in each health check.
+    pub(super) fn publish_standby_index(&self) {
+        let index = self.health.peer_reports.iter().filter_map(|peer| self.kept_by_promotion_of(peer)).max();
+        let status = &self.host.status;
+        if index != status.standby_index() {
+            status.set_standby_index(index);
+            if status.feed.has_receivers() {
+                status.wakers.wake(AgentName::FeedServer);
+            }
+        }
+    }
+
+    /// The last batch of this node's log that a promotion of `peer` is certain to keep. `None` unless it is a standby.
+    fn kept_by_promotion_of(&self, peer: &PeerReport) -> Option<LogIndex> {
+        let raft = &self.log.raft;
+        if !raft.membership().standbys.contains(peer.node) {
+            return None;
+        }
+        let mut reports = self.health.peer_reports.iter().chain(self.health.stream_reports.iter());
+        if reports.any(|it| it.node == peer.node && it.diverged_index != 0) {
+            return None;
+        }
+        let batch = peer.acknowledged?;
+        // A new standby cannot be promoted before it has the batch that makes it a member.
+        if batch.index < self.membership.current.index.max(raft.membership_index().0) {
+            return None;
+        }
+        raft.stored_by_peer((Term(batch.term), LogIndex(batch.index)))
     }
 }

@@ -208,6 +208,7 @@ impl<D: Driver> Replica<D> {
         let is_joining = is_bootstrapping && self.peers.peer_membership_index() > self.membership.current.index;
         let is_refused = self.peers.is_refused();
         self.health.check(now, &mut self.log, is_bootstrapping, is_joining, is_refused)?;
+        self.publish_standby_index();
         // The members that this node knows may all have been replaced.
         if self.health.poll_leaderless(now, &self.peers) {
             if let Some(wait) = self.election_wait() {

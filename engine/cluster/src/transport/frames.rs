@@ -189,8 +189,9 @@ impl Peers {
             }
             // A lower value replaces a higher one: the peer has checked its log against that in the handshake, and
             // since then an operator may have accepted the loss.
-            Content::Control(ControlMessage::Acknowledged(acknowledged)) => {
+            Content::Control(control @ ControlMessage::Acknowledged(acknowledged)) => {
                 peer.acknowledged = Some(acknowledged);
+                self.events.push(PeerEvent::Control(node, control));
                 // It takes effect at once: the next control message lets a sole voter elect
                 // itself.
                 let term = Term(acknowledged.term);

@@ -10,7 +10,12 @@ use lockstep_api::admin::protocol::{
 };
 use lockstep_api::config::{AcknowledgementPolicy, FUNDED_UNDER_LOCAL};
 use lockstep_core::{StateMachine, TransferState};
-use lockstep_record::{Direction, FirmId, TransferTerms};
+use lockstep_record::{Direction, FirmId, LogIndex, TransferTerms};
+use std::time::Duration;
+
+/// How long a query waits for a connected standby, which reports every 100 ms. Other commands wait meanwhile.
+const STANDBY_WAIT_NS_MAX: u64 = 500_000_000;
+const STANDBY_PAUSE: Duration = Duration::from_millis(2);
 
 impl CommandContext {
     pub(super) async fn show_withdrawal(&mut self, wanted: &TransferFunds) -> Result<StoredTransferView, Problem> {
@@ -46,11 +51,11 @@ impl CommandContext {
         wanted: Option<TransferTerms>,
     ) -> Result<StoredTransferView, Problem> {
         let read = move |machine: &StateMachine, found: &mut _| {
-            *found = (machine.stored_transfer(firm, id), machine.firm_of(firm.0).map(|it| it.code));
+            *found =
+                (machine.stored_transfer(firm, id), machine.firm_of(firm.0).map(|it| it.code), machine.last_index());
         };
-        let (stored, code) = self.queries.ask((None, None), read).await.ok_or_else(views::timed_out)?;
-        // Read after the state, so that it covers everything in that state.
-        let durability = self.status.durability();
+        let (stored, code, index) =
+            self.queries.ask((None, None, LogIndex(0)), read).await.ok_or_else(views::timed_out)?;
         let account = code.map_or_else(|| FEE_ACCOUNT.to_owned(), |code| format!("firm {}", views::text(&code)));
         let stored = stored.ok_or_else(|| {
             not_found(format!(
@@ -64,22 +69,25 @@ impl CommandContext {
             TransferState::Refused(why) => format!("was refused: {}", why.text()),
             TransferState::Unconfirmed(_) => "awaits a second operator".to_owned(),
             TransferState::Applied => {
-                self.check_durability(durability).await?;
+                let durability = self.proven_durability(index).await?;
                 return Ok(StoredTransferView { transfer, durability });
             }
         };
         Err(not_found(format!("{transfer} {obstacle}. Do not pay out")))
     }
 
-    async fn check_durability(&mut self, durability: Durability) -> Result<(), Problem> {
-        if durability == Durability::Standby {
-            return Ok(());
+    /// Where the applied batch `index` is stored. Fails if that is not safe enough for a payout.
+    async fn proven_durability(&mut self, index: LogIndex) -> Result<Durability, Problem> {
+        let durability = self.status.durability();
+        if durability == Durability::Standby || self.await_standby(index).await {
+            return Ok(Durability::Standby);
         }
         if self.cluster.is_some()
             && let Some(standby) = self.cluster_status().await?.consensus.membership.standbys.iter().next()
         {
             return Err(refused(format!(
-                "this node cannot prove that the transfer is off site: run the command on a standby, such as node {standby}"
+                "this node cannot prove that the transfer is off site: standby {standby} is not connected, or lags. \
+                 Do not pay out. Repeat the command, or run it on a standby"
             )));
         }
         if durability == Durability::Memory {
@@ -87,7 +95,22 @@ impl CommandContext {
                 "the transfer may be only in memory, where a power loss undoes it: use the policy `durable`, or add a standby",
             ));
         }
-        Ok(())
+        Ok(durability)
+    }
+
+    /// Returns whether a standby has the batch `index` on its disk. It does not wait for one that is down.
+    async fn await_standby(&mut self, index: LogIndex) -> bool {
+        let Some(cluster) = &mut self.cluster else {
+            return false;
+        };
+        let until_ns = cluster.steps().now_ns() + STANDBY_WAIT_NS_MAX;
+        loop {
+            match self.status.standby_index() {
+                Some(stored) if stored >= index => return true,
+                Some(_) if cluster.steps().now_ns() < until_ns => cluster.steps().pause(STANDBY_PAUSE).await,
+                _ => return false,
+            }
+        }
     }
 
     /// Logs and returns a warning if the venue has funds, and acknowledges before anything is on disk or on another

@@ -24,6 +24,7 @@ pub(super) struct ConsensusStatus {
     may_defer_writes: AtomicBool,
     /// A [`Durability`].
     durability: AtomicU8,
+    standby_index: AtomicU64,
     /// Cluster only: the known leader has sent nothing for a while.
     is_leader_silent: AtomicBool,
     /// A majority of the peers has applied that record.
@@ -124,6 +125,16 @@ impl Status {
     pub fn durability(&self) -> Durability {
         let all = [Durability::Memory, Durability::Disk, Durability::Standby];
         all[usize::from(self.consensus.durability.load(Ordering::Acquire))]
+    }
+
+    pub fn set_standby_index(&self, index: Option<LogIndex>) {
+        self.consensus.standby_index.store(index.map_or(0, |index| index.0), Ordering::Relaxed);
+    }
+
+    /// The last batch of this node's log that a connected standby has on its disk. It decreases if that one is lost.
+    pub fn standby_index(&self) -> Option<LogIndex> {
+        let index = self.consensus.standby_index.load(Ordering::Relaxed);
+        (index != 0).then_some(LogIndex(index))
     }
 
     #[inline]

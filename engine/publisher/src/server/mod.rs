@@ -12,6 +12,7 @@ mod login;
 mod reason;
 mod retransmit;
 mod snapshots;
+mod standby;
 mod streaming;
 mod subscriber;
 #[cfg(test)]
@@ -30,6 +31,7 @@ use lockstep_runtime::counters::{Counter, CounterId, Counters};
 use lockstep_runtime::event_log::Bucket;
 use lockstep_wire::soup::{Input, SERVER_HEARTBEAT, TimerAction};
 use reason::Reason;
+use standby::{AWAIT_STANDBY, StandbyProgress, StandbyWait};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -47,6 +49,7 @@ struct FeedServer<S: Storage> {
     partition: u8,
     admission: Admission,
     store: StoreReader<S>,
+    standby: StandbyProgress,
     shared: Arc<Shared>,
     authenticator: Option<Box<dyn Authenticator>>,
     /// When the current duty cycle began.
@@ -101,6 +104,7 @@ impl<S: Storage> FeedServer<S> {
             partition,
             admission,
             store,
+            standby: StandbyProgress::default(),
             shared,
             authenticator,
             now_ns: 0,
@@ -215,6 +219,7 @@ impl<S: Storage> Handler for FeedServer<S> {
                 Some(Input::Login(request)) => self.handle_login(id, &request, out),
                 Some(Input::Data(_)) => self.counters.end(subscriber, &Reason::Data, now_ns, out),
                 Some(Input::Logout) => subscriber.close(now_ns, out),
+                None if rest.starts_with(AWAIT_STANDBY) => subscriber.standby_wait = StandbyWait::Requested,
                 None => {}
             }
         }

@@ -5,12 +5,15 @@
 
 use super::FeedServer;
 use super::reason::Reason;
+use super::standby::{StandbyProgress, StandbyWait};
 use super::subscriber::{Phase, Port, Subscriber};
 use crate::shared::Shared;
-use crate::store::{Cursor, ReadError, StoreReader};
+use crate::store::{Cursor, Extent, ReadError, StoreReader};
+use lockstep_api::admin::protocol::Durability;
 use lockstep_journal::storage::Storage;
 use lockstep_journal::stream::STREAM_PACKET_LENGTH_MAX;
 use lockstep_net::{ConnectionId, Connections};
+use lockstep_pipeline::status::Status;
 use lockstep_wire::soup::{DEBUG_PACKET_LENGTH_MAX, encode_debug};
 
 /// The most bytes that one subscriber gets in one duty cycle.
@@ -26,7 +29,8 @@ impl<S: Storage> FeedServer<S> {
             match subscriber.phase {
                 Phase::Following(cursor) if has_capacity => {
                     subscriber.progress_ns = self.now_ns;
-                    match send_chunk(&mut self.store, &self.shared, subscriber, cursor, self.now_ns, out) {
+                    let standby = &mut self.standby;
+                    match send_chunk(&mut self.store, standby, &self.shared, subscriber, cursor, self.now_ns, out) {
                         Ok(count) => work += count,
                         Err(error) => failure = Some((subscriber.id, error)),
                     }
@@ -57,7 +61,7 @@ impl<S: Storage> FeedServer<S> {
         subscriber.last_chunk = self.replay_chunks;
         match &mut subscriber.phase {
             &mut Phase::Replaying(cursor) => {
-                send_chunk(&mut self.store, &self.shared, subscriber, cursor, self.now_ns, out)?;
+                send_chunk(&mut self.store, &mut self.standby, &self.shared, subscriber, cursor, self.now_ns, out)?;
             }
             Phase::SendingSnapshot { snapshot, sent, .. } => {
                 let rest = &snapshot.packets()[*sent..];
@@ -98,6 +102,7 @@ impl<S: Storage> FeedServer<S> {
 /// a chunk. Returns the number of reads that sent something.
 fn send_chunk<S: Storage>(
     store: &mut StoreReader<S>,
+    standby: &mut StandbyProgress,
     shared: &Shared,
     subscriber: &mut Subscriber,
     mut cursor: Cursor,
@@ -106,36 +111,82 @@ fn send_chunk<S: Storage>(
 ) -> Result<usize, ReadError> {
     let mut budget = CHUNK_BYTES;
     let mut reads = 0;
-    let is_drop_copy = subscriber.port == Port::DropCopy;
-    let reserved = if is_drop_copy { DEBUG_PACKET_LENGTH_MAX } else { 0 };
+    // Only drop copy states a durability.
+    let status = shared.status().filter(|_| subscriber.port == Port::DropCopy);
+    let (stored, reserved) = match status {
+        Some(status) => (standby.poll_stored(store, status, &cursor)?, DEBUG_PACKET_LENGTH_MAX),
+        None => (Extent::default(), 0),
+    };
     while budget >= STREAM_PACKET_LENGTH_MAX + reserved {
-        let packets = store.read(&cursor, budget - reserved)?;
-        if packets.count == 0 && !packets.is_end {
+        let is_stored = cursor.number < stored.next_number;
+        // A message that waits is not read again in every duty cycle.
+        if let StandbyWait::Waiting { until_ns } = subscriber.standby_wait
+            && now_ns < until_ns
+            && !is_stored
+            && !stored.has_ended
+        {
             subscriber.phase = Phase::Following(cursor);
             break;
         }
-        // Read after the messages, so that it holds for them.
-        if is_drop_copy && let Some(durability) = shared.durability() {
-            budget -= subscriber.send_durability(durability, now_ns, out);
+        let mut packets = store.read(&cursor, budget - reserved)?;
+        if packets.count == 0 {
+            subscriber.phase = Phase::Following(cursor);
+            if packets.is_end {
+                // A promotion can also undo the end of a session, or the beginning of the next.
+                let next_session = store.session_after(&cursor.session);
+                let is_stored = stored.has_ended && stored.next_session == next_session;
+                if announce(status, is_stored, subscriber, now_ns, out).is_some() {
+                    end_session(subscriber, next_session, now_ns, out);
+                    reads += 1;
+                }
+            }
+            break;
         }
+        if is_stored {
+            packets.truncate(stored.next_number - cursor.number);
+        }
+        let Some(announced_bytes) = announce(status, is_stored, subscriber, now_ns, out) else {
+            subscriber.phase = Phase::Following(cursor);
+            break;
+        };
         subscriber.send(packets.bytes, now_ns, out);
-        budget -= packets.bytes.len();
+        budget -= announced_bytes + packets.bytes.len();
         reads += 1;
         cursor.number += packets.count;
         if let Phase::Replaying(position) | Phase::Following(position) = &mut subscriber.phase {
             *position = cursor;
         }
-        if packets.is_end {
-            // A blank session means the newest, so a client that has missed a whole one could not find it otherwise.
-            if let Some(next) = store.session_after(&cursor.session) {
-                let mut packet = [0; DEBUG_PACKET_LENGTH_MAX];
-                let length =
-                    encode_debug(&format_args!("next session {}", next.trim_ascii().escape_ascii()), &mut packet);
-                subscriber.send(&packet[..length], now_ns, out);
-            }
-            subscriber.finish(now_ns, out);
-            break;
-        }
     }
     Ok(reads)
+}
+
+/// States the durability of the next packets. Call it after reading them, so that it holds for them. `is_stored`: a
+/// standby has reported them. Returns the number of bytes sent, or `None` if the packets must wait for a standby.
+fn announce(
+    status: Option<&Status>,
+    is_stored: bool,
+    subscriber: &mut Subscriber,
+    now_ns: u64,
+    out: &mut Connections,
+) -> Option<usize> {
+    let Some(status) = status else {
+        return Some(0);
+    };
+    let durability = if is_stored { Durability::Standby } else { status.durability() };
+    if durability == Durability::Standby {
+        subscriber.standby_wait.handle_stored();
+    } else if subscriber.standby_wait.poll(now_ns) {
+        return None;
+    }
+    Some(subscriber.send_durability(durability, now_ns, out))
+}
+
+fn end_session(subscriber: &mut Subscriber, next_session: Option<[u8; 10]>, now_ns: u64, out: &mut Connections) {
+    // A blank session means the newest, so a client that has missed a whole one could not find it otherwise.
+    if let Some(next) = next_session {
+        let mut packet = [0; DEBUG_PACKET_LENGTH_MAX];
+        let length = encode_debug(&format_args!("next session {}", next.trim_ascii().escape_ascii()), &mut packet);
+        subscriber.send(&packet[..length], now_ns, out);
+    }
+    subscriber.finish(now_ns, out);
 }

@@ -1,6 +1,7 @@
 //! One TCP connection: its life cycle, its deadlines, and how it ends.
 
 use super::reason::Reason;
+use super::standby::StandbyWait;
 use crate::shared::{Snapshot, Ticket};
 use crate::store::Cursor;
 use lockstep_api::admin::protocol::Durability;
@@ -101,6 +102,7 @@ pub(super) struct Subscriber {
     pub last_chunk: u64,
     /// What was last announced to a drop copy subscriber.
     durability: Option<Durability>,
+    pub standby_wait: StandbyWait,
 }
 
 impl Subscriber {
@@ -117,6 +119,7 @@ impl Subscriber {
             progress_ns: now_ns,
             last_chunk: 0,
             durability: None,
+            standby_wait: StandbyWait::Off,
         }
     }
 

@@ -15,7 +15,7 @@ mod resume;
 mod tail;
 mod writer;
 
-pub use reader::{Cursor, Packets, ReadError, Session, StoreReader};
+pub use reader::{Cursor, Extent, Packets, ReadError, Session, StoreReader};
 pub use resume::Resumed;
 pub use writer::StoreWriter;
 

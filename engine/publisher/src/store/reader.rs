@@ -33,6 +33,15 @@ pub struct Cursor {
     pub number: u64,
 }
 
+/// How far one stream of a session reaches. The default contains nothing.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Extent {
+    /// The number after the last message.
+    pub next_number: u64,
+    pub has_ended: bool,
+    pub next_session: Option<[u8; 10]>,
+}
+
 /// Consecutive messages, from the number of a [`Cursor`] on.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Packets<'a> {
@@ -48,6 +57,14 @@ impl<'a> Packets<'a> {
     /// The messages without their framing.
     pub fn messages(&self) -> impl Iterator<Item = &'a [u8]> + Clone + use<'a> {
         messages(self.bytes)
+    }
+
+    /// Keeps at most the first `count` messages.
+    pub fn truncate(&mut self, count: u64) {
+        if count < self.count {
+            let length: usize = self.messages().take(count as usize).map(|it| PACKET_HEADER_LENGTH + it.len()).sum();
+            *self = Self { count, bytes: &self.bytes[..length], is_end: false };
+        }
     }
 }
 
@@ -125,6 +142,14 @@ impl<S: Storage> StoreReader<S> {
         let catalog = self.catalog.as_ref().ok_or(ReadError::Unavailable)?;
         let last = days_of(catalog, session).next_back();
         Ok(last.ok_or(ReadError::UnknownSession)?.numbers(stream).end)
+    }
+
+    /// What the store has of a stream. It does no I/O.
+    pub fn extent(&mut self, session: &[u8; 10], stream: StreamId) -> Result<Extent, ReadError> {
+        let next_number = self.next_number(session, stream)?;
+        let next_session = self.session_after(session);
+        let has_ended = next_session.is_some() || self.catalog.as_ref().is_some_and(|it| it.has_ended);
+        Ok(Extent { next_number, has_ended, next_session })
     }
 
     /// The numbers that can be read; the end is the next number. It checks which past days are still on the disk.

@@ -68,6 +68,18 @@ fn committed(raft_node: &mut RaftNode) -> u64 {
     raft_node.poll_commit().index.0
 }
 
+#[test]
+fn a_peers_report_proves_only_committed_batches_of_its_term() {
+    let mut leader = raft_node(3, AcknowledgePolicy::Replicated, false);
+    lead(&mut leader, 3);
+    let stored = |node: &RaftNode, term, index| node.stored_by_peer((Term(term), LogIndex(index))).map(|it| it.0);
+    assert_eq!([stored(&leader, 1, 4), stored(&leader, 1, 9), stored(&leader, 2, 6)], [Some(4), Some(5), None]);
+    deliver(&mut leader, 2, 2, ack(6, 6, false));
+    assert_eq!(stored(&leader, 2, 6), Some(6));
+    // That peer has batches which the cluster has lost and replaced.
+    assert_eq!([stored(&leader, 1, 6), stored(&leader, 1, 9)], [None, None]);
+}
+
 /// Regression: a leader's disk was rolled back to before its election, and the same votes elected it for that term
 /// again.
 #[test]

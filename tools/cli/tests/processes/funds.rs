@@ -240,18 +240,18 @@ fn every_command_of_the_guide_works_as_written() {
 
     let mut page = Page::open("Withdraw");
     succeed(&mut page.next("any node", &primary));
-    let is_safe = page.next_text("the standby");
+    let is_safe = page.next_text("any node");
     let approves = |node: &VenueDir, terms: &str| {
         let line = is_safe.replace("5000 USD --id 2", terms);
         shell(&line, &node.path).output_in_time().expect("bash").status.success()
     };
     wait_until("the withdrawal on the standby", || approves(&standby, "5000 USD --id 2"));
     page.close();
-    // Regression: the check compared only the id, and succeeded on the leader.
+    // Regression: the check compared only the id.
     for terms in ["500 USD --id 2", "5000 BTC --id 2", "25000.50 USD --id 1", "25001 USD --id 9"] {
         assert!(!approves(&standby, terms), "{terms}");
     }
-    assert!(refused(&primary, "show withdrawal ALFA 5000 USD --id 2").contains("run the command on a standby"));
+    wait_until("the standby's report", || approves(&primary, "5000 USD --id 2"));
     let has_transfer = |id: &str| admin(&standby, &["show", "balances", "ALFA", "--transfer", id]).status.success();
 
     let mut page = Page::open("Correct a trade");
@@ -269,6 +269,9 @@ fn every_command_of_the_guide_works_as_written() {
     // The site is lost with a deposit that the standby has not received.
     cluster.stop(at).expect("an exit");
     good(&primary, &["deposit", "ALFA", "100", "USD", "--id", "4"]);
+    // Regression: the check succeeded on the leader for a transfer that no standby had.
+    assert!(refused(&primary, "show balances ALFA --transfer 4").contains("is not connected, or lags"));
+    assert!(!approves(&primary, "5000 USD --id 2"));
     cluster.stop(0).expect("an exit");
     cluster.start(at).expect("the node listens");
     promote(&cluster, at);

@@ -307,7 +307,7 @@ commands! {
 
         /// Succeed only if a manual withdrawal with exactly these terms is safe to pay out.
         ///
-        /// Run it on a standby: it proves that the withdrawal is applied, and on that node's disk. If the venue has no
+        /// On any node, it proves that the withdrawal is applied, and on the disk of a standby. If the venue has no
         /// standby, it proves only that it is on a disk at this site, and says so.
         #[command(name = "withdrawal")]
         ShowWithdrawal(TransferFunds) -> StoredTransferView, VIEW;

@@ -288,7 +288,7 @@ impl TransferOutcome {
     }
 }
 
-/// Where everything is stored that a node has applied.
+/// Where a transfer or a drop copy message is stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
@@ -297,7 +297,7 @@ pub enum Durability {
     Memory,
     /// On disk at the primary site. The loss of that site can undo it.
     Disk,
-    /// Committed at the primary site, and on the disk of this standby.
+    /// Committed at the primary site, and on the disk of a standby.
     Standby,
 }
 

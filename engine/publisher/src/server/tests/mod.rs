@@ -3,6 +3,7 @@
 mod limits;
 mod retransmission;
 mod snapshots;
+mod standby;
 mod streams;
 
 use super::{Authenticator, FeedServerAgent, FeedServerSetup, Verdict};

@@ -211,7 +211,7 @@ fn supply(view: &SupplyView) -> String {
 
 pub fn stored_transfer(view: &StoredTransferView) -> String {
     let place = match view.durability {
-        Durability::Standby => "on the disk of this standby",
+        Durability::Standby => "on the disk of a standby",
         Durability::Disk => {
             "on disk, but only at this site: the venue has no standby, so the loss of the site can undo it"
         }

@@ -23,7 +23,7 @@ def admin(*words: str) -> Any:
 
 
 def rewind(sockets: str, session: str) -> None:
-    first_lost = asyncio.run(Wallet(sockets, "unused:0", "", "").send(1, []))
+    first_lost = asyncio.run(Wallet(sockets, "unused:0", "", "").send([]))
     with db:
         # A second rewind in one session would read outcomes that are booked already.
         if db.execute("UPDATE cursor SET session = ?, number = 1, booked = min(booked, ?) WHERE session <> ?",

@@ -8,6 +8,7 @@ from dataclasses import replace
 from decimal import Decimal
 from pathlib import Path
 from struct import pack
+from unittest.mock import patch
 
 from lockstep_client import (BooksDiffer, Change, MessagesLost, NotAuthorized, Position, TransferRequest, Unavailable,
                              VenueError, Wallet, balance_changes)
@@ -15,7 +16,16 @@ from lockstep_client.drop_copy import decode
 
 PACKAGE = Path(__file__).absolute().parents[1]
 STANDBY, DISK, MEMORY = (b"+durability " + name for name in (b"standby", b"disk", b"memory"))
-REQUEST = TransferRequest(1, None, "5", "USD")
+REQUEST = TransferRequest(1, 1, None, "5", "USD")
+AWAIT_STANDBY = b"\0\x0e+await standby"
+
+
+def requests(*numbers):
+    return [replace(REQUEST, number=number) for number in numbers]
+
+
+def order_report(event):
+    return b"S" + pack(">c8xc111x", b"X", event)
 
 
 def outcome(number, series=1, kind=b"W", reason=0):
@@ -53,7 +63,8 @@ class Books(unittest.TestCase):
         withdrawal = decode(outcome(1)[1:])
         REQUEST.check(withdrawal)
         replace(REQUEST, asset="usd").check(withdrawal)
-        for other in [{"payer": 2}, {"payee": 2}, {"payer": None, "payee": 1}, {"amount": "5.01"}, {"asset": "BTC"}]:
+        for other in [{"payer": 2}, {"payee": 2}, {"payer": None, "payee": 1}, {"amount": "5.01"}, {"asset": "BTC"},
+                      {"number": 2}]:
             self.assertRaises(BooksDiffer, replace(REQUEST, **other).check, withdrawal)
 
     def test_the_guide_has_the_example(self):
@@ -66,6 +77,7 @@ class Venue(unittest.IsolatedAsyncioTestCase):
     def setUp(self):
         self.logins = []
         self.batches = []
+        self.awaits_standby = False
 
     async def node(self, *responses):
         """Returns the address of a drop copy that sends one list of packets for each login, and repeats the last."""
@@ -73,6 +85,9 @@ class Venue(unittest.IsolatedAsyncioTestCase):
 
         async def serve(reader, writer):
             login = await reader.readexactly(49)
+            self.awaits_standby = login.startswith(AWAIT_STANDBY)
+            if self.awaits_standby:
+                login = login.removeprefix(AWAIT_STANDBY) + await reader.readexactly(len(AWAIT_STANDBY))
             self.logins.append((login[19:29].strip(), int(login[29:])))
             for packet in responses.pop(0) if len(responses) > 1 else responses[0]:
                 writer.write(len(packet).to_bytes(2) + packet)
@@ -116,11 +131,60 @@ class Venue(unittest.IsolatedAsyncioTestCase):
     async def test_nothing_weaker_is_yielded_or_moves_the_position(self):
         for required, packets in [("standby", [DISK, outcome(1)]), ("disk", [MEMORY, outcome(1)]), ("disk", [outcome(1)]),
                                   ("standby", [DISK, b"+next session B", b"Z"])]:
-            node = await self.node([accepted(b"A", 1), *packets])
+            self.logins.clear()
+            weak = [accepted(b"A", 1), *packets]
+            node = await self.node(weak, weak, weak, [accepted(b"A", 1), STANDBY, outcome(1, reason=136)])
             wallet = await self.wallet("unused", node, Position("A"), durability=required, retry_seconds=0)
-            with self.subTest(packets), self.assertRaisesRegex(Unavailable, f"durability {required}"):
-                await anext(wallet)
-            self.assertEqual((wallet.position, wallet.booked), (Position("A"), 0))
+            with patch("lockstep_client.wallet.BACKOFF_SECONDS_MAX", 0), self.assertLogs("lockstep_client") as logs:
+                self.assertEqual((await anext(wallet)).outcome, "frozen")
+            [warning] = logs.output
+            self.assertIn(f"waiting for the durability {required}", warning)
+            self.assertEqual((self.logins, self.awaits_standby), ([(b"A", 1)] * 4, required == "standby"))
+
+    async def test_a_read_skips_order_events_and_ends_where_the_durability_changes(self):
+        """Regression: the wallet committed once for each order event of the venue."""
+        packets = [outcome(1), *map(order_report, [b"A", b"E", b"C"]), outcome(2), DISK, outcome(3, reason=86)]
+        node = await self.node([accepted(b"A", 1), STANDBY, *packets],
+                               [accepted(b"A", 6), STANDBY, order_report(b"A"), b"H", outcome(3), b"H", outcome(4), outcome(6)])
+        wallet = await self.wallet(nodes=node)
+        self.assertEqual([it.kind for it in await wallet.read()], ["transfer", "executed", "transfer"])
+        with patch("lockstep_client.wallet.SKIP_SECONDS_MAX", 0):
+            self.assertEqual((await wallet.read(), wallet.position), ([], Position("A", 7)))
+        self.assertEqual([it.outcome for it in await wallet.read()], ["applied"])
+        with self.assertRaises(BooksDiffer):
+            await wallet.read()
+        self.assertEqual((wallet.position, wallet.booked), (Position("A", 8), 3))
+
+    async def test_messages_are_not_lost_while_an_absent_node_may_have_them(self):
+        new_standby = await self.node([b"+unknown session A", b"JS"])
+        restarting = await self.node([], [accepted(b"A", 1), STANDBY, outcome(1)])
+        wallet = await self.wallet("unused", [new_standby, restarting], Position("A"))
+        self.assertEqual((await anext(wallet)).id, 1)
+        dead = await self.node([])
+        promoted = await self.node([b"+unknown session A at sequence number 9: it ended before 7", b"JS"])
+        for nodes, seconds in [([new_standby], 3600), ([new_standby, dead], 0), ([promoted, dead], 3600)]:
+            with self.assertRaises(MessagesLost):
+                await anext(await self.wallet("unused", nodes, Position("A", 9), retry_seconds=seconds))
+
+    async def test_requests_wait_at_a_gap(self):
+        """Regression: the requests after a missing one were sent under its number, and the last was paid twice."""
+        # In the last case, release 0.3.0 has already sent request 4 as number 3.
+        for numbers, batch, at_venue in [((1, 2, 4, 5), (1, 2), 3), ((4, 5), (3, 0), 3), ((4, 5), (3, 0), 4)]:
+            wallet = await self.wallet(await self.socket(at_venue, 6, 7), booked=2)
+            with self.assertLogs("lockstep_client") as logs:
+                self.assertEqual(await wallet.send(requests(*numbers)), at_venue)
+            self.assertIn("waits for transfer 3", logs.output[0])
+            self.assertEqual(await wallet.send(requests(3, 4, 5)), 6)
+            self.assertEqual(await wallet.send(requests(6)), 7)
+            self.assertEqual(self.batches[-3:], [batch, (3, 3), (6, 1)])
+        for numbers in [(1, 1), (1, 5, 3)]:
+            with self.assertRaises(ValueError):
+                await wallet.send(requests(*numbers))
+
+    async def test_the_calls_of_release_0_3_raise(self):
+        self.assertRaises(TypeError, TransferRequest, 1, None, "5", "USD")
+        self.assertRaises(TypeError, TransferRequest, 1, None, amount="5", asset="USD")
+        self.assertRaises(TypeError, (await self.wallet()).send, 1, [])
 
     async def test_a_stream_that_does_not_continue_the_books_raises(self):
         for packets, error in [([accepted(b"A", 9), DISK, outcome(5)], BooksDiffer),
@@ -134,7 +198,7 @@ class Venue(unittest.IsolatedAsyncioTestCase):
         # The 3 is the response of a deposed leader, and the 100 that of a batch that was cut short.
         sockets = ["/missing", await self.socket(None, "timed_out", 3, 100, 506, 507)]
         wallet = await self.wallet(sockets, booked=5)
-        self.assertEqual(await wallet.send(6, [REQUEST] * 501), 507)
+        self.assertEqual(await wallet.send(requests(*range(6, 507))), 507)
         self.assertEqual(self.batches, [(6, 500)] * 5 + [(506, 1)])
 
     async def test_a_batch_that_cannot_succeed_raises(self):
@@ -142,9 +206,9 @@ class Venue(unittest.IsolatedAsyncioTestCase):
                                 ("malformed", ValueError)]:
             wallet = await self.wallet(await self.socket(response), booked=5, retry_seconds=0)
             with self.subTest(response), self.assertRaises(error):
-                await wallet.send(6, [REQUEST])
+                await wallet.send(requests(6))
         with self.assertRaises(TypeError):
-            await wallet.send(6, [replace(REQUEST, amount=0.1)])
+            await wallet.send([replace(REQUEST, amount=0.1)])
 
 
 if __name__ == "__main__":

@@ -41,19 +41,19 @@ async def measure(cluster, firms, count):
     """Deposits to random firms, and withdraws half of each deposit."""
     leader = cluster.leader()
     payees = random.Random(0).choices(range(1, firms + 1), k=count // 2)
-    requests = [request for firm in payees
-                for request in (TransferRequest(None, firm, "2.50", "USD"), TransferRequest(firm, None, "1.25", "USD"))]
+    terms = [it for firm in payees for it in ((None, firm, "2.50"), (firm, None, "1.25"))]
+    requests = [TransferRequest(number, *it, "USD") for number, it in enumerate(terms, 1)]
     async with Wallet(cluster.socket(leader), f"127.87.2.{leader}:{DROP_COPY_PORT}", DROP_COPY_USER, PASSWORD,
                       durability="disk", retry_seconds=300) as wallet:
         async def book(last):
             while wallet.booked < last:
-                message = await anext(wallet)
-                assert not isinstance(message, Transfer) or message.kind != "refusal", message
+                for message in await wallet.read():
+                    assert not isinstance(message, Transfer) or message.kind != "refusal", message
 
         # The first transfer waits for the login.
-        await asyncio.gather(wallet.send(1, requests[:1]), book(1))
+        await asyncio.gather(wallet.send(requests[:1]), book(1))
         began = time.monotonic()
-        await asyncio.gather(wallet.send(2, requests[1:]), book(len(requests)))
+        await asyncio.gather(wallet.send(requests[1:]), book(len(requests)))
         return (len(requests) - 1) / (time.monotonic() - began)
 
 

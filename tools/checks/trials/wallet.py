@@ -1,6 +1,7 @@
 """The wallet of docs/how-to/wallet.md against a default cluster with a standby, while two firms trade.
 
 The wallet, the leader and the whole site are killed, and a promotion loses withdrawals that the old site had applied.
+The wallet reads from voters, and after the promotion it waits for a new standby.
 `wallet_on_disk` loses withdrawals that were paid out, and runs the commands of docs/how-to/recover-wallet.md.
 Then the wallet's books must equal the exported ledger, and its payouts the ledger's withdrawals.
 """
@@ -10,6 +11,7 @@ import json
 import os
 import random
 import re
+import shlex
 import shutil
 import sqlite3
 import subprocess
@@ -18,12 +20,13 @@ import threading
 import time
 from collections import Counter
 from contextlib import suppress
+from datetime import datetime, timedelta
 from pathlib import Path
 
 from checker import check
 from ledger import read_ledger, units
 from network import Network
-from nodes import DROP_COPY_PORT, DROP_COPY_USER, PASSWORD, PORT, PresetCluster
+from nodes import DROP_COPY_PORT, DROP_COPY_USER, PASSWORD, PORT, Node, PresetCluster
 
 PACKAGE = Path(__file__).absolute().parents[3] / "net/python"
 sys.path.insert(0, str(PACKAGE / "src"))
@@ -32,6 +35,7 @@ from lockstep_client import DropCopy, Orders, Transfer, VenueError, Wallet  # no
 GUIDE = PACKAGE / "../../docs/how-to/recover-wallet.md"
 VOTERS = [1, 2, 3]
 STANDBY = 4
+NEW_STANDBY = 5
 
 
 class WalletTrial:
@@ -42,6 +46,7 @@ class WalletTrial:
         self.cluster = PresetCluster(binary, directory, self.network, VOTERS, [STANDBY])
         self.random = random.Random(seed)
         self.wallet = None
+        self.log_start = 0
         self.executions = 0
         self.stopping = threading.Event()
         self.traders = [threading.Thread(target=asyncio.run, args=[self.trade(user, seed)], daemon=True)
@@ -78,24 +83,29 @@ class WalletTrial:
                     while not self.stopping.is_set():
                         orders.enter(choose.choice(["buy", "sell"]), f"0.{choose.randint(1000, 99999):05}", "BTC-USD",
                                      f"100000.{choose.randint(0, 9):02}")
-                        # The wallet syncs its disk for each message, so faster trading would leave it behind.
                         with suppress(TimeoutError):
                             while True:
                                 self.executions += (await asyncio.wait_for(anext(orders), 0.1)).kind == "executed"
 
     def start_wallet(self, *durability, node=STANDBY):
-        """It uses the admin socket of `node`. The voters are listed first, so that it must refuse their drop copies."""
+        """It uses the admin socket of `node`. It tries the drop copies of the running nodes, the voters' first."""
         self.kill_wallet()
-        nodes = ",".join(f"10.87.2.{number}:{DROP_COPY_PORT}" for number in self.cluster.nodes)
+        nodes = ",".join(f"10.87.2.{number}:{DROP_COPY_PORT}" for number, it in self.cluster.nodes.items() if it.runs)
         words = [sys.executable, "-B", PACKAGE / "examples/wallet.py", self.cluster.socket(node), nodes, DROP_COPY_USER]
         environment = os.environ | {"LOCKSTEP_PASSWORD": PASSWORD, "PYTHONPATH": str(PACKAGE / "src")}
         with open(self.directory / "wallet.log", "a") as log:
+            self.log_start = log.tell()
             self.wallet = subprocess.Popen([*words, *durability], cwd=self.directory, env=environment, stderr=log)
 
     def kill_wallet(self):
         if self.wallet:
             self.wallet.kill()
             self.wallet.wait()
+
+    def await_warning(self, text):
+        """Waits until the running wallet has logged `text`."""
+        log = self.directory / "wallet.log"
+        self.wait(f"the warning {text!r}", lambda: text in log.read_text()[self.log_start:])
 
     def one(self, query):
         return self.db.execute(f"SELECT {query}").fetchone()[0]
@@ -131,7 +141,7 @@ class WalletTrial:
         self.wait("trades", lambda: self.executions >= goal)
 
     def next_number(self, node):
-        return asyncio.run(Wallet(self.cluster.socket(node), "unused:0", "", "").send(1, []))
+        return asyncio.run(Wallet(self.cluster.socket(node), "unused:0", "", "").send([]))
 
     def outcomes(self, first):
         return [outcome for outcome, in self.db.execute("SELECT outcome FROM transfers WHERE number >= ? ORDER BY number", [first])]
@@ -194,9 +204,17 @@ def wallet(trial):
     cluster = trial.cluster
     while trial.counts["kills of a busy wallet"] < 4:
         trial.burst()
+        trial.request([(1, None, "0.01", "USD")] * 10)
+        time.sleep(trial.random.choice([0, trial.random.uniform(0, 0.2)]))
         trial.kill_wallet()
         trial.counts["kills of a busy wallet"] += trial.pending() > 0
         trial.start_wallet()
+    cluster.run(STANDBY, "admin", "define", "session", "--user", DROP_COPY_USER, "--drop-copy", "funds")
+    commit_a_row_late(trial)
+    # The wallet reads from this node, and must leave it.
+    trial.network.partition(VOTERS[:1])
+    trial.burst()
+    trial.network.heal()
     for victims in ([cluster.leader()], [*VOTERS, STANDBY]):
         trial.await_trades()
         trial.burst()
@@ -212,6 +230,17 @@ def wallet(trial):
     lose_the_site(trial)
     trial.await_trades()
     trial.burst()
+
+
+def commit_a_row_late(trial):
+    """Regression: the row after a missing one was sent under both numbers."""
+    missing = trial.one("max(number) FROM transfers") + 1
+    insert = "INSERT INTO transfers (number, payer, amount, asset) VALUES (?, 1, ?, 'USD')"
+    trial.db.execute(insert, [missing + 1, "7"])
+    trial.await_warning(f"waits for transfer {missing}")
+    trial.db.execute(insert, [missing, "8"])
+    trial.settle()
+    check(trial.outcomes(missing) == ["applied"] * 2, f"around a gap, the outcomes are {trial.outcomes(missing)}")
 
 
 def kill_a_firm(trial):
@@ -241,20 +270,49 @@ def lose_the_site(trial):
     trial.start_wallet(node=leader)
     trial.wait("the withdrawals at the old site", lambda: trial.next_number(leader) == first + 10)
     assert "ETH" not in cluster.run(leader, "admin", "show", "balances", "ALFA"), "the old site has refused a withdrawal"
-    # A wallet that trusted the voters' drop copies would pay them out in this time.
-    time.sleep(2)
+    # A wallet that trusted the voters' drop copies would pay them out instead.
+    trial.await_warning("waiting for the durability standby")
     for number in VOTERS:
         cluster.kill(number)
     trial.kill_wallet()
     promote(trial)
     assert trial.next_number(STANDBY) == first, "the promotion has not lost the withdrawals"
     trial.counts["lost withdrawals"] = 10
-    trial.start_wallet("disk")
+    trial.start_wallet()
+    today = datetime.strptime(str(json.loads(cluster.run(STANDBY, "admin", "show", "day", "--json"))["date"]), "%Y%m%d")
+    cluster.run(STANDBY, "admin", "--yes", "open-day", "--date", f"{today + timedelta(1):%Y%m%d}", "--far-ahead")
+    cluster.run(STANDBY, "snapshot", "take")
+    trial.await_warning("waiting for the durability standby")
+    check(trial.pending() == 10, "the wallet has booked transfers without a standby")
+    # Regression: the wallet could read only from the new standby, which lacked its position.
+    add_standby(trial)
     trial.settle()
     refused = trial.one(f"count(*) FROM transfers WHERE number >= {first} AND outcome = 'frozen'")
     check(refused == 10, f"the wallet has booked only {refused} of the 10 lost withdrawals as frozen")
     check(trial.guide("list") == "nothing is outstanding\n", "withdrawals that were not paid out are listed")
     cluster.run(STANDBY, "admin", "enable", "--venue")
+
+
+def add_standby(trial):
+    """Follows docs/how-to/standby.md. The new node has no drop copy."""
+    cluster = trial.cluster
+    promoted = cluster.nodes[STANDBY]
+    trial.network.heal()
+    trial.network.add(NEW_STANDBY)
+    node = cluster.nodes[NEW_STANDBY] = Node(NEW_STANDBY, trial.directory / f"node-{NEW_STANDBY}")
+    node.directory.mkdir()
+    subprocess.run(["cp", "-a", "cluster.key", "gateway-keys", node.directory], cwd=promoted.directory, check=True)
+    add = ["timeout", "90", cluster.binary, "cluster", "add", "--standby", "--config", promoted.config]
+    with subprocess.Popen(add, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as adding:
+        printed = next(line for line in adding.stdout if "lockstep join" in line)
+        join = [*shlex.split(printed)[1:], "--host", f"10.87.1.{NEW_STANDBY}/10.87.2.{NEW_STANDBY}", "--no-start",
+                "--set", f"admin.socket={cluster.socket(NEW_STANDBY)}"]
+        done = subprocess.run([*trial.network.inside(NEW_STANDBY), cluster.binary, *join], cwd=node.directory,
+                              capture_output=True, text=True)
+        assert done.returncode == 0, f"{join}: {done.stderr}"
+        cluster.start(NEW_STANDBY)
+        printed, _ = adding.communicate()
+        assert adding.returncode == 0, printed
 
 
 def wallet_on_disk(trial):

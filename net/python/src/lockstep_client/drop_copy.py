@@ -141,6 +141,11 @@ def decode(message: bytes) -> Report | Transfer | Settlement | None:
     return None
 
 
+def is_order_event(message: bytes) -> bool:
+    """True for any report but an execution. It is much cheaper than `decode`."""
+    return message[:1] == b"X" and EVENTS.get(chr(message[9])) != "executed"
+
+
 def _firm_id(field: bytes) -> int | None:
     return int.from_bytes(field) if field else None
 

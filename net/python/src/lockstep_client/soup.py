@@ -20,6 +20,8 @@ CURRENT_SECONDS_MAX = 2.5
 #: A login waits in the venue's password queue.
 LOGIN_SECONDS_MAX = 15.0
 BACKOFF_SECONDS_MIN, BACKOFF_SECONDS_MAX = 0.05, 1.0
+#: Part of the refusal of a position after the end of its session, which no other node can have either.
+BEYOND_END = "it ended before"
 
 
 class VenueError(Exception):
@@ -31,7 +33,7 @@ class NotAuthorized(VenueError):
 
 
 class Unavailable(VenueError):
-    """No node accepted the login, or served a `Wallet`, within `retry_seconds`."""
+    """No node accepted the login, or a `Wallet`'s transfers, within `retry_seconds`."""
 
 
 class SessionEnded(VenueError):
@@ -73,7 +75,7 @@ class Connection:
         self._heartbeat: asyncio.TimerHandle | None = None
 
     @classmethod
-    async def open(cls, node: str, user: str, password: str, position: Position) -> Self:
+    async def open(cls, node: str, user: str, password: str, position: Position, debug: bytes = b"") -> Self:
         host, _, port = node.rpartition(":")
         if not host or not port.isdigit():
             raise ValueError(f"the node {node!r} must be HOST:PORT")
@@ -82,6 +84,8 @@ class Connection:
         async with asyncio.timeout(SILENCE_SECONDS_MAX):
             self = cls(*await asyncio.open_connection(host.strip("[]"), int(port)), position)
         try:
+            if debug:
+                self.send(debug, b"+")
             self.send(login, b"L")
             self._handle_login_response(user, *await self._packet(LOGIN_SECONDS_MAX))
         except BaseException:
@@ -125,6 +129,15 @@ class Connection:
         self.position = Position(self.position.session, self.position.number + 1)
         return payload
 
+    def take_buffered(self) -> list[bytes]:
+        """Returns the messages that have arrived, up to any other packet. So `durability` holds for all of them."""
+        messages = []
+        while self._buffer[2:3] == b"S" and len(self._buffer) >= (end := 2 + int.from_bytes(self._buffer[:2])):
+            messages.append(bytes(self._buffer[3:end]))
+            del self._buffer[:end]
+        self.position = Position(self.position.session, self.position.number + len(messages))
+        return messages
+
     async def _packet(self, silence_seconds: float) -> tuple[bytes, bytes]:
         while True:
             end = 2 + int.from_bytes(self._buffer[:2])
@@ -154,13 +167,19 @@ class Connection:
 
 
 class Login:
-    """The credentials of a service, and the nodes that offer it."""
+    """The credentials of a service, and the nodes that offer it.
 
-    def __init__(self, nodes: str | Sequence[str], user: str, password: str, retry_seconds: float) -> None:
+    `debug` is a Debug packet that precedes each login. With `awaits_all`, messages that one node does not retain count
+    as lost only when all nodes agree, or after `retry_seconds`.
+    """
+
+    def __init__(self, nodes: str | Sequence[str], user: str, password: str, retry_seconds: float, *,
+                 debug: bytes = b"", awaits_all: bool = False) -> None:
         self._nodes = nodes.split(",") if isinstance(nodes, str) else list(nodes)
         if not self._nodes:
             raise ValueError("the list of nodes is empty")
         self._user, self._password, self._retry_seconds = user, password, retry_seconds
+        self._debug, self._awaits_all = debug, awaits_all
 
     @property
     def node(self) -> str:
@@ -187,17 +206,19 @@ class Login:
                     self.rotate()
                     raise
             # Only now, because another node may retain more.
-            for reason in failures.values():
-                if isinstance(reason, MessagesLost):
-                    raise reason
-            if clock() >= deadline:
+            losses = [reason for reason in failures.values() if isinstance(reason, MessagesLost)]
+            is_late = clock() >= deadline
+            for loss in losses:
+                if not self._awaits_all or is_late or len(losses) == len(failures) or BEYOND_END in str(loss):
+                    raise loss
+            if is_late:
                 raise Unavailable("; ".join(f"{node}: {str(why) or 'timed out'}" for node, why in failures.items()))
             await asyncio.sleep(backoff)
             backoff = min(2 * backoff, BACKOFF_SECONDS_MAX)
 
     async def _attempt(self, node: str, position: Position,
                        begin: Callable[[Connection], Awaitable[T]]) -> tuple[Connection, T]:
-        connection = await Connection.open(node, self._user, self._password, position)
+        connection = await Connection.open(node, self._user, self._password, position, self._debug)
         try:
             return connection, await begin(connection)
         except BaseException:
@@ -249,6 +270,14 @@ class Stream:
         except VenueError:
             self.close()
             raise
+
+    def take_buffered(self) -> list[bytes]:
+        """See `Connection.take_buffered`."""
+        if not self._connection:
+            return []
+        messages = self._connection.take_buffered()
+        self.position = self._connection.position
+        return messages
 
     def send(self, message: bytes) -> None:
         """Sends a request if there is a connection. It may be lost."""

@@ -5,13 +5,16 @@ Invariant: no message is yielded, and the position does not move, under a weaker
 
 import asyncio
 import json
+import logging
+import time
 from collections.abc import Sequence
 from contextlib import closing
 from dataclasses import dataclass
 from decimal import Context, Decimal, Inexact, InvalidOperation
+from itertools import pairwise
 from typing import Any, Self
 
-from .drop_copy import Report, Settlement, Transfer, decode
+from .drop_copy import Report, Settlement, Transfer, decode, is_order_event
 from .instrument import Number
 from .soup import (BACKOFF_SECONDS_MAX, BACKOFF_SECONDS_MIN, Connection, Login, NotAuthorized, Position, SessionEnded,
                    Stream, Unavailable, VenueError)
@@ -24,6 +27,14 @@ RESPONSE_SECONDS_MAX = 10.0
 SUFFICIENT = {"standby": ("standby",), "disk": ("standby", "disk")}
 #: An amount has up to 38 digits, and the default context rounds to 28.
 EXACT = Context(prec=80, traps=[Inexact, InvalidOperation])
+#: `read` returns after this time of skipping messages, so that the stored position keeps up.
+SKIP_SECONDS_MAX = 1.0
+#: After skipping fewer messages, `read` pauses. Otherwise each order of the venue would wake the process.
+SKIP_MESSAGES_MIN, SKIP_PAUSE_SECONDS = 100, 0.01
+#: While a wallet waits, it repeats the reason in this interval.
+WARNING_SECONDS = 30.0
+
+log = logging.getLogger(__name__)
 
 
 class BooksDiffer(VenueError):
@@ -34,6 +45,8 @@ class BooksDiffer(VenueError):
 class TransferRequest:
     """A deposit has no payer, and a withdrawal no payee. Both are firm ids; 0 is the fee account."""
 
+    #: Its place in the series, from 1 and without gaps. Each number takes effect once.
+    number: int
     payer: int | None
     payee: int | None
     #: 0 only uses up the number.
@@ -41,14 +54,15 @@ class TransferRequest:
     asset: str
 
     def check(self, outcome: Transfer) -> None:
-        """Raises `BooksDiffer` unless firm, direction, asset and amount are this request's."""
+        """Raises `BooksDiffer` unless number, firm, direction, asset and amount are this request's."""
         amount = _decimal(self.amount)
         if self.payer is None or outcome.direction == "received":
             terms = (self.payee, "deposit" if self.payer is None else "received", amount)
         else:
             terms = (self.payer, "withdrawal" if self.payee is None else "paid", amount.copy_negate())
-        if (outcome.firm_id, outcome.direction, outcome.amount) != terms or outcome.asset != self.asset.upper():
-            raise BooksDiffer(f"transfer {outcome.id} was requested as {self}, but the venue has {outcome}")
+        found = (outcome.id, outcome.firm_id, outcome.direction, outcome.amount, outcome.asset)
+        if found != (self.number, *terms, self.asset.upper()):
+            raise BooksDiffer(f"the request is {self}, but the venue has {outcome}")
 
 
 @dataclass(frozen=True)
@@ -99,9 +113,10 @@ def _account(message: Report | Transfer) -> int:
 class Wallet:
     """One series of transfers, as an async context manager and an iterator of drop copy messages.
 
-    `sockets` are paths of admin sockets, and `nodes` drop copy addresses. `user` must have `drop_copy = "venue"`.
-    Store `position` and `booked` together with the effects of each message, and pass them in again after a restart.
+    `sockets` are paths of admin sockets, and `nodes` drop copy addresses. `user`'s entitlement is `funds` or `venue`.
+    Store `position` and `booked` together with the effects of each `read`, and pass them in again after a restart.
     `durability` is `standby`, or `disk` if the venue has none: the loss of the site can then undo what was yielded.
+    While no node offers it, the wallet waits, and logs warnings.
     """
 
     def __init__(self, sockets: str | Sequence[str], nodes: str | Sequence[str], user: str, password: str,
@@ -116,11 +131,17 @@ class Wallet:
         self.position = position
         #: The highest number of the series whose outcome was yielded.
         self.booked = booked
+        #: The highest number that this object has sent.
+        self._sent = 0
         self._series, self._durability, self._retry_seconds = series, durability, retry_seconds
-        self._login = Login(nodes, user, password, retry_seconds)
+        # A new standby lacks old messages, which a voter that is restarting still has.
+        self._login = Login(nodes, user, password, retry_seconds, awaits_all=True,
+                            debug=b"await standby" if durability == "standby" else b"")
         self._stream = Stream(self._login, position, on_connect=self._remember)
-        #: The nodes whose durability was too weak since the last message, and since when.
-        self._weak: dict[str, float] = {}
+        #: The nodes whose durability was too weak since the last message.
+        self._weak: set[str] = set()
+        #: When each warning was last logged, by its format.
+        self._warned_at: dict[str, float] = {}
         #: The earliest time of the next login.
         self._login_at = 0.0
 
@@ -135,33 +156,59 @@ class Wallet:
 
     async def __anext__(self) -> Report | Transfer | Settlement:
         """Raises `BooksDiffer` if the outcomes do not continue at `booked`. Cancelling it loses nothing."""
-        try:
-            while (message := decode(await self._receive())) is None:
-                self.position = self._stream.position
+        while not (messages := self._advance([await self._receive()])):
+            pass
+        return messages[0]
+
+    async def read(self) -> list[Report | Transfer | Settlement]:
+        """Like the iterator, but returns many messages for one commit, and skips all reports but executions.
+
+        The list is empty if only the position has advanced.
+        """
+        until = time.monotonic() + SKIP_SECONDS_MAX
+        while True:
+            received = [await self._receive(), *self._stream.take_buffered()]
+            messages = self._advance([message for message in received if not is_order_event(message)])
+            if messages or time.monotonic() >= until:
+                return messages
+            if len(received) < SKIP_MESSAGES_MIN:
+                await asyncio.sleep(SKIP_PAUSE_SECONDS)
+
+    def _advance(self, received: list[bytes]) -> list[Report | Transfer | Settlement]:
+        """Decodes the last messages of the stream, and moves `position` and `booked` over all or none of them."""
+        messages = [message for message in map(decode, received) if message]
+        booked = self.booked
+        for message in messages:
             if isinstance(message, Transfer) and self.is_outcome(message):
-                if message.id != self.booked + 1:
-                    raise BooksDiffer(f"series {self._series} is booked up to {self.booked}, but drop copy continues with "
+                if message.id != booked + 1:
+                    self._stream.close()
+                    raise BooksDiffer(f"series {self._series} is booked up to {booked}, but drop copy continues with "
                                       f"{message.id}: see docs/how-to/recover-wallet.md")
-                self.booked = message.id
-        except VenueError:
-            self._stream.close()
-            raise
-        self.position = self._stream.position
-        return message
+                booked = message.id
+        self.position, self.booked = self._stream.position, booked
+        return messages
 
     def is_outcome(self, message: Transfer) -> bool:
         """True for exactly one message of each number of this series."""
         return message.series == self._series and message.direction != "received"
 
-    async def send(self, first: int, requests: Sequence[TransferRequest]) -> int:
-        """Sends transfers with the numbers from `first` on, retries until all are decided, and returns the next number.
+    async def send(self, requests: Sequence[TransferRequest]) -> int:
+        """Sends transfers with ascending numbers, retries until they are decided, and returns the venue's next number.
 
         That proves no outcome, and a promotion may lose them: store each request first, and resend it unchanged until
-        its outcome is yielded. If the result is below `first`, nothing was done: send the earlier numbers again.
+        its outcome is yielded. Each number must follow one that is booked, or that this object has sent. The requests
+        after a gap are not sent, with a warning, because the missing one may yet be stored.
         Raises `BooksDiffer` if the venue has lost numbers up to `booked`.
         """
+        for earlier, later in pairwise(requests):
+            if later.number <= earlier.number:
+                raise ValueError(f"transfer {later.number} follows {earlier.number}: the numbers must ascend")
+        # The venue sees no gap if release 0.3.0 has sent a later request under the missing number.
+        first = min(requests[0].number, max(self.booked, self._sent) + 1) if requests else 1
+        # The venue numbers the entries of a batch by their position.
         entries = [{"from": it.payer, "to": it.payee, "amount": f"{_decimal(it.amount):f}", "asset": it.asset}
-                   for it in requests]
+                   for number, it in enumerate(requests, first) if it.number == number]
+        self._sent = max(self._sent, first + len(entries) - 1)
         try:
             for at in range(0, len(entries) or 1, BATCH_TRANSFERS_MAX):
                 next_number = await self._send_batch(first + at, entries[at:at + BATCH_TRANSFERS_MAX])
@@ -170,6 +217,10 @@ class Wallet:
         except VenueError:
             self._stream.close()
             raise
+        missing = min(next_number, first + len(entries))
+        if requests and missing <= requests[-1].number:
+            self._warn("series %d waits for transfer %d, which is missing. To skip it, request it with the amount 0",
+                       self._series, missing)
         return next_number
 
     async def _send_batch(self, first: int, entries: list[dict[str, Any]]) -> int:
@@ -224,22 +275,28 @@ class Wallet:
                 self._weak.clear()
                 if received.next_session:
                     self.position = Position(received.next_session)
-                self._reconnect(clock() + (0 if received.next_session else BACKOFF_SECONDS_MAX))
+                self._reconnect(self.position, clock() + (0 if received.next_session else BACKOFF_SECONDS_MAX))
 
     def _leave_weak_node(self, now: float) -> None:
         node = self._login.node
-        is_repeated = node in self._weak
-        if is_repeated and now >= self._weak[node] + self._retry_seconds:
-            raise Unavailable(f"no node offers the durability {self._durability}; {node} has "
-                              f"{self._connection.durability or 'none, because its release is too old'}. List and start a "
-                              "standby. If the venue has none, use the policy durable and pass durability=\"disk\"")
-        self._weak.setdefault(node, now)
+        self._warn("waiting for the durability %s; %s offers %s. Start or add a standby. If the venue has none, use "
+                   'the policy durable and pass durability="disk"',
+                   self._durability, node, self._connection.durability or "none, because its release is too old")
         self._login.rotate()
-        self._reconnect(now + (BACKOFF_SECONDS_MAX if is_repeated else 0))
+        # A new wallet's position has no session yet, and the current one may end during the wait.
+        position = Position(self._stream.position.session, self.position.number)
+        self._reconnect(position, now + (BACKOFF_SECONDS_MAX if node in self._weak else 0))
+        self._weak.add(node)
 
-    def _reconnect(self, at: float) -> None:
+    def _warn(self, text: str, *values: object) -> None:
+        now = time.monotonic()
+        if text not in self._warned_at or now >= self._warned_at[text] + WARNING_SECONDS:
+            self._warned_at[text] = now
+            log.warning(text, *values)
+
+    def _reconnect(self, position: Position, at: float) -> None:
         self._stream.close()
-        self._stream = Stream(self._login, self.position, on_connect=self._remember)
+        self._stream = Stream(self._login, position, on_connect=self._remember)
         self._login_at = at
 
 

@@ -79,6 +79,7 @@ fn execute(line: &str, traders: &mut Traders<EpollDriver>) -> Result<()> {
                 },
                 scale: Some(Scale::new(decimals.parse()?, exponent.parse()?).context("a scale")?),
                 client_order_id: ClientOrderId::new(id).context("an id of 1 to 64 bytes")?,
+                firm: None,
             };
             match traders.enter(0, &order) {
                 Ok(user_ref) => println!("{}", json!({"event": "sent", "id": id, "ref": user_ref})),

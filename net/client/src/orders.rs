@@ -51,6 +51,8 @@ pub struct Order {
     pub order_reference: OrderReference,
     /// Its option LongClOrdID, or else its ClOrdID, as in the venue's export. None if the symbol is blank.
     pub client_order_id: ClientOrderId,
+    /// Its option Firm. A broker's order always has it, unless the symbol is blank.
+    pub firm: Option<[u8; 4]>,
 }
 
 /// Why an order's open quantity decreased.
@@ -411,6 +413,7 @@ impl Orders {
             is_immediate: false,
             order_reference,
             client_order_id: known.map_or(ClientOrderId::NONE, |known| known.client_order_id),
+            firm: known.and_then(|known| known.firm),
         };
         self.insert(id, order, open > 0)?;
         Ok(match open {
@@ -515,6 +518,7 @@ fn order_of(message: &Outbound<'_>, id: OrderId) -> Result<Option<(Order, bool)>
                 is_immediate: $message.time_in_force() == b'3',
                 order_reference: $message.order_reference(),
                 client_order_id: name_of($message.appendage(), &$message.client_order_id()),
+                firm: $message.appendage().value(OptionTag::FIRM),
             };
             Ok(Some((order, $state == b'L' && quantity > 0)))
         }};

@@ -14,8 +14,8 @@ use lockstep_wire::ouch::{Inbound, OptionTag, Outbound};
 use std::collections::VecDeque;
 use thiserror::Error;
 
-/// Maximum length of a stored request: one of [`request`](crate::request), with the options Scale and LongClOrdID.
-pub const MESSAGE_LENGTH_MAX: usize = SPEND_LENGTH + (2 + 2) + (2 + ClientOrderId::LENGTH_MAX);
+/// Maximum length of a stored request: one of [`request`](crate::request), with Firm, Scale and LongClOrdID.
+pub const MESSAGE_LENGTH_MAX: usize = SPEND_LENGTH + (2 + 4) + (2 + 2) + (2 + ClientOrderId::LENGTH_MAX);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Kind {

@@ -10,15 +10,27 @@ pub const REQUEST_LENGTH_MAX: usize = EnterOrder::FIXED_LENGTH;
 /// Length of an encoded [`spend_order`]: an option has a length, a tag and its value.
 pub const SPEND_LENGTH: usize = EnterOrder::FIXED_LENGTH + 2 + size_of::<Amount>();
 
+/// No firm. In Session Terms it marks a broker session.
+pub const BLANK_FIRM: [u8; 4] = [b' '; 4];
+
 /// The wire form of a symbol, padded right with spaces; `None` unless it is 1 to 8 printable ASCII
 /// characters without spaces.
 pub fn symbol(text: &str) -> Option<[u8; 8]> {
-    let valid = (1..=8).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_graphic());
-    let mut field = [b' '; 8];
-    if valid {
-        field[..text.len()].copy_from_slice(text.as_bytes());
+    padded(text.as_bytes())
+}
+
+/// The wire form of a firm's code, like [`symbol`] with 1 to 4 characters.
+pub fn firm_code(text: impl AsRef<[u8]>) -> Option<[u8; 4]> {
+    padded(text.as_ref())
+}
+
+fn padded<const N: usize>(text: &[u8]) -> Option<[u8; N]> {
+    if !(1..=N).contains(&text.len()) || !text.iter().all(u8::is_ascii_graphic) {
+        return None;
     }
-    valid.then_some(field)
+    let mut field = [b' '; N];
+    field[..text.len()].copy_from_slice(text);
+    Some(field)
 }
 
 /// The times in force that need no option. The value is the code on the wire.
@@ -90,6 +102,13 @@ pub fn push_id_and_scale(options: &mut AppendageBuffer, id: &ClientOrderId, scal
     }
 }
 
+/// Adds the option Firm, if it is given. Panics like [`push_id_and_scale`].
+pub fn push_firm(options: &mut AppendageBuffer, firm: Option<[u8; 4]>) {
+    if let Some(firm) = firm {
+        options.push(OptionTag::FIRM, firm).expect("an appendage has room for every option");
+    }
+}
+
 pub(crate) fn enter_order(order: &LimitOrder) -> EnterOrder {
     EnterOrder {
         user_ref_num: order.user_ref,
@@ -158,6 +177,12 @@ pub fn encode_open_orders_query(out: &mut [u8]) -> usize {
     let mut options = AppendageBuffer::new();
     let pushed = options.push(OptionTag::OPEN_ORDERS, b'Y');
     AccountQuery {}.encode(pushed.expect("one option fits").appendage(), out)
+}
+
+/// The option OpenOrders of a response to [`encode_open_orders_query`]. `None` for a broker's listing of one customer,
+/// which an earlier connection may have requested.
+pub fn restatement_mark(options: Appendage<'_>) -> Option<u8> {
+    if options.find(OptionTag::FIRM).is_some() { None } else { options.value(OptionTag::OPEN_ORDERS) }
 }
 
 /// Writes `Q` with the option Balances; returns its length, 6. One

@@ -17,7 +17,7 @@ use crate::history::{Receipt, StreamError, StreamHistory};
 use crate::marker::{Marker, random_seed};
 use crate::orders::{Change, OrderId, OrderStateError, Orders};
 use crate::outbox::{AnswerDiffers, Outbox, OutboxError};
-use crate::request::{encode_account_query, encode_open_orders_query, user_ref_after};
+use crate::request::{encode_account_query, encode_open_orders_query, restatement_mark, user_ref_after};
 use crate::session::SessionEnd;
 use lockstep_record::SessionName;
 use lockstep_record::event::{CancelReason, RestatementMark, SystemEventCode, is_after};
@@ -412,8 +412,10 @@ impl Trader {
 
     fn handle_query_response(&mut self, response: &Outbound<'_>, next: u32) -> Change {
         let mut change = Change::None;
-        if let Some(mark) = response.appendage().value::<u8>(OptionTag::OPEN_ORDERS) {
-            change = self.handle_restatement_mark(mark);
+        if response.appendage().find(OptionTag::OPEN_ORDERS).is_some() {
+            if let Some(mark) = restatement_mark(response.appendage()) {
+                change = self.handle_restatement_mark(mark);
+            }
         } else if !self.marker.is_passed() {
             self.marker.handle_response(response);
             self.outbox.handle_response(response, true).expect("a query has no terms to differ");

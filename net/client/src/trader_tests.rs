@@ -280,6 +280,21 @@ fn rebuilds_its_orders_after_a_gap() {
 }
 
 #[test]
+fn a_listing_of_one_customer_neither_begins_nor_ends_a_restatement() {
+    let [begin, end] = [b'B', b'E'].map(|letter| {
+        let mut options = AppendageBuffer::new();
+        options.push(OptionTag::OPEN_ORDERS, letter).expect("fits").push(OptionTag::FIRM, *b"ANN ").expect("fits");
+        encoded(|out| AccountQueryResponse { timestamp: 1, next_user_ref_num: 4 }.encode(options.appendage(), out))
+    });
+    let mut trader = Trader::new(TraderLimits::default(), false);
+    trader.handle_logged_in(9);
+    catch_up(&mut trader, 4);
+    receive_all(&mut trader, &[mark(4, b'B'), open_order(1, 5), begin, open_order(2, 5), end]);
+    receive_all(&mut trader, &[open_order(2, 5), open_order(3, 5), mark(4, b'E')]);
+    assert_eq!(trader.orders().live_count(), 3);
+}
+
+#[test]
 fn user_refs_wrap_around_and_skip_live_orders() {
     let mut trader = Trader::new(TraderLimits::default(), false);
     trader.handle_logged_in(7);

@@ -5,8 +5,8 @@ use crate::clock::{Clock, TimeSource};
 use crate::orders::Change;
 use crate::outbox::MESSAGE_LENGTH_MAX;
 use crate::request::{
-    LimitOrder, REQUEST_LENGTH_MAX, TimeInForce, encode_account_query, encode_cancel, enter_order, push_id_and_scale,
-    replace_order, spend_order,
+    LimitOrder, REQUEST_LENGTH_MAX, TimeInForce, encode_account_query, encode_cancel, enter_order, push_firm,
+    push_id_and_scale, replace_order, spend_order,
 };
 use crate::session::{CURRENT_SESSION, SessionEnd};
 use crate::trader::{Phase, Trader, TraderError, TraderLimits};
@@ -60,10 +60,13 @@ pub struct NewOrder {
     /// The caller's name for the order, or [`ClientOrderId::NONE`]. This and `scale` are ignored by a venue without
     /// the feature `corrections_0_4`.
     pub client_order_id: ClientOrderId,
+    /// A broker's customer, or a permitted firm; see [`firm_code`](crate::request::firm_code).
+    /// `None` is the session's own firm, which a broker must name too.
+    pub firm: Option<[u8; 4]>,
 }
 
 impl NewOrder {
-    /// A day order, without a scale or an id.
+    /// A day order, without a scale, an id or a firm.
     pub fn day(side: Side, quantity: u32, symbol: [u8; 8], price: Price) -> Self {
         Self {
             side,
@@ -73,6 +76,7 @@ impl NewOrder {
             time_in_force: TimeInForce::Day,
             scale: None,
             client_order_id: ClientOrderId::NONE,
+            firm: None,
         }
     }
 }
@@ -217,6 +221,7 @@ impl<D: Driver, C: TimeSource> Traders<D, C> {
     pub fn enter(&mut self, trader: usize, order: &NewOrder) -> Result<u32, RequestError> {
         let user_ref = self.ready(trader)?.next_user_ref();
         let mut options = AppendageBuffer::new();
+        push_firm(&mut options, order.firm);
         push_id_and_scale(&mut options, &order.client_order_id, order.scale);
         let order = LimitOrder {
             user_ref,
@@ -230,9 +235,16 @@ impl<D: Driver, C: TimeSource> Traders<D, C> {
     }
 
     /// Sends a market buy that spends at most `amount` of a funded instrument's quote currency, including a fee in that
-    /// currency. Returns its UserRefNum.
-    pub fn spend(&mut self, trader: usize, symbol: [u8; 8], amount: Amount) -> Result<u32, RequestError> {
-        let (order, options) = spend_order(self.ready(trader)?.next_user_ref(), symbol, amount);
+    /// currency. `firm` is as in [`NewOrder`]. Returns its UserRefNum.
+    pub fn spend(
+        &mut self,
+        trader: usize,
+        symbol: [u8; 8],
+        amount: Amount,
+        firm: Option<[u8; 4]>,
+    ) -> Result<u32, RequestError> {
+        let (order, mut options) = spend_order(self.ready(trader)?.next_user_ref(), symbol, amount);
+        push_firm(&mut options, firm);
         self.send_order(trader, order, &options)
     }
 
@@ -292,7 +304,8 @@ impl<D: Driver, C: TimeSource> Traders<D, C> {
     }
 
     /// Makes `quotes` the trader's only live orders in `symbol`: cancels the others, and enters those
-    /// that have no live order of their side and price. A partly filled order keeps its priority.
+    /// that have no live order of their side, price and firm. A partly filled order keeps its priority.
+    /// On a broker session, it thus cancels the orders of all other customers in `symbol`.
     ///
     /// Call it in every duty cycle. It does nothing until the trader is ready and all its requests are
     /// acknowledged, so it never acts on an outdated order table. Its time is linear in the size of that table.
@@ -307,12 +320,12 @@ impl<D: Driver, C: TimeSource> Traders<D, C> {
             .orders()
             .iter()
             .filter(|(id, order)| id.index == 0 && order.symbol == symbol && order.open > 0)
-            .map(|(id, order)| (id.user_ref, order.side, order.price))
+            .map(|(id, order)| (id.user_ref, order.side, order.price, order.firm))
             .collect();
         live.sort_unstable();
         let mut missing = quotes.to_vec();
-        live.retain(|&(_, side, price)| {
-            let wanted = missing.iter().position(|it| (it.side, it.price) == (side, price));
+        live.retain(|&(_, side, price, firm)| {
+            let wanted = missing.iter().position(|it| (it.side, it.price, it.firm) == (side, price, firm));
             wanted.map(|at| missing.remove(at)).is_none()
         });
         for &(user_ref, ..) in &live {

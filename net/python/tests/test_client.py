@@ -359,6 +359,39 @@ class Resending(unittest.IsolatedAsyncioTestCase):
             with self.assertRaises(AnswerDiffers):
                 await anext(orders)
 
+    async def test_requests_that_are_lost_with_a_connection_keep_their_firms(self):
+        async with self.session(stale_seconds=-1) as (orders, _, writer):
+            orders.replace(orders.enter("buy", 1, "A", 1, firm="ANN"), 2, 2)
+            ann, eve = [asyncio.create_task(orders.balances(firm=firm)) for firm in ("ANN", "EVE")]
+            await asyncio.sleep(0)
+            writer.close()
+            reader, writer = await self.login(3)
+            await answer_marker(reader, writer)
+            self.assertEqual([(await request(reader))[-4:] for _ in range(2)], [b"ANN ", b"EVE "])
+            orders.enter("buy", 1, "A", 1, firm="BOB")
+            writer.write(packet(b"S" + ouch(b"Q", "IHBB4s", 1, 6, 5, 2, b"ANN ")))
+            writer.write(packet(b"S" + query_response(212, b"F")) + packet(b"Z"))
+            self.assertEqual(await ann, {})
+            with self.assertRaisesRegex(ValueError, "EVE"):
+                await eve
+            events = [await anext(orders) for _ in range(3)]
+            self.assertEqual([(it.kind, it.firm) for it in events], [("rejected", "ANN")] * 2 + [("unknown", "BOB")])
+
+    async def test_a_firm_is_never_truncated_or_blank(self):
+        async with self.session() as (orders, _, _):
+            for firm in ["", " ", "ANN ", "ANNIE", "É"]:
+                self.assertRaises(ValueError, orders.enter, "buy", 1, "A", 1, firm=firm)
+                self.assertRaises(ValueError, orders.cancel_all, firm=firm)
+
+    async def test_the_end_of_a_customers_listing_does_not_end_the_restatement(self):
+        end_of_listing = ouch(b"Q", "IH9s", 1, 9, b"\2\xd0E\5\2ANN ")
+        end = ouch(b"Q", "IH3s", 8, 3, b"\2\xd0E")
+        login = asyncio.create_task(self.login(1, query_response(208, b"B"), end_of_listing, end))
+        async with asyncio.timeout(60), Orders(self.address, "U", "P") as orders:
+            await login
+            orders.instruments["A"] = TERMS
+            self.assertEqual(orders.enter("buy", 1, "A", 1), 8)
+
     async def test_numbers_that_another_login_has_passed_are_not_used(self):
         async with self.session() as (orders, _, writer):
             orders.enter("buy", 1, "A", 1)

@@ -5,6 +5,7 @@ the cancels and the recent orders again, and rejects the other orders itself ("R
 """
 
 import asyncio
+import re
 import secrets
 import time
 from collections import deque
@@ -35,10 +36,12 @@ REJECTED_SCALE, REJECTED_NOT_EXECUTED = "0x011D", "not_executed"
 #: The reasons that only the venue's order rule gives, with their names in the rule.
 RULE_REJECTS = {"0x0006": "fat_finger", "0x0022": "restricted", "0x0023": "short_sale", "0x0028": "message_rate", "0x002C": "market_order"}
 # Option tags.
-MAX_FLOOR, POST_ONLY, CHANNEL = 5, 12, 28
+FIRM, MAX_FLOOR, POST_ONLY, CHANNEL = 2, 5, 12, 28
 SCALE, LONG_CLIENT_ORDER_ID = 197, 198
 STOP_PRICE, STOP_KIND, OPEN_ORDERS, INSTRUMENT = 200, 201, 208, 209
 BALANCES, FEE, FEE_ASSET, CASH_ORDER_QUANTITY = 212, 213, 214, 215
+#: The option Balances in the response to a broker's query that names no defined firm.
+UNKNOWN_FIRM = b"F"
 #: The offset of the options' length field, in the messages that are decoded here.
 OPTIONS_AT = {"A": 62, "U": 66, "O": 64, "E": 34, "C": 18, "D": 32, "M": 18, "T": 30, "J": 29, "B": 36, "Q": 13}
 #: The offset of the symbol, in the messages that describe a whole order.
@@ -69,6 +72,8 @@ class Order:
     client_order_id: str
     #: Its units. They stay the same if another instrument gets the symbol.
     scale: Scale = field(repr=False)
+    #: The code of a broker's customer, or of a permitted firm. It may be empty for the own firm of another session.
+    firm: str = ""
 
 
 @dataclass(frozen=True)
@@ -78,6 +83,8 @@ class _Request:
     message: bytes
     #: The UserRefNum that it consumes, or 0.
     ref: int = 0
+    #: The firm of its order, or of its query.
+    firm: str = ""
     sent_at: float = field(default_factory=time.monotonic)
 
     @property
@@ -131,6 +138,8 @@ class Event:
     reason: str = ""
     #: Of an execution on a funded instrument.
     fee: Fee | None = None
+    #: As in `Order`. Empty if a `broken` trade's order has ended.
+    firm: str = ""
 
     @property
     def reject_text(self) -> str:
@@ -202,10 +211,12 @@ class Orders:
 
     def enter(self, side: Side, quantity: Number, instrument: str, price: Number | None, *,
               time_in_force: TimeInForce = "day", post_only: bool = False, hidden: bool = False,
-              display_quantity: Number | None = None, stop_price: Number | None = None, client_order_id: str = "") -> int:
+              display_quantity: Number | None = None, stop_price: Number | None = None, client_order_id: str = "",
+              firm: str | None = None) -> int:
         """Sends an order and returns its UserRefNum. The price None makes it a market order.
 
         `client_order_id` has up to 64 bytes in UTF-8. The venue keeps it if it has the feature `corrections_0_4`.
+        `firm` is the code of a broker's customer, or of a permitted firm.
 
         Raises ValueError or TypeError, and sends nothing, if a value does not fit the instrument.
         """
@@ -220,9 +231,9 @@ class Orders:
         fields = pack(">cI8sqcc", SIDES[side], terms.quantity_units(quantity), padded("symbol", terms.symbol, 8),
                       MARKET_PRICE if price is None else terms.price_units(price), TIMES_IN_FORCE[time_in_force],
                       b"N" if hidden else b"Y")
-        return self._request(b"O", fields + b"PNN", options, terms, client_order_id)
+        return self._request(b"O", fields + b"PNN", options | _firm_option(firm), terms, client_order_id, firm or "")
 
-    def spend(self, money: Number, instrument: str, *, client_order_id: str = "") -> int:
+    def spend(self, money: Number, instrument: str, *, client_order_id: str = "", firm: str | None = None) -> int:
         """Sends a market buy that spends at most `money` of a funded instrument's quote currency, and returns its UserRefNum.
 
         The `accepted` event has the quantity. Raises ValueError or TypeError, and sends nothing, if the amount is not valid.
@@ -231,7 +242,7 @@ class Orders:
         symbol = padded("symbol", terms.symbol, 8)
         fields = pack(">cI8sqcc", SIDES["buy"], 0, symbol, MARKET_PRICE, TIMES_IN_FORCE["ioc"], b"Y")
         options = {CASH_ORDER_QUANTITY: _amount_units(money).to_bytes(16)}
-        return self._request(b"O", fields + b"PNN", options, terms, client_order_id)
+        return self._request(b"O", fields + b"PNN", options | _firm_option(firm), terms, client_order_id, firm or "")
 
     def replace(self, order: int | Order, quantity: Number, price: Number, *, client_order_id: str = "") -> int:
         """Replaces an order, which loses its priority and its `client_order_id`, and returns the new UserRefNum.
@@ -248,20 +259,39 @@ class Orders:
         if ref in self.open and self.open[ref].scale != terms.scale:
             raise ValueError(f"order {ref} has other decimals than `instruments` has for {symbol}: cancel it instead")
         fields = pack(">Iq", terms.quantity_units(quantity), terms.price_units(price)) + letters
-        return self._request(pack(">cI", b"U", ref), fields + b"N", {}, terms, client_order_id)
+        return self._request(pack(">cI", b"U", ref), fields + b"N", {}, terms, client_order_id, self._firm_of(ref))
 
     def cancel(self, order: int | Order) -> None:
         """Cancels an order, given as for `replace`. If it is no longer live, there is no response."""
-        self._send(_cancel(_ref(order)))
+        ref = _ref(order)
+        self._send(_cancel(ref, self._firm_of(ref)))
 
-    async def balances(self) -> dict[str, Balance]:
-        """Returns the balances of the session's firm by asset, as they are after all earlier requests of the session.
+    def open_orders(self, *, firm: str) -> list[Order]:
+        """Returns the orders in `open` that name this firm. Those of its other sessions are not among them."""
+        _check_firm(firm)
+        return [order for order in self.open.values() if order.firm == firm]
 
-        An asset that is missing has the balance 0. Waits while the venue limits the session's queries. Raises `VenueError` if the
-        session ends first.
+    def cancel_all(self, *, firm: str) -> list[int]:
+        """Cancels this session's orders that name the firm, including those that are not acknowledged yet.
+
+        Returns their UserRefNums. It compares the exact code in `Order.firm`, which a rename does not change.
+        """
+        # Unlike a Mass Cancel, single cancels can be resent without hitting later orders.
+        refs = [order.ref for order in self.open_orders(firm=firm)]
+        refs += [request.ref for request in self._in_doubt if request.ref and request.firm == firm]
+        for ref in refs:
+            self._send(_cancel(ref, firm))
+        return refs
+
+    async def balances(self, *, firm: str | None = None) -> dict[str, Balance]:
+        """Returns the balances of the session's firm, or of `firm`, by asset, as they are after all earlier requests.
+
+        An asset that is missing has the balance 0. Calls may be concurrent, and wait while the venue limits queries.
+        Raises `VenueError` if the session ends first, and ValueError if a broker names no defined firm. Another session
+        gets no balances for a firm that is not permitted.
         """
         while True:
-            self._send(_Request(b"Q" + _encode_options({BALANCES: b"Y"})))
+            self._send(_Request(b"Q" + _encode_options({BALANCES: b"Y"} | _firm_option(firm)), firm=firm or ""))
             self._queries.append(asyncio.get_running_loop().create_future())
             if (balances := await self._queries[-1]) is not None:
                 return balances
@@ -285,12 +315,22 @@ class Orders:
         if kind == "L":
             total, held = int.from_bytes(message[21:37]), int.from_bytes(message[37:53])
             self._balances[text(message[13:21])] = Balance(amount(total), amount(held), amount(total - held))
-        elif (options := _decode_options(message)).keys() <= {BALANCES}:
-            while self._in_doubt.popleft().message[:1] != b"Q":
+        elif (options := _decode_options(message)).keys() <= {BALANCES, FIRM}:
+            while (request := self._in_doubt.popleft()).message[:1] != b"Q":
                 pass
-            if not (query := self._queries.popleft()).cancelled():
-                query.set_result(None if options else self._balances)
-            self._balances = {}
+            balances, self._balances = self._balances, {}
+            if (query := self._queries.popleft()).cancelled():
+                return
+            if options.get(BALANCES) == UNKNOWN_FIRM:
+                query.set_exception(ValueError(f"no firm has the code {request.firm!r}: pass a customer's as `firm`"))
+            else:
+                query.set_result(None if BALANCES in options else balances)
+
+    def _firm_of(self, ref: int) -> str:
+        """Returns the firm of an order that is live or in flight."""
+        if order := self.open.get(ref):
+            return order.firm
+        return next((request.firm for request in self._in_doubt if request.ref == ref), "")
 
     def _kept_by_replacement(self, ref: int) -> tuple[str, bytes] | None:
         """Returns the symbol, and the letters of time in force and display, of an order that is live or in flight."""
@@ -308,14 +348,16 @@ class Orders:
         self._next_ref = ref % REF_MAX + 1
         return ref
 
-    def _request(self, head: bytes, fields: bytes, options: dict[int, bytes], terms: Instrument, client_order_id: str) -> int:
+    def _request(self, head: bytes, fields: bytes, options: dict[int, bytes], terms: Instrument, client_order_id: str,
+                 firm: str) -> int:
         if len(name := client_order_id.encode()) > CLIENT_ORDER_ID_BYTES_MAX:
             raise ValueError(f"client_order_id has {len(name)} bytes; the limit is {CLIENT_ORDER_ID_BYTES_MAX}")
         options = options | {SCALE: pack(">Bb", terms.scale.price_decimals, terms.scale.quantity_exponent)}
         if name:
             options[LONG_CLIENT_ORDER_ID] = name
         ref = self._take_ref()
-        self._send(_Request(head + pack(">I", ref) + fields + b"%s%08x" % (self._prefix, ref) + _encode_options(options), ref))
+        message = head + pack(">I", ref) + fields + b"%s%08x" % (self._prefix, ref) + _encode_options(options)
+        self._send(_Request(message, ref, firm))
         return ref
 
     def _send(self, request: _Request) -> None:
@@ -354,11 +396,11 @@ class Orders:
             is_stale = time.monotonic() - request.sent_at > self._stale_seconds
             if request.ref and (self._taken or is_stale or is_used(request.ref) or request.target in originals):
                 originals[request.ref] = originals.get(request.target, request.target)
-                self._events.put_nowait(Event("rejected", request.ref, reason=REJECTED_NOT_EXECUTED))
+                self._events.put_nowait(Event("rejected", request.ref, reason=REJECTED_NOT_EXECUTED, firm=request.firm))
             elif request.target not in originals:
                 self._send(request)
             elif original := originals[request.target]:
-                self._send(_cancel(original))
+                self._send(_cancel(original, request.firm))
         if self._taken:
             raise _answer_differs(self._taken[0])
 
@@ -407,7 +449,8 @@ class Orders:
 
         async def response() -> bytes:
             """Reads up to the next Account Query Response, and returns its option OpenOrders."""
-            while (message := await connection.receive())[:1] != b"Q":
+            # With the option Firm, it ends an earlier connection's listing of one customer's orders.
+            while (message := await connection.receive())[:1] != b"Q" or FIRM in _decode_options(message):
                 messages.append(message)
             self._next_ref = int.from_bytes(message[9:13]) or 1
             return _decode_options(message).get(OPEN_ORDERS, b"")
@@ -440,7 +483,7 @@ class Orders:
             self._stream.close()
             for request in self._in_doubt:
                 if ref := request.ref or request.target:
-                    self._events.put_nowait(Event("unknown", ref))
+                    self._events.put_nowait(Event("unknown", ref, firm=request.firm))
             self._events.put_nowait(error)
             self._fail_queries(error)
 
@@ -457,6 +500,8 @@ class Orders:
         if kind not in OPTIONS_AT or kind == "Q" or CHANNEL in _decode_options(message):
             return
         ref = int.from_bytes(message[13:17] if kind == "U" else message[9:13])
+        # A reject does not state the firm, so it is read before the request is settled.
+        firm = self._firm_of(ref) if kind in "JB" else ""
         if ref not in self._taken:
             self._settle(kind, ref, message)
         event = None if ref in self._taken else self._decode(kind, ref, message)
@@ -469,7 +514,7 @@ class Orders:
         elif event.order:
             self.open.pop(ref, None)
         if kind != "O":
-            self._events.put_nowait(event)
+            self._events.put_nowait(replace(event, firm=event.order.firm if event.order else firm))
 
     def _decode(self, kind: str, ref: int, message: bytes) -> Event | None:
         if kind in SYMBOL_AT:
@@ -505,7 +550,8 @@ class Orders:
         name = options[LONG_CLIENT_ORDER_ID].decode(errors="replace") if LONG_CLIENT_ORDER_ID in options else text(
             message[CLIENT_ORDER_ID_AT[kind]:][:14])
         return Order(ref, text(symbol), "buy" if side == b"B" else "sell", limit_price(scale, price),
-                     scale.quantity(quantity), reference, time_in_force, display, name, scale)
+                     scale.quantity(quantity), reference, time_in_force, display, name, scale,
+                     text(options.get(FIRM, b"")))
 
     def _scale_of(self, symbol: str, options: dict[int, bytes]) -> Scale:
         """The venue repeats the option Scale only if it has checked it."""
@@ -523,8 +569,21 @@ def _answer_differs(ref: int) -> AnswerDiffers:
                          "number. Give each program its own user")
 
 
-def _cancel(ref: int) -> _Request:
-    return _Request(pack(">cII", b"X", ref, 0))
+def _cancel(ref: int, firm: str) -> _Request:
+    return _Request(pack(">cII", b"X", ref, 0), firm=firm)
+
+
+def _check_firm(firm: str) -> None:
+    """A blank code would mean the session's own firm."""
+    if not re.fullmatch("[!-~]{1,4}", firm):
+        raise ValueError(f"the firm {firm!r} must be a code of 1 to 4 ASCII characters without spaces")
+
+
+def _firm_option(firm: str | None) -> dict[int, bytes]:
+    if firm is None:
+        return {}
+    _check_firm(firm)
+    return {FIRM: padded("firm", firm, 4)}
 
 
 def limit_price(scale: Scale, units: int) -> Decimal | None:

@@ -1,8 +1,7 @@
-//! `lockstep order balances`: the balances of the session's firm, from an Account Query.
+//! `lockstep order balances`: the balances of a firm, from an Account Query.
 
 use super::link::{Link, Origin};
-use super::{encoded, is_response_on, reply::asset_text};
-use lockstep_client::request::encode_balances_query;
+use super::{UNKNOWN_FIRM, firm_query, is_response_on, reply::asset_text, unknown_firm};
 use lockstep_record::Amount;
 use lockstep_runtime::fatal::Fatal;
 use lockstep_wire::ouch::outbound::Balance;
@@ -34,11 +33,11 @@ impl Row {
     }
 }
 
-pub fn show(link: &mut Link, as_json: bool) -> Result<(), Fatal> {
+pub fn show(link: &mut Link, firm: Option<[u8; 4]>, as_json: bool) -> Result<(), Fatal> {
     let mut rows = Vec::new();
     loop {
-        let mut is_withheld = false;
-        link.exchange(&[encoded(encode_balances_query)], |response, origin| {
+        let mut refusal = None;
+        link.exchange(&[firm_query(OptionTag::BALANCES, firm)], |response, origin| {
             if origin == Origin::Replay {
                 rows.clear();
                 return false;
@@ -46,13 +45,14 @@ pub fn show(link: &mut Link, as_json: bool) -> Result<(), Fatal> {
             if let Outbound::Balance(balance) = response {
                 rows.push(Row::new(&balance.values()));
             }
-            is_withheld = response.appendage().find(OptionTag::BALANCES).is_some();
+            refusal = response.appendage().value::<u8>(OptionTag::BALANCES);
             is_response_on(0, response)
         })?;
-        if !is_withheld {
-            break;
+        match refusal {
+            None => break,
+            Some(UNKNOWN_FIRM) => return Err(unknown_firm(firm)),
+            Some(_) => std::thread::sleep(BACKOFF),
         }
-        std::thread::sleep(BACKOFF);
     }
     if as_json {
         return crate::output::print(&format!("{}\n", json!({ "balances": rows })));

@@ -15,7 +15,7 @@ use crate::timeout::parse_timeout;
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use clap::{Args, Subcommand};
 use link::{Link, Origin};
-use lockstep_client::request::{TimeInForce, encode_cancel, push_id_and_scale, spend_order};
+use lockstep_client::request::{TimeInForce, encode_cancel, firm_code, push_firm, push_id_and_scale, spend_order};
 use lockstep_client::{CURRENT_SESSION, random_seed};
 use lockstep_record::{Amount, ClientOrderId, Price};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
@@ -31,6 +31,8 @@ use terms::Terms;
 const PASSWORD_VARIABLE: &str = "LOCKSTEP_PASSWORD";
 /// The query after the request uses this channel, so that its response differs from all earlier ones.
 const BARRIER_CHANNEL: u8 = 1;
+/// The option Balances or OpenOrders in the response to a broker's query that names no defined firm.
+const UNKNOWN_FIRM: u8 = b'F';
 
 #[derive(Args)]
 pub struct OrderArguments {
@@ -39,6 +41,9 @@ pub struct OrderArguments {
     /// User name of the session
     #[arg(long, value_name = "USER")]
     user: String,
+    /// The customer of a broker session, or a permitted firm [default: the session's own; for `list` and `cancel`, any]
+    #[arg(long, value_name = "FIRM", global = true, value_parser = parse_firm)]
+    firm: Option<[u8; 4]>,
     /// OUCH address of the venue, or of any nodes of a cluster, separated by commas [default: from the configuration]
     #[arg(long = "address", value_name = "ADDRESS", value_delimiter = ',', global = true)]
     addresses: Vec<String>,
@@ -124,6 +129,10 @@ fn parse_amount(text: &str) -> Result<Amount, String> {
     }
 }
 
+fn parse_firm(text: &str) -> Result<[u8; 4], &'static str> {
+    firm_code(text).ok_or("a firm's code has 1 to 4 characters")
+}
+
 /// A request that is ready to be sent.
 struct Prepared {
     terms: Terms,
@@ -166,13 +175,14 @@ pub fn run(arguments: &OrderArguments) -> Result<(), Fatal> {
 }
 
 fn execute(arguments: &OrderArguments, link: &mut Link) -> Result<(), Fatal> {
+    let firm = arguments.firm;
     let prepared = match &arguments.request {
-        Request::Buy(order) => prepare_order(b'B', order, link),
-        Request::Sell(order) => prepare_order(b'S', order, link),
-        Request::Spend { amount, symbol } => prepare_spend(*amount, symbol, link),
-        Request::Cancel { number } => prepare_cancel(*number, link),
-        Request::List => return open::show(link, arguments.json),
-        Request::Balances => return balances::show(link, arguments.json),
+        Request::Buy(order) => prepare_order(b'B', order, firm, link),
+        Request::Sell(order) => prepare_order(b'S', order, firm, link),
+        Request::Spend { amount, symbol } => prepare_spend(*amount, symbol, firm, link),
+        Request::Cancel { number } => prepare_cancel(*number, firm, link),
+        Request::List => return open::show(link, firm, arguments.json),
+        Request::Balances => return balances::show(link, firm, arguments.json),
     };
     let prepared = prepared.map_err(|why| Fatal::new(why.code, format!("{}; nothing was sent", why.message)))?;
     let user_ref = prepared.user_ref;
@@ -208,15 +218,17 @@ fn execute(arguments: &OrderArguments, link: &mut Link) -> Result<(), Fatal> {
     }))
 }
 
-fn prepare_spend(amount: Amount, symbol: &str, link: &mut Link) -> Result<Prepared, Fatal> {
+fn prepare_spend(amount: Amount, symbol: &str, firm: Option<[u8; 4]>, link: &mut Link) -> Result<Prepared, Fatal> {
     let (terms, user_ref) = ask_terms_for_order(symbol, link)?;
-    let (order, options) = spend_order(user_ref, terms.symbol(), amount);
+    let (order, mut options) = spend_order(user_ref, terms.symbol(), amount);
+    push_firm(&mut options, firm);
     Ok(Prepared::order(terms, order, options))
 }
 
-fn prepare_order(side: u8, order: &NewOrder, link: &mut Link) -> Result<Prepared, Fatal> {
+fn prepare_order(side: u8, order: &NewOrder, firm: Option<[u8; 4]>, link: &mut Link) -> Result<Prepared, Fatal> {
     let (terms, user_ref) = ask_terms_for_order(&order.symbol, link)?;
     let mut options = AppendageBuffer::new();
+    push_firm(&mut options, firm);
     if let Some(time) = order.good_till {
         let pushed = options.push(OptionTag::EXPIRE_DATE_TIME, time.0);
         pushed.expect("one option fits");
@@ -238,9 +250,10 @@ fn prepare_order(side: u8, order: &NewOrder, link: &mut Link) -> Result<Prepared
 }
 
 /// Finds the order among the session's open ones, because only its instrument gives the scale of the replies.
-fn prepare_cancel(user_ref: u32, link: &mut Link) -> Result<Prepared, Fatal> {
-    let found = open::fetch(link)?.into_iter().find(|it| it.channel == 0 && it.order.user_ref_num == user_ref);
-    let order = found.ok_or_else(|| failed(format!("the session has no open order {user_ref}")))?.order;
+fn prepare_cancel(user_ref: u32, firm: Option<[u8; 4]>, link: &mut Link) -> Result<Prepared, Fatal> {
+    let found = open::fetch(link, firm)?.into_iter().find(|it| it.channel == 0 && it.order.user_ref_num == user_ref);
+    let order =
+        found.ok_or_else(|| failed(format!("the session has no open order {user_ref}{}", of_firm(firm))))?.order;
     let (terms, _) = ask_terms(String::from_utf8_lossy(&order.symbol).trim_end(), link)?;
     let message = encoded(|out| encode_cancel(user_ref, 0, out));
     Ok(Prepared { terms, user_ref, name: None, message })
@@ -292,6 +305,30 @@ fn query(tag: OptionTag, value: &[u8]) -> Vec<u8> {
     let mut options = AppendageBuffer::new();
     options.push_bytes(tag, value).expect("one option fits");
     encoded(|out| AccountQuery {}.encode(options.appendage(), out))
+}
+
+/// An Account Query for the balances or the open orders of a firm.
+fn firm_query(tag: OptionTag, firm: Option<[u8; 4]>) -> Vec<u8> {
+    let mut options = AppendageBuffer::new();
+    options.push(tag, b'Y').expect("one option fits");
+    push_firm(&mut options, firm);
+    encoded(|out| AccountQuery {}.encode(options.appendage(), out))
+}
+
+/// The error for a response with [`UNKNOWN_FIRM`].
+fn unknown_firm(firm: Option<[u8; 4]>) -> Fatal {
+    match firm {
+        Some(firm) => usage(format!("--firm: no firm has the code {}", firm_text(firm))),
+        None => usage("this is a broker session: name the customer with --firm"),
+    }
+}
+
+fn firm_text(firm: [u8; 4]) -> String {
+    firm.trim_ascii_end().escape_ascii().to_string()
+}
+
+fn of_firm(firm: Option<[u8; 4]>) -> String {
+    firm.map(|firm| format!(" of firm {}", firm_text(firm))).unwrap_or_default()
 }
 
 fn encoded(encode: impl FnOnce(&mut [u8]) -> usize) -> Vec<u8> {

@@ -55,7 +55,7 @@ fn every_client_buys_at_the_market_within_its_budget() {
             condition(&mut traders)
         });
     };
-    poll_until("the login", &mut |it| it.spend(0, *b"BTC-USD ", "50.1".parse().expect("an amount")).is_ok());
+    poll_until("the login", &mut |it| it.spend(0, *b"BTC-USD ", "50.1".parse().expect("an amount"), None).is_ok());
     poll_until("0.5 BTC", &mut |it| it.traders()[0].orders().tally().quantity_executed == 50_000);
     drop(traders);
 

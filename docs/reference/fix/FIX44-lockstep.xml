@@ -120,6 +120,7 @@
     <message name="OrderMassCancelRequest" msgtype="q" msgcat="app">
       <field name="ClOrdID" required="Y"/>
       <field name="MassCancelRequestType" required="Y"/>
+      <field name="Account" required="N"/>
       <field name="Symbol" required="N"/>
       <field name="Side" required="N"/>
       <field name="TransactTime" required="N"/>
@@ -127,6 +128,7 @@
     <message name="OrderMassStatusRequest" msgtype="AF" msgcat="app">
       <field name="MassStatusReqID" required="Y"/>
       <field name="MassStatusReqType" required="Y"/>
+      <field name="Account" required="N"/>
       <field name="Symbol" required="N"/>
       <field name="Side" required="N"/>
     </message>
@@ -302,6 +304,7 @@
       <value enum="8" description="STALE"/>
       <value enum="11" description="UNSUPPORTED"/>
       <value enum="13" description="INCORRECT_QUANTITY"/>
+      <value enum="15" description="UNKNOWN_ACCOUNT"/>
       <value enum="99" description="OTHER"/>
     </field>
     <field number="108" name="HeartBtInt" type="INT"/>

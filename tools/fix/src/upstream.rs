@@ -3,13 +3,13 @@
 use crate::bridge::{Accepted, LoginOutcome, LoginTarget, Position, Venue};
 use crate::orders::OpenOrder;
 use crate::shared::Shared;
-use lockstep_client::request::{REQUEST_LENGTH_MAX, encode_open_orders_query};
+use lockstep_client::request::{BLANK_FIRM, REQUEST_LENGTH_MAX, encode_open_orders_query, restatement_mark};
 use lockstep_record::event::RestatementMark;
 use lockstep_translator::Input;
 use lockstep_translator::login::{
     CURRENT_SESSION, Connection, LoginError, Principal, Rejection, Route, WrongPartition,
 };
-use lockstep_wire::ouch::{OptionTag, Outbound};
+use lockstep_wire::ouch::Outbound;
 use lockstep_wire::soup::{RETAINED_SESSIONS_MAX, ServerInput};
 use std::io;
 use std::sync::Arc;
@@ -88,6 +88,7 @@ impl Attempt<'_> {
                 session: first.session,
                 next_number: response.next_number,
                 session_id,
+                is_broker: response.session_terms.is_some_and(|terms| terms.firm == BLANK_FIRM),
                 scale: response.scale,
             });
         }
@@ -154,7 +155,7 @@ async fn read_open_orders(connection: &mut Connection) -> io::Result<Vec<OpenOrd
         let end = connection.read_until(|input| {
             let ServerInput::Sequenced { payload, .. } = input else { return None };
             let message = Outbound::parse(payload).ok()?;
-            let is = |mark: RestatementMark| message.appendage().value(OptionTag::OPEN_ORDERS) == Some(mark as u8);
+            let is = |mark: RestatementMark| restatement_mark(message.appendage()) == Some(mark as u8);
             match (&message, &mut orders) {
                 (Outbound::OpenOrder(order), Some(orders)) => orders.push(OpenOrder::new(order)),
                 _ if is(RestatementMark::Begin) => orders = Some(Vec::new()),

@@ -50,6 +50,7 @@ pub struct Venue {
     pub next_number: u64,
     /// `None` without Session Terms.
     pub session_id: Option<u32>,
+    pub is_broker: bool,
     /// The scale of the requested symbol, if it exists.
     pub scale: Option<[u8; 2]>,
 }
@@ -88,6 +89,13 @@ impl Accepted {
             Position::At { .. } => ids.map(|_| Continuity::Gap)?,
         };
         let live_from = current.map_or(u64::MAX, |venue| venue.next_number);
-        Some(Stream { session: self.session, number, live_from, continuity, current: self.venue.map(|it| it.session) })
+        Some(Stream {
+            session: self.session,
+            number,
+            live_from,
+            continuity,
+            current: self.venue.map(|it| it.session),
+            is_broker: self.venue.map(|it| it.is_broker),
+        })
     }
 }

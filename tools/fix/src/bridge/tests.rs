@@ -24,7 +24,8 @@ fn accepted(session: [u8; 10], number: u64, current: Option<[u8; 10]>) -> Accept
     soup.log_in(&Login::new("USER", "secret", 0).unwrap(), 0, &mut packet);
     let length = soup::encode_login_accepted(&session, number, &mut packet);
     soup.handle_bytes(&packet[..length], 0).unwrap();
-    let venue = current.map(|session| Venue { session, next_number: 9, session_id: Some(1), scale: None });
+    let venue =
+        current.map(|session| Venue { session, next_number: 9, session_id: Some(1), is_broker: false, scale: None });
     Accepted { soup, session, venue, is_oldest_retained: true, open_orders: Vec::new() }
 }
 

@@ -1,4 +1,5 @@
-//! The fields of a request that come back in its reports: routing tags, Account and Parties. The venue never sees them.
+//! The fields of a request that come back in its reports: routing tags, Account and Parties.
+//! The venue sees only a broker's Account.
 
 use super::tag;
 use crate::fields::Fields;
@@ -54,6 +55,15 @@ impl Echo {
             this.0.push((returned, value.to_vec()));
         }
         Ok(this)
+    }
+
+    /// For a broker's order that was learned from the venue.
+    pub fn of_firm(firm: [u8; 4]) -> Self {
+        Self(vec![(tag::ACCOUNT, firm.trim_ascii_end().to_vec())])
+    }
+
+    pub fn account(&self) -> Option<&[u8]> {
+        self.fields(Part::Account).next().map(|field| &field.1[..])
     }
 
     pub fn is_empty(&self) -> bool {

@@ -8,7 +8,7 @@ use super::table::{Key, Order, RETIRED_MAX, Status};
 use super::terms::{self, check_combination};
 use super::{Held, Orders, send, tag};
 use crate::Output;
-use lockstep_client::request::{encode_cancel, push_id_and_scale, user_ref_after};
+use lockstep_client::request::{BLANK_FIRM, encode_cancel, push_firm, push_id_and_scale, user_ref_after};
 use lockstep_record::{ClientOrderId, Scale};
 use lockstep_translator::terms::{Instructions, NAME_LENGTH_MAX, Terms, push};
 use lockstep_wire::ouch::inbound::{CancelOrder, EnterOrder, MassCancel, ReplaceOrder};
@@ -77,6 +77,7 @@ impl Orders {
             return self.report_status(&request.id, "", out);
         }
         self.check_id(&request.id)?;
+        let firm = self.required_firm(&request.id.echo)?;
         check_age(held, out)?;
         check_combination(request, out.now.unix_ns)?;
         let convert = |terms: &Terms| Ok((terms::convert(terms, request, 0)?, terms.symbol, terms.scale));
@@ -95,6 +96,7 @@ impl Orders {
             client_order_id: request.id.wire,
         };
         let mut options = instructions.options(false);
+        push_firm(&mut options, firm);
         push_id_and_scale(&mut options, &request.id.long(), Scale::from_bytes(scale));
         send(out, |bytes| message.encode(options.appendage(), bytes));
         self.advance_number(out);
@@ -207,7 +209,8 @@ impl Orders {
             return refuse(Reason::Stale, "the user has entered orders elsewhere since this request; send it again");
         }
         let symbol = self.symbol_in_scope(held, request)?.unwrap_or([b' '; 8]);
-        let message = MassCancel { user_ref_num: self.unused_number()?, firm: [b' '; 4], symbol };
+        let firm = self.named_firm(&request.echo)?.unwrap_or(BLANK_FIRM);
+        let message = MassCancel { user_ref_num: self.unused_number()?, firm, symbol };
         let mut options = AppendageBuffer::new();
         if let Some(side) = request.side {
             push(&mut options, OptionTag::SIDE, side);
@@ -232,8 +235,11 @@ impl Orders {
             return Err(Stop::Wait(Wait::Listing));
         }
         let symbol = self.symbol_in_scope(held, request)?;
+        let firm = self.named_firm(&request.echo)?;
         let keys = self.table.select(|order| {
-            symbol.is_none_or(|symbol| symbol == order.symbol) && request.side.is_none_or(|side| side == order.side)
+            (firm.is_none() || request.echo.account() == order.id.echo.account())
+                && symbol.is_none_or(|symbol| symbol == order.symbol)
+                && request.side.is_none_or(|side| side == order.side)
         });
         // The venue restates only symbols. From now on these orders have the client's name for theirs.
         if let Some(name) = &request.symbol {
@@ -355,6 +361,7 @@ impl Orders {
     fn find_changeable(&mut self, original: &ClientId, id: &ClientId) -> Result<Key, Stop> {
         self.check_id(id)?;
         let key = self.find(original)?;
+        self.check_same_firm(&id.echo, &self.table[key])?;
         // An order that was learned from the venue has only the hash of a long ClOrdID, until a request names it.
         if self.table[key].id.wire == original.wire && original.text.len() > self.table[key].id.text.len() {
             self.table[key].id.text.clone_from(&original.text);

@@ -6,7 +6,7 @@
 //! table     the session's orders            report      writes FIX reports
 //! echo      fields that reports repeat      recovery    gaps in the stream, and data loss
 //! exec_id   identifies a report             refusal     why a request is rejected
-//! replay    a user without state
+//! replay    a user without state            account     a broker's customers
 //! ```
 //! This file has the queue of requests, and the Account Queries for which they wait.
 //!
@@ -18,6 +18,7 @@
 //! **Invariant:** the state and the reports depend only on the calls and their UTC times, because the journal replays
 //! them.
 
+mod account;
 mod digits;
 mod echo;
 mod exec_id;
@@ -73,6 +74,9 @@ pub struct Stream {
     /// The trading session that is open, which may be a later one.
     #[serde(default)]
     pub current: Option<[u8; 10]>,
+    /// Whether the session is a broker; `None` if no trading day is open. A change ends the connection.
+    #[serde(default)]
+    pub is_broker: Option<bool>,
 }
 
 /// How a stream relates to the messages before it.
@@ -123,6 +127,10 @@ pub struct Orders {
     live_from: u64,
     /// The venue sends Session Terms, so it also reserves each symbol and name for the day (decision 0131).
     has_session_terms: bool,
+    /// From the last login's [`Stream`].
+    is_broker: Option<bool>,
+    /// The venue has accepted an order of this session as a broker.
+    has_had_customers: bool,
     /// The UserRefIdx of the last login's first query, from 1 to 127.
     barrier: u8,
     /// The number of Trading Terms received for requests.
@@ -234,6 +242,7 @@ impl Orders {
             Continuity::DataLoss => self.handle_data_loss(stream.session, stream.number, out),
         }
         self.live_from = stream.live_from;
+        self.is_broker = stream.is_broker;
         self.has_session_terms = false;
         self.terms.clear();
         self.barrier = self.barrier % 127 + 1;
@@ -274,8 +283,9 @@ impl Orders {
         let since_ns = out.now.unix_ns.saturating_sub(out.waited_ns.saturating_add(request::resend_delay_ns(message)));
         let may_be_repeated = out.client.may_be_repeated(message);
         let mut held = Held { may_be_repeated, ..Held::new(request, since_ns, self.terms_count) };
+        let account_is_firm = self.account_is_firm();
         if let (Some(replay), Phase::Barrier { .. }) = (&mut self.replay, &self.phase) {
-            replay.cancel_early(&mut held, out);
+            replay.cancel_early(&mut held, account_is_firm, out);
         }
         self.held.push_back(held);
         self.forward_held(out);
@@ -391,6 +401,10 @@ impl Orders {
     }
 
     fn handle_query_response(&mut self, message: &AccountQueryResponseView, out: &mut Output) {
+        // An earlier connection's listing of one customer's orders may end at any time.
+        if message.appendage().find(OptionTag::FIRM).is_some() {
+            return;
+        }
         let mark = message.appendage().value::<u8>(OptionTag::OPEN_ORDERS);
         let is = |expected: RestatementMark| mark == Some(expected as u8);
         let channel = message.appendage().user_ref_idx();

@@ -16,6 +16,7 @@ pub enum Reason {
     Stale = 8,
     Unsupported = 11,
     Quantity = 13,
+    UnknownAccount = 15,
     Other = 99,
     Pending,
 }
@@ -48,12 +49,14 @@ impl Refusal {
             Some(InsufficientFunds | InstrumentPositionLimit | RiskSymbolMessageRate) => Reason::ExceedsLimit,
             Some(InvalidTimeInForce | UnsupportedOption | IocNotAllowed | LimitRequired) => Reason::Unsupported,
             Some(VenueDisabled | LowDiskSpace) => Reason::Closed,
+            Some(FirmNotAuthorized) => Reason::UnknownAccount,
             Some(Stale) => Reason::Stale,
             Some(InvalidQuantity | InvalidMinQuantity | InvalidMaxFloor | NotionalBelowMin) => Reason::Quantity,
             _ => Reason::Other,
         };
         let text = match known {
             Some(Other) => "order entry is disabled, a field is invalid, or the venue is full; ask its operator which",
+            Some(FirmNotAuthorized) => "no firm has the code in Account (1), or the session is no longer a broker",
             _ => known.map_or("rejected", RejectReason::text),
         };
         Self::new(reason, format!("{text} (venue code {code:#04x})"))

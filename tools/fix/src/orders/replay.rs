@@ -5,6 +5,7 @@
 //! **Invariant:** a cancel does not wait for the replay. It is sent at once, to the order that the login has found open
 //! under its name. It also stays in the queue, so that it gets exactly one answer whatever happens to that attempt.
 
+use super::echo::Echo;
 use super::forward::send_cancel;
 use super::request::{ClientId, MassRequest, Request};
 use super::responses::user_ref;
@@ -12,6 +13,7 @@ use super::table::Key;
 use super::{Held, Orders};
 use crate::Output;
 use lockstep_record::ClientOrderId;
+use lockstep_wire::ouch::OptionTag;
 use lockstep_wire::ouch::outbound::OpenOrderView;
 use serde::{Deserialize, Serialize};
 
@@ -23,6 +25,8 @@ pub struct OpenOrder {
     user_ref: u64,
     symbol: [u8; 8],
     side: u8,
+    #[serde(default)]
+    firm: Option<[u8; 4]>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -37,7 +41,14 @@ impl OpenOrder {
     pub fn new(message: &OpenOrderView) -> Self {
         let user_ref = user_ref(message.appendage(), message.user_ref_num());
         let id = ClientId::of_order(message.client_order_id(), message.appendage(), user_ref).wire;
-        Self { id, user_ref, symbol: message.symbol(), side: message.side() }
+        let firm = message.appendage().value(OptionTag::FIRM);
+        Self { id, user_ref, symbol: message.symbol(), side: message.side(), firm }
+    }
+
+    /// Whether a broker's request names this order's customer, or none.
+    fn matches_account(&self, request: &Echo) -> bool {
+        let Some(account) = request.account() else { return true };
+        self.firm.is_some_and(|firm| firm.trim_ascii_end() == account)
     }
 
     /// The replay does not know an instrument's long name, so a mass cancel that uses one matches nothing here.
@@ -68,25 +79,33 @@ impl Replay {
     }
 
     /// Sends the cancels that a queued request stands for. Repeating them is harmless.
-    pub(super) fn cancel_early(&mut self, held: &mut Held, out: &mut Output) {
+    pub(super) fn cancel_early(&mut self, held: &mut Held, account_is_firm: bool, out: &mut Output) {
+        let may_change = |order: &OpenOrder, request: &Echo| !account_is_firm || order.matches_account(request);
         match &held.request {
             Request::Cancel { original, id } if id.has_valid_length() => {
-                if let Some(order) = self.find(original) {
+                if let Some(order) = self.find(original)
+                    && may_change(order, &id.echo)
+                {
                     send_cancel(order.user_ref, out);
                     held.is_sent_early = true;
                 }
             }
             // The replace waits, but a cancel may already use its name.
             Request::Replace { original, order } if self.find(&order.id).is_none() => {
-                if let Some(found) = self.find(original) {
+                if let Some(found) = self.find(original)
+                    && may_change(found, &order.id.echo)
+                {
                     let renamed = OpenOrder { id: order.id.wire, ..*found };
                     self.open_orders.insert(self.open_orders.partition_point(|it| it.id < renamed.id), renamed);
                 }
             }
             Request::MassCancel(request) if request.id.len() > ClientOrderId::LENGTH_MAX => {}
             Request::MassCancel(request) if !held.may_be_repeated && !request.is_from_earlier_logon => {
-                let in_scope = self.open_orders.iter().filter(|order| order.is_in_scope(request));
-                in_scope.for_each(|order| send_cancel(order.user_ref, out));
+                for order in &self.open_orders {
+                    if order.is_in_scope(request) && may_change(order, &request.echo) {
+                        send_cancel(order.user_ref, out);
+                    }
+                }
             }
             _ => {}
         }
@@ -105,11 +124,12 @@ impl Orders {
 
     /// Call this at each login, which may have ended a connection with unhandled cancels.
     pub(super) fn continue_replay(&mut self, current: Option<[u8; 10]>, out: &mut Output) {
+        let account_is_firm = self.account_is_firm();
         let Some(replay) = &mut self.replay else { return };
         if replay.end.map(|end| end.0) != current {
             replay.open_orders.clear();
         }
-        self.held.iter_mut().for_each(|held| replay.cancel_early(held, out));
+        self.held.iter_mut().for_each(|held| replay.cancel_early(held, account_is_firm, out));
     }
 
     /// Makes a queued cancel the pending one of its order, if it was sent early. Call it when that order is cancelled.

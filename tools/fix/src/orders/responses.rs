@@ -4,6 +4,7 @@
 //! orders. Neither is an error.
 
 use super::digits::Digits;
+use super::echo::Echo;
 use super::exec_id::{ExecId, ExecIdText};
 use super::forward::send_cancel;
 use super::refusal::{Reason, Refusal};
@@ -82,6 +83,7 @@ pub struct Replacement {
 struct OrderFields {
     user_ref: u64,
     id: ClientId,
+    firm: Option<[u8; 4]>,
     reference: u64,
     symbol: [u8; 8],
     side: u8,
@@ -98,6 +100,7 @@ macro_rules! order_fields {
         OrderFields {
             user_ref,
             id: ClientId::of_order(fields.client_order_id, options, user_ref),
+            firm: options.value(OptionTag::FIRM),
             reference: fields.order_reference.0,
             symbol: fields.symbol,
             side: fields.side,
@@ -189,6 +192,7 @@ impl Orders {
     }
 
     fn handle_accepted(&mut self, message: &AcceptedView, stamp: Stamp, out: &mut Output) {
+        self.has_had_customers |= self.is_broker == Some(true) && message.appendage().find(OptionTag::FIRM).is_some();
         let Some(key) = self.find_pending(message) else {
             if let Some(scale) = message.appendage().value(OptionTag::SCALE) {
                 self.handle_scale(message.symbol(), Some(scale));
@@ -243,7 +247,14 @@ impl Orders {
 
     /// Adds an order that was not entered here, or before the state was lost.
     fn adopt(&mut self, order_fields: OrderFields, out: &mut Output) -> Key {
-        let OrderFields { user_ref, id, reference, symbol, side, instructions, executed, open } = order_fields;
+        let OrderFields { user_ref, mut id, firm, reference, symbol, side, instructions, executed, open } =
+            order_fields;
+        // While no day is open the kind of session is unknown, and a broker's fills must not lose their Account.
+        if let Some(firm) = firm
+            && (self.account_is_firm() || self.is_broker.is_none())
+        {
+            id.echo = Echo::of_firm(firm);
+        }
         self.vacate(user_ref, out);
         let key = self.table.insert(Order {
             id,

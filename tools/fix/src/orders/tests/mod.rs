@@ -1,5 +1,6 @@
 //! Order entry against the real state machine. `recovery` has the lost connections, and `random` mixes everything.
 
+mod broker;
 mod random;
 mod recovery;
 mod rig;

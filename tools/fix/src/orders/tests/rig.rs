@@ -166,12 +166,17 @@ impl Rig {
         self.requests.push_front(query[..length].to_vec());
         self.step_venue();
         let live_from = self.responses.all.last().unwrap().0 + 1;
+        let is_broker = self.responses.all.iter().rev().find_map(|(_, payload)| match Outbound::parse(payload) {
+            Ok(Outbound::SessionTerms(terms)) => Some(terms.firm() == lockstep_client::request::BLANK_FIRM),
+            _ => None,
+        });
         let stream = Stream {
             session: self.session,
             number: self.responses.unread[0].0,
             live_from,
             continuity,
             current: Some(self.session),
+            is_broker: is_broker.or(Some(false)),
         };
         self.orders.handle_login(stream, &mut self.harness.output());
         self

@@ -1,0 +1,48 @@
+//! On a broker session, Account (1) is the code of the customer's firm. On any other it is only echoed.
+//!
+//! **Invariant:** the Account in a broker's report is the firm for which the venue has the order. So an Account is
+//! never truncated, and no request changes it.
+
+use super::Orders;
+use super::echo::Echo;
+use super::refusal::{Reason, Refusal};
+use super::table::Order;
+use lockstep_client::request::firm_code;
+
+impl Orders {
+    /// It stays true if the session stops being a broker. The venue then rejects a customer's order, which would
+    /// otherwise spend the money of the session's own firm.
+    pub(super) fn account_is_firm(&self) -> bool {
+        self.is_broker == Some(true) || self.has_had_customers
+    }
+
+    /// The firm of a new order; `None` for the session's own.
+    pub(super) fn required_firm(&self, request: &Echo) -> Result<Option<[u8; 4]>, Refusal> {
+        if self.is_broker == Some(true) && request.account().is_none() {
+            let text = "Account (1) is missing; on a broker session it must be the code of the customer's firm";
+            return Err(Refusal::new(Reason::UnknownAccount, text));
+        }
+        self.named_firm(request)
+    }
+
+    /// `None` if the request has no Account, or that is only echoed.
+    pub(super) fn named_firm(&self, request: &Echo) -> Result<Option<[u8; 4]>, Refusal> {
+        let (true, Some(account)) = (self.account_is_firm(), request.account()) else { return Ok(None) };
+        let Some(firm) = firm_code(account) else {
+            let account = account.escape_ascii();
+            let text = format!("Account (1) is {account}; it must be a firm's code, which has 1 to 4 characters");
+            return Err(Refusal::new(Reason::UnknownAccount, text));
+        };
+        Ok(Some(firm))
+    }
+
+    /// A cancel or replace may omit the Account, but must not name another customer.
+    pub(super) fn check_same_firm(&self, request: &Echo, order: &Order) -> Result<(), Refusal> {
+        if self.named_firm(request)?.is_none() || request.account() == order.id.echo.account() {
+            return Ok(());
+        }
+        let [named, own] = [request, &order.id.echo].map(|echo| echo.account().unwrap_or_default().escape_ascii());
+        let text = format!("Account (1) is {named}, but the order has {own}; repeat that, or omit the field");
+        Err(Refusal::new(Reason::UnknownAccount, text))
+    }
+}

@@ -215,6 +215,7 @@ fn interop(sh: &Shell) -> Result<()> {
     cmd!(sh, "timeout 5m {python} net/python/tests/test_wallet.py").run()?;
     run_interop(sh, &python, "interop", &[])?;
     run_interop(sh, &python, "market_data", &[])?;
+    run_interop(sh, &python, "backend", &[])?;
     run_interop(sh, &python, "public_data", &[])?;
     run_interop(sh, &python, "trading", &[])?;
     run_interop(sh, &python, "trading_requests", &[])?;

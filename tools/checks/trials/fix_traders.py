@@ -7,10 +7,10 @@ import threading
 import time
 from datetime import datetime, timezone
 
-IN_FLIGHT_MAX = 4
-
 
 class FixTrader(threading.Thread):
+    in_flight_max = 4
+
     def __init__(self, user, password, address, symbol, seed):
         super().__init__(daemon=True)
         self.user, self.password, self.address, self.symbol = user, password, address, symbol
@@ -56,7 +56,7 @@ class FixTrader(threading.Thread):
         while not self.stopping.is_set():
             if self.reconnecting.is_set():
                 return self.reconnecting.clear()
-            if self.is_logged_on and self.is_trading and len(self.unanswered) < IN_FLIGHT_MAX:
+            if self.is_logged_on and self.is_trading and len(self.unanswered) < self.in_flight_max:
                 self._enter()
                 # The trial is about faults, not load.
                 time.sleep(0.002)

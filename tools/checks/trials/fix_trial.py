@@ -258,13 +258,15 @@ def run(arguments):
         trial.close()
 
 
-def main(run, description, *path_options):
+def main(run, description, *path_options, **sizes):
     """Runs the script again in network and mount namespaces of its own, and there `run(arguments)`."""
     parser = argparse.ArgumentParser(description=description.splitlines()[0])
     for name in ["binary", "directory"]:
         parser.add_argument(name, type=lambda path: Path(path).absolute())
     for name in path_options:
         parser.add_argument(name, type=Path, required=True)
+    for name, default in sizes.items():
+        parser.add_argument(f"--{name}", type=int, default=default, help=f"default: {default}")
     parser.add_argument("--seed", type=int, default=0, help="chooses the orders and the sequence of faults")
     parser.add_argument("--inside", action="store_true", help=argparse.SUPPRESS)
     arguments = parser.parse_args()

@@ -10,6 +10,7 @@ use crate::last_runs::{Covered, PAGE, passed_at};
 use crate::seed::fresh_seed;
 use crate::sim::Group;
 use crate::step::{Outcome, Selection, Step, run_all, summarise};
+use crate::transcript::Transcript;
 use crate::{dist, fuzz, long_tests, mutants, qemu, sim, upgrade};
 use Queue::{Alone, OneCore, Processes, TwoCores};
 use Run::{Conditional, Once, Plain, Repeated};
@@ -80,6 +81,7 @@ const PARTS: &[Part] = &[
         Alone, Plain(|sh| run_interop(sh, &interop_python(sh)?, "trading_load", &[]))),
     part("trading-attack", "measures the latency of orders while clients without a key flood the trading API",
         Alone, Plain(|sh| run_interop(sh, &interop_python(sh)?, "trading_attack", &["latency"]))),
+    part("scale", "a cluster with 1,500 pairs and 60,000 customers trades through faults", Alone, Plain(scale)),
     part("doc", "rustdoc, warnings denied", Alone, Plain(doc)),
     part("systemd", "the packaged services under systemd: restarts, the watchdog, upgrades, a cluster",
         Processes, Conditional(&SYSTEMD, dist::check_systemd)),
@@ -304,6 +306,14 @@ fn trials(sh: &Shell, budget: &mut Budget, prefix: &str) -> Result<()> {
     let names =
         Vec::from_iter(names.split(' ').chain([FIX_TRIAL, CLIENT_TRIAL]).filter(|name| name.starts_with(prefix)));
     budget.run_units("trials", &names, |name, _| run_trial(sh, name, fresh_seed()?))
+}
+
+fn scale(sh: &Shell) -> Result<()> {
+    let lockstep = release_binary(sh)?;
+    let output = target_dir(sh).join("trials/scale");
+    let seed = fresh_seed()?.to_string();
+    let command = cmd!(sh, "timeout 1800 python3 tools/checks/trials/scale_trial.py {lockstep} {output} --seed {seed}");
+    Transcript::of(command)?.check_skips(&[])
 }
 
 fn gateway(sh: &Shell, budget: &mut Budget) -> Result<()> {

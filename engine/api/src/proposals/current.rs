@@ -220,7 +220,11 @@ impl VenueDefinition {
         }
         let codes = self.firm_codes();
         for session in self.sessions.iter().filter(|it| !it.definition.is_api_key()) {
-            write_table(&mut text, "[[session]]", &session.config(&codes));
+            let mut config = session.config(&codes);
+            if !settings.features.corrections_0_4 {
+                config.fields.broker = None;
+            }
+            write_table(&mut text, "[[session]]", &config);
         }
         for instrument in self.instruments.iter().filter(|it| !it.is_retired) {
             let mut config = instrument.config();

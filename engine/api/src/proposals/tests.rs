@@ -101,7 +101,9 @@ fn a_broker_in_a_file_needs_its_feature_and_stays_one_if_the_key_is_omitted() {
     let with = |value: bool| entries().replace("user = \"BOB\",", &format!("user = \"BOB\", broker = {value},"));
     let required = |value| Venue::new().plan(&with(value), false).unwrap().required_features().count();
     assert_eq!((required(true), required(false)), (2, 0));
+    assert!(!Venue::new().definition().export().contains("broker"), "release 0.3.0 refuses the key");
     let mut venue = Venue::seeded(&with(true));
+    assert!(venue.definition().export().contains("broker = true"));
     for (text, is_broker) in [(entries(), true), (with(false), false)] {
         venue.apply(&text, false);
         assert_eq!(venue.0.session(SessionId(2)).unwrap().is_broker, is_broker);

@@ -3,6 +3,7 @@
 use super::super::table::{Cell, Table};
 use super::{Location, Out};
 use lockstep_core::StateMachine;
+use lockstep_core::inspect::SessionView;
 use lockstep_record::command::{DefineFirm, DefineInstrument, DefineSession, RetireInstrument};
 use lockstep_record::{FirmId, InstrumentId, PartTag, Record, SessionId};
 use lockstep_runtime::notation::Decimal;
@@ -33,7 +34,8 @@ pub struct Definitions {
     owners: HashMap<u32, Owner>,
     /// Definitions of the current batch.
     defined: Vec<(Location, Defined)>,
-    changed: bool,
+    /// The current batch has changed a firm's code.
+    has_renamed: bool,
     /// See [`Self::list_all`].
     all_at: Option<Location>,
 }
@@ -73,10 +75,9 @@ impl Definitions {
         if let Some(firm) = record.body::<DefineFirm>() {
             // Only a rename changes the owners. Loading all firms at each sign-up would take quadratic time.
             let before = self.firms.insert(firm.firm.to_native(), firm.code);
-            self.changed |= before.is_some_and(|code| code != firm.code);
+            self.has_renamed |= before.is_some_and(|code| code != firm.code);
             self.holders.insert(firm.code, FirmId(firm.firm.to_native()));
         } else if let Some(session) = record.body::<DefineSession>() {
-            self.changed = true;
             let id = session.session.to_native();
             let firm = self.firms.get(&session.firm.to_native());
             let firm = firm.copied().unwrap_or(UNKNOWN_OWNER.firm);
@@ -95,7 +96,7 @@ impl Definitions {
 
     /// Writes the batch's definitions as the state has them.
     pub fn end_batch(&mut self, machine: &StateMachine, out: &mut Out) {
-        if std::mem::take(&mut self.changed) {
+        if std::mem::take(&mut self.has_renamed) {
             self.take(machine);
         }
         if let Some(location) = self.all_at.take() {
@@ -108,7 +109,12 @@ impl Definitions {
                 row(machine, &location, defined, out);
             }
         }
-        for (location, defined) in self.defined.drain(..) {
+        for (location, defined) in std::mem::take(&mut self.defined) {
+            if let Defined::Session(id) = defined
+                && let Some(session) = machine.session(id)
+            {
+                self.set_owner(&session);
+            }
             row(machine, &location, defined, out);
         }
     }
@@ -118,9 +124,13 @@ impl Definitions {
         self.firms = machine.firms().map(|f| (f.firm.0, f.code)).collect();
         self.holders.extend(machine.firms().map(|f| (f.code, f.firm)));
         for session in machine.sessions() {
-            let owner = Owner { firm: self.firm_code(session.firm), user: session.user, is_broker: session.is_broker };
-            self.owners.insert(session.session.0, owner);
+            self.set_owner(&session);
         }
+    }
+
+    fn set_owner(&mut self, session: &SessionView) {
+        let owner = Owner { firm: self.firm_code(session.firm), user: session.user, is_broker: session.is_broker };
+        self.owners.insert(session.session.0, owner);
     }
 }
 

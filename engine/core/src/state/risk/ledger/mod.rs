@@ -132,6 +132,7 @@ impl Ledger {
 
     /// Returns whether the firm has the funds for a new order. `replaced` is the order that it replaces, in the same
     /// instrument and on the same side, with its open quantity.
+    #[inline(always)]
     pub fn covers(&self, order: &OrderRisk, quantity: Quantity, replaced: Option<(OrderRisk, Quantity)>) -> bool {
         self.market(order.instrument).is_none_or(|market| {
             let (asset, cost) = market.cost(order.side, order.price, quantity);

@@ -143,6 +143,19 @@ fn a_broker_needs_its_feature_and_changes_only_without_orders() {
     driver.reload().unwrap();
 }
 
+/// Regression: the orders kept the former code in the clients, whose cancel of all the customer's orders missed them.
+#[test]
+fn a_customer_is_renamed_only_without_orders_at_a_broker() {
+    let mut driver = with_brokers();
+    driver.send(&[bid(1, 1, "CORP"), command(2, 1, enter(1, b'B', 1, 10_000))]);
+    assert_eq!(refusal(&mut driver, define_firm(3, b"CITY")), Some(Refusal::CustomerBusy));
+    for (id, code) in [(3, b"CORP"), (1, b"ONE "), (2, b"TWO ")] {
+        assert_eq!(refusal(&mut driver, define_firm(id, code)), None);
+    }
+    driver.send(&[mass_cancel(2, b"CORP")]);
+    assert_eq!(refusal(&mut driver, define_firm(3, b"CITY")), None);
+}
+
 #[test]
 fn only_the_terms_of_a_broker_have_no_firm() {
     let query = |id, epoch| command(id, epoch, AccountQuery { _reserved: 0 }).option(PartTag::SESSION_TERMS, "Y");

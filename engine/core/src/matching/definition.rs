@@ -52,6 +52,11 @@ impl StateMachine {
         {
             return Err(Refusal::Taken);
         }
+        // No message reports a rename, so a backend would miss these orders when it cancels those of the new code.
+        let is_rename = self.firms.is_defined(firm) && self.firms.code(firm) != body.code;
+        if is_rename && self.sessions.broker_orders.count(firm) != 0 {
+            return Err(Refusal::CustomerBusy);
+        }
         self.check_reserved_code(firm, body.code)
     }
 

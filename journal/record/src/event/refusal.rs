@@ -228,4 +228,6 @@ refusals! {
     CancelsInUse = 173: "a transfer has been cancelled, so the feature corrections_0_4 can no longer be reverted",
     /// A session would become a broker, or stop being one, while it has orders or is listing or cancelling them.
     BrokerBusy = 180: "broker changes only while the session has no open orders: cancel them first, as with `lockstep admin kill --session`",
+    /// It renames a firm that has live orders in a broker session.
+    CustomerBusy = 181: "a firm's code changes only while it has no open orders in a broker session: cancel them first with `lockstep admin mass-cancel --firm`",
 }

@@ -274,7 +274,7 @@ class Orders:
     def cancel_all(self, *, firm: str) -> list[int]:
         """Cancels this session's orders that name the firm, including those that are not acknowledged yet.
 
-        Returns their UserRefNums. It compares the exact code in `Order.firm`, which a rename does not change.
+        Returns their UserRefNums. It compares the exact code in `Order.firm`.
         """
         # Unlike a Mass Cancel, single cancels can be resent without hitting later orders.
         refs = [order.ref for order in self.open_orders(firm=firm)]

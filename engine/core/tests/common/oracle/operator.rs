@@ -89,6 +89,10 @@ impl Oracle {
     }
 
     pub(super) fn define_firm(&mut self, body: &DefineFirm) {
+        let has_broker_order = self.orders.iter().any(|it| it.firm == body.firm && self.is_broker(it.session));
+        if has_broker_order && self.firms[&body.firm] != body.code {
+            return;
+        }
         let taken = self.firms.iter().any(|(id, code)| *id != body.firm && *code == body.code);
         let is_reserved = self.reserved_codes.get(&body.code).is_some_and(|holder| *holder != body.firm);
         if (1..=self.bounds[3]).contains(&body.firm) && body.code != *b"    " && !taken && !is_reserved {

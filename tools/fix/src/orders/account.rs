@@ -10,12 +10,6 @@ use super::table::Order;
 use lockstep_client::request::firm_code;
 
 impl Orders {
-    /// It stays true if the session stops being a broker. The venue then rejects a customer's order, which would
-    /// otherwise spend the money of the session's own firm.
-    pub(super) fn account_is_firm(&self) -> bool {
-        self.is_broker == Some(true) || self.has_had_customers
-    }
-
     /// The firm of a new order; `None` for the session's own.
     pub(super) fn required_firm(&self, request: &Echo) -> Result<Option<[u8; 4]>, Refusal> {
         if self.is_broker == Some(true) && request.account().is_none() {
@@ -27,7 +21,7 @@ impl Orders {
 
     /// `None` if the request has no Account, or that is only echoed.
     pub(super) fn named_firm(&self, request: &Echo) -> Result<Option<[u8; 4]>, Refusal> {
-        let (true, Some(account)) = (self.account_is_firm(), request.account()) else { return Ok(None) };
+        let (true, Some(account)) = (self.account_is_firm, request.account()) else { return Ok(None) };
         let Some(firm) = firm_code(account) else {
             let account = account.escape_ascii();
             let text = format!("Account (1) is {account}; it must be a firm's code, which has 1 to 4 characters");
@@ -36,7 +30,7 @@ impl Orders {
         Ok(Some(firm))
     }
 
-    /// A cancel or replace may omit the Account, but must not name another customer.
+    /// A cancel, replace or status request may omit the Account, but must not name another customer.
     pub(super) fn check_same_firm(&self, request: &Echo, order: &Order) -> Result<(), Refusal> {
         if self.named_firm(request)?.is_none() || request.account() == order.id.echo.account() {
             return Ok(());

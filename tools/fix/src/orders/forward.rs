@@ -224,6 +224,7 @@ impl Orders {
 
     fn report_status(&self, id: &ClientId, request_id: &str, out: &mut Output) -> Result<(), Stop> {
         let order = &self.table[self.find(id)?];
+        self.check_same_firm(&id.echo, order)?;
         report::execution(out, order, ExecType::OrderStatus, Stamp::STATUS, |fields, _| {
             fields.bytes(tag::ORD_STATUS_REQ_ID, request_id);
         });

@@ -129,8 +129,9 @@ pub struct Orders {
     has_session_terms: bool,
     /// From the last login's [`Stream`].
     is_broker: Option<bool>,
-    /// The venue has accepted an order of this session as a broker.
-    has_had_customers: bool,
+    /// The session is or was a broker. If it no longer is, the venue rejects a customer's order, which would otherwise
+    /// spend the money of the session's own firm.
+    account_is_firm: bool,
     /// The UserRefIdx of the last login's first query, from 1 to 127.
     barrier: u8,
     /// The number of Trading Terms received for requests.
@@ -243,6 +244,7 @@ impl Orders {
         }
         self.live_from = stream.live_from;
         self.is_broker = stream.is_broker;
+        self.account_is_firm |= stream.is_broker == Some(true);
         self.has_session_terms = false;
         self.terms.clear();
         self.barrier = self.barrier % 127 + 1;
@@ -283,7 +285,7 @@ impl Orders {
         let since_ns = out.now.unix_ns.saturating_sub(out.waited_ns.saturating_add(request::resend_delay_ns(message)));
         let may_be_repeated = out.client.may_be_repeated(message);
         let mut held = Held { may_be_repeated, ..Held::new(request, since_ns, self.terms_count) };
-        let account_is_firm = self.account_is_firm();
+        let account_is_firm = self.account_is_firm;
         if let (Some(replay), Phase::Barrier { .. }) = (&mut self.replay, &self.phase) {
             replay.cancel_early(&mut held, account_is_firm, out);
         }

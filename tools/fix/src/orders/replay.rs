@@ -124,7 +124,7 @@ impl Orders {
 
     /// Call this at each login, which may have ended a connection with unhandled cancels.
     pub(super) fn continue_replay(&mut self, current: Option<[u8; 10]>, out: &mut Output) {
-        let account_is_firm = self.account_is_firm();
+        let account_is_firm = self.account_is_firm;
         let Some(replay) = &mut self.replay else { return };
         if replay.end.map(|end| end.0) != current {
             replay.open_orders.clear();

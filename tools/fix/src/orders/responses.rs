@@ -192,7 +192,6 @@ impl Orders {
     }
 
     fn handle_accepted(&mut self, message: &AcceptedView, stamp: Stamp, out: &mut Output) {
-        self.has_had_customers |= self.is_broker == Some(true) && message.appendage().find(OptionTag::FIRM).is_some();
         let Some(key) = self.find_pending(message) else {
             if let Some(scale) = message.appendage().value(OptionTag::SCALE) {
                 self.handle_scale(message.symbol(), Some(scale));
@@ -251,7 +250,7 @@ impl Orders {
             order_fields;
         // While no day is open the kind of session is unknown, and a broker's fills must not lose their Account.
         if let Some(firm) = firm
-            && (self.account_is_firm() || self.is_broker.is_none())
+            && (self.account_is_firm || self.is_broker.is_none())
         {
             id.echo = Echo::of_firm(firm);
         }

@@ -32,6 +32,8 @@ fn an_account_that_is_not_a_firms_code_is_rejected() {
 fn an_order_keeps_its_account() {
     let mut rig = broker();
     rig.send(&format!("{REPLACE}|41=a|11=c|1=BOBS|38=6|44=2")).expect(&["35=9|39=0|58=~the order has ANN"]);
+    rig.send("35=H|11=a|1=BOBS|55=AAAA|54=1").expect(&["150=I|39=8|1=BOBS|58=~the order has ANN"]);
+    rig.send("35=H|11=a|1=ANN|55=AAAA|54=1").expect(&["150=I|39=0|1=ANN"]);
     rig.send("35=F|41=a|11=d|1=BOBS").expect(&["35=9|39=0|58=~the order has ANN"]);
     rig.send(&format!("{REPLACE}|41=a|11=e|1=ANN|38=6|44=2")).expect(&["150=5|1=ANN"]);
     rig.disconnect().log_in().send(&format!("{REPLACE}|41=e|11=f|38=7|44=2")).expect(&["150=5|1=ANN"]);
@@ -73,13 +75,17 @@ fn a_former_broker_does_not_trade_a_customers_order_for_its_own_firm() {
     rig.script("operator session 1 1").disconnect().send(&format!("{BUY}|11=d|1=ANN|38=5|40=2|44=2"));
     rig.log_in().expect(&["11=d|150=8|103=15"]);
     rig.rest("own", 1, 5, "1");
+
+    // Regression: this held only after a first order.
+    let mut rig = Rig::new();
+    rig.script("operator session 1 1 broker=1").disconnect().log_in().expect(&[]);
+    rig.script("operator session 1 1").disconnect().log_in().expect(&[]);
+    rig.send(&format!("{BUY}|11=a|1=BEST|38=5|40=2|44=2")).expect(&["11=a|150=8|103=15"]);
 }
 
 #[test]
 fn the_account_of_another_session_selects_nothing() {
     let mut rig = Rig::new();
-    // It was made a broker by mistake.
-    rig.script("operator session 1 1 broker=1").disconnect().log_in().expect(&[]);
     rig.script("operator session 1 1 permitted=2").disconnect().log_in().expect(&[]);
     rig.send(&format!("{BUY}|11=a|1=BEST|38=5|40=2|44=2")).expect(&["150=0|1=BEST"]);
     rig.script("operator entry F 2 K").expect(&[]);

@@ -4,7 +4,7 @@ use crate::event_fields::{event_fields, event_name, event_user_ref};
 use crate::fields::{self, trimmed};
 use crate::readable::{field, is_market};
 use crate::record_line::{fields_text, value_of_feature};
-use lockstep_api::admin::protocol::FEE_ACCOUNT;
+use lockstep_api::admin::protocol::{FEE_ACCOUNT, IdOrName};
 use lockstep_command::reasons::{cancel_reason, reject_reason};
 use lockstep_core::{Feature, StateMachine};
 use lockstep_feed::order_tracker::LiveOrder;
@@ -64,7 +64,7 @@ impl Names {
     }
 
     fn name(&self, noun: &str, id: u32) -> String {
-        self.find(noun, id).cloned().unwrap_or_else(|| id.to_string())
+        self.find(noun, id).map_or_else(|| id.to_string(), |name| IdOrName::argument(name))
     }
 
     /// A transfer, or a change of a trading state or of order entry, as the `lockstep admin` command that repeats it,
@@ -262,6 +262,13 @@ mod tests {
         assert_eq!(words(&activation, &feature.activation_parts()), expected);
         let revert = RevertFeature { feature: feature.number, instrument: 0 };
         assert_eq!(words(&revert, &[]), "feature revert quantity_max");
+    }
+
+    /// Regression: the command named the code 1001, which `lockstep admin` reads as an id.
+    #[test]
+    fn a_code_that_is_a_number_does_not_read_as_an_id() {
+        let names = Names { firms: HashMap::from([(7, "1001".to_owned())]), ..Names::default() };
+        assert_eq!([names.name("firm", 7), names.name("firm", 8)], ["name:1001", "8"]);
     }
 
     #[test]

@@ -26,6 +26,16 @@ impl From<u32> for IdOrName {
     }
 }
 
+impl IdOrName {
+    /// The command-line argument that is read as this name, even if it is a number.
+    pub fn argument(name: &str) -> String {
+        match name.parse() {
+            Ok(Self::Id(_)) => format!("name:{name}"),
+            _ => name.to_owned(),
+        }
+    }
+}
+
 impl FromStr for IdOrName {
     type Err = Infallible;
 

@@ -2,7 +2,7 @@
 
 use super::pairs;
 use lockstep_api::admin::protocol::{
-    FeatureChecked, FeatureGuard, FeatureOperators, FeatureOrders, FeatureTime, FeatureValue, FeatureView,
+    FeatureChecked, FeatureGuard, FeatureOperators, FeatureOrders, FeatureTime, FeatureValue, FeatureView, IdOrName,
     NodeCapabilities, PendingAction, PendingChange, PendingTransfer,
 };
 use lockstep_core::Feature;
@@ -213,10 +213,10 @@ pub fn operators(o: &FeatureOperators) -> String {
 /// The arguments of `lockstep admin` that confirm the transfer.
 fn pending_transfer(transfer: &PendingTransfer) -> String {
     let PendingTransfer { from, to, amount, asset, id, .. } = transfer;
-    let action = match (from, to) {
+    let action = match (from.as_deref().map(IdOrName::argument), to.as_deref().map(IdOrName::argument)) {
         (Some(from), Some(to)) => format!("transfer {from} {to}"),
         (Some(from), None) => format!("withdraw {from}"),
-        (None, to) => format!("deposit {}", to.as_deref().unwrap_or_default()),
+        (None, to) => format!("deposit {}", to.unwrap_or_default()),
     };
     format!("{action} {amount} {asset} --id {id}")
 }

@@ -83,6 +83,15 @@ async def check_command(venue, password, bob):
         assert expected in output, f"{words}: {output}"
 
 
+async def check_limit(password):
+    """One customer gets the guide's 200 orders, and the others can still trade."""
+    async with Orders("127.0.0.1:9001", "BACK01", password, ["BTC-USD"]) as orders:
+        for _ in range(201):
+            orders.enter("buy", "0.00002", "BTC-USD", "99000", firm="BOB")
+        bid(orders, "ANN")
+        await expect_events(orders, *["accepted BOB"] * 200, "rejected BOB", "accepted ANN")
+
+
 async def run_all(binary, directory):
     with Processes(binary, directory) as venue:
         (directory / "lockstep").symlink_to(binary)
@@ -90,6 +99,7 @@ async def run_all(binary, directory):
         password = await run_guide(venue)
         venue.start("serve-again", binary, "serve", "--end-with-parent")
         await check_command(venue, password, await check_python(password))
+        await check_limit(password)
     print("PASS the backend guide and the clients of a broker session")
 
 

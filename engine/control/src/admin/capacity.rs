@@ -7,14 +7,17 @@ use super::apply::read_settings;
 use super::context::CommandContext;
 use super::records::{malformed, refused};
 use super::{members, views};
-use lockstep_api::admin::protocol::{CapacityView, CommandResult, NodeMemory, Problem, ProblemCode, SetCapacity};
+use lockstep_api::admin::protocol::{
+    CapacityUsed, CapacityView, CommandResult, NodeMemory, Problem, ProblemCode, SetCapacity,
+};
 use lockstep_api::proposals::{capacity_records, capacity_requirements, staged};
 use lockstep_cluster::ClusterStatus;
-use lockstep_core::{Bounds, RiskBounds, TooSmall, balances_bytes, state_bytes};
+use lockstep_core::{Bounds, RiskBounds, StateMachine, TooSmall, balances_bytes, state_bytes};
 
 impl CommandContext {
     pub(super) async fn show_capacity(&mut self) -> Result<CapacityView, Problem> {
         let (bounds, risk) = views::all_bounds(&self.queries).await?;
+        let used = self.queries.ask(None, |machine: &StateMachine, used| *used = Some(capacity_used(machine))).await;
         Ok(CapacityView {
             open_orders_max: bounds.open_orders_max,
             instruments_max: bounds.instruments_max,
@@ -25,6 +28,7 @@ impl CommandContext {
             trades_max: risk.trades_max,
             protections_max: risk.protections_max,
             assets_max: Some(risk.assets_max),
+            used: used.ok_or_else(views::timed_out)?,
             state_bytes: state_bytes(&bounds, &risk),
             balances_bytes: Some(balances_bytes(&bounds, &risk)),
             nodes: self.node_memory().await?,
@@ -123,6 +127,19 @@ impl CommandContext {
         };
         let nodes = status.consensus.membership.nodes().into_iter();
         Ok(nodes.map(|node| memory(node.0)).collect())
+    }
+}
+
+fn capacity_used(machine: &StateMachine) -> CapacityUsed {
+    CapacityUsed {
+        open_orders: machine.open_order_count(),
+        // The iterator is over a slice, so the hint is exact, and no instrument is read.
+        instruments: machine.instruments().size_hint().0 as u32,
+        sessions: machine.session_count(),
+        firms: machine.firm_count(),
+        price_levels: machine.price_level_count(),
+        positions: machine.position_count(),
+        assets: machine.asset_count() as u32,
     }
 }
 

@@ -25,6 +25,7 @@ alfa sell 10000 MEME/USD 0.0002
 alfa buy 1 SOL-USD 200
 if beta sell 1 SOL-USD 80; then exit 1; fi
 lockstep admin show balances ALFA
+lockstep admin show capacity
 lockstep admin show capacity --json
 kill %1 && wait %1";
 
@@ -46,6 +47,7 @@ fn the_guides_list_and_relist_funded_and_protected_pairs() {
         "repriced: it rests at 84.00,",
         "MEME 100100 ",
         "SHIB 100.5 ",
+        "assets_max 1000 (7 in use)",
         r#""assets_max":1000"#,
     ] {
         assert!(words.contains(expected), "no {expected:?} in\n{printed}");

@@ -236,6 +236,9 @@ pub struct CapacityView {
     /// Absent before release 0.4.0, like `balances_bytes`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub assets_max: Option<u32>,
+    /// Absent before release 0.4.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub used: Option<CapacityUsed>,
     /// The memory that the tables for these capacities need on each node.
     pub state_bytes: u64,
     /// The part of `state_bytes` for balances, if every firm holds every asset.
@@ -243,6 +246,19 @@ pub struct CapacityView {
     pub balances_bytes: Option<u64>,
     /// What each node can hold. The smallest one limits the capacities.
     pub nodes: Vec<NodeMemory>,
+}
+
+/// The entries of each table that are in use.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct CapacityUsed {
+    pub open_orders: u32,
+    pub instruments: u32,
+    pub sessions: u32,
+    pub firms: u32,
+    pub price_levels: u32,
+    pub positions: u32,
+    pub assets: u32,
 }
 
 /// The memory that a node has for the tables of the state.

@@ -256,16 +256,20 @@ fn capacity(b: &CapacityView) -> String {
         Some(bytes) => format!("{} MiB, if every firm holds every asset", bytes.div_ceil(1 << 20)),
         None => "not counted by this node's release".to_owned(),
     };
+    let with_use = |max: u32, used: Option<u32>| match used {
+        Some(used) => format!("{max} ({used} in use)"),
+        None => max.to_string(),
+    };
     let limits = pairs(&[
-        ("open_orders_max", b.open_orders_max.to_string()),
-        ("instruments_max", b.instruments_max.to_string()),
-        ("sessions_max", b.sessions_max.to_string()),
-        ("firms_max", b.firms_max.to_string()),
-        ("price_levels_max", b.price_levels_max.to_string()),
-        ("positions_max", b.positions_max.to_string()),
+        ("open_orders_max", with_use(b.open_orders_max, b.used.map(|it| it.open_orders))),
+        ("instruments_max", with_use(b.instruments_max, b.used.map(|it| it.instruments))),
+        ("sessions_max", with_use(b.sessions_max, b.used.map(|it| it.sessions))),
+        ("firms_max", with_use(b.firms_max, b.used.map(|it| it.firms))),
+        ("price_levels_max", with_use(b.price_levels_max, b.used.map(|it| it.price_levels))),
+        ("positions_max", with_use(b.positions_max, b.used.map(|it| it.positions))),
         ("trades_max", b.trades_max.to_string()),
         ("protections_max", b.protections_max.to_string()),
-        ("assets_max", b.assets_max.unwrap_or(lockstep_core::ASSETS_DEFAULT).to_string()),
+        ("assets_max", with_use(b.assets_max.unwrap_or(lockstep_core::ASSETS_DEFAULT), b.used.map(|it| it.assets))),
         ("memory needed", format!("{} MiB", b.state_bytes.div_ceil(1 << 20))),
         ("of that, balances", balances),
     ]);

@@ -1,11 +1,11 @@
 """Recovers wallet.py after data loss (docs/how-to/recover-wallet.md). Run it in the directory of wallet.db.
 
-Usage: python3 recover.py rewind ADMIN_SOCKETS SESSION | list | apply FIRST_ID
+Usage: python3 recover.py rewind ADMIN_SOCKETS SESSION | list | apply FIRST_ID | book LEDGER NUMBER
 
 Invariant: an id is stored before it is sent, and replaced only after a final refusal, so no transfer is applied twice.
 """
 
-import asyncio, json, sqlite3, subprocess, sys
+import asyncio, csv, json, sqlite3, subprocess, sys, time
 from decimal import Decimal
 from typing import Any
 
@@ -15,6 +15,8 @@ db = sqlite3.connect("file:wallet.db?mode=rw", uri=True, timeout=30)
 db.execute("PRAGMA synchronous = FULL")
 #: The outcomes after which an id can never move the money.
 REFUSALS = ("insufficient_funds", "unknown_asset", "too_precise", "supply_exceeded", "conflict", "canceled")
+#: How long a running wallet may take to book the requests that exist.
+CATCH_UP_SECONDS = 5
 
 
 def admin(*words: str) -> Any:
@@ -31,6 +33,50 @@ def rewind(sockets: str, session: str) -> None:
             db.execute("DELETE FROM balances")
             # The loss may include the manual transfers of an earlier recovery.
             db.execute("UPDATE lost SET result = NULL WHERE result = 'applied'")
+
+
+def book(ledger: str, end: int) -> None:
+    """Books the numbers below `end`, whose outcomes the wallet can no longer read, from an exported ledger."""
+    applied: dict[int, set[tuple[int, Decimal, str]]] = {}
+    with open(ledger, newline="") as file:
+        for row in csv.DictReader(file):
+            if row["transfer_series"] == "1":
+                change = (int(row["account"]), Decimal(row["change"]), row["asset"])
+                applied.setdefault(int(row["transfer_id"]), set()).add(change)
+    if not db.execute("SELECT 1 FROM transfers WHERE number = ?", [end]).fetchone():
+        sys.exit(f"there is no transfer {end}: give the number with which drop copy continues")
+    # The ledger has no refusals, so only a number between two of its transfers is known to be one.
+    covered = range(min(applied, default=0), max(applied, default=0))
+    unread = db.execute("""SELECT number, payer, payee, amount, asset, outcome FROM transfers
+                           WHERE number < ? AND (number > (SELECT booked FROM cursor) OR outcome = 'unknown')""", [end])
+    with db:
+        for number, payer, payee, amount, asset, earlier in unread.fetchall():
+            outcome = "applied" if number in applied else "refused" if number in covered else "unknown"
+            sides = [(payer, Decimal(amount).copy_negate()), (payee, Decimal(amount))]
+            expected = {(firm, change, asset.upper()) for firm, change in sides if firm is not None}
+            if applied.get(number, expected) != expected:
+                sys.exit(f"transfer {number} has other terms in the ledger; nothing was booked")
+            if earlier in (None, "unknown"):
+                db.execute("UPDATE transfers SET outcome = ? WHERE number = ?", [outcome, number])
+                if outcome == "applied" and payee is None:
+                    db.execute("INSERT INTO due VALUES (?)", [number])
+            elif earlier == "applied" and outcome == "refused":
+                db.execute("INSERT OR IGNORE INTO lost (number) VALUES (?)", [number])
+            elif earlier == "applied" and outcome == "unknown":
+                sys.exit(f"the ledger does not cover the repeat of transfer {number}; nothing was booked")
+        db.execute("UPDATE cursor SET booked = max(booked, ?)", [end - 1])
+
+
+def check_outcomes() -> None:
+    """Exits unless each request has an outcome. Otherwise a withdrawal may be debited, and never be paid out."""
+    [last] = db.execute("SELECT coalesce(max(number), 0) FROM transfers").fetchone()
+    deadline = time.monotonic() + CATCH_UP_SECONDS
+    while (booked := db.execute("SELECT booked FROM cursor").fetchone()[0]) < last:
+        if time.monotonic() > deadline:
+            sys.exit(f"the wallet has not read the outcome of transfer {booked + 1}; see docs/how-to/recover-wallet.md")
+        time.sleep(0.1)
+    if unknown := [number for number, in db.execute("SELECT number FROM transfers WHERE outcome = 'unknown'")]:
+        sys.exit(f"the outcomes of the transfers {unknown} are unknown; see docs/how-to/recover-wallet.md")
 
 
 def lost_transfers() -> list[tuple[int, list[str], str | None]]:
@@ -52,7 +98,11 @@ def lost_transfers() -> list[tuple[int, list[str], str | None]]:
 def list_outstanding() -> None:
     outstanding = [f"{number}: {' '.join(command)} ({result or 'to do'})"
                    for number, command, result in lost_transfers() if result != "applied"]
-    print("\n".join(outstanding) or "nothing is outstanding")
+    for line in outstanding:
+        print(line)
+    check_outcomes()
+    if not outstanding:
+        print("nothing is outstanding")
 
 
 def apply(first_id: str) -> None:
@@ -69,6 +119,7 @@ def apply(first_id: str) -> None:
         with db:
             db.execute("UPDATE lost SET result = ? WHERE number = ? AND id = ?", [result, number, id])
         print(f"{number}: {' '.join(command)} --id {id} ({result})", flush=True)
+    check_outcomes()
     if count := db.execute("SELECT count(*) FROM lost WHERE result IS NOT 'applied'").fetchone()[0]:
         sys.exit(f"outstanding transfers: {count}; see docs/how-to/recover-wallet.md")
 
@@ -80,5 +131,7 @@ match sys.argv[1:]:
         list_outstanding()
     case ["apply", first_id]:
         apply(first_id)
+    case ["book", ledger, number] if number.isdecimal():
+        book(ledger, int(number))
     case _:
         sys.exit(__doc__)

@@ -26,7 +26,8 @@ def pay_out() -> None:
 
 async def send(wallet: Wallet) -> None:
     while True:
-        if rows := db.execute(REQUESTS, [wallet.booked + 1, 500]).fetchall():
+        [session] = db.execute("SELECT session FROM cursor").fetchone()  # without one, a restart could skip outcomes
+        if session and (rows := db.execute(REQUESTS, [wallet.booked + 1, 500]).fetchall()):
             await wallet.send([TransferRequest(*row) for row in rows])
         await asyncio.sleep(0.1)
 
@@ -52,8 +53,7 @@ async def book(wallet: Wallet) -> None:
 
 async def main(sockets: str, nodes: str, user: str, durability: str = "standby") -> None:
     session, number, booked = db.execute("SELECT * FROM cursor").fetchone()
-    password = os.environ["LOCKSTEP_PASSWORD"]
-    async with Wallet(sockets, nodes, user, password, Position(session, number), booked, durability=durability) as wallet:
+    async with Wallet(sockets, nodes, user, os.environ["LOCKSTEP_PASSWORD"], Position(session, number), booked, durability=durability) as wallet:
         await asyncio.gather(send(wallet), book(wallet))
 
 asyncio.run(main(*sys.argv[1:]))

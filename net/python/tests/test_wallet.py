@@ -155,6 +155,11 @@ class Venue(unittest.IsolatedAsyncioTestCase):
             await wallet.read()
         self.assertEqual((wallet.position, wallet.booked), (Position("A", 8), 3))
 
+    async def test_the_first_read_returns_a_position_even_without_money(self):
+        """Regression: a new wallet stored no session, and after a restart in the next one it skipped its outcomes."""
+        wallet = await self.wallet(nodes=await self.node([accepted(b"A", 1), STANDBY, order_report(b"A"), b"H", outcome(1)]))
+        self.assertEqual((await wallet.read(), wallet.position), ([], Position("A", 2)))
+
     async def test_messages_are_not_lost_while_an_absent_node_may_have_them(self):
         new_standby = await self.node([b"+unknown session A", b"JS"])
         restarting = await self.node([], [accepted(b"A", 1), STANDBY, outcome(1)])
@@ -209,6 +214,8 @@ class Venue(unittest.IsolatedAsyncioTestCase):
                 await wallet.send(requests(6))
         with self.assertRaises(TypeError):
             await wallet.send([replace(REQUEST, amount=0.1)])
+        with self.assertRaises(ValueError):
+            await wallet.send([replace(REQUEST, amount=None)])
 
 
 if __name__ == "__main__":

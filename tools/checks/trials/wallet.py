@@ -30,7 +30,7 @@ from nodes import DROP_COPY_PORT, DROP_COPY_USER, PASSWORD, PORT, Node, PresetCl
 
 PACKAGE = Path(__file__).absolute().parents[3] / "net/python"
 sys.path.insert(0, str(PACKAGE / "src"))
-from lockstep_client import DropCopy, Orders, Transfer, VenueError, Wallet  # noqa: E402
+from lockstep_client import DropCopy, Orders, Transfer, TransferRequest, VenueError, Wallet  # noqa: E402
 
 GUIDE = PACKAGE / "../../docs/how-to/recover-wallet.md"
 VOTERS = [1, 2, 3]
@@ -364,6 +364,44 @@ def wallet_on_disk(trial):
     check(all(path.stat().st_mtime_ns == time_ns for path, time_ns in payouts.items()), "a payout was repeated")
     cluster.run(STANDBY, "admin", "enable", "--firm", "BETA")
     trial.await_trades()
+    miss_outcomes(trial)
+
+
+def miss_outcomes(trial):
+    """Regression: a rewind skipped debited withdrawals, nothing listed them, and the wallet never ran again."""
+    cluster = trial.cluster
+    trial.kill_wallet()
+    first = trial.one("booked FROM cursor") + 1
+    transfers = [(1, None, "2", "USD"), (1, None, "1e-9", "USD"), (1, 2, "3", "usd"), (1, None, "1e12", "USD")]
+    trial.request(transfers)
+    requests = [TransferRequest(number, *terms) for number, terms in enumerate(transfers, first)]
+    asyncio.run(Wallet(cluster.socket(STANDBY), "unused:0", "", "", booked=first - 1).send(requests))
+
+    def day():
+        return json.loads(cluster.run(STANDBY, "admin", "show", "day", "--json"))
+
+    tomorrow = datetime.strptime(str(day()["date"]), "%Y%m%d") + timedelta(1)
+    cluster.run(STANDBY, "admin", "--yes", "close-day")
+    cluster.run(STANDBY, "admin", "--yes", "open-day", "--date", f"{tomorrow:%Y%m%d}", "--far-ahead")
+    trial.guide("rewind", SESSION=day()["session_name"])
+    trial.start_wallet("disk")
+    trial.guide("list", 1)
+    trial.request([(None, 1, "0", "USD")])
+    check(trial.wallet.wait(60) != 0, "the wallet has not noticed the missing outcomes")
+    number = re.findall(r"continues with (\d+)", (trial.directory / "wallet.log").read_text())[-1]
+    for last, code in [("unknown", 1), ("refused", 0)]:
+        # The export of a running node may end before its latest commit.
+        trial.kill_wallet()
+        cluster.stop(STANDBY)
+        trial.guide("book", NUMBER=number)
+        cluster.start(STANDBY)
+        cluster.leader()
+        outcomes = trial.outcomes(first)[:4]
+        check(outcomes == ["applied", "refused", "applied", last], f"the ledger gives the outcomes {outcomes}")
+        trial.start_wallet("disk")
+        trial.request([(None, 1, "1", "USD")])
+        trial.settle()
+        trial.guide("list", code)
 
 
 def lose_payouts(trial):

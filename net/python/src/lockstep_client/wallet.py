@@ -115,6 +115,7 @@ class Wallet:
 
     `sockets` are paths of admin sockets, and `nodes` drop copy addresses. `user`'s entitlement is `funds` or `venue`.
     Store `position` and `booked` together with the effects of each `read`, and pass them in again after a restart.
+    Store a position before the first `send`: a blank one means the newest session, which lacks earlier outcomes.
     `durability` is `standby`, or `disk` if the venue has none: the loss of the site can then undo what was yielded.
     While no node offers it, the wallet waits, and logs warnings.
     """
@@ -166,10 +167,11 @@ class Wallet:
         The list is empty if only the position has advanced.
         """
         until = time.monotonic() + SKIP_SECONDS_MAX
+        session = self.position.session
         while True:
             received = [await self._receive(), *self._stream.take_buffered()]
             messages = self._advance([message for message in received if not is_order_event(message)])
-            if messages or time.monotonic() >= until:
+            if messages or self.position.session != session or time.monotonic() >= until:
                 return messages
             if len(received) < SKIP_MESSAGES_MIN:
                 await asyncio.sleep(SKIP_PAUSE_SECONDS)
@@ -324,5 +326,5 @@ def _decimal(given: Number) -> Decimal:
         raise TypeError(f"the amount {given} is a float: pass a Decimal or a string")
     try:
         return Decimal(given)
-    except InvalidOperation:
+    except (InvalidOperation, TypeError):
         raise ValueError(f"the amount {given!r} is not a decimal number") from None

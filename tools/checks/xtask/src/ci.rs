@@ -11,7 +11,7 @@ use anyhow::{Context, Result, ensure};
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, Stdio};
 use std::time::Instant;
 use xshell::{Shell, cmd};
 
@@ -71,6 +71,9 @@ pub fn run(sh: &Shell, selection: &Selection) -> Result<()> {
         return selection.run(sh, &[STATIC, &[TEST_BUILD], TESTS, &[RELEASE], FOREGROUND, BACKGROUND].concat());
     }
     let start = Instant::now();
+    // Many tests wait for timeouts, and this build takes the idle time. The step `release` reports its errors.
+    let early_build = cmd!(sh, "chrt --idle 0 cargo build --release --locked");
+    let mut early_build = Command::from(early_build).stderr(Stdio::null()).spawn()?;
     let mut outcomes = run_all(sh, STATIC);
     // After a failed build, each step that needs it would only repeat the error.
     outcomes.extend(run_all(sh, &[TEST_BUILD]));
@@ -79,6 +82,7 @@ pub fn run(sh: &Shell, selection: &Selection) -> Result<()> {
     } else {
         outcomes.extend(TESTS.iter().map(Outcome::not_run));
     }
+    early_build.wait()?;
     outcomes.extend(run_all(sh, &[RELEASE]));
     if outcomes.last().is_some_and(Outcome::passed) {
         outcomes.extend(run_both_queues(sh)?);

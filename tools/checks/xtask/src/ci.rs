@@ -215,8 +215,7 @@ fn interop(sh: &Shell) -> Result<()> {
     let python = interop_python(sh)?;
     let cache = target_dir(sh).join("interop-python/mypy-cache");
     cmd!(sh, "{python} -m mypy --strict --cache-dir {cache} net/python/src net/python/examples").run()?;
-    cmd!(sh, "timeout 5m {python} net/python/tests/test_client.py").run()?;
-    cmd!(sh, "timeout 5m {python} net/python/tests/test_wallet.py").run()?;
+    cmd!(sh, "timeout 10m {python} -B -m unittest discover --start-directory net/python/tests").run()?;
     run_interop(sh, &python, "interop", &[])?;
     run_interop(sh, &python, "market_data", &[])?;
     run_interop(sh, &python, "backend", &[])?;

@@ -745,6 +745,8 @@ fn every_operators_kind_has_a_command() {
         r#"{"deposit":{"firm":1,"amount":"1","asset":"USD","id":1}}"#,
         r#"{"activate_feature":{"name":"corrections_0_3","value":"on"}}"#,
         r#"{"set_precision":{"asset":"USD","decimals":2}}"#,
+        r#"{"activate_feature":{"name":"corrections_0_4","value":"on"}}"#,
+        r#"{"cancel_transfer":{"firm":1,"id":2}}"#,
         r#"{"set_feature_operators":{"operators":2}}"#,
         r#"{"confirm_feature":{"name":"price_max"}}"#,
     ];

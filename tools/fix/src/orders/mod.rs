@@ -285,9 +285,8 @@ impl Orders {
         let since_ns = out.now.unix_ns.saturating_sub(out.waited_ns.saturating_add(request::resend_delay_ns(message)));
         let may_be_repeated = out.client.may_be_repeated(message);
         let mut held = Held { may_be_repeated, ..Held::new(request, since_ns, self.terms_count) };
-        let account_is_firm = self.account_is_firm;
         if let (Some(replay), Phase::Barrier { .. }) = (&mut self.replay, &self.phase) {
-            replay.cancel_early(&mut held, account_is_firm, out);
+            replay.cancel_early(&mut held, self.account_is_firm, out);
         }
         self.held.push_back(held);
         self.forward_held(out);

@@ -124,12 +124,11 @@ impl Orders {
 
     /// Call this at each login, which may have ended a connection with unhandled cancels.
     pub(super) fn continue_replay(&mut self, current: Option<[u8; 10]>, out: &mut Output) {
-        let account_is_firm = self.account_is_firm;
         let Some(replay) = &mut self.replay else { return };
         if replay.end.map(|end| end.0) != current {
             replay.open_orders.clear();
         }
-        self.held.iter_mut().for_each(|held| replay.cancel_early(held, account_is_firm, out));
+        self.held.iter_mut().for_each(|held| replay.cancel_early(held, self.account_is_firm, out));
     }
 
     /// Makes a queued cancel the pending one of its order, if it was sent early. Call it when that order is cancelled.

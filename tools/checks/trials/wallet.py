@@ -88,9 +88,9 @@ class WalletTrial:
                                 self.executions += (await asyncio.wait_for(anext(orders), 0.1)).kind == "executed"
 
     def start_wallet(self, *durability, node=STANDBY):
-        """It uses the admin socket of `node`. It tries the drop copies of the running nodes, the voters' first."""
+        """It uses the admin socket of `node`. It tries the drop copies of all nodes, also dead ones, the voters' first."""
         self.kill_wallet()
-        nodes = ",".join(f"10.87.2.{number}:{DROP_COPY_PORT}" for number, it in self.cluster.nodes.items() if it.runs)
+        nodes = ",".join(f"10.87.2.{number}:{DROP_COPY_PORT}" for number in self.cluster.nodes)
         words = [sys.executable, "-B", PACKAGE / "examples/wallet.py", self.cluster.socket(node), nodes, DROP_COPY_USER]
         environment = os.environ | {"LOCKSTEP_PASSWORD": PASSWORD, "PYTHONPATH": str(PACKAGE / "src")}
         with open(self.directory / "wallet.log", "a") as log:

@@ -9,7 +9,7 @@ use lockstep_bench::load::stream::{Market, Mix};
 use lockstep_bench::load::sweep::Range;
 use lockstep_bench::load::terms::Values;
 use lockstep_bench::measure::thread::Idle;
-use lockstep_bench::runner::options::{DAY, duration_in, parse_login};
+use lockstep_bench::runner::options::{DAY, OptionError, duration_in, parse_login};
 use lockstep_client::request::symbol;
 use lockstep_net::{DriverKind, Limits};
 use lockstep_runtime::notation::Decimal;
@@ -18,6 +18,7 @@ use lockstep_wire::soup::Login;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
+use thiserror::Error;
 
 /// The load, for a venue or for the echo server.
 #[derive(Clone, Debug, Args)]
@@ -160,9 +161,28 @@ pub struct EchoArgs {
     pub load: LoadArgs,
 }
 
+/// Why an option of `bench order` or `bench echo` is invalid.
+#[derive(Debug, Error)]
+pub enum ArgumentError {
+    #[error("numbered sessions require --sessions and --login-pattern")]
+    NoPattern,
+    #[error("a login pattern for several sessions needs a % in USER")]
+    NoPlaceholder,
+    #[error("the host has no address")]
+    NoAddress,
+    #[error("a symbol has 1 to 8 printable characters without spaces")]
+    Symbol,
+    #[error("a mix is four weights, not all 0: enter:cancel:replace:cross")]
+    Mix,
+    #[error(transparent)]
+    Login(OptionError),
+    #[error(transparent)]
+    Resolve(std::io::Error),
+}
+
 impl OrderArgs {
     /// The sessions that send.
-    pub fn senders(&self) -> Result<Vec<Login>, String> {
+    pub fn senders(&self) -> Result<Vec<Login>, ArgumentError> {
         match self.sessions {
             Some(sessions) => self.patterned(0, sessions),
             None => Ok(self.logins.clone()),
@@ -170,33 +190,33 @@ impl OrderArgs {
     }
 
     /// The sessions that only stay logged in.
-    pub fn idle(&self) -> Result<Vec<Login>, String> {
+    pub fn idle(&self) -> Result<Vec<Login>, ArgumentError> {
         let patterned = self.patterned(self.sessions.unwrap_or(0), self.idle_sessions)?;
         Ok([self.idle_logins.as_slice(), &patterned].concat())
     }
 
     /// Returns `count` logins from the pattern, skipping the first `skipped`.
-    fn patterned(&self, skipped: u64, count: u64) -> Result<Vec<Login>, String> {
+    fn patterned(&self, skipped: u64, count: u64) -> Result<Vec<Login>, ArgumentError> {
         if count == 0 {
             return Ok(Vec::new());
         }
         let Some(pattern) = &self.pattern else {
-            return Err("numbered sessions require --sessions and --login-pattern".to_owned());
+            return Err(ArgumentError::NoPattern);
         };
         if !pattern.contains('%') && skipped + count > 1 {
-            return Err("a login pattern for several sessions needs a % in USER".to_owned());
+            return Err(ArgumentError::NoPlaceholder);
         }
         (skipped + 1..=skipped + count)
-            .map(|number| parse_login(&pattern.replacen('%', &number.to_string(), 1)))
+            .map(|number| parse_login(&pattern.replacen('%', &number.to_string(), 1)).map_err(ArgumentError::Login))
             .collect()
     }
 }
 
 /// Resolves `HOST:PORT`, preferably to an IPv4 address.
-fn parse_address(text: &str) -> Result<SocketAddr, String> {
-    let found = lockstep_net::resolve_address(text).map_err(|e| e.to_string())?;
+fn parse_address(text: &str) -> Result<SocketAddr, ArgumentError> {
+    let found = lockstep_net::resolve_address(text).map_err(ArgumentError::Resolve)?;
     let address = found.into_iter().min_by_key(SocketAddr::is_ipv6);
-    address.ok_or_else(|| "the host has no address".to_owned())
+    address.ok_or(ArgumentError::NoAddress)
 }
 
 impl LoadArgs {
@@ -253,20 +273,20 @@ impl ServerArgs {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Symbol(pub [u8; 8]);
 
-fn parse_symbol(text: &str) -> Result<Symbol, String> {
-    symbol(text).map(Symbol).ok_or_else(|| "a symbol has 1 to 8 printable characters without spaces".to_owned())
+fn parse_symbol(text: &str) -> Result<Symbol, ArgumentError> {
+    symbol(text).map(Symbol).ok_or(ArgumentError::Symbol)
 }
 
 fn in_flight_parser() -> RangedU64ValueParser<usize> {
     RangedU64ValueParser::<usize>::new().range(1..=IN_FLIGHT_MAX as u64)
 }
 
-fn parse_mix(text: &str) -> Result<Mix, String> {
+fn parse_mix(text: &str) -> Result<Mix, ArgumentError> {
     let weights: Vec<u32> = text.split(':').filter_map(|weight| weight.parse().ok()).collect();
     match weights.as_slice() {
         [enter, cancel, replace, cross] if text.split(':').count() == 4 && weights.iter().any(|weight| *weight > 0) => {
             Ok(Mix { enter: *enter, cancel: *cancel, replace: *replace, cross: *cross })
         }
-        _ => Err("a mix is four weights, not all 0: enter:cancel:replace:cross".to_owned()),
+        _ => Err(ArgumentError::Mix),
     }
 }

@@ -20,11 +20,12 @@ use lockstep_bench::measure::thread::{in_own_thread, join};
 use lockstep_bench::runner::options::{DirArgs, duration_in};
 use lockstep_bench::runner::table::{cells, decimal, report_table};
 use lockstep_bench::runner::{Report, Target, file_error, progress};
+use lockstep_client::Quantity;
 use lockstep_journal::storage::Volatility;
 use lockstep_net::{DriverKind, Limits};
 use lockstep_runtime::counters::CounterId;
 use lockstep_testkit::cluster::{Cluster, LAYOUT};
-use lockstep_testkit::standby::{self};
+use lockstep_testkit::standby;
 use lockstep_testkit::venue::{VenueOptions, VenueProcess};
 use lockstep_wire::soup::Login;
 use serde::Serialize;
@@ -283,7 +284,7 @@ impl Run<'_> {
             driver: DriverKind::Epoll,
             logins,
             idle_logins: Vec::new(),
-            markets: vec![Market { symbol: *b"DEMO    ", price: 1_000_000, tick: 100, quantity: 100 }],
+            markets: vec![Market { symbol: *b"DEMO    ", price: 1_000_000, tick: 100, quantity: Quantity(100) }],
             pace,
             profile: Profile::Even,
             mix: Mix::default(),
@@ -355,11 +356,14 @@ impl Report for CatchUpReport {
     }
 
     fn targets(&self) -> Vec<Target> {
-        vec![
+        let mut targets = vec![
             Target::at_least("records/s", self.records_per_s as f64, RECORDS_PER_S_MIN as f64),
             Target::at_most("leader's extra CPU, % of a core", self.leader_percent, LEADER_PERCENT_MAX),
-            Target::at_most("p99, during / before, in quiet rounds", self.p99_ratio, P99_RATIO_MAX),
-        ]
+        ];
+        if let Some(ratio) = self.p99_ratio {
+            targets.push(Target::at_most("p99, during / before, in quiet rounds", ratio, P99_RATIO_MAX));
+        }
+        targets
     }
 }
 
@@ -389,6 +393,10 @@ impl fmt::Display for CatchUpReport {
                 note
             ]);
         }
-        table.fmt(f)
+        table.fmt(f)?;
+        if self.p99_ratio.is_none() {
+            writeln!(f, "the p99 figures are not valid: no quiet round lasted as long as the load")?;
+        }
+        Ok(())
     }
 }

@@ -24,7 +24,7 @@ use std::sync::atomic::AtomicBool;
 /// The arguments of `lockstep bench`.
 #[derive(Clone, Debug, Args)]
 #[command(
-    after_help = "Exit codes: 0 ok, 1 error or invalid run, 3 target missed.\ndocs/reference/bench.md lists further benches for developers."
+    after_help = "Exit codes: 0 valid run, 1 error or invalid run.\ndocs/reference/bench.md lists further benches for developers."
 )]
 pub struct BenchArgs {
     #[command(subcommand)]
@@ -53,13 +53,21 @@ enum BenchCommand {
     CatchUp(catch_up::CatchUpArgs),
     /// Measure the time to restore a venue from its backup (RTO)
     Restore(restore::RestoreArgs),
-    /// Measure how fast a journal is read, verified and applied
+    /// Measure how fast a node recovers from its journal
     Replay(replay::ReplayArgs),
 }
 
 /// Runs a bench and prints its report. The error has the exit code.
 pub fn run(args: &BenchArgs) -> Result<(), Fatal> {
-    execute(|stdout| run_to(args, stdout))
+    execute(|stdout| run_to(args, stdout).map(ignore_targets))
+}
+
+/// The targets are the project's goals for its own hosts, so they must not decide a user's exit code.
+fn ignore_targets(verdict: Verdict) -> Verdict {
+    match verdict {
+        Verdict::Ok | Verdict::TargetMissed => Verdict::Ok,
+        Verdict::Invalid => Verdict::Invalid,
+    }
 }
 
 fn run_to(args: &BenchArgs, stdout: &mut dyn Write) -> Result<Verdict> {

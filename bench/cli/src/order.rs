@@ -11,7 +11,7 @@ use lockstep_bench::load::sweep::sweep;
 use lockstep_bench::load::terms;
 use lockstep_bench::runner::options::parse_login;
 use lockstep_bench::runner::{Output, Verdict, file_error, progress};
-use lockstep_runtime::signals;
+use lockstep_runtime::process::signals;
 use std::io;
 use std::net::SocketAddr;
 

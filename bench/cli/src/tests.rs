@@ -37,6 +37,12 @@ fn every_bench_is_documented() {
 }
 
 #[test]
+fn an_invalid_run_fails_and_a_missed_target_does_not() {
+    assert_eq!(ignore_targets(Verdict::TargetMissed), Verdict::Ok);
+    assert_eq!(ignore_targets(Verdict::Invalid), Verdict::Invalid);
+}
+
+#[test]
 fn parses_order_options() {
     let line = "order --address 127.0.0.1:9000 --login a:pw --login b:pw --idle-login c:pw --rate 5000 \
                 --mix 1:2:3:4 --warm-up 250ms --duration 1500ms --core 1 --idle park --symbol A --symbol B --driver epoll \
@@ -102,7 +108,7 @@ fn a_login_pattern_names_every_session() {
         .collect();
     assert_eq!(users, ["T1", "T2", "T3"]);
     let line = "order --address 127.0.0.1:9000 --sessions 2 --login-pattern T:secret";
-    assert!(senders(line).is_err_and(|error| error.contains('%')));
+    assert!(senders(line).is_err_and(|error| error.to_string().contains('%')));
 }
 
 #[test]
@@ -121,7 +127,7 @@ fn idle_sessions_are_numbered_after_the_senders() {
     let Ok(BenchCommand::Order(args)) = parse(line).map(|args| args.command) else {
         panic!("{:?}", parse(line));
     };
-    let error = args.idle().expect_err("no pattern");
+    let error = args.idle().expect_err("no pattern").to_string();
     assert!(error.contains("--login-pattern"), "{error}");
 }
 

@@ -14,7 +14,8 @@ use lockstep_bench::measure::thread::{Idle, describe, pin};
 use lockstep_bench::runner::progress;
 use lockstep_client::request::{LimitOrder, TimeInForce, encode_cancel, encode_enter, encode_replace};
 use lockstep_record::event::{CancelReason, Canceled, Delivery, Event, Executed, UserRef};
-use lockstep_record::{ConnectionEpoch, MatchNumber, Price, Record, SessionId, Side, Source, StreamNumber};
+use lockstep_record::ouch::liquidity;
+use lockstep_record::{ConnectionEpoch, MatchNumber, Price, Quantity, Record, SessionId, Side, Source, StreamNumber};
 use lockstep_wire::ouch::{encode_sequenced, write_command};
 use lockstep_wire::soup::{encode_unsequenced, split_client};
 use report::{CodecReport, Row};
@@ -97,8 +98,8 @@ fn packets() -> Vec<Vec<u8>> {
             let mut payload = [0u8; OUT_LENGTH];
             let price = Price(1_000_000 + i64::from(number) * 100);
             let length = match number % 10 {
-                8 => encode_cancel(number, 0, &mut payload),
-                9 => encode_replace(number, number + 1, 200, price, TimeInForce::Day, &mut payload),
+                8 => encode_cancel(number, Quantity::ZERO, &mut payload),
+                9 => encode_replace(number, number + 1, Quantity(200), price, TimeInForce::Day, &mut payload),
                 _ => encode_enter(&order(number, price), &mut payload),
             };
             let whole = encode_unsequenced(&payload[..length], &mut out);
@@ -111,7 +112,7 @@ fn order(number: u32, price: Price) -> LimitOrder {
     LimitOrder {
         user_ref: number,
         side: if number.is_multiple_of(2) { Side::Buy } else { Side::Sell },
-        quantity: 100,
+        quantity: Quantity(100),
         symbol: *b"LOCK    ",
         price,
         time_in_force: TimeInForce::Day,
@@ -170,15 +171,15 @@ fn delivery(at: usize) -> Delivery {
 fn executed(number: u32) -> Executed {
     Executed {
         user_ref: UserRef { number, index: 0 },
-        quantity: 100,
+        quantity: Quantity(100),
         price: Price(1_000_000 + i64::from(number) * 100),
-        liquidity: b'A',
+        liquidity: liquidity::ADDED,
         match_number: MatchNumber(u64::from(number) + 1),
     }
 }
 
 fn canceled(number: u32) -> Canceled {
-    Canceled { user_ref: UserRef { number, index: 0 }, quantity: 100, reason: CancelReason::User }
+    Canceled { user_ref: UserRef { number, index: 0 }, quantity: Quantity(100), reason: CancelReason::User }
 }
 
 #[cfg(test)]

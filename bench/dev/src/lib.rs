@@ -9,11 +9,11 @@ mod cost;
 mod engine;
 mod feed;
 mod fix;
-mod harness;
 pub mod itch;
 pub mod local;
 pub mod market;
-mod migration;
+mod path;
+mod pauses;
 mod replay_market;
 mod start;
 mod ticks;
@@ -51,8 +51,10 @@ enum Command {
     Feed(feed::FeedArgs),
     /// Measure the FIX translator's processor time per order, and its latency against a byte relay
     Fix(fix::FixArgs),
-    /// Measure the migration that adds a field to every live order
-    Migration(migration::MigrationArgs),
+    /// Pass requests through a simulated cluster of the continuous preset, for the instruction ratchet
+    Path(path::PathArgs),
+    /// Measure how long each record, admin command and timer stops matching in a large venue
+    Pauses(pauses::PausesArgs),
     /// Replay LOBSTER or ITCH files through a venue and check every response
     ReplayMarket(replay_market::ReplayMarketArgs),
     /// Compare the start-up time from a snapshot of the previous release and of this one
@@ -68,7 +70,8 @@ pub fn run(arguments: &Arguments, stdout: &mut dyn Write) -> Result<Verdict> {
         Command::Engine(args) => out.report("engine", &engine::run(args)?),
         Command::Feed(args) => feed::run(args, out),
         Command::Fix(args) => out.report("fix", &fix::run(args)?),
-        Command::Migration(args) => out.report("migration", &migration::run(args)?),
+        Command::Path(args) => out.report("path", &path::run(args)?),
+        Command::Pauses(args) => out.report("pauses", &pauses::run(args)?),
         Command::ReplayMarket(args) => replay_market::run(args, out),
         Command::Start(args) => out.report("start", &start::run(args)?),
     }

@@ -4,7 +4,7 @@
 //! order ID buy|sell QUANTITY SYMBOL PRICE PRICE_DECIMALS QUANTITY_EXPONENT day|gtc|ioc
 //! cancel USER_REF_NUM
 //! ```
-//! It prints what the client reports as one JSON object per line. Prices and quantities are in units.
+//! The command prints what the client reports as one JSON object per line. Prices and quantities are in units.
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
@@ -12,6 +12,7 @@ use lockstep_client::SessionEnd::{Closed, ConnectFailed, TimedOut};
 use lockstep_client::request::{TimeInForce, symbol};
 use lockstep_client::{Cause, Change, ClientOrderId, Login, NewOrder, Order, Price, Scale, Side, Traders};
 use lockstep_net::EpollDriver;
+use lockstep_record::Quantity;
 use serde_json::{Value, json};
 use std::net::SocketAddr;
 use std::sync::mpsc::{TryRecvError, channel};
@@ -45,7 +46,11 @@ fn trade(arguments: &Arguments) -> Result<()> {
     let mut was_ready = false;
     loop {
         traders.wait(Duration::from_millis(2));
-        traders.poll(&mut |_, change| report(change).into_iter().for_each(|event| println!("{event}")))?;
+        traders.poll(&mut |_, change| {
+            if let Some(event) = report(change) {
+                println!("{event}");
+            }
+        })?;
         if traders.are_ready() && !was_ready {
             println!("{}", json!({"event": "ready"}));
         }
@@ -70,7 +75,7 @@ fn execute(line: &str, traders: &mut Traders<EpollDriver>) -> Result<()> {
         ["order", id, side, quantity, name, price, decimals, exponent, time_in_force] => {
             let order = NewOrder {
                 side: if side == "buy" { Side::Buy } else { Side::Sell },
-                quantity: quantity.parse()?,
+                quantity: Quantity(quantity.parse()?),
                 symbol: symbol(name).context("a symbol")?,
                 price: Price(price.parse()?),
                 time_in_force: match time_in_force {
@@ -87,7 +92,7 @@ fn execute(line: &str, traders: &mut Traders<EpollDriver>) -> Result<()> {
             }
         }
         // The trial does not rely on a cancel, so one that cannot be sent now is dropped.
-        ["cancel", user_ref] => drop(traders.cancel(0, user_ref.parse()?, 0)),
+        ["cancel", user_ref] => drop(traders.cancel(0, user_ref.parse()?, Quantity::ZERO)),
         _ => bail!("unknown command {line:?}"),
     }
     Ok(())
@@ -97,16 +102,16 @@ fn report(change: &Change) -> Option<Value> {
     let name = |order: &Order| String::from_utf8_lossy(order.client_order_id.as_bytes()).into_owned();
     Some(match change {
         Change::Opened { id, order } => json!({
-            "event": "accepted", "ref": id.user_ref, "id": name(order), "quantity": order.quantity,
+            "event": "accepted", "ref": id.user_ref, "id": name(order), "quantity": order.quantity.0,
             "side": if order.side == Side::Buy { "buy" } else { "sell" },
             "price": order.price.0, "reference": order.order_reference.0,
         }),
         Change::Reduced { id, order, by, cause: Cause::Executed { price, match_number, .. } } => json!({
-            "event": "executed", "ref": id.user_ref, "id": name(order), "quantity": by, "price": price.0,
+            "event": "executed", "ref": id.user_ref, "id": name(order), "quantity": by.0, "price": price.0,
             "match": match_number.0,
         }),
         Change::Reduced { id, order, by, .. } => {
-            json!({"event": "canceled", "ref": id.user_ref, "id": name(order), "quantity": by})
+            json!({"event": "canceled", "ref": id.user_ref, "id": name(order), "quantity": by.0})
         }
         Change::Refused { id, reason } => json!({"event": "rejected", "ref": id.user_ref, "reason": reason}),
         Change::NotExecuted { id } => json!({"event": "not_executed", "ref": id.user_ref}),

@@ -16,8 +16,9 @@ use lockstep_dev::market::replay::ReplayOptions;
 use lockstep_dev::market::rows::LobsterRecording;
 use lockstep_dev::market::run::run;
 use lockstep_dev::market::sockets::{SocketLink, SocketOptions};
-use lockstep_net::{AnyDriver, DriverKind, Limits, probe};
-use lockstep_record::{Price, SessionId, Side};
+use lockstep_net::probe;
+use lockstep_net::{AnyDriver, DriverKind, Limits};
+use lockstep_record::{Price, Quantity, SessionId, Side};
 use lockstep_testkit::random::Random;
 use lockstep_wire::soup::Login;
 use std::collections::BTreeMap;
@@ -78,14 +79,14 @@ fn send_one(traders: &mut Traders<AnyDriver>, random: &mut Random) -> Result<(),
         0..6 => {
             let order = NewOrder {
                 side: if random.chance(500) { Side::Buy } else { Side::Sell },
-                quantity: 1 + random.below(100) as u32,
+                quantity: Quantity(1 + random.below(100) as u32),
                 time_in_force: TimeInForce::ioc_if(random.chance(200)),
-                ..NewOrder::day(Side::Buy, 0, SYMBOL, price)
+                ..NewOrder::day(Side::Buy, Quantity::ZERO, SYMBOL, price)
             };
             traders.enter(trader, &order).map(drop)
         }
-        6..9 => traders.cancel(trader, user_ref, random.below(3) as u32),
-        _ => traders.replace(trader, user_ref, 50, price, TimeInForce::Day).map(drop),
+        6..9 => traders.cancel(trader, user_ref, Quantity(random.below(3) as u32)),
+        _ => traders.replace(trader, user_ref, Quantity(50), price, TimeInForce::Day).map(drop),
     }
 }
 
@@ -154,13 +155,13 @@ fn check_accounts(traders: &Traders<AnyDriver>, durable: &Durable) {
         assert!(tally.accepted > 20 && tally.accepted + tally.replaced + tally.rejected <= used, "{tally:?}");
         let id = SessionId(session as u32 + 1);
         assert!(u64::from(machine.last_user_ref(id, 0)) <= used);
-        let tracked: BTreeMap<u32, u32> = trader
+        let tracked: BTreeMap<u32, Quantity> = trader
             .orders()
             .iter()
-            .filter(|(_, order)| order.open > 0)
+            .filter(|(_, order)| !order.open.is_zero())
             .map(|(id, order)| (id.user_ref, order.open))
             .collect();
-        let resting: BTreeMap<u32, u32> =
+        let resting: BTreeMap<u32, Quantity> =
             machine.open_orders(id).map(|order| (order.user_ref.number, order.open)).collect();
         assert_eq!(tracked, resting, "the trader's open orders must match the venue's");
     }
@@ -169,7 +170,7 @@ fn check_accounts(traders: &Traders<AnyDriver>, durable: &Durable) {
 #[test]
 fn requests_before_the_trader_is_ready_are_refused() {
     let mut traders = traders(DriverKind::Auto);
-    let error = traders.cancel(0, 1, 0).expect_err("not connected");
+    let error = traders.cancel(0, 1, Quantity::ZERO).expect_err("not connected");
     assert!(matches!(error, RequestError::NotReady { trader: 0, phase: Phase::Down }), "{error}");
 }
 
@@ -180,7 +181,7 @@ fn changes_are_observed_in_the_order_of_the_messages() {
     let mut traders = traders(DriverKind::Auto);
     traders.connect(server.address).expect("connect");
     poll_until(&mut traders, "ready", Traders::are_ready);
-    let order = |side| NewOrder::day(side, 10, SYMBOL, Price(100));
+    let order = |side| NewOrder::day(side, Quantity(10), SYMBOL, Price(100));
     traders.enter(0, &order(Side::Buy)).expect("sent");
     poll_until(&mut traders, "the response", |traders| traders.unanswered_count() == 0);
     traders.enter(1, &order(Side::Sell)).expect("sent");
@@ -189,7 +190,7 @@ fn changes_are_observed_in_the_order_of_the_messages() {
     while executed != [10, 10, 0] {
         let mut observe = |trader: usize, change: &Change| {
             if let Change::Reduced { by, .. } = change {
-                executed[trader] += by;
+                executed[trader] += by.0;
             }
         };
         traders.poll(&mut observe).expect("a valid venue");
@@ -265,7 +266,7 @@ fn load_options(address: SocketAddr, driver: DriverKind, logins: Vec<Login>) -> 
         driver,
         logins,
         idle_logins: Vec::new(),
-        markets: vec![Market { symbol: SYMBOL, price: 1_000_000, tick: 100, quantity: 100 }],
+        markets: vec![Market { symbol: SYMBOL, price: 1_000_000, tick: 100, quantity: Quantity(100) }],
         pace: Pace::Rate { per_s: 4_000 },
         profile: Profile::Even,
         mix: Mix::default(),

@@ -13,12 +13,14 @@ use crate::measure::thread::{Idle, PinError, pin};
 use lockstep_net::{
     AnyDriver, Close, CloseReason, ConnectionId, Connections, Driver, DriverKind, Handler, Limits, ListenerId, NetError,
 };
+use lockstep_record::event::{CancelReason, OrderState};
+use lockstep_record::ouch::{capacity, cross, display, flag, liquidity, side, tif};
 use lockstep_record::{MatchNumber, OrderReference, Price};
-use lockstep_wire::ouch::Appendage;
 use lockstep_wire::ouch::outbound::{Accepted, AccountQueryResponse, Canceled, Executed, Replaced};
+use lockstep_wire::ouch::{Appendage, inbound};
 use lockstep_wire::soup::{
     FRAME_HEADER_LENGTH, LOGIN_ACCEPTED_FRAME_LENGTH, SERVER_HEARTBEAT, encode_login_accepted, encode_sequenced_header,
-    split_client,
+    packet_type, split_client,
 };
 use std::io;
 use std::net::SocketAddr;
@@ -218,17 +220,17 @@ impl Echo {
             number
         };
         match request.first() {
-            Some(b'O') => {
+            Some(&inbound::EnterOrder::TYPE) => {
                 let user_ref = number(USER_REF_AT);
                 send(self.accepted.number(user_ref));
-                if request.get(TIME_IN_FORCE_AT) == Some(&b'3') {
+                if request.get(TIME_IN_FORCE_AT) == Some(&tif::IOC) {
                     send(self.executed.number([0; 4]));
                     send(self.executed.number(user_ref));
                 }
             }
-            Some(b'X') => send(self.canceled.number(number(USER_REF_AT))),
-            Some(b'U') => send(self.replaced.number(number(REPLACE_USER_REF_AT))),
-            Some(b'Q') => send(self.query.number(1_u32.to_be_bytes())),
+            Some(&inbound::CancelOrder::TYPE) => send(self.canceled.number(number(USER_REF_AT))),
+            Some(&inbound::ReplaceOrder::TYPE) => send(self.replaced.number(number(REPLACE_USER_REF_AT))),
+            Some(&inbound::AccountQuery::TYPE) => send(self.query.number(1_u32.to_be_bytes())),
             _ => {}
         }
     }
@@ -237,14 +239,14 @@ impl Echo {
     #[inline]
     pub(crate) fn packet(&mut self, packet_type: u8, payload: &[u8], send: &mut impl FnMut(&[u8])) -> bool {
         match packet_type {
-            b'U' => self.respond(payload, send),
-            b'R' => send(&SERVER_HEARTBEAT),
-            b'L' => {
+            packet_type::UNSEQUENCED_DATA => self.respond(payload, send),
+            packet_type::CLIENT_HEARTBEAT => send(&SERVER_HEARTBEAT),
+            packet_type::LOGIN_REQUEST => {
                 let mut accepted = [0; LOGIN_ACCEPTED_FRAME_LENGTH];
                 let length = encode_login_accepted(b"      ECHO", 1, &mut accepted);
                 send(&accepted[..length]);
             }
-            b'O' => return false,
+            packet_type::LOGOUT_REQUEST => return false,
             _ => {}
         }
         true
@@ -295,17 +297,17 @@ impl Handler for Echo {
 const ACCEPTED: Accepted = Accepted {
     timestamp: 1,
     user_ref_num: 0,
-    side: b'B',
+    side: side::BUY,
     quantity: 100,
     symbol: *b"ECHO    ",
     price: Price(1),
-    time_in_force: b'0',
-    display: b'Y',
+    time_in_force: tif::DAY,
+    display: display::VISIBLE,
     order_reference: OrderReference(1),
-    capacity: b'P',
-    intermarket_sweep: b'N',
-    cross_type: b'N',
-    state: b'L',
+    capacity: capacity::PRINCIPAL,
+    intermarket_sweep: flag::NO,
+    cross_type: cross::CONTINUOUS,
+    state: OrderState::Live as u8,
     client_order_id: [b' '; 14],
 };
 
@@ -314,27 +316,27 @@ const EXECUTED: Executed = Executed {
     user_ref_num: 0,
     quantity: 100,
     price: Price(1),
-    liquidity: b'R',
+    liquidity: liquidity::REMOVED,
     match_number: MatchNumber(1),
 };
 
-const CANCELED: Canceled = Canceled { timestamp: 1, user_ref_num: 0, quantity: 100, reason: b'U' };
+const CANCELED: Canceled = Canceled { timestamp: 1, user_ref_num: 0, quantity: 100, reason: CancelReason::User as u8 };
 
 const REPLACED: Replaced = Replaced {
     timestamp: 1,
     original_user_ref_num: 0,
     user_ref_num: 0,
-    side: b'B',
+    side: side::BUY,
     quantity: 100,
     symbol: *b"ECHO    ",
     price: Price(1),
-    time_in_force: b'0',
-    display: b'Y',
+    time_in_force: tif::DAY,
+    display: display::VISIBLE,
     order_reference: OrderReference(1),
-    capacity: b'P',
-    intermarket_sweep: b'N',
-    cross_type: b'N',
-    state: b'L',
+    capacity: capacity::PRINCIPAL,
+    intermarket_sweep: flag::NO,
+    cross_type: cross::CONTINUOUS,
+    state: OrderState::Live as u8,
     client_order_id: [b' '; 14],
 };
 
@@ -346,7 +348,7 @@ mod tests {
     use lockstep_client::request::{
         LimitOrder, TimeInForce, encode_account_query, encode_cancel, encode_enter, encode_replace,
     };
-    use lockstep_record::Side;
+    use lockstep_record::{Quantity, Side};
     use lockstep_wire::ouch::Outbound;
     use lockstep_wire::soup::split_server;
 
@@ -370,7 +372,7 @@ mod tests {
             let order = LimitOrder {
                 user_ref: 77,
                 side: Side::Buy,
-                quantity: 1,
+                quantity: Quantity(1),
                 symbol: *b"TEST    ",
                 price: Price(100),
                 time_in_force: TimeInForce::ioc_if(is_immediate),
@@ -388,10 +390,10 @@ mod tests {
         assert_eq!(got.iter().map(Vec::len).collect::<Vec<_>>(), [64, 36, 36]);
         assert!(matches!(Outbound::parse(&got[1]), Ok(Outbound::Executed(e)) if e.user_ref_num() == 0));
         assert!(matches!(Outbound::parse(&got[2]), Ok(Outbound::Executed(e)) if e.user_ref_num() == 77));
-        let got = responses(|out| encode_cancel(78, 0, out));
+        let got = responses(|out| encode_cancel(78, Quantity::ZERO, out));
         assert_eq!(got.iter().map(Vec::len).collect::<Vec<_>>(), [18]);
         assert!(matches!(Outbound::parse(&got[0]), Ok(Outbound::Canceled(c)) if c.user_ref_num() == 78));
-        let got = responses(|out| encode_replace(78, 79, 1, Price(1), TimeInForce::Day, out));
+        let got = responses(|out| encode_replace(78, 79, Quantity(1), Price(1), TimeInForce::Day, out));
         assert_eq!(got.iter().map(Vec::len).collect::<Vec<_>>(), [68]);
         assert!(matches!(Outbound::parse(&got[0]), Ok(Outbound::Replaced(r)) if r.user_ref_num() == 79));
         let got = responses(encode_account_query);

@@ -10,7 +10,9 @@ use crate::load::run::run;
 use crate::load::schedule::Profile;
 use crate::load::stream::{Class, Market, Mix};
 use crate::measure::thread::Idle;
-use lockstep_net::{DriverKind, Limits, probe};
+use lockstep_net::probe;
+use lockstep_net::{DriverKind, Limits};
+use lockstep_record::Quantity;
 use lockstep_wire::soup::Login;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -44,7 +46,7 @@ fn load_options(address: SocketAddr, driver: DriverKind, sessions: usize) -> Loa
         driver,
         logins: (0..sessions).map(|number| login("LD", number)).collect(),
         idle_logins: (0..2).map(|number| login("ID", number)).collect(),
-        markets: vec![Market { symbol: *b"TEST    ", price: 1_000_000, tick: 100, quantity: 100 }],
+        markets: vec![Market { symbol: *b"TEST    ", price: 1_000_000, tick: 100, quantity: Quantity(100) }],
         pace: Pace::Rate { per_s: 2_000 },
         profile: Profile::Even,
         mix: Mix::default(),

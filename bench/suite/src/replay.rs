@@ -1,9 +1,7 @@
-//! `bench replay`: measures how fast one thread reads, verifies and applies a journal.
+//! `bench replay`: measures how fast a node recovers from a journal without a snapshot.
 //!
-//! The journal is written first, by the real appender, log buffer, writer and segments. Four passes
-//! over the same files are then interleaved, to separate their costs: *touch* reads only batch
-//! headers, *verify* checks both checksums, *apply* runs the state machine without checksums, and
-//! *replay* does everything, like recovery and `journal replay`.
+//! The journal is written first, by the real appender, log buffer, writer and segments. Each round then runs the node's
+//! own recovery twice: *rebuild* writes the stream files, as after a reboot, and *restart* continues them.
 
 pub mod builder;
 pub mod flow;
@@ -13,28 +11,33 @@ use crate::measure::stats::per_second;
 use crate::measure::thread::pin;
 use crate::runner::options::DirArgs;
 use crate::runner::table::{cells, list, report_table};
-use crate::runner::{Report, progress};
-use anyhow::{Result, bail};
+use crate::runner::{Report, file_error, progress};
+use anyhow::{Result, ensure};
 use builder::{BuildOptions, JournalBuilder};
 use clap::Args;
 use flow::{Flow, FlowOptions};
-use lockstep_core::{Capacity, StateMachine};
-use lockstep_journal::directory::read_meta;
-use lockstep_journal::reader::{JournalReader, ReadOptions};
-use lockstep_journal::storage::DirectStorage;
-use lockstep_record::event::{Event, EventSink, NullSink};
-use lockstep_storage::replay::Replayer;
+use lockstep_api::config::{Config, JOURNAL_DIRECTORY};
+use lockstep_core::StateMachine;
+use lockstep_journal::LogTail;
+use lockstep_record::event::{Event, EventSink};
+use lockstep_storage::recovery::{Recovered, recover};
 use lockstep_testkit::model::options::LIVE_ORDERS_MAX;
 use serde::Serialize;
-use std::fmt;
-use std::hint::black_box;
 use std::path::Path;
 use std::time::Instant;
+use std::{fmt, fs};
 
 const SEGMENT_DATA_LENGTH: u64 = 64 << 20;
 const RING_LENGTH: u64 = 64 << 20;
 pub const RECORDS_MAX: u64 = 1 << 32;
 pub const ROUNDS_MAX: u32 = 1000;
+/// The log buffer is small, because nothing is appended after the recovery.
+const CONFIG: &str = r#"
+data.directory = "data"
+network.listen = "127.0.0.1:0"
+acknowledge = { policy = "local", allow_volatile = true }
+journal.log_buffer_bytes = "8MiB"
+"#;
 
 /// Times the replay of a generated journal.
 #[derive(Clone, Debug, Args)]
@@ -42,7 +45,7 @@ pub struct ReplayArgs {
     /// Number of records in the journal.
     #[arg(long, value_name = "N", default_value_t = 5_000_000, value_parser = clap::value_parser!(u64).range(1..=RECORDS_MAX))]
     pub records: u64,
-    /// Number of rounds of all four passes. The best of each pass counts; all are printed.
+    /// Number of rounds of both passes. The best of each pass counts; all are printed.
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=ROUNDS_MAX as i64))]
     pub rounds: u32,
     /// Approximate number of resting orders. Reaching it takes at least as many records.
@@ -62,8 +65,7 @@ pub struct ReplayArgs {
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Pass {
     pub rounds_ns: Vec<u64>,
-    /// CPU time in each round. If it is much lower than `rounds_ns`, the machine was busy with
-    /// other work.
+    /// CPU time of the applying thread in each round. Other threads verify the log and write the stream files.
     pub rounds_cpu_ns: Vec<u64>,
     pub best_ns: u64,
     pub records_per_s: u64,
@@ -115,7 +117,7 @@ impl Stopwatch {
 
 /// CPU time of this thread in ns; 0 if the kernel does not count it.
 fn cpu_ns() -> u64 {
-    let text = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap_or_default();
+    let text = fs::read_to_string("/proc/thread-self/schedstat").unwrap_or_default();
     let first = text.split_whitespace().next();
     first.and_then(|ns| ns.parse().ok()).unwrap_or(0)
 }
@@ -132,10 +134,8 @@ pub struct ReplayReport {
     pub replaced: u64,
     pub rejected: u64,
     pub open_orders: u32,
-    pub touch: Pass,
-    pub verify: Pass,
-    pub apply: Pass,
-    pub replay: Pass,
+    pub rebuild: Pass,
+    pub restart: Pass,
     pub state_hash: String,
     pub digest: String,
     pub setting: Setting,
@@ -173,47 +173,39 @@ pub fn run(arguments: &ReplayArgs) -> Result<ReplayReport> {
 
 fn run_in(arguments: &ReplayArgs, directory: &Path) -> Result<ReplayReport> {
     let mut counts = EventCounts::default();
-    let expected = make(arguments, directory, &mut counts)?;
-    let storage = DirectStorage::open(&directory.join("journal"))?;
-    let meta = read_meta(&storage)?;
-    let passes = Passes { storage, meta };
-    let mut touch = vec![];
-    let mut verify = vec![];
-    let mut apply = vec![];
-    let mut replay = vec![];
-    let mut result = PassResult::default();
+    let (expected, tail) = make(arguments, directory, &mut counts)?;
+    let config = config(directory)?;
+    let mut rebuild = Vec::new();
+    let mut restart = Vec::new();
     for _ in progress::track("rounds", 0..arguments.rounds) {
-        touch.push(passes.read(false)?.elapsed);
-        verify.push(passes.read(true)?.elapsed);
-        apply.push(passes.apply(false, &expected)?.elapsed);
-        result = passes.apply(true, &expected)?;
-        replay.push(result.elapsed);
+        rebuild.push(time_recovery(&config, &expected)?);
+        restart.push(time_recovery(&config, &expected)?);
+        keep_only_journal(directory).map_err(file_error(directory))?;
     }
-    let pass = |rounds: &[Elapsed]| Pass::of(rounds, result.records, result.bytes);
+    let records = expected.last_sequence().0;
+    let bytes = tail.position.0;
     Ok(ReplayReport {
-        records: result.records,
-        batches: result.batches,
-        bytes: result.bytes,
+        records,
+        batches: tail.index,
+        bytes,
         accepted: counts.accepted,
         executed: counts.executed,
         canceled: counts.canceled,
         replaced: counts.replaced,
         rejected: counts.rejected,
         open_orders: expected.open_order_count(),
-        touch: pass(&touch),
-        verify: pass(&verify),
-        apply: pass(&apply),
-        replay: pass(&replay),
+        rebuild: Pass::of(&rebuild, records, bytes),
+        restart: Pass::of(&restart, records, bytes),
         state_hash: hex::encode(expected.state_hash()),
         digest: format!("{:016x}", expected.digest()),
-        setting: Setting::new("none", "none", "one thread, mapped segments"),
+        setting: Setting::new("none", "local", "one thread each verifies, applies, and writes stream files"),
     })
 }
 
-/// Creates the journal in `directory/journal`. Returns the resulting state.
-fn make(arguments: &ReplayArgs, directory: &Path, counts: &mut EventCounts) -> Result<StateMachine> {
+/// Creates the journal in `directory/journal`. Returns the resulting state, and the end of the log.
+fn make(arguments: &ReplayArgs, directory: &Path, counts: &mut EventCounts) -> Result<(StateMachine, LogTail)> {
     let mut builder = JournalBuilder::create(&BuildOptions {
-        directory: directory.join("journal"),
+        directory: directory.join(JOURNAL_DIRECTORY),
         log_buffer: directory.join("log-buffer"),
         segment_data_length: SEGMENT_DATA_LENGTH,
         ring_length: RING_LENGTH,
@@ -228,68 +220,46 @@ fn make(arguments: &ReplayArgs, directory: &Path, counts: &mut EventCounts) -> R
     });
     flow.open(&mut builder, counts)?;
     loop {
-        let done = builder.tail().next_sequence - 1;
+        let tail = *builder.tail();
+        let done = tail.next_sequence - 1;
         if done >= arguments.records {
-            return Ok(builder.stop()?);
+            return Ok((builder.stop()?, tail));
         }
         flow.batch(&mut builder, arguments.records - done, counts)?;
     }
 }
 
-#[derive(Clone, Copy, Default)]
-struct PassResult {
-    records: u64,
-    batches: u64,
-    bytes: u64,
-    elapsed: Elapsed,
+fn config(directory: &Path) -> Result<Config> {
+    let mut config = Config::parse(CONFIG)?;
+    config.data.directory = directory.to_owned();
+    config.data.log_buffer = Some(directory.join("log-buffer"));
+    Ok(config)
 }
 
-struct Passes {
-    storage: DirectStorage,
-    meta: lockstep_journal::directory::JournalMeta,
+/// Recovers as a node does at its start, checks the state, and stops cleanly.
+fn time_recovery(config: &Config, expected: &StateMachine) -> Result<Elapsed> {
+    let watch = Stopwatch::start();
+    let recovered = recover(config, |_| ())?;
+    let elapsed = watch.stop();
+    let Recovered { machine, finish, .. } = recovered;
+    finish.after_clean_stop()?;
+    let replayed = hex::encode(machine.state_hash());
+    let expected = hex::encode(expected.state_hash());
+    ensure!(replayed == expected, "the replayed state hash is {replayed}, but the journal was written with {expected}");
+    Ok(elapsed)
 }
 
-impl Passes {
-    fn reader(&self, verify: bool) -> JournalReader<DirectStorage> {
-        let options = ReadOptions { verify, ..ReadOptions::ALL };
-        JournalReader::new(self.storage.clone(), &self.meta, options)
-    }
-
-    fn read(&self, verify: bool) -> Result<PassResult> {
-        let watch = Stopwatch::start();
-        let mut result = PassResult::default();
-        let mut reader = self.reader(verify);
-        while let Some(batch) = reader.next_batch()? {
-            result.records += u64::from(batch.header.record_count);
-            result.batches += 1;
-            result.bytes += batch.bytes().len() as u64;
-            black_box(batch.body().first());
+/// Removes everything that a recovery has derived from the journal.
+fn keep_only_journal(directory: &Path) -> std::io::Result<()> {
+    for entry in fs::read_dir(directory)? {
+        let path = entry?.path();
+        if !path.is_dir() {
+            fs::remove_file(path)?;
+        } else if !path.ends_with(JOURNAL_DIRECTORY) {
+            fs::remove_dir_all(path)?;
         }
-        result.elapsed = watch.stop();
-        Ok(result)
     }
-
-    fn apply(&self, verify: bool, expected: &StateMachine) -> Result<PassResult> {
-        let watch = Stopwatch::start();
-        let mut result = PassResult::default();
-        let mut replayer = Replayer::new(StateMachine::new(Capacity::default()));
-        let mut reader = self.reader(verify);
-        while let Some(batch) = reader.next_batch()? {
-            result.bytes += batch.bytes().len() as u64;
-            replayer.apply_for(&batch, &mut NullSink)?;
-        }
-        result.elapsed = watch.stop();
-        result.records = replayer.records;
-        result.batches = replayer.batches;
-        let replayed = replayer.machine.state_hash();
-        let expected = expected.state_hash();
-        if replayed != expected {
-            let replayed = hex::encode(replayed);
-            let expected = hex::encode(expected);
-            bail!("the replayed state hash is {replayed}, but the journal was written with {expected}");
-        }
-        Ok(result)
-    }
+    Ok(())
 }
 
 impl Report for ReplayReport {
@@ -315,9 +285,7 @@ impl fmt::Display for ReplayReport {
             self.open_orders
         )?;
         let mut table = report_table(["pass", "records/s", "MiB/s", "ns/record", "rounds, ms (CPU ms)"]);
-        for (name, pass) in
-            [("touch", &self.touch), ("verify", &self.verify), ("apply", &self.apply), ("replay", &self.replay)]
-        {
+        for (name, pass) in [("rebuild", &self.rebuild), ("restart", &self.restart)] {
             let rounds = pass.rounds_ns.iter().zip(&pass.rounds_cpu_ns);
             let rounds = rounds.map(|(wall, cpu)| format!("{} ({})", wall / 1_000_000, cpu / 1_000_000));
             let ns_per_record = pass.best_ns.checked_div(self.records).unwrap_or(0);
@@ -354,7 +322,7 @@ mod tests {
         assert!((100..2_000).contains(&report.open_orders), "{report}");
         // The same seed gives the same records.
         let again = tempfile::tempdir().unwrap();
-        let other = ReplayArgs { dir: DirArgs::below(again.path()), ..arguments };
-        assert_eq!(run(&other).unwrap().state_hash, report.state_hash);
+        let (machine, _) = make(&arguments, again.path(), &mut EventCounts::default()).unwrap();
+        assert_eq!(hex::encode(machine.state_hash()), report.state_hash);
     }
 }

@@ -19,16 +19,17 @@ pub fn while_subscribed<T>(address: SocketAddr, work: impl FnOnce() -> Result<T>
         let reader = scope.spawn(|| read(address, in_sync, &stop));
         let result = {
             let _stop = StopOnDrop(&stop);
-            is_in_sync.recv_timeout(START_MAX).ok().map(|()| work()).transpose()
+            if is_in_sync.recv_timeout(START_MAX).is_ok() { Some(work()) } else { None }
         };
-        let read = join(reader);
-        let result = result?;
-        read?;
-        result.ok_or_else(|| anyhow::anyhow!("the subscriber of {address} was not in sync after {START_MAX:?}"))
+        match (result, join(reader)) {
+            (Some(Err(error)), _) | (_, Err(error)) => Err(error),
+            (Some(Ok(value)), Ok(())) => Ok(value),
+            (None, Ok(())) => anyhow::bail!("the subscriber of {address} was not in sync after {START_MAX:?}"),
+        }
     })
 }
 
-/// Also ends the reader after a panic, for which the scope would otherwise wait for ever.
+/// Stops the reader even if the work panics, because the scope would otherwise wait for ever.
 struct StopOnDrop<'a>(&'a AtomicBool);
 
 impl Drop for StopOnDrop<'_> {

@@ -13,7 +13,8 @@ use lockstep_journal::reader::{JournalReader, ReadOptions};
 use lockstep_journal::storage::DirectStorage;
 use lockstep_pipeline::poison::Exclusions;
 use lockstep_record::event::{Control, Delivery, Event, EventSink};
-use lockstep_record::{Price, SessionId, Side};
+use lockstep_record::ouch::side;
+use lockstep_record::{Price, Quantity, SessionId, Side};
 use lockstep_storage::replay::Replayer;
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -126,7 +127,7 @@ pub struct Compared {
 }
 
 /// Side, price and open quantity by UserRefNum and order reference.
-type Open = BTreeMap<(u32, u64), (Side, Price, u32)>;
+type Open = BTreeMap<(u32, u64), (Side, Price, Quantity)>;
 
 /// Checks that the state matches what the clients received: every open order with its terms, and
 /// every session's next message number. No request may be outstanding.
@@ -150,13 +151,13 @@ pub fn compare_traders(first: u32, traders: &[Trader], machine: &StateMachine) -
         let client: Open = trader
             .orders()
             .iter()
-            .filter(|(_, order)| order.open > 0)
+            .filter(|(_, order)| !order.open.is_zero())
             .map(|(id, o)| ((id.user_ref, o.order_reference.0), (o.side, o.price, o.open)))
             .collect();
         let state: Open = machine
             .open_orders(SessionId(session))
             .map(|o| {
-                let side = if o.side == b'B' { Side::Buy } else { Side::Sell };
+                let side = if o.side == side::BUY { Side::Buy } else { Side::Sell };
                 ((o.user_ref.number, o.reference.0), (side, o.price, o.open))
             })
             .collect();

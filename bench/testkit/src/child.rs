@@ -3,7 +3,7 @@
 //!
 //! A child that misses the deadline, or whose guard is dropped, is killed together with its descendants.
 
-use lockstep_runtime::signals;
+use lockstep_runtime::process::signals;
 use std::fs;
 use std::io::{self, Read};
 use std::process::{Child, Command, Output, Stdio};

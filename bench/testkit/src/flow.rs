@@ -14,7 +14,7 @@ use lockstep_client::{
     Cause, Change, NewOrder, Order, OrderId, RequestError, SendError, TraderError, TraderLimits, Traders,
 };
 use lockstep_net::{AnyDriver, DriverKind, Limits, NetError};
-use lockstep_record::{Price, Side};
+use lockstep_record::{Price, Quantity, Side};
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 use thiserror::Error;
@@ -59,7 +59,7 @@ pub enum FlowError {
 /// The two sides of one match, as far as they were reported.
 #[derive(Clone, Copy, Debug)]
 struct Trade {
-    quantity: u32,
+    quantity: Quantity,
     price: Price,
     buys: u8,
     sells: u8,
@@ -502,7 +502,7 @@ impl Market {
                 if self.open[trader].user_refs.len() >= OPEN_ORDERS_MAX {
                     return self.cancel_some(traders, trader);
                 }
-                let order = order(side, quantity, price, false);
+                let order = order(side, Quantity(quantity), price, false);
                 let user_ref = traders.enter(trader, &order)?;
                 self.user_refs[slot.0 as usize] = user_ref;
                 if let Some(timer) = &mut self.timer {
@@ -510,7 +510,7 @@ impl Market {
                 }
             }
             FlowAction::Aggress { side, price, quantity, .. } => {
-                let user_ref = traders.enter(trader, &order(side, quantity, price, true))?;
+                let user_ref = traders.enter(trader, &order(side, Quantity(quantity), price, true))?;
                 if let Some(timer) = &mut self.timer {
                     timer.record_order(trader, user_ref);
                 }
@@ -519,8 +519,8 @@ impl Market {
                 let user_ref = self.user_refs[slot.0 as usize];
                 let new_total = match state(traders, trader, user_ref) {
                     State::Gone => return Ok(0),
-                    State::Open(order) if new_total > 0 => order.executed + order.open.div_ceil(2),
-                    State::Open(_) | State::InFlight => 0,
+                    State::Open(order) if new_total > 0 => order.executed + Quantity(order.open.0.div_ceil(2)),
+                    State::Open(_) | State::InFlight => Quantity::ZERO,
                 };
                 traders.cancel(trader, user_ref, new_total)?;
             }
@@ -530,7 +530,7 @@ impl Market {
                 let State::Open(order) = state(traders, trader, user_ref) else {
                     return Ok(0);
                 };
-                let total = order.executed + open;
+                let total = order.executed + Quantity(open);
                 let replaced =
                     traders.replace(trader, user_ref, total, Price(price.cast_signed()), TimeInForce::Day)?;
                 self.user_refs[slot.0 as usize] = replaced;
@@ -543,7 +543,7 @@ impl Market {
     fn cancel_some(&mut self, traders: &mut Traders<AnyDriver>, trader: usize) -> Result<usize, RequestError> {
         let open = &self.open[trader].user_refs;
         let user_ref = open[self.random.below(open.len() as u64) as usize];
-        traders.cancel(trader, user_ref, 0)?;
+        traders.cancel(trader, user_ref, Quantity::ZERO)?;
         Ok(1)
     }
 
@@ -561,12 +561,12 @@ impl Market {
             }
             Change::Replaced { original, id, order, .. } => {
                 self.open[trader].remove(original.user_ref);
-                if order.open > 0 {
+                if !order.open.is_zero() {
                     self.open[trader].insert(id.user_ref);
                 }
             }
             Change::Reduced { id, order, by, cause } => {
-                if order.open == 0 {
+                if order.open.is_zero() {
                     self.open[trader].remove(id.user_ref);
                 }
                 if let Cause::Executed { price, match_number, .. } = cause {
@@ -577,7 +577,7 @@ impl Market {
         }
     }
 
-    fn trade(&mut self, number: u64, side: Side, quantity: u32, price: Price) {
+    fn trade(&mut self, number: u64, side: Side, quantity: Quantity, price: Price) {
         let trade = self.trades.entry(number);
         let trade = trade.or_insert(Trade { quantity, price, buys: 0, sells: 0 });
         match side {
@@ -608,7 +608,7 @@ fn state(traders: &Traders<AnyDriver>, trader: usize, user_ref: u32) -> State {
     match orders.get(OrderId::new(user_ref)) {
         _ if user_ref == 0 => State::Gone,
         None => State::InFlight,
-        Some(order) if order.open > 0 => State::Open(*order),
+        Some(order) if !order.open.is_zero() => State::Open(*order),
         Some(_) => State::Gone,
     }
 }

@@ -4,7 +4,7 @@ use crate::cluster::{Cluster, free_addresses, write_key};
 use crate::venue::{START_MAX, VenueDir, VenueError, VenueProcess};
 use lockstep_api::config::GatewayConfig;
 use lockstep_runtime::counters::{CounterId, CountersView, is_in_use, read_counter};
-use lockstep_runtime::signals;
+use lockstep_runtime::process::signals;
 use std::fmt::Display;
 use std::fs;
 use std::io;

@@ -9,7 +9,7 @@ use crate::venue::VenueDir;
 use lockstep_client::request::{LimitOrder, REQUEST_LENGTH_MAX, TimeInForce, encode_enter, symbol};
 use lockstep_client::{Client, Clock, Listener, SessionEnd};
 use lockstep_net::{AnyDriver, DriverKind, Limits, NetError};
-use lockstep_record::{Price, Side, StreamNumber};
+use lockstep_record::{Price, Quantity, Side, StreamNumber};
 use lockstep_wire::ouch::Outbound;
 use lockstep_wire::soup::CredentialError;
 use std::net::SocketAddr;
@@ -300,7 +300,7 @@ impl ReconnectingClients {
                 let order = LimitOrder {
                     user_ref: one.user_ref,
                     side: Side::Buy,
-                    quantity: 100,
+                    quantity: Quantity(100),
                     symbol: self.symbol,
                     price: Price(10_000),
                     time_in_force: TimeInForce::Ioc,

@@ -70,7 +70,8 @@ pub fn venue_day(config: &DayConfig, date: u32) -> Option<VenueDay> {
         let (evening_from, evening_change) = origins(first, open_ms..DAY_MS, &zone)?;
         (from, open_ms, evening_from, change.or(evening_change))
     } else {
-        // The day has no evening, so that origin is free for the times after a change. Every release applies it.
+        // A day without an evening does not need `evening_times_from`, so that field holds the origin of the times
+        // after a clock change. Every release applies the field.
         match origins(on, 0..DAY_MS, &zone)? {
             (from, None) => (from, u32::MAX, from, None),
             (after, Some(before)) if before.begin_ms == 0 => (before.from, before.end_ms, after, None),
@@ -155,8 +156,10 @@ fn instant(date: Date, at: TimeOfDay, zone: &TimeZone) -> Option<u64> {
     u64::try_from(zoned.timestamp().as_nanosecond()).ok()
 }
 
-/// The timestamp from which the times of day in `times_ms` count: that of the one nearest to noon. If the clocks change
-/// among them, also the times on the other side of the change.
+/// Returns the origin of the times of day in `times_ms`: the timestamp to which a time of day is added.
+///
+/// If the clocks change within the range, each side of the change has its own origin. The first result is then that of
+/// the side nearest to noon, and the [`ClockChange`] describes the other side.
 fn origins(date: Date, times_ms: Range<u32>, zone: &TimeZone) -> Option<(u64, Option<ClockChange>)> {
     let origin = |ms: u32| instant(date, TimeOfDay::from_ms(ms)?, zone)?.checked_sub(u64::from(ms) * 1_000_000);
     let mut low = times_ms.start;
@@ -166,6 +169,7 @@ fn origins(date: Date, times_ms: Range<u32>, zone: &TimeZone) -> Option<(u64, Op
     if before == after {
         return Some((before, None));
     }
+    // A binary search leaves `high` at the first millisecond after the clock change.
     while high - low > 1 {
         let middle = low.midpoint(high);
         if origin(middle)? == before {
@@ -215,10 +219,12 @@ pub fn day_roll(day: &VenueDay) -> DayRoll {
 /// The name of a date's next trading session, given the name of the last one: `20261217`, `20261217B`, `20261217C`.
 /// The names ascend in byte order, as the state machine requires.
 pub fn next_session_name(date: u32, last: &[u8; 10]) -> Option<[u8; 10]> {
+    const FIRST_SUFFIX: u8 = b'B';
+    const LAST_SUFFIX: u8 = b'Z';
     let letter = match last {
-        [.., letter @ b'B'..=b'Y'] => letter + 1,
-        [.., b'Z'] => return None,
-        _ => b'B',
+        [.., letter @ FIRST_SUFFIX..LAST_SUFFIX] => letter + 1,
+        [.., LAST_SUFFIX] => return None,
+        _ => FIRST_SUFFIX,
     };
     let name = format!("{date:>9}{}", char::from(letter));
     name.into_bytes().try_into().ok()

@@ -19,7 +19,7 @@ use lockstep_journal::storage::Storage;
 use lockstep_journal::{LogPosition, LogTail};
 use lockstep_net::{Driver, Limits};
 use lockstep_pipeline::journal::storage_fatal;
-use lockstep_pipeline::repairs::Repairs;
+use lockstep_pipeline::status::repairs::Repairs;
 use lockstep_raft::{Membership, NodeId, NodeSet};
 use lockstep_runtime::agent::Now;
 use lockstep_runtime::counters::Counters;
@@ -163,7 +163,8 @@ impl<S: Storage, D: Driver> FileExchange<S, D> {
         let connections = self.driver.connections();
         for event in events {
             if let PeerEvent::Control(_, ControlMessage::LogReport(position)) = event {
-                self.has_leader |= ![0, self.holders.node.0].contains(&position.leader);
+                let is_other_leader = position.leader != 0 && position.leader != self.holders.node.0;
+                self.has_leader |= is_other_leader;
             }
             if matches!(event, PeerEvent::Connection(node) if self.peers.is_up(node)) {
                 self.has_new_peer = true;
@@ -196,8 +197,9 @@ impl<S: Storage, D: Driver> FileExchange<S, D> {
 
     /// Whether a peer has seen this node acknowledge a batch after `tail`, whose loss no timeline covers.
     pub fn has_acknowledged_after(&self, tail: &LogTail) -> bool {
-        let seen = self.peers.seen_acknowledged;
-        seen > (tail.term, tail.index) && seen.0 >= self.loss_term
+        let (term, index) = self.peers.seen_acknowledged;
+        let is_covered = term < self.loss_term;
+        (term, index) > (tail.term, tail.index) && !is_covered
     }
 
     /// Whether a voter has not connected since this exchange began.

@@ -51,7 +51,7 @@ pub use admin::{AdminRequest, AdminRequester, AdminResponse, ClusterStatus, Repl
 pub use file_exchange::FileExchange;
 pub use health::cluster_time::{ClusterTime, TimeStep};
 pub use health::peer_reports::PeerReport;
-pub use lockstep_pipeline::keys;
+pub use lockstep_pipeline::secrets::cluster_keys as keys;
 pub use membership::change::{ChangeProgress, JoinRequest, SwitchProgress, SwitchRequest};
 pub use membership::loss::{LossRefused, PromotionPreview};
 pub use membership::promotion::{PromotionRefused, PromotionRequest};

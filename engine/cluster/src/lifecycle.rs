@@ -10,10 +10,10 @@ use crate::membership::promotion::Promotion;
 const PEER_WAIT_NS: u64 = 3_000_000_000;
 /// How long a fenced node informs the other nodes of its site before it exits. Some may just be starting.
 const FENCED_NS: u64 = 500_000_000;
-/// How long a removed node keeps running, so that a former leader can still hand over to its successor.
+/// How long a removed node keeps running, so that a former leader can still transfer leadership to its successor.
 const REMOVED_NS: u64 = 200_000_000;
 /// How long a stopping node waits for another leader.
-const HANDOVER_NS_MAX: u64 = 500_000_000;
+const LEADERSHIP_TRANSFER_NS_MAX: u64 = 500_000_000;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum State {
@@ -50,13 +50,17 @@ impl Stopwatch {
 pub struct Lifecycle {
     state: State,
     removal: Stopwatch,
-    handover: Stopwatch,
+    leadership_transfer: Stopwatch,
 }
 
 impl Lifecycle {
     pub fn new(now_ns: u64) -> Self {
         let until_ns = now_ns + PEER_WAIT_NS;
-        Self { state: State::AwaitingPeers { until_ns }, removal: Stopwatch::default(), handover: Stopwatch::default() }
+        Self {
+            state: State::AwaitingPeers { until_ns },
+            removal: Stopwatch::default(),
+            leadership_transfer: Stopwatch::default(),
+        }
     }
 
     /// `AwaitingPeers` → `Running`: all peers are connected, another node leads, or the wait has timed out.
@@ -131,8 +135,8 @@ impl Lifecycle {
     }
 
     /// Whether a stopping node has waited long enough for another leader. The first call starts the grace period.
-    pub fn poll_handover_timeout(&mut self, now_ns: u64) -> bool {
-        self.handover.elapsed_ns(now_ns) > HANDOVER_NS_MAX
+    pub fn poll_leadership_transfer_timeout(&mut self, now_ns: u64) -> bool {
+        self.leadership_transfer.elapsed_ns(now_ns) > LEADERSHIP_TRANSFER_NS_MAX
     }
 }
 
@@ -207,8 +211,9 @@ mod tests {
         let removal = [0, REMOVED_NS - 1, REMOVED_NS].map(|ns| lifecycle.poll_removal_timeout(start + ns));
         assert_eq!(removal, [false, false, true]);
         let start = 3 * PEER_WAIT_NS;
-        let handover = [0, HANDOVER_NS_MAX, HANDOVER_NS_MAX + 1].map(|ns| lifecycle.poll_handover_timeout(start + ns));
-        assert_eq!(handover, [false, false, true]);
+        let leadership_transfer = [0, LEADERSHIP_TRANSFER_NS_MAX, LEADERSHIP_TRANSFER_NS_MAX + 1]
+            .map(|ns| lifecycle.poll_leadership_transfer_timeout(start + ns));
+        assert_eq!(leadership_transfer, [false, false, true]);
         assert!(lifecycle.may_commit(), "a node that is about to exit still commits");
 
         lifecycle.fence(start);

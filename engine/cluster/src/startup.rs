@@ -23,7 +23,7 @@ use lockstep_journal::storage::{Storage, StorageError, Volatility};
 use lockstep_journal::{ClusterId, LogBuffer, LogTail, TimelineId};
 use lockstep_net::Waker;
 use lockstep_pipeline::journal::{read_fatal, storage_code, storage_fatal};
-use lockstep_pipeline::logins::SharedLogins;
+use lockstep_pipeline::secrets::logins::SharedLogins;
 use lockstep_pipeline::status::Status;
 use lockstep_raft::{
     HardState, LogEnd, LogEntry, LogIndex, LogState, Membership, NodeId, Restriction, TailBatch, Term,
@@ -109,16 +109,7 @@ pub fn prepare<S: Storage>(
     let start = NodeStart { generation: recovered.hard_state.generation(), id };
     let logged = &shared.logged_members;
     let is_member_in_log = logged.contains(&NodeId(this.node));
-    let mut assumed = configured_membership(config);
-    // The hard state of a restored node names no members, and neither does the snapshot that it starts from.
-    if is_member_in_log && !stored.membership.is_cluster() && recovered.members.is_none() {
-        recovered.members = last_membership(ends, log).unwrap_or_else(|error| {
-            tracing::warn!(%error, "cluster: cannot search the log for its members; `cluster.nodes` is used");
-            None
-        });
-        assumed.timeline_id = last_timeline(ends, log).map_err(|e| read_fatal(&e))?;
-        assumed.highest_node = logged.iter().copied().fold(assumed.highest_node, NodeId::max);
-    }
+    let assumed = assumed_membership(config, &mut recovered, logged, ends, log)?;
     let (changed_at, membership) = membership(assumed, &recovered)?;
     let timeline_id = log.meta.timeline_id.numbered(membership.timeline_id);
     let truncate_after = if stored.membership.is_cluster() || is_member_in_log {
@@ -127,17 +118,16 @@ pub fn prepare<S: Storage>(
         None
     };
     let superseded_by = marker::read(&log.storage)?;
-    // Batches that a node has although it never connected to a peer, and that name no cluster, were written by a single
-    // node.
-    let was_single =
-        !stored.membership.is_cluster() && logged.is_empty() && stored.members.highest() == 0 && ends.tail.index != 0;
-    let evidence = if was_single { stored.for_sole_copy(&ends.tail) } else { stored };
-    let loss_term = if evidence.loss_term == LOSS_TERM_NEXT { 0 } else { evidence.loss_term };
+    let evidence = loss_evidence(&stored, logged, ends);
     let state = log_state(changed_at, membership, &recovered, restriction(&evidence), ends, log)?;
     recovered.follower.set_timeline(timeline_id);
-    let fenced = FencedNodes::read(&log.storage).map_err(|e| storage_fatal(&e))?;
+    // A drill connects to no node, so it could never notify those that production has fenced.
+    let fenced = match drill {
+        Some(_) => FencedNodes::default(),
+        None => FencedNodes::read(&log.storage).map_err(|e| storage_fatal(&e))?,
+    };
     let retired = retired_keys::read(&log.storage).map_err(|e| storage_fatal(&e))?;
-    let retired_keys_version = retired.version();
+    let persisted = persistent_state(&stored, &evidence, fenced, retired.version());
     let (writer, to_writer) =
         HardStateWriter::new(recovered.hard_state, log.storage.clone(), fenced, &retired, Arc::clone(&status));
     let (reader, to_catch_up) = CatchUpReader::new(
@@ -195,28 +185,14 @@ pub fn prepare<S: Storage>(
         counters: shared.counters,
         persistence: Persistence {
             writer: to_writer,
-            stored: PersistentState {
-                hard_state: HardState {
-                    term: Term(stored.term),
-                    vote: (stored.vote != 0).then_some(NodeId(stored.vote)),
-                },
-                restriction: state.restriction,
-                awaits_voters: stored.awaits_voters,
-                has_unsynced_acks: stored.policy != Some(AcknowledgementPolicy::Durable),
-                loss_term,
-                acknowledged: stored.acknowledged,
-                journals: stored.members,
-                membership: stored.membership,
-                fenced,
-                address_revision: 0,
-                retired_keys_version,
-            },
+            stored: persisted,
             clean_inputs: None,
             acknowledged: stored.acknowledged,
         },
         log: state,
         truncated_end: evidence.truncated_end,
         torn_commit: stored.torn_commit,
+        // Repairs before this start may have used up some or all of the wait.
         voter_wait_ns: stored.awaits_voters.then_some(peer_wait_ns.saturating_sub(shared.waited_ns)),
         // The recovery of a restored node has asked no standby, because only its log names them.
         standby_wait_ns: if stored.membership.is_cluster() { 0 } else { peer_wait_ns },
@@ -243,8 +219,65 @@ pub fn prepare<S: Storage>(
     Ok(Prepared { parts, workers, requests })
 }
 
-/// The evidence stays in the hard state until consensus replaces it, in one write: by nothing once the node has caught
-/// up, or by a loss term.
+/// The membership that applies unless the hard state or the log names one. For a restored node, this also searches the
+/// log for its last membership change, and stores that in `recovered`. `logged` are the state machine's members.
+fn assumed_membership<S: Storage>(
+    config: &Config,
+    recovered: &mut ReplicaLog<S>,
+    logged: &[NodeId],
+    ends: LogEnds,
+    log: &LogFiles<S>,
+) -> Result<Membership, Fatal> {
+    let stored = *recovered.hard_state.state();
+    let is_member_in_log = logged.contains(&NodeId(config.cluster.node));
+    let mut assumed = configured_membership(config);
+    // The hard state of a restored node names no members, and neither does the snapshot that it starts from.
+    if is_member_in_log && !stored.membership.is_cluster() && recovered.members.is_none() {
+        recovered.members = last_membership(ends, log).unwrap_or_else(|error| {
+            tracing::warn!(%error, "cluster: cannot search the log for its members; `cluster.nodes` is used");
+            None
+        });
+        assumed.timeline_id = last_timeline(ends, log).map_err(|e| read_fatal(&e))?;
+        assumed.highest_node = logged.iter().copied().fold(assumed.highest_node, NodeId::max);
+    }
+    Ok(assumed)
+}
+
+/// The hard state with the evidence of data loss that the replica starts with. No peer can have more of a log that a
+/// single node wrote, so the evidence about such a log is resolved here instead of in an election.
+fn loss_evidence(stored: &directory::HardState, logged: &[NodeId], ends: LogEnds) -> directory::HardState {
+    let names_cluster = stored.membership.is_cluster() || !logged.is_empty();
+    let has_had_peer = stored.members.highest() != 0;
+    let was_single_node = ends.tail.index != 0 && !names_cluster && !has_had_peer;
+    if was_single_node { stored.for_sole_copy(&ends.tail) } else { *stored }
+}
+
+/// The replica's view of what its disk has at the start. `evidence` is the result of [`loss_evidence`].
+fn persistent_state(
+    stored: &directory::HardState,
+    evidence: &directory::HardState,
+    fenced: FencedNodes,
+    retired_keys_version: u64,
+) -> PersistentState {
+    // In a cluster, this placeholder only restricts the node, and an election decides on the loss term.
+    let loss_term = if evidence.loss_term == LOSS_TERM_NEXT { 0 } else { evidence.loss_term };
+    PersistentState {
+        hard_state: HardState { term: Term(stored.term), vote: (stored.vote != 0).then_some(NodeId(stored.vote)) },
+        restriction: restriction(evidence),
+        awaits_voters: stored.awaits_voters,
+        has_unsynced_acks: stored.policy != Some(AcknowledgementPolicy::Durable),
+        loss_term,
+        acknowledged: stored.acknowledged,
+        journals: stored.members,
+        membership: stored.membership,
+        fenced,
+        address_revision: 0,
+        retired_keys_version,
+    }
+}
+
+/// The restriction that follows from the evidence in `stored`. The evidence stays in the hard state until the node has
+/// caught up, or until one write replaces it by a loss term.
 fn restriction(stored: &directory::HardState) -> Option<Restriction> {
     if stored.evidence().has_lost_writes {
         return Some(Restriction::DataLoss);

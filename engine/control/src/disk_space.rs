@@ -11,6 +11,7 @@ use lockstep_api::config::{Config, DiskConfig, FEED_DIRECTORY};
 use lockstep_journal::LogBuffer;
 use lockstep_journal::segment::segment_number;
 use lockstep_journal::storage::{DiskSpace, Storage};
+use lockstep_record::codes::{entry_state, scope};
 use lockstep_record::command::SetEntryState;
 use lockstep_runtime::agent::Now;
 use lockstep_runtime::counters::{Counter, CounterId, Counters};
@@ -436,7 +437,12 @@ fn log_growth<S: Storage>(directory: &S, position: u64, segment_bytes: u64, sinc
 }
 
 fn entry_record(is_cancel_only: bool) -> Vec<u8> {
-    let body = SetEntryState { id: 0, scope: b'N', state: if is_cancel_only { b'D' } else { b'E' }, _reserved: [0; 2] };
+    let body = SetEntryState {
+        id: 0,
+        scope: scope::NODE,
+        state: if is_cancel_only { entry_state::DISABLED } else { entry_state::ENABLED },
+        _reserved: [0; 2],
+    };
     record(&body, &[], SPACE)
 }
 

@@ -6,7 +6,7 @@
 //!
 //! # Invariants
 //! - The log is the only source of the definition, including password hashes and the calendar
-//!   (`admin/state_follower.rs`). A file seeds a new venue once (`admin/seed.rs`).
+//!   (`admin/state_follower.rs`). A file seeds a new venue once (`admin/commands/seed.rs`).
 //! - No tool prints a password hash (decision 0069).
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 

@@ -17,6 +17,16 @@ const CLOSE_DELAY_NS: u64 = 10_000_000_000;
 /// A calendar without a trading day for longer than this is a mistake.
 const SEARCHED_DATES: usize = 400;
 
+/// Why a day of the requested date must not open.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum DateError {
+    #[error(
+        "date {date} is more than one day ahead of the calendar: the latest is {latest}. Day orders and daily limits \
+         would last until it ends. In a test venue, add --far-ahead"
+    )]
+    FarAhead { date: u32, latest: u32 },
+}
+
 /// The state of the trading day, and the calendar that changes it.
 #[derive(Clone, Debug)]
 pub struct Schedule {
@@ -276,13 +286,10 @@ impl Schedule {
 
     /// In a venue that never closes, refuses a date more than one day after the calendar's. Such a day would last for
     /// days without a roll, and its ITCH timestamps could wrap.
-    pub fn check_not_far_ahead(&self, date: u32, now_ns: u64) -> Result<(), String> {
+    pub fn check_not_far_ahead(&self, date: u32, now_ns: u64) -> Result<(), DateError> {
         let today = day::day_at(&self.config, now_ns).filter(|_| self.config.never_closes());
         match today.and_then(|today| day::dates_from(today.date).nth(1)) {
-            Some(latest) if date > latest => Err(format!(
-                "date {date} is more than one day ahead of the calendar: the latest is {latest}. Day orders and daily limits \
-                 would last until it ends. In a test venue, add --far-ahead"
-            )),
+            Some(latest) if date > latest => Err(DateError::FarAhead { date, latest }),
             _ => Ok(()),
         }
     }

@@ -5,6 +5,7 @@
 //! Without a file, it replays three built-in orders.
 
 use lockstep_core::book::{BookCapacity, OrderBook, OrderKey, Side, Trade, TradeSink};
+use lockstep_record::Quantity;
 
 /// Trade totals. The book calls its listener through static dispatch.
 #[derive(Default)]
@@ -28,7 +29,7 @@ fn field<const N: usize>(record: &[u8], at: usize) -> [u8; N] {
 fn play(book: &mut OrderBook, record: &[u8], tape: &mut Tape) -> bool {
     let key = OrderKey { owner: 1, number: u64::from_le_bytes(field(record, 8)) as u32 };
     let side = if record[1] == 0 { Side::Buy } else { Side::Sell };
-    let quantity = u32::from_le_bytes(field(record, 4));
+    let quantity = Quantity(u32::from_le_bytes(field(record, 4)));
     let tick = i64::from_le_bytes(field(record, 16)) as u32;
     match record[0] {
         1 => book.cancel(key).is_some(),

@@ -2,16 +2,17 @@
 //!
 //! A batch first triggers everything that is due at its timestamp, such as expiries. Then its records are applied one
 //! by one. All consequences of a record are complete before the next record begins, unless they exceed the work limit
-//! (`matching/cascade.rs`).
+//! (`matching/execution/cascade.rs`).
 
 mod look_ahead;
 pub(crate) mod records;
 
 use crate::error::ApplyError;
-use crate::matching::outbox::Outbox;
-use crate::matching::positions::PURGE_SLICE;
+use crate::matching::cancels::pending_cancels::BATCH_VISITS;
+use crate::matching::reports::outbox::Outbox;
+use crate::matching::risk::positions::PURGE_SLICE;
+use crate::state::execution::work::Work;
 use crate::state::machine::StateMachine;
-use crate::state::work::Work;
 use lockstep_record::batch::BatchKind;
 use lockstep_record::event::EventSink;
 use lockstep_record::{BatchInfo, LogIndex, Record, Sequence, Timestamp};
@@ -59,22 +60,25 @@ impl StateMachine {
         let mut out = Outbox {
             sink,
             digest: self.digest,
+            // A record supplies the midnight, which may be later than the batch.
             time_ns: batch.timestamp.0.saturating_sub(self.day.midnight),
             timestamp: batch.timestamp,
-            after_outage: batch.kind == BatchKind::TermStartAfterOutage && self.calendar.halts_after_outage(),
+            after_outage: false,
             changes_members: batch.kind == BatchKind::Membership,
+            has_overdue_timers: false,
         };
+        if batch.kind.follows_outage() {
+            out.after_outage = self.calendar.halts_after_outage();
+            self.begin_reconnect_period(batch.timestamp);
+        }
         let mut rest = records;
         let mut record_count = batch.record_count;
         if batch.kind.begins_term() {
             self.end_term();
-            // Only the leader that staged them would commit them.
+            // Only the leader that staged definition records would commit them.
             self.discard_staged();
             // Connections end with the leader that held them; cancel-on-disconnect does not fire.
             self.begin_grace(batch.timestamp);
-            if out.after_outage && self.features.corrections_0_4 {
-                self.repeat_volatility_auctions(batch.timestamp);
-            }
             // The timeline starts before due timers fire, because their messages and numbers belong
             // to the new timeline.
             if record_count > 0
@@ -84,36 +88,15 @@ impl StateMachine {
                 record_count -= 1;
             }
         }
-        self.position.term = batch.term;
-        self.position.index = batch.index;
-        self.position.timestamp = batch.timestamp;
-        self.work = Work::default();
-        if self.risk.cancel_only_until <= batch.timestamp {
-            self.end_cancel_only(&mut out);
-        }
-        if self.active.next <= batch.timestamp {
-            self.change_due_features(false, &mut out);
-        }
-        if self.is_migrating() {
-            self.migrate_some();
-        }
-        if self.order_rules.firms.is_converting() {
-            self.order_rules.firms.convert_slice(&self.order_rules.stored);
-        }
-        if self.is_purging_positions() {
-            self.purge_positions(PURGE_SLICE);
-        }
-        self.expire_slice(&mut out);
-        self.finish(&mut out);
-        self.advance_sweep(&mut out);
+        self.begin_batch(batch, rest, &mut out);
         let mut ahead = LookAhead::new(rest);
         ahead.begin(self, record_count, next_batch);
         for _ in 0..record_count {
             ahead.step(self);
-            let sequence = Sequence(self.position.sequence.0 + 1);
+            let sequence = Sequence(self.applied.sequence.0 + 1);
             let parsed = Record::parse(rest);
             let (record, after) = parsed.map_err(|error| ApplyError::Malformed { sequence, error })?;
-            self.position.sequence = sequence;
+            self.applied.sequence = sequence;
             self.work = Work::default();
             out.sink.record(sequence, &record);
             self.apply_record(&record, &mut out)?;
@@ -127,6 +110,41 @@ impl StateMachine {
         self.digest = out.digest;
         self.stopped = false;
         Ok(())
+    }
+
+    /// Advances the log position to a batch, fires what is due at its time, and runs one slice of each unfinished task.
+    /// `records` are only read, to find the overdue timers that they depend on.
+    #[inline(always)]
+    fn begin_batch<S: EventSink>(&mut self, batch: &BatchInfo, records: &[u8], out: &mut Outbox<'_, S>) {
+        self.applied.term = batch.term;
+        self.applied.index = batch.index;
+        self.applied.timestamp = batch.timestamp;
+        self.work = Work::default();
+        self.pending_cancels.budget = BATCH_VISITS;
+        if self.risk.cancel_only_until <= batch.timestamp {
+            self.end_cancel_only(out);
+        }
+        if self.active.next <= batch.timestamp {
+            self.change_due_features(false, out);
+        }
+        if self.is_migrating() {
+            self.migrate_some();
+        }
+        if self.order_rules.is_converting() {
+            self.order_rules.convert_slice();
+        }
+        if self.is_purging_positions() {
+            self.purge_positions(PURGE_SLICE);
+        }
+        self.expire_slice(out);
+        if out.has_overdue_timers {
+            self.fire_overdue_for(records, out);
+        }
+        if self.pending_cancels.any() {
+            self.cancel_slice(out);
+        }
+        self.finish(out);
+        self.advance_sweep(out);
     }
 
     /// Completes the consequences of a record before the next one, up to the work limit.
@@ -154,7 +172,7 @@ impl StateMachine {
 
     fn check_batch(&self, batch: &BatchInfo) -> Result<(), ApplyError> {
         let index = batch.index;
-        let last = &self.position;
+        let last = &self.applied;
         let expected = LogIndex(last.index.0.saturating_add(1));
         if index != expected {
             return Err(ApplyError::IndexOutOfOrder { expected, found: index });
@@ -184,24 +202,27 @@ impl StateMachine {
 
     /// Sequence of the last record that was applied; 0 = none.
     pub fn last_sequence(&self) -> Sequence {
-        self.position.sequence
+        self.applied.sequence
     }
 
     /// Index of the last batch that was applied; 0 = none.
     pub fn last_index(&self) -> LogIndex {
-        self.position.index
+        self.applied.index
     }
 
     /// When the next batch is needed even if no record arrives. An idle leader then sequences an
     /// empty batch.
     ///
-    /// While a sweep, an expiry, a migration, a purge of positions or a backlog of triggered orders is in progress, the
-    /// deadline is the current time, because each batch advances that work by one slice.
+    /// While a sweep, an expiry, a migration of orders or rule states, a purge of positions or a backlog of triggered
+    /// orders is in progress, the deadline is the current time, because each batch advances that work by one slice.
     pub fn next_deadline(&self) -> Option<Timestamp> {
-        let sweeps =
-            (self.day.open && self.sessions.sweeps.any()) || self.is_migrating() || self.is_purging_positions();
-        let slice = (sweeps || self.has_backlog()).then_some(self.position.timestamp);
-        let due = || [self.next_due(), self.active.next_change(), self.cancel_only_until()];
-        slice.or_else(|| due().into_iter().flatten().min())
+        let sweeps = (self.day.open && self.sessions.sweeps.any())
+            || self.is_migrating()
+            || self.order_rules.is_converting()
+            || self.is_purging_positions();
+        if sweeps || self.has_backlog() {
+            return Some(self.applied.timestamp);
+        }
+        [self.next_due(), self.active.next_change(), self.cancel_only_until()].into_iter().flatten().min()
     }
 }

@@ -5,6 +5,9 @@ use alloc::vec::Vec;
 /// The null link: no order, price level or slot.
 pub(crate) const NONE: u32 = u32::MAX;
 
+/// How many entries ahead a pass over all sessions or instruments prefetches. Most of them are not in the cache.
+pub(crate) const PREFETCH_DISTANCE: u32 = 8;
+
 /// Grows a table to `length` entries and writes each one, so that no later access takes a page
 /// fault.
 pub(crate) fn grow_table<T: Clone>(table: &mut Vec<T>, length: usize, value: T) {

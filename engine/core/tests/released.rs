@@ -229,7 +229,8 @@ fn shortened(log: &[(BatchInfo, Records)], fault: Fault) -> Log {
     let mut log = log.to_vec();
     let mut size = log.len() / 2;
     while size != 0 {
-        let mut at = 0;
+        // The first batch sets the capacities, which every log begins with.
+        let mut at = 1;
         while at < log.len() {
             let end = log.len().min(at + size);
             let shorter = place([&log[..at], &log[end..]].concat());
@@ -492,11 +493,18 @@ fn generate_release_days() {
     let written: Result<Vec<_>, _> = written
         .chain([rare(), access(), continuous(), order_rules(), partition(), reprice_limit()].map(Ok))
         .chain(
-            [crate::transfers::series_day, crate::restatement::session_terms_day, crate::stopped_venue::frozen_day]
-                .map(|day| Ok(day(Driver::logging()).log.take().unwrap())),
+            [
+                crate::risk::transfers::series_day,
+                crate::orders::restatement::session_terms_day,
+                crate::risk::stopped_venue::frozen_day,
+                crate::risk::transfers::canceled_day,
+                crate::risk::assets::raised_day,
+                crate::cancels::pending_cancels::sliced_day,
+                crate::market::overdue::overdue_day,
+                crate::market::outage::reconnect_day,
+            ]
+            .map(|day| Ok(day(Driver::logging()).log.take().unwrap())),
         )
-        .chain([Ok(crate::transfers::canceled_day(Driver::logging()).log.take().unwrap())])
-        .chain([Ok(crate::assets::raised_day(Driver::logging()).log.take().unwrap())])
         .chain(gateway_days().into_iter().map(Ok))
         .collect();
     let mut written = written.unwrap();

@@ -2,8 +2,6 @@
 //!
 //! Instruments are added, changed and removed meanwhile. The test prints how much memory this needs.
 
-mod roll_time;
-
 use common::*;
 use lockstep_core::StateMachine;
 use lockstep_core::image::{ImageSink, Section};

@@ -516,3 +516,31 @@ fn a_pro_rata_price_is_searched_for_expired_orders_once() {
     });
     assert!(first > 45_000 && second < STEPS_MAX, "{first}, {second}");
 }
+
+/// Regression: if a market order set the range of an auction's price, each indication visited all price levels.
+#[test]
+fn an_indication_visits_only_the_levels_that_would_trade() {
+    let _exclusive = run_exclusively();
+    let mut venue = Venue::new(b'F');
+    venue.rest(2_000, |venue, at| venue.order(1, b'S', 1, 10_000 + i64::from(at) * 100));
+    let mut on_close = venue.order(2, b'B', 3, Price::MARKET.0);
+    if let Request::EnterOrder(body) = &mut on_close.request {
+        body.cross_type = b'C';
+    }
+    venue.rest(1, |_, _| on_close.clone());
+    let (steps, output) = venue.steps(set_state(1, lockstep_core::inspect::TradingState::ClosingAuction as u8));
+    assert!(steps < 100 && count(&output, "10200") == 1, "{steps}, {output:?}");
+}
+
+/// Regression: an indicative price compared all ladders at each crossed level, twice.
+#[test]
+fn an_indication_passes_crossed_levels_a_leaf_at_a_time() {
+    let _exclusive = run_exclusively();
+    let mut venue = Venue::new(b'F');
+    apply(&mut venue.driver, &[set_state(1, b'C'), set_state(1, b'P')]);
+    venue.rest(1_600, |venue, at| venue.order(1, b'B', 1, 1_000_000 + 100 * i64::from(at)));
+    venue.rest(1_600, |venue, at| venue.order(2, b'S', 1, 1_000_000 - 100 * i64::from(at)));
+    let (steps, lines) = venue.steps(set_state(1, b'O'));
+    assert_eq!(lines[1], "-: 1 would trade 1600 @1000000, 0 N over");
+    assert!(steps < 3_200 / 16 + 100, "{steps} steps");
+}

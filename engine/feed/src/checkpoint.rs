@@ -107,15 +107,15 @@ impl Checkpoint {
         itch.into_iter().chain(drop_copies)
     }
 
-    /// Advances a stream's mark over its next message, and returns that message's number.
+    /// Advances a stream's mark over its next message, and returns the new mark.
     #[inline(always)]
-    pub fn add(&mut self, stream: StreamId, message: &[u8]) -> u64 {
+    pub fn add(&mut self, stream: StreamId, message: &[u8]) -> Mark {
         let mark = match stream {
             StreamId::ITCH => &mut self.itch,
             _ => self.drop_copies.entry(stream).or_default(),
         };
         mark.add(message);
-        mark.count
+        *mark
     }
 
     /// Begins a day. Unless it has rolled, all streams begin again.

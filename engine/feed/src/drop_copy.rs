@@ -20,7 +20,8 @@ use lockstep_record::command::DefineSession;
 use lockstep_record::event::{
     Broken, CancelReason, Control, Event, FeatureChange, Replaced, SystemEventCode, Transferred, UserRef,
 };
-use lockstep_record::{ClientOrderId, InstrumentId, OrderReference, PartTag, Price, Record, SessionId, Side};
+use lockstep_record::ouch::side;
+use lockstep_record::{ClientOrderId, InstrumentId, OrderReference, PartTag, Price, Quantity, Record, SessionId, Side};
 use lockstep_wire::Fee;
 use lockstep_wire::drop_copy::{Report, event};
 use report::{Order, Sender};
@@ -73,7 +74,9 @@ impl DropCopies {
             return;
         };
         active.has_new_day = true;
-        self.has_balances_due |= !day.is_rolled || active.directory.has_corrections;
+        if !day.is_rolled || active.directory.has_corrections {
+            self.has_balances_due = true;
+        }
         if !day.is_rolled {
             let mut out = Sender::new(self.timestamp, streams);
             for (instrument, price) in active.directory.settlement_prices() {
@@ -268,9 +271,9 @@ impl Active {
         self.open(order, replaced.terms.quantity, report, out);
     }
 
-    fn open(&mut self, order: Order, quantity: u32, report: Report, out: &mut Sender<'_, impl Output>) {
-        self.publish(&order, Report { quantity, ..report }, None, out);
-        if order.leaves != 0 {
+    fn open(&mut self, order: Order, quantity: Quantity, report: Report, out: &mut Sender<'_, impl Output>) {
+        self.publish(&order, Report { quantity: quantity.0, ..report }, None, out);
+        if !order.leaves.is_zero() {
             self.orders.insert(key(order.session, order.user_ref), order);
         }
     }
@@ -295,7 +298,7 @@ impl Active {
         let reference = stored.reference;
         stored.apply(event);
         let order = *stored;
-        if order.leaves == 0 {
+        if order.leaves.is_zero() {
             self.orders.remove(&key);
         }
         let mut report = out.report(&self.directory, &order, letter);
@@ -304,14 +307,14 @@ impl Active {
         }
         match event {
             Event::Executed(it) => {
-                report.quantity = it.quantity;
+                report.quantity = it.quantity.0;
                 report.execution_price = it.price;
                 report.match_number = it.match_number;
                 report.liquidity = it.liquidity;
             }
-            Event::Canceled(it) => (report.quantity, report.reason) = (it.quantity, it.reason as u8),
+            Event::Canceled(it) => (report.quantity, report.reason) = (it.quantity.0, it.reason as u8),
             Event::SelfMatchCanceled(it) => {
-                report.quantity = it.decrement;
+                report.quantity = it.decrement.0;
                 report.reason = CancelReason::SelfMatch as u8;
             }
             _ => {}
@@ -328,15 +331,15 @@ impl Active {
             instrument: broken.instrument,
             reference: OrderReference(0),
             price: Price(0),
-            leaves: 0,
-            executed: 0,
-            side: if broken.side == Side::Buy { b'B' } else { b'S' },
+            leaves: Quantity::ZERO,
+            executed: Quantity::ZERO,
+            side: if broken.side == Side::Buy { side::BUY } else { side::SELL },
             time_in_force: b' ',
             client_order_id: broken.client_order_id,
             long_client_order_id: ClientOrderId::NONE,
         };
         let report = Report {
-            quantity: broken.quantity,
+            quantity: broken.quantity.0,
             match_number: broken.match_number,
             reason: broken.reason,
             ..out.report(&self.directory, &order, event::BROKEN)

@@ -3,11 +3,14 @@
 //! It keeps nothing about orders, and does not allocate per message. **The bytes are a frozen format** (decision 0086).
 
 use lockstep_core::{EntryState, StateMachine};
+use lockstep_record::codes::trading_state;
 use lockstep_record::event::{BookEvent, DisplayedOrder, Listing};
-use lockstep_record::{Locate, OrderReference, Price, Side};
+use lockstep_record::ouch::{flag, imbalance, side};
+use lockstep_record::{Locate, OrderReference, Price, Quantity, Side};
 use lockstep_wire::itch::{
     AddOrder, BrokenTrade, CrossTrade, Header, NetOrderImbalance, OrderCancel, OrderDelete, OrderExecuted,
-    OrderExecutedWithPrice, OrderReplace, StockDirectory, SystemEvent, Trade, TradingAction, scale_field,
+    OrderExecutedWithPrice, OrderReplace, StockDirectory, SystemCode, SystemEvent, Trade, TradingAction, action_state,
+    authenticity, scale_field,
 };
 
 /// Encodes a message of a type on the stack and passes it to `$write`.
@@ -17,19 +20,6 @@ macro_rules! emit {
         $type { $($fields)* }.encode(&mut message);
         $write(&message);
     }};
-}
-
-/// Event codes of the System Event message.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[repr(u8)]
-pub(crate) enum SystemCode {
-    StartOfMessages = b'O',
-    /// A trading day begins, also by a roll.
-    StartOfSystemHours = b'S',
-    StartOfMarketHours = b'Q',
-    EndOfMarketHours = b'M',
-    EndOfSystemHours = b'E',
-    EndOfMessages = b'C',
 }
 
 /// What the current day has reported of an instrument.
@@ -149,20 +139,23 @@ impl Encoder {
                 OrderExecuted {
                     header: self.header(locate),
                     order_reference: reference,
-                    shares: quantity,
+                    shares: quantity.0,
                     match_number,
                 }
             ),
             BookEvent::Reduced { reference, quantity } => {
-                emit!(write, OrderCancel { header: self.header(locate), order_reference: reference, shares: quantity })
+                emit!(
+                    write,
+                    OrderCancel { header: self.header(locate), order_reference: reference, shares: quantity.0 }
+                )
             }
             BookEvent::HiddenTrade { quantity, price, match_number } => emit!(
                 write,
                 Trade {
                     header: self.header(locate),
                     order_reference: OrderReference(0),
-                    side: b'B',
-                    shares: quantity,
+                    side: side::BUY,
+                    shares: quantity.0,
                     stock: self.symbol(locate),
                     price: narrow(price),
                     match_number,
@@ -176,7 +169,7 @@ impl Encoder {
     fn add(&mut self, locate: Locate, order: &DisplayedOrder, write: &mut impl FnMut(&[u8])) {
         let header = self.header(locate);
         let order_reference = order.reference;
-        let shares = order.quantity;
+        let shares = order.quantity.0;
         let price = narrow(order.price);
         let replaced = self.replacing.take_if(|it| it.replacement == order_reference);
         if let Some(replaced) = replaced {
@@ -191,7 +184,7 @@ impl Encoder {
             AddOrder {
                 header,
                 order_reference,
-                side: if order.side == Side::Buy { b'B' } else { b'S' },
+                side: if order.side == Side::Buy { side::BUY } else { side::SELL },
                 shares,
                 stock: self.symbol(locate),
                 price,
@@ -218,10 +211,10 @@ impl Encoder {
                 OrderExecutedWithPrice {
                     header,
                     order_reference: reference,
-                    shares: quantity,
+                    shares: quantity.0,
                     match_number,
                     // The volume comes with the Cross Trade message.
-                    printable: b'N',
+                    printable: flag::NO,
                     price: narrow(price),
                 }
             ),
@@ -243,7 +236,7 @@ impl Encoder {
                     paired_shares: quantity,
                     imbalance_shares: imbalance,
                     // `O`: there are too few orders for a price.
-                    imbalance_direction: if quantity == 0 { b'O' } else { imbalance_side },
+                    imbalance_direction: if quantity == 0 { imbalance::INSUFFICIENT_ORDERS } else { imbalance_side },
                     stock: self.symbol(locate),
                     far_price: narrow(price),
                     near_price: narrow(price),
@@ -272,17 +265,17 @@ impl Encoder {
                 stock: listing.symbol,
                 market_category: b' ',
                 financial_status: b' ',
-                round_lot_size: listing.lot_size,
-                round_lots_only: if listing.lot_size > 1 { b'Y' } else { b'N' },
+                round_lot_size: listing.lot_size.0,
+                round_lots_only: if listing.lot_size > Quantity(1) { flag::YES } else { flag::NO },
                 issue_classification: b' ',
                 issue_sub_type: *b"  ",
-                authenticity: b'P',
+                authenticity: authenticity::PRODUCTION,
                 short_sale_threshold: b' ',
                 ipo_flag: b' ',
                 luld_tier: b' ',
                 etp_flag: b' ',
                 etp_leverage: scale_field(listing.scale, listing.is_signed),
-                inverse: b'N',
+                inverse: flag::NO,
             }
         );
     }
@@ -319,11 +312,11 @@ impl Encoder {
 fn action(state: u8, status: MarketStatus) -> (u8, [u8; 4]) {
     const NO_REASON: [u8; 4] = *b"    ";
     match (state, status) {
-        (b'H' | b'C', _) => (b'H', NO_REASON),
-        (b'T', MarketStatus::CancelOnly) => (b'P', TradingAction::CANCEL_ONLY),
-        (_, MarketStatus::CancelOnly) => (b'Q', TradingAction::CANCEL_ONLY),
-        (b'T', _) => (b'T', NO_REASON),
-        _ => (b'Q', NO_REASON),
+        (trading_state::HALTED | trading_state::CLOSED, _) => (action_state::HALTED, NO_REASON),
+        (trading_state::TRADING, MarketStatus::CancelOnly) => (action_state::PAUSED, TradingAction::CANCEL_ONLY),
+        (_, MarketStatus::CancelOnly) => (action_state::QUOTATION_ONLY, TradingAction::CANCEL_ONLY),
+        (trading_state::TRADING, _) => (action_state::TRADING, NO_REASON),
+        _ => (action_state::QUOTATION_ONLY, NO_REASON),
     }
 }
 

@@ -25,11 +25,12 @@ pub use scales::Scales;
 pub use streams::{Discard, Output};
 
 use crate::drop_copy::DropCopies;
-use crate::itch::{Encoder, MarketStatus, SystemCode};
+use crate::itch::{Encoder, MarketStatus};
 use crate::streams::Streams;
 use lockstep_core::StateMachine;
 use lockstep_record::event::{BookEvent, Control, Delivery, Event, EventSink};
 use lockstep_record::{Locate, Record};
+use lockstep_wire::itch::SystemCode;
 
 /// The feed. Create it with [`Feed::resume`]. For each batch call [`Feed::batch`], apply the batch with the feed as the
 /// sink, and call [`Feed::batch_applied`].
@@ -137,7 +138,7 @@ impl<O: Output> EventSink for Feed<O> {
         self.itch.encode(locate, event, &mut self.streams.itch());
     }
 
-    #[inline]
+    #[inline(always)]
     fn deliver(&mut self, to: &Delivery, event: Event<'_>) {
         self.drop_copies.deliver(to.session, event, &mut self.streams);
     }

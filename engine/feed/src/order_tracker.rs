@@ -7,7 +7,7 @@
 use crate::Scales;
 use lockstep_core::StateMachine;
 use lockstep_record::event::{Delivery, Event, OrderState, OrderTerms, UserRef};
-use lockstep_record::{ClientOrderId, InstrumentId, Locate, OrderReference, PartTag, Price, Record, Scale};
+use lockstep_record::{ClientOrderId, InstrumentId, Locate, OrderReference, PartTag, Price, Quantity, Record, Scale};
 use std::collections::HashMap;
 
 /// Identifies an order by its session and user reference.
@@ -62,9 +62,9 @@ pub struct LiveOrder {
     pub side: u8,
     pub price: Price,
     /// Open quantity, including the reserve.
-    pub open: u32,
+    pub open: Quantity,
     /// Executed quantity of this order, excluding the orders that it replaced.
-    pub executed: u32,
+    pub executed: Quantity,
     pub time_in_force: u8,
     pub display: u8,
     pub capacity: u8,
@@ -75,7 +75,7 @@ pub struct LiveOrder {
 }
 
 impl LiveOrder {
-    /// The client's name for it: its LongClOrdID, or else its ClOrdID.
+    /// The client's name for the order: its LongClOrdID, or else its ClOrdID.
     pub fn name(&self) -> &[u8] {
         self.long_client_order_id.or(&self.client_order_id)
     }
@@ -224,8 +224,8 @@ impl OrderTracker {
             scale: self.scales.of(instrument).unwrap_or_default(),
             side: terms.side,
             price: terms.price,
-            open: if dead { 0 } else { terms.quantity },
-            executed: 0,
+            open: if dead { Quantity::ZERO } else { terms.quantity },
+            executed: Quantity::ZERO,
             time_in_force: terms.time_in_force,
             display: terms.display,
             capacity: terms.capacity,
@@ -236,7 +236,7 @@ impl OrderTracker {
     }
 
     fn open(&mut self, opened: LiveOrder, original: Option<LiveOrder>) -> Option<Touched> {
-        if opened.open > 0 {
+        if !opened.open.is_zero() {
             self.live.insert(opened.key, opened);
         }
         Some(Touched { original, before: None, after: opened })
@@ -247,7 +247,7 @@ impl OrderTracker {
         let before = *order;
         change(order);
         let after = *order;
-        if after.open == 0 {
+        if after.open.is_zero() {
             self.live.remove(&key);
         }
         Some(Touched { original: None, before: Some(before), after })

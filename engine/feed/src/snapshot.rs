@@ -1,12 +1,15 @@
 //! Snapshots for subscribers that join late: the displayed book (GLIMPSE 5.0) and the reference data.
 
-use crate::itch::{Encoder, MarketStatus, SystemCode, narrow};
+use crate::itch::{Encoder, MarketStatus, narrow};
 use crate::{Feed, Output, StreamId};
 use lockstep_core::inspect::InstrumentView;
 use lockstep_core::{StateMachine, TICK_BANDS_MAX};
 use lockstep_record::Side;
 use lockstep_record::event::BookEvent;
-use lockstep_wire::itch::{Collars, EndOfSnapshot, ExtendedTerms, Header, InstrumentReference, TICK_BANDS, TickBands};
+use lockstep_record::ouch::flag;
+use lockstep_wire::itch::{
+    Collars, EndOfSnapshot, ExtendedTerms, Header, InstrumentReference, SystemCode, TICK_BANDS, TickBands,
+};
 
 const _: () = assert!(TICK_BANDS == TICK_BANDS_MAX);
 
@@ -87,12 +90,12 @@ fn reference(machine: &StateMachine, view: &InstrumentView, header: Header) -> I
         price_decimals: view.scale.price_decimals(),
         quantity_exponent: view.scale.quantity_exponent(),
         tick_size: view.tick_size,
-        lot_size: view.lot_size,
+        lot_size: view.lot_size.0,
         price_min: narrow(limits.price_min),
         price_max: narrow(limits.price_max),
-        quantity_max: limits.quantity_max,
+        quantity_max: limits.quantity_max.0,
         state: view.state as u8,
-        retired: if view.retired { b'Y' } else { b'N' },
+        retired: if view.retired { flag::YES } else { flag::NO },
         expires_at: view.expires_at.map_or(0, |time| time.0),
         date: day.date,
         midnight: day.midnight,
@@ -113,8 +116,11 @@ fn extended_terms(machine: &StateMachine, view: &InstrumentView) -> ExtendedTerm
 }
 
 fn collars(machine: &StateMachine, view: &InstrumentView) -> Option<Collars> {
-    let collars = machine.collars(view.instrument).filter(|_| machine.features().corrections_0_3)?;
-    // The band includes the dynamic collar.
+    if !machine.features().corrections_0_3 {
+        return None;
+    }
+    let collars = machine.collars(view.instrument)?;
+    // With `corrections_0_4`, the band includes the dynamic collar, whose width is therefore stated as 0.
     let dynamic = |width| if machine.features().corrections_0_4 { 0 } else { width };
     Some(Collars {
         action: collars.parameters.collar_action,

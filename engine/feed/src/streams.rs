@@ -1,6 +1,6 @@
 //! Numbers the messages of all streams and passes them to the output.
 
-use crate::{Checkpoint, FeedDay, StreamId};
+use crate::{Checkpoint, FeedDay, Mark, StreamId};
 
 /// Receives the feed's streams. Its methods must not fail.
 pub trait Output {
@@ -10,8 +10,8 @@ pub trait Output {
     /// subscribers may have received messages of the old one that the log no longer has.
     fn begin_day(&mut self, day: &FeedDay);
 
-    /// The next message of a stream, without framing.
-    fn message(&mut self, stream: StreamId, number: u64, message: &[u8]);
+    /// The next message of a stream, without framing. `mark` includes it, so its count is the message's number.
+    fn message(&mut self, stream: StreamId, mark: Mark, message: &[u8]);
 
     /// The trading day has closed, and all streams are complete.
     fn end_session(&mut self);
@@ -24,7 +24,7 @@ pub struct Discard;
 impl Output for Discard {
     fn begin_day(&mut self, _: &FeedDay) {}
     #[inline(always)]
-    fn message(&mut self, _: StreamId, _: u64, _: &[u8]) {}
+    fn message(&mut self, _: StreamId, _: Mark, _: &[u8]) {}
     fn end_session(&mut self) {}
 }
 
@@ -53,14 +53,16 @@ impl<O: Output> Streams<O> {
     #[inline(always)]
     pub(crate) fn send(&mut self, stream: StreamId, message: &[u8]) {
         if self.checkpoint.is_open {
-            let number = self.checkpoint.add(stream, message);
-            self.output.message(stream, number, message);
+            let mark = self.checkpoint.add(stream, message);
+            self.output.message(stream, mark, message);
         }
     }
 
-    /// Returns a function that appends a message to the ITCH stream.
+    /// Returns a function that appends a message to the ITCH stream. Inlined, it knows the message's length, so the
+    /// checksum and the copies need no loop and no call.
     #[inline(always)]
     pub(crate) fn itch(&mut self) -> impl FnMut(&[u8]) + '_ {
+        #[inline(always)]
         |message| self.send(StreamId::ITCH, message)
     }
 

@@ -29,9 +29,9 @@ struct Sent(Vec<(u32, u64, Vec<u8>)>);
 impl lockstep_feed::Output for Sent {
     fn begin_day(&mut self, _: &FeedDay) {}
     fn end_session(&mut self) {}
-    fn message(&mut self, stream: StreamId, number: u64, message: &[u8]) {
+    fn message(&mut self, stream: StreamId, mark: Mark, message: &[u8]) {
         if stream != StreamId::ITCH {
-            self.0.push((stream.0, number, message.to_vec()));
+            self.0.push((stream.0, mark.count, message.to_vec()));
         }
     }
 }
@@ -118,15 +118,15 @@ fn shared_of_private(output: &Output) -> Option<Shared> {
     let (id, letter, quantity, price, number) = match message {
         Message::Accepted(it) => (it.user_ref, event::ACCEPTED, it.quantity, 0, 0),
         Message::Replaced(_, it) => (it.user_ref, event::REPLACED, it.quantity, 0, 0),
-        Message::Modified(it) => (it.user_ref, event::MODIFIED, it.quantity, 0, 0),
-        Message::Canceled(it) => (it.user_ref, event::CANCELED, it.quantity, 0, 0),
-        Message::SelfMatchCanceled(it) => (it.user_ref, event::CANCELED, it.decrement, 0, 0),
+        Message::Modified(it) => (it.user_ref, event::MODIFIED, it.quantity.0, 0, 0),
+        Message::Canceled(it) => (it.user_ref, event::CANCELED, it.quantity.0, 0, 0),
+        Message::SelfMatchCanceled(it) => (it.user_ref, event::CANCELED, it.decrement.0, 0, 0),
         Message::Executed(it)
         | Message::ExecutedWith(ExecutedWith { executed: it, .. })
         | Message::ExecutedWithFee(ExecutedWithFee { executed: it, .. }) => {
-            (it.user_ref, event::EXECUTED, it.quantity, it.price.0, it.match_number.0)
+            (it.user_ref, event::EXECUTED, it.quantity.0, it.price.0, it.match_number.0)
         }
-        Message::Broken(it) => (it.user_ref, event::BROKEN, it.quantity, 0, it.match_number.0),
+        Message::Broken(it) => (it.user_ref, event::BROKEN, it.quantity.0, 0, it.match_number.0),
         Message::PriorityUpdate(it) => (it.user_ref, event::RESTATED, 0, 0, 0),
         Message::Restated(it) => (it.user_ref, event::RESTATED, 0, 0, 0),
         _ => return None,
@@ -167,7 +167,7 @@ impl Desk {
             let price = if order.price.is_market() { Price::market(scale) } else { order.price };
             assert_eq!(
                 (report.instrument, report.scale, report.side, report.order_price, report.leaves, report.executed),
-                (order.instrument.0, scale.to_bytes(), order.side, price, order.open, order.executed)
+                (order.instrument.0, scale.to_bytes(), order.side, price, order.open.0, order.executed.0)
             );
         })
         .count()

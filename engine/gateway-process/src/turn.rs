@@ -1,4 +1,5 @@
-//! Finds out whether it is a gateway's turn in the upgrade of a site: the leader runs the new binary, and has passed.
+//! Finds out whether it is a gateway's turn in the upgrade of a site: the leader runs the new binary, and has passed
+//! its probation.
 //!
 //! A gateway's host has no admin socket, so this asks the nodes' order ports, with the gateway's key.
 
@@ -20,7 +21,7 @@ const RETRY: Duration = Duration::from_millis(200);
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Turn {
     Due,
-    /// With what it waits for.
+    /// The gateway must wait. The text says for what.
     Waiting(String),
     /// The binary has failed on a node, for this reason.
     Failed(String),
@@ -30,7 +31,7 @@ pub enum Turn {
 #[derive(Debug)]
 pub struct TurnWatch {
     settings: Settings,
-    /// The first 8 bytes of its SHA-256.
+    /// The first 8 bytes of the binary's SHA-256.
     binary: u64,
     begun: Instant,
     nodes: Vec<Node>,
@@ -42,12 +43,12 @@ struct Node {
     watch: Option<Watch>,
     /// When the last attempt to connect has failed, and why.
     failure: Option<(Instant, String)>,
-    /// What it has sent on this connection.
+    /// The last status that the node has sent on this connection.
     status: Option<Status>,
     upgrade: Option<Upgrade>,
-    /// It has run the binary, on any connection.
+    /// The node has reported the awaited binary, on any connection.
     has_run_binary: bool,
-    /// Since when it has reported its status, but not that binary.
+    /// Since when the node has reported its status, but not the awaited binary.
     other_since: Option<Instant>,
 }
 
@@ -87,17 +88,35 @@ impl TurnWatch {
                 return Turn::Failed(format!("the node at {name} was rolled back from this binary"));
             }
         }
-        let serving = self.nodes.iter().filter_map(|node| Some((node, node.status.filter(|it| it.term != 0)?)));
-        let Some((leader, _)) = serving.max_by_key(|(_, status)| (status.promotions, status.term)) else {
-            let failures =
-                self.nodes.iter().filter_map(|it| Some(format!("; {}: {}", it.name, it.failure.as_ref()?.1)));
-            return Turn::Waiting(format!("a leader{}", String::from_iter(failures)));
+        let Some(leader) = self.leader() else {
+            let mut awaited = "a leader".to_owned();
+            for node in &self.nodes {
+                if let Some((_, why)) = &node.failure {
+                    awaited += &format!("; {}: {why}", node.name);
+                }
+            }
+            return Turn::Waiting(awaited);
         };
-        match leader.upgrade.filter(|it| it.binary == self.binary) {
-            Some(Upgrade { is_on_probation: false, .. }) => Turn::Due,
-            Some(_) => Turn::Waiting(format!("the end of the probation of the leader at {}", leader.name)),
-            None => Turn::Waiting(format!("the leader at {} to run this binary: upgrade the nodes", leader.name)),
+        match leader.upgrade {
+            Some(upgrade) if upgrade.binary == self.binary => {
+                if upgrade.is_on_probation {
+                    Turn::Waiting(format!("the end of the probation of the leader at {}", leader.name))
+                } else {
+                    Turn::Due
+                }
+            }
+            _ => Turn::Waiting(format!("the leader at {} to run this binary: upgrade the nodes", leader.name)),
         }
+    }
+
+    /// Of the nodes that serve clients, the one with the most forced promotions, and then with the highest term.
+    fn leader(&self) -> Option<&Node> {
+        let serving = self.nodes.iter().filter_map(|node| match node.status {
+            Some(status) if status.term != 0 => Some((node, status)),
+            _ => None,
+        });
+        let (leader, _) = serving.max_by_key(|(_, status)| (status.promotions, status.term))?;
+        Some(leader)
     }
 }
 
@@ -124,7 +143,8 @@ impl Node {
             }
         }
         if self.upgrade.is_some_and(|it| it.binary == binary) {
-            (self.has_run_binary, self.other_since) = (true, None);
+            self.has_run_binary = true;
+            self.other_since = None;
         } else if self.status.is_some() {
             self.other_since.get_or_insert_with(Instant::now);
         }
@@ -135,7 +155,10 @@ impl Node {
 fn connect(name: &HostPort, settings: &Settings) -> io::Result<Watch> {
     let mut result = Err(io::Error::other("no address"));
     for address in name.resolve(&*ThisMachine::shared())? {
-        result = result.or_else(|_| Watch::connect(address, settings));
+        result = Watch::connect(address, settings);
+        if result.is_ok() {
+            break;
+        }
     }
     let mut watch = result?;
     let hello = watch.hello;

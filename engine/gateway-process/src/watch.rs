@@ -8,7 +8,7 @@ use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
-/// For a connection, and for the node's challenge.
+/// The time allowed for connecting, and for the node's challenge.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(2);
 /// The node closes the connection after this silence.
 const SILENCE_MAX: Duration = Duration::from_secs(30);

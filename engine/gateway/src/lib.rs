@@ -4,9 +4,10 @@
 //! (`docs/reference/gateway-protocol.md`). It holds each request until the venue confirms it. When a link ends, it
 //! resumes the session on a new one and sends exactly the requests that the state machine has not applied.
 //!
-//! It makes no trading decision, never looks into a request or a message, and originates only heartbeats, Debug packets
-//! and the rejection of a login that it cannot forward. It is sans-I/O: the caller supplies the driver, the time and a
-//! random seed. It allocates nothing for a message, and a message leaves in the duty cycle in which it arrives.
+//! The relay makes no trading decision, never looks into a request or a message, and originates only heartbeats, Debug
+//! packets and the rejection of a login that it cannot forward. It is sans-I/O: the caller supplies the driver, the
+//! time and a random seed. It allocates nothing for a message, and a message leaves in the duty cycle in which it
+//! arrives.
 //!
 //! **Invariant:** the state machine is the only authority. A gateway never creates a sequenced message, and its crash
 //! loses nothing that was acknowledged (decisions 0099 and 0100).

@@ -16,7 +16,7 @@ use std::net::SocketAddr;
 /// The time between attempts during an outage, if the node does not listen. It adds to the pause when a single node
 /// restarts.
 pub(crate) const RETRY_REFUSED_NS: u64 = 2_000_000;
-/// The same if the node has accepted the connection, which costs it more.
+/// The time between attempts during an outage, if the node has accepted the connection, which costs it more.
 const RETRY_CLOSED_NS: u64 = 20_000_000;
 /// The time between attempts while there is a leader, or the outage is older than the grace period.
 const RETRY_CALM_NS: u64 = 100_000_000;

@@ -10,7 +10,7 @@ use crate::settings::REQUEST_BUFFER_BYTES_MIN;
 use lockstep_record::CONFIRM_INTERVAL;
 use lockstep_wire::link::{self, kind};
 use lockstep_wire::ouch::INBOUND_LENGTH_MAX;
-use lockstep_wire::soup::{CLIENT_FRAME_LENGTH_MAX, FRAME_HEADER_LENGTH};
+use lockstep_wire::soup::{CLIENT_FRAME_LENGTH_MAX, FRAME_HEADER_LENGTH, packet_type};
 
 const TIME_LENGTH: usize = size_of::<u64>();
 const TYPE_AT: usize = TIME_LENGTH + 2;
@@ -144,7 +144,9 @@ impl Requests {
         while at < entries.len() {
             let packet = entries.get(at + TIME_LENGTH..).map(link::split);
             match packet {
-                Some(Ok(Some(frame))) if matches!(frame.packet_type, b'U' | kind::STALE_REQUEST) => {
+                Some(Ok(Some(frame)))
+                    if matches!(frame.packet_type, packet_type::UNSEQUENCED_DATA | kind::STALE_REQUEST) =>
+                {
                     at += TIME_LENGTH + frame.length();
                 }
                 _ => return false,

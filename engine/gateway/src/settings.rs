@@ -3,7 +3,7 @@
 pub use lockstep_api::config::REQUEST_BUFFER_BYTES_MIN;
 use lockstep_api::config::{AddressRange, SPARE_CONNECTIONS};
 use lockstep_net::Limits;
-use lockstep_pipeline::gateway_keys::GatewayKey;
+use lockstep_pipeline::secrets::gateway_keys::GatewayKey;
 use lockstep_runtime::host_port::HostPort;
 use lockstep_wire::soup::{CLIENT_FRAME_LENGTH_MAX, Timing};
 use std::time::Duration;

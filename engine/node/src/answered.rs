@@ -2,16 +2,19 @@
 //!
 //! The log has no digest of its last batches, so nothing else shows that another binary replays them differently.
 
-use lockstep_pipeline::digests::BatchDigest;
+use lockstep_pipeline::status::digests::BatchDigest;
 use lockstep_runtime::counters::{ChecksumKind, CounterId, CountersView};
 use std::path::Path;
 
-/// Call it before the file is replaced. `None` unless the previous run was that of `node`, and has recently served
-/// clients.
+/// The digest after the last batch for which the previous run responded to clients. `None` unless that run was of
+/// `node`, and has recently served clients. Call it before the metrics file is replaced.
 pub fn last_answered(metrics: &Path, node: u64) -> Option<BatchDigest> {
     let view = CountersView::open(metrics).ok()?;
     let value = |id| view.find(id).map(|offset| view.value(offset));
-    let index = value(CounterId::AnsweredIndex).filter(|_| value(CounterId::NodeId) == Some(node))?;
+    if value(CounterId::NodeId) != Some(node) {
+        return None;
+    }
+    let index = value(CounterId::AnsweredIndex)?;
     let digests = view.checksums(ChecksumKind::Digest).ok()?;
     let (_, digest) = digests.into_iter().find(|(found, _)| *found == index)?;
     Some(BatchDigest { term: value(CounterId::AnsweredTerm)?, index, digest })

@@ -47,10 +47,9 @@ use lockstep_journal::directory::{self, FormatOptions};
 use lockstep_journal::storage::{DirectStorage, Storage, StorageError};
 use lockstep_order_entry::{Network, Sockets};
 use lockstep_pipeline::journal;
+use lockstep_pipeline::status::wakers::Wakers;
 use lockstep_pipeline::status::{FinalState, Status};
-use lockstep_pipeline::wakers::Wakers;
 use lockstep_runtime::agent::{Now, Stop};
-use lockstep_runtime::capabilities::{self, Retain};
 use lockstep_runtime::counters::{CounterId, Counters, remove_orphans};
 use lockstep_runtime::event_log;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
@@ -59,11 +58,12 @@ use lockstep_runtime::housekeeping::{AllocationCount, Housekeeping};
 use lockstep_runtime::notation::escaped;
 use lockstep_runtime::platform::system_time_ns;
 use lockstep_runtime::platform::{SharedPlatform, ThisMachine};
+use lockstep_runtime::process::capabilities::{self, Retain};
+use lockstep_runtime::process::{affinity, mlock, signals};
 use lockstep_runtime::pulse::{Pulse, scheduler_state};
 use lockstep_runtime::sleeper::Sleeper;
 use lockstep_runtime::worker::Worker;
 use lockstep_runtime::worker::start_worker;
-use lockstep_runtime::{affinity, mlock, signals};
 use lockstep_storage::archiver::ArchiverParts;
 use lockstep_storage::recovery::{Finish, Recovered};
 use lockstep_storage::snapshot::SnapshotRequest;
@@ -576,7 +576,7 @@ fn bind_admin(config: &Config, options: &NodeOptions) -> Result<Option<AdminServ
             Ok(Some(server))
         }
         Err(reason) => {
-            report(&reason);
+            report(&reason.to_string());
             Ok(None)
         }
     }

@@ -22,10 +22,10 @@ use lockstep_journal::archive::{ArchiveError, set_archive_location};
 use lockstep_journal::storage::{DirectStorage, Storage};
 use lockstep_net::Waker;
 use lockstep_order_entry::Network;
+use lockstep_pipeline::journal::segments::SegmentWorker;
 use lockstep_pipeline::journal::storage_fatal;
-use lockstep_pipeline::segments::SegmentWorker;
 use lockstep_pipeline::status::Status;
-use lockstep_pipeline::wakers::Wakers;
+use lockstep_pipeline::status::wakers::Wakers;
 use lockstep_runtime::agent::Stop;
 use lockstep_runtime::clock::SteadyClock;
 use lockstep_runtime::counters::Counters;
@@ -91,15 +91,22 @@ impl<S: Storage> Pipeline<S> {
         let operator_waker = sleeper.waker();
         let cluster = time.map(|time| ClusterEnds::new(&recovered, &mut parts, time, venue.logins, sleeper.waker()));
         let Recovered { machine, data, mut log, streams, reader, finish, unlogged, repaired_files, .. } = recovered;
-        let backup = worker_parts.archiver.archive.clone().filter(|_| config.archive.continuous);
-        let hard_state = log.member.is_none().then(|| SharedHardState::open(&log.storage, &log.meta)).transpose()?;
-        if let Some((backup, hard_state)) = backup.as_ref().zip(hard_state.as_ref()) {
-            check_backup(&mut log, backup, hard_state)?;
+        let backup = if config.archive.continuous { worker_parts.archiver.archive.clone() } else { None };
+        // In a cluster, only consensus writes the hard state. On a single node, the backup and the witness share it.
+        let mut hard_state = None;
+        let mut witness = None;
+        if log.member.is_none() {
+            let shared = SharedHardState::open(&log.storage, &log.meta)?;
+            if let Some(backup) = &backup {
+                check_backup(&mut log, backup, &shared)?;
+            }
+            if config.acknowledge.policy == AcknowledgementPolicy::Durable {
+                witness = Some(WitnessWorker::new(shared.clone(), Arc::clone(&log.buffer), log.term));
+            }
+            hard_state = Some(shared);
         }
-        let is_durable = config.acknowledge.policy == AcknowledgementPolicy::Durable;
-        let witness = hard_state.clone().filter(|_| is_durable);
-        let witness = witness.map(|hard_state| WitnessWorker::new(hard_state, Arc::clone(&log.buffer), log.term));
-        let terms = (log.term, log.loss_term);
+        let term = log.term;
+        let loss_term = log.loss_term;
 
         let mut path = OrderPath::new(config, machine, log, 2, wakers, &platform, counters)?;
         let gauges = Gauges::new(config, &path.ends.status, &path.log.buffer, path.ends.depths, counters);
@@ -121,7 +128,7 @@ impl<S: Storage> Pipeline<S> {
         node.add_snapshots(&path.log, Arc::clone(path.engine.pages()));
         node.add_archiver(&path.log, archiver, streams.root().clone())?;
         if let Some(backup) = backup {
-            node.add_backup(&path.log, backup, hard_state, terms);
+            node.add_backup(&path.log, backup, hard_state, term, loss_term);
         }
         if let Some(witness) = witness {
             node.add_worker(witness);

@@ -37,7 +37,7 @@ const WAIT_MAX: Duration = Duration::from_millis(20);
 pub struct Repaired {
     files: u64,
     duration_ns: u64,
-    /// The part of that in which a voter was absent.
+    /// The part of `duration_ns` in which a voter was absent.
     waited_ns: u64,
 }
 
@@ -49,7 +49,7 @@ impl Repaired {
         self.waited_ns += later.waited_ns;
     }
 
-    /// Passes it on to the node that starts.
+    /// Passes the totals on to the node that starts.
     pub fn pass_to<S: Storage>(self, recovered: &mut Recovered<S>) {
         recovered.repaired_files = self.files;
         recovered.waited_ns = self.waited_ns;
@@ -70,9 +70,9 @@ pub struct RepairingNode<S: Storage, D> {
     retry_ns: u64,
     report_ns: u64,
     begun_ns: u64,
-    /// Until then, no peer is taken to be absent.
+    /// The time until which no peer is taken to be absent.
     quiet_until_ns: u64,
-    /// Until then, the backup and every standby are awaited. `None` once that time has passed.
+    /// The time until which the backup and every standby are awaited. `None` once that time has passed.
     standbys_until_ns: Option<u64>,
     /// The journal and its continuous backup, while the backup's disk is awaited.
     absent_backup: Option<(S, S)>,
@@ -125,22 +125,13 @@ impl<S: Storage, D: Driver> RepairingNode<S, D> {
         } else if files.is_clustered || files.archive.is_some() {
             (parts.report)("recovery: the journal is damaged; looking for an intact copy");
         }
-        // A peer can supply whatever is known to be missing.
-        let needs_backup = config.archive.continuous && (matches!(missing, Missing::Tail(_)) || !files.is_clustered);
-        let absent = files.archive.clone().filter(|archive| needs_backup && is_archive_absent(&files.journal, archive));
-        if let Some(archive) = &absent {
-            let what = format!(
-                "the backup in {} is not there: is its disk mounted? This node waits for it up to `cluster.peer_wait` ({} ms)",
-                archive.describe(),
-                config.cluster.peer_wait_ms
-            );
-            tracing::warn!("{WAITING}{what}");
-            (parts.report)(&format!("recovery: {what}"));
-        }
+        let absent = absent_backup(config, &files, &missing, parts.report);
         let begun_ns = parts.platform.monotonic_ns();
         let quiet_until_ns = begun_ns + QUIET_NS;
         let peer_wait_ns = config.cluster.peer_wait_ms.saturating_mul(1_000_000);
-        let peer_wait_ns = peer_wait_ns.saturating_sub(earlier.duration_ns).max(peer_wait_ns.min(RECONNECT_NS));
+        // Earlier repairs may have used up the wait, but peers still get the time to connect again.
+        let remaining_ns = peer_wait_ns.saturating_sub(earlier.duration_ns);
+        let peer_wait_ns = remaining_ns.max(peer_wait_ns.min(RECONNECT_NS));
         let is_sole_voter = peers.as_ref().is_none_or(FileExchange::is_sole_voter);
         Ok(Self {
             absent_backup: absent.map(|archive| (files.journal.clone(), archive)),
@@ -196,26 +187,35 @@ impl<S: Storage, D: Driver> RepairingNode<S, D> {
 
     fn step(&mut self, now_ns: u64) -> Result<RepairProgress, HardStateError> {
         if let (Some(peers), Some(tail)) = (&self.peers, self.repair.ambiguous_tail()) {
-            // A repair would hide this from the check that a running node makes at each handshake.
+            // Dropped writes are recorded now, because a repair would hide them from the check at each handshake.
             let ends_cleanly = tail.written_end() == tail.tail.position;
             if ends_cleanly && !self.has_recorded_lost_writes && peers.has_acknowledged_after(&tail.tail) {
                 self.repair.record_lost_writes()?;
                 self.has_recorded_lost_writes = true;
             }
-            if (tail.is_torn || !tail.has_later_batch) && peers.has_cluster_moved_on() {
+            // Raft can replace the tail, unless that would destroy intact batches that this node may have acknowledged.
+            let may_truncate = tail.is_torn || !tail.has_later_batch;
+            if may_truncate && peers.has_cluster_moved_on() {
                 return self.repair.stop_asking();
             }
         }
-        let has_timed_out = self.standbys_until_ns.take_if(|until_ns| now_ns >= *until_ns).is_some();
-        if has_timed_out {
+        if self.standbys_until_ns.is_some_and(|until_ns| now_ns >= until_ns) {
+            // The wait is over, so the next attempt begins at once, with the copies that are there.
+            self.standbys_until_ns = None;
+            self.absent_backup = None;
             self.retry_ns = 0;
         }
-        self.absent_backup.take_if(|(journal, archive)| has_timed_out || !is_archive_absent(journal, archive));
+        if let Some((journal, archive)) = &self.absent_backup
+            && !is_archive_absent(journal, archive)
+        {
+            self.absent_backup = None;
+        }
         if now_ns < self.retry_ns || self.absent_backup.is_some() {
             return Ok(RepairProgress::Waiting);
         }
         let may_wait = self.standbys_until_ns.is_some();
-        // This node has not acknowledged the batches of a torn write, so they are worth no longer a wait.
+        // This node has not acknowledged the batches of a torn write, so absent voters are awaited for them only until
+        // `cluster.peer_wait` has passed.
         let is_expendable = !may_wait && self.repair.ambiguous_tail().is_some_and(|tail| tail.is_torn);
         self.repair.step(&|asked, has_later_batch| {
             let has_later_batch = has_later_batch && !is_expendable;
@@ -251,10 +251,36 @@ impl<S: Storage, D: Driver> RepairingNode<S, D> {
 
     /// Blocks until there may be work.
     pub fn wait(&mut self) {
+        if !self.is_idle {
+            return;
+        }
         match &mut self.peers {
-            _ if !self.is_idle => {}
             Some(peers) => peers.wait(WAIT_MAX),
             None => std::thread::park_timeout(WAIT_MAX),
         }
     }
+}
+
+/// Returns the continuous backup, and reports it, if the repair needs it and its disk is not mounted.
+fn absent_backup<S: Storage>(
+    config: &Config,
+    files: &RepairParts<S>,
+    missing: &Missing,
+    report: fn(&str),
+) -> Option<S> {
+    let archive = files.archive.as_ref()?;
+    // A peer can supply whatever is known to be missing. Only the end of the log may be in the backup alone.
+    let can_peer_supply = files.is_clustered && !matches!(missing, Missing::Tail(_));
+    let needs_backup = config.archive.continuous && !can_peer_supply;
+    if !needs_backup || !is_archive_absent(&files.journal, archive) {
+        return None;
+    }
+    let what = format!(
+        "the backup in {} is not there: is its disk mounted? This node waits for it up to `cluster.peer_wait` ({} ms)",
+        archive.describe(),
+        config.cluster.peer_wait_ms
+    );
+    tracing::warn!("{WAITING}{what}");
+    report(&format!("recovery: {what}"));
+    Some(archive.clone())
 }

@@ -1,15 +1,15 @@
 //! The publisher in complete nodes: one stream from every node, which never delays trading and never looks alive when
 //! stale.
 
-use super::failures::stop_with_snapshot;
-use super::fencing::host;
-use super::harness::{Cluster, Node};
-use super::retention::{ORDERS, flood, roll, single_node};
-use super::site::{STANDBY, Venue};
-use super::stepped::{CLIENTS, Client, SESSION_MARK};
-use super::timeline::log_in;
+use crate::support::client::{CLIENTS, Client, SESSION_MARK};
+use crate::support::days::{ORDERS, flood, roll, single_node};
+use crate::support::feed::{await_published, enable, ipv4};
+use crate::support::harness::{Cluster, Node, host_ip};
+use crate::support::login::log_in;
+use crate::support::site::{STANDBY, Venue};
+use crate::support::snapshots::stop_with_snapshot;
 use lockstep_api::admin::protocol::{Command, FeedState, FeedView, MemberView, SkipPoison};
-use lockstep_api::config::{AgentName, Config, FeedConfig, JOURNAL_DIRECTORY};
+use lockstep_api::config::{AgentName, Config, JOURNAL_DIRECTORY};
 use lockstep_core::Capacity;
 use lockstep_journal::ClusterId;
 use lockstep_journal::storage::Storage;
@@ -19,32 +19,12 @@ use lockstep_storage::drill::Drill;
 use lockstep_storage::snapshot::{open_newest, save};
 use lockstep_wire::mold::{PACKET_LENGTH_MAX, Packet, Request};
 use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
+use std::net::SocketAddr;
 use std::time::Duration;
 
 const BLANK: [u8; 10] = [b' '; 10];
 const SECOND: Duration = Duration::from_secs(1);
 const MS: Duration = Duration::from_millis(1);
-
-fn ipv4(address: IpAddr) -> Ipv4Addr {
-    let IpAddr::V4(address) = address else {
-        panic!("{address}");
-    };
-    address
-}
-
-/// Each node has a group of its own.
-pub fn enable(config: &mut Config) {
-    let host = ipv4(config.network.listen.ip());
-    config.feed = Some(FeedConfig {
-        multicast: Some(SocketAddrV4::new(Ipv4Addr::new(239, 1, 1, host.octets()[3]), 9110)),
-        multicast_interface: Some(host),
-        ..FeedConfig::new((host, 9100).into())
-    });
-    config.add_default_threads();
-    // Test clients send no heartbeats.
-    config.network.peer_timeout_ms = config.network.peer_timeout_ms.max(600_000);
-}
 
 fn address(node: &Node) -> SocketAddr {
     node.config.feed.as_ref().unwrap().listen
@@ -52,15 +32,6 @@ fn address(node: &Node) -> SocketAddr {
 
 fn view(cluster: &mut Cluster, at: usize) -> FeedView {
     serde_json::from_value(cluster.admin(at, "\"show_status\"")["feed"].take()).unwrap()
-}
-
-#[track_caller]
-pub fn await_published(cluster: &mut Cluster, at: usize) {
-    cluster.run("the publisher", |cluster| {
-        let node = &cluster.nodes[at];
-        let status = cluster.nodes[at].status().unwrap();
-        node.counter(CounterId::FeedLive) == 1 && status.feed.index() == status.applied_index().0
-    });
 }
 
 /// The session and all its messages, over TCP.
@@ -300,8 +271,8 @@ fn a_node_without_a_leader_sends_no_heartbeats() {
         let receiver = Receiver::of(&cluster, at);
         let id = cluster.nodes[at].id;
         assert!(!receiver.after(&mut cluster, 1_100 * MS).heartbeats.is_empty());
-        let others = Vec::from_iter((1..=3).filter(|other| *other != id).map(host));
-        cluster.network.partition(&[host(id)], &others);
+        let others = Vec::from_iter((1..=3).filter(|other| *other != id).map(host_ip));
+        cluster.network.partition(&[host_ip(id)], &others);
         receiver.after(&mut cluster, SECOND);
         assert_eq!(receiver.after(&mut cluster, 1_100 * MS), Received::default());
         assert_eq!(view(&mut cluster, at).state, FeedState::NoLeader);

@@ -1,12 +1,13 @@
 //! Latency histograms: a delay appears in exactly its stage, and each client request counts once.
 
-use super::harness::{Cluster, Node};
-use super::stepped::{Client, STEP};
+use crate::support::client::Client;
+use crate::support::environment::STEP;
+use crate::support::harness::{Cluster, Node};
 use lockstep_api::config::{AcknowledgementPolicy, AgentName, Config};
 use lockstep_net::Link;
-use lockstep_pipeline::batch_times::TIMED_BATCHES_MAX;
+use lockstep_pipeline::status::batch_times::TIMED_BATCHES_MAX;
+use lockstep_runtime::counters::histogram::Distribution;
 use lockstep_runtime::counters::{CounterId, CountersView, STAGES};
-use lockstep_runtime::histogram::Distribution;
 use std::time::Duration;
 
 /// An injected delay, in simulated time.

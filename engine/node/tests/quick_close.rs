@@ -1,12 +1,12 @@
 //! A killed process's connections close at once, even if another process still holds them.
 
-use crate::stepped::config_text;
+use crate::support::environment::config_text;
 use lockstep_api::config::{Config, journal_directory};
 use lockstep_journal::directory::LOCK_NAME;
 use lockstep_journal::storage::{DirectStorage, Storage};
 use lockstep_node::refuse_second_start;
 use lockstep_runtime::fatal::ExitCode;
-use lockstep_runtime::quick_close;
+use lockstep_runtime::process::quick_close;
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
 use std::os::fd::OwnedFd;

@@ -2,8 +2,8 @@
 //!
 //! Regression: only some pairs of agents woke each other, so an order through three nodes took several park timeouts.
 
-use super::harness::{Cluster, Node};
-use super::stepped::Client;
+use crate::support::client::Client;
+use crate::support::harness::{Cluster, Node};
 use lockstep_api::config::{AcknowledgementPolicy, AgentName, Idle, ThreadConfig};
 use lockstep_net::{Interests, Waker};
 use lockstep_runtime::counters::CounterId;
@@ -17,7 +17,7 @@ fn cluster_of(nodes: &[u8]) -> Cluster {
     let thread = |agent| ThreadConfig { core: None, idle: Idle::Park, nice: None, agents: vec![agent] };
     Cluster::of(nodes, |config| {
         config.threads = AgentName::ALL.map(thread).to_vec();
-        super::feed::enable(config);
+        crate::support::feed::enable(config);
     })
 }
 
@@ -90,7 +90,7 @@ struct Cost {
 fn cost_of_orders(policy: AcknowledgementPolicy, subscribe: impl FnOnce(&mut Cluster) -> Option<Client>) -> Cost {
     const ORDERS: u32 = 1_000;
     let mut cluster = Cluster::with(|config| {
-        super::feed::enable(config);
+        crate::support::feed::enable(config);
         config.feed.as_mut().unwrap().multicast = None;
         config.acknowledge.policy = policy;
     });
@@ -139,7 +139,7 @@ fn an_order_costs_an_append_and_a_reply_per_follower_while_the_feed_has_no_recei
 fn a_subscriber_on_a_follower_costs_one_commit_and_the_wake_ups_of_that_node() {
     let cost = cost_of_orders(AcknowledgementPolicy::Replicated, |cluster| {
         let follower = (cluster.leader().unwrap() + 1) % 3;
-        super::feed::await_published(cluster, follower);
+        crate::support::feed::await_published(cluster, follower);
         let address = cluster.nodes[follower].config.feed.as_ref().unwrap().listen;
         Some(Client::connect_to(&cluster.network, address, "ITCH", ([b' '; 10], 1), Vec::new()))
     });

@@ -168,12 +168,9 @@ impl<S: StreamSource> Handler for Callbacks<'_, S> {
 }
 
 impl Out for Connections {
-    #[inline]
+    #[inline(always)]
     fn send_all(&mut self, connection: ConnectionId, bytes: &[u8]) -> bool {
-        if Connections::send_capacity(self, connection) < bytes.len() {
-            return false;
-        }
-        self.send(connection, bytes) == bytes.len()
+        Connections::send_all(self, connection, bytes)
     }
 
     fn send_capacity(&self, connection: ConnectionId) -> usize {

@@ -1,8 +1,8 @@
 //! Writes client events to the event log, with a rate limit so that unauthenticated clients cannot
 //! flood it.
 
-use super::link::Role;
 use super::{OrderEntry, StreamSource, reason};
+use crate::gateway::link::Role;
 use lockstep_net::ConnectionId;
 use lockstep_record::SessionId;
 use lockstep_runtime::counters::DISCONNECT_CAUSES;

@@ -1,8 +1,9 @@
 //! Delivers sequenced messages and control events from the egress ring to connections. Lagging
 //! clients are served from their stream file.
 
-use super::{AcceptedLogin, Connection, OrderEntry, Out, StreamSource, Waiting};
-use super::{link, rate_limit};
+use super::{AcceptedLogin, Connection, OrderEntry, Out, SENDS_MAX, StreamSource, Waiting};
+use crate::gateway::link;
+use crate::limits::rate_limit;
 use lockstep_net::ConnectionId;
 use lockstep_pipeline::egress::{self, Message, TAG_CONTROL, TAG_MESSAGE};
 use lockstep_record::event::{ConnectionEnd, Control, LoginRejectReason};
@@ -12,7 +13,7 @@ use lockstep_runtime::event_log::{DisconnectCause, LoginRefusal};
 use lockstep_runtime::fatal::Fatal;
 use lockstep_storage::streams::StreamDay;
 use lockstep_wire::link::{NodePacket, Refusal};
-use lockstep_wire::ouch::outbound::removes_liquidity;
+use lockstep_wire::ouch::outbound::{is_broadcast, removes_liquidity};
 use lockstep_wire::soup;
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
@@ -29,10 +30,15 @@ const EGRESS_FRAMES_MAX: usize = 512;
 impl<S: StreamSource> OrderEntry<S> {
     pub(super) fn take_egress(&mut self, out: &mut impl Out) -> usize {
         let mut work = 0;
-        while work < EGRESS_FRAMES_MAX {
-            let Some(frame) = self.egress.peek() else {
-                break;
-            };
+        let mut limit = SENDS_MAX;
+        while let Some(frame) = self.egress.peek() {
+            if work == limit {
+                // Responses share packets, but each message of a broadcast goes to another connection.
+                if limit >= EGRESS_FRAMES_MAX || is_broadcast_frame(frame.tag, frame.payload) {
+                    break;
+                }
+                limit += SENDS_MAX;
+            }
             match frame.tag {
                 TAG_MESSAGE => {
                     if let Some(message) = egress::read_message(frame.payload) {
@@ -62,6 +68,7 @@ impl<S: StreamSource> OrderEntry<S> {
         work
     }
 
+    #[inline(never)]
     fn handle_control(&mut self, control: &Control, out: &mut impl Out) {
         match *control {
             Control::LoginAccepted { gateway, connection, session, epoch, session_name, first_number, next_number }
@@ -314,6 +321,11 @@ impl<S: StreamSource> OrderEntry<S> {
     }
 }
 
+#[cold]
+fn is_broadcast_frame(tag: u32, payload: &[u8]) -> bool {
+    tag == TAG_MESSAGE && egress::read_message(payload).is_some_and(|message| is_broadcast(message.packet))
+}
+
 /// Result of one replay step.
 enum Replay {
     /// The connection has all messages, or is closed.
@@ -355,8 +367,14 @@ fn deliver(
         connection.soup.handle_sent(now_ns);
         return true;
     }
+    begin_lagging(connection, lagging, send_buffer_full);
+    false
+}
+
+/// From now on, the connection is served from its stream file.
+#[cold]
+fn begin_lagging(connection: &mut Connection, lagging: &mut VecDeque<u32>, send_buffer_full: &Counter) {
     send_buffer_full.add(1);
     connection.lagging = true;
-    lagging.push_back(slot);
-    false
+    lagging.push_back(connection.id.slot());
 }

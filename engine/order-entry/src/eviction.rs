@@ -156,7 +156,7 @@ impl<S: StreamSource> OrderEntry<S> {
         // meanwhile.
         let age_ns = self.read_ns.saturating_sub(connection.accepted_ns);
         match (connection.closing, &connection.login) {
-            (Closing::AfterFlush | Closing::Now, _) => EvictionClass::Closing,
+            (Closing::Queued | Closing::AfterFlush | Closing::Now, _) => EvictionClass::Closing,
             (Closing::No, Some(_)) if self.verifier.is_cache_miss(connection.id) => EvictionClass::CacheMiss,
             (Closing::No, Some(_)) => EvictionClass::CacheLookup,
             (Closing::No, None) if age_ns < GRACE_PERIOD_NS => EvictionClass::InGracePeriod,

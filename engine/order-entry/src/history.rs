@@ -126,8 +126,8 @@ impl<S: StreamSource> OrderEntry<S> {
         self.end_earlier_day(id, Sequel { next_session: None, has_data_loss: true }, out);
     }
 
-    /// Sends End of Session, and before it what follows. A blank name means the current session, so a client could not
-    /// find those in between otherwise.
+    /// Sends End of Session, after a Debug packet that names the next trading session or reports data loss. A blank
+    /// name means the current session, so a client could not find those in between otherwise.
     fn end_earlier_day(&mut self, id: ConnectionId, sequel: Sequel, out: &mut impl Out) {
         if sequel != Sequel::default() && self.connection(id).is_some() {
             let mut packet = [0; soup::DEBUG_PACKET_LENGTH_MAX];

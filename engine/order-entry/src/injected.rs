@@ -1,6 +1,7 @@
 //! The faults of order entry that [`lockstep_runtime::injected`] can select. Only a debug build has this module.
 
 use lockstep_runtime::injected::has;
+use lockstep_wire::ouch::inbound;
 use std::borrow::Cow;
 
 /// The price in an Enter Order message.
@@ -10,8 +11,8 @@ const USER_REF_NUM: std::ops::Range<usize> = 1..5;
 
 /// The message as this release reads it.
 pub(crate) fn misread(message: &[u8]) -> Cow<'_, [u8]> {
-    let is_order = message.len() >= PRICE.end && message[0] == b'O';
-    let is_cancel = message.len() >= USER_REF_NUM.end && message[0] == b'X';
+    let is_order = message.len() >= PRICE.end && message[0] == inbound::EnterOrder::TYPE;
+    let is_cancel = message.len() >= USER_REF_NUM.end && message[0] == inbound::CancelOrder::TYPE;
     let mut message = Cow::Borrowed(message);
     if is_order && has("misreads-prices") {
         message.to_mut()[PRICE].reverse();

@@ -1,7 +1,8 @@
 //! Turns the bytes of a connection into command records.
 
-use super::link::Origin;
-use super::{OrderEntry, Out, StreamSource, Waiting, reason, window};
+use super::{OrderEntry, Out, StreamSource, Waiting, reason};
+use crate::gateway::link::Origin;
+use crate::limits::window;
 use lockstep_net::ConnectionId;
 use lockstep_record::command::Logout;
 use lockstep_record::{

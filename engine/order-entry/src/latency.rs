@@ -4,9 +4,9 @@
 //! supplies the times in between. The two are joined by frame number after the responses have left, so no response
 //! waits for its own measurement.
 
-use lockstep_pipeline::batch_times::{TIMED_BATCHES_MAX, TimedBatch};
+use lockstep_pipeline::status::batch_times::{TIMED_BATCHES_MAX, TimedBatch};
+use lockstep_runtime::counters::histogram;
 use lockstep_runtime::counters::{Counters, HistogramCells, STAGES};
-use lockstep_runtime::histogram;
 use std::collections::VecDeque;
 use std::ops::Range;
 
@@ -117,7 +117,7 @@ fn record(histograms: &[HistogramCells; 5], durations_ns: &[u64; 5], requests: u
 #[cfg(test)]
 mod tests {
     use super::*;
-    use lockstep_runtime::histogram::Distribution;
+    use lockstep_runtime::counters::histogram::Distribution;
     use std::sync::atomic::Ordering;
 
     /// Records the requests, then batches that pass all stages at one time. Returns count and sum of the totals.

@@ -14,42 +14,41 @@ mod client_log;
 mod counters;
 mod delivery;
 pub mod eviction;
+mod gateway;
 mod history;
 #[cfg(debug_assertions)]
 mod injected;
 mod intake;
 mod latency;
-mod link;
+mod limits;
 mod login;
-mod login_limits;
 mod network;
 pub mod passwords;
 mod proxy;
-mod rate_limit;
 mod redirect;
 mod rolled;
 #[cfg(test)]
 mod tests;
-mod watch;
-mod window;
 
 pub use agent::{OrderEntryAgent, OrderEntrySetup};
+pub use gateway::watch::Gateways;
+pub use limits::logins::{Allowance, LoginLimits};
 use lockstep_api::config::{LoginsConfig, SPARE_CONNECTIONS};
 use lockstep_storage::streams::StreamSource;
-pub use login_limits::{Allowance, LoginLimits};
 pub use network::{MemoryHost, Network, Sockets};
 pub use redirect::Redirector;
-pub use watch::Gateways;
 
 use crate::passwords::Verifier;
 use client_log::ClientLog;
 use counters::OrderEntryCounters;
+use gateway::link::{Link, Origin};
 use history::Readers;
 use latency::LatencyRecorder;
-use link::{Link, Origin};
+use limits::rate_limit::RateLimiter;
+use limits::window::Window;
 use lockstep_api::config::AddressRange;
 use lockstep_net::ConnectionId;
-use lockstep_pipeline::batch_times::BatchTimes;
+use lockstep_pipeline::status::batch_times::BatchTimes;
 use lockstep_record::command::{Disconnect, Login};
 use lockstep_record::{ConnectionEpoch, Gateway as GatewayId, RecordWriter, SessionId, Source, StreamNumber};
 use lockstep_runtime::counters::Counters;
@@ -60,11 +59,9 @@ use lockstep_runtime::ring;
 use lockstep_storage::streams::StreamHistory;
 use lockstep_wire::soup::{Password, ServerSession, TimerAction, Timing, User};
 pub use proxy::Prelude;
-use rate_limit::RateLimiter;
 use rolled::PastReads;
 use std::collections::VecDeque;
 use std::net::SocketAddr;
-use window::Window;
 use zeroize::Zeroizing;
 
 /// The operations that order entry performs on connections. The driver implements them.
@@ -150,6 +147,8 @@ struct Connection {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Closing {
     No,
+    /// The connection has ended, and its socket waits to be closed in `OrderEntry::orphans`.
+    Queued,
     /// When everything has been sent and the client has shut down its side, or after a timeout.
     AfterFlush,
     Now,
@@ -225,6 +224,11 @@ mod reason {
 
 /// Most bytes copied from a stream file in one step for one connection.
 const REPLAY_CHUNK: usize = 32 << 10;
+/// Most connections that get a broadcast in one duty cycle, and most whose timers fire. Each costs the kernel a send,
+/// during which an engine on the same thread cannot match.
+const SENDS_MAX: usize = 64;
+/// Most sockets of a lost gateway that are closed in one duty cycle. Each costs the kernel about 10 µs.
+const CLOSES_MAX: usize = 32;
 /// Number of connections whose timers are checked in one step.
 const TIMER_SCAN: usize = 32;
 /// Every connection's timers are checked once in this period.
@@ -295,6 +299,8 @@ pub struct OrderEntry<S> {
     /// Redirects clients while another node leads; `None` on a standalone node.
     redirector: Option<Redirector>,
     gateways: Gateways,
+    /// Links that have ended with their gateway, and whose sockets are still open.
+    orphans: VecDeque<ConnectionId>,
     latency: LatencyRecorder,
     counters: OrderEntryCounters,
 }
@@ -386,6 +392,7 @@ impl<S: StreamSource> OrderEntry<S> {
             day_over: parts.day_over,
             redirector: parts.redirector,
             gateways: parts.gateways,
+            orphans: VecDeque::with_capacity(slots),
             latency: LatencyRecorder::new(counters),
             counters: OrderEntryCounters::new(counters),
         }
@@ -402,13 +409,18 @@ impl<S: StreamSource> OrderEntry<S> {
         if !self.gateways.is_empty() {
             self.serve_watches(out);
         }
+        if !self.orphans.is_empty() {
+            work += self.close_next_orphans(out);
+        }
         work += self.retry_waiting();
         work += self.take_egress(out);
         work += self.serve_lagging(out)?;
         work += self.serve_earlier_days(out);
         self.resume_stalled(out);
         self.resume_slowed(out);
-        self.poll_timers(out);
+        if now_ns >= self.timer_due_ns {
+            work += self.poll_timers(out);
+        }
         Ok(work)
     }
 
@@ -576,6 +588,14 @@ impl<S: StreamSource> OrderEntry<S> {
     /// Closes a connection from the venue's side. The disconnect is written to the log; the slot becomes free when the
     /// driver reports the close.
     fn drop_connection(&mut self, id: ConnectionId, why: u8, flush: bool, out: &mut impl Out) {
+        if self.connection(id).is_some() {
+            self.disconnect(id, why);
+            self.close(id, flush, out);
+        }
+    }
+
+    /// Ends a connection, but leaves its socket open. The disconnect is written to the log, and later input is ignored.
+    fn disconnect(&mut self, id: ConnectionId, why: u8) {
         let Some(connection) = self.connection(id) else {
             return;
         };
@@ -601,7 +621,6 @@ impl<S: StreamSource> OrderEntry<S> {
             self.log_disconnect(session, peer, why);
             self.waiting.push_back(Waiting::Disconnect(id, session, epoch, why));
         }
-        self.close(id, flush, out);
     }
 
     fn close(&mut self, id: ConnectionId, flush: bool, out: &mut impl Out) {
@@ -661,17 +680,24 @@ impl<S: StreamSource> OrderEntry<S> {
         counters.stalled.set(self.stalled.len() as u64);
     }
 
-    fn poll_timers(&mut self, out: &mut impl Out) {
-        if self.now_ns < self.timer_due_ns {
-            return;
-        }
+    /// Runs the steps that are due. Returns the number of those left for the next duty cycle, which keep the thread
+    /// from parking.
+    fn poll_timers(&mut self, out: &mut impl Out) -> usize {
         self.publish_backlogs();
         let steps = self.connections.len().div_ceil(TIMER_SCAN) as u64;
         let step_ns = TIMER_PERIOD_NS / steps;
         // A parked thread may sleep through several steps.
         let due_steps = (1 + (self.now_ns - self.timer_due_ns) / step_ns).min(steps);
         self.timer_due_ns = self.now_ns + step_ns;
-        for _ in 0..(due_steps as usize * TIMER_SCAN).min(self.connections.len()) {
+        let due_slots = (due_steps as usize * TIMER_SCAN).min(self.connections.len());
+        let mut fired = 0;
+        for checked in 0..due_slots {
+            // After a broadcast, the heartbeats of all idle connections are due together.
+            if fired == SENDS_MAX {
+                let steps_left = (due_slots - checked).div_ceil(TIMER_SCAN);
+                self.timer_due_ns -= steps_left as u64 * step_ns;
+                return steps_left;
+            }
             let slot = self.timer_slot;
             self.timer_slot = (slot + 1) % self.connections.len();
             let now_ns = self.now_ns;
@@ -683,6 +709,7 @@ impl<S: StreamSource> OrderEntry<S> {
             let Some(action) = action.or(is_link_silent.then_some(TimerAction::SendHeartbeat)) else {
                 continue;
             };
+            fired += 1;
             let id = connection.id;
             match action {
                 TimerAction::SendHeartbeat if connection.is_watch() => {
@@ -703,5 +730,6 @@ impl<S: StreamSource> OrderEntry<S> {
                 }
             }
         }
+        0
     }
 }

@@ -1,10 +1,10 @@
 //! Login handling: a worker verifies the password, a record goes to the log, and the client gets
 //! its response after the commit.
 
-use super::link::{self, Role};
-use super::login_limits::Allowance;
 use super::redirect::LoginTarget;
 use super::{AcceptedLogin, Connection, OrderEntry, Out, PendingLogin, SessionEntry, StreamSource, Waiting, reason};
+use crate::gateway::link::{self, Role};
+use crate::limits::logins::Allowance;
 use crate::passwords;
 use crate::passwords::{Finding, Verdict};
 use lockstep_net::ConnectionId;
@@ -160,7 +160,7 @@ impl<S: StreamSource> OrderEntry<S> {
         self.send_login_rejected(id, why, out);
     }
 
-    /// Also closes the connection.
+    /// Sends Login Rejected, and closes the connection.
     pub(super) fn send_login_rejected(&mut self, id: ConnectionId, why: LoginRejectReason, out: &mut impl Out) {
         let Some(connection) = self.connection(id) else {
             return;

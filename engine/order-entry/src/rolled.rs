@@ -57,10 +57,14 @@ impl<S: StreamSource> OrderEntry<S> {
         true
     }
 
+    /// The worker's cursor for a pending login that asks for the retained trading sessions; `None` for any other login.
     fn requested_list(&mut self, id: ConnectionId) -> Option<StreamCursor> {
         let connection = self.connection(id)?;
         let named = connection.login.as_ref()?.body.requested_session.map(|letter| letter.max(b' '));
-        (named.trim_ascii() == RETAINED_SESSIONS.trim_ascii()).then(|| StreamCursor {
+        if named.trim_ascii() != RETAINED_SESSIONS.trim_ascii() {
+            return None;
+        }
+        Some(StreamCursor {
             session_name: RETAINED_SESSIONS,
             session: connection.verified.0,
             date_min: connection.other_user_until + 1,
@@ -69,7 +73,8 @@ impl<S: StreamSource> OrderEntry<S> {
         })
     }
 
-    /// Answers a login that has asked for the list. It ends like a rejected one, so that a gateway relays it.
+    /// Answers a login that has asked for the retained trading sessions. The login ends like a rejected one, so that a
+    /// gateway relays it.
     pub(super) fn send_retained_sessions(&mut self, id: ConnectionId, names: &[[u8; 10]], out: &mut impl Out) {
         if self.connection(id).is_none_or(|connection| connection.login.is_none()) {
             return;

@@ -10,7 +10,7 @@ use crate::passwords::tests::on_threads;
 use crate::passwords::{Credential, LoginCache, Passwords, VerifierParts};
 use lockstep_api::config::{HashCost, StreamsConfig, hash_password};
 use lockstep_pipeline::egress;
-use lockstep_pipeline::gateway_keys::GatewayKeys;
+use lockstep_pipeline::secrets::gateway_keys::GatewayKeys;
 use lockstep_record::event::{ConnectionEnd, Control, LoginRejectReason};
 use lockstep_record::{Kind, Record, StreamNumber};
 use lockstep_runtime::platform::{SimulatedMachine, ThisMachine};

@@ -249,4 +249,4 @@ impl<C: Consensus> Agent for ConsensusAgent<C> {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

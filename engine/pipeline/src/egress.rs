@@ -251,14 +251,7 @@ pub fn read_control(payload: &[u8]) -> Option<Control> {
         2 => Control::LoginRejected {
             gateway,
             connection: wide,
-            reason: match u8::try_from(small).ok()? {
-                b'A' => LoginRejectReason::NotAuthorized,
-                b'S' => LoginRejectReason::SessionNotAvailable,
-                b'E' => LoginRejectReason::EarlierSession,
-                b'T' => LoginRejectReason::EarlierTimeline,
-                b'L' => LoginRejectReason::LostSession,
-                _ => return None,
-            },
+            reason: LoginRejectReason::from_u8(u8::try_from(small).ok()?)?,
         },
         3 => Control::ConnectionEnded {
             gateway,

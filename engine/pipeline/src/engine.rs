@@ -4,13 +4,13 @@
 //! egress ring, it applies no further batch. It pauses before a record that aborted the previous run
 //! ([`crate::poison`]), and ends after the record that backs its release out.
 
-use crate::digests::DigestCheck;
+use crate::metrics::trading::TradingMetrics;
 use crate::pages::StatePages;
 use crate::poison::{Decision, Hold, apply_skips, mark, skip_in};
 use crate::queries::QuerySlot;
 use crate::sink::{EgressSink, YieldingSink};
+use crate::status::digests::DigestCheck;
 use crate::status::{AppliedDigest, FinalState, Status};
-use crate::trading_metrics::TradingMetrics;
 use lockstep_api::config::AgentName;
 use lockstep_core::{ApplyError, StateMachine};
 use lockstep_journal::{BatchHeader, LogBuffer, LogBufferReader, LogPosition};
@@ -28,6 +28,11 @@ const BACKPRESSURE_POLL: Duration = Duration::from_micros(100);
 
 /// Most batches applied in one duty cycle, so that order entry on the same thread is not starved.
 const BATCHES_MAX: usize = 64;
+/// After this many events and steps, which take up to about a millisecond, a duty cycle begins no further batch.
+const WORK_MAX: u64 = 1_024;
+/// Most batches in one duty cycle that each advance sliced work, which need not emit events. A backlog shrinks only
+/// with more than one, because the sequencer may add one in each cycle.
+const SLICES_MAX: usize = 2;
 
 #[derive(Debug)]
 struct EngineCounters {
@@ -53,8 +58,10 @@ pub struct EngineAgent {
     hold: Option<Hold>,
     /// `None` on a single node, whose log has only its own digests.
     digests: Option<DigestCheck>,
-    /// The last term with clients, and whether this node led it.
-    served: (u64, bool),
+    /// The last term in which a client has logged in.
+    served_term: u64,
+    /// Whether this node was the leader of `served_term`.
+    has_led_served_term: bool,
     counters: EngineCounters,
     trading: TradingMetrics,
 }
@@ -86,7 +93,8 @@ impl EngineAgent {
             pages: Arc::default(),
             hold: None,
             digests: None,
-            served: (0, false),
+            served_term: 0,
+            has_led_served_term: false,
             counters: EngineCounters {
                 index: counters.counter(CounterId::AppliedIndex),
                 sequence: counters.counter(CounterId::AppliedSequence),
@@ -124,7 +132,9 @@ impl EngineAgent {
 
     /// Continues the check that recovery has begun.
     pub fn with_digests(mut self, digests: Option<DigestCheck>) -> Self {
-        digests.iter().for_each(|digests| self.status.served.publish(digests));
+        if let Some(digests) = &digests {
+            self.status.served.publish(digests);
+        }
         self.digests = digests;
         self
     }
@@ -198,11 +208,17 @@ impl EngineAgent {
         self.status.back_out.holds_at(self.machine.back_out_index())
     }
 
+    fn has_sliced_work(&self) -> bool {
+        self.machine.next_deadline().is_some_and(|deadline| deadline <= self.machine.last_timestamp())
+    }
+
     fn release_hold(&mut self) {
         self.hold = None;
         self.status.set_held(Sequence(0), LogIndex(0));
     }
 
+    /// Publishes the digest of the batch that was just applied. In a cluster, a leader with clients also records that
+    /// it has responded up to this batch.
     #[inline]
     fn record_batch(&mut self) {
         let status = &*self.status;
@@ -217,10 +233,11 @@ impl EngineAgent {
         let Some(term) = digests.served_term() else {
             return;
         };
-        if self.served.0 != term {
-            self.served = (term, status.leading() == Some(Term(term)));
+        if self.served_term != term {
+            self.served_term = term;
+            self.has_led_served_term = status.leading() == Some(Term(term));
         }
-        if self.served.1 {
+        if self.has_led_served_term {
             status.served.set_answered(term, index);
             self.counters.answered_term.set(term);
             self.counters.answered_index.set(index);
@@ -268,8 +285,9 @@ impl Agent for EngineAgent {
         let mut begins_term = false;
         let mut batches_max = BATCHES_MAX;
         if self.hold.is_some() {
-            batches_max = usize::from(!self.must_hold(yield_now)?);
+            batches_max = if self.must_hold(yield_now)? { 0 } else { 1 };
         }
+        let work_before = self.sink.work_done();
         while !self.is_backed_out() && applied < batches_max && self.sink.drain() {
             let Some(batch) = self.log.next_committed() else {
                 break;
@@ -289,6 +307,10 @@ impl Agent for EngineAgent {
             let times = &self.status.batch_times;
             times.handle_applied(info.index, self.sink.frames());
             applied += 1;
+            let is_budget_spent = self.sink.work_done() - work_before >= WORK_MAX;
+            if is_budget_spent || (applied >= SLICES_MAX && self.has_sliced_work()) {
+                break;
+            }
         }
         if self.sink.has_spilled() {
             if self.is_backed_out() {
@@ -390,8 +412,64 @@ pub fn apply_fatal(error: &ApplyError) -> Fatal {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use lockstep_core::ShortText;
+    use crate::consensus_agent::tests::open_journal;
+    use crate::sequencer::{BatchLog, BatchSeal};
+    use lockstep_api::config::definition::{record, signed};
+    use lockstep_api::proposals::capacity_records;
+    use lockstep_core::{Bounds, Capacity, RiskBounds, ShortText};
     use lockstep_record::Kind;
+    use lockstep_record::command::{DayOpen, DayRoll, SetGrace};
+
+    /// Commits all batches at once, and returns how many of them each duty cycle applies.
+    fn batches_per_cycle(batches: &[Vec<Vec<u8>>]) -> Vec<usize> {
+        let directory = tempfile::tempdir().unwrap();
+        let (journal, timeline) = open_journal(directory.path());
+        let buffer = Arc::clone(&journal.buffer);
+        let reader = buffer.reader().unwrap();
+        let log: &mut dyn BatchLog = &mut buffer.appender(timeline).unwrap();
+        let mut sequence = 1;
+        for (records, index) in batches.iter().zip(1..) {
+            assert!(log.begin(records.iter().map(Vec::len).sum()) && records.iter().all(|record| log.push(record)));
+            log.seal(&BatchSeal {
+                kind: BatchKind::Commands,
+                term: Term(1),
+                index: LogIndex(index),
+                first_sequence: Sequence(sequence),
+                timestamp: Timestamp(index),
+                commit_index: LogIndex(0),
+                applied: AppliedDigest::default(),
+                feature_set_version: 0,
+            });
+            sequence += records.len() as u64;
+        }
+        buffer.publish_commit(batches.len() as u64, buffer.published_position());
+        let (ring, _consumers) = lockstep_runtime::ring::create(64 << 10, 1).unwrap();
+        let sink = EgressSink::new(ring, 0);
+        let status = Arc::new(Status::new(AppliedDigest::default(), LogIndex(0)));
+        let counters = Counters::create(&directory.path().join("metrics")).unwrap();
+        let machine = StateMachine::new(Capacity::default());
+        let mut engine = EngineAgent::new(machine, reader, buffer, sink, status, Arc::default(), &counters);
+        let cycles = std::iter::repeat_with(|| engine.do_work(Now { monotonic_ns: 0 }).unwrap());
+        cycles.take_while(|applied| *applied != 0).collect()
+    }
+
+    #[test]
+    fn a_duty_cycle_applies_many_cheap_batches_or_few_expensive_ones() {
+        let one_event = signed(&record(&SetGrace { grace: 1 }, &[], ""), "anna", 1);
+        assert_eq!(batches_per_cycle(&vec![vec![one_event.clone()]; 70]), [64, 6]);
+        assert_eq!(batches_per_cycle(&vec![vec![one_event; 400]; 7]), [3, 3, 1]);
+
+        // The roll starts a purge of positions, which takes eight slices and emits no event.
+        let bounds =
+            Bounds { open_orders_max: 4, instruments_max: 1, sessions_max: 1, firms_max: 1, price_levels_max: 4 };
+        let risk = RiskBounds { positions_max: 8_192, ..RiskBounds::default() };
+        let open = DayOpen { midnight: 0, date: 1, session_name: *b"       DAY", _reserved: Default::default() };
+        let roll = DayRoll { midnight: 1, date: 2, times_from: 1, evening_times_from: 1, evening_ms: 0 };
+        let mut batches = vec![Vec::new(); 20];
+        batches[0].extend(capacity_records(&bounds, &risk));
+        batches[0].extend([record(&open, &[], ""), record(&roll, &[], "")]);
+        assert_eq!(batches_per_cycle(&batches), [2, 2, 2, 14]);
+    }
 
     /// Regression: an unknown record part stopped the node with "journal damaged", and the operator
     /// began to repair an intact journal. The remedy is a newer binary.

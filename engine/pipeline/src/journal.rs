@@ -1,5 +1,7 @@
 //! The journal agent, and the mapping of journal errors to exit codes.
 
+pub mod segments;
+
 use crate::status::Status;
 use lockstep_api::config::AgentName;
 use lockstep_journal::directory::{DirectoryError, HardStateError};

@@ -9,37 +9,24 @@
 //! - When a term ends, records that are still in rings are dropped, and the node closes its connections (decision
 //!   0036).
 //! - Each producer wakes its consumer, because a thread with the idle strategy `park` sleeps until it has work
-//!   (`wakers.rs`, decision 0077).
+//!   (`status/wakers.rs`, decision 0077).
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
-pub mod addresses;
-pub mod audit;
-pub mod batch_times;
 pub mod consensus;
 pub mod consensus_agent;
-pub mod digests;
 pub mod egress;
 pub mod engine;
-pub mod feed_status;
-pub mod gateway_keys;
 pub mod journal;
-pub mod keys;
-pub mod leader_history;
 pub mod leadership;
-pub mod logins;
-mod obstacle_metrics;
+mod metrics;
+mod outage;
 pub mod pages;
 pub mod poison;
 pub mod published;
 pub mod queries;
-pub mod repairs;
-pub mod segments;
+pub mod secrets;
 pub mod sequencer;
 pub mod sink;
 pub mod status;
-pub mod stream_status;
 pub mod suspension;
 pub mod timeline;
-mod trading_metrics;
-pub mod upgrade_status;
-pub mod wakers;

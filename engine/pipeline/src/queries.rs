@@ -158,8 +158,12 @@ pub struct RecordResult {
     pub request: u64,
     pub sequence: Sequence,
     pub refusal: Option<Refusal>,
-    pub orders_canceled: u64,
+    /// `None` if the removal of the cancelled orders continues after the record.
+    pub orders_canceled: Option<u64>,
 }
+
+/// Stands for an `orders_canceled` of `None` in the result ring.
+const NO_COUNT: u64 = u64::MAX;
 
 /// The engine's end of the result ring.
 #[derive(Debug)]
@@ -171,10 +175,10 @@ pub struct RecordResultSender {
 impl RecordResultSender {
     /// Sends the result of a record. If the ring is full, the caller timed out long ago; the result
     /// is dropped and counted.
-    pub fn send(&mut self, control: &Control, orders_canceled: u64) {
+    pub fn send(&mut self, control: &Control, orders_canceled: Option<u64>) {
         let mut frame = [0; CONTROL_LENGTH + 8];
         frame[..CONTROL_LENGTH].copy_from_slice(&write_control(control));
-        frame[CONTROL_LENGTH..].copy_from_slice(&orders_canceled.to_le_bytes());
+        frame[CONTROL_LENGTH..].copy_from_slice(&orders_canceled.unwrap_or(NO_COUNT).to_le_bytes());
         if !self.ring.push(0, &frame) {
             self.lost += 1;
         }
@@ -192,7 +196,10 @@ impl RecordResultReceiver {
         let frame = self.ring.peek()?;
         let (control, count) = frame.payload.split_last_chunk().expect("a frame ends with the count");
         let control = read_control(control);
-        let orders_canceled = u64::from_le_bytes(*count);
+        let orders_canceled = match u64::from_le_bytes(*count) {
+            NO_COUNT => None,
+            count => Some(count),
+        };
         self.ring.advance();
         self.ring.publish();
         match control {
@@ -274,7 +281,7 @@ mod tests {
             request,
             sequence: Sequence(request + 10),
             refusal: (request % 2 == 1).then_some(Refusal::NoDay),
-            orders_canceled: request + 20,
+            orders_canceled: (request != 2).then_some(request + 20),
         };
         let send = |sender: &mut RecordResultSender, request| {
             let RecordResult { request, sequence, refusal, orders_canceled } = result(request);

@@ -7,12 +7,14 @@
 
 use crate::consensus::LogEnd;
 use crate::leadership::{Lead, Leadership};
+use crate::outage::{CHECK_PERIOD_NS, OutageDetector};
+use crate::status::leader_history::OUTAGE_NS_MIN;
 use crate::status::{AppliedDigest, Status};
 use crate::{suspension, timeline};
 use lockstep_api::config::AgentName;
 use lockstep_api::config::definition::record;
 use lockstep_record::batch::BatchKind;
-use lockstep_record::{LogIndex, Record, Sequence, Term, Timestamp};
+use lockstep_record::{Kind, LogIndex, Record, Sequence, Term, Timestamp};
 use lockstep_runtime::agent::{Agent, Now};
 use lockstep_runtime::clock::{BatchClock, CLOCK_STEP_NS_MAX, WallClock};
 use lockstep_runtime::counters::{Counter, CounterId, Counters};
@@ -23,6 +25,9 @@ use std::sync::Arc;
 
 /// Most records taken from one ring before moving to the next.
 const RING_BUDGET: u32 = 32;
+/// Most Mass Cancels in a batch. Each may remove 1,000 orders within its record, and the engine applies a batch without
+/// a break. A lower limit would let a flood of cheap ones force a duty cycle for every few records.
+pub const MASS_CANCELS_MAX: u32 = 16;
 
 /// Limit on unapplied batches when an idle leader adds an empty one for an overdue deadline. A new
 /// order waits behind all of them. Two are enough to keep the engine busy.
@@ -206,6 +211,12 @@ impl<L: BatchLog, C: WallClock> Sequencer<L, C> {
         self.term.is_some_and(|term| self.status.suspension.is_time_frozen(term))
     }
 
+    /// A leader's oldest batch that the engine has not applied yet.
+    fn awaited_index(&self) -> Option<LogIndex> {
+        let next = LogIndex(self.status.applied_index().0 + 1);
+        (self.term.is_some() && next < self.tail.next_index).then_some(next)
+    }
+
     /// Number of frames taken from order entry's ring.
     fn client_frames(&self) -> u64 {
         self.inputs.last().map_or(0, Consumer::frames)
@@ -230,6 +241,7 @@ impl<L: BatchLog, C: WallClock> Sequencer<L, C> {
     fn drain_inputs(&mut self) -> u32 {
         let tag = self.status.term_tag();
         let mut records = 0;
+        let mut mass_cancels = 0;
         let mut idle_inputs = 0;
         while idle_inputs < self.inputs.len() {
             let input = &mut self.inputs[self.next_ring];
@@ -244,12 +256,22 @@ impl<L: BatchLog, C: WallClock> Sequencer<L, C> {
                 match Record::parse(frame.payload) {
                     // The record was written in another term.
                     _ if frame.tag != tag => self.counters.outdated.add(1),
-                    Ok((_, [])) => {
+                    Ok((record, [])) => {
                         if !self.log.push(frame.payload) {
                             return records;
                         }
                         records += 1;
                         ring_records += 1;
+                        if record.header().kind == Kind::MASS_CANCEL {
+                            mass_cancels += 1;
+                            if mass_cancels == MASS_CANCELS_MAX {
+                                input.advance();
+                                // The next batch begins with the next ring, so that a flood of Mass Cancels cannot
+                                // starve the operator's ring.
+                                self.next_ring = (self.next_ring + 1) % self.inputs.len();
+                                return records;
+                            }
+                        }
                     }
                     Ok(_) | Err(_) => self.counters.malformed.add(1),
                 }
@@ -282,7 +304,15 @@ impl<L: BatchLog, C: WallClock> Sequencer<L, C> {
         let Some(term) = self.term else {
             unreachable!("only a leader seals batches");
         };
-        let timestamp = if self.is_time_frozen() { Timestamp(self.tail.timestamp.0 + 1) } else { timestamp };
+        let stalled_ns = self.clock.stalled_ns(now.monotonic_ns);
+        let timestamp = if self.is_time_frozen() {
+            Timestamp(self.tail.timestamp.0 + 1)
+        } else if stalled_ns > OUTAGE_NS_MIN && self.status.leader_history.has_reconnect_period() {
+            // An outage began in this duty cycle, and only the next one reports it. No auction must fall due before.
+            Timestamp(timestamp.0.saturating_sub(stalled_ns).max(self.tail.timestamp.0 + 1))
+        } else {
+            timestamp
+        };
         let applied = self.status.applied();
         self.log.seal(&BatchSeal {
             kind,
@@ -313,15 +343,49 @@ pub struct SequencerAgent<L, C> {
     leadership: Arc<Leadership>,
     /// Number of the last acknowledged decision; 0 = none yet.
     decision: u64,
-    /// Kind of the term's first batch, until that batch is sealed.
+    /// Kind of the first batch of the term or after an outage, until that batch is sealed.
     begins_with: Option<BatchKind>,
     /// The records of that batch.
     first_records: Vec<Vec<u8>>,
+    outages: OutageDetector,
+    /// When [`Self::check_service`] is due, on the monotonic clock. It stays due while `begins_with` is set.
+    check_at_ns: u64,
 }
 
 impl<L: BatchLog, C: WallClock> SequencerAgent<L, C> {
     pub fn new(sequencer: Sequencer<L, C>, leadership: Arc<Leadership>) -> Self {
-        Self { sequencer, leadership, decision: 0, begins_with: None, first_records: Vec::new() }
+        Self {
+            sequencer,
+            leadership,
+            decision: 0,
+            begins_with: None,
+            first_records: Vec::new(),
+            outages: OutageDetector::default(),
+            check_at_ns: 0,
+        }
+    }
+
+    /// Checks for an outage, and seals the batch that begins a term or follows an outage. Returns whether such a batch
+    /// was due. No other batch may precede it.
+    #[cold]
+    fn check_service(&mut self, now: Now) -> Result<bool, Fatal> {
+        let is_outage = self.outages.check(now.monotonic_ns, self.sequencer.awaited_index());
+        if self.sequencer.term.is_some() && self.sequencer.status.leader_history.has_reconnect_period() {
+            if self.begins_with.is_none() && is_outage {
+                self.begins_with = Some(BatchKind::AfterOutage);
+            } else if self.begins_with == Some(BatchKind::TermStart) && self.outages.is_recent(now.monotonic_ns) {
+                self.begins_with = Some(BatchKind::TermStartAfterOutage);
+            }
+        }
+        let Some(kind) = self.begins_with else {
+            self.check_at_ns = now.monotonic_ns + CHECK_PERIOD_NS;
+            return Ok(false);
+        };
+        if self.sequencer.seal_records(kind, &self.first_records, now)? {
+            self.begins_with = None;
+            self.first_records.clear();
+        }
+        Ok(true)
     }
 
     #[cold]
@@ -336,6 +400,7 @@ impl<L: BatchLog, C: WallClock> SequencerAgent<L, C> {
         let timeline = lead.and_then(|lead| lead.timeline);
         let records = timeline.map(|body| vec![record(&body, &[], timeline::IDENTITY), suspension::begin_record()]);
         self.first_records = records.unwrap_or_default();
+        self.check_at_ns = 0;
         self.decision = decision;
         self.leadership.set_followed(decision);
         self.sequencer.status.wakers.wake(AgentName::Consensus);
@@ -351,14 +416,12 @@ impl<L: BatchLog, C: WallClock> Agent for SequencerAgent<L, C> {
         if self.leadership.decisions() != self.decision {
             self.follow();
         }
+        if now.monotonic_ns >= self.check_at_ns && self.check_service(now)? {
+            // A stalled disk can keep the log buffer full for long, so waiting for it does not count as work.
+            return Ok(usize::from(self.begins_with != Some(BatchKind::AfterOutage)));
+        }
         if self.sequencer.term.is_none() {
             return Ok(self.sequencer.drop_inputs());
-        }
-        if let Some(kind) = self.begins_with {
-            if self.sequencer.seal_records(kind, &self.first_records, now)? {
-                self.begins_with = None;
-            }
-            return Ok(1);
         }
         if let Some(record) = self.leadership.take_proposal() {
             if !self.sequencer.seal_records(BatchKind::Membership, std::slice::from_ref(&record), now)? {
@@ -547,6 +610,23 @@ mod tests {
     }
 
     #[test]
+    fn mass_cancels_are_spread_over_batches_and_starve_no_ring() {
+        let mut harness = harness(2, WIDE);
+        for _ in 0..40 {
+            let source = Source { session: SessionId(1), ..Source::default() };
+            let body = lockstep_record::command::MassCancel { user_ref_num: 1, firm: [b' '; 4], symbol: [b' '; 8] };
+            let length = RecordWriter::new(harness.rings[0].claim(64).unwrap(), source, &body).finish();
+            harness.rings[0].commit(2, length);
+        }
+        push(&mut harness.rings[0], 1, 100);
+        push(&mut harness.rings[1], 2, 1);
+        for expected in [16, 1 + 16, 8 + 100, 0] {
+            assert_eq!(harness.sequencer.do_work(NOW).unwrap(), expected);
+        }
+        assert_eq!(harness.shared.lock().unwrap().sealed[1].0[0], 2);
+    }
+
+    #[test]
     fn full_log_leaves_input_in_ring() {
         let mut harness = harness(1, WIDE);
         push(&mut harness.rings[0], 1, 3);
@@ -648,6 +728,56 @@ mod tests {
             [((2, 5, 100), &[]), ((2, 6, 100), &[1, 1, 1]), ((5, 91, 3_000), &[]), ((5, 92, 3_000), &[9, 9])];
         assert_eq!(seals, expected);
         assert_eq!(agent.sequencer.counters.outdated.get(), 7);
+    }
+
+    /// Regression: all nodes were paused for 12 s. An auction then uncrossed ahead of the cancels that had waited.
+    #[test]
+    fn a_pause_is_logged_before_any_input_and_by_a_term_that_follows_it() {
+        use BatchKind::{AfterOutage, Commands, TermStart, TermStartAfterOutage};
+        let unmarked = [TermStart, Commands, TermStart, TermStart];
+        let marked = [TermStart, AfterOutage, Commands, TermStartAfterOutage, TermStart];
+        for (has_period, pause, expected) in [(true, 6, &marked[..]), (true, 4, &unmarked), (false, 6, &unmarked)] {
+            let Harness { sequencer, mut rings, shared, status, _directory } = harness(1, WIDE);
+            let leadership = Arc::new(Leadership::default());
+            let mut agent = SequencerAgent::new(sequencer, Arc::clone(&leadership));
+            let mut step = |second: u64| _ = agent.do_work(Now { monotonic_ns: second * 1_000_000_000 }).unwrap();
+            status.leader_history.set_reconnect_period(has_period);
+            status.set_applied(AppliedDigest { index: LogIndex(99), ..AppliedDigest::default() }, Sequence(0), None);
+            leadership.decide(Some(lead(2, 4, 100)));
+            step(0);
+            push(&mut rings[0], 1, 1);
+            step(pause);
+            step(pause);
+            leadership.decide(Some(lead(3, 9, 200)));
+            (pause..60).for_each(&mut step);
+            leadership.decide(Some(lead(4, 19, 300)));
+            step(60);
+            let kinds: Vec<_> = shared.lock().unwrap().sealed.iter().map(|(_, seal)| seal.kind).collect();
+            assert_eq!(kinds, expected);
+        }
+    }
+
+    #[test]
+    fn a_batch_that_a_pause_interrupts_has_the_time_before_it() {
+        const PAUSE_NS: u64 = 12_000_000_000;
+        struct Resumed;
+        impl WallClock for Resumed {
+            fn now_ns(&self) -> u64 {
+                1_000 + PAUSE_NS
+            }
+            fn steady_ns(&self) -> Option<u64> {
+                Some(PAUSE_NS)
+            }
+        }
+        let Harness { sequencer, mut rings, shared, status, _directory: directory } = harness(1, WIDE);
+        status.leader_history.set_reconnect_period(true);
+        let counters = Counters::create(&directory.path().join("resumed")).unwrap();
+        let clock = BatchClock::new(Resumed, Timestamp(7));
+        let mut sequencer = Sequencer::new(sequencer.log, clock, sequencer.inputs, WIDE, status, &counters);
+        sequencer.lead(&lead(2, 4, 100));
+        push(&mut rings[0], 1, 1);
+        sequencer.do_work(NOW).unwrap();
+        assert_eq!(shared.lock().unwrap().sealed[0].1.timestamp, Timestamp(1_000));
     }
 
     /// Regression: consensus decided "no leader" and, soon after, "lead". The sequencer read the

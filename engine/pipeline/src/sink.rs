@@ -5,10 +5,10 @@
 //! reaches the sequencer, and then the clients.
 
 use crate::egress::{self, MESSAGE_HEADER, TAG_CONTROL, TAG_MESSAGE};
+use crate::metrics::trading::Tally;
 use crate::poison::mark;
 use crate::queries::RecordResultSender;
 use crate::status::Status;
-use crate::trading_metrics::Tally;
 use lockstep_record::event::{Control, Delivery, Event, EventSink};
 use lockstep_record::{Record, Sequence};
 use lockstep_runtime::ring::Producer;
@@ -46,7 +46,8 @@ pub struct EgressSink {
     /// Results of operator records go to the control thread, not to order entry.
     results: Option<RecordResultSender>,
     pub(crate) tally: Tally,
-    /// The tally's cancels when the current record began. The tally is reset only between batches.
+    /// The tally's cancels when the current record began. The tally is reset only between batches. It is `u64::MAX`
+    /// once the record has left a cancel pending, so that its result has no count.
     canceled_before: u64,
 }
 
@@ -171,7 +172,8 @@ impl EventSink for EgressSink {
         self.canceled_before = self.tally.canceled();
     }
 
-    #[inline]
+    // Each caller has one kind of event, so inlining removes the matches of the tally and of the encoder.
+    #[inline(always)]
     fn deliver(&mut self, to: &Delivery, event: Event<'_>) {
         self.events += 1;
         self.tally.count(&event);
@@ -186,6 +188,10 @@ impl EventSink for EgressSink {
         }
     }
 
+    fn cancel_pending(&mut self) {
+        self.canceled_before = u64::MAX;
+    }
+
     fn control(&mut self, control: &Control) {
         self.events += 1;
         self.tally.count_control(control);
@@ -195,7 +201,9 @@ impl EventSink for EgressSink {
         }
         if let Control::OperatorResult { .. } = control {
             if let Some(results) = &mut self.results {
-                results.send(control, self.tally.canceled() - self.canceled_before);
+                // A pending cancel has set `canceled_before` to `u64::MAX`, which yields no count.
+                let orders_canceled = self.tally.canceled().checked_sub(self.canceled_before);
+                results.send(control, orders_canceled);
             }
             return;
         }
@@ -234,7 +242,7 @@ impl EventSink for YieldingSink<'_> {
         self.sink.record(sequence, record);
     }
 
-    #[inline]
+    #[inline(always)]
     fn deliver(&mut self, to: &Delivery, event: Event<'_>) {
         self.sink.deliver(to, event);
         self.yield_if_due(self.sink.events);
@@ -243,6 +251,10 @@ impl EventSink for YieldingSink<'_> {
     fn control(&mut self, control: &Control) {
         self.sink.control(control);
         self.yield_if_due(self.sink.events);
+    }
+
+    fn cancel_pending(&mut self) {
+        self.sink.cancel_pending();
     }
 
     fn progress(&mut self) {
@@ -257,6 +269,18 @@ mod tests {
     use lockstep_record::event::SystemEventCode;
     use lockstep_record::{SessionId, StreamNumber};
     use lockstep_runtime::ring;
+
+    #[test]
+    fn the_result_of_a_pending_cancel_has_no_count() {
+        let (producer, _consumers) = ring::create(4096, 1).unwrap();
+        let (sender, mut receiver, _) = crate::queries::create().unwrap();
+        let mut sink = EgressSink::new(producer, CHUNK_BYTES).with_results(sender);
+        for expected in [Some(0), None] {
+            sink.control(&Control::OperatorResult { request: 1, sequence: Sequence(1), refusal: None });
+            assert_eq!(receiver.next_result().unwrap().orders_canceled, expected);
+            sink.cancel_pending();
+        }
+    }
 
     /// The end of a day emits thousands of events at once, and the ring holds a few dozen. All must
     /// arrive once and in order. Regression: the spill buffer grew by doubling, and copying 75 MB

@@ -9,6 +9,7 @@ use lockstep_api::config::definition::{add_key, record};
 use lockstep_core::{EntryState, SUSPENDED_KEY, SUSPENSION_ENDED_KEY, StateMachine, halted_key};
 use lockstep_journal::BatchView;
 use lockstep_record::batch::BatchKind;
+use lockstep_record::codes::{scope, trading_state};
 use lockstep_record::command::{SetEntryState, SetInstrumentState};
 use lockstep_record::{Idempotency, InstrumentId, Kind, LogIndex, Record, Term};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -29,13 +30,17 @@ pub fn end_record(identity: &str) -> Vec<u8> {
 }
 
 fn entry_record(state: EntryState, key: u64, fingerprint: u32, identity: &str) -> Vec<u8> {
-    let body = SetEntryState { id: 0, scope: b'V', state: state as u8, _reserved: [0; 2] };
+    let body = SetEntryState { id: 0, scope: scope::VENUE, state: state as u8, _reserved: [0; 2] };
     marked(record(&body, &[], identity), key, fingerprint)
 }
 
 /// The record that halts an instrument, and stores a value for [`StateMachine::halt_marker`].
 pub fn halt_record(id: InstrumentId, marker: Option<u32>) -> Vec<u8> {
-    let halt = record(&SetInstrumentState { instrument: id.0, state: b'H', _reserved: [0; 3] }, &[], IDENTITY);
+    let halt = record(
+        &SetInstrumentState { instrument: id.0, state: trading_state::HALTED, _reserved: [0; 3] },
+        &[],
+        IDENTITY,
+    );
     match marker {
         Some(value) => marked(halt, halted_key(id), value),
         None => halt,

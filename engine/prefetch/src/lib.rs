@@ -13,6 +13,14 @@ pub fn prefetch<T>(elements: &[T], at: usize) {
     hint(elements.as_ptr().wrapping_add(at.min(last)));
 }
 
+/// Like [`prefetch`], for an index that is nearly always in range. Then a branch costs less than the clamp.
+#[inline(always)]
+pub fn prefetch_if_present<T>(elements: &[T], at: usize) {
+    if let Some(element) = elements.get(at) {
+        hint(element);
+    }
+}
+
 /// Prefetches the first cache line of `value`.
 #[inline(always)]
 pub fn prefetch_line<T>(value: &T) {
@@ -61,6 +69,7 @@ mod tests {
         let values = [1u64, 2, 3];
         for at in [0, 2, 3, usize::MAX] {
             prefetch(&values, at);
+            prefetch_if_present(&values, at);
             prefetch::<u64>(&[], at);
         }
         prefetch_line(&());

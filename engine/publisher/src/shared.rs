@@ -60,9 +60,12 @@ impl Shared {
         }
     }
 
-    /// Called by the server in each duty cycle.
+    /// Records whether the feed has receivers. A change wakes the publisher and consensus. The server calls it in each
+    /// duty cycle.
     pub fn set_receivers(&self, has_receivers: bool) {
-        if let Some(status) = self.status.as_ref().filter(|status| status.feed.has_receivers() != has_receivers) {
+        if let Some(status) = &self.status
+            && status.feed.has_receivers() != has_receivers
+        {
             status.feed.set_receivers(has_receivers);
             status.wakers.wake(AgentName::Publisher);
             status.wakers.wake(AgentName::Consensus);

@@ -33,7 +33,7 @@ pub use health::{Health, Restriction};
 pub use lockstep_record::{LogIndex, Term};
 pub use membership::{AcknowledgePolicy, ChangeRefused, Membership, MembershipChange, NodeSet, VOTERS_MAX};
 pub use message::{Message, Outgoing};
-pub use node::{Batches, Config, HardState, LogState, RaftNode, Refused, TailBatch, TransferRefused};
+pub use node::{Batches, Config, HardState, LogState, RaftNode, Refused, TailBatch, TransferRefused, Vote};
 pub use status::{PeerStatus, Role, Status};
 
 /// A node id, from 1. A node that has lost its disk rejoins under a new id.

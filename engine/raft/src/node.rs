@@ -2,7 +2,7 @@
 //!
 //! `elections.rs` has timers and votes, `follower.rs` and `leader.rs` the two sides of replication,
 //! `round.rs` the catch-up test, `change.rs` membership changes, and `restriction.rs` elections
-//! after possible data loss.
+//! after possible data loss. `states.rs` has the state machines that all roles share.
 
 mod change;
 mod elections;
@@ -10,6 +10,7 @@ mod follower;
 mod leader;
 mod restriction;
 mod round;
+mod states;
 
 use crate::log::Log;
 use crate::message::{Message, NodeState, Outgoing};
@@ -19,7 +20,9 @@ use follower::{FollowerState, Recovery};
 pub use leader::TransferRefused;
 use leader::{LeaderState, Peer};
 use raft::{Raft, StateRole};
+pub use restriction::Vote;
 use restriction::{Ballot, Doubts};
+use states::{AckSource, Lifecycle, NextReply, Sequencer, StorageKind, Truncation};
 use std::collections::VecDeque;
 use thiserror::Error;
 
@@ -165,10 +168,10 @@ pub struct RaftNode {
     /// Index of the batch that set this membership; 0 if it is unchanged since start-up.
     membership_at: u64,
     /// See [`RaftNode::set_acks_from_memory`].
-    acks_from_memory: bool,
+    ack_source: AckSource,
     /// The last batch that this node may have acknowledged from memory.
     memory_ack_index: u64,
-    is_volatile: bool,
+    storage: StorageKind,
     health: Health,
     /// Distinguishes this process from earlier ones. It is also the seed of the election timeouts.
     incarnation: u64,
@@ -181,9 +184,8 @@ pub struct RaftNode {
     transfer_term: Term,
     outbox: VecDeque<Outgoing>,
     committed: LogEnd,
-    /// The sequencer may append, or has not yet reported that it stopped.
-    sequencer_runs: bool,
-    is_stopping: bool,
+    sequencer: Sequencer,
+    lifecycle: Lifecycle,
     /// How many elections this node has left to healthy nodes.
     skipped_elections: u32,
     /// How many fast campaign retries are left after the leader's connection was reset.
@@ -195,14 +197,9 @@ pub struct RaftNode {
     // The remaining fields serve mainly one role, but must survive a change of role.
     /// The last batch that is known to match the log of this term's leader. A leader also reports it, to a stale one.
     matched: u64,
-    truncating: Option<u64>,
-    truncation_requested: bool,
+    truncation: Truncation,
     /// A reply that becomes due while this node leads is sent to the next leader.
-    reply_due: bool,
-    /// This node's state has changed, which the leader learns at the next tick.
-    reply_stale: bool,
-    /// The log has progress that no commit waits for. The leader learns it with the next reply or heartbeat reply.
-    has_unreported_progress: bool,
+    next_reply: NextReply,
     recovery: Option<Recovery>,
     /// The peers in the order in which they joined. A leader sends in this order, and it breaks ties among successors.
     peer_order: Vec<NodeId>,
@@ -222,9 +219,9 @@ impl RaftNode {
             config,
             membership: log.membership,
             membership_at: 0,
-            acks_from_memory: false,
+            ack_source: AckSource::Disk,
             memory_ack_index: 0,
-            is_volatile: false,
+            storage: StorageKind::Stable,
             health: Health::default(),
             incarnation,
             now_ns,
@@ -235,19 +232,16 @@ impl RaftNode {
             transfer_term: Term(0),
             outbox: VecDeque::with_capacity(OUTBOX_MAX),
             committed: log.committed,
-            sequencer_runs: false,
-            is_stopping: false,
+            sequencer: Sequencer::Stopped,
+            lifecycle: Lifecycle::Running,
             skipped_elections: 0,
             quick_attempts: 0,
             ballot: Ballot::with_capacity(2 * crate::VOTERS_MAX),
             doubts: Doubts::default(),
             role: RoleState::Follower(FollowerState::default()),
             matched: log.committed.index.0,
-            truncating: None,
-            truncation_requested: false,
-            reply_due: false,
-            reply_stale: false,
-            has_unreported_progress: false,
+            truncation: Truncation::None,
+            next_reply: NextReply::None,
             recovery: log.restriction.map(Recovery::new),
             peer_order: Vec::new(),
             avoided: Default::default(),
@@ -277,7 +271,9 @@ impl RaftNode {
     #[inline]
     pub fn poll_leadership(&mut self) -> Option<Term> {
         let term = self.leadership();
-        self.sequencer_runs |= term.is_some();
+        if term.is_some() {
+            self.sequencer = Sequencer::Running;
+        }
         term
     }
 
@@ -293,7 +289,8 @@ impl RaftNode {
     /// allows it again. Until this call the node accepts no batches from another leader, and does
     /// not become leader.
     pub fn handle_sequencer_stopped(&mut self) {
-        if std::mem::take(&mut self.sequencer_runs) {
+        if self.sequencer == Sequencer::Running {
+            self.sequencer = Sequencer::Stopped;
             // The sequencer may not have written the batch that leaves the joint configuration.
             if let RoleState::Leader(leader) = &mut self.role {
                 leader.completion_requested = None;
@@ -307,7 +304,7 @@ impl RaftNode {
     /// Reports a batch in this node's log buffer, either sealed by the sequencer or replicated from
     /// the leader.
     pub fn handle_appended(&mut self, entry: LogEntry) {
-        assert!(self.truncating.is_none(), "a batch was appended during a truncation");
+        assert!(self.truncation == Truncation::None, "a batch was appended during a truncation");
         self.log_mut().push(entry);
         self.log_changed();
         if self.raft.state == StateRole::Leader {
@@ -400,10 +397,11 @@ impl RaftNode {
     /// Returns an index after which the log must be truncated, as the journal format requires. Then
     /// call [`Self::handle_truncated`].
     pub fn poll_truncation(&mut self) -> Option<LogIndex> {
-        if std::mem::replace(&mut self.truncation_requested, true) {
+        let Truncation::Due { after } = self.truncation else {
             return None;
-        }
-        self.truncating.map(LogIndex)
+        };
+        self.truncation = Truncation::InProgress;
+        Some(LogIndex(after))
     }
 
     /// Returns the next message to a peer.
@@ -423,7 +421,7 @@ impl RaftNode {
     pub fn set_health(&mut self, health: Health) {
         if health != self.health {
             self.health = health;
-            self.reply_stale = true;
+            self.next_reply.schedule_at_tick();
             self.transfer_if_unhealthy();
             self.advance();
         }
@@ -460,9 +458,9 @@ impl RaftNode {
         let acks_from_memory = has_unsynced_acks && self.membership.policy == AcknowledgePolicy::Replicated;
         if !acks_from_memory {
             self.stop_acks_from_memory();
-        } else if !self.acks_from_memory {
-            self.acks_from_memory = true;
-            self.reply_due = true;
+        } else if self.ack_source == AckSource::Disk {
+            self.ack_source = AckSource::Memory;
+            self.next_reply = NextReply::Now;
             if self.is_leader() {
                 self.count_own();
             }
@@ -471,21 +469,22 @@ impl RaftNode {
 
     /// From now on, only stored batches are acknowledged.
     fn stop_acks_from_memory(&mut self) {
-        if std::mem::take(&mut self.acks_from_memory) {
+        if self.ack_source == AckSource::Memory {
+            self.ack_source = AckSource::Disk;
             self.memory_ack_index = self.log().last();
-            self.reply_due = true;
+            self.next_reply = NextReply::Now;
         }
     }
 
     /// Sets whether a power loss erases this node's storage, and the configuration does not allow
     /// that.
     pub fn set_volatile(&mut self, is_volatile: bool) {
-        self.is_volatile = is_volatile;
+        self.storage = if is_volatile { StorageKind::Volatile } else { StorageKind::Stable };
     }
 
     /// Whether this node's copy of a batch counts before it is on stable storage.
     fn relies_on_memory(&self) -> bool {
-        self.acks_from_memory && self.policy() == AcknowledgePolicy::Replicated
+        self.ack_source == AckSource::Memory && self.policy() == AcknowledgePolicy::Replicated
     }
 
     /// Reports that retention has removed the segments with the batches before `first`.
@@ -508,14 +507,14 @@ impl RaftNode {
     pub fn accept_loss(&mut self) {
         self.end_wait();
         self.recovery = None;
-        self.reply_stale = true;
+        self.next_reply.schedule_at_tick();
     }
 
     /// Reports that a peer has seen a later state of this node than its disk has. So this node may
     /// have lost acknowledged batches.
     pub fn handle_disk_rollback(&mut self) {
         self.recovery = Some(Recovery::new(Restriction::DataLoss));
-        self.reply_stale = true;
+        self.next_reply.schedule_at_tick();
         self.step_down();
         self.advance();
     }
@@ -524,8 +523,11 @@ impl RaftNode {
     /// and no power loss erases it under any policy, so only a faulty disk can make the log end before it. `None` while
     /// this node is restricted.
     pub fn acknowledged(&self) -> Option<(Term, LogIndex)> {
+        if self.is_recovering() {
+            return None;
+        }
         let index = self.raft.raft_log.committed.min(self.log().stored());
-        let term = self.log().term(index).filter(|_| self.recovery.is_none())?;
+        let term = self.log().term(index)?;
         Some((Term(term), LogIndex(index)))
     }
 
@@ -600,8 +602,8 @@ impl RaftNode {
         NodeState {
             health: self.health,
             is_recovering: self.recovery.is_some(),
-            acks_from_memory: self.acks_from_memory,
-            is_volatile: self.is_volatile,
+            acks_from_memory: self.ack_source == AckSource::Memory,
+            is_volatile: self.storage == StorageKind::Volatile,
         }
     }
 

@@ -173,6 +173,7 @@ impl Problem {
             Self::Expected(_, found) if found == "=" => "to compare, write `==`".into(),
             Self::Expected(_, found) if found == "upgrades" => "only `version` can precede `upgrades`".into(),
             Self::Expected(_, found) if found == "version" => "`version` must be the first statement".into(),
+            // Only version 1 expects a statement without offering `on`.
             Self::Expected(what, found)
                 if !what.contains("`on`") && what.contains("`let`") && (found == "on" || found == "per") =>
             {

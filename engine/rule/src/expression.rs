@@ -278,14 +278,20 @@ impl<'a> Checker<'a> {
         Ok(if kind == Type::Bool { Term { bound: Bound::NONE, ..term } } else { term })
     }
 
+    /// Adds the text literal in `other` to [`Self::names`], if `input` is `symbol` or `firm`.
     fn note_name(&mut self, input: Register, other: Register) {
         let scope = match input {
             SYMBOL => Scope::Instrument,
             FIRM => Scope::Firm,
             _ => return,
         };
-        let name = self.texts.iter().find(|text| text.0 == other).map(|text| (scope, text.1.into()));
-        self.names.extend(name.filter(|name| !self.names.contains(name)));
+        let Some(&(_, text)) = self.texts.iter().find(|(register, _)| *register == other) else {
+            return;
+        };
+        let name = (scope, String::from(text));
+        if !self.names.contains(&name) {
+            self.names.push(name);
+        }
     }
 
     fn emit(&mut self, operator: Operator, left: Register, right: Register, span: Span) -> Result<Register, Fault> {

@@ -64,22 +64,33 @@ const fn with_flags(price: u8) -> InputSet {
     (1 << price) | (1 << (5 + price))
 }
 
-/// All about `bid` and `ask`.
+/// The inputs `bid` and `ask`, with their `has_` flags.
 pub(crate) const QUOTES: InputSet = with_flags(1) | with_flags(2);
 
 /// Version 1 has this many of the first [`INPUTS`].
 pub(crate) const INPUTS_OF_VERSION_1: usize = 19;
 
+// The register of an input is its index in `INPUTS`.
+const PRICE: Register = 0;
+const IS_BUY: Register = 11;
 pub(crate) const SYMBOL: Register = 15;
 pub(crate) const FIRM: Register = 16;
-pub(crate) const DAY_OF_FIRM: InputSet = 1 << 17;
-/// Adds `symbol` and the previous close.
-pub(crate) const DAY_OF_INSTRUMENT: InputSet = DAY_OF_FIRM | 1 << SYMBOL | 0b11 << 19;
-/// Adds `price`, `quantity` and `is_continuous`, which the market data show for every trade. They do not show the sides
-/// or the firms of a trade with a hidden order.
-pub(crate) const TRADE_OF_INSTRUMENT: InputSet = DAY_OF_INSTRUMENT | 1 | 1 << 18 | 1 << 23;
-/// Adds `firm` and `is_buy`, which the firm's own report of the trade shows.
-pub(crate) const TRADE_OF_FIRM: InputSet = TRADE_OF_INSTRUMENT | 1 << FIRM | 1 << 11;
+const TIME: Register = 17;
+const QUANTITY: Register = 18;
+const PREVIOUS_CLOSE: Register = 19;
+const HAS_PREVIOUS_CLOSE: Register = 20;
+const IS_CONTINUOUS: Register = 23;
+
+/// The inputs of a firm's `on day` statements.
+pub(crate) const DAY_OF_FIRM: InputSet = 1 << TIME;
+/// The inputs of an instrument's `on day` statements.
+pub(crate) const DAY_OF_INSTRUMENT: InputSet =
+    DAY_OF_FIRM | 1 << SYMBOL | 1 << PREVIOUS_CLOSE | 1 << HAS_PREVIOUS_CLOSE;
+/// The inputs of an instrument's `on trade` statements: only what the market data show for every trade. They do not
+/// show the sides or the firms of a trade with a hidden order.
+pub(crate) const TRADE_OF_INSTRUMENT: InputSet = DAY_OF_INSTRUMENT | 1 << PRICE | 1 << QUANTITY | 1 << IS_CONTINUOUS;
+/// The inputs of a firm's `on trade` statements, which add what the firm's own report of the trade shows.
+pub(crate) const TRADE_OF_FIRM: InputSet = TRADE_OF_INSTRUMENT | 1 << FIRM | 1 << IS_BUY;
 
 /// What the checker knows about an input.
 #[derive(Clone, Copy)]
@@ -144,24 +155,27 @@ impl Inputs {
         }
         if read & (0b111 << 15) != 0 {
             let [a, b, c, d] = self.firm;
-            bank.set(15, Narrow { units: i64::from_le_bytes(self.symbol), places: 0 });
-            bank.set(16, Narrow { units: i64::from_le_bytes([a, b, c, d, b' ', b' ', b' ', b' ']), places: 0 });
-            bank.set(17, Narrow { units: self.time_ns.try_into().unwrap_or(i64::MAX), places: Bound::TIME.places });
+            bank.set(SYMBOL, Narrow { units: i64::from_le_bytes(self.symbol), places: 0 });
+            bank.set(FIRM, Narrow { units: i64::from_le_bytes([a, b, c, d, b' ', b' ', b' ', b' ']), places: 0 });
+            bank.set(TIME, Narrow { units: self.time_ns.try_into().unwrap_or(i64::MAX), places: Bound::TIME.places });
         }
         if read >> INPUTS_OF_VERSION_1 != 0 {
-            bank.set(19, Narrow { units: self.previous_close.unwrap_or(0), places: self.price_decimals.into() });
+            bank.set(
+                PREVIOUS_CLOSE,
+                Narrow { units: self.previous_close.unwrap_or(0), places: self.price_decimals.into() },
+            );
             let flags =
                 [self.previous_close.is_some(), self.is_stop, self.is_exempt, self.is_continuous, self.is_auction_only];
-            for (register, flag) in (20..).zip(flags) {
+            for (register, flag) in (HAS_PREVIOUS_CLOSE..).zip(flags) {
                 bank.set_bool(register, flag);
             }
         }
         let units = i64::from(self.quantity);
         let exponent = self.quantity_exponent.unsigned_abs();
         if self.quantity_exponent > 0 {
-            bank.set(18, Narrow { units: units * POWERS_OF_TEN[usize::from(exponent)], places: 0 });
+            bank.set(QUANTITY, Narrow { units: units * POWERS_OF_TEN[usize::from(exponent)], places: 0 });
         } else {
-            bank.set(18, Narrow { units, places: exponent.into() });
+            bank.set(QUANTITY, Narrow { units, places: exponent.into() });
         }
     }
 }

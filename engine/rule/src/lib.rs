@@ -84,9 +84,14 @@ impl Rule {
 
     /// The source with `upgrades N` inserted where the language wants it, on an existing line. `None` if it has one.
     pub fn source_upgrading(&self, number: u32) -> Option<String> {
-        let mut tokens = lexer::Lexer::new(&self.source).ok().filter(|_| self.upgrades.is_none())?;
+        if self.upgrades.is_some() {
+            return None;
+        }
+        let mut tokens = lexer::Lexer::new(&self.source).ok()?;
         if self.version != Version::One {
-            tokens.take().and_then(|_| tokens.take()).ok()?;
+            // The two tokens of `version 2` must stay first.
+            tokens.take().ok()?;
+            tokens.take().ok()?;
         }
         let (before, rest) = self.source.split_at(tokens.next.span.start);
         Some(alloc::format!("{before}upgrades {number} {rest}"))
@@ -119,7 +124,7 @@ impl Rule {
         self.upgrades.as_ref().map(|(_, schemas)| schemas)
     }
 
-    /// The texts that it compares with `symbol`, or with `firm`.
+    /// The texts that the rule compares with `symbol`, or with `firm`.
     pub fn names(&self, scope: Scope) -> impl Iterator<Item = &str> {
         self.names.iter().filter(move |name| name.0 == scope).map(|name| name.1.as_str())
     }
@@ -130,13 +135,13 @@ impl Rule {
         self.program(Routine::Order).inputs & QUOTES != 0
     }
 
-    /// Whether it has an `on trade` statement for this scope.
+    /// Whether the rule has an `on trade` statement for this scope.
     #[inline]
     pub fn updates_at_trade(&self, scope: Scope) -> bool {
         !self.program(Routine::Trade(scope)).writes.is_empty()
     }
 
-    /// Whether it has an `on day` statement for this scope.
+    /// Whether the rule has an `on day` statement for this scope.
     pub fn updates_at_day(&self, scope: Scope) -> bool {
         !self.program(Routine::Day(scope)).writes.is_empty()
     }
@@ -190,7 +195,7 @@ impl Rule {
         &self.programs[routine.index()]
     }
 
-    /// Works on a copy of the registers, because a snapshot converts states through a shared reference.
+    /// Runs a routine on a copy of the registers, because a snapshot converts states through a shared reference.
     fn run(&self, routine: Routine, scope: Scope, inputs: &Inputs, state: &mut State) {
         let narrow = &mut (*self.registers.narrow).clone();
         self.program(routine).run(narrow, &self.registers.wide, inputs, &mut only(scope, state, &mut State::default()));

@@ -28,7 +28,7 @@ impl Field {
         (FIRST_FIELD + self.scope as usize * FIELDS_MAX) as Register + self.index
     }
 
-    /// The remainder changes nothing, but saves a bounds check.
+    /// The field's index in its state. The remainder changes nothing, but saves a bounds check.
     #[inline(always)]
     fn position(self) -> usize {
         usize::from(self.index) % FIELDS_MAX

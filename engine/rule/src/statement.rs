@@ -197,9 +197,11 @@ impl<'a> Statements<'a> {
         let old = self.checker.old_schemas;
         self.checker.routine = Routine::Migration(scope);
         for (name, field) in new.fields(scope) {
+            if self.is_assigned(field) {
+                continue;
+            }
             let initial = self.declarations[scope as usize][usize::from(field.index)];
             let term = match old.find_in(scope, name) {
-                _ if self.is_assigned(field) => continue,
                 None => initial,
                 Some(same) if same.kind == field.kind => self.checker.read(same, first),
                 Some(_) => return Err((initial.span, Problem::MissingMigration(name.into()))),
@@ -208,8 +210,10 @@ impl<'a> Statements<'a> {
         }
         self.checker.routine = Routine::Reversion(scope);
         for (name, field) in old.fields(scope) {
+            if self.is_assigned(field) {
+                continue;
+            }
             let term = match new.find_in(scope, name) {
-                _ if self.is_assigned(field) => continue,
                 Some(same) if same.kind == field.kind => self.checker.read(same, first),
                 _ => return Err((first, Problem::MissingRevert(name.into()))),
             };

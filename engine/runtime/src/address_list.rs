@@ -53,7 +53,8 @@ impl AddressList {
         Ok(list)
     }
 
-    /// In the order of the servers. It is empty until a name has resolved, and never again afterwards.
+    /// The last known addresses, in the order of the servers. The list is empty until a name has resolved, and never
+    /// again afterwards.
     pub fn current(&self) -> Arc<[SocketAddr]> {
         Arc::clone(&self.0.lock().expect("a panic ends the process"))
     }
@@ -65,6 +66,7 @@ impl Entry {
     }
 }
 
+/// Resolves every entry again, and returns all addresses. An entry whose lookup fails keeps its last ones.
 fn refresh(
     setting: &str,
     entries: &mut [Entry],
@@ -78,9 +80,10 @@ fn refresh(
             _ => {}
         }
         *has_failed = result.is_err();
+        let Ok(found) = result else { continue };
         // Round-robin DNS reorders the addresses in each response, which must not count as a change.
-        let differs = |new: &Vec<_>| new.len() != addresses.len() || new.iter().any(|it| !addresses.contains(it));
-        if let Some(found) = result.ok().filter(differs) {
+        let has_changed = found.len() != addresses.len() || found.iter().any(|address| !addresses.contains(address));
+        if has_changed {
             *addresses = found;
         }
     }

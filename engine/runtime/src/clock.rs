@@ -140,6 +140,11 @@ impl<C: WallClock> BatchClock<C> {
         wall.max(self.previous.0.saturating_add(elapsed - elapsed / CATCH_UP))
     }
 
+    /// How long the process stalled between reading `monotonic_ns` and the last [`Self::stamp`], which was given it.
+    pub fn stalled_ns(&self, monotonic_ns: u64) -> u64 {
+        self.last.map_or(0, |last| last.monotonic_ns.saturating_sub(monotonic_ns))
+    }
+
     /// Present venue time, for deadlines. This is not a batch's timestamp.
     pub fn now(&self, monotonic_ns: u64) -> Timestamp {
         Timestamp(self.estimate(self.clock.now_ns(), monotonic_ns))

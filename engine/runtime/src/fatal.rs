@@ -12,7 +12,7 @@ pub enum ExitCode {
     CheckFailed = 1,
     /// The command line could not be understood (clap's own code).
     Usage = 2,
-    /// A bench has measured valid figures that miss its target.
+    /// A bench of `lockstep-dev` has measured valid figures that miss its target.
     TargetMissed = 3,
     /// The configuration is missing, unreadable or wrong.
     Configuration = 10,

@@ -78,10 +78,20 @@ fn is_host_name(name: &str) -> bool {
     name.len() <= NAME_LENGTH_MAX && name.split('.').all(is_label) && !last.bytes().all(|byte| byte.is_ascii_digit())
 }
 
-impl FromStr for HostPort {
-    type Err = String;
+/// Why text is not a [`HostPort`].
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum HostPortError {
+    #[error(
+        "{text:?} is not HOST:PORT: write a host name of at most {NAME_LENGTH_MAX} characters or an IP address, and a \
+         port, as in node1.example.com:9100, 10.0.0.1:9100 or [2001:db8::1]:9100"
+    )]
+    Malformed { text: String },
+}
 
-    fn from_str(text: &str) -> Result<Self, String> {
+impl FromStr for HostPort {
+    type Err = HostPortError;
+
+    fn from_str(text: &str) -> Result<Self, HostPortError> {
         if let Ok(address) = text.parse() {
             return Ok(Self(Form::Ip(address)));
         }
@@ -89,10 +99,7 @@ impl FromStr for HostPort {
         let parts = parts.and_then(|(name, port)| Some((name, port.parse().ok()?)));
         match parts {
             Some((name, port)) if is_host_name(name) => Ok(Self(Form::Name(name.to_ascii_lowercase(), port))),
-            _ => Err(format!(
-                "{text:?} is not HOST:PORT: write a host name of at most {NAME_LENGTH_MAX} characters or an IP address, and a port, \
-                 as in node1.example.com:9100, 10.0.0.1:9100 or [2001:db8::1]:9100"
-            )),
+            _ => Err(HostPortError::Malformed { text: text.to_owned() }),
         }
     }
 }
@@ -113,9 +120,9 @@ impl From<SocketAddr> for HostPort {
 }
 
 impl TryFrom<String> for HostPort {
-    type Error = String;
+    type Error = HostPortError;
 
-    fn try_from(text: String) -> Result<Self, String> {
+    fn try_from(text: String) -> Result<Self, HostPortError> {
         text.parse()
     }
 }
@@ -141,7 +148,7 @@ mod tests {
         assert_eq!("Node1:7".parse::<HostPort>(), "node1:7".parse());
         let too_long = longest.replace(".:", "a:");
         for text in ["", "a", "a:", ":1", "a:65536", "a b:1", "a..b:1", "::1:7", "10.0.1:7", "ä:1", &too_long] {
-            let error = text.parse::<HostPort>().unwrap_err();
+            let error = text.parse::<HostPort>().unwrap_err().to_string();
             assert!(error.contains("HOST:PORT"), "{error}");
         }
     }

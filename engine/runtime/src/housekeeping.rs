@@ -6,8 +6,9 @@
 
 use crate::agent::Now;
 use crate::counters::{Counter, CounterId, Counters};
+use crate::event_log;
+use crate::process::mlock;
 use crate::worker::{Wake, Worker};
-use crate::{event_log, mlock};
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::time::Duration;

@@ -6,7 +6,7 @@ static FAULT: OnceLock<String> = OnceLock::new();
 
 /// Set for the processes of a self-test.
 pub const SELF_TEST_VARIABLE: &str = "LOCKSTEP_SELF_TEST";
-/// These stand for faults that only a real venue brings out, so they spare the self-test.
+/// The faults that model bugs which appear only in production. The processes of a self-test ignore them.
 const IN_SERVICE: [&str; 3] = ["crashes", "hangs", "gateway-crashes-in-service"];
 
 /// Selects the fault that follows `faulty-release-` in the path with which the process was started, if any.

@@ -10,29 +10,22 @@
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
 pub mod address_list;
-pub mod affinity;
 pub mod agent;
 pub mod allocation;
-pub mod binary_hash;
-pub mod capabilities;
 pub mod clock;
 pub mod counters;
 pub mod event_log;
 pub mod fatal;
 pub mod health;
-pub mod histogram;
-pub mod host_memory;
 pub mod host_port;
 pub mod housekeeping;
 pub mod injected;
 pub mod keyed_hash;
-pub mod mlock;
 pub mod notation;
 pub mod platform;
+pub mod process;
 pub mod pulse;
-pub mod quick_close;
 pub mod ring;
-pub mod signals;
 pub mod sleeper;
 pub mod task;
 pub mod worker;

@@ -5,8 +5,8 @@
 //! repeated.
 
 use crate::agent::Now;
-use crate::binary_hash::sha256_of;
-use crate::signals;
+use crate::process::binary_hash::sha256_of;
+use crate::process::signals;
 use lockstep_core::Capacity;
 use lockstep_journal::{BootId, random_id};
 use lockstep_random::Random;
@@ -231,7 +231,7 @@ impl SimulatedMachine {
         self.wall_ns.store(wall_ns, Ordering::Relaxed);
     }
 
-    /// Requests a shutdown, as SIGTERM does, or withdraws the request.
+    /// Requests a shutdown, as SIGTERM does, or retracts the request.
     pub fn set_must_stop(&self, must_stop: bool) {
         self.must_stop.store(must_stop, Ordering::Relaxed);
     }

@@ -34,11 +34,12 @@ const PADDING: u32 = u32::MAX;
 /// Maximum number of consumers.
 pub const CONSUMERS_MAX: usize = 2;
 
-#[derive(Debug)]
+/// A handle to the ring's mapping. Each end of the ring has its own copy, which saves a load in every access.
+#[derive(Clone, Debug)]
 struct Memory {
     base: *mut u8,
     capacity: u64,
-    _map: MmapMut,
+    _map: Arc<MmapMut>,
 }
 
 // SAFETY: the mapping lives as long as the Arc; cursors are atomics, and data bytes are handed from
@@ -85,7 +86,7 @@ impl Cursors for Memory {
 /// The only writer of a ring.
 #[derive(Debug)]
 pub struct Producer {
-    memory: Arc<Memory>,
+    memory: Memory,
     tail: Tail,
     claimed: usize,
     frames: u64,
@@ -94,7 +95,7 @@ pub struct Producer {
 /// One reader of a ring.
 #[derive(Debug)]
 pub struct Consumer {
-    memory: Arc<Memory>,
+    memory: Memory,
     head: Head,
     /// The length of the frame at the head, with its header, once `peek` has returned it; else 0.
     peeked_bytes: u64,
@@ -104,7 +105,7 @@ pub struct Consumer {
 /// Reads the depth of a ring from any thread, also while its producer and consumers are stuck.
 #[derive(Debug)]
 pub struct DepthGauge {
-    memory: Arc<Memory>,
+    memory: Memory,
     consumers: usize,
 }
 
@@ -138,14 +139,9 @@ pub fn create(capacity: usize, consumers: usize) -> io::Result<(Producer, Vec<Co
     file.set_len((HEADER + capacity) as u64)?;
     // SAFETY: the file is private to this ring; its length was just set and is never changed.
     let mut map = unsafe { MmapOptions::new().populate().map_mut(&file)? };
-    let memory = Arc::new(Memory { base: map.as_mut_ptr(), capacity: capacity as u64, _map: map });
+    let memory = Memory { base: map.as_mut_ptr(), capacity: capacity as u64, _map: Arc::new(map) };
     let readers = (0..consumers)
-        .map(|i| Consumer {
-            memory: Arc::clone(&memory),
-            head: Head::new(capacity as u64, i),
-            peeked_bytes: 0,
-            frames: 0,
-        })
+        .map(|i| Consumer { memory: memory.clone(), head: Head::new(capacity as u64, i), peeked_bytes: 0, frames: 0 })
         .collect();
     let producer = Producer { memory, tail: Tail::new(capacity as u64, consumers), claimed: 0, frames: 0 };
     Ok((producer, readers))
@@ -160,11 +156,11 @@ impl Producer {
 
     /// Returns space for a payload of up to `payload_max` bytes, or `None` if the ring is full. Without a `commit`, the
     /// next claim replaces this one.
-    #[inline]
+    #[inline(always)]
     pub fn claim(&mut self, payload_max: usize) -> Option<&mut [u8]> {
         debug_assert!(payload_max <= self.payload_max());
-        let needed = (FRAME_HEADER + payload_max.next_multiple_of(8)) as u64;
-        let claim = self.tail.claim(&*self.memory, needed)?;
+        let needed = frame_bytes(payload_max);
+        let claim = self.tail.claim(&self.memory, needed)?;
         if let Some(padding) = claim.padding {
             // SAFETY: at least 8 bytes remain to the end (frames are multiples of 8) and the claim
             // guarantees that no consumer still reads them.
@@ -188,8 +184,7 @@ impl Producer {
         unsafe { frame.add(1).write(tag) };
         self.claimed = 0;
         self.frames += 1;
-        let whole = (FRAME_HEADER + length.next_multiple_of(8)) as u64;
-        self.tail.commit(&*self.memory, whole);
+        self.tail.commit(&self.memory, frame_bytes(length));
     }
 
     /// Copies a payload into the ring. Returns false if the ring is full.
@@ -213,12 +208,12 @@ impl Producer {
 
     /// A handle with which another thread can read the depth.
     pub fn gauge(&self) -> DepthGauge {
-        DepthGauge { memory: Arc::clone(&self.memory), consumers: self.tail.consumers() }
+        DepthGauge { memory: self.memory.clone(), consumers: self.tail.consumers() }
     }
 
     /// Number of bytes that the slowest consumer has not read.
     pub fn depth_bytes(&self) -> u64 {
-        self.tail.depth_bytes(&*self.memory)
+        self.tail.depth_bytes(&self.memory)
     }
 
     /// Number of bytes that can be claimed until the slowest consumer releases more. Padding may use some of them.
@@ -232,7 +227,7 @@ impl Consumer {
     #[inline]
     pub fn peek(&mut self) -> Option<Frame<'_>> {
         loop {
-            let position = self.head.next(&*self.memory)?;
+            let position = self.head.next(&self.memory)?;
             let frame = self.memory.data(position).cast::<u32>();
             // SAFETY: the position is below the tail (Acquire), so the producer has written this
             // 8-aligned header.
@@ -244,10 +239,10 @@ impl Consumer {
             // SAFETY: as above, second word.
             let tag = unsafe { frame.add(1).read() };
             let length = length as usize;
+            self.peeked_bytes = frame_bytes(length);
             // A frame that is longer than what was published means that the producer is faulty. Stop before reading it.
-            assert!((FRAME_HEADER + length) as u64 <= self.head.available(), "ring frame exceeds the published tail");
-            self.peeked_bytes = (FRAME_HEADER + length.next_multiple_of(8)) as u64;
-            let start = self.memory.data(position + FRAME_HEADER as u64);
+            assert!(self.peeked_bytes <= self.head.available(), "ring frame exceeds the published tail");
+            let start = frame.cast::<u8>().wrapping_add(FRAME_HEADER);
             // SAFETY: the frame is published, contiguous, and not overwritten before `advance` and
             // `publish` move this consumer's head past it.
             let payload = unsafe { std::slice::from_raw_parts(start, length) };
@@ -273,8 +268,14 @@ impl Consumer {
     /// Releases the space of all frames that were stepped over to the producer.
     #[inline]
     pub fn publish(&mut self) {
-        self.head.publish(&*self.memory);
+        self.head.publish(&self.memory);
     }
+}
+
+/// The length of a frame with its header and padding. `next_multiple_of` would take twice the instructions.
+#[inline(always)]
+fn frame_bytes(payload_length: usize) -> u64 {
+    (FRAME_HEADER + payload_length + 7) as u64 & !7
 }
 
 #[cfg(test)]

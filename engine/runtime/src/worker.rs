@@ -5,8 +5,8 @@
 //! step. An unnecessary call does no harm.
 
 use crate::agent::Now;
-use crate::capabilities::{self, Retain};
 use crate::platform::SharedPlatform;
+use crate::process::capabilities::{self, Retain};
 use lockstep_journal::pace::pause;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,11 +1,11 @@
 //! The command `lockstep-dev sim`.
 
-use crate::aim::{AIMED_FAULTS, Aim, ClusterCommand};
-use crate::fault::FaultKind;
 use crate::invariant::Violation;
-use crate::run::{Run, Seed, Summary};
+use crate::plan::aim::{AIMED_FAULTS, Aim, ClusterCommand};
+use crate::plan::fault::FaultKind;
+use crate::plan::run::{Run, Seed, Summary};
+use crate::plan::scenario::{SCENARIOS, Scenario};
 use crate::runner::simulate;
-use crate::scenario::{SCENARIOS, Scenario};
 use crate::shrink;
 use crate::trace::{Seconds, Trace};
 use clap::Args;

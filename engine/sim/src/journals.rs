@@ -6,10 +6,10 @@
 
 mod replica;
 
-use crate::fault::FaultKind;
 use crate::invariant::{Invariant, Violation};
+use crate::plan::fault::FaultKind;
+use crate::plan::run::{Run, Summary};
 use crate::random::Random;
-use crate::run::{Run, Summary};
 use crate::trace::Trace;
 use lockstep_journal::LogTail;
 use lockstep_journal::directory::AcknowledgementPolicy;

@@ -1,7 +1,9 @@
 //! One host: its disk, clocks and memory, and the node that runs on it.
 
-use crate::fault::FaultKind;
-use crate::log_observer::LogObserver;
+pub(crate) mod log_observer;
+
+use crate::machine::log_observer::LogObserver;
+use crate::plan::fault::FaultKind;
 use crate::random::Random;
 use crate::release::Installed;
 use crate::venue;
@@ -16,8 +18,8 @@ use lockstep_node::pipeline::{Parts, Pipeline, WorkerParts};
 use lockstep_node::repair::{Repaired, RepairingNode};
 use lockstep_node::stepped::SteppedNode;
 use lockstep_order_entry::MemoryHost;
-use lockstep_pipeline::addresses::NodeAddress;
 use lockstep_pipeline::poison::{Poison, mark, write_poison};
+use lockstep_pipeline::status::addresses::NodeAddress;
 use lockstep_record::Term;
 use lockstep_runtime::counters::{CounterId, Counters};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
@@ -251,9 +253,9 @@ impl Machine {
         self.disk = FaultyStorage::with_plan(image, self.plan.clone());
     }
 
-    /// Its continuous backup, if it has one.
+    /// The host's continuous backup, if it has one.
     pub fn backup(&self) -> Option<&MemoryStorage> {
-        self.archive.as_ref().filter(|_| self.config.archive.continuous).map(FaultyStorage::inner)
+        if self.config.archive.continuous { self.archive.as_ref().map(FaultyStorage::inner) } else { None }
     }
 
     /// The host's names and interfaces.

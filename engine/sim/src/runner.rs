@@ -2,7 +2,7 @@
 
 use crate::invariant::{Invariant, Violation};
 use crate::journals;
-use crate::run::{Run, Summary};
+use crate::plan::run::{Run, Summary};
 use crate::trace::Trace;
 use crate::world::{World, faults};
 use std::panic::{AssertUnwindSafe, catch_unwind};

@@ -2,9 +2,9 @@
 //!
 //! Each attempt runs in its own process, because a run may abort.
 
-use crate::fault::FaultKind;
 use crate::invariant::Invariant;
-use crate::run::{Run, Seed};
+use crate::plan::fault::FaultKind;
+use crate::plan::run::{Run, Seed};
 use std::io::{self, Write};
 use std::process::Command;
 
@@ -64,7 +64,7 @@ fn shorten(run: &mut Run, breaks: &mut impl FnMut(&Run) -> io::Result<bool>) -> 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::scenario::Scenario;
+    use crate::plan::scenario::Scenario;
 
     /// Regression: a message that was corrupted after 26 s was sent to a client. Without kills,
     /// this happened after 52 s. The search disabled the kills first, so the "shorter" run was

@@ -1,7 +1,7 @@
 //! The events of a run: the last ones as text, and a digest of all of them.
 
-use crate::aim::Aim;
-use crate::fault::FaultKind;
+use crate::plan::aim::Aim;
+use crate::plan::fault::FaultKind;
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Display;
 use std::io::Write;

@@ -6,7 +6,7 @@ use lockstep_api::config::{
 };
 use lockstep_cluster::keys::Keyring;
 use lockstep_journal::seal::SealKey;
-use lockstep_pipeline::gateway_keys::GatewayKey;
+use lockstep_pipeline::secrets::gateway_keys::GatewayKey;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
 
 /// 2026-12-17, 10:00 UTC.
@@ -16,7 +16,7 @@ pub const LATE_NS: u64 = BEGIN_NS + (14 * 3_600 - 30) * 1_000_000_000;
 
 /// The memory of each node. The operator's second raise of the capacities usually needs more. If the leader accepted
 /// it, the nodes would exit, which is a violation.
-pub const STATE_BYTES_MAX: u64 = 11 << 17;
+pub const STATE_BYTES_MAX: u64 = 12 << 17;
 
 pub const CLIENTS: u32 = 4;
 /// With gateways, the sessions up to this one trade through them.

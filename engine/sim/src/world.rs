@@ -4,40 +4,36 @@
 //! part once. Faults are injected between steps. A venue is a single node or a cluster.
 
 mod addresses;
-mod blackout;
 mod cluster;
 mod commands;
+mod disks;
 pub mod faults;
 mod feed;
 mod finish;
 mod funds;
 mod gateways;
 mod links;
-mod loss;
-mod outage;
 mod poison;
-mod power;
 mod raft;
 mod releases;
 mod rolls;
-mod rot;
 mod rules;
 mod sites;
 
-use crate::auditor::Auditor;
-use crate::client::{SimClient, Venue};
-use crate::fault::FaultKind;
-use crate::forks::Meanings;
+use crate::actors::client::{SimClient, Venue};
+use crate::actors::operator::Operator;
+use crate::checks::auditor::Auditor;
+use crate::checks::forks::Meanings;
 use crate::invariant::{Invariant, Violation};
 use crate::machine::{Machine, Role};
-use crate::operator::Operator;
+use crate::plan::fault::FaultKind;
+use crate::plan::scenario::Scenario;
 use crate::random::Random;
 use crate::release::some_release;
-use crate::scenario::Scenario;
 use crate::trace::Trace;
 use crate::venue;
 pub use finish::SERVES_WITHIN;
-use lockstep_api::config::{AcknowledgementPolicy, AfterOutage};
+use lockstep_api::config::{AcknowledgementPolicy, AfterOutage, Config};
 use lockstep_net::MemoryNetwork;
 use lockstep_node::stepped::SteppedNode;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
@@ -86,9 +82,9 @@ pub struct World {
     pub(crate) sites: sites::Sites,
     addresses: addresses::Addresses,
     has_lost_power: bool,
-    rotten: Vec<rot::Rotten>,
-    outages: outage::Outages,
-    causes: loss::Causes,
+    rotten: Vec<disks::rot::Rotten>,
+    outages: disks::outage::Outages,
+    causes: disks::loss::Causes,
     meanings: Meanings,
     /// A power cut under `local` may have lost acknowledged batches, and the log has not grown
     /// beyond this index since.
@@ -120,84 +116,16 @@ impl World {
         .concat();
         let names: Vec<_> = chosen.iter().map(|kind| kind.name()).collect();
         trace.note(format_args!("faults: {}", names.join(", ")));
-        // In a cluster, `replicated` is safe if no host loses power.
         let has_commands = scenario.faults.contains(&FaultKind::AimedCrash);
-        let power_losses = [
-            FaultKind::PowerCut,
-            FaultKind::RollPowerLoss,
-            FaultKind::PowerFailure,
-            FaultKind::Blackout,
-            FaultKind::Outage,
-        ];
-        let loses_power = power_losses.iter().any(|kind| chosen.contains(kind));
-        let may_replicate = scenario.nodes > 1 && !loses_power && !has_commands;
-        let policy =
-            if may_replicate && random.happens(50) { AcknowledgementPolicy::Replicated } else { scenario.policy };
-        let has_power = policy != AcknowledgementPolicy::Durable;
-        let is_funded = chosen.contains(&FaultKind::Funds);
-        let quote_fee_max = is_funded.then_some(if seed.is_multiple_of(3) { "0%" } else { "0.5%" });
-        // Earlier releases have no price band.
-        let collar_action = *Random::new(seed, "band").pick(&[None, None, Some("reprice"), Some("auction")]);
-        let collar_action = collar_action.filter(|_| !scenario.faults.contains(&FaultKind::Releases));
-        let mut config = venue::config(scenario.policy, scenario.has_feed(seed), quote_fee_max, collar_action);
-        if scenario.has_brokers {
-            venue::add_brokers(&mut config);
-        }
-        let mut first_direct = 1;
-        if scenario.has_gateways {
-            first_direct += venue::GATEWAY_CLIENTS;
-            config.sessions[1].fields.cancel_on_disconnect = Some(true);
-        }
-        // With the usual limit, hardly any batch is full.
-        if seed.is_multiple_of(7) {
-            config.journal.batch_records_max = 16;
-        }
-        config.snapshot.every_records = *random.pick(&[40, 200, 700]);
-        if chosen.contains(&FaultKind::Operator) && random.happens(50) {
-            // This needs an operator to resume trading.
-            config.day.after_outage = AfterOutage::Halt;
-        }
-        if chosen.contains(&FaultKind::BitRot) {
-            config.journal.scrub_every_seconds = 8;
-            config.journal.scrub_bytes_per_second = 16 << 20;
-        }
-        let has_outages = chosen.contains(&FaultKind::Outage);
-        if has_outages {
-            config.archive.continuous = random.happens(40);
-            // After a loss, a new auditor reads the log from its first batch.
-            config.snapshot.keep_seconds = 3_600;
-            config.snapshot.every_records *= 5;
-        }
-        let has_power_failures = chosen.contains(&FaultKind::PowerFailure);
-        if has_power_failures {
-            config.archive.continuous = random.happens(30);
-        }
-        let (voters, spares) = scenario.hosts(seed);
-        let rolls = (scenario.days_min > 0).then(|| {
+        let policy = choose_policy(scenario, &chosen, has_commands, &mut random);
+        let mut config = choose_config(seed, scenario, &chosen, &mut random);
+        let mut rolls = None;
+        if scenario.days_min > 0 {
             venue::never_close(&mut config, *random.pick(&[0, 17]), scenario.nodes > 1);
-            rolls::Rolls::new(Random::new(seed, "rolls"), &chosen, scenario.days_min)
-        });
-        let machine = |number| {
-            let mut plan = faults::disk_plan(seed, &chosen, has_power);
-            plan.seed ^= u64::from(number - 1) << 32;
-            let mut config = venue::on_host(number, if scenario.nodes > 1 { voters } else { 0 }, policy, &config);
-            // With the default, a run with a dead host would mostly wait.
-            if has_power_failures && !seed.is_multiple_of(4) {
-                config.cluster.peer_wait_ms = 2_000;
-            }
-            if number > voters {
-                config.cluster.node = 0;
-                config.archive.continuous = false;
-            }
-            let random = match number {
-                1 => Random::new(seed, "machine"),
-                _ => Random::new(seed, &format!("machine {number}")),
-            };
-            let mut machine = Machine::new(number, config, &network, plan, random)?;
-            machine.has_stale_file = chosen.contains(&FaultKind::StaleFile);
-            std::io::Result::Ok(machine)
-        };
-        let machines: Vec<_> = (1..=voters + spares).map(machine).collect::<Result<_, _>>()?;
+            rolls = Some(rolls::Rolls::new(Random::new(seed, "rolls"), &chosen, scenario.days_min));
+        }
+        let machines = create_machines(seed, scenario, &chosen, policy, &config, &network)?;
+        let first_direct = if scenario.has_gateways { 1 + venue::GATEWAY_CLIENTS } else { 1 };
         let client = |session| SimClient::new(session, &network, Random::new(seed, &format!("member {session}")));
         let begin_ns = if random.happens(25) && rolls.is_none() { venue::LATE_NS } else { venue::BEGIN_NS };
         let sites = sites::Sites::new(Random::new(seed, "two sites"), machines.len());
@@ -228,8 +156,8 @@ impl World {
             addresses: addresses::Addresses::default(),
             has_lost_power: false,
             rotten: Vec::new(),
-            outages: outage::Outages::new(&chosen),
-            causes: loss::Causes::default(),
+            outages: disks::outage::Outages::new(&chosen),
+            causes: disks::loss::Causes::default(),
             meanings: Meanings::default(),
             lost_after: None,
             leaders: BTreeMap::new(),
@@ -246,34 +174,45 @@ impl World {
             has_disk_faults: chosen.iter().any(|kind| kind.is_disk_fault()),
             network,
         };
-        if has_commands {
+        world.prepare_clients(scenario, &chosen);
+        world.prepare_hosts(seed, scenario, &chosen);
+        Ok(world)
+    }
+
+    /// Adapts what the clients send, and how long they stay away, to the scenario.
+    fn prepare_clients(&mut self, scenario: &Scenario, chosen: &[FaultKind]) {
+        if self.cluster_operator.is_some() {
             // Most logins are refused here, so long pauses after them would leave few orders in flight.
-            world.clients.iter_mut().for_each(|m| m.end_faults(0));
+            self.clients.iter_mut().for_each(|m| m.end_faults(0));
         }
-        for client in &mut world.clients {
-            client.buys_at_market = is_funded;
+        for client in &mut self.clients {
+            client.buys_at_market = chosen.contains(&FaultKind::Funds);
             client.is_broker = scenario.has_brokers && venue::BROKERS.contains(&client.session);
         }
-        if world.rolls.is_some() {
-            for client in &mut world.clients {
+        if self.rolls.is_some() {
+            for client in &mut self.clients {
                 client.gtc_orders = Some(VecDeque::new());
                 // A day is shorter than a long absence.
                 client.end_faults(0);
             }
         }
+    }
+
+    /// Gives each host its role, its time and its release.
+    fn prepare_hosts(&mut self, seed: u64, scenario: &Scenario, chosen: &[FaultKind]) {
+        let (voters, _) = scenario.hosts(seed);
         let mut releases = Random::new(seed, "installed releases");
-        for (at, machine) in world.machines.iter_mut().enumerate() {
+        for (at, machine) in self.machines.iter_mut().enumerate() {
             if at as u8 >= voters {
                 machine.role = Role::Free;
             }
-            machine.set_wall_ns(begin_ns);
-            machine.may_repair = has_outages || chosen.contains(&FaultKind::BitRot);
+            machine.set_wall_ns(self.begin_ns);
+            machine.may_repair = chosen.contains(&FaultKind::Outage) || chosen.contains(&FaultKind::BitRot);
             if chosen.contains(&FaultKind::Releases) {
                 machine.binary.release = some_release(&mut releases);
                 machine.install(machine.binary.release);
             }
         }
-        Ok(world)
     }
 
     /// The time that a correct clock shows.
@@ -340,8 +279,9 @@ impl World {
     }
 
     fn suspended_leader(&self) -> Option<usize> {
-        self.leader()
-            .filter(|&at| self.machines[at].node.as_ref().is_some_and(|it| it.status.suspension.is_suspended()))
+        let at = self.leader()?;
+        let node = self.machines[at].node.as_ref()?;
+        if node.status.suspension.is_suspended() { Some(at) } else { None }
     }
 
     /// Enables the venue some time after possible data loss, so that faults also hit the suspension.
@@ -416,8 +356,14 @@ impl World {
         }
         let disk = &self.machines[at].disk;
         let has_blackouts = || self.faults.iter().any(|due| due.kind == FaultKind::Blackout);
-        let is_cut = disk.inner().write_count() > writes
-            && (has_blackouts() && self.random.happens(20) || self.outages.take_second_cut(self.now_ns));
+        let has_written = disk.inner().write_count() > writes;
+        let is_cut = if !has_written {
+            false
+        } else if has_blackouts() && self.random.happens(20) {
+            true
+        } else {
+            self.outages.take_second_cut(self.now_ns)
+        };
         if !disk.has_power() || is_cut {
             return self.cut_power(at);
         }
@@ -462,6 +408,9 @@ impl World {
                     self.auditor = Auditor::default();
                 } else if !self.has_outage_lost_data() {
                     self.compare_clients(&recovery)?;
+                }
+                if self.is_corruption_behind_snapshot(at) {
+                    return self.await_damage_report(at);
                 }
                 self.auditor.compare_recovered(&disk, &recovery)
             }
@@ -521,7 +470,7 @@ impl World {
             // Under `local` nothing is synced, so a power cut may leave a hole before complete batches.
             ExitCode::JournalDamaged if self.lost_after == Some(u64::MAX) => {
                 self.trace.note("the operator cuts the log at the damage");
-                let cut = crate::forks::cut_at_damage(self.machines[at].disk.inner());
+                let cut = crate::checks::forks::cut_at_damage(self.machines[at].disk.inner());
                 cut.map_err(|e| Violation::new(Invariant::ExpectedExit, format!("{fatal}; no cut: {e}")))
             }
             ExitCode::JournalDamaged if self.machines[at].silent_corruptions() > 0 => {
@@ -692,4 +641,104 @@ impl World {
             self.is_stopping[at] = true;
         }
     }
+}
+
+/// Chooses the acknowledgement policy of a run. In a cluster, `replicated` is safe if no host loses power.
+fn choose_policy(
+    scenario: &Scenario,
+    chosen: &[FaultKind],
+    has_commands: bool,
+    random: &mut Random,
+) -> AcknowledgementPolicy {
+    let power_losses = [
+        FaultKind::PowerCut,
+        FaultKind::RollPowerLoss,
+        FaultKind::PowerFailure,
+        FaultKind::Blackout,
+        FaultKind::Outage,
+    ];
+    let loses_power = power_losses.iter().any(|kind| chosen.contains(kind));
+    let may_replicate = scenario.nodes > 1 && !loses_power && !has_commands;
+    if may_replicate && random.happens(50) { AcknowledgementPolicy::Replicated } else { scenario.policy }
+}
+
+/// Chooses the configuration that all hosts of a run share. `chosen` has the run's faults.
+fn choose_config(seed: u64, scenario: &Scenario, chosen: &[FaultKind], random: &mut Random) -> Config {
+    let quote_fee_max = if !chosen.contains(&FaultKind::Funds) {
+        None
+    } else if seed.is_multiple_of(3) {
+        Some("0%")
+    } else {
+        Some("0.5%")
+    };
+    let collar_action = if scenario.faults.contains(&FaultKind::Releases) {
+        // Earlier releases have no price band.
+        None
+    } else {
+        *Random::new(seed, "band").pick(&[None, None, Some("reprice"), Some("auction")])
+    };
+    let mut config = venue::config(scenario.policy, scenario.has_feed(seed), quote_fee_max, collar_action);
+    if scenario.has_brokers {
+        venue::add_brokers(&mut config);
+    }
+    if scenario.has_gateways {
+        config.sessions[1].fields.cancel_on_disconnect = Some(true);
+    }
+    // With the usual limit, hardly any batch is full.
+    if seed.is_multiple_of(7) {
+        config.journal.batch_records_max = 16;
+    }
+    config.snapshot.every_records = *random.pick(&[40, 200, 700]);
+    if chosen.contains(&FaultKind::Operator) && random.happens(50) {
+        // This needs an operator to resume trading.
+        config.day.after_outage = AfterOutage::Halt;
+    }
+    if chosen.contains(&FaultKind::BitRot) {
+        config.journal.scrub_every_seconds = 8;
+        config.journal.scrub_bytes_per_second = 16 << 20;
+    }
+    if chosen.contains(&FaultKind::Outage) {
+        config.archive.continuous = random.happens(40);
+        // After a loss, a new auditor reads the log from its first batch.
+        config.snapshot.keep_seconds = 3_600;
+        config.snapshot.every_records *= 5;
+    }
+    if chosen.contains(&FaultKind::PowerFailure) {
+        config.archive.continuous = random.happens(30);
+    }
+    config
+}
+
+/// Creates the hosts of the voters, and then the spare ones.
+fn create_machines(
+    seed: u64,
+    scenario: &Scenario,
+    chosen: &[FaultKind],
+    policy: AcknowledgementPolicy,
+    config: &Config,
+    network: &MemoryNetwork,
+) -> std::io::Result<Vec<Machine>> {
+    let has_power = policy != AcknowledgementPolicy::Durable;
+    let (voters, spares) = scenario.hosts(seed);
+    let machine = |number| {
+        let mut plan = faults::disk_plan(seed, chosen, has_power);
+        plan.seed ^= u64::from(number - 1) << 32;
+        let mut config = venue::on_host(number, if scenario.nodes > 1 { voters } else { 0 }, policy, config);
+        // With the default, a run with a dead host would mostly wait.
+        if chosen.contains(&FaultKind::PowerFailure) && !seed.is_multiple_of(4) {
+            config.cluster.peer_wait_ms = 2_000;
+        }
+        if number > voters {
+            config.cluster.node = 0;
+            config.archive.continuous = false;
+        }
+        let random = match number {
+            1 => Random::new(seed, "machine"),
+            _ => Random::new(seed, &format!("machine {number}")),
+        };
+        let mut machine = Machine::new(number, config, network, plan, random)?;
+        machine.has_stale_file = chosen.contains(&FaultKind::StaleFile);
+        std::io::Result::Ok(machine)
+    };
+    (1..=voters + spares).map(machine).collect()
 }

@@ -16,6 +16,7 @@ use lockstep_journal::storage::Storage;
 use lockstep_journal::{LogBuffer, LogPosition};
 use lockstep_pipeline::journal::storage_fatal;
 use lockstep_pipeline::status::Status;
+use lockstep_pipeline::status::repairs::LostBatch;
 use lockstep_record::{Kind, Record};
 use lockstep_runtime::agent::{Now, Stop};
 use lockstep_runtime::counters::{Counter, CounterId, Counters};
@@ -55,8 +56,11 @@ pub fn check_backup<S: Storage>(
     hard_state: &SharedHardState<S>,
 ) -> Result<(), Fatal> {
     // The worker reports a backup that cannot be read, and tries again.
-    let fork = find_fork(&log.storage, &log.meta, archive, log.committed.index).ok().flatten();
-    if let Some(fork) = fork.filter(|fork| is_loss(fork) && fork.common_term >= log.loss_term) {
+    let Ok(Some(fork)) = find_fork(&log.storage, &log.meta, archive, log.committed.index) else {
+        return Ok(());
+    };
+    let is_covered = fork.common_term < log.loss_term;
+    if is_loss(&fork) && !is_covered {
         tracing::error!("archive: {}", describe_loss(&fork, archive));
         store_loss_term(hard_state, log.term)?;
         log.loss_term = log.term;
@@ -64,8 +68,11 @@ pub fn check_backup<S: Storage>(
     Ok(())
 }
 
-/// Whether the backup's batch belongs to the log's timeline, unless the log has begun one since [`Fork::common_term`].
-/// A copy of the data directory has the same journal id, but its first own batch starts a timeline.
+/// Whether `fork` shows that the log has lost the backup's batch. The caller checks whether a loss term already covers
+/// that loss.
+///
+/// A batch of another timeline is no loss. It was either written by a copy of the data directory, whose first own batch
+/// starts a timeline, or given up by a forced promotion.
 fn is_loss(fork: &Fork) -> bool {
     let starts_timeline = Record::parse(&fork.body).is_ok_and(|(first, _)| first.header().kind == Kind::START_TIMELINE);
     !starts_timeline && !fork.is_other_timeline
@@ -84,6 +91,13 @@ fn store_loss_term<S: Storage>(hard_state: &SharedHardState<S>, loss_term: u64) 
     hard_state.update(|state| HardState { loss_term, ..state }).map_err(|e| storage_fatal(&e))
 }
 
+#[derive(Clone, Copy, Debug)]
+struct AwaitedCommit {
+    index: u64,
+    /// The end of the log when `index` was read.
+    log_end: LogPosition,
+}
+
 /// The continuous backup worker.
 #[derive(Debug)]
 pub struct BackupWorker<S: Storage> {
@@ -91,8 +105,8 @@ pub struct BackupWorker<S: Storage> {
     meta: JournalMeta,
     archive: S,
     buffer: Arc<LogBuffer>,
-    /// The commit index for the next step, and the end of the log at that time.
-    awaited_commit: Option<(u64, LogPosition)>,
+    /// The commit up to which the next step copies, once the journal has synced it.
+    awaited_commit: Option<AwaitedCommit>,
     /// `None` before the first step and after an error.
     copy: Option<ContinuousBackup<S, S>>,
     /// Whether the last step has shown that the backup is a prefix of the log.
@@ -140,18 +154,24 @@ impl<S: Storage> BackupWorker<S> {
     /// writing. If the backup had it, a power loss that tears that write would look like a disk that has dropped it.
     fn poll_synced_commit(&mut self) -> Option<u64> {
         let buffer = &self.buffer;
-        self.awaited_commit.get_or_insert_with(|| (buffer.commit_index(), buffer.published_position()));
+        let current = || AwaitedCommit { index: buffer.commit_index(), log_end: buffer.published_position() };
+        let awaited = *self.awaited_commit.get_or_insert_with(current);
         // A truncation lowers the published position, but not below the commit.
-        let is_synced =
-            |(_, end): &mut (u64, LogPosition)| buffer.published_position().min(*end) <= buffer.durable_position();
-        self.awaited_commit.take_if(is_synced).map(|(index, _)| index)
+        let needed = buffer.published_position().min(awaited.log_end);
+        if buffer.durable_position() < needed {
+            return None;
+        }
+        self.awaited_commit = None;
+        Some(awaited.index)
     }
 
     /// Copies the log up to `commit_index`. Returns whether more work is pending.
     fn step(&mut self, commit_index: u64) -> Result<bool, ArchiveError> {
-        if !std::mem::take(&mut self.is_prefix) && self.searched_index.replace(commit_index) != Some(commit_index) {
+        let was_prefix = std::mem::take(&mut self.is_prefix);
+        if !was_prefix && self.searched_index != Some(commit_index) {
+            self.searched_index = Some(commit_index);
             set_archive_location(&self.journal, &self.archive)?;
-            // This comes first: a step would delete the backup of a segment that the log has finished since.
+            // The search comes first: a step would delete the backup of a segment that the log has finished since.
             if let Some(fork) = find_fork(&self.journal, &self.meta, &self.archive, commit_index)? {
                 self.handle_fork(&fork);
                 let name = segment_name(fork.header.position.segment(self.meta.segment_data_length));
@@ -177,15 +197,22 @@ impl<S: Storage> BackupWorker<S> {
     }
 
     fn handle_fork(&self, fork: &Fork) {
+        if !is_loss(fork) {
+            return;
+        }
         match &self.loss_handler {
-            _ if !is_loss(fork) => {}
-            LossHandler::Cluster(status) => status.repairs.report_lost_batch(fork.common_term, fork.header.index),
+            LossHandler::Cluster(status) => {
+                status.repairs.report_lost_batch(LostBatch { index: fork.header.index, common_term: fork.common_term })
+            }
+            // A timeline that began after the fork already covers the loss.
             LossHandler::SingleNode { loss_term, .. } if fork.common_term < *loss_term => {}
             LossHandler::SingleNode { hard_state, term, stop, .. } => {
                 let loss = describe_loss(fork, &self.archive);
                 let what = format!("{loss}. Start the node again: it begins a new timeline, with trading suspended");
-                let failure = store_loss_term(hard_state, term + 1).err();
-                stop.request_with(failure.unwrap_or(Fatal::new(ExitCode::Io, what)));
+                match store_loss_term(hard_state, term + 1) {
+                    Ok(()) => stop.request_with(Fatal::new(ExitCode::Io, what)),
+                    Err(fatal) => stop.request_with(fatal),
+                }
             }
         }
     }

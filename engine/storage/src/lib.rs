@@ -1,8 +1,8 @@
 //! The node's data on disk: recovery, snapshots, stream files, archiving, retention and repair.
 //!
 //! # Invariants
-//! - A second state machine, the `Shadow`, follows the committed log in the segments and writes the snapshots. It never
-//!   runs on the engine's thread.
+//! - A second state machine, the `StateCopy`, follows the committed log in the segments and writes the snapshots. It
+//!   never runs on the engine's thread.
 //! - After a power failure, no snapshot on disk is newer than the log on disk.
 //! - `repair` writes only verified bytes, and only over bytes that failed verification. No failure of a repair stops a
 //!   running node.

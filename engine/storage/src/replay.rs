@@ -6,9 +6,9 @@
 
 use lockstep_core::{ApplyError, StateMachine};
 use lockstep_journal::BatchView;
-use lockstep_pipeline::digests::{DigestCheck, DigestMismatch, LoggedDigest};
 use lockstep_pipeline::engine::{apply_fatal, batch_info};
 use lockstep_pipeline::poison::{Body, Exclusions, apply_skips, mark};
+use lockstep_pipeline::status::digests::{DigestCheck, DigestMismatch, LoggedDigest};
 use lockstep_record::event::EventSink;
 use lockstep_record::{BatchInfo, Sequence};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
@@ -65,8 +65,8 @@ impl Replayer {
         self
     }
 
-    /// Cluster only: the mismatch that makes the current state suspect. A later matching digest ends it, unless clients
-    /// were told what the mismatching one stands for.
+    /// Cluster only: the mismatch that makes the current state suspect. A later matching digest clears it, unless the
+    /// leader that logged the mismatching digest was serving clients.
     pub fn difference(&self) -> Option<&DigestMismatch> {
         self.difference.as_ref()
     }
@@ -76,7 +76,8 @@ impl Replayer {
         Self::new(machine)
     }
 
-    /// Applies one batch.
+    /// Applies one batch. The instruction ratchet finds this function by its name.
+    #[inline(never)]
     pub fn apply(&mut self, batch: &BatchView<'_>, sink: &mut dyn EventSink) -> Result<(), Fatal> {
         self.apply_with(batch, |machine, info, records| {
             machine.apply_with_prefetch(info, records, batch.prefetch_bytes(), sink)

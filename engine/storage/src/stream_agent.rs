@@ -19,9 +19,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 /// Most frames taken in one duty cycle.
 const FRAMES_MAX: usize = 1024;
+/// Most frames taken in one duty cycle at the start of a day, when each message creates a stream and takes about a
+/// microsecond.
+const FIRST_MESSAGES_MAX: usize = 256;
 /// Most streams flushed in one duty cycle. After a roll each session needs two new files, and the agent may share its
 /// thread with the order path.
 const FLUSHES_MAX: usize = 4;
+/// Most streams whose files are closed in one duty cycle at the end of a day.
+const CLOSES_MAX: usize = 64;
 /// Messages wait in memory at most this long before they are written to the files.
 const FLUSH_PERIOD_NS: u64 = 100_000_000;
 
@@ -51,6 +56,9 @@ pub trait StreamStore {
 pub trait LiveStore: StreamStore {
     /// The checksum of all messages of the day, including those that earlier runs have written.
     fn checksum(&self) -> u32;
+    /// Does a part of what [`StreamStore::begin_day`] would do to end the day before `next`, for at most `streams_max`
+    /// streams. Returns false if nothing was left to do. No message may be appended until `next` has begun.
+    fn end_day_slice(&mut self, next: StreamDay, streams_max: usize) -> Result<bool, Fatal>;
 }
 
 /// Finds the ends of the batches among the frames of the egress ring.
@@ -99,6 +107,15 @@ pub fn begun_day(control: &Control) -> Option<StreamDay> {
     }
 }
 
+/// What became of the next frame of the egress ring.
+enum Step {
+    Taken,
+    /// The ring is empty.
+    Idle,
+    /// The frame begins a day, which takes several duty cycles of its own. It stays in the ring until the last of them.
+    ChangingDay,
+}
+
 #[derive(Debug)]
 pub struct StreamAgent<T> {
     egress: Consumer,
@@ -107,6 +124,8 @@ pub struct StreamAgent<T> {
     flush_due_ns: u64,
     /// The number of streams that the current flush has yet to write.
     flushes_left: usize,
+    /// About how many of the next messages create a stream: as many as the previous day had streams.
+    first_messages: usize,
     status: Arc<Status>,
     batches: BatchEnds,
     /// Set while a message waits for space on a full disk: since when, and when to try again.
@@ -132,6 +151,7 @@ impl<T: LiveStore> StreamAgent<T> {
             flush_wanted,
             flush_due_ns: 0,
             flushes_left: 0,
+            first_messages: 0,
             status,
             batches: BatchEnds { index, next_end: 0 },
             full: None,
@@ -139,17 +159,19 @@ impl<T: LiveStore> StreamAgent<T> {
         }
     }
 
-    /// Takes frames, and returns their number. If the disk is full, a frame stays in the ring and is taken when there
-    /// is space.
+    /// Takes frames, and returns the work count. If the disk is full, a frame stays in the ring and is taken when
+    /// there is space.
     fn take_frames(&mut self, now: Now) -> Result<usize, Fatal> {
         if self.full.is_some_and(|(_, retry)| now.monotonic_ns < retry) {
             return Ok(0);
         }
         let full = self.full.take();
-        for count in 0..FRAMES_MAX {
+        let frames_max = if self.first_messages > FIRST_MESSAGES_MAX { FIRST_MESSAGES_MAX } else { FRAMES_MAX };
+        for count in 0..frames_max {
             match self.take_frame() {
-                Ok(true) => {}
-                Ok(false) => return Ok(count),
+                Ok(Step::Taken) => {}
+                Ok(Step::Idle) => return Ok(count),
+                Ok(Step::ChangingDay) => return Ok(count + 1),
                 Err(fatal) if fatal.code == ExitCode::DiskFull => {
                     let same_frame = full.filter(|_| count == 0);
                     let since = same_frame.map_or(now.monotonic_ns, |(since, _)| since);
@@ -162,16 +184,19 @@ impl<T: LiveStore> StreamAgent<T> {
                 Err(fatal) => return Err(fatal),
             }
         }
-        Ok(FRAMES_MAX)
+        // `first_messages` is an estimate, and stays at 0 for the rest of the day.
+        self.first_messages = self.first_messages.saturating_sub(frames_max);
+        Ok(frames_max)
     }
 
-    fn take_frame(&mut self) -> Result<bool, Fatal> {
+    fn take_frame(&mut self) -> Result<Step, Fatal> {
         let frames = self.egress.frames();
         let frame = self.egress.peek();
         self.batches.publish(frames, &self.store, &self.status);
         let Some(frame) = frame else {
-            return Ok(false);
+            return Ok(Step::Idle);
         };
+        let mut step = Step::Taken;
         match frame.tag {
             TAG_MESSAGE => {
                 if let Some(message) = egress::read_message(frame.payload) {
@@ -186,9 +211,14 @@ impl<T: LiveStore> StreamAgent<T> {
                         if self.store.unwritten_count() > FLUSHES_MAX {
                             self.store.flush_next()?;
                             self.flushes_left = self.store.unwritten_count();
-                            return Ok(false);
+                            return Ok(Step::ChangingDay);
+                        }
+                        if self.store.end_day_slice(day, CLOSES_MAX)? {
+                            self.first_messages += CLOSES_MAX;
+                            return Ok(Step::ChangingDay);
                         }
                         self.store.begin_day(day)?;
+                        step = Step::ChangingDay;
                     }
                     // Log last, because a frame is retried if the disk is full.
                     log_market_event(&control);
@@ -197,7 +227,7 @@ impl<T: LiveStore> StreamAgent<T> {
             other => unreachable!("the engine wrote egress tag {other}"),
         }
         self.egress.advance();
-        Ok(true)
+        Ok(step)
     }
 }
 
@@ -329,6 +359,7 @@ mod tests {
     #[derive(Default)]
     struct Store {
         is_full: Arc<AtomicBool>,
+        open_count: usize,
         numbers: Arc<std::sync::Mutex<Vec<u64>>>,
     }
 
@@ -340,6 +371,7 @@ mod tests {
 
     impl StreamStore for Store {
         fn begin_day(&mut self, _: StreamDay) -> Result<(), Fatal> {
+            self.open_count = 0;
             self.check_space()
         }
         fn append(&mut self, _: SessionId, number: u64, _: &[u8]) -> Result<(), Fatal> {
@@ -359,6 +391,12 @@ mod tests {
     }
 
     impl LiveStore for Store {
+        fn end_day_slice(&mut self, _: StreamDay, streams_max: usize) -> Result<bool, Fatal> {
+            let has_work = self.open_count != 0;
+            self.open_count = self.open_count.saturating_sub(streams_max);
+            Ok(has_work)
+        }
+
         fn checksum(&self) -> u32 {
             self.numbers.lock().unwrap().len() as u32
         }
@@ -378,6 +416,34 @@ mod tests {
         write_message_header(&mut frame, SessionId(1), StreamNumber(number), 3);
         frame.extend([0, 1, b'S']);
         assert!(engine.push(TAG_MESSAGE, &frame));
+    }
+
+    /// Regression: a roll closed two files for every session in one duty cycle of the order thread.
+    #[test]
+    fn a_roll_closes_the_files_in_slices() {
+        let (mut engine, mut agent) = agent(Store { open_count: 3 * CLOSES_MAX, ..Store::default() });
+        let rolled = Control::DayRolled { date: 20_261_122, midnight: 0, session_name: *b"  20261121" };
+        assert!(engine.push(TAG_CONTROL, &egress::write_control(&rolled)));
+        push(&mut engine, 1);
+        for (open_count, stored) in [(2 * CLOSES_MAX, 0), (CLOSES_MAX, 0), (0, 0), (0, 0), (0, 1)] {
+            assert_ne!(agent.do_work(Now { monotonic_ns: 0 }).unwrap(), 0, "the thread must not park");
+            assert_eq!((agent.store.open_count, agent.store.numbers.lock().unwrap().len()), (open_count, stored));
+        }
+    }
+
+    #[test]
+    fn only_the_first_messages_of_a_day_have_short_duty_cycles() {
+        let (mut engine, mut agent) = agent(Store { open_count: 3 * FIRST_MESSAGES_MAX, ..Store::default() });
+        let rolled = Control::DayRolled { date: 20_261_122, midnight: 0, session_name: *b"  20261121" };
+        assert!(engine.push(TAG_CONTROL, &egress::write_control(&rolled)));
+        let expected = [FIRST_MESSAGES_MAX, FIRST_MESSAGES_MAX, FRAMES_MAX];
+        (0..expected.iter().sum()).for_each(|number: usize| push(&mut engine, number as u64));
+        let mut stored = Vec::new();
+        while agent.do_work(Now { monotonic_ns: 0 }).unwrap() != 0 {
+            stored.push(agent.store.numbers.lock().unwrap().drain(..).count());
+        }
+        stored.retain(|count| *count != 0);
+        assert_eq!(stored, expected);
     }
 
     /// The agent runs in the middle of a batch, between batches, and only after the engine has overwritten batch ends.

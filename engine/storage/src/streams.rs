@@ -85,6 +85,8 @@ pub struct DayStreams<S: Storage = DirectStorage> {
     directory: Option<S>,
     /// The trading day that is being written.
     day: StreamDay,
+    /// True if its end is recorded, and the next day has not begun yet.
+    has_ended: bool,
     open_day: live::OpenDay,
     rolled: Arc<live::RolledDirectories>,
     deleted: Arc<live::DeletedDays>,
@@ -110,6 +112,7 @@ impl<S: Storage> DayStreams<S> {
             own_slots: Vec::new(),
             directory: None,
             day: StreamDay::default(),
+            has_ended: false,
             open_day: live::OpenDay::default(),
             rolled: Arc::default(),
             deleted: Arc::default(),
@@ -196,26 +199,54 @@ impl<S: Storage> DayStreams<S> {
     }
 
     /// Runs a write, and repeats it once if the day's directory was deleted.
-    #[inline]
     fn write<T>(&mut self, write: impl Fn(&mut StreamWriter<S>) -> Result<T, StreamError>) -> Result<(), Fatal> {
-        // The result is matched in place: moving it stalls each append until its stores have reached the cache.
-        match &write(&mut self.writer) {
+        match write(&mut self.writer) {
             Ok(_) => Ok(()),
-            Err(StreamError::Storage(StorageError::NotFound { .. })) => {
-                self.open_directory()?;
-                write(&mut self.writer).map(drop).map_err(|e| stream_fatal(&e))
-            }
-            Err(error) => Err(stream_fatal(error)),
+            Err(error) => self.retry_write(&error, write),
         }
     }
 
-    /// Makes the day of `marks` the one that is written.
-    fn open(&mut self, directory: S, begin: Begin, marks: StreamMarks) -> Result<(), Fatal> {
-        let begun = self.writer.begin_day_at(directory.clone(), begin, &marks);
+    #[cold]
+    fn retry_write<T>(
+        &mut self,
+        error: &StreamError,
+        write: impl Fn(&mut StreamWriter<S>) -> Result<T, StreamError>,
+    ) -> Result<(), Fatal> {
+        if !matches!(error, StreamError::Storage(StorageError::NotFound { .. })) {
+            return Err(stream_fatal(error));
+        }
+        self.open_directory()?;
+        write(&mut self.writer).map(drop).map_err(|e| stream_fatal(&e))
+    }
+
+    /// Appends a session's first message of the day, or any message of an abandoned day.
+    #[cold]
+    fn append_without_slot(&mut self, session: SessionId, number: u64, packet: &[u8]) -> Result<(), Fatal> {
+        if let Some(marks) = &mut self.abandoned {
+            if let Some(mark) = marks.of(session.0) {
+                mark.append(session.0, packet);
+            }
+            return Ok(());
+        }
+        let slot = self.add_session(session)?;
+        self.write(|writer| writer.append(slot, number, packet))
+    }
+
+    /// Makes `day` the one that is written. Without `marks`, it follows the writer's last day.
+    fn open(&mut self, day: StreamDay, directory: S, begin: Begin, marks: Option<&StreamMarks>) -> Result<(), Fatal> {
+        let mut open_day = self.open_day.lock();
+        let begun = match marks {
+            Some(marks) => self.writer.begin_day_at(directory.clone(), begin, marks),
+            None => self.writer.begin_next_day(directory.clone(), begin, day),
+        };
         begun.map_err(|e| stream_fatal(&e))?;
+        *open_day = (self.writer.progress().day(), day);
+        drop(open_day);
         self.clear_sessions();
-        (self.day, self.directory, self.abandoned) = (marks.day(), Some(directory), None);
-        *self.open_day.lock() = (self.writer.progress().day(), marks);
+        self.day = day;
+        self.directory = Some(directory);
+        self.abandoned = None;
+        self.has_ended = false;
         Ok(())
     }
 
@@ -228,7 +259,7 @@ impl<S: Storage> DayStreams<S> {
             self.remove_unmarked(&directory, marks)?;
             DayEnd::remove(&directory).map_err(|e| storage_fatal(&e))?;
         }
-        self.open(directory.clone(), Begin::Resume, marks.clone())?;
+        self.open(marks.day(), directory.clone(), Begin::Resume, Some(marks))?;
         for (session, mark) in marks.iter() {
             if !self.continuing {
                 truncate_to_mark(&directory, session, mark).map_err(|e| stream_fatal(&e))?;
@@ -364,8 +395,10 @@ impl<S: Storage> DayStreams<S> {
 
 impl<S: Storage> StreamStore for DayStreams<S> {
     fn begin_day(&mut self, day: StreamDay) -> Result<(), Fatal> {
-        let mut marks = self.end_day(day)?;
-        marks.begin_day(day);
+        if self.must_end_before(day) {
+            self.end_day(day, usize::MAX)?;
+        }
+        assert!(!day.is_rolled() || self.has_ended || self.abandoned.is_some(), "a roll follows an earlier day");
         let directory = if day.is_rolled() {
             let created = self.rolled.create(&self.root, day);
             created.map_err(|e| storage_fatal(&e))?
@@ -380,7 +413,12 @@ impl<S: Storage> StreamStore for DayStreams<S> {
             DayEnd::remove(&directory).map_err(|e| storage_fatal(&e))?;
             Begin::Fresh
         };
-        self.open(directory, begin, marks)
+        // The writer has not counted the messages of an abandoned day.
+        let mut marks = self.abandoned.clone();
+        if let Some(marks) = &mut marks {
+            marks.begin_day(day);
+        }
+        self.open(day, directory, begin, marks.as_ref())
     }
 
     #[inline]
@@ -395,21 +433,16 @@ impl<S: Storage> StreamStore for DayStreams<S> {
         Ok(number < self.writer.next_number(slot))
     }
 
-    #[inline]
+    #[inline(always)]
     fn append(&mut self, session: SessionId, number: u64, packet: &[u8]) -> Result<(), Fatal> {
-        let slot = match self.slot(session.0) {
-            Some(slot) => slot,
-            None => match &mut self.abandoned {
-                None => self.add_session(session)?,
-                Some(marks) => {
-                    if let Some(mark) = marks.of(session.0) {
-                        mark.append(session.0, packet);
-                    }
-                    return Ok(());
-                }
-            },
+        let Some(slot) = self.slot(session.0) else {
+            return self.append_without_slot(session, number, packet);
         };
-        self.write(|writer| writer.append(slot, number, packet))
+        // This is `Self::write`, whose closure the compiler would not inline.
+        match self.writer.append(slot, number, packet) {
+            Ok(_) => Ok(()),
+            Err(error) => self.retry_write(&error, move |writer| writer.append(slot, number, packet)),
+        }
     }
 
     fn flush(&mut self) -> Result<(), Fatal> {
@@ -429,6 +462,14 @@ impl<S: Storage> StreamStore for DayStreams<S> {
 }
 
 impl<S: Storage> LiveStore for DayStreams<S> {
+    fn end_day_slice(&mut self, next: StreamDay, streams_max: usize) -> Result<bool, Fatal> {
+        let has_work = self.must_end_before(next);
+        if has_work {
+            self.end_day(next, streams_max)?;
+        }
+        Ok(has_work)
+    }
+
     #[inline]
     fn checksum(&self) -> u32 {
         match &self.abandoned {

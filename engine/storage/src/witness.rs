@@ -1,6 +1,6 @@
 //! Stores once a second how far a single node's log is synced (decision 0143). A replica's consensus does the same.
 //!
-//! After a power loss, recovery takes no batch up to that one for a torn write. No order waits for this write.
+//! After a power loss, recovery takes no batch up to the stored index for a torn write. No order waits for this write.
 
 use lockstep_journal::directory::{Acknowledged, HardState, HardStateFile, JournalMeta};
 use lockstep_journal::storage::{Storage, StorageError};

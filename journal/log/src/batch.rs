@@ -4,11 +4,11 @@
 //! (docs/reference/journal-format.md, "Batch"). A length is used only after the checksum that covers it was verified.
 //! The journal stores the kind of a batch and never interprets it.
 
-pub use crate::position::BATCH_HEADER_LENGTH;
+pub use crate::primitives::position::BATCH_HEADER_LENGTH;
 
-use crate::checksum::CHECKSUM_ALGORITHM;
-use crate::header_block::{FORMAT_VERSION, remedy};
-use crate::position::{BATCH_ALIGNMENT, BATCH_LENGTH_MAX, batch_length};
+use crate::primitives::checksum::CHECKSUM_ALGORITHM;
+use crate::primitives::header_block::{FORMAT_VERSION, remedy};
+use crate::primitives::position::{BATCH_ALIGNMENT, BATCH_LENGTH_MAX, batch_length};
 use crate::{Checksum, ClusterId, LogPosition, TimelineId};
 use std::mem::offset_of;
 use thiserror::Error;
@@ -475,7 +475,7 @@ impl<'a> BatchView<'a> {
     /// Whether the padding is not zero. The batch is valid nevertheless, and a copy of it has zeros instead.
     #[inline]
     pub fn has_damaged_padding(&self) -> bool {
-        !crate::bytes::all_zero(&self.bytes[self.content().len()..])
+        !crate::primitives::bytes::all_zero(&self.bytes[self.content().len()..])
     }
 
     /// Appends the batch to `out`, with zeros as its padding.

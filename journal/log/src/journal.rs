@@ -323,12 +323,45 @@ fn recover_and_apply<S: Storage>(
         let copied = leftover::check_original(load, host, &recovery.tail)?;
         recovery.findings.extend(copied);
     }
+    let is_copy = load.as_ref().is_some_and(|load| load.is_copy);
+    let (state, ambiguous) = assess_loss(storage, &mut recovery, options, is_copy);
+    // A binary that lacks an active feature must leave the journal untouched, so the replay has to succeed first.
+    let has_features = |batch: BatchHeader| batch.feature_set_version != 0;
+    if let Some(verified) = verified
+        && recovery.last.is_some_and(has_features)
+        && !verified.await_applied()
+    {
+        return Err(OpenError::NotApplied);
+    }
+    let stored = &recovery.hard_state;
+    assert_eq!((state.term, state.vote), (stored.term, stored.vote), "recovery has changed the term or the vote");
+    assert!(state.loss_term >= stored.loss_term || stored.loss_term == LOSS_TERM_NEXT, "the loss term decreased");
+    directory.remove_unfinished()?;
+    // The hard state must be the first write of a start, because later ones erase the evidence.
+    if state != recovery.hard_state {
+        HardStateFile::open(storage, meta)?.store(&state)?;
+    }
+    if let Some(tail) = ambiguous {
+        return Err(OpenError::AmbiguousTail(Box::new(tail)));
+    }
+    let applied = recovery.apply(storage, meta, log_buffer)?;
+    let used = previous.map(|previous| previous.path().to_owned());
+    Ok((recovery, applied, used))
+}
+
+/// Returns the hard state that records what `recovery` shows about possible data loss, and the end of the log if other
+/// copies must first be asked to continue it. `is_copy`: the directory was copied here. Nothing is written.
+fn assess_loss<S: Storage>(
+    storage: &S,
+    recovery: &mut Recovery,
+    options: &StartOptions,
+    is_copy: bool,
+) -> (HardState, Option<AmbiguousTail>) {
     // The policy of the last run applies. The configuration may name another one now.
     let policy = recovery.hard_state.policy.unwrap_or(options.open.policy);
     // Acknowledged batches may be lost if the log buffer is gone, or if this directory is a copy
     // and the original has advanced since.
     let has_lost_memory = policy != AcknowledgementPolicy::Durable && recovery.has_lost_log_buffer;
-    let is_copy = load.as_ref().is_some_and(|load| load.is_copy);
     if has_lost_memory || is_copy {
         recovery.owed_index = OWED_UNKNOWN;
     }
@@ -341,45 +374,44 @@ fn recover_and_apply<S: Storage>(
             && (recovery.hard_state.awaits_voters || !recovery.is_end_proven),
         ..recovery.hard_state
     };
-    let ambiguous = (!recovery.is_end_proven || state.evidence() != Evidence::default()).then(|| AmbiguousTail {
+    let ambiguous = tail_to_continue(storage, recovery, &state, options.has_backup);
+    if ambiguous.is_some() {
+        // A repair may overwrite a part of a torn write, so the next recovery needs its range to recognise the rest.
+        if recovery.is_torn
+            && let Some(cut) = recovery.cut()
+        {
+            state.torn = [recovery.tail.position.0, cut.position.0 + cut.length];
+        }
+    } else if options.commit_mode == CommitMode::SingleNode {
+        // Only a single node decides here. In a cluster the next election does, because other voters may have more.
+        state = state.for_sole_copy(&recovery.tail);
+        if state.loss_term != recovery.hard_state.loss_term {
+            recovery.findings.push(Finding::PossibleDataLoss { sequence: recovery.tail.next_sequence });
+        }
+    }
+    (state, ambiguous)
+}
+
+/// The end of the log, if acknowledged batches may be missing after it and another copy may have them.
+fn tail_to_continue<S: Storage>(
+    storage: &S,
+    recovery: &Recovery,
+    state: &HardState,
+    has_backup: bool,
+) -> Option<AmbiguousTail> {
+    let is_complete = recovery.is_end_proven && state.evidence() == Evidence::default();
+    if is_complete {
+        return None;
+    }
+    let tail = AmbiguousTail {
         directory: storage.describe(),
         tail: recovery.tail,
         cut: recovery.cut().copied(),
         truncated_end: recovery.truncated_end,
         is_torn: recovery.is_torn,
         has_later_batch: recovery.has_later_batch,
-    });
-    let ambiguous = ambiguous.filter(|tail| tail.needs_copies(&state, options.has_backup));
-    if let Some(cut) = recovery.cut().filter(|_| recovery.is_torn && ambiguous.is_some()) {
-        state.torn = [recovery.tail.position.0, cut.position.0 + cut.length];
-    }
-    // In a cluster the next election judges the evidence, because other voters may have what this one has lost.
-    if ambiguous.is_none() && options.commit_mode == CommitMode::SingleNode {
-        state = state.for_sole_copy(&recovery.tail);
-        if state.loss_term != recovery.hard_state.loss_term {
-            recovery.findings.push(Finding::PossibleDataLoss { sequence: recovery.tail.next_sequence });
-        }
-    }
-    let has_features = |batch: BatchHeader| batch.feature_set_version != 0;
-    if let Some(verified) = verified.filter(|_| recovery.last.is_some_and(has_features))
-        && !verified.await_applied()
-    {
-        return Err(OpenError::NotApplied);
-    }
-    let stored = &recovery.hard_state;
-    assert_eq!((state.term, state.vote), (stored.term, stored.vote), "recovery has changed the term or the vote");
-    assert!(state.loss_term >= stored.loss_term || stored.loss_term == LOSS_TERM_NEXT, "the loss term decreased");
-    directory.remove_unfinished()?;
-    // This must be the first write of a start, because later ones erase the evidence.
-    if state != recovery.hard_state {
-        HardStateFile::open(storage, meta)?.store(&state)?;
-    }
-    if let Some(tail) = ambiguous {
-        return Err(OpenError::AmbiguousTail(Box::new(tail)));
-    }
-    let applied = recovery.apply(storage, meta, log_buffer)?;
-    let used = previous.map(|previous| previous.path().to_owned());
-    Ok((recovery, applied, used))
+    };
+    if tail.needs_copies(state, has_backup) { Some(tail) } else { None }
 }
 
 /// Removes the last run's log buffer, whose batches are in the segments now. The hard state stops naming it first, so

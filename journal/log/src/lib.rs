@@ -31,21 +31,15 @@
 
 #![warn(missing_docs)]
 
-mod aligned;
 pub mod archive;
 pub mod batch;
-mod bytes;
-mod checksum;
 pub mod directory;
-mod file_id;
-mod header_block;
-mod ids;
+mod host;
 pub mod journal;
 pub mod log_buffer;
 mod meta;
-mod os;
 pub mod pace;
-mod position;
+mod primitives;
 pub mod reader;
 pub mod recovery;
 pub mod repair;
@@ -60,16 +54,16 @@ mod testing;
 pub mod writer;
 
 pub use batch::{BATCH_HEADER_LENGTH, BatchError, BatchHeader, BatchView, LogTail, TERM_MAX};
-pub use bytes::all_zero;
-pub use checksum::Checksum;
-pub use header_block::{FORMAT_VERSION, HeaderBlockError};
-pub use ids::{BootId, ClusterId, JournalId, LogBufferId, TimelineId, random_id};
 pub use journal::{Host, Journal, OpenError, StartOptions};
 pub use log_buffer::{
     Appender, BatchFull, FollowError, Follower, Full, LogBuffer, LogBufferError, LogBufferOptions, LogBufferReader,
     Published, ResumeError, SealFields, TruncateError,
 };
-pub use position::{
+pub use primitives::bytes::all_zero;
+pub use primitives::checksum::Checksum;
+pub use primitives::header_block::{FORMAT_VERSION, HeaderBlockError};
+pub use primitives::ids::{BootId, ClusterId, JournalId, LogBufferId, TimelineId, random_id};
+pub use primitives::position::{
     BATCH_ALIGNMENT, BATCH_LENGTH_MAX, BLOCK_LENGTH, LogPosition, RING_LENGTH_DEFAULT, RING_LENGTH_MAX,
     RING_LENGTH_MIN, SEGMENT_DATA_LENGTH_DEFAULT, SEGMENT_DATA_LENGTH_MAX, SEGMENT_DATA_LENGTH_MIN, batch_length,
 };

@@ -1,8 +1,8 @@
 //! `journal.meta`: the identity and fixed settings of a journal, written once.
 
-use crate::header_block::{self, HeaderBlockError, Prefix};
-use crate::position::{BLOCK_LENGTH, SEGMENT_DATA_LENGTH_DEFAULT};
-use crate::position::{SEGMENT_DATA_LENGTH_MAX, SEGMENT_DATA_LENGTH_MIN};
+use crate::primitives::header_block::{self, HeaderBlockError, Prefix};
+use crate::primitives::position::{BLOCK_LENGTH, SEGMENT_DATA_LENGTH_DEFAULT};
+use crate::primitives::position::{SEGMENT_DATA_LENGTH_MAX, SEGMENT_DATA_LENGTH_MIN};
 use crate::{Checksum, ClusterId, JournalId, TimelineId};
 use std::io;
 use std::mem::offset_of;
@@ -30,9 +30,9 @@ impl FormatOptions {
     /// Options of the first journal of a new cluster, with random ids.
     pub fn new_cluster(created: u64) -> io::Result<Self> {
         Ok(Self {
-            cluster_id: ClusterId(crate::ids::random_id()?),
-            journal_id: JournalId(crate::ids::random_id()?),
-            timeline_id: TimelineId(crate::ids::random_id()?),
+            cluster_id: ClusterId(crate::primitives::ids::random_id()?),
+            journal_id: JournalId(crate::primitives::ids::random_id()?),
+            timeline_id: TimelineId(crate::primitives::ids::random_id()?),
             segment_data_length: SEGMENT_DATA_LENGTH_DEFAULT,
             created,
         })

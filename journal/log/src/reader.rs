@@ -11,7 +11,7 @@ pub use terms::{TermAt, oldest_index, terms_before};
 
 use crate::batch::{BATCH_HEADER_LENGTH, BATCH_MAGIC, BatchError, BatchHeader, OrderError};
 use crate::directory::JournalMeta;
-use crate::position::BLOCK_LENGTH;
+use crate::primitives::position::BLOCK_LENGTH;
 use crate::segment::{SegmentSource, segment_name};
 use crate::storage::{Storage, StorageError, unreadable_error};
 use crate::{BatchView, LogPosition, LogTail};
@@ -213,8 +213,10 @@ impl<S: Storage> JournalReader<S> {
                 return Ok(Some((next, header)));
             }
         }
-        // Recovery has just read this batch. After an I/O error the node restarts, and the next recovery repairs it.
-        if !self.options.verify && self.options.until.is_some() && (has_failed || self.source.has_failed()) {
+        // Recovery has just verified such a range, so a failure now is an I/O error. The node then restarts, and the
+        // next recovery repairs the batch.
+        let reads_verified_range = !self.options.verify && self.options.until.is_some();
+        if reads_verified_range && (has_failed || self.source.has_failed()) {
             return Err(self.unreadable(here));
         }
         self.end_reason = Some(reason);
@@ -225,7 +227,9 @@ impl<S: Storage> JournalReader<S> {
     fn batch_at(&mut self, position: LogPosition) -> Result<Result<BatchHeader, EndReason>, StorageError> {
         let bytes = self.source.log(position)?;
         let mut found = check(bytes, position, self.options.verify);
-        if let (false, Ok(header)) = (self.options.verify, &found) {
+        if !self.options.verify
+            && let Ok(header) = &found
+        {
             touch(&bytes[..header.length() as usize]);
             if self.source.has_failed() {
                 found = check(self.source.log(position)?, position, true);
@@ -296,14 +300,14 @@ fn before(header: &BatchHeader, position: LogPosition) -> LogTail {
 #[inline(always)]
 pub(crate) fn check(bytes: &[u8], position: LogPosition, verify: bool) -> Result<BatchHeader, EndReason> {
     if bytes.len() < BATCH_HEADER_LENGTH {
-        return Err(if crate::bytes::all_zero(bytes) && !bytes.is_empty() {
+        return Err(if crate::primitives::bytes::all_zero(bytes) && !bytes.is_empty() {
             EndReason::Zeros
         } else {
             EndReason::NoSegment
         });
     }
     if bytes[..8] != BATCH_MAGIC {
-        let zeros = crate::bytes::all_zero(&bytes[..BATCH_HEADER_LENGTH]);
+        let zeros = crate::primitives::bytes::all_zero(&bytes[..BATCH_HEADER_LENGTH]);
         return Err(if zeros { EndReason::Zeros } else { EndReason::Invalid(BatchError::NotABatch) });
     }
     if verify {

@@ -13,7 +13,7 @@ mod truncate;
 
 use crate::directory::{AcknowledgementPolicy, JournalDirectory};
 use crate::log_buffer::Step;
-use crate::position::BLOCK_LENGTH;
+use crate::primitives::position::BLOCK_LENGTH;
 use crate::segment::{SEGMENTS_AHEAD, SegmentSupply, segment_name};
 use crate::storage::{Completion, LANE_DEPTH_MAX, LogBytes, Storage, StorageError, StorageFile, WriteLane, WriteMode};
 use crate::{LogBuffer, LogPosition};

@@ -44,13 +44,13 @@ impl fmt::Display for Amount {
 /// Why text is not an [`Amount`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum AmountError {
-    /// It has a sign, an exponent or another character, or lacks a digit on one side of the point.
+    /// The text has a sign, an exponent or another character, or lacks a digit on one side of the point.
     #[error("an amount is a decimal number without a sign, such as 1500 or 0.25")]
     Syntax,
-    /// It would have to be rounded.
+    /// The amount would have to be rounded.
     #[error("an amount has at most 18 decimal places")]
     TooPrecise,
-    /// It is above [`Amount::MAX`].
+    /// The amount is above [`Amount::MAX`].
     #[error("an amount has at most 20 digits before the point")]
     TooLarge,
 }
@@ -68,7 +68,10 @@ impl FromStr for Amount {
         let padding = (Self::DECIMALS as usize).checked_sub(fraction.len()).ok_or(AmountError::TooPrecise)?;
         let mut digits = whole.bytes().chain(fraction.bytes()).chain(core::iter::repeat_n(b'0', padding));
         let units = digits.try_fold(0u128, |sum, digit| sum.checked_mul(10)?.checked_add(u128::from(digit - b'0')));
-        units.map(Self).filter(|amount| *amount <= Self::MAX).ok_or(AmountError::TooLarge)
+        match units {
+            Some(units) if units <= Self::MAX.0 => Ok(Self(units)),
+            _ => Err(AmountError::TooLarge),
+        }
     }
 }
 

@@ -16,12 +16,20 @@ pub enum BatchKind {
     /// Like `TermStart`, but auctions that were due before it do not trade: their instruments are halted instead,
     /// unless the calendar says otherwise.
     TermStartAfterOutage = 5,
+    /// An empty batch that ends an outage within a term, as after a pause of the leader's host. It affects auctions
+    /// like `TermStartAfterOutage`, but ends no connection. A leader writes it only with the feature `corrections_0_4`.
+    AfterOutage = 6,
 }
 
 impl BatchKind {
     /// Returns whether this batch begins a term, which ends all connections of earlier terms.
     pub const fn begins_term(self) -> bool {
         matches!(self, Self::TermStart | Self::TermStartAfterOutage)
+    }
+
+    /// Returns whether this is the first batch after an outage.
+    pub const fn follows_outage(self) -> bool {
+        matches!(self, Self::TermStartAfterOutage | Self::AfterOutage)
     }
 
     /// Decodes the stored byte; `None` if this build does not know the kind.
@@ -31,6 +39,7 @@ impl BatchKind {
             2 => Some(Self::TermStart),
             3 => Some(Self::Membership),
             5 => Some(Self::TermStartAfterOutage),
+            6 => Some(Self::AfterOutage),
             _ => None,
         }
     }

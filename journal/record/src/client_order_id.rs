@@ -21,9 +21,12 @@ impl ClientOrderId {
     /// `None` unless `id` has 1 to [`Self::LENGTH_MAX`] bytes.
     pub fn new(id: impl AsRef<[u8]>) -> Option<Self> {
         let id = id.as_ref();
+        if id.is_empty() || id.len() > Self::LENGTH_MAX {
+            return None;
+        }
         let mut bytes = [0; Self::LENGTH_MAX];
-        bytes.get_mut(..id.len())?.copy_from_slice(id);
-        (!id.is_empty()).then_some(Self { length: id.len() as u8, bytes })
+        bytes[..id.len()].copy_from_slice(id);
+        Some(Self { length: id.len() as u8, bytes })
     }
 
     /// The id among the options of a request or an event, or [`Self::NONE`].

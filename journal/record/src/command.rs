@@ -12,6 +12,7 @@
 // rkyv derives a resolver type without `Debug` for each body. No other code uses it.
 #![allow(missing_debug_implementations)]
 
+use crate::codes::acknowledge_policy;
 use crate::field::FieldValue;
 use crate::record::{Body, Kind, Policy, Record};
 use rkyv::rancor::Failure;
@@ -802,7 +803,7 @@ impl SetMembers {
             voters,
             leaving_voters: [0; 7],
             learners: [0; 7],
-            policy: b'D',
+            policy: acknowledge_policy::DURABLE,
             standbys: 0,
             leaving_stay: 0,
             _reserved: [0; 5],

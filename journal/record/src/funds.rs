@@ -1,7 +1,7 @@
 //! The funding of an instrument, and transfers (`docs/reference/funds.md`).
 
 use crate::command::Transfer;
-use crate::{Amount, Currency, FirmId, PartTag, Parts};
+use crate::{Amount, Currency, FirmId, PartTag, Parts, letter_enum};
 
 impl FirmId {
     /// The venue's own account, which receives all fees.
@@ -46,24 +46,14 @@ impl Funding {
     }
 }
 
-/// Whether a transfer pays in or out. The value is the letter in the record.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[repr(u8)]
-pub enum Direction {
-    /// Raises the balance.
-    Deposit = b'D',
-    /// Lowers the balance.
-    Withdrawal = b'W',
-}
-
-impl Direction {
-    /// Decodes the letter.
-    pub const fn from_u8(letter: u8) -> Option<Self> {
-        match letter {
-            b'D' => Some(Self::Deposit),
-            b'W' => Some(Self::Withdrawal),
-            _ => None,
-        }
+letter_enum! {
+    /// Whether a transfer pays in or out. The value is the letter in the record.
+    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    pub enum Direction {
+        /// Raises the balance.
+        Deposit = b'D',
+        /// Lowers the balance.
+        Withdrawal = b'W',
     }
 }
 
@@ -77,7 +67,7 @@ pub struct TransferTerms {
     pub firm: FirmId,
     /// 1 to [`SERIES_MAX`], or 0 for a manual transfer.
     pub series: u8,
-    /// Its number in the series, or for a manual transfer its id among those of the account; not 0.
+    /// The transfer's number in the series, or for a manual transfer its id among those of the account; not 0.
     pub id: u64,
     /// What is transferred.
     pub asset: Currency,
@@ -99,7 +89,10 @@ impl TransferTerms {
     pub fn read(body: &Transfer, parts: Parts<'_>) -> Option<Self> {
         let terms = Self {
             firm: FirmId(body.firm),
-            series: parts.find(PartTag::TRANSFER_SERIES).map_or(Some(0), |part| part.u8())?,
+            series: match parts.find(PartTag::TRANSFER_SERIES) {
+                Some(part) => part.u8()?,
+                None => 0,
+            },
             id: body.id,
             asset: Currency::from_padded(body.asset)?,
             direction: Direction::from_u8(body.direction)?,

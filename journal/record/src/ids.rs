@@ -45,7 +45,15 @@ newtype! {
     /// A price in units of 10^-`price_decimals` of its instrument, as on the wire (two's complement). Zero and
     /// negative values are ordinary prices of an instrument that allows them.
     Price(i64);
-    /// The quantity of one order or execution, in units of 10^-`quantity_decimals` of its instrument.
+    /// The quantity of one order or execution, in units of 10^`quantity_exponent` of its instrument.
+    ///
+    /// Lot sizes, display quantities, minimums and maximums in these units have this type too. A sum over many orders
+    /// is a wider integer. A quantity is a bare `u32` only at the boundary, where it is converted:
+    ///
+    /// - in a table that defines a byte layout: wire messages, record bodies and foreign file formats;
+    /// - in the values of features, and in an allocation rule's encoded parameters;
+    /// - in `lockstep-rule`, which does not depend on this crate;
+    /// - in the reference models and input generators of tests and benchmarks, which are independent of the engine.
     Quantity(u32);
     /// Number of a message on a session's outbound stream, from 1 each trading day.
     StreamNumber(u64);

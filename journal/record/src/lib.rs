@@ -20,6 +20,7 @@ extern crate alloc;
 pub mod amount;
 pub mod batch;
 mod client_order_id;
+pub mod codes;
 #[expect(clippy::disallowed_macros, reason = "rkyv's derives project pointers to fields")]
 pub mod command;
 pub mod event;
@@ -28,6 +29,8 @@ pub mod funds;
 pub mod gateway;
 pub mod idempotency;
 pub mod ids;
+mod letter_enum;
+pub mod ouch;
 mod quantity;
 pub mod record;
 pub mod reference_data;

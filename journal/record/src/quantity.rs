@@ -15,8 +15,21 @@ impl Quantity {
 
     /// Returns whether the quantity is a whole number of lots.
     #[inline(always)]
-    pub const fn is_multiple_of(self, lot_size: u32) -> bool {
-        self.0.is_multiple_of(lot_size)
+    pub const fn is_multiple_of(self, lot_size: Self) -> bool {
+        self.0.is_multiple_of(lot_size.0)
+    }
+
+    /// The sum, or `u32::MAX` units if it overflows.
+    #[inline(always)]
+    #[must_use]
+    pub const fn saturating_add(self, other: Self) -> Self {
+        Self(self.0.saturating_add(other.0))
+    }
+
+    /// The difference, or `None` if `other` is larger.
+    #[inline(always)]
+    pub fn checked_sub(self, other: Self) -> Option<Self> {
+        self.0.checked_sub(other.0).map(Self)
     }
 
     /// The difference, or zero if `other` is larger.

@@ -19,7 +19,7 @@
 //!   4  u32  length          of the value, without padding
 //! ```
 
-use crate::{ConnectionEpoch, Partition, SessionId};
+use crate::{ConnectionEpoch, Partition, Quantity, SessionId};
 use thiserror::Error;
 
 /// Bytes before a record's body.
@@ -320,7 +320,8 @@ impl PartTag {
     /// u8 in a `Transfer`: see [`crate::TransferTerms::series`]. Requires the feature `corrections_0_3`, and has the
     /// same policy.
     pub const TRANSFER_SERIES: Self = Self(422);
-    /// u32 in a `Transfer`: see [`crate::TransferTerms::payee`]. It has the same feature and policy.
+    /// u32 in a `Transfer`: see [`crate::TransferTerms::payee`]. Requires the feature `corrections_0_3`, and the policy
+    /// [`Policy::Reject`].
     pub const TRANSFER_PAYEE: Self = Self(423);
 
     // Parts of an instrument's definition under the feature `instrument_limits`; 0 or absent = no limit
@@ -440,7 +441,7 @@ pub trait Body: Sized {
 #[derive(Clone, Copy, Debug)]
 pub struct Record<'a> {
     bytes: &'a [u8],
-    header: RecordHeader,
+    policy: Policy,
 }
 
 #[inline(always)]
@@ -489,26 +490,26 @@ impl<'a> Record<'a> {
         if parts_at != whole {
             Parts::check(&bytes[parts_at..])?;
         }
-        let header = RecordHeader {
-            length,
+        Ok((Self { bytes, policy }, rest))
+    }
+
+    /// Decodes the header. It is not stored, because most callers need only a few of its fields.
+    #[inline(always)]
+    pub fn header(&self) -> RecordHeader {
+        let bytes = &self.bytes[..RECORD_HEADER_LENGTH];
+        RecordHeader {
+            length: u32_at(bytes, 0),
             kind: Kind(u16_at(bytes, 4)),
             version: bytes[6],
-            policy,
+            policy: self.policy,
             source: Source {
                 session: SessionId(u32_at(bytes, 8)),
                 epoch: ConnectionEpoch(u32_at(bytes, 12)),
                 gateway: Gateway(u16_at(bytes, 18)),
             },
             partition: Partition(u16_at(bytes, 16)),
-            body_length,
-        };
-        Ok((Self { bytes, header }, rest))
-    }
-
-    /// The header as decoded by [`Self::parse`].
-    #[inline(always)]
-    pub fn header(&self) -> &RecordHeader {
-        &self.header
+            body_length: u16_at(bytes, 20),
+        }
     }
 
     /// The whole record, as stored.
@@ -520,24 +521,24 @@ impl<'a> Record<'a> {
     /// The body, if this record has `B`'s kind, version and exact length.
     #[inline(always)]
     pub fn body<B: Body>(&self) -> Option<&'a B::Archived> {
-        if self.header.kind != B::KIND || self.header.version != B::VERSION {
+        if self.header().kind != B::KIND || self.header().version != B::VERSION {
             return None;
         }
-        let end = RECORD_HEADER_LENGTH + usize::from(self.header.body_length);
+        let end = RECORD_HEADER_LENGTH + usize::from(self.header().body_length);
         B::view(&self.bytes[RECORD_HEADER_LENGTH..end])
     }
 
     /// The UserRefNum of a client's request, also if its kind or version is not known.
     pub fn user_ref_num(&self) -> Option<u32> {
-        let at = self.header.kind.user_ref_offset()?;
-        let fits = at + 4 <= usize::from(self.header.body_length);
+        let at = self.header().kind.user_ref_offset()?;
+        let fits = at + 4 <= usize::from(self.header().body_length);
         fits.then(|| u32_at(self.bytes, RECORD_HEADER_LENGTH + at))
     }
 
     /// Extension parts, in the order in which they were written.
     #[inline(always)]
     pub fn parts(&self) -> Parts<'a> {
-        let at = RECORD_HEADER_LENGTH + usize::from(self.header.body_length);
+        let at = RECORD_HEADER_LENGTH + usize::from(self.header().body_length);
         Parts { rest: &self.bytes[at..] }
     }
 }
@@ -565,6 +566,12 @@ impl Part<'_> {
     /// The value as a little-endian integer, if it is exactly 4 bytes long.
     pub fn u32(&self) -> Option<u32> {
         self.value.try_into().ok().map(u32::from_le_bytes)
+    }
+
+    /// The value as a quantity, if it has four bytes.
+    #[inline]
+    pub fn quantity(&self) -> Option<Quantity> {
+        self.u32().map(Quantity)
     }
     /// The value as a signed little-endian integer, if it is exactly 4 bytes long.
     pub fn i32(&self) -> Option<i32> {
@@ -621,7 +628,11 @@ impl<'a> Parts<'a> {
 
     /// The first part with this tag.
     pub fn find(mut self, tag: PartTag) -> Option<Part<'a>> {
-        Iterator::find(&mut self, |part| part.tag == tag)
+        // A definition is searched for dozens of tags, so the other parts are skipped without decoding them.
+        while self.rest.len() >= PART_HEADER_LENGTH && PartTag(u16_at(self.rest, 0)) != tag {
+            self.rest = &self.rest[Self::padded_length(self.rest)?..];
+        }
+        self.next()
     }
 
     /// Length of the part at the start of `rest`, including its padding, if it fits.

@@ -3,7 +3,10 @@
 //! `LOCKSTEP_PASSWORD=… cargo run --example market_maker ALFA01 AAPL 127.0.0.1:9001 127.0.0.1:9100`
 
 use lockstep_client::feed::{Book, Subscriber, Subscription};
-use lockstep_client::{Cause, Change, Login, NewOrder, Price, RejectReason, Scale, Side, Traders, request};
+use lockstep_client::{
+    Cause, Change, Login, NewOrder, Price, RejectReason, Scale, Side, Traders, action_state, request,
+};
+use lockstep_record::Quantity;
 use std::{env, error::Error, net::SocketAddr, time::Duration};
 
 const FIRST_PRICE_TICKS: i64 = 10_000;
@@ -49,7 +52,7 @@ pub fn run(login: Login, name: &str, venue: SocketAddr, feed: SocketAddr) -> Out
         let mut quotes = Vec::new();
         if let Some((market, terms)) = book.find(name).zip(book.reference_data(name))
             && feed.is_in_sync()
-            && market.state == b'T'
+            && market.state == action_state::TRADING
         {
             let tick = i64::from(terms.tick_size);
             let scale = Scale::new(terms.price_decimals, terms.quantity_exponent);
@@ -62,7 +65,7 @@ pub fn run(login: Login, name: &str, venue: SocketAddr, feed: SocketAddr) -> Out
             for side in [Side::Buy, Side::Sell] {
                 if sign(side) * position < POSITION_QUOTES_MAX * i64::from(size) {
                     let price = Price((last.0 / tick - sign(side) * HALF_SPREAD_TICKS) * tick);
-                    quotes.push(NewOrder { scale, ..NewOrder::day(side, size, symbol, price) });
+                    quotes.push(NewOrder { scale, ..NewOrder::day(side, Quantity(size), symbol, price) });
                 }
             }
         }

@@ -10,7 +10,7 @@ use lockstep_record::StreamNumber;
 use lockstep_wire::ouch::INBOUND_LENGTH_MAX;
 use lockstep_wire::soup::{
     CLIENT_HEARTBEAT, ClientTimerAction, ClientTiming, FRAME_HEADER_LENGTH, LOGIN_REQUEST_FRAME_LENGTH, LOGOUT_REQUEST,
-    Login,
+    Login, reject_code,
 };
 use std::collections::VecDeque;
 use std::io;
@@ -106,7 +106,9 @@ impl<C: TimeSource> Sessions<C> {
         let now_ns = self.clock.now_ns();
         let redirect = entry.session.redirect();
         let may_help = match why {
-            SessionEnd::LoginRejected(b'S') => redirect.is_some() && self.nodes.count() > 0,
+            SessionEnd::LoginRejected(reject_code::SESSION_NOT_AVAILABLE) => {
+                redirect.is_some() && self.nodes.count() > 0
+            }
             SessionEnd::ConnectFailed(_) | SessionEnd::Closed(_) | SessionEnd::TimedOut => self.nodes.count() > 1,
             _ => false,
         };

@@ -5,7 +5,9 @@
 //! order receives no more messages. An inconsistency is a venue bug and is reported as a typed
 //! error. The table holds up to `orders_max` orders, including ended ones if they are retained.
 
-use lockstep_record::{ClientOrderId, MatchNumber, OrderReference, Price, Side};
+use lockstep_record::event::OrderState;
+use lockstep_record::ouch::{side, tif};
+use lockstep_record::{ClientOrderId, MatchNumber, OrderReference, Price, Quantity, Side};
 use lockstep_wire::Fee;
 use lockstep_wire::ouch::{Appendage, OptionTag, Outbound};
 use serde::Serialize;
@@ -38,20 +40,20 @@ pub struct Order {
     /// The price in the latest Accepted, Replaced, Priority Update or restatement.
     pub price: Price,
     /// The quantity acknowledged by Accepted or Replaced.
-    pub quantity: u32,
+    pub quantity: Quantity,
     /// Cumulative executed quantity.
-    pub executed: u32,
+    pub executed: Quantity,
     /// Cumulative quantity removed by cancels and modifies.
-    pub canceled: u32,
+    pub canceled: Quantity,
     /// Open quantity: `quantity - executed - canceled`, or 0 when the order has ended.
-    pub open: u32,
+    pub open: Quantity,
     /// Time in force IOC: the order never rests.
     pub is_immediate: bool,
     /// The venue's id from Accepted, Replaced or a restatement.
     pub order_reference: OrderReference,
-    /// Its option LongClOrdID, or else its ClOrdID, as in the venue's export. None if the symbol is blank.
+    /// The order's option LongClOrdID, or else its ClOrdID, as in the venue's export. None if the symbol is blank.
     pub client_order_id: ClientOrderId,
-    /// Its option Firm. A broker's order always has it, unless the symbol is blank.
+    /// The order's option Firm. A broker's order always has it, unless the symbol is blank.
     pub firm: Option<[u8; 4]>,
 }
 
@@ -103,7 +105,7 @@ pub enum Change {
         /// The order after the reduction.
         order: Order,
         /// The quantity removed.
-        by: u32,
+        by: Quantity,
         /// The message that removed it.
         cause: Cause,
     },
@@ -165,9 +167,9 @@ pub enum OrderStateError {
         /// The id in the message.
         id: OrderId,
         /// The quantity in the message.
-        quantity: u32,
+        quantity: Quantity,
         /// The open quantity before it.
-        open: u32,
+        open: Quantity,
     },
     /// Open Order contradicts the earlier messages.
     #[error("order {id:?} is restated with open quantity {restated}, but has {open}")]
@@ -175,9 +177,9 @@ pub enum OrderStateError {
         /// The id in the message.
         id: OrderId,
         /// The quantity in the message.
-        restated: u32,
+        restated: Quantity,
         /// The open quantity before it.
-        open: u32,
+        open: Quantity,
     },
     /// A message's side is not `B`, `S`, `T` or `E`.
     #[error("order {id:?} has invalid side `{side}`", side = char::from(*.side))]
@@ -264,15 +266,15 @@ impl Orders {
 
     /// Number of orders with open quantity. Scans the whole table.
     pub fn live_count(&self) -> usize {
-        self.orders.values().filter(|order| order.open > 0).count()
+        self.orders.values().filter(|order| !order.open.is_zero()).count()
     }
 
     /// Call this when a new trading session begins within the day. Every order counts as ended
     /// until the venue restates it.
     pub fn await_restatements(&mut self) {
-        for (id, order) in self.orders.iter_mut().filter(|(_, order)| order.open > 0) {
+        for (id, order) in self.orders.iter_mut().filter(|(_, order)| !order.open.is_zero()) {
             self.awaiting_restatement.insert(*id, *order);
-            order.open = 0;
+            order.open = Quantity::ZERO;
         }
         if !self.retains_ended {
             self.orders.clear();
@@ -322,25 +324,25 @@ impl Orders {
                     liquidity: executed.liquidity(),
                     fee: executed.fee(),
                 };
-                self.reduce(id(executed.user_ref_num()), executed.quantity(), cause)
+                self.reduce(id(executed.user_ref_num()), Quantity(executed.quantity()), cause)
             }
             Outbound::Canceled(canceled) => {
                 let cause = Cause::Canceled(canceled.reason());
-                self.cancel(id(canceled.user_ref_num()), canceled.quantity(), cause)
+                self.cancel(id(canceled.user_ref_num()), Quantity(canceled.quantity()), cause)
             }
             Outbound::SelfMatchCanceled(canceled) => {
                 let cause = Cause::Canceled(canceled.reason());
-                self.cancel(id(canceled.user_ref_num()), canceled.decrement(), cause)
+                self.cancel(id(canceled.user_ref_num()), Quantity(canceled.decrement()), cause)
             }
             Outbound::Modified(modified) => {
-                self.modify(id(modified.user_ref_num()), modified.quantity(), modified.side())
+                self.modify(id(modified.user_ref_num()), Quantity(modified.quantity()), modified.side())
             }
             Outbound::PriorityUpdate(update) => self.reprice(id(update.user_ref_num()), update.price()),
             Outbound::Restated(restated) => self.restate(id(restated.user_ref_num()), message.appendage()),
             Outbound::OpenOrder(order) => {
                 self.tally.other += 1;
                 let id = id(order.user_ref_num());
-                let restated = order.quantity();
+                let restated = Quantity(order.quantity());
                 match self.open_order("a restatement", id)?.open {
                     open if open == restated => Ok(Change::None),
                     open => Err(OrderStateError::Misstated { id, restated, open }),
@@ -375,7 +377,7 @@ impl Orders {
         };
         self.end(original);
         self.insert(id, order, is_live)?;
-        let order = if is_live { order } else { Order { open: 0, ..order } };
+        let order = if is_live { order } else { Order { open: Quantity::ZERO, ..order } };
         Ok(Change::Replaced { original, before, id, order })
     }
 
@@ -388,7 +390,7 @@ impl Orders {
     fn restate(&mut self, id: OrderId, options: Appendage<'_>) -> Result<Change, OrderStateError> {
         self.tally.other += 1;
         let reference = options.value::<u64>(OptionTag::SECONDARY_ORDER_REFERENCE);
-        let is_live = self.orders.get(&id).is_some_and(|order| order.open > 0);
+        let is_live = self.orders.get(&id).is_some_and(|order| !order.open.is_zero());
         let price = options.value(OptionTag::DISPLAY_PRICE).filter(|_| !is_live);
         let (Some(order_reference), Some(price)) = (reference.map(OrderReference), price) else {
             return Ok(Change::None);
@@ -396,12 +398,12 @@ impl Orders {
         let ended = self.orders.remove(&id);
         let known = self.awaiting_restatement.remove(&id).or(ended);
         let known = known.filter(|known| known.order_reference == order_reference);
-        let displayed = options.value::<u32>(OptionTag::DISPLAY_QUANTITY);
-        let open = options.value(OptionTag::OPEN_QUANTITY);
-        let open = open.or(displayed.filter(|displayed| *displayed != 0));
-        let open = open.or(known.map(|known| known.open)).unwrap_or(0);
+        let displayed = options.value::<u32>(OptionTag::DISPLAY_QUANTITY).map(Quantity);
+        let open = options.value(OptionTag::OPEN_QUANTITY).map(Quantity);
+        let open = open.or(displayed.filter(|displayed| !displayed.is_zero()));
+        let open = open.or(known.map(|known| known.open)).unwrap_or(Quantity::ZERO);
         let quantity = known.map_or(open, |known| known.quantity.max(open));
-        let executed = known.map_or(0, |known| known.executed.min(quantity - open));
+        let executed = known.map_or(Quantity::ZERO, |known| known.executed.min(quantity - open));
         let order = Order {
             side: known.map_or(Side::Buy, |known| known.side),
             symbol: known.map_or([b' '; 8], |known| known.symbol),
@@ -415,20 +417,20 @@ impl Orders {
             client_order_id: known.map_or(ClientOrderId::NONE, |known| known.client_order_id),
             firm: known.and_then(|known| known.firm),
         };
-        self.insert(id, order, open > 0)?;
+        self.insert(id, order, !open.is_zero())?;
         Ok(match open {
-            0 => Change::None,
+            Quantity::ZERO => Change::None,
             _ => Change::Opened { id, order },
         })
     }
 
-    fn cancel(&mut self, id: OrderId, quantity: u32, cause: Cause) -> Result<Change, OrderStateError> {
+    fn cancel(&mut self, id: OrderId, quantity: Quantity, cause: Cause) -> Result<Change, OrderStateError> {
         self.tally.canceled += 1;
         self.tally.quantity_canceled += u64::from(quantity);
         self.reduce(id, quantity, cause)
     }
 
-    fn modify(&mut self, id: OrderId, open: u32, side: u8) -> Result<Change, OrderStateError> {
+    fn modify(&mut self, id: OrderId, open: Quantity, side: u8) -> Result<Change, OrderStateError> {
         self.tally.other += 1;
         let held = self.open_order("a modify", id)?.open;
         if open > held {
@@ -449,7 +451,7 @@ impl Orders {
         Ok(Change::Repriced { id, before, order })
     }
 
-    fn reduce(&mut self, id: OrderId, quantity: u32, cause: Cause) -> Result<Change, OrderStateError> {
+    fn reduce(&mut self, id: OrderId, quantity: Quantity, cause: Cause) -> Result<Change, OrderStateError> {
         let what = match cause {
             Cause::Executed { .. } => "an execution",
             Cause::Canceled(_) => "a cancel",
@@ -465,14 +467,14 @@ impl Orders {
             Cause::Canceled(_) | Cause::Modified => order.canceled += quantity,
         }
         let order = *order;
-        if open == 0 {
+        if open.is_zero() {
             self.end(id);
         }
         Ok(Change::Reduced { id, order, by: quantity, cause })
     }
 
     fn open_order(&mut self, what: &'static str, id: OrderId) -> Result<&mut Order, OrderStateError> {
-        let order = self.orders.get_mut(&id).filter(|order| order.open > 0);
+        let order = self.orders.get_mut(&id).filter(|order| !order.open.is_zero());
         order.ok_or(OrderStateError::UnknownOrder { what, id })
     }
 
@@ -487,7 +489,7 @@ impl Orders {
         if is_live {
             self.orders.insert(id, order);
         } else if self.retains_ended {
-            self.orders.insert(id, Order { open: 0, ..order });
+            self.orders.insert(id, Order { open: Quantity::ZERO, ..order });
         }
         Ok(())
     }
@@ -496,7 +498,7 @@ impl Orders {
         if !self.retains_ended {
             self.orders.remove(&id);
         } else if let Some(order) = self.orders.get_mut(&id) {
-            order.open = 0;
+            order.open = Quantity::ZERO;
         }
     }
 }
@@ -506,27 +508,27 @@ fn order_of(message: &Outbound<'_>, id: OrderId) -> Result<Option<(Order, bool)>
     macro_rules! order {
         ($message:expr, $executed:expr, $state:expr) => {{
             let side = $message.side();
-            let quantity = $message.quantity();
+            let quantity = Quantity($message.quantity());
             let order = Order {
                 side: side_of(side).ok_or(OrderStateError::Side { id, side })?,
                 symbol: $message.symbol(),
                 price: $message.price(),
                 quantity: quantity.saturating_add($executed),
                 executed: $executed,
-                canceled: 0,
+                canceled: Quantity::ZERO,
                 open: quantity,
-                is_immediate: $message.time_in_force() == b'3',
+                is_immediate: $message.time_in_force() == tif::IOC,
                 order_reference: $message.order_reference(),
                 client_order_id: name_of($message.appendage(), &$message.client_order_id()),
                 firm: $message.appendage().value(OptionTag::FIRM),
             };
-            Ok(Some((order, $state == b'L' && quantity > 0)))
+            Ok(Some((order, $state == OrderState::Live as u8 && !quantity.is_zero())))
         }};
     }
     match message {
-        Outbound::Accepted(message) => order!(message, 0, message.state()),
-        Outbound::Replaced(message) => order!(message, 0, message.state()),
-        Outbound::OpenOrder(message) => order!(message, message.executed(), b'L'),
+        Outbound::Accepted(message) => order!(message, Quantity::ZERO, message.state()),
+        Outbound::Replaced(message) => order!(message, Quantity::ZERO, message.state()),
+        Outbound::OpenOrder(message) => order!(message, Quantity(message.executed()), OrderState::Live as u8),
         _ => Ok(None),
     }
 }
@@ -537,8 +539,8 @@ fn name_of(options: Appendage<'_>, short: &[u8; 14]) -> ClientOrderId {
 
 const fn side_of(letter: u8) -> Option<Side> {
     match letter {
-        b'B' => Some(Side::Buy),
-        b'S' | b'T' | b'E' => Some(Side::Sell),
+        side::BUY => Some(Side::Buy),
+        side::SELL | side::SELL_SHORT | side::SELL_SHORT_EXEMPT => Some(Side::Sell),
         _ => None,
     }
 }

@@ -1,4 +1,5 @@
 use super::*;
+use lockstep_record::Quantity;
 use lockstep_wire::ouch::Appendage;
 use lockstep_wire::ouch::outbound::{
     Accepted, AccountQueryResponse, Canceled, Executed, Modified, PriorityUpdate, Rejected, Replaced,
@@ -85,10 +86,10 @@ fn tracks_order_until_filled() {
     apply!(orders, accepted(1, b'B', 10, b'L')).expect("consistent");
     apply!(orders, executed(1, 4)).expect("consistent");
     let change = apply!(orders, canceled(1, 5)).expect("consistent");
-    let Change::Reduced { order, by: 5, .. } = change else {
+    let Change::Reduced { order, by: Quantity(5), .. } = change else {
         panic!("{change:?}");
     };
-    assert_eq!((order.executed, order.canceled, order.open), (4, 5, 1));
+    assert_eq!((order.executed, order.canceled, order.open), (Quantity(4), Quantity(5), Quantity(1)));
     assert_eq!(orders.live_count(), 1);
     apply!(orders, executed(1, 1)).expect("consistent");
     assert_eq!(orders.get(ID), None);
@@ -104,8 +105,8 @@ fn retains_ended_orders_on_request() {
     apply!(orders, canceled(1, 10)).expect("consistent");
     apply!(orders, accepted(2, b'S', 10, b'D')).expect("consistent");
     let order = orders.get(ID).expect("retained");
-    assert_eq!((order.canceled, order.open), (10, 0));
-    assert_eq!(orders.get(OrderId::new(2)).map(|order| order.open), Some(0));
+    assert_eq!((order.canceled, order.open), (Quantity(10), Quantity::ZERO));
+    assert_eq!(orders.get(OrderId::new(2)).map(|order| order.open), Some(Quantity::ZERO));
     assert_eq!(orders.live_count(), 0);
 }
 
@@ -118,7 +119,7 @@ fn replace_ends_the_original_order() {
     let Change::Replaced { before, order, .. } = change else {
         panic!("{change:?}");
     };
-    assert_eq!((before.open, order.open, order.price), (6, 7, Price(101)));
+    assert_eq!((before.open, order.open, order.price), (Quantity(6), Quantity(7), Price(101)));
     assert_eq!(apply!(orders, canceled(1, 1)), Err(OrderStateError::UnknownOrder { what: "a cancel", id: ID }));
 }
 
@@ -128,7 +129,7 @@ fn applies_modifies_and_priority_updates() {
     apply!(orders, accepted(1, b'S', 10, b'L')).expect("consistent");
     let modified = |side, quantity| Modified { timestamp: 1, user_ref_num: 1, side, quantity };
     apply!(orders, modified(b'T', 8)).expect("consistent");
-    assert_eq!(orders.get(ID).map(|order| order.open), Some(8));
+    assert_eq!(orders.get(ID).map(|order| order.open), Some(Quantity(8)));
     assert!(matches!(apply!(orders, modified(b'T', 9)), Err(OrderStateError::MoreThanOpen { .. })));
     assert_eq!(apply!(orders, modified(b'?', 8)), Err(OrderStateError::Side { id: ID, side: b'?' }));
     let update = PriorityUpdate {
@@ -148,7 +149,8 @@ fn rejects_inconsistent_responses() {
     let mut orders = Orders::new(2);
     apply!(orders, accepted(1, b'B', 10, b'L')).expect("consistent");
     assert_eq!(apply!(orders, accepted(1, b'B', 10, b'L')), Err(OrderStateError::AcceptedTwice { id: ID }));
-    let more = OrderStateError::MoreThanOpen { what: "an execution", id: ID, quantity: 11, open: 10 };
+    let more =
+        OrderStateError::MoreThanOpen { what: "an execution", id: ID, quantity: Quantity(11), open: Quantity(10) };
     assert_eq!(apply!(orders, executed(1, 11)), Err(more));
     let unknown = OrderStateError::UnknownOrder { what: "an execution", id: OrderId::new(7) };
     assert_eq!(apply!(orders, executed(7, 1)), Err(unknown));
@@ -187,17 +189,17 @@ fn restatement_sets_open_quantity() {
         let restated = Restated {
             user_ref: UserRef { number: 1, index: 0 },
             reason: b'R',
-            display_quantity: Some(displayed),
+            display_quantity: Some(Quantity(displayed)),
             display_price: Some(Price(100)),
             secondary_reference: Some(OrderReference(1)),
-            open_quantity,
+            open_quantity: open_quantity.map(Quantity),
         };
         let mut bytes = [0; lockstep_wire::ouch::OUTBOUND_LENGTH_MAX];
         let length = lockstep_wire::ouch::encode_event(&to, &Event::Restated(&restated), &mut bytes);
         let response = Outbound::parse(&bytes[..length]).expect("own encoding");
         orders.handle_response(&response).expect("consistent");
         let order = orders.get(ID).map(|order| (order.open, order.executed));
-        assert_eq!(order, Some((100, 0)), "{restated:?}");
+        assert_eq!(order, Some((Quantity(100), Quantity::ZERO)), "{restated:?}");
     }
 }
 
@@ -208,7 +210,7 @@ fn the_refresh_of_an_unknown_iceberg_order_opens_nothing() {
     use lockstep_record::{SessionId, StreamNumber};
     let to = Delivery { session: SessionId(1), number: StreamNumber(1), time_ns: 0 };
     let user_ref = UserRef { number: 1, index: 0 };
-    let refresh = Restated::display(user_ref, 10, Some(OrderReference(7)));
+    let refresh = Restated::display(user_ref, Quantity(10), Some(OrderReference(7)));
     let mut bytes = [0; lockstep_wire::ouch::OUTBOUND_LENGTH_MAX];
     let length = lockstep_wire::ouch::encode_event(&to, &Event::Restated(&refresh), &mut bytes);
     let mut orders = Orders::new(10);

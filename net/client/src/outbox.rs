@@ -8,8 +8,8 @@
 
 use crate::orders::{Change, OrderId};
 use crate::request::{SPEND_LENGTH, encode_cancel};
-use lockstep_record::ClientOrderId;
 use lockstep_record::event::{CancelReason, is_after};
+use lockstep_record::{ClientOrderId, Quantity};
 use lockstep_wire::ouch::{Inbound, OptionTag, Outbound};
 use std::collections::VecDeque;
 use thiserror::Error;
@@ -29,11 +29,11 @@ enum Kind {
 struct Pending {
     kind: Kind,
     user_ref: u32,
-    /// Its response may have been among messages that the client has skipped.
+    /// The request's response may have been among messages that the client has skipped.
     is_before_gap: bool,
-    /// It replaces an order that was not executed.
+    /// The request replaces an order that was not executed.
     is_orphan: bool,
-    /// When it was first sent, in ns.
+    /// When the request was first sent, in ns.
     sent_ns: u64,
     length: u8,
     message: [u8; MESSAGE_LENGTH_MAX],
@@ -162,7 +162,7 @@ impl Outbox {
         };
         match acknowledges {
             Acknowledges::Number(user_ref) if !self.pending[at].is_answered_by(response) => {
-                self.withdraw(at);
+                self.retract(at);
                 return Err(AnswerDiffers { user_ref });
             }
             Acknowledges::CancelOf(_) if is_replayed => _ = self.pending.remove(at),
@@ -199,16 +199,17 @@ impl Outbox {
     /// Removes the request at `at` if it is an order or replace that must not be sent again, and returns whether it
     /// did. Call it only after all missed messages. `next_user_ref` is the venue's next number at that point.
     pub(crate) fn drop_if_obsolete(&mut self, at: usize, next_user_ref: u32, sent_ns_min: u64) -> bool {
-        let Some(pending) = self.pending.get(at).filter(|pending| pending.has_number()) else {
+        let Some(pending) = self.pending.get(at) else { return false };
+        if !pending.has_number() {
             return false;
-        };
+        }
         let id = OrderId::new(pending.user_ref);
         let is_used = next_user_ref == 0 || next_user_ref > id.user_ref || is_after(next_user_ref, id.user_ref);
         if is_used && pending.is_before_gap {
             self.pending.remove(at);
             self.outcomes.push_back(Change::Unknown { id });
         } else if is_used || pending.is_orphan || pending.sent_ns < sent_ns_min {
-            self.withdraw(at);
+            self.retract(at);
             self.outcomes.push_back(Change::NotExecuted { id });
         } else {
             return false;
@@ -218,18 +219,18 @@ impl Outbox {
 
     /// Removes an order or replace that was not executed. Its number may belong to another order, so no later request
     /// may name it. A cancel of a replacement applies to its original instead.
-    fn withdraw(&mut self, at: usize) {
-        let withdrawn = self.pending.remove(at).expect("the caller has found it");
+    fn retract(&mut self, at: usize) {
+        let retracted = self.pending.remove(at).expect("the caller has found it");
         // No order has the number 0, so the venue ignores such a cancel.
-        let original = if let Kind::Replace { original } = withdrawn.kind { original } else { 0 };
+        let original = if let Kind::Replace { original } = retracted.kind { original } else { 0 };
         for later in self.pending.range_mut(at..) {
             match (later.kind, Inbound::parse(later.bytes())) {
-                (Kind::Cancel, Ok(Inbound::CancelOrder(cancel))) if later.user_ref == withdrawn.user_ref => {
+                (Kind::Cancel, Ok(Inbound::CancelOrder(cancel))) if later.user_ref == retracted.user_ref => {
                     let total = cancel.quantity();
                     later.user_ref = original;
-                    later.length = encode_cancel(original, total, &mut later.message) as u8;
+                    later.length = encode_cancel(original, Quantity(total), &mut later.message) as u8;
                 }
-                (Kind::Replace { original: named }, _) if named == withdrawn.user_ref => {
+                (Kind::Replace { original: named }, _) if named == retracted.user_ref => {
                     later.kind = Kind::Replace { original };
                     later.is_orphan = true;
                 }
@@ -265,12 +266,12 @@ impl Pending {
         &self.message[..usize::from(self.length)]
     }
 
-    /// Whether it consumes a UserRefNum.
+    /// Whether the request consumes a UserRefNum.
     fn has_number(&self) -> bool {
         matches!(self.kind, Kind::Enter | Kind::Replace { .. })
     }
 
-    /// Whether a response with its number also has its terms.
+    /// Whether a response with this request's number also has its terms.
     fn is_answered_by(&self, response: &Outbound<'_>) -> bool {
         match (Inbound::parse(self.bytes()), response) {
             (Ok(Inbound::EnterOrder(sent)), Outbound::Accepted(it)) => {

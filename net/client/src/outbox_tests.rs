@@ -1,6 +1,6 @@
 use super::*;
 use crate::request::{LimitOrder, TimeInForce, encode_account_query, encode_cancel, encode_enter, encode_replace};
-use lockstep_record::{Price, Side};
+use lockstep_record::{Price, Quantity, Side};
 use lockstep_wire::ouch::Appendage;
 use lockstep_wire::ouch::outbound::{AccountQueryResponse, Canceled, Rejected};
 
@@ -15,7 +15,7 @@ fn enter(user_ref: u32) -> impl FnOnce(&mut [u8]) -> usize {
         let order = LimitOrder {
             user_ref,
             side: Side::Buy,
-            quantity: 1,
+            quantity: Quantity(1),
             symbol: *b"TEST    ",
             price: Price(100),
             time_in_force: TimeInForce::Day,
@@ -48,8 +48,8 @@ fn canceled(user_ref_num: u32, reason: u8) -> impl FnOnce(&mut [u8]) -> usize {
 fn response_acknowledges_its_request_and_earlier_ones() {
     let mut outbox = Outbox::new(10);
     push(&mut outbox, enter(1));
-    push(&mut outbox, |out| encode_cancel(9, 0, out));
-    push(&mut outbox, |out| encode_replace(1, 2, 5, Price(7), TimeInForce::Day, out));
+    push(&mut outbox, |out| encode_cancel(9, Quantity::ZERO, out));
+    push(&mut outbox, |out| encode_replace(1, 2, Quantity(5), Price(7), TimeInForce::Day, out));
     push(&mut outbox, enter(3));
     respond(&mut outbox, rejected(1));
     assert_eq!((outbox.len(), outbox.ignored_count()), (3, 0));
@@ -66,7 +66,7 @@ fn response_acknowledges_its_request_and_earlier_ones() {
 #[test]
 fn a_query_acknowledges_everything_before_it() {
     let mut outbox = Outbox::new(10);
-    push(&mut outbox, |out| encode_cancel(9, 0, out));
+    push(&mut outbox, |out| encode_cancel(9, Quantity::ZERO, out));
     push(&mut outbox, encode_account_query);
     push(&mut outbox, enter(4));
     respond(&mut outbox, |out| {
@@ -93,7 +93,7 @@ fn rejects_unsupported_requests_and_overflow() {
 fn detects_lost_order() {
     let mut outbox = Outbox::new(10);
     push(&mut outbox, enter(1));
-    push(&mut outbox, |out| encode_replace(1, 2, 5, Price(7), TimeInForce::Day, out));
+    push(&mut outbox, |out| encode_replace(1, 2, Quantity(5), Price(7), TimeInForce::Day, out));
     push(&mut outbox, enter(3));
     push(&mut outbox, enter(4));
     respond(&mut outbox, rejected(1));

@@ -1,7 +1,8 @@
 //! Encodes the common OUCH requests; the remaining fields have fixed values. The encoders panic if `out` is too
 //! short; [`REQUEST_LENGTH_MAX`] bytes suffice.
 
-use lockstep_record::{Amount, ClientOrderId, Price, Scale, Side};
+use lockstep_record::ouch::{capacity, cross, display, flag, side, tif};
+use lockstep_record::{Amount, ClientOrderId, Price, Quantity, Scale, Side};
 use lockstep_wire::ouch::inbound::{AccountQuery, CancelOrder, EnterOrder, ReplaceOrder};
 use lockstep_wire::ouch::{Appendage, AppendageBuffer, OptionTag};
 
@@ -38,11 +39,11 @@ fn padded<const N: usize>(text: &[u8]) -> Option<[u8; N]> {
 #[repr(u8)]
 pub enum TimeInForce {
     /// Until the day closes or rolls.
-    Day = b'0',
+    Day = tif::DAY,
     /// Good till cancelled.
-    Gtc = b'1',
+    Gtc = tif::GTC,
     /// Immediate or cancel.
-    Ioc = b'3',
+    Ioc = tif::IOC,
 }
 
 impl TimeInForce {
@@ -60,7 +61,7 @@ pub struct LimitOrder {
     /// A sell is sent as `S`, never as a short sale.
     pub side: Side,
     /// In the instrument's units: a multiple of its lot size, up to its largest quantity.
-    pub quantity: u32,
+    pub quantity: Quantity,
     /// Padded right with spaces; see [`symbol`].
     pub symbol: [u8; 8],
     /// A multiple of the instrument's tick size, or [`Price::MARKET`].
@@ -80,7 +81,7 @@ pub fn spend_order(user_ref: u32, symbol: [u8; 8], amount: Amount) -> (EnterOrde
     let order = LimitOrder {
         user_ref,
         side: Side::Buy,
-        quantity: 0,
+        quantity: Quantity::ZERO,
         symbol,
         price: Price::MARKET,
         time_in_force: TimeInForce::Ioc,
@@ -113,25 +114,25 @@ pub(crate) fn enter_order(order: &LimitOrder) -> EnterOrder {
     EnterOrder {
         user_ref_num: order.user_ref,
         side: match order.side {
-            Side::Buy => b'B',
-            Side::Sell => b'S',
+            Side::Buy => side::BUY,
+            Side::Sell => side::SELL,
         },
-        quantity: order.quantity,
+        quantity: order.quantity.0,
         symbol: order.symbol,
         price: order.price,
         time_in_force: order.time_in_force as u8,
-        display: b'Y',
-        capacity: b'P',
-        intermarket_sweep: b'N',
-        cross_type: b'N',
+        display: display::VISIBLE,
+        capacity: capacity::PRINCIPAL,
+        intermarket_sweep: flag::NO,
+        cross_type: cross::CONTINUOUS,
         client_order_id: [b' '; 14],
     }
 }
 
 /// Writes `X` and returns its length, 9. `new_total` is the total of the chain, including the
 /// executed quantity; 0 cancels the whole open quantity.
-pub fn encode_cancel(user_ref: u32, new_total: u32, out: &mut [u8]) -> usize {
-    let message = CancelOrder { user_ref_num: user_ref, quantity: new_total };
+pub fn encode_cancel(user_ref: u32, new_total: Quantity, out: &mut [u8]) -> usize {
+    let message = CancelOrder { user_ref_num: user_ref, quantity: new_total.0 };
     message.encode(Appendage::ABSENT, out)
 }
 
@@ -140,7 +141,7 @@ pub fn encode_cancel(user_ref: u32, new_total: u32, out: &mut [u8]) -> usize {
 pub fn encode_replace(
     original: u32,
     user_ref: u32,
-    total: u32,
+    total: Quantity,
     price: Price,
     time_in_force: TimeInForce,
     out: &mut [u8],
@@ -151,18 +152,18 @@ pub fn encode_replace(
 pub(crate) fn replace_order(
     original: u32,
     user_ref: u32,
-    total: u32,
+    total: Quantity,
     price: Price,
     time_in_force: TimeInForce,
 ) -> ReplaceOrder {
     ReplaceOrder {
         original_user_ref_num: original,
         user_ref_num: user_ref,
-        quantity: total,
+        quantity: total.0,
         price,
         time_in_force: time_in_force as u8,
-        display: b'Y',
-        intermarket_sweep: b'N',
+        display: display::VISIBLE,
+        intermarket_sweep: flag::NO,
         client_order_id: [b' '; 14],
     }
 }
@@ -175,7 +176,7 @@ pub fn encode_account_query(out: &mut [u8]) -> usize {
 /// Writes `Q` with the option OpenOrders; returns its length, 6.
 pub fn encode_open_orders_query(out: &mut [u8]) -> usize {
     let mut options = AppendageBuffer::new();
-    let pushed = options.push(OptionTag::OPEN_ORDERS, b'Y');
+    let pushed = options.push(OptionTag::OPEN_ORDERS, flag::YES);
     AccountQuery {}.encode(pushed.expect("one option fits").appendage(), out)
 }
 
@@ -189,7 +190,7 @@ pub fn restatement_mark(options: Appendage<'_>) -> Option<u8> {
 /// [`Balance`](lockstep_wire::ouch::outbound::Balance) for each asset of the session's firm precedes the response.
 pub fn encode_balances_query(out: &mut [u8]) -> usize {
     let mut options = AppendageBuffer::new();
-    let pushed = options.push(OptionTag::BALANCES, b'Y');
+    let pushed = options.push(OptionTag::BALANCES, flag::YES);
     AccountQuery {}.encode(pushed.expect("one option fits").appendage(), out)
 }
 

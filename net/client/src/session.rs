@@ -18,7 +18,7 @@ use lockstep_record::StreamNumber;
 use lockstep_wire::ouch::INBOUND_LENGTH_MAX;
 use lockstep_wire::soup::{
     ClientSession, ClientState, ClientTimerAction, ClientTiming, ClientViolation, FRAME_HEADER_LENGTH, Login,
-    PermanentRefusal, ServerInput, encode_unsequenced,
+    PermanentRefusal, ServerInput, encode_unsequenced, reject_code,
 };
 use std::io;
 
@@ -174,7 +174,9 @@ impl Session {
                     return Err(SessionEnd::Trimmed { first_available });
                 }
                 // The leader no longer has this trading session.
-                self.has_ended |= reason == b'S' && self.redirect.is_none() && self.requested_name() != CURRENT_SESSION;
+                self.has_ended |= reason == reject_code::SESSION_NOT_AVAILABLE
+                    && self.redirect.is_none()
+                    && self.requested_name() != CURRENT_SESSION;
                 return Err(SessionEnd::LoginRejected(reason));
             }
             Some(ServerInput::EndOfSession) => {

@@ -19,8 +19,8 @@ use crate::orders::{Change, OrderId, OrderStateError, Orders};
 use crate::outbox::{AnswerDiffers, Outbox, OutboxError};
 use crate::request::{encode_account_query, encode_open_orders_query, restatement_mark, user_ref_after};
 use crate::session::SessionEnd;
-use lockstep_record::SessionName;
 use lockstep_record::event::{CancelReason, RestatementMark, SystemEventCode, is_after};
+use lockstep_record::{Quantity, SessionName};
 use lockstep_wire::ouch::outbound::CanceledView;
 use lockstep_wire::ouch::{OptionTag, OuchError, Outbound};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
@@ -118,7 +118,7 @@ pub enum TraderError {
     AnswerDiffers {
         /// The message's sequence number.
         number: u64,
-        /// The request that it does not answer.
+        /// The request that the message does not answer.
         error: AnswerDiffers,
     },
     /// A request could not be stored for resending.
@@ -137,14 +137,14 @@ pub struct Trader {
     outbox: Outbox,
     phase: Phase,
     view: View,
-    /// Distinguishes its markers and ClOrdIDs from those of other programs, and of its own earlier runs.
+    /// Distinguishes the trader's markers and ClOrdIDs from those of other programs, and of its own earlier runs.
     seed: u64,
     logins: u64,
     marker: Marker,
     number_query: NumberQuery,
     /// When the open orders may be requested, in ns; `None` while a request is unanswered.
     restatement_due_ns: Option<u64>,
-    /// When they were last requested, in ns.
+    /// When the open orders were last requested, in ns.
     restatement_sent_ns: u64,
     is_cancel_only: bool,
     /// `None` until the venue has named one or the trader has used one.
@@ -313,7 +313,9 @@ impl Trader {
     /// but `Ready` the caller must not send it: it follows the requests in doubt.
     pub fn handle_request(&mut self, message: &[u8], now_ns: u64) -> Result<(), TraderError> {
         self.outbox.push(message, now_ns)?;
-        self.resend_left += usize::from(self.phase == Phase::Resending);
+        if self.phase == Phase::Resending {
+            self.resend_left += 1;
+        }
         Ok(())
     }
 
@@ -337,13 +339,20 @@ impl Trader {
     /// Writes the next account query that is due in phase `CatchingUp`, if any, and returns its length.
     pub fn poll_query(&mut self, now_ns: u64, out: &mut [u8]) -> Option<usize> {
         match self.number_query {
-            NumberQuery::Due => self.marker.next_query(out).or_else(|| {
+            NumberQuery::Due => {
+                if let Some(length) = self.marker.next_query(out) {
+                    return Some(length);
+                }
                 self.number_query = NumberQuery::Sent;
                 Some(encode_account_query(out))
-            }),
+            }
             // A restatement that has begun continues on the new connection.
             NumberQuery::Answered { .. } if self.view == View::Lost => {
-                self.restatement_due_ns.take_if(|due_ns| *due_ns <= now_ns)?;
+                let is_due = self.restatement_due_ns.is_some_and(|due_ns| due_ns <= now_ns);
+                if !is_due {
+                    return None;
+                }
+                self.restatement_due_ns = None;
                 self.restatement_sent_ns = now_ns;
                 Some(encode_open_orders_query(out))
             }
@@ -391,11 +400,11 @@ impl Trader {
         result.map_err(|error| TraderError::OrderState { number, error })
     }
 
-    /// Whether it answers a request on channel 0, and leaves a part of the order.
+    /// Whether the message answers a request on channel 0, and leaves a part of the order.
     fn is_reduction(&self, canceled: &CanceledView<'_>) -> bool {
         let order = self.orders.get(OrderId::new(canceled.user_ref_num()));
         let is_answer = canceled.reason() == CancelReason::User as u8 && canceled.appendage().user_ref_idx() == 0;
-        is_answer && order.is_some_and(|order| order.open > canceled.quantity())
+        is_answer && order.is_some_and(|order| order.open > Quantity(canceled.quantity()))
     }
 
     fn handle_system_event(&mut self, code: u8, number: u64) {
@@ -459,7 +468,7 @@ impl Trader {
             View::Restating if is(RestatementMark::End) => {
                 self.view = View::Complete;
                 if !self.outbox.is_empty() {
-                    // It acknowledges the requests that the venue ignores. If the outbox is full, they
+                    // This query acknowledges the requests that the venue ignores. If the outbox is full, they
                     // stay until a later response does.
                     let mut query = [0; 8];
                     let length = encode_account_query(&mut query);
@@ -477,7 +486,9 @@ impl Trader {
         if let (Phase::Resending, NumberQuery::Answered { next_user_ref }) = (self.phase, self.number_query) {
             let stale_after_ns = u64::try_from(self.limits.stale_after.as_nanos()).unwrap_or(u64::MAX);
             let at = self.outbox.len() - self.resend_left;
-            if self.outbox.drop_if_obsolete(at, next_user_ref, now_ns.saturating_sub(stale_after_ns)) {
+            // The clock may have started less than `stale_after` ago.
+            let sent_ns_min = now_ns.saturating_sub(stale_after_ns);
+            if self.outbox.drop_if_obsolete(at, next_user_ref, sent_ns_min) {
                 self.resend_left -= 1;
                 self.prune_resends();
             }

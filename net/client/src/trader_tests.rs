@@ -1,7 +1,7 @@
 use super::*;
 use crate::request::{LimitOrder, TimeInForce, encode_cancel, encode_enter, encode_replace};
 use lockstep_net::CloseReason;
-use lockstep_record::{OrderReference, Price, Side};
+use lockstep_record::{OrderReference, Price, Quantity, Side};
 use lockstep_wire::ouch::outbound::{AccountQueryResponse, Canceled, OpenOrder, Rejected, SystemEvent};
 use lockstep_wire::ouch::{Appendage, AppendageBuffer, Inbound};
 
@@ -56,14 +56,14 @@ fn a_cancel_survives_another_logins_reduction_and_may_be_given_at_any_time() {
     trader.handle_logged_in(9);
     catch_up(&mut trader, 3);
     receive_all(&mut trader, &[mark(3, b'B'), open_order(1, 5), open_order(2, 5), mark(3, b'E')]);
-    request(&mut trader, |out| encode_cancel(1, 0, out));
+    request(&mut trader, |out| encode_cancel(1, Quantity::ZERO, out));
     reconnect(&mut trader);
     let reduced = Canceled { timestamp: 1, user_ref_num: 1, quantity: 4, reason: b'U' };
     receive_all(&mut trader, &[encoded(|out| reduced.encode(Appendage::ABSENT, out))]);
-    request(&mut trader, |out| encode_cancel(2, 4, out));
+    request(&mut trader, |out| encode_cancel(2, Quantity(4), out));
     catch_up(&mut trader, 3);
     assert_eq!(trader.phase(), Phase::Resending);
-    request(&mut trader, |out| encode_cancel(2, 0, out));
+    request(&mut trader, |out| encode_cancel(2, Quantity::ZERO, out));
     assert_eq!(resolve(&mut trader, OLD_NS), "X 1, X 2, X 2");
 }
 
@@ -104,12 +104,12 @@ fn cancels_are_always_resent_and_orders_only_while_they_are_recent() {
         (OLD_NS, "X 3, not executed 7, X 0, not executed 8, not executed 9, X 4, Q 0"),
     ] {
         let mut trader = ready(7);
-        request(&mut trader, |out| encode_cancel(3, 0, out));
+        request(&mut trader, |out| encode_cancel(3, Quantity::ZERO, out));
         let order = enter(&mut trader);
-        request(&mut trader, |out| encode_cancel(order, 0, out));
-        request(&mut trader, |out| encode_replace(4, 8, 1, Price(1), TimeInForce::Day, out));
-        request(&mut trader, |out| encode_replace(8, 9, 1, Price(1), TimeInForce::Day, out));
-        request(&mut trader, |out| encode_cancel(9, 0, out));
+        request(&mut trader, |out| encode_cancel(order, Quantity::ZERO, out));
+        request(&mut trader, |out| encode_replace(4, 8, Quantity(1), Price(1), TimeInForce::Day, out));
+        request(&mut trader, |out| encode_replace(8, 9, Quantity(1), Price(1), TimeInForce::Day, out));
+        request(&mut trader, |out| encode_cancel(9, Quantity::ZERO, out));
         request(&mut trader, encode_account_query);
         assert_eq!(resolve(&mut trader, now_ns), "", "a live session resends nothing");
         reconnect(&mut trader);
@@ -123,9 +123,9 @@ fn cancels_are_always_resent_and_orders_only_while_they_are_recent() {
 #[test]
 fn the_answer_to_another_logins_order_is_an_error_and_settles_no_other_request() {
     let mut trader = ready(7);
-    request(&mut trader, |out| encode_cancel(3, 0, out));
+    request(&mut trader, |out| encode_cancel(3, Quantity::ZERO, out));
     let [taken, passed, free] = [(); 3].map(|()| enter(&mut trader));
-    request(&mut trader, |out| encode_cancel(taken, 0, out));
+    request(&mut trader, |out| encode_cancel(taken, Quantity::ZERO, out));
     reconnect(&mut trader);
     let other = Rejected { timestamp: 1, user_ref_num: taken, reason: 15, client_order_id: *b"another login " };
     let error = receive(&mut trader, &encoded(|out| other.encode(Appendage::ABSENT, out))).expect_err("it differs");
@@ -231,7 +231,7 @@ fn enter(trader: &mut Trader) -> u32 {
     let order = LimitOrder {
         user_ref: trader.take_user_ref(),
         side: Side::Buy,
-        quantity: 1,
+        quantity: Quantity(1),
         symbol: *b"TEST    ",
         price: Price(1),
         time_in_force: TimeInForce::Day,
@@ -266,7 +266,7 @@ fn rebuilds_its_orders_after_a_gap() {
     assert_eq!(trader.poll_query(u64::MAX, &mut query), None);
     receive_all(&mut trader, &[open_order(2, 7), mark(11, b'E')]);
     let open = |user_ref| trader.orders().get(OrderId::new(user_ref)).map(|it| it.open);
-    assert_eq!([1, 2, 3].map(open), [Some(4), Some(7), None]);
+    assert_eq!([1, 2, 3].map(open), [Some(Quantity(4)), Some(Quantity(7)), None]);
 
     // The venue has processed the first order, whose answer was in the gap.
     assert_eq!(resolve(&mut trader, 0), "unknown 10, O 11, Q 0");

@@ -11,7 +11,7 @@ use crate::request::{
 use crate::session::{CURRENT_SESSION, SessionEnd};
 use crate::trader::{Phase, Trader, TraderError, TraderLimits};
 use lockstep_net::{Driver, EpollDriver, Limits, NetError};
-use lockstep_record::{Amount, ClientOrderId, Price, Scale, Side, StreamNumber};
+use lockstep_record::{Amount, ClientOrderId, Price, Quantity, Scale, Side, StreamNumber};
 use lockstep_wire::ouch::AppendageBuffer;
 use lockstep_wire::ouch::inbound::{EnterOrder, ReplaceOrder};
 use lockstep_wire::soup::Login;
@@ -47,7 +47,7 @@ pub struct NewOrder {
     /// A sell is sent as `S`, never as a short sale.
     pub side: Side,
     /// In the instrument's units: a multiple of its lot size, up to its largest quantity.
-    pub quantity: u32,
+    pub quantity: Quantity,
     /// Padded right with spaces; see [`symbol`](crate::request::symbol).
     pub symbol: [u8; 8],
     /// A multiple of the instrument's tick size, or [`Price::MARKET`].
@@ -67,7 +67,7 @@ pub struct NewOrder {
 
 impl NewOrder {
     /// A day order, without a scale, an id or a firm.
-    pub fn day(side: Side, quantity: u32, symbol: [u8; 8], price: Price) -> Self {
+    pub fn day(side: Side, quantity: Quantity, symbol: [u8; 8], price: Price) -> Self {
         Self {
             side,
             quantity,
@@ -258,7 +258,7 @@ impl<D: Driver, C: TimeSource> Traders<D, C> {
 
     /// Reduces an order's chain to `new_total`, including the executed quantity; 0 cancels the
     /// whole open quantity. While the trader is reconnecting, the cancel is stored and sent as soon as possible.
-    pub fn cancel(&mut self, trader: usize, user_ref: u32, new_total: u32) -> Result<(), RequestError> {
+    pub fn cancel(&mut self, trader: usize, user_ref: u32, new_total: Quantity) -> Result<(), RequestError> {
         let mut message = [0; REQUEST_LENGTH_MAX];
         let length = encode_cancel(user_ref, new_total, &mut message);
         if self.traders[trader].phase() != Phase::Ready && !self.is_down(trader) {
@@ -274,7 +274,7 @@ impl<D: Driver, C: TimeSource> Traders<D, C> {
         &mut self,
         trader: usize,
         original: u32,
-        total: u32,
+        total: Quantity,
         price: Price,
         time_in_force: TimeInForce,
     ) -> Result<u32, RequestError> {
@@ -286,7 +286,7 @@ impl<D: Driver, C: TimeSource> Traders<D, C> {
         &mut self,
         trader: usize,
         original: u32,
-        total: u32,
+        total: Quantity,
         price: Price,
         time_in_force: TimeInForce,
         id: &ClientOrderId,
@@ -319,7 +319,7 @@ impl<D: Driver, C: TimeSource> Traders<D, C> {
         let mut live: Vec<_> = state
             .orders()
             .iter()
-            .filter(|(id, order)| id.index == 0 && order.symbol == symbol && order.open > 0)
+            .filter(|(id, order)| id.index == 0 && order.symbol == symbol && !order.open.is_zero())
             .map(|(id, order)| (id.user_ref, order.side, order.price, order.firm))
             .collect();
         live.sort_unstable();
@@ -329,7 +329,7 @@ impl<D: Driver, C: TimeSource> Traders<D, C> {
             wanted.map(|at| missing.remove(at)).is_none()
         });
         for &(user_ref, ..) in &live {
-            self.cancel(trader, user_ref, 0)?;
+            self.cancel(trader, user_ref, Quantity::ZERO)?;
         }
         if self.client.now_ns() < self.quote_ns[trader] {
             missing.clear();

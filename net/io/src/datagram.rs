@@ -8,7 +8,7 @@ use std::os::fd::AsFd;
 
 use rustix::net::{AddressFamily, SocketFlags, SocketType, ipproto, sockopt};
 
-use crate::endpoint::Endpoint;
+use crate::kernel::endpoint::Endpoint;
 use crate::memory::{MemoryDatagramSocket, MemoryNetwork};
 use crate::wait::WaitSet;
 

@@ -4,12 +4,12 @@
 
 use std::net::SocketAddr;
 
-use crate::close_reason::CloseReason;
+use crate::connection::close_reason::CloseReason;
+use crate::connection::id::ListenerId;
+use crate::connection::inbox::Inboxes;
+use crate::connection::slot::Phase;
 use crate::connections::Connections;
 use crate::driver::Handler;
-use crate::id::ListenerId;
-use crate::inbox::Inboxes;
-use crate::slot::Phase;
 
 /// Holds what one poll needs: the connections, for callbacks, and the inboxes with received bytes.
 #[derive(Debug)]

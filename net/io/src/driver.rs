@@ -5,10 +5,10 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use crate::close_reason::CloseReason;
+use crate::connection::close_reason::CloseReason;
+use crate::connection::id::{ConnectionId, ListenerId};
 use crate::connections::{Close, Connections};
 use crate::error::NetError;
-use crate::id::{ConnectionId, ListenerId};
 use crate::stats::DriverStats;
 use crate::wait::WaitSet;
 

@@ -4,7 +4,7 @@
 use std::io;
 use std::net::SocketAddr;
 
-use crate::unavailable::Unavailable;
+use crate::kernel::unavailable::Unavailable;
 
 /// An error at start-up or in a request. A duty cycle never returns one.
 #[derive(Debug, thiserror::Error)]

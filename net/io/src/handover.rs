@@ -3,13 +3,13 @@
 //! Neither side may close, reset, read or write a live socket here, or call a handler. Callbacks that were due move
 //! with their connections, so the handler's own state can be saved between any two polls.
 
-use crate::close_reason::CloseReason;
+use crate::connection::close_reason::CloseReason;
+use crate::connection::inbox::Inboxes;
+use crate::connection::released::{Released, Stage};
+use crate::connection::slot::Phase;
 use crate::connections::Connections;
 use crate::driver::Driver;
 use crate::error::NetError;
-use crate::inbox::Inboxes;
-use crate::released::{Released, Stage};
-use crate::slot::Phase;
 
 /// A driver that can give up its sockets, and continue those of another driver.
 pub trait Handover: Driver {

@@ -6,11 +6,11 @@
 
 use std::net::TcpStream;
 
+pub use crate::connection::inbox::Inboxes;
+pub use crate::connection::slot::Phase;
 use crate::connections::Connections;
 pub use crate::delivery::{Delivery, store};
 use crate::driver::Driver;
-pub use crate::inbox::Inboxes;
-pub use crate::slot::Phase;
 use crate::socket::Mode;
 
 /// What the bypass needs from the driver that serves all other connections.

@@ -8,21 +8,21 @@ use std::marker::PhantomData;
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
-use crate::budget::{Budget, Budgets};
 use crate::clock::Clock;
-use crate::close_reason::CloseReason;
+use crate::connection::close_reason::CloseReason;
+use crate::connection::id::{ConnectionId, ListenerId};
+use crate::connection::inbox::Inboxes;
+use crate::connection::slot::Phase;
 use crate::connections::{CloseProgress, Connections};
 use crate::delivery::Delivery;
 use crate::driver::{Driver, Handler};
 use crate::error::NetError;
 use crate::handover::{self, Handover, Sockets};
-use crate::id::{ConnectionId, ListenerId};
-use crate::inbox::Inboxes;
 use crate::lending::Lender;
 use crate::limits::Limits;
-use crate::slot::Phase;
 use crate::socket::{self, Mode};
 use crate::stats::DriverStats;
+use crate::throttle::budget::{Budget, Budgets};
 use crate::transport::{Event, Transport};
 use crate::wait::WaitSet;
 
@@ -84,7 +84,7 @@ pub struct PolledDriver<T: Transport> {
     dirty: Vec<u32>,
     due: Vec<u32>,
     polls_to_housekeeping: u32,
-    /// Stops at [`POLLS_PER_PARK`].
+    /// The polls since the thread last parked. The count stops at [`POLLS_PER_PARK`].
     polls_since_park: u32,
     /// Like the io_uring driver, it must stay on the thread that created it.
     _not_send: PhantomData<*const ()>,

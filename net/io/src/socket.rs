@@ -10,7 +10,7 @@ use rustix::net::sockopt::{set_socket_linger, set_socket_reuseaddr, set_tcp_node
 use rustix::net::{AddressFamily, SocketFlags, SocketType, ipproto};
 
 use crate::error::NetError;
-use crate::sockopt;
+use crate::kernel::sockopt;
 
 /// Whether calls on a socket return at once. io_uring needs blocking sockets: with a non-blocking one, an operation
 /// fails with EAGAIN instead of waiting in the kernel.

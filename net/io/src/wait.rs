@@ -5,11 +5,14 @@
 //!
 //! A driver in such a wait must have been created with [`crate::Limits::shares_wait`].
 
+pub(crate) mod interests;
+pub(crate) mod waker;
+
 use std::os::fd::{AsRawFd, BorrowedFd, RawFd};
 use std::time::Duration;
 
-use crate::interests::Interests;
-use crate::waker::Waker;
+use crate::wait::interests::Interests;
+use crate::wait::waker::Waker;
 
 /// Enough for the drivers of one thread and the queues of a NIC, so that a wait does not allocate.
 const DESCRIPTORS_RESERVED: usize = 256;
@@ -83,11 +86,11 @@ impl WaitSet {
             self.interests.wait(self.timeout);
         }
         // The kernel signals the eventfd too, and a driver that skips this wait may have waited for it itself.
-        self.may_be_signalled = self.waker.withdraw() || self.timeout.is_zero() || self.interests.is_ready(0);
+        self.may_be_signalled = self.waker.end_wait() || self.timeout.is_zero() || self.interests.is_ready(0);
     }
 
     /// Abandons the wait that [`Self::begin`] announced, so that producers make no system call to end it.
     pub fn cancel(&mut self) {
-        self.may_be_signalled = self.waker.withdraw();
+        self.may_be_signalled = self.waker.end_wait();
     }
 }

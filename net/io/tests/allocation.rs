@@ -12,9 +12,8 @@ use std::net::{SocketAddr, TcpStream};
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
-use lockstep_net::{
-    Close, CloseReason, ConnectionId, Connections, Driver, DriverKind, Handler, Limits, ListenerId, probe,
-};
+use lockstep_net::probe;
+use lockstep_net::{Close, CloseReason, ConnectionId, Connections, Driver, DriverKind, Handler, Limits, ListenerId};
 use lockstep_testkit_base::process_allocations;
 use lockstep_xdp::{BypassRequests, BypassSetup, HostDriver};
 

@@ -2,7 +2,8 @@
 //! binary without the test harness, because a filter cannot be removed.
 #![allow(unsafe_code)]
 
-use lockstep_net::{AnyDriver, Driver, DriverKind, Limits, NetError, probe};
+use lockstep_net::probe;
+use lockstep_net::{AnyDriver, Driver, DriverKind, Limits, NetError};
 
 const fn statement(code: u32, k: u32) -> libc::sock_filter {
     libc::sock_filter { code: code as u16, jt: 0, jf: 0, k }

@@ -4,7 +4,8 @@
 use std::io::{ErrorKind, Read, Write};
 
 use crate::common::{Callback, Kind, Random, TestDriver, Topology, World, pattern, small_limits};
-use lockstep_net::{Close, CloseReason, Connections, Driver, DriverKind, Handover, Limits, NetError, Stage, probe};
+use lockstep_net::probe;
+use lockstep_net::{Close, CloseReason, Connections, Driver, DriverKind, Handover, Limits, NetError, Stage};
 use lockstep_xdp::HostDriver;
 
 on_every_driver!(

@@ -95,13 +95,26 @@ def lost_transfers() -> list[tuple[int, list[str], str | None]]:
     return transfers
 
 
+def refused_deposits() -> list[str]:
+    """A line for each deposit whose firm or asset the loss may have undone. That money has arrived, and is not credited.
+
+    They are not applied here, because the backend may have requested them again, or the id may be another firm's now.
+    """
+    rows = db.execute("""SELECT number, payee, amount, asset, outcome FROM transfers
+                         WHERE payer IS NULL AND outcome IN ('unknown_firm', 'unknown_asset') ORDER BY number""")
+    return [f"{number}: deposit {payee} {amount} {asset} ({outcome}: see docs/reference/funds.md#lost-firms-and-assets)"
+            for number, payee, amount, asset, outcome in rows]
+
+
 def list_outstanding() -> None:
     outstanding = [f"{number}: {' '.join(command)} ({result or 'to do'})"
                    for number, command, result in lost_transfers() if result != "applied"]
     for line in outstanding:
         print(line)
     check_outcomes()
-    if not outstanding:
+    if refused := refused_deposits():
+        print("\n".join(refused))
+    elif not outstanding:
         print("nothing is outstanding")
 
 
@@ -120,7 +133,10 @@ def apply(first_id: str) -> None:
             db.execute("UPDATE lost SET result = ? WHERE number = ? AND id = ?", [result, number, id])
         print(f"{number}: {' '.join(command)} --id {id} ({result})", flush=True)
     check_outcomes()
-    if count := db.execute("SELECT count(*) FROM lost WHERE result IS NOT 'applied'").fetchone()[0]:
+    refused = refused_deposits()
+    for line in refused:
+        print(line)
+    if count := len(refused) + db.execute("SELECT count(*) FROM lost WHERE result IS NOT 'applied'").fetchone()[0]:
         sys.exit(f"outstanding transfers: {count}; see docs/how-to/recover-wallet.md")
 
 

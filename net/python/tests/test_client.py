@@ -269,7 +269,7 @@ class Resending(unittest.IsolatedAsyncioTestCase):
             await asyncio.sleep(0)
             abandoned.cancel()
             (await first)[1].close()
-            # These may answer another login's query, from before an order of this one.
+            # These balances may answer another login's query, from before an order of this one.
             reader, writer = await self.login(3, balance(2, 0), end)
             await answer_marker(reader, writer)
             self.assertEqual([(await request(reader))[:1] for _ in range(4)], [b"Q"] * 4)

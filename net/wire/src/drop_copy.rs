@@ -31,6 +31,18 @@ pub mod event {
     pub const BROKEN: u8 = b'B';
 }
 
+/// The values of [`Outcome::kind`].
+pub mod transfer_kind {
+    /// The amount came from outside the venue.
+    pub const DEPOSIT: u8 = b'D';
+    /// The amount left the venue.
+    pub const WITHDRAWAL: u8 = b'W';
+    /// The amount was paid to another account.
+    pub const PAID: u8 = b'P';
+    /// The amount was received from another account.
+    pub const RECEIVED: u8 = b'R';
+}
+
 layout! {
     /// The beginning or the end of a trading day.
     SystemEvent / SystemEventView = b'S', 14, {
@@ -200,7 +212,7 @@ layout! {
 impl Report {
     /// The length of the report of an execution on a funded instrument.
     pub const LENGTH_WITH_FEE: usize = Self::LENGTH + Fee::WIDTH;
-    /// The same with the feature `corrections_0_3`.
+    /// The length of a report with a fee, the two currencies and the firm's id (feature `corrections_0_3`).
     pub const LENGTH_WITH_ASSETS: usize = Self::LENGTH_WITH_FEE + 20;
     /// The length of a report about an order with the OUCH option LongClOrdID.
     pub const LENGTH_WITH_ID: usize = Self::LENGTH_WITH_ASSETS + 1 + ClientOrderId::LENGTH_MAX;
@@ -213,8 +225,8 @@ impl Report {
         out
     }
 
-    /// The same with the feature `corrections_0_3`, which appends the instrument's base and quote currency and the
-    /// firm's id.
+    /// The bytes of a report with a fee under the feature `corrections_0_3`, which appends the instrument's base and
+    /// quote currency and the firm's id.
     pub fn encode_with_assets(&self, fee: Fee, assets: [[u8; 8]; 2], firm: FirmId) -> [u8; Self::LENGTH_WITH_ASSETS] {
         let mut out = [0; Self::LENGTH_WITH_ASSETS];
         let (report, rest) = out.split_at_mut(Self::LENGTH_WITH_FEE);
@@ -263,19 +275,25 @@ pub struct ReportView<'a> {
 impl ReportView<'_> {
     /// `None` unless it reports an execution on a funded instrument.
     pub fn fee(&self) -> Option<Fee> {
-        self.rest.get(..Fee::WIDTH).map(Fee::read).filter(|fee| fee.asset != NO_ASSET)
+        let fee = Fee::read(self.rest.get(..Fee::WIDTH)?);
+        if fee.asset == NO_ASSET { None } else { Some(fee) }
     }
 
     /// The base and the quote currency, if the report has them.
     pub fn assets(&self) -> Option<[[u8; 8]; 2]> {
         let (base, rest) = self.rest.get(Fee::WIDTH..)?.split_first_chunk()?;
-        Some([*base, *rest.first_chunk()?]).filter(|_| *base != NO_ASSET)
+        let quote = rest.first_chunk()?;
+        if *base == NO_ASSET { None } else { Some([*base, *quote]) }
     }
 
     /// The order's OUCH option LongClOrdID, or [`ClientOrderId::NONE`].
     pub fn long_client_order_id(&self) -> ClientOrderId {
-        let field = self.rest.get(Report::LENGTH_WITH_ASSETS - Report::LENGTH..).and_then(<[u8]>::split_first);
-        field.and_then(|(length, id)| ClientOrderId::new(id.get(..usize::from(*length))?)).unwrap_or_default()
+        if let Some([length, padded @ ..]) = self.rest.get(Report::LENGTH_WITH_ASSETS - Report::LENGTH..)
+            && let Some(id) = padded.get(..usize::from(*length))
+        {
+            return ClientOrderId::new(id).unwrap_or_default();
+        }
+        ClientOrderId::NONE
     }
 }
 
@@ -319,7 +337,7 @@ pub enum Message<'a> {
     Report(ReportView<'a>),
     /// Type `T`, without the fields of the feature `corrections_0_3`.
     Transfer(TransferView<'a>),
-    /// Type `T` with those fields, or `N`.
+    /// Type `T` with the fields of the feature `corrections_0_3`, or `N`.
     Outcome(OutcomeView<'a>),
     /// Type `L`.
     Balance(BalanceView<'a>),

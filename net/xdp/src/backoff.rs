@@ -89,27 +89,27 @@ impl Backoff {
     }
 }
 
-/// Rate-limits handovers, because each blocks this thread for about 50 µs.
+/// Rate-limits path switches, because each blocks this thread for about 50 µs.
 #[derive(Copy, Clone, Debug)]
-pub(crate) struct HandoverLimiter {
+pub(crate) struct PathSwitchLimiter {
     left: u32,
     counted_at: u64,
 }
 
-/// With this limit, handovers take at most 1 % of the time.
-const HANDOVERS_PER_SECOND: u64 = 200;
-const HANDOVER_BURST: u32 = 50;
+/// With this limit, path switches take at most 1 % of the time.
+const PATH_SWITCHES_PER_SECOND: u64 = 200;
+const PATH_SWITCH_BURST: u32 = 50;
 
-impl HandoverLimiter {
+impl PathSwitchLimiter {
     pub(crate) fn new() -> Self {
-        Self { left: HANDOVER_BURST, counted_at: 0 }
+        Self { left: PATH_SWITCH_BURST, counted_at: 0 }
     }
 
     /// Returns whether a connection may be taken now, and counts it.
     pub(crate) fn take(&mut self, now: u64) -> bool {
-        let due = (now - self.counted_at) * HANDOVERS_PER_SECOND / SECOND;
+        let due = (now - self.counted_at) * PATH_SWITCHES_PER_SECOND / SECOND;
         if due > 0 {
-            self.left = (u64::from(self.left) + due).min(HANDOVER_BURST.into()) as u32;
+            self.left = (u64::from(self.left) + due).min(PATH_SWITCH_BURST.into()) as u32;
             self.counted_at = now;
         }
         let may = self.left > 0;
@@ -183,8 +183,8 @@ mod tests {
     }
 
     #[test]
-    fn handovers_are_rate_limited() {
-        let mut limiter = HandoverLimiter::new();
+    fn path_switches_are_rate_limited() {
+        let mut limiter = PathSwitchLimiter::new();
         let mut taken = |now| (0..1_000).filter(|_| limiter.take(now)).count();
         assert_eq!(taken(1), 50);
         assert_eq!(taken(4_000), 0);

@@ -9,7 +9,7 @@
 
 use std::time::SystemTime;
 
-use crate::queue;
+use crate::kernel::queue;
 
 /// Memory for the packets between two requests.
 pub(crate) const CAPTURE_BYTES: usize = 1024 * 1024;

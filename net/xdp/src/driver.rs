@@ -59,7 +59,7 @@ impl<D: Lender> BypassDriver<D> {
         Ok(())
     }
 
-    /// Afterwards no socket is in repair mode, and the reset watcher has no record.
+    /// Afterwards no socket is in `TCP_REPAIR` mode, and the reset watcher has no record.
     fn return_all(&mut self) -> Result<(), NetError> {
         self.fall_back(None);
         if self.data_path.stats.bypassed > 0 {
@@ -113,7 +113,7 @@ impl<D: Lender> Driver for BypassDriver<D> {
         self.data_path.flush(&mut self.driver);
         self.data_path.prepare_wait(wait);
         self.driver.prepare_wait(wait);
-        // Output is waiting for free frames, or for a handover.
+        // Output is waiting for free frames, or for a path switch.
         if self.driver.connections().needs_lent_flush() && !self.data_path.is_stuck() {
             wait.skip();
         }

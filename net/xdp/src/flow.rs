@@ -12,7 +12,7 @@
 //! byte, nor accept one twice.
 
 use crate::frame::{self, FallbackReason, Header, Route, Segment};
-use crate::repair::{Negotiated, Saved};
+use crate::kernel::tcp_repair::{Negotiated, Saved};
 use crate::watcher::Sequences;
 
 /// The initial retransmission timeout (RTO). An idle peer delays its ACK, so the first
@@ -127,7 +127,7 @@ fn is_after(a: u32, b: u32) -> bool {
 /// The path may be narrower than both ends, for example through a tunnel.
 fn payload_bytes_max(saved: &Saved) -> usize {
     let options = if saved.negotiated.has_timestamps { 12 } else { 0 };
-    let on_the_wire = super::queue::SEND_BYTES_MAX - frame::HEADERS_BYTES_MAX;
+    let on_the_wire = crate::kernel::queue::SEND_BYTES_MAX - frame::HEADERS_BYTES_MAX;
     saved.negotiated.mss.saturating_sub(options).min(saved.payload_bytes_max).clamp(1, on_the_wire as u32) as usize
 }
 

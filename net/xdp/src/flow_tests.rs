@@ -4,7 +4,7 @@
 
 use super::flow::{Arrival, Flow, RTO_US};
 use super::frame::{ACK, FIN, FallbackReason, Header, RST, Segment};
-use super::repair::{Negotiated, Saved, Scale};
+use crate::kernel::tcp_repair::{Negotiated, Saved, Scale};
 use lockstep_random::Random;
 
 /// A simple TCP end: it accepts segments only in order, and retransmits everything when its peer is silent. It stands

@@ -6,7 +6,7 @@
 
 use crate::flow::Flow;
 use crate::frame::{self, Header, Route, Segment, Tuple};
-use crate::repair::{Negotiated, Saved, Scale};
+use crate::kernel::tcp_repair::{Negotiated, Saved, Scale};
 
 /// Reads any bytes as a frame. Almost no random input has the right checksums, so they are also corrected.
 pub fn check_frame(data: &[u8]) {
@@ -55,7 +55,8 @@ pub fn frames() -> Vec<Vec<u8>> {
         out.truncate(length);
         out
     };
-    vec![written(None, b""), written(Some((1, 2)), b"Q"), written(Some((u32::MAX, 0)), &[7; 100])]
+    const SHORTEST_REQUEST: &[u8] = b"Q";
+    vec![written(None, b""), written(Some((1, 2)), SHORTEST_REQUEST), written(Some((u32::MAX, 0)), &[7; 100])]
 }
 
 /// Bytes that choose events, and zeros after their end.

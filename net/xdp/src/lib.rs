@@ -4,16 +4,16 @@
 //! The entry point is [`HostDriver`], a [`lockstep_net::Driver`]. Read the modules in this order:
 //! - `data_path`: which connections are bypassed, and the duty cycle
 //! - `data_path::arrivals`: dispatches received frames
-//! - `data_path::handover`: takes connections from the kernel, and falls back
+//! - `data_path::path_switch`: takes connections from the kernel, and falls back
 //! - `flow`: TCP for the common case, as a pure state machine
 //! - `frame`: the bytes on the wire
 //! - `backoff`: when a connection may be bypassed again
 //! - `watcher`: resets the bypassed connections of a killed venue
 //!
 //! `table` finds a connection by the addresses in a frame. These modules each wrap one kernel interface: `queue`
-//! (AF_XDP), `bpf` and `program` (the XDP program), `repair` (`TCP_REPAIR`), `injector` (passes frames to the kernel),
-//! `nic` and `netlink` (properties of a NIC), `capabilities`. `preflight` checks the host before start-up, partly by
-//! running the data path once (`self_test`). `capture` copies frames for tcpdump. `loss` and `wire` are for
+//! (AF_XDP), `bpf` and `program` (the XDP program), `tcp_repair` (`TCP_REPAIR`), `injector` (passes frames to the
+//! kernel), `nic` and `netlink` (properties of a NIC), `capabilities`. `preflight` checks the host before start-up,
+//! partly by running the data path once (`self_test`). `capture` copies frames for tcpdump. `loss` and `wire` are for
 //! benchmarks and tests.
 //!
 //! Bypass is optional and serves only order entry; replication always uses the kernel. `BypassDriver` wraps the
@@ -31,8 +31,6 @@
 //! Unsafe code is allowed only in `bpf`, `nic`, `queue`, `watcher` and `wire`.
 
 mod backoff;
-mod bpf;
-mod capabilities;
 mod capture;
 mod data_path;
 mod driver;
@@ -44,14 +42,9 @@ mod frame;
 #[doc(hidden)]
 pub mod fuzz;
 mod host_driver;
-mod injector;
+mod kernel;
 mod loss;
-mod netlink;
-mod nic;
 mod preflight;
-mod program;
-mod queue;
-mod repair;
 mod requests;
 mod self_test;
 mod setup;
@@ -60,17 +53,17 @@ mod table;
 mod watcher;
 mod wire;
 
-pub use bpf::XdpMode;
-pub use capabilities::{Retain, drop_bypass_capabilities};
 pub use capture::pcap_header;
 pub use driver::BypassDriver;
 pub use error::BypassError;
 pub use frame::FallbackReason;
 pub use host_driver::HostDriver;
+pub use kernel::bpf::XdpMode;
+pub use kernel::capabilities::{Retain, drop_bypass_capabilities};
+pub use kernel::nic::{Interface, Nic, NicSettings, interfaces, nic_of};
+pub use kernel::tcp_repair::FallbackError;
 pub use loss::PacketLoss;
-pub use nic::{Interface, Nic, NicSettings, interfaces, nic_of};
 pub use preflight::{PreflightFinding, PreflightStatus, require_bypass, run_preflight};
-pub use repair::FallbackError;
 pub use requests::{BypassCommand, BypassRequests, BypassView};
 pub use setup::BypassSetup;
 pub use status::{BypassReport, BypassStats, PathStatus};

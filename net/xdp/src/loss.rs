@@ -3,9 +3,9 @@
 use std::io;
 use std::os::fd::OwnedFd;
 
-use crate::bpf::{Program, ProgramKind};
-use crate::nic::Nic;
-use crate::program;
+use crate::kernel::bpf::{Program, ProgramKind};
+use crate::kernel::nic::Nic;
+use crate::kernel::program;
 
 /// While this value exists, a NIC loses packets at random, received and sent ones.
 #[derive(Debug)]

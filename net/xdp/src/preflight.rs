@@ -9,13 +9,13 @@ use std::time::Duration;
 
 use rustix::process::{Resource, getrlimit};
 
-use crate::bpf;
-use crate::capabilities::{self, CAP_BPF, CAP_IPC_LOCK, CAP_NET_ADMIN, CAP_NET_RAW, CAP_SYS_ADMIN};
 use crate::error::BypassError;
-use crate::netlink::{self, Link, XdpSupport};
-use crate::nic::{Nic, NicSettings, address_of, nic_of};
-use crate::queue::Sizes;
-use crate::repair::FallbackError;
+use crate::kernel::bpf;
+use crate::kernel::capabilities::{self, CAP_BPF, CAP_IPC_LOCK, CAP_NET_ADMIN, CAP_NET_RAW, CAP_SYS_ADMIN};
+use crate::kernel::netlink::{self, Link, XdpSupport};
+use crate::kernel::nic::{Nic, NicSettings, address_of, nic_of};
+use crate::kernel::queue::Sizes;
+use crate::kernel::tcp_repair::FallbackError;
 use crate::self_test::{self, Conntrack};
 
 /// How a property of the host suits the bypass.

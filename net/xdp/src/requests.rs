@@ -89,8 +89,8 @@ impl BypassRequests {
         done.map(|request| request.view)
     }
 
-    /// Withdraws the request. If the driver has not handled it yet, it never will.
-    pub fn withdraw(&self) {
+    /// Cancels the request. If the driver has not handled it yet, it never will.
+    pub fn cancel(&self) {
         self.shared.is_pending.store(false, Ordering::Release);
         *self.slot() = None;
     }
@@ -107,7 +107,7 @@ impl BypassRequests {
                 return response;
             }
             if start.elapsed() > timeout {
-                self.withdraw();
+                self.cancel();
                 return None;
             }
         }
@@ -174,7 +174,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_command_is_executed_until_it_is_done_and_withdrawn_if_no_driver_takes_it() {
+    fn a_command_is_executed_until_it_is_done_and_cancelled_if_no_driver_takes_it() {
         const CYCLES: u32 = 3;
         let requests = BypassRequests::default();
         let timeout = Duration::from_millis(5);

@@ -14,12 +14,13 @@ use lockstep_net::socket::{self, Mode};
 use rustix::io::Errno;
 use rustix::net::sockopt::{Timeout, ip_original_dst, set_socket_timeout};
 
-use crate::bpf::{Map, MapKind, Program, ProgramKind};
-use crate::capabilities::{Retain, drop_bypass_capabilities};
 use crate::frame::{self, Header, Route, Tuple};
-use crate::injector::Injector;
-use crate::repair::{self, FallbackError as StepError, Saved};
-use crate::{program, queue, watcher};
+use crate::kernel::bpf::{Map, MapKind, Program, ProgramKind};
+use crate::kernel::capabilities::{Retain, drop_bypass_capabilities};
+use crate::kernel::injector::Injector;
+use crate::kernel::tcp_repair::{self, FallbackError as StepError, Saved};
+use crate::kernel::{program, queue};
+use crate::watcher;
 
 /// Loopback delivers a packet during the call that sends it, so only a dropped packet reaches this timeout.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -51,7 +52,7 @@ pub(crate) fn fall_back(venue: SocketAddr, interface: u32) -> Result<(), StepErr
         let Connection { venue: held, mut client, addresses } = Connection::open(venue)?;
         let saved = hold(&held).map_err(at("read the state of a connection"))?;
         let mode = Mode::Blocking;
-        let mut restored = repair::fall_back(&held, addresses, interface, mode, &saved, [&[]; 2])?;
+        let mut restored = tcp_repair::fall_back(&held, addresses, interface, mode, &saved, [&[]; 2])?;
         set_timeouts(&restored)
             .and_then(|()| transfer(&mut client, &mut restored, REQUEST))
             .and_then(|()| transfer(&mut restored, &mut client, RESPONSE))
@@ -128,10 +129,10 @@ impl Connection {
     fn open(own: SocketAddr) -> Result<Self, StepError> {
         let at = StepError::at;
         let venue = socket::stream(own, Mode::Blocking).map_err(at("open a socket"))?;
-        // In repair mode, the port can be bound although a running venue listens on it.
-        repair::enter(&venue).map_err(at("put a socket into repair mode"))?;
-        repair::bind(&venue, own).map_err(at("bind to network.listen"))?;
-        repair::release(&venue);
+        // In `TCP_REPAIR` mode, the port can be bound although a running venue listens on it.
+        tcp_repair::enter(&venue).map_err(at("put a socket into repair mode"))?;
+        tcp_repair::bind(&venue, own).map_err(at("bind to network.listen"))?;
+        tcp_repair::release(&venue);
         Self::connect(venue).map_err(at("connect over loopback"))
     }
 
@@ -155,7 +156,7 @@ fn set_timeouts(stream: &TcpStream) -> io::Result<()> {
 }
 
 fn hold(stream: &TcpStream) -> io::Result<Saved> {
-    repair::hold(stream, &repair::info(stream)?)?.ok_or_else(unexpected_data)
+    tcp_repair::hold(stream, &tcp_repair::info(stream)?)?.ok_or_else(unexpected_data)
 }
 
 fn transfer(from: &mut TcpStream, to: &mut TcpStream, bytes: &[u8]) -> io::Result<()> {

@@ -2,10 +2,10 @@
 
 use std::fmt;
 
-use crate::bpf::XdpMode;
 use crate::frame::FallbackReason;
-use crate::nic::Nic;
-use crate::repair::FallbackError;
+use crate::kernel::bpf::XdpMode;
+use crate::kernel::nic::Nic;
+use crate::kernel::tcp_repair::FallbackError;
 
 /// Which side serves a connection.
 #[derive(Copy, Clone, Eq, PartialEq, Debug)]

@@ -26,8 +26,8 @@ use std::{ptr, slice};
 use rustix::mm::{MapFlags, ProtFlags, mmap_anonymous};
 use rustix::net::{AddressFamily, SocketFlags, SocketType};
 
-use crate::capabilities;
 use crate::frame::{self, Header, Route, Tuple};
+use crate::kernel::capabilities;
 
 /// The name in `ps` and `top`. It is not the binary's, so that `killall -9 lockstep` spares the watcher.
 const NAME: &CStr = c"reset-watcher";
@@ -258,8 +258,9 @@ fn locked_mutex() -> io::Result<*mut libc::pthread_mutex_t> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::netlink::Routes;
-    use crate::{Nic, VirtualWire, repair};
+    use crate::kernel::netlink::Routes;
+    use crate::kernel::tcp_repair;
+    use crate::{Nic, VirtualWire};
     use std::io::{Read, Write};
     use std::net::{TcpListener, TcpStream};
     use std::time::Duration;
@@ -282,9 +283,9 @@ mod tests {
             let timeout = Duration::from_secs(60);
             client.set_read_timeout(Some(timeout)).unwrap();
             let (server, peer) = listener.accept().unwrap();
-            let info = repair::info(&server).unwrap();
-            let expected = repair::hold(&server, &info).unwrap().unwrap().send_next;
-            repair::release(&server);
+            let info = tcp_repair::info(&server).unwrap();
+            let expected = tcp_repair::hold(&server, &info).unwrap().unwrap().send_next;
+            tcp_repair::release(&server);
             let tuple = Tuple::of(peer, own).unwrap();
             let mut routes = Routes::new().unwrap();
             let route = Route {

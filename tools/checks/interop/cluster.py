@@ -173,10 +173,11 @@ class Cluster(Processes):
         members = ", ".join(f'{{ node = {n}, address = "127.0.0.{n}:9501", clients = "127.0.0.{n}:{ORDER_PORT}" }}'
                             for n in NODES)
         self.nodes = {}
+        # The venue's midnight was half a day ago, so that no midnight comes during a run.
+        zone = datetime.now(timezone.utc).hour - 12
         for node in NODES:
             (self.directory / f"node-{node}").mkdir()
-            # The venue's midnight was half a day ago, so that no midnight comes during a run.
-            settings = SETTINGS.format(node=node, nodes=members, zone=datetime.now(timezone.utc).hour - 12,
+            settings = SETTINGS.format(node=node, nodes=members, zone=zone,
                                        log_buffer=f"/dev/shm/node-{node}", order_port=ORDER_PORT, feed_port=FEED_PORT,
                                        drop_copy_port=DROP_COPY_PORT)
             (self.directory / f"node-{node}/venue.toml").write_text(DEFINITION.format(hash=password_hash) + settings)

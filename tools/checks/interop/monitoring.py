@@ -28,7 +28,7 @@ TOKEN = os.urandom(24).hex()
 # What Grafana substitutes for the dashboard's variables.
 VARIABLES = {"$cluster": "production", "$__rate_interval": "10s"}
 HEALTHY_SECONDS = 8
-# They compute for about 15 s, and much longer on a loaded host.
+# The tests of the alert rules compute for about 15 s, and much longer on a loaded host.
 RULE_TESTS_SECONDS_MAX = 300
 # This alert asserts a time, which a loaded test host may miss. Only its unit test covers it.
 TIMED = "LockstepHighLatency"

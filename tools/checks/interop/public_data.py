@@ -120,7 +120,7 @@ class Run:
             assert re.search(r"^feed +live", status := await self.documented("market-data.md", "admin status"), re.MULTILINE), status
 
         await eventually(check)
-        await self.documented("market-data.md", "feature activate")
+        await venue.lockstep("feature", "activate", "market_status=on")
         await self.start_feed()
 
     async def ccxt_does_not_take_a_future_for_the_spot_pair(self):

@@ -29,7 +29,7 @@ def summary(order):
 
 
 class Run:
-    """Its steps run in the order of `STEPS`, and each builds on the earlier ones."""
+    """The steps of this check run in the order of `STEPS`, and each builds on the earlier ones."""
 
     def __init__(self, venue):
         self.venue, self.client = venue, venue.ccxt
@@ -140,7 +140,7 @@ class Run:
         expect(len(await renewed.cancel_all_orders()), 1, "orders that outlast the old key")
 
     async def a_signed_connection_has_stayed_open_meanwhile(self):
-        """Regression: it was closed after 10 s. trading_load.py waits for the whole minute."""
+        """Regression: an idle connection was closed after 10 s. trading_load.py waits for the whole minute."""
         await self.idle
 
     async def during(self, fault):
@@ -183,7 +183,7 @@ class Run:
                 return any(Path(f"/proc/{pid}/exe").readlink() == NEXT_RELEASE for pid in re.findall(r'"pid": ?(\d+)', status))
 
         async def upgrade_node(node):
-            """It is refused, with nothing changed, during an election or while another node catches up."""
+            """An upgrade is refused, with nothing changed, during an election or while another node catches up."""
             if not await runs_next("admin", "status", *venue._config(node)):
                 await venue.run(NEXT_RELEASE, "upgrade", "--duration=0s", "--probation=0s", "--leader-probation=0s",
                                 *venue._config(node))
@@ -244,13 +244,18 @@ STEPS = [Run.the_guides_commands_and_bot_work, Run.every_kind_of_order_works,
 
 
 async def the_demos_commands_work_when_pasted(binary, directory):
+    """With a cluster, as in the README. tools/cli/tests/processes/demo.rs pastes those of a single node."""
     with Processes(binary, directory) as venue:
-        demo = venue.start("demo", binary, "demo", "--stay", "--duration", "2s", "--dir", "demo")
+        demo = venue.start("demo", binary, "demo", "--cluster", "--stay", "--duration", "2s", "--dir", "demo")
         await eventually(lambda: expect("console of node 1" in venue.log("demo"), True, venue.log("demo")))
         script = re.search(r"# Buy.*?\nEND\n", venue.log("demo"), re.DOTALL)[0]
         assert f"http://{API}" in script and "127.0.0.1:9002" in script, script
-        output = await venue.run("sh", "-ec", script, env=os.environ | {"PATH": f"{os.path.dirname(sys.executable)}:/bin"})
-        assert re.search(r"bought 0.01 at \d+.* and have 10.02\n", output), output
+        environment = os.environ | {"PATH": f"{os.path.dirname(sys.executable)}:/bin"}
+        for balance in ["10.02", "10.04"]:
+            output = await venue.run("sh", "-ec", script, env=environment)
+            assert re.search(rf"bought 0.01 at \d+.* and have {balance}\n", output), output
+        output = await venue.run("sh", "-ec", re.search(r"# See.*?\n\n", venue.log("demo"), re.DOTALL)[0])
+        assert "BTC-USD trading" in output and "post_only_reprice is on" in output, output
         demo.terminate()
         expect(await asyncio.to_thread(demo.wait), 0, "the demo's exit code")
 

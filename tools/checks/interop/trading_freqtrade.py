@@ -111,7 +111,7 @@ async def run_all(binary, directory):
             await wait_for(f"{order} where filled = 0.25")
             await venue.upgrade_api()
             await maker.order("sell", "0.75")
-            # This one coincides with freqtrade's next order.
+            # This upgrade coincides with freqtrade's next order.
             await venue.upgrade_api()
         await wait_for(f"select * from trades where id = {TRADES} and not is_open")
         profit = await eventually(lambda: compare(venue))

@@ -24,7 +24,7 @@ async def coinbasepro_trades_pages_and_reads_balances(venue, bot, other):
     def trade():
         client = coinbasepro.AuthenticatedClient(*credentials, URLS["private"], auth_rate_limit=0)
         assert PRODUCT in [it["id"] for it in client.get_products()]
-        # It sends floats as JSON numbers, and fails on a `null` in place of a decimal.
+        # This library sends floats as JSON numbers, and fails on a `null` in place of a decimal.
         bought = [client.place_market_order(PRODUCT, "buy", size=0.1), client.place_market_order(PRODUCT, "buy", funds=100.2),
                   client.place_limit_order(PRODUCT, "buy", "1000", "0.1", time_in_force="IOC", stp="co")]
         expect([client.get_order(it["id"])["executed_value"] for it in bought], [100] * 3, "executed values")
@@ -70,6 +70,8 @@ async def each_stp_mode_cancels_what_coinbase_would(venue, bot, other):
         taken = await other.order("buy", "2.5", 1000, time_in_force="FOK")
         expect(taken["done_reason"], "filled" if mode == "cn" else "canceled", f"another firm's order after {mode}")
         expect([it["side"] for it in await bot.get("/orders")], sides, f"open orders after {mode}")
+        resting = await bot.get(f"/orders/{orders[0]['id']}")
+        expect(float(resting["size"]), 2 if mode == "dc" else 3, f"the resting order's size after {mode}")
         expect(await bot.get(f"/fills?order_id={orders[1]['id']}"), [], "self-trades")
         await bot.call("DELETE", "/orders")
 
@@ -89,7 +91,7 @@ async def a_stop_that_is_already_reached_is_refused(venue, bot, other):
     await bot.order("sell", 1)
 
     async def is_filled():
-        # Its retry must not be refused, although its price has been reached now.
+        # A retry of the stop-loss must not be refused, although its price has been reached now.
         order = await bot.call("POST", "/orders", stop_loss)
         expect([order["id"], order.get("done_reason")], [stops[0]["id"], "filled"], "the stop-loss")
 
@@ -97,7 +99,7 @@ async def a_stop_that_is_already_reached_is_refused(venue, bot, other):
 
 
 async def fill_ids_are_the_public_ones_and_exact_in_javascript(venue, bot, other):
-    """Regression: they included the partition, and exceeded 2^53."""
+    """Regression: ids included the partition, and exceeded 2^53."""
     await other.order("sell", 1, 1000)
     async with await bot.subscribe(PRODUCT) as socket:
         await bot.order("buy", 1)

@@ -13,7 +13,7 @@ import signal
 import sys
 import tempfile
 import time
-from datetime import datetime, timedelta, timezone
+from datetime import datetime, timedelta
 from http.client import HTTPConnection
 from pathlib import Path
 
@@ -38,7 +38,7 @@ class Venue(Cluster):
 
     def __init__(self, binary, directory):
         super().__init__(binary, directory)
-        self.nodes, self.days, self.numbers = {}, 0, itertools.count(1)
+        self.nodes, self.numbers = {}, itertools.count(1)
         self.history_file = directory / "feed.state.history"
         self.clients = contextlib.AsyncExitStack()
         self.api = None
@@ -102,8 +102,8 @@ class Venue(Cluster):
         return int(re.search(rf"(?m)^lockstep_trading_{name} (\d+)", metrics)[1])
 
     async def open_next_day(self, options=("--far-ahead",)):
-        self.days += 1
-        await self.admin("open-day", *options, "--date", f"{datetime.now(timezone.utc) + timedelta(self.days):%Y%m%d}")
+        today = datetime.strptime(str(json.loads(await self.admin("show", "day", "--json"))["date"]), "%Y%m%d")
+        await self.admin("open-day", *options, "--date", f"{today + timedelta(1):%Y%m%d}")
 
     async def issue(self, user, firm):
         return json.loads(await self.admin("issue-key", user, "--firm", firm, "--json"))
@@ -210,7 +210,7 @@ class Key:
     async def idle_connection(self, seconds):
         """Makes two requests on one connection, `seconds` apart."""
         with contextlib.closing(HTTPConnection(API, timeout=WAIT_SECONDS_MAX)) as connection:
-            # Otherwise it would reconnect after a `Connection: close`.
+            # By default, http.client reconnects after a `Connection: close`.
             connection.auto_open = False
             connection.connect()
             await self.get("/fees")

@@ -77,7 +77,7 @@ class Listing(NamedTuple):
 
 
 class Journal:
-    """Several threads append to it."""
+    """Several threads append to this journal."""
 
     def __init__(self):
         self.requests, self.reports, self.listings = [], [], []
@@ -114,11 +114,15 @@ class Export:
         #: Its executed quantity, and the sequence number of its last event.
         self.executed = executed = Counter()
         self.last_sequence = {}
+        #: The sequence number and its size after each event that left it open. A partial cancel lowers the size.
+        self.sizes = defaultdict(list)
         for row in orders:
             if row["event"] == "rejected" or not (chain := row["first_sequence"]):
                 continue
             self.open[chain], self.last_sequence[chain] = Decimal(row["open"]), int(row["sequence"])
             executed[chain] += Decimal(row["quantity"]) if row["event"] == "executed" else 0
+            if self.open[chain]:
+                self.sizes[chain].append((int(row["sequence"]), self.open[chain] + executed[chain]))
             known = self.orders[row["user"], row["client_order_id"]]
             if all(order.chain != chain for order in known):
                 terms = Terms(sides[row["side"]], row["symbol"], Decimal(row["price"]), self.open[chain] + executed[chain])
@@ -141,6 +145,16 @@ class Export:
     def fills_of(self, report):
         return [fill for fill in self.fills.get((report.user, report.match), []) if agrees(report, fill, "id", *COMPARED)]
 
+    def sizes_since(self, order, sequence):
+        """The sizes that an order has had from this sequence number on, oldest first."""
+        earlier = [order.terms.quantity, *(size for at, size in self.sizes[order.chain] if at < sequence)]
+        return [earlier[-1], *(size for at, size in self.sizes[order.chain] if at >= sequence)]
+
+    def has_terms(self, order, report):
+        """The trading API states an order's current size, and the other clients the requested one."""
+        sizes = self.sizes_since(order, 0) if report.client == "api" else [order.terms.quantity]
+        return any(agrees(report, order.terms._replace(quantity=size), *COMPARED) for size in sizes)
+
     def contradiction(self, report):
         """Returns the kind of violation and what the export has instead, or None if the report is true."""
         orders = self.orders.get((report.user, report.id), [])
@@ -149,7 +163,7 @@ class Export:
             return "fill under another id" if any(agrees(report, fill, *COMPARED) for fill in fills) else "wrong fill", fills
         if report.kind in (*ACCEPTANCES, "restated", "canceled") and not orders:
             return "reported order is not in the export", None
-        if report.kind in (*ACCEPTANCES, "restated") and not any(agrees(report, order.terms, *COMPARED) for order in orders):
+        if report.kind in (*ACCEPTANCES, "restated") and not any(self.has_terms(order, report) for order in orders):
             return "reported terms differ", orders
         if report.kind == "canceled" and all(self.open[order.chain] for order in orders):
             return "cancelled order is open", orders
@@ -247,7 +261,7 @@ def check_delivery(requests, reports, export):
         client = senders.get((fill.user, fill.id))
         is_due = client in ("fix", "api") or any(fill.sequence in span for span in seen[client, fill.user])
         if client == "command":
-            # It reports only on its own order, not on an earlier one that rests.
+            # `lockstep order` reports only on its own order, not on an earlier one that rests.
             is_due &= any(order.sequence == fill.sequence for order in export.orders[fill.user, fill.id])
         if is_due and (client, fill) not in delivered:
             yield Violation(client, "missing fill", str(fill))
@@ -259,13 +273,14 @@ def check_listing(listing, export):
                     if user == listing.user)
     fills = sorted((fill for fill in export.all_fills() if fill.user == listing.user), key=lambda fill: fill.match)
     now = next((sequence for sequence, id, _ in orders if id == listing.follows), 0)
-    tables = [("orders", listing.orders, [(id, it.terms.side, it.terms.price, it.terms.quantity) for _, id, it in orders],
-               sum(sequence <= now for sequence, _, _ in orders)),
-              ("fills", listing.fills, [(it.id, it.side, it.price, it.quantity, it.match) for it in fills],
+    # A row is the set of its true forms, because an order can shrink while the pages are read.
+    order_rows = [{(id, it.terms.side, it.terms.price, size) for size in export.sizes_since(it, now)} for _, id, it in orders]
+    tables = [("orders", listing.orders, order_rows, sum(sequence <= now for sequence, _, _ in orders)),
+              ("fills", listing.fills, [{(it.id, it.side, it.price, it.quantity, it.match)} for it in fills],
                sum(it.sequence < now for it in fills))]
     for name, listed, exported, length_min in tables:
         for index, (entry, row) in enumerate(zip_longest(listed, exported[:max(len(listed), length_min)])):
-            if entry != row:
+            if row is None or entry not in row:
                 yield Violation("api", f"listed {name} differ", f"entry {index} of {len(listed)} is {entry}, not {row}")
                 break
     for _, id, order in orders:

@@ -129,6 +129,21 @@ class CheckerTest(unittest.TestCase):
             history.report("replaced", "C", quantity=Decimal(4))
             self.expect(history, *violations)
 
+    def test_a_decrement_lowers_the_size_only_in_the_trading_api(self):
+        differ = ["reported terms differ"]
+        for client, size, violations in [("api", 4, []), ("api", 3, differ), ("fix", 4, differ)]:
+            history = History(client)
+            history.row("self_match_canceled", "B", 20, quantity="1", open="4")
+            history.change_report(2, quantity=Decimal(size))
+            self.expect(history, *violations)
+
+    def test_a_listing_must_show_an_earlier_decrement(self):
+        for sequence, size, violations in [(15, 4, []), (15, 5, ["listed orders differ"]), (25, 4, []), (25, 5, [])]:
+            history = History("api")
+            history.row("self_match_canceled", "A", sequence, first_sequence=10, quantity="1", open="2")
+            history.journal.listings.append(LISTING._replace(orders=[(*A[:3], size), B]))
+            self.expect(history, *violations)
+
     def test_a_cancelled_order_must_have_ended(self):
         history = History()
         history.report("canceled", "B")

@@ -63,7 +63,7 @@ class Driver(threading.Thread):
 
     @property
     def interruptions(self):
-        """It grows when the client loses its login at the venue, or soon afterwards."""
+        """A count that grows when the client loses its login at the venue, or soon afterwards."""
         return self.runs
 
     @property
@@ -141,7 +141,7 @@ class OuchDriver(Driver):
         self.unanswered[ref], self.refs[id] = id, ref
 
     def handle_refusal(self, kind, ref):
-        # Otherwise it is about a request of another login.
+        # A refusal with an unknown number is about a request of another login.
         if id := self.unanswered.pop(ref, None):
             self.report(kind, id)
 

@@ -144,11 +144,11 @@ class Trial(fix_trial.Trial):
             ApiDriver(journal, seed, **key),
         ]
         self.clients = {trader.client: trader for trader in self.traders}
-        # They bypass the gateway, so that they also work during its outage.
+        # The second logins bypass the gateway, so that they also work during its outage.
         self.second_logins = {trader.client: CommandDriver(journal, trader.user, f"{seed} second", self.binary, ",".join(NODES),
                                                            self.ouch_password(key) if trader.client == "api" else PASSWORD)
                               for trader in self.traders}
-        # Their runs must not be confused with those of the first login.
+        # The second login's runs must not be confused with those of the first login.
         self.second_logins["command"].runs = 1 << 32
 
     def ouch_password(self, key):
@@ -286,7 +286,7 @@ def take_number(trial, client):
 
 
 def gateway_outage(trial, *second_logins):
-    """It is longer than `stale_after`. Meanwhile, other logins take the next UserRefNums of the given clients."""
+    """The outage exceeds `stale_after`. Meanwhile, other logins take the next UserRefNums of the given clients."""
     trial.kill("gateway")
     time.sleep(1.5)
     for client in second_logins:
@@ -431,7 +431,7 @@ def promote(trial):
         cluster.kill(number)
     trial.clients["rust"].is_promoted = True
     api.is_at_old_site, api.follows = False, None
-    # It is refused until the standby's link to the leader has timed out.
+    # The promotion is refused until the standby's link to the leader has timed out.
     words = [trial.binary, "cluster", "promote", "--force", "--yes", "--fenced-by", "killed", "--accept-loss", "unknown",
              "--config", cluster.nodes[STANDBY].config]
     trial.wait("the promotion", lambda: time.sleep(1) or subprocess.run(words, capture_output=True).returncode == 0)

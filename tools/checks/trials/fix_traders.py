@@ -56,7 +56,7 @@ class FixTrader(threading.Thread):
         while not self.stopping.is_set():
             if self.reconnecting.is_set():
                 return self.reconnecting.clear()
-            if self.is_logged_on and self.is_trading and len(self.unanswered) < self.in_flight_max:
+            if self.is_logged_on and self._has_request():
                 self._enter()
                 # The trial is about faults, not load.
                 time.sleep(0.002)
@@ -73,8 +73,11 @@ class FixTrader(threading.Thread):
                 if not self._handle(message):
                     return
 
+    def _has_request(self):
+        return self.is_trading and len(self.unanswered) < self.in_flight_max
+
     def _enter(self):
-        # It is too long for OUCH, so only the translator's state has it.
+        # This ClOrdID is too long for OUCH, so only the translator's state has it.
         name = f"{self.user}-a-long-name-{len(self.sent)}"
         self.sent.add(name)
         self.unanswered.add(name)

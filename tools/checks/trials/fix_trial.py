@@ -92,9 +92,9 @@ class Trial:
         for trader in self.traders:
             trader.start()
 
-    def spawn(self, service):
+    def spawn(self, service, *options):
         with open(self.directory / f"{service}.log", "a") as log:
-            self.processes[service] = subprocess.Popen([self.binary, service, "--end-with-parent"], cwd=self.directory,
+            self.processes[service] = subprocess.Popen([self.binary, service, "--end-with-parent", *options], cwd=self.directory,
                                                        stdout=log, stderr=log)
 
     def lockstep(self, *words):

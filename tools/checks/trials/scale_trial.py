@@ -131,7 +131,7 @@ class Trial(fix_trial.Trial):
         return next((int(it["digest"]["index"]) for it in members if it["node"] == number and it.get("digest")), 0)
 
     def start_node(self, number):
-        """Returns the seconds until it has applied what the leader had before."""
+        """Returns the seconds until the node has applied what the leader had before."""
         goal = self.applied_index(self.cluster.leader())
         began = time.monotonic()
         self.cluster.start(number)
@@ -230,7 +230,7 @@ def verify(trial):
     for broker in trial.brokers:
         broker.is_trading = False
     trial.wait("the last responses", lambda: not any(broker.unanswered for broker in trial.brokers))
-    # Its outcome follows the last trade.
+    # In drop copy, this deposit's outcome follows the last trade.
     messages = trial.drop_copy.messages
     trial.deposit([(1, "1", "USD")])
     trial.wait("drop copy", lambda: messages[-1][:1] == b"T" and decode(messages[-1]).id == len(trial.transfers))

@@ -111,6 +111,9 @@ class Session:
 class Trader(threading.Thread):
     """Sends orders until it is stopped."""
 
+    symbols, prices, bursts = ["AAAA", "BBBB"], PRICES, BURSTS
+    response_seconds_max = RESPONSE_SECONDS_MAX
+
     def __init__(self, user, password, addresses, history, seed):
         super().__init__(name=user, daemon=True)
         self.user, self.password, self.addresses = user, password, addresses
@@ -136,8 +139,8 @@ class Trader(threading.Thread):
     def enter(self):
         self.ref += 1
         return {"ref": self.ref}, ouch50.enter(
-            self.ref, self.random.choice("BS"), 100 * self.random.randint(1, 5), self.random.choice(["AAAA", "BBBB"]),
-            self.random.choice(PRICES), time_in_force=self.random.choice("003"), client_order_id=f"{self.ref}")
+            self.ref, self.random.choice("BS"), 100 * self.random.randint(1, 5), self.random.choice(self.symbols),
+            self.random.choice(self.prices), time_in_force=self.random.choice("003"), client_order_id=f"{self.ref}")
 
     def change(self, ref):
         """Cancels or replaces an order. Each order is changed once, so the checker can match responses to requests."""
@@ -147,14 +150,14 @@ class Trader(threading.Thread):
             total = self.random.choice([0, 0, 100])
             return {"ref": ref, "cancel": total}, ouch50.encode("X", ref=ref, quantity=total)
         self.ref += 1
-        total, price = order["executed"] + 100 * self.random.randint(1, 5), self.random.choice(PRICES)
+        total, price = order["executed"] + 100 * self.random.randint(1, 5), self.random.choice(self.prices)
         request = {"ref": self.ref, "original": ref, "total": total, "price": price}
         return request, ouch50.replace(ref, self.ref, total, price, client_order_id=f"{self.ref}")
 
     def trade(self):
         """Sends a burst of requests, and resends those that may be lost until all were processed."""
         requests = []
-        for _ in range(self.random.choice(BURSTS)):
+        for _ in range(self.random.choice(self.bursts)):
             changeable = [ref for ref, order in self.live.items() if not order["is_changed"]]
             changes = changeable and self.random.random() < CHANGES
             requests.append(self.change(self.random.choice(changeable)) if changes else self.enter())
@@ -170,7 +173,7 @@ class Trader(threading.Thread):
                     if "cancel" in request or request["ref"] not in self.acknowledged:
                         self.history.note("send", user=self.user, **request)
                         self.session.request(message)
-                until = time.monotonic() + RESPONSE_SECONDS_MAX
+                until = time.monotonic() + self.response_seconds_max
                 while last not in self.acknowledged:
                     if time.monotonic() > until:
                         raise Lost("no response")
@@ -254,7 +257,7 @@ class Trader(threading.Thread):
         self.session.request(ouch50.encode("Q"))
         is_last = False
         while not is_last:
-            packet = self.session.packet(RESPONSE_SECONDS_MAX)
+            packet = self.session.packet(self.response_seconds_max)
             assert packet is not None, f"{self.user}: the stream ends before {last}"
             if packet[0] == "S":
                 self.history.note("again", user=self.user, number=self.next_number,

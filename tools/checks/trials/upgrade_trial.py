@@ -1,166 +1,282 @@
-"""A funded cluster of the previous minor release is upgraded as the guides say, while OUCH and FIX clients trade with each other.
+"""A site of the previous minor release is upgraded, rolled back and upgraded again with the guides' commands, while it trades.
 
-Usage: upgrade_trial.py BINARY DIRECTORY --earlier BINARY [--seed N]
-It needs root, like trial.py. The nodes, the gateway and the translator are replaced, more features are activated, and the leader
-is killed. Every fill of the export must reach its client once. No client of the gateway or the translator may be disconnected.
+Usage: upgrade_trial.py BINARY DIRECTORY --earlier BINARY --earlier-python PACKAGE [--seed N]
+PACKAGE is `net/python` of the earlier release. It needs ccxt, and root like trial.py. The commands' output is in operator.log.
+
+After each of STEPS, all processes must run the expected binary, the wallet must pay out, and every client must get new fills and
+find its earlier orders and fills unchanged. No step may disconnect a client of the gateway or the translator by itself.
+At the end, the orders, fills and transfers must be those of every node's export.
 """
 
 import json
-import os
-import re
 import shutil
-import signal
 import sys
 import time
-from collections import Counter
-from contextlib import closing, suppress
-from decimal import Decimal
-from itertools import product
-from pathlib import Path
+from contextlib import closing
 
 import fix_trial
-from checker import ouch50
-from nodes import ASSETS, FIRMS, PASSWORD
-from traders import History, Trader
+from checker import check
+from nodes import DROP_COPY_USER
+from upgrade.checker import check_fills, check_orders, short
+from upgrade.clients import PARKED_PRICE, SYMBOL, CcxtClient, FixClient, OuchClient
+from upgrade.site import DOCS, GATEWAY, NEW, NODES, PREVIOUS, Site, guide
+from upgrade.treasury import Treasury
 
-#: Active before the upgrade, as in a new venue of the earlier release.
-SEED_FEATURES = ["corrections_0_3"]
-#: Activated after the upgrade, in this order. Add those of this release.
-FEATURES = ["rules", "rules_2"]
+#: The correction of this release.
+CORRECTION = "corrections_0_4"
 RULE = "version 2\nstate bought: number = 0 per firm\non trade bought = if is_buy then bought + quantity else bought\n"
-BEHIND_GATEWAY, DIRECT = "DAVE", "ERIN"
-# A node trusts a binary only if no other user can replace it, which need not hold for the build's directory.
-RELEASES = Path("/dev/shm/releases")
+PACKAGE = DOCS.parent / "net/python"
+CUSTOMERS = {101: "ANN", 102: "BEN"}
+#: For each client, after each step.
+FILLS_MIN = 3
 
 
-class EarlierCluster(fix_trial.ContinuousCluster):
-    """Has only the configuration keys of release 0.3.0."""
+class Trial(Site):
+    def __init__(self, arguments):
+        super().__init__(arguments.earlier, arguments.binary, arguments.directory)
+        self.seed, self.earlier_package = arguments.seed, arguments.earlier_python.absolute()
+        self.treasury = Treasury(self, self.seed)
+        self.traders.append(self.treasury)
+        self.clients = {}
+        #: By user, the logons that the steps have caused on purpose.
+        self.logons = {}
 
-    def __init__(self, binary, directory, network):
-        super().__init__(SEED_FEATURES, binary, directory, network, 3, [*fix_trial.USERS, BEHIND_GATEWAY, DIRECT])
+    def add(self, client):
+        self.clients[client.user] = client
+        self.traders.append(client)
+        client.start()
 
-    def _configuration(self, node):
-        funded = r'\g<0>\nbase_currency = \1\nquote_currency = "USD"\nfunded = true\nmaker_fee = "0.1%"\ntaker_fee = "0.2%"'
-        feed = f'[feed]\nlisten = "10.87.2.{node.number}:9100"\n'
-        return re.sub(r'symbol = (".*")', funded, super()._configuration(node)) + feed
+    def of_kind(self, *kinds):
+        return [client for client in self.clients.values() if isinstance(client, kinds)]
 
+    def issue_key(self, user, *options):
+        return json.loads(self.admin("issue-key", user, "--json", *options))
 
-class Trial(fix_trial.Trial):
-    upgraded_gateway = None
+    def await_logon(self, user):
+        self.logons[user] = self.logons.get(user, 0) + 1
+        self.wait(f"the logon of {user}", lambda: self.clients[user].logons >= self.logons[user])
 
-    def create_cluster(self, seed):
-        return EarlierCluster(self.binary, self.directory, self.network)
-
-    def start_clients(self):
-        for number, (firm, asset) in enumerate(product(FIRMS, ASSETS), 1):
-            self.at_leader("admin", "--yes", "deposit", firm, "1000000000000", asset, "--id", str(number))
-        self.history = History(self.directory / "history.jsonl")
-        self.ouch_traders = [Trader(user, PASSWORD, addresses, self.history, self.random.randrange(1000))
-                             for user, addresses in [(BEHIND_GATEWAY, [("127.0.0.1", 9002)]), (DIRECT, self.cluster.addresses)]]
-        for trader in self.ouch_traders:
-            # Leaves processor time for the shadow, which must catch up with its node.
-            trader.pause = 0.01
-            trader.start()
-        super().start_clients()
+    def move_fix_clients(self):
+        """Two clients move to the translator's newest process. CAROL stays with its first."""
+        self.lockstep("fix", "disconnect", "ALICE")
+        self.clients["BOB"].reconnecting.set()
+        self.await_logon("ALICE")
+        self.await_logon("BOB")
+        self.wait("the end of the drained translator", lambda: {(it["state"], it["connections"]) for it in self.translators()}
+                  == {("draining", 1), ("serving", 2)})
 
     def trade(self):
-        goals = [len(trader.acknowledged) + 100 for trader in self.ouch_traders]
+        """Waits until every client has fills of orders that it enters from now on."""
+        newest = max(order_id for client in self.clients.values() for order_id in [0, *list(client.order_ids.values())])
+        for client in self.clients.values():
+            self.wait(f"fills of {client.user}",
+                      lambda: sum(fill.order_id > newest for fill in list(client.executions.values())) >= FILLS_MIN)
 
-        def is_done():
-            for trader in self.ouch_traders:
-                if trader.failure:
-                    raise trader.failure
-            return all(len(trader.acknowledged) >= goal for trader, goal in zip(self.ouch_traders, goals))
+    def verify(self, binary):
+        self.trade()
+        self.treasury.settle()
+        self.check_release(binary)
+        for client in self.clients.values():
+            # DAVE keeps its one connection to the gateway until the end.
+            if client.user != "DAVE":
+                client.audit(self)
+        logons = {user: self.clients[user].logons for user in self.logons}
+        check(logons == self.logons, f"a client was disconnected: the logons are {logons}, not {self.logons}")
 
-        self.wait("OUCH responses", is_done)
-        super().trade()
-
-    def stop_ouch_traders(self):
-        """The FIX clients stop first, so that each OUCH client's last query follows all of its fills."""
+    def finish(self):
+        clients = self.clients.values()
+        for client in clients:
+            with client.lock:
+                client.is_trading = False
+        self.wait("the last responses", lambda: not any(client.unanswered for client in self.of_kind(FixClient)))
+        self.treasury.stopping.set()
+        self.treasury.join()
+        self.treasury.settle()
+        for client in clients:
+            client.parked.clear()
+            client.audit(self)
         for trader in self.traders:
-            trader.is_trading = False
-        self.wait("the last responses", lambda: not any(trader.unanswered for trader in self.traders))
-        for trader in self.ouch_traders:
-            trader.stopping.set()
-        for trader in self.ouch_traders:
-            trader.join()
             if trader.failure:
                 raise trader.failure
-        for trader in self.ouch_traders:
-            trader.session.request(ouch50.encode("Q"))
-            self.wait("the last fills", lambda: trader.receive(1) == "Q")
-        self.history.close()
-
-    def ouch_events(self, name):
-        events = map(json.loads, (self.directory / "history.jsonl").read_text().splitlines())
-        return [event for event in events if event["event"] == name]
-
-    def delivered(self):
-        fills, repeats = super().delivered()
-        sides = {}
-        for event in self.ouch_events("receive"):
-            user, message = event["user"], ouch50.decode(bytes.fromhex(event["message"]))
-            if message.kind in "AU":
-                sides[user, message.ref] = {"B": "1", "S": "2"}[message.side]
-            elif message.kind == "E":
-                price = Decimal(message.price) / 10_000
-                fills[user, str(message.match), sides[user, message.ref], Decimal(message.quantity), price] += 1
-        return fills, repeats
-
-    def close(self):
-        if self.upgraded_gateway:
-            with suppress(ProcessLookupError):
-                os.kill(self.upgraded_gateway, signal.SIGKILL)
-        super().close()
+            trader.stopping.set()
+        self.cluster.await_converged()
+        for number in self.cluster.nodes:
+            self.cluster.stop(number)
+        for number in self.cluster.nodes:
+            executions = self.rows(number, "executions")
+            check_fills(clients, executions)
+            check_orders(clients, self.rows(number, "orders"))
+            transfers = self.treasury.check(self.cluster.export(number, "ledger"))
+        firms = {row["firm"] for row in executions if row["user"] == "BACK01"}
+        check(firms == set(CUSTOMERS.values()), f"the broker has traded for {firms}")
+        return f"{sum(len(it.order_ids) for it in clients)} orders, {len(executions)} fills, {transfers}"
 
 
-def upgrade(trial, binary):
-    earlier = trial.lockstep("--version").split()[1]
-    trial.binary = binary
-    leader = trial.cluster.leader()
-    for number in sorted(trial.cluster.nodes, key=lambda number: number == leader):
-        print(trial.lockstep("upgrade", "--config", trial.cluster.nodes[number].config), flush=True)
-        trial.trade()
-    trial.cluster.binary = str(binary)
-    trial.upgraded_gateway = int(re.search(r"process (\d+) took over", trial.lockstep("gateway", "upgrade"))[1])
+def open_the_venue(trial):
+    trial.start()
+    trial.treasury.run_wallet(trial.earlier_package)
+    trial.treasury.fund(1, 2)
+    trial.treasury.start()
+    seed = trial.seed
+    for client in [FixClient("ALICE", "ALFA", seed), FixClient("BOB", "BETA", seed), FixClient("CAROL", "ALFA", seed),
+                   OuchClient("DAVE", "BETA", [GATEWAY], seed), OuchClient("ERIN", "ALFA", NODES, seed + 1)]:
+        trial.define_session(client.user, client.firm)
+        trial.add(client)
+    for user in ["ALICE", "BOB", "CAROL", "DAVE"]:
+        trial.await_logon(user)
+    for user, firm in [("BOT1", "ALFA"), ("BOT2", "BETA")]:
+        trial.add(CcxtClient(trial.issue_key(user, "--firm", firm, "--key-file", "trading.key"), firm, seed))
+    trial.wait("parked orders", lambda: all(len(client.parked) >= 4 for client in trial.of_kind(FixClient, CcxtClient)))
+    fix_trial.roll(trial)
+
+
+def change_release(trial, binary, page, command):
+    trial.on_every_host(guide(page, command))
+    trial.select(binary)
+    # The translators of one release must also work with the nodes of the other.
     trial.trade()
-    assert all(trader.logons == 1 for trader in trial.traders), "the upgrade has disconnected a FIX client"
+    trial.on_the_gateway_host(guide(page, "fix upgrade"))
+    trial.move_fix_clients()
+    trial.on_a_node("lockstep cluster status; lockstep cluster digest")
 
-    fix_trial.upgrade(trial)
-    trial.trade()
 
-    def inactive():
-        active = {it["name"] for it in json.loads(trial.at_leader("feature", "list", "--json")) if it["value"] == "on"}
-        return [name for name in FEATURES if name not in active]
+def upgrade(trial):
+    change_release(trial, NEW, "how-to/upgrade.md", "new upgrade")
 
-    for name in inactive():
-        print(trial.at_leader("feature", "activate", f"{name}=on", "--yes"), flush=True)
-        trial.trade()
-    assert not inactive()
+
+def roll_back(trial):
+    change_release(trial, PREVIOUS, "how-to/wrong-release.md", "new rollback")
+    # The next upgrade begins on the day of the back-out, or on a later one.
+    if trial.seed % 2:
+        fix_trial.roll(trial)
+
+
+def upgrade_the_wallet(trial):
+    trial.treasury.run_wallet(PACKAGE)
+
+
+def roll_back_the_wallet(trial):
+    trial.treasury.run_wallet(trial.earlier_package)
+
+
+def activate_the_correction(trial):
+    check(CORRECTION not in trial.active_features(), f"{CORRECTION} is active before its activation")
+    for word in ["feature check", "feature activate"]:
+        trial.on_a_node(guide("reference/corrections.md", word).replace("feature activate", "feature activate --yes"))
+    check(CORRECTION in trial.active_features(), f"{CORRECTION} is not active")
+    for client in trial.of_kind(FixClient, CcxtClient):
+        client.hashed = set(client.orders)
+    for word in ["set-reference-price", "band.toml"]:
+        trial.on_a_node(guide("how-to/price-band.md", word))
+    shown = trial.admin("show", "instrument", SYMBOL)
+    check("price band" in shown and "drift limits" in shown, f"the pair is not protected: {shown}")
+
+
+def add_a_broker(trial):
+    """The earlier translator must drain first."""
+    carol = trial.clients["CAROL"]
+    trial.lockstep("fix", "disconnect", "CAROL")
+    trial.await_logon("CAROL")
+    # The earlier translator has sent no long ids.
+    carol.hashed = set(carol.orders)
+    trial.wait("the end of the earlier translator", lambda: len(trial.translators()) == 1)
+    for firm_id, code in CUSTOMERS.items():
+        trial.admin("define", "firm", "--id", str(firm_id), "--code", code)
+    trial.treasury.fund(*CUSTOMERS)
+    trial.define_session("BACK01", "ALFA", "--broker")
+    broker = FixClient("BACK01", None, trial.seed, list(CUSTOMERS.values()))
+    broker.hashed = set()
+    trial.add(broker)
+    trial.await_logon("BACK01")
+
+
+def replace_the_wallet_and_a_key(trial):
+    """BOT2 keeps its old key."""
+    upgrade_the_wallet(trial)
+    trial.admin("define", "session", "--user", DROP_COPY_USER, "--drop-copy", "funds")
+    bot = trial.clients["BOT1"]
+    with bot.lock:
+        trial.admin("revoke-key", "BOT1")
+        bot.use(trial.issue_key("BOT1", "--trading-api", "trading.toml"))
+
+
+def deploy_a_rule_and_fail_over(trial):
+    for name in sorted({"rules", "rules_2"} - trial.active_features()):
+        trial.at_leader("feature", "activate", f"{name}=on", "--yes")
     (trial.directory / "bought.rule").write_text(RULE)
     trial.at_leader("rule", "deploy", "bought.rule", "--yes")
-    trial.trade()
     fix_trial.kill_leader(trial)
-    trial.trade()
+    trial.wait("the killed node", lambda: all(trial.cluster.view(number) for number in trial.cluster.nodes))
 
-    trial.stop_ouch_traders()
-    assert all(trader.logons == 1 for trader in trial.traders), "a FIX client was disconnected"
-    ouch_logins = Counter(event["user"] for event in trial.ouch_events("login"))
-    assert ouch_logins[BEHIND_GATEWAY] == 1, "the gateway has disconnected its client"
-    return f"from {earlier}, {len(trial.ouch_events('send'))} OUCH and {sum(len(it.sent) for it in trial.traders)} FIX requests"
+
+def fill_the_oldest_orders(trial):
+    """The broker buys the parked orders. The first of each client were entered before the first upgrade."""
+    broker = trial.clients["BACK01"]
+    oldest = {client: client.parked[:2] for client in trial.of_kind(FixClient, CcxtClient) if client is not broker}
+    name = None
+    # On a slow host, an order can be rejected as stale.
+    while name not in broker.order_ids:
+        with broker.lock:
+            name = f"sweep-{len(broker.orders)}"
+            broker.order(name, "buy", 1000, PARKED_PRICE, "IOC")
+        trial.wait("the broker's order", lambda: name not in broker.unanswered)
+    trial.trade()
+    broker.parked.clear()
+    for client, names in oldest.items():
+        client.parked.clear()
+        client.audit(trial)
+        filled = {fill.client_id for fill in list(client.executions.values())}
+        check(filled >= set(map(short, names)), f"{client.user} lacks the fills of {names}")
+
+
+def lose_the_translators_state(trial):
+    """A resend only copies stored reports. Without state, this release must derive the ids that the earlier one has sent."""
+    clients = trial.of_kind(FixClient)
+    check(not any(client.resets for client in clients), "a FIX client had to reset its sequence numbers")
+    # A translator without state does not report an order that has ended without a fill.
+    for client in clients:
+        with client.lock:
+            client.is_trading = False
+    trial.wait("the last responses", lambda: not any(client.unanswered for client in clients))
+    trial.kill_translator()
+    before = {client: dict(client.deliveries) for client in clients}
+    shutil.rmtree(trial.directory / "fix.state.d")
+    trial.spawn("fix")
+    for client, deliveries in before.items():
+        trial.await_logon(client.user)
+        trial.wait(f"all fills of {client.user} again", lambda: all(client.deliveries[id] > count for id, count in deliveries.items()))
+        client.is_trading = True
+
+
+#: Each step, with the binary that runs after it.
+STEPS = [
+    (open_the_venue, PREVIOUS),
+    (upgrade, NEW),
+    (upgrade_the_wallet, NEW),
+    (roll_back, PREVIOUS),
+    (roll_back_the_wallet, PREVIOUS),
+    (upgrade, NEW),
+    (activate_the_correction, NEW),
+    (add_a_broker, NEW),
+    (replace_the_wallet_and_a_key, NEW),
+    (deploy_a_rule_and_fail_over, NEW),
+    (fill_the_oldest_orders, NEW),
+    (lose_the_translators_state, NEW),
+]
 
 
 def run(arguments):
     began = time.monotonic()
-    RELEASES.mkdir(0o755)
-    earlier = shutil.copy(arguments.earlier, RELEASES / "earlier")
-    binary = shutil.copy(arguments.binary, RELEASES / "new")
-    with closing(Trial(earlier, arguments.directory, arguments.seed)) as trial:
-        trial.start()
-        requests = upgrade(trial, binary)
+    with closing(Trial(arguments)) as trial:
+        earlier = trial.lockstep("--version").split()[1]
+        for step, binary in STEPS:
+            step(trial)
+            trial.verify(binary)
+            fills = ", ".join(f"{user} {len(client.executions)}" for user, client in trial.clients.items())
+            print(f"{time.monotonic() - began:4.0f} s {step.__name__}: fills of {fills}", flush=True)
         counts = trial.finish()
-    print(f"PASS upgrade {requests}, {time.monotonic() - began:.0f} s: {counts}")
+    print(f"PASS upgrade from {earlier}, seed {arguments.seed}, {time.monotonic() - began:.0f} s: {counts}")
 
 
 if __name__ == "__main__":
-    sys.exit(fix_trial.main(run, __doc__, "--earlier"))
+    sys.exit(fix_trial.main(run, __doc__, "--earlier", "--earlier-python"))

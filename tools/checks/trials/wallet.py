@@ -88,7 +88,7 @@ class WalletTrial:
                                 self.executions += (await asyncio.wait_for(anext(orders), 0.1)).kind == "executed"
 
     def start_wallet(self, *durability, node=STANDBY):
-        """It uses the admin socket of `node`. It tries the drop copies of all nodes, also dead ones, the voters' first."""
+        """The wallet uses the admin socket of `node`. It tries the drop copy of every node, even a dead one, the voters' first."""
         self.kill_wallet()
         nodes = ",".join(f"10.87.2.{number}:{DROP_COPY_PORT}" for number in self.cluster.nodes)
         words = [sys.executable, "-B", PACKAGE / "examples/wallet.py", self.cluster.socket(node), nodes, DROP_COPY_USER]
@@ -181,7 +181,7 @@ class WalletTrial:
         self.stopping.set()
         for trader in self.traders:
             trader.join()
-        # Its outcome follows the last trade.
+        # In drop copy, this transfer's outcome follows the last trade.
         self.request([(1, None, "1", "USD")])
         self.settle()
         self.kill_wallet()
@@ -414,7 +414,7 @@ def lose_payouts(trial):
     trial.settle()
     # This order holds all of ALFA's ETH, and is live again after the promotion.
     asyncio.run(enter_order(leader, "ALFA02", "sell", "13", "ETH-BTC", "0.03"))
-    # Its outcome proves that the standby has the order.
+    # This deposit's outcome proves that the standby has the order.
     trial.request([(None, 1, "1", "USD")])
     trial.settle()
     first = trial.one("booked FROM cursor") + 1

@@ -22,7 +22,7 @@ use lockstep_runtime::counters::counters_path;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::notation::Table;
 use lockstep_runtime::notation::parse_duration;
-use lockstep_runtime::signals;
+use lockstep_runtime::process::signals;
 use lockstep_testkit::audit::{self, AuditError};
 use lockstep_testkit::flow::{Flow, FlowError, Totals};
 use lockstep_testkit::standby::StandbyError;
@@ -155,7 +155,7 @@ pub fn run(arguments: &DemoArguments) -> Result<(), Fatal> {
         let removed = std::fs::remove_dir_all(&path);
         removed.map_err(|error| failed(DemoError::Directory { what: "cannot remove", path, error }))?;
         for cache in LoginCacheFile::list(Path::new("/dev/shm")).iter().filter(|cache| !cache.is_wanted()) {
-            // It may belong to another user.
+            // A failure is ignored, because the file may belong to another user.
             let _ = std::fs::remove_file(&cache.path);
         }
         print_line("the working directory was removed; --keep keeps it");

@@ -123,9 +123,11 @@ pub fn run(arguments: &DoctorArguments) -> Result<(), Fatal> {
     let placement = config.as_ref().map(PlacementPlan::of_venue);
     let mut findings = check(&host, &plan, placement.as_ref());
     findings.push(pauses::check(&plan.data, config.as_ref().is_some_and(is_running)));
-    findings.extend(config.as_ref().map(backup::check));
-    findings.extend(config.as_ref().map(corrections::check));
-    findings.extend(config.as_ref().and_then(corrections::check_funds));
+    if let Some(config) = &config {
+        findings.push(backup::check(config));
+        findings.push(corrections::check(config));
+        findings.extend(corrections::check_funds(config));
+    }
     findings.extend(api_keys::check(config.as_ref()));
     findings.extend(config.as_ref().and_then(check_startup));
     if arguments.json {
@@ -147,7 +149,7 @@ fn is_running(config: &Config) -> bool {
 
 /// `None` unless the node runs, and has not completed its start.
 fn check_startup(config: &Config) -> Option<Finding> {
-    let startup = crate::admin::startup::Startup::read(&lockstep_api::config::counters_file(config))?;
+    let startup = crate::admin::connection::startup::Startup::read(&lockstep_api::config::counters_file(config))?;
     let finding = if startup.is_waiting { Finding::fail } else { Finding::warn };
     Some(finding("node", startup.reason, startup.remedy))
 }

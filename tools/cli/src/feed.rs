@@ -1,15 +1,15 @@
 //! `lockstep feed`: the market data as JSON over WebSocket and REST, and the trading API.
 
-use crate::drain::command::{self, StatusArguments, UpgradeArguments};
-use crate::drain::{self, Directory, Handler, Listeners, Service};
+use crate::upgrade::drain::command::{self, StatusArguments, UpgradeArguments};
+use crate::upgrade::drain::{self, Directory, Handler, Listeners, Service};
 use clap::{Args, Subcommand};
-use lockstep_api::config::units::{Bytes, Unit};
+use lockstep_api::config::values::units::{Bytes, Unit};
 use lockstep_client::feed::Start;
 use lockstep_runtime::address_list::AddressList;
 use lockstep_runtime::event_log::{self, LogConfig};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::host_port::HostPort;
-use lockstep_runtime::signals;
+use lockstep_runtime::process::signals;
 use lockstep_web::trading::{self, Trading};
 use lockstep_web::{Limits, Now, Server, SharedHub, StateFile, Upstream};
 use serde::{Deserialize, Serialize};
@@ -115,9 +115,7 @@ fn serve(arguments: &FeedArguments, state_file: Option<&Path>) -> Result<(), Fat
     }
     event_log::start(&LogConfig::default())?;
     crate::serve::abort_on_panic();
-    // The systemd unit sets the variable, for the same reason as that of the state file.
-    let default = std::env::var_os("LOCKSTEP_FEED_TRADING").map(PathBuf::from);
-    let trading_file = arguments.trading_api.clone().or(default.filter(|path| path.try_exists().unwrap_or(true)));
+    let trading_file = trading_file(arguments);
     let invalid = |why: &dyn Display| {
         let path = trading_file.as_deref().unwrap_or(Path::new("")).display();
         Fatal::new(ExitCode::Configuration, format!("{path}: {why}"))
@@ -128,11 +126,14 @@ fn serve(arguments: &FeedArguments, state_file: Option<&Path>) -> Result<(), Fat
         backlog_bytes_max: arguments.backlog_max,
         memory_bytes_max: arguments.memory_max,
     });
-    let open = |path: &Path| {
-        StateFile::open(path, &hub)
-            .map_err(|error| setup(&format!("cannot use {} (--state-file)", path.display()), error))
+    let (file, start) = match state_file {
+        Some(path) => {
+            let unusable = |error| setup(&format!("cannot use {} (--state-file)", path.display()), error);
+            let (file, start) = StateFile::open(path, &hub).map_err(unusable)?;
+            (Some(file), start)
+        }
+        None => (None, Start::Snapshot),
     };
-    let (file, start) = state_file.map(open).transpose()?.unzip();
     let nodes = AddressList::start("--upstream", &arguments.upstream)
         .map_err(|error| setup("cannot start the resolver's thread", error))?;
     let mut settings = vec![("--listen", arguments.listen)];
@@ -141,7 +142,9 @@ fn serve(arguments: &FeedArguments, state_file: Option<&Path>) -> Result<(), Fat
         settings.extend(config.metrics_listen.map(|address| ("the trading API's `metrics_listen`", address)));
     }
     let mut trading = None;
-    if let Some((config, file)) = config.zip(trading_file.as_deref()) {
+    if let Some(config) = config
+        && let Some(file) = &trading_file
+    {
         let history_path = config.history_path(file, state_file);
         trading = Some(Trading::new(config, history_path, &hub).map_err(|why| invalid(&why))?);
     }
@@ -156,13 +159,27 @@ fn serve(arguments: &FeedArguments, state_file: Option<&Path>) -> Result<(), Fat
         trading,
         hub,
         nodes,
-        start: start.unwrap_or(Start::Snapshot),
+        start,
         upstream: None,
         state_file: file,
         must_be_live: arguments.successor && directory.as_ref().is_some_and(is_any_live),
     };
     let trading = addresses.get(1).map_or(String::new(), |address| format!(", trading on {address}"));
     drain::run(feed, listeners, directory.as_ref(), &format!("listening on {}{trading}", addresses[0]))
+}
+
+/// The trading API's configuration file, or `None` if the API is not to be served.
+fn trading_file(arguments: &FeedArguments) -> Option<PathBuf> {
+    if let Some(path) = &arguments.trading_api {
+        return Some(path.clone());
+    }
+    // The systemd unit always sets the variable, so a missing file is no error.
+    let path = PathBuf::from(std::env::var_os("LOCKSTEP_FEED_TRADING")?);
+    match path.try_exists() {
+        Ok(false) => None,
+        // Loading the file reports why it is inaccessible.
+        Ok(true) | Err(_) => Some(path),
+    }
 }
 
 fn status_request() -> Value {
@@ -174,7 +191,7 @@ struct Status {
     is_live: bool,
 }
 
-/// The thread that polls it follows the upstream feed.
+/// The JSON feed as a service that can be drained. The thread that polls it also reads the upstream feed.
 struct Feed {
     server: Server,
     trading: Option<Trading>,
@@ -183,7 +200,7 @@ struct Feed {
     start: Start,
     /// `None` until a name has resolved.
     upstream: Option<Upstream>,
-    /// Only the process that accepts saves it.
+    /// Only the process that accepts connections saves the state file.
     state_file: Option<StateFile>,
     /// A successor does not replace a live process until it has caught up. During an outage it does not wait.
     must_be_live: bool,
@@ -203,7 +220,9 @@ impl Service for Feed {
                 self.upstream = Some(opened.map_err(|e| Fatal::new(ExitCode::Setup, format!("network driver: {e}")))?);
             }
         }
-        if let Some(file) = self.state_file.as_mut().filter(|_| self.server.is_accepting()) {
+        if let Some(file) = &mut self.state_file
+            && self.server.is_accepting()
+        {
             file.poll();
         }
         Ok(())
@@ -215,12 +234,17 @@ impl Service for Feed {
 
     fn accept(&mut self, listeners: &[TcpListener]) -> io::Result<()> {
         self.server.accept(&listeners[0])?;
-        self.trading.as_mut().map_or(Ok(()), |trading| trading.accept(&listeners[1..], &self.server))
+        if let Some(trading) = &mut self.trading {
+            trading.accept(&listeners[1..], &self.server)?;
+        }
+        Ok(())
     }
 
     fn drain(&mut self) {
         self.server.drain();
-        self.trading.iter_mut().for_each(Trading::drain);
+        if let Some(trading) = &mut self.trading {
+            trading.drain();
+        }
     }
 
     fn connections(&self) -> u64 {
@@ -233,10 +257,15 @@ impl Service for Feed {
     }
 
     fn stop(mut self) {
-        self.trading.iter_mut().for_each(Trading::drain);
-        let state_file = self.state_file.filter(|_| self.server.is_accepting());
+        if let Some(trading) = &mut self.trading {
+            trading.drain();
+        }
+        if !self.server.is_accepting() {
+            // A draining process must not overwrite the state that its successor saves.
+            self.state_file = None;
+        }
         self.server.stop();
-        if let Some(file) = state_file {
+        if let Some(file) = self.state_file {
             file.close();
         }
     }
@@ -249,6 +278,7 @@ fn reserve_descriptors(connections_max: u32, trading: Option<&mut trading::Confi
     let wanted = needed + DESCRIPTORS_RESERVED;
     let limit = lockstep_node::descriptors::raise(wanted.into())
         .map_err(|error| Fatal::new(ExitCode::Setup, format!("cannot raise the open files limit: {error}")))?;
+    // The host's limit may be below even the reserve, which leaves nothing for connections.
     let usable = limit.min(wanted.into()).saturating_sub(DESCRIPTORS_RESERVED.into());
     let share = |count: u32| (u64::from(count) * usable / u64::from(needed)) as u32;
     let allowed = share(connections_max);

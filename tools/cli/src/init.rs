@@ -3,6 +3,7 @@
 use crate::config_file::{ConfigFile, DEFAULT_PATHS};
 use crate::setup::bootstrap::{self, ClusterArguments};
 use crate::setup::node_file::NodeFile;
+use crate::setup::written::{Content, Written};
 use crate::setup::{gateways, system, trading, tuned};
 use crate::tuning::host::Host;
 use clap::{Args, ValueEnum};
@@ -126,12 +127,12 @@ pub fn run(arguments: &InitArguments) -> Result<(), Fatal> {
             "  lockstep format --config {file}    # creates the journal, once\n  lockstep serve --config {file}     # runs the venue\n"
         )
     };
-    let mut written = file.to_string();
-    if let Some(gateway) = gateways::write_first(&path, arguments.has_trading_api())? {
+    let mut written = Written::default();
+    written.add(&path, Content::PasswordHashes);
+    if let Some(gateway) = gateways::write_first(&path, arguments.has_trading_api(), &mut written)? {
         let fix = gateway.with_file_name("fix.toml");
         let trading = gateway.with_file_name(trading::CONFIG_NAME);
         let gateway = gateway.display();
-        let _ = write!(written, ", {gateway} with its key, and {}", fix.display());
         next += "and for clients that stay connected through a restart, on port 9002:\n";
         if arguments.system {
             next += system::START_GATEWAY;
@@ -154,7 +155,7 @@ pub fn run(arguments: &InitArguments) -> Result<(), Fatal> {
         }
     }
     let passwords = password_list(&passwords);
-    crate::output::print(&format!("wrote {written}\n\n{report}{passwords}\nnext:\n{next}"))
+    crate::output::print(&format!("{written}\n{report}{passwords}\nnext:\n{next}"))
 }
 
 /// `--gateways` without `--hosts`.
@@ -214,8 +215,10 @@ fn run_for_cluster(arguments: &InitArguments) -> Result<(), Fatal> {
         }
     };
     arguments.configure(&mut template);
-    let next = bootstrap::write(&arguments.cluster, &template, arguments.has_trading_api(), Path::new("."))?;
-    crate::output::print(&(passwords + &next))
+    let mut written = Written::default();
+    let next =
+        bootstrap::write(&arguments.cluster, &template, arguments.has_trading_api(), Path::new("."), &mut written)?;
+    crate::output::print(&format!("{written}\n{passwords}{next}"))
 }
 
 fn password_list(passwords: &[(String, String)]) -> String {

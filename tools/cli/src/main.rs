@@ -10,7 +10,6 @@ mod admin;
 mod convention;
 mod demo;
 mod doctor;
-mod drain;
 mod feed;
 mod fix;
 mod gateway;
@@ -19,19 +18,17 @@ mod monitor;
 mod order;
 mod password;
 mod reference;
-mod restart;
-mod scratch;
-mod self_test;
 mod serve;
 mod setup;
-mod shadow;
 mod timeout;
 mod trading_api;
 mod tuning;
+mod upgrade;
 
+use ::lockstep_journal_tools as journal;
 use clap::{CommandFactory, Parser, Subcommand};
 use lockstep_command::{config_file, output, prompt, rule};
-use lockstep_journal_tools::{self as journal, snapshotter};
+use lockstep_journal_tools::commands::snapshotter;
 use lockstep_runtime::allocation::CountingAllocator;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::injected;
@@ -116,7 +113,7 @@ enum Command {
     Journal(journal::JournalCommand),
     /// List, verify, show and take snapshots of a journal
     #[command(subcommand)]
-    Snapshot(journal::snapshots::SnapshotCommand),
+    Snapshot(journal::commands::snapshots::SnapshotCommand),
     /// Operate a running venue: status, instruments, sessions, trading days, halts and kill switches
     Admin(Box<admin::AdminArguments>),
     /// Manage a Raft cluster: status, membership, leadership transfer and disaster recovery
@@ -134,7 +131,7 @@ enum Command {
     ///
     /// Exit codes: 0 passed; 1 something differs, or a checksum covers no order; 17 this release is too old for the
     /// log; 24 the node is not running; 27 the log was trimmed.
-    Shadow(shadow::ShadowArguments),
+    Shadow(upgrade::shadow::ShadowArguments),
     /// Upgrade this host's node or gateway to the new binary, when it is its turn
     ///
     /// Run it with the new binary on every host, at once or one after another. A node first runs `shadow`, as the
@@ -195,12 +192,12 @@ fn main() -> std::process::ExitCode {
         Command::Bench(c) => lockstep_bench_cli::run(&c),
         Command::Demo(a) => demo::run(&a),
         Command::Journal(c) => journal::run(&c),
-        Command::Snapshot(c) => journal::snapshots::run(&c),
+        Command::Snapshot(c) => journal::commands::snapshots::run(&c),
         Command::Admin(c) => admin::run(&c),
         Command::Cluster(a) => admin::cluster(&a),
         Command::Feature(a) => admin::feature(&a),
         Command::Rule(a) => admin::rule(&a),
-        Command::Shadow(a) => shadow::run(&a),
+        Command::Shadow(a) => upgrade::shadow::run(&a),
         Command::Upgrade(a) => admin::upgrade(&a),
         Command::Rollback(a) => admin::rollback(&a),
         Command::Doctor(a) => doctor::run(&a),
@@ -212,7 +209,7 @@ fn main() -> std::process::ExitCode {
     match result {
         Ok(()) => std::process::ExitCode::SUCCESS,
         Err(fatal) => {
-            restart::report_failure(&fatal);
+            upgrade::restart::report_failure(&fatal);
             lockstep_runtime::event_log::exit_message(&format!("lockstep: {fatal}"));
             std::process::ExitCode::from(fatal.code as u8)
         }

@@ -6,7 +6,7 @@ use lockstep_api::config::{Config, GatewayConfig, HostPort, MonitorConfig, count
 use lockstep_monitor::{Monitor, Sources};
 use lockstep_runtime::event_log::{self, LogConfig};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
-use lockstep_runtime::{affinity, signals};
+use lockstep_runtime::process::{affinity, signals};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 

@@ -1,8 +1,8 @@
 //! `lockstep serve`, `lockstep join` and `lockstep format`.
 
 use crate::config_file::{ConfigFile, load_node};
-use crate::restart::{Launch, NodeRestarter};
 use crate::setup::join::{JoinArguments, configure};
+use crate::upgrade::restart::{Launch, NodeRestarter};
 use clap::Args;
 use lockstep_api::config;
 use lockstep_api::config::Config;
@@ -10,10 +10,11 @@ use lockstep_control::admin::AdminServer;
 use lockstep_journal::storage::DirectStorage;
 use lockstep_node::{Node, NodeOptions, feed};
 use lockstep_pipeline::poison::{Poison, mark, write_poison};
+use lockstep_runtime::event_log;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::notation::escaped;
 use lockstep_runtime::platform::ThisMachine;
-use lockstep_runtime::{event_log, quick_close, signals};
+use lockstep_runtime::process::{quick_close, signals};
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::ffi::OsStr;
 use std::io::Write;

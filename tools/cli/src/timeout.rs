@@ -5,6 +5,8 @@ use std::time::Duration;
 
 pub fn parse_timeout(text: &str) -> Result<Duration, String> {
     let timeout = Duration::from_nanos(parse_duration(text).map_err(|e| e.to_string())?);
-    let is_some = !timeout.is_zero();
-    is_some.then_some(timeout).ok_or_else(|| "the duration must be greater than zero".to_owned())
+    if timeout.is_zero() {
+        return Err("the duration must be greater than zero".to_owned());
+    }
+    Ok(timeout)
 }

@@ -23,7 +23,7 @@ pub fn find_config(key_file: Option<&Path>) -> Option<PathBuf> {
 /// The process of the API. It keeps the master keys that it has read at its start, whatever the files have now.
 pub struct RunningApi {
     pub address: SocketAddr,
-    /// Fingerprints. Release 0.3.0 reports none.
+    /// The fingerprints of the loaded master keys. Release 0.3.0 reports none.
     pub master_keys: Vec<String>,
     /// The keys of release 0.3.0 that were used since its start.
     pub legacy_keys: Vec<String>,

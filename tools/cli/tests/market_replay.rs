@@ -11,7 +11,7 @@ use lockstep_journal::directory::read_meta;
 use lockstep_journal::reader::{JournalReader, ReadOptions};
 use lockstep_journal::storage::DirectStorage;
 use lockstep_record::event::NullSink;
-use lockstep_runtime::signals;
+use lockstep_runtime::process::signals;
 use lockstep_storage::replay::Replayer;
 use lockstep_testkit::child::{Running, WithDeadline};
 use lockstep_testkit::test_data;

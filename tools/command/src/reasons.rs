@@ -1,20 +1,20 @@
 //! The reasons for a cancel or a reject, in words.
 
-use lockstep_record::event::RejectReason;
+use lockstep_record::event::{CancelReason, RejectReason};
 
 pub fn cancel_reason(letter: u8) -> &'static str {
-    match letter {
-        b'U' => "as requested",
-        b'I' => "no further quantity could trade immediately",
-        b'B' => "the remaining money does not buy another lot",
-        b'K' => "a price collar stopped it",
-        b'L' => "it reached the work limit",
-        b'N' => "it would exceed a notional limit",
-        b'Q' => "by self-trade prevention",
-        b'E' => "the trading day has ended",
-        b'T' => "it has expired",
-        b'S' => "by an operator",
-        b'Z' => "by cancel-on-disconnect or market-maker protection",
+    match CancelReason::from_u8(letter) {
+        Some(CancelReason::User) => "as requested",
+        Some(CancelReason::ImmediateOrCancel) => "no further quantity could trade immediately",
+        Some(CancelReason::BudgetSpent) => "the remaining money does not buy another lot",
+        Some(CancelReason::MarketCollar) => "a price collar stopped it",
+        Some(CancelReason::WorkLimit) => "it reached the work limit",
+        Some(CancelReason::NotionalLimit) => "it would exceed a notional limit",
+        Some(CancelReason::SelfMatch) => "by self-trade prevention",
+        Some(CancelReason::Closed) => "the trading day has ended",
+        Some(CancelReason::Timeout) => "it has expired",
+        Some(CancelReason::Supervisory) => "by an operator",
+        Some(CancelReason::System) => "by cancel-on-disconnect or market-maker protection",
         _ => "by the venue",
     }
 }

@@ -12,9 +12,9 @@ const BLOCK_HEADER_LENGTH: usize = 8;
 /// What a record's value and payload are.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Kind {
-    /// The time for which it has waited, and a FIX request.
+    /// A FIX request. The value is the time for which it has waited, in ns.
     Request,
-    /// The sequence number, and an OUCH message.
+    /// An OUCH message. The value is its sequence number.
     Response,
     /// Any other input of the orders, as JSON.
     Event,
@@ -31,7 +31,8 @@ pub enum Kind {
 #[derive(Clone, Copy, Debug)]
 pub struct Record<'a> {
     pub kind: Kind,
-    /// Before the record takes effect. Session-level messages consume numbers without a record.
+    /// The last outbound MsgSeqNum before the record takes effect. Session-level messages consume numbers without a
+    /// record.
     pub last_outbound: u64,
     pub unix_ns: u64,
     pub value: u64,

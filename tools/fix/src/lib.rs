@@ -40,6 +40,7 @@ mod shared;
 pub mod testing;
 pub mod time;
 mod upstream;
+pub mod values;
 
 pub use config::{Config, ConfigError, TlsConfig};
 pub use connected::Connected;

@@ -6,6 +6,7 @@
 
 use crate::integer::parse_uint;
 use crate::time::parse_timestamp;
+use crate::values::boolean;
 use ironfix_tagvalue::checksum::{calculate_checksum, parse_checksum};
 use ironfix_tagvalue::{Decoder, SOH};
 
@@ -165,7 +166,7 @@ impl<'a> Message<'a> {
 
     /// Whether a Boolean field is present and `Y`.
     pub fn flag(&self, tag: u32) -> bool {
-        self.get(tag) == Some(b"Y")
+        self.get(tag) == Some(&[boolean::YES])
     }
 }
 

@@ -4,6 +4,7 @@ use crate::fields::Fields;
 use crate::message::tag;
 use crate::session::Sender;
 use crate::time::Now;
+use crate::values::boolean;
 use lockstep_wire::ouch::INBOUND_LENGTH_MAX;
 use lockstep_wire::soup::{FRAME_HEADER_LENGTH, encode_unsequenced};
 
@@ -28,10 +29,10 @@ pub struct Output<'a> {
 
 impl Output<'_> {
     /// Sends an application message. `body` writes the fields after the header. The message is kept for resends.
-    pub fn send_fix(&mut self, msg_type: &str, body: impl FnOnce(&mut Fields)) {
+    pub fn send_fix(&mut self, msg_type: &[u8], body: impl FnOnce(&mut Fields)) {
         self.client.send_application(msg_type, self.now, |fields| {
             if self.is_possible_resend {
-                fields.char(tag::POSS_RESEND, b'Y');
+                fields.char(tag::POSS_RESEND, boolean::YES);
             }
             body(fields);
         });

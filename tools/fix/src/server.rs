@@ -49,7 +49,7 @@ pub type DrainingMetrics = Box<dyn Fn() -> Vec<(u32, String)> + Send + Sync>;
 
 /// A running translator, with its own threads.
 pub struct Server {
-    /// Empty while it does not accept.
+    /// Empty while the server does not accept.
     acceptors: Vec<Acceptor>,
     runtime: Runtime,
     shared: Arc<Shared>,
@@ -69,7 +69,7 @@ impl Server {
         Ok(tls_acceptor(config).map(drop)?)
     }
 
-    /// `gateways` has the addresses of `config.gateways`. It has no connections before [`Self::accept`].
+    /// `gateways` has the addresses of `config.gateways`. The server has no connections before [`Self::accept`].
     pub fn start(
         config: Config,
         gateways: AddressList,

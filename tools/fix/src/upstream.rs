@@ -1,6 +1,6 @@
 //! Logs in to the venue on a client's behalf.
 
-use crate::bridge::{Accepted, LoginOutcome, LoginTarget, Position, Venue};
+use crate::bridge::{Accepted, LoginOutcome, LoginTarget, StreamPosition, Venue};
 use crate::orders::OpenOrder;
 use crate::shared::Shared;
 use lockstep_client::request::{BLANK_FIRM, REQUEST_LENGTH_MAX, encode_open_orders_query, restatement_mark};
@@ -52,9 +52,18 @@ struct Attempt<'a> {
     route: Route,
 }
 
+/// The connection from which a stream will be read.
+struct Opened {
+    connection: Connection,
+    /// See [`Accepted::is_oldest_retained`].
+    is_oldest_retained: bool,
+}
+
 impl Attempt<'_> {
-    /// A query's response would come only after the whole replay. So a first login reads only that response, and the
-    /// second one supersedes it.
+    /// Opens the stream that `target` asks for.
+    ///
+    /// The response to a query on that stream would come only after the whole replay. So a first login, which gets only
+    /// new messages, queries the venue, and a second one opens the stream.
     async fn run(self, target: LoginTarget) -> io::Result<Result<Login, WrongPartition>> {
         let first = match target {
             LoginTarget::PasswordCheck => self.route.open(CURRENT_SESSION, u64::MAX).await?,
@@ -76,7 +85,7 @@ impl Attempt<'_> {
         let mut venue = None;
         let mut open_orders = Vec::new();
         if let Some(first) = &mut first {
-            if !matches!(position, Position::At { .. }) {
+            if !position.is_known() {
                 open_orders = read_open_orders(first).await?;
             }
             let response = first.query(symbol).await?;
@@ -92,48 +101,71 @@ impl Attempt<'_> {
                 scale: response.scale,
             });
         }
-        let mut is_oldest_retained = false;
-        let mut connection = self.resume(position, venue).await?;
-        // Only an open trading day shows why a stream does not continue.
-        if connection.is_none() && (venue.is_some() || !matches!(position, Position::At { .. })) {
-            let retained = self.route.retained_sessions().await?;
-            connection = self.open_first_after(position, &retained, venue).await?;
-            let oldest = retained.first().filter(|_| retained.len() < RETAINED_SESSIONS_MAX);
-            is_oldest_retained = connection.as_ref().is_some_and(|it| oldest == Some(&it.session));
-        }
-        let Some(Connection { socket, input, soup, session }) = connection else {
+        let Some(Opened { connection, is_oldest_retained }) = self.open_stream(position, venue).await? else {
             return Ok(Ok((LoginOutcome::NotAvailable, None)));
         };
-        let current = first.filter(|first| first.session != session).map(|first| first.socket);
+        let Connection { socket, input, soup, session } = connection;
+        let current = match first {
+            Some(first) if first.session != session => Some(first.socket),
+            // No trading day is open, or the second login has superseded the first.
+            _ => None,
+        };
         let accepted = Accepted { soup, session, venue, is_oldest_retained, open_orders };
         Ok(Ok((LoginOutcome::Accepted(accepted), Some(Upstream { socket, input, current }))))
     }
 
+    /// Opens the stream at `position`, or as soon after it as the venue retains. `None` if nothing can be read now.
+    /// `venue` is `None` while no trading day is open.
+    async fn open_stream(&self, position: StreamPosition, venue: Option<Venue>) -> io::Result<Option<Opened>> {
+        if let Some(connection) = self.resume(position, venue).await? {
+            return Ok(Some(Opened { connection, is_oldest_retained: false }));
+        }
+        if position.is_known() && venue.is_none() {
+            // Only an open trading day shows why a stream does not continue, so the position is kept until then.
+            return Ok(None);
+        }
+        let retained = self.route.retained_sessions().await?;
+        let Some(connection) = self.open_first_after(position, &retained, venue).await? else {
+            return Ok(None);
+        };
+        // A list of the maximum length may omit older trading sessions.
+        let is_list_complete = retained.len() < RETAINED_SESSIONS_MAX;
+        let is_oldest_retained = is_list_complete && retained.first() == Some(&connection.session);
+        Ok(Some(Opened { connection, is_oldest_retained }))
+    }
+
     /// Opens the stream at `position`, or else at the next retained message of that trading session.
-    async fn resume(&self, position: Position, venue: Option<Venue>) -> io::Result<Option<Connection>> {
-        let Position::At { session, number, checksum, .. } = position else { return Ok(None) };
-        let from = number - u64::from(checksum.is_some());
+    /// While no trading day is open, only a stream that continues exactly at `position` is returned.
+    async fn resume(&self, position: StreamPosition, venue: Option<Venue>) -> io::Result<Option<Connection>> {
+        let StreamPosition::At { session, number, checksum, .. } = position else { return Ok(None) };
+        // The last handled message is read again if its checksum is known, to verify that this is the same stream.
+        let from = if checksum.is_some() { number - 1 } else { number };
         let Some(mut connection) = self.route.open_retained(session, from).await? else { return Ok(None) };
         // The current stream has no End of Session that would end the wait for a message.
-        let is_beyond = venue.is_some_and(|venue| venue.session == session && venue.next_number <= from);
-        if let Some(checksum) = checksum.filter(|_| connection.soup.next_number().0 == from && !is_beyond) {
+        let is_beyond_end = venue.is_some_and(|venue| venue.session == session && venue.next_number <= from);
+        let begins_as_requested = connection.soup.next_number().0 == from;
+        if let Some(checksum) = checksum
+            && begins_as_requested
+            && !is_beyond_end
+        {
             skip_if_equal(&mut connection, checksum).await?;
         }
-        Ok((venue.is_some() || connection.soup.next_number().0 == number).then_some(connection))
+        let continues_exactly = connection.soup.next_number().0 == number;
+        if continues_exactly || venue.is_some() { Ok(Some(connection)) } else { Ok(None) }
     }
 
     /// Opens the first readable trading session after that of `position`. The current one is tried last.
     async fn open_first_after(
         &self,
-        position: Position,
+        position: StreamPosition,
         retained: &[[u8; 10]],
         venue: Option<Venue>,
     ) -> io::Result<Option<Connection>> {
         let current = venue.map(|venue| venue.session);
         // Names sort in the order in which their sessions began.
         let is_later = |name: &[u8; 10]| match position {
-            Position::At { session, .. } => name.trim_ascii() > session.trim_ascii(),
-            Position::Unknown | Position::Lost => true,
+            StreamPosition::At { session, .. } => name.trim_ascii() > session.trim_ascii(),
+            StreamPosition::Unknown | StreamPosition::Lost => true,
         };
         let earlier = Vec::from_iter(retained.iter().copied().filter(|name| is_later(name) && Some(*name) != current));
         for session in earlier.into_iter().chain(current) {

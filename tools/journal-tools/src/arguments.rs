@@ -1,7 +1,7 @@
 //! The arguments that locate a journal. All journal commands share them.
 
-use super::journal_dir::{self, ArchiveArguments, OpenedJournal};
-use super::output::Failure;
+use crate::print::output::Failure;
+use crate::read::journal_dir::{self, ArchiveArguments, OpenedJournal};
 use clap::Args;
 use lockstep_api::config::{JOURNAL_DIRECTORY, journal_directory};
 use lockstep_command::config_file::ConfigFile;

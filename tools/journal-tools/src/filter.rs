@@ -1,7 +1,7 @@
 //! Record filters of `journal inspect`.
 
-use super::fields::{self, trimmed};
-use super::output::Failure;
+use crate::print::fields::{self, trimmed};
+use crate::print::output::Failure;
 use clap::Args;
 use lockstep_feed::order_tracker::OrderKey;
 use lockstep_journal::BatchHeader;
@@ -11,7 +11,7 @@ use lockstep_record::command::{
 use lockstep_record::{Kind, PartTag, Record};
 use lockstep_runtime::fatal::ExitCode;
 use lockstep_runtime::notation::utc::{self, Utc};
-use lockstep_wire::soup::User;
+use lockstep_wire::soup::{CredentialError, User};
 use std::collections::{HashMap, HashSet};
 
 /// Maximum number of orders that `--symbol` can track. Beyond it the command fails.
@@ -46,15 +46,29 @@ pub struct FilterArguments {
     until_time: Option<Utc>,
 }
 
-fn parse_kind(text: &str) -> Result<Kind, String> {
+/// Why the argument of a filter is invalid.
+#[derive(Debug, thiserror::Error)]
+enum FilterError {
+    #[error("unknown record kind `{0}`; expected one of {names}", names = kind_names().join(", "))]
+    Kind(String),
+    #[error("neither a session id nor a user: {0}")]
+    Session(CredentialError),
+    #[error("invalid order `{0}`: expected SESSION:NUMBER or SESSION:USER-REF-IDX:NUMBER")]
+    Order(String),
+    #[error("invalid symbol `{0}`: expected 1 to 8 ASCII characters")]
+    Symbol(String),
+}
+
+fn kind_names() -> Vec<&'static str> {
+    (0..=u16::MAX).filter_map(|number| Kind(number).name()).collect()
+}
+
+fn parse_kind(text: &str) -> Result<Kind, FilterError> {
     if let Ok(number) = text.parse() {
         return Ok(Kind(number));
     }
     let mut kinds = (0..=u16::MAX).map(Kind);
-    kinds.find(|kind| kind.name() == Some(text)).ok_or_else(|| {
-        let names: Vec<&str> = (0..=u16::MAX).filter_map(|number| Kind(number).name()).collect();
-        format!("unknown record kind `{text}`; expected one of {}", names.join(", "))
-    })
+    kinds.find(|kind| kind.name() == Some(text)).ok_or_else(|| FilterError::Kind(text.to_owned()))
 }
 
 #[derive(Clone, Copy)]
@@ -64,27 +78,27 @@ enum SessionName {
     User([u8; 6]),
 }
 
-fn parse_session(text: &str) -> Result<SessionName, String> {
+fn parse_session(text: &str) -> Result<SessionName, FilterError> {
     if let Ok(id) = text.parse() {
         return Ok(SessionName::Id(id));
     }
-    let user = User::new(text).map_err(|e| format!("neither a session id nor a user: {e}"))?;
+    let user = User::new(text).map_err(FilterError::Session)?;
     Ok(SessionName::User(*user.padded()))
 }
 
 /// The session in the returned key is a placeholder.
-fn parse_order(text: &str) -> Result<(SessionName, OrderKey), String> {
-    let wrong = || format!("invalid order `{text}`: expected SESSION:NUMBER or SESSION:USER-REF-IDX:NUMBER");
+fn parse_order(text: &str) -> Result<(SessionName, OrderKey), FilterError> {
+    let wrong = || FilterError::Order(text.to_owned());
     let (session, rest) = text.split_once(':').ok_or_else(wrong)?;
     let key = OrderKey::parse(&format!("0:{rest}")).ok_or_else(wrong)?;
     Ok((parse_session(session)?, key))
 }
 
-fn parse_symbol(text: &str) -> Result<[u8; 8], String> {
+fn parse_symbol(text: &str) -> Result<[u8; 8], FilterError> {
     let mut symbol = [b' '; 8];
     let bytes = text.as_bytes();
     if bytes.is_empty() || bytes.len() > symbol.len() || !text.is_ascii() {
-        return Err(format!("invalid symbol `{text}`: expected 1 to 8 ASCII characters"));
+        return Err(FilterError::Symbol(text.to_owned()));
     }
     symbol[..bytes.len()].copy_from_slice(bytes);
     Ok(symbol)

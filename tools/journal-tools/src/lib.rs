@@ -7,85 +7,54 @@
 #![cfg_attr(not(test), warn(clippy::print_stdout))]
 #![expect(missing_debug_implementations, reason = "the public types are arguments, which only the binary uses")]
 
-mod archive;
 mod arguments;
-mod cursor;
-mod diff;
-mod event_fields;
-mod export;
-mod extent;
-mod features;
-pub mod fields;
+pub mod commands;
 mod filter;
-mod finding;
-mod inspect;
-mod integrity;
-mod journal_dir;
-mod log_buffers;
-pub mod loss;
 mod origin;
-mod output;
-mod progress;
-mod read_ahead;
-pub mod readable;
-mod record_line;
-mod rehearse;
-mod repair;
+pub mod print;
+mod read;
 mod replay;
-mod replay_command;
-mod replay_report;
 mod scales;
-mod segment_table;
-pub mod shadow;
-pub mod snapshots;
-pub mod snapshotter;
-mod start;
-mod stream_hash;
 
-mod log_end;
-mod trace;
-mod verify;
-mod walk;
-
-pub use journal_dir::ArchiveArguments;
-pub use rehearse::{RehearseArguments, parse_setting};
+pub use commands::rehearse::{InvalidSetting, RehearseArguments, parse_setting};
+pub use read::journal_dir::ArchiveArguments;
 
 use clap::Subcommand;
 use lockstep_core::StateMachine;
 use lockstep_record::event::NullSink;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
-use output::Failure;
+use print::output::Failure;
 use std::io::Write;
 use std::path::Path;
 
 #[derive(Subcommand)]
 pub enum JournalCommand {
     /// Show a journal's identity, hard state, segments, log buffer and records
-    Inspect(inspect::InspectArguments),
+    Inspect(commands::inspect::InspectArguments),
     /// Verify all checksums and format invariants; exit code 1 if anything is corrupt
-    Verify(verify::VerifyArguments),
+    Verify(commands::verify::VerifyArguments),
     /// Apply the log to a new state machine and print the resulting state
-    Replay(replay_command::ReplayArguments),
+    Replay(commands::replay::ReplayArguments),
     /// Find the first difference between two journals; exit code 1 if there is one
-    Diff(diff::DiffArguments),
+    Diff(commands::diff::DiffArguments),
     /// Export tables as CSV or Parquet, or trading days as ITCH 5.0
-    Export(export::ExportArguments),
+    Export(commands::export::ExportArguments),
     /// List the log buffers in this host's shared memory, and whether their journals still need them
-    Buffers(log_buffers::BuffersArguments),
+    Buffers(commands::log_buffers::BuffersArguments),
     /// Truncate a log that recovery rejects, keeping a copy of the removed part
-    Repair(repair::RepairArguments),
+    Repair(commands::repair::RepairArguments),
     /// Copy closed segments and snapshots to a compressed archive, and optionally trim the journal
-    Archive(archive::ArchiveArguments),
+    Archive(commands::archive::ArchiveArguments),
     /// Restore missing or named files from an archive
-    Restore(archive::RestoreArguments),
+    Restore(commands::archive::RestoreArguments),
     /// Show an order's life cycle: every command and event, across replacements
-    Trace(trace::TraceArguments),
+    Trace(commands::trace::TraceArguments),
 }
 
 /// Prints every change of a feature in a journal.
 pub fn feature_history(directory: &Path, archive: &ArchiveArguments, is_json: bool) -> Result<(), Fatal> {
     let mut out = std::io::BufWriter::new(std::io::stdout().lock());
-    match features::run(directory, archive, is_json, &mut out) {
+    match commands::features::run(directory, archive, is_json, &mut out) {
         Ok(()) => Ok(()),
         Err(failure) => failure.into_fatal(),
     }
@@ -94,13 +63,13 @@ pub fn feature_history(directory: &Path, archive: &ArchiveArguments, is_json: bo
 /// Prints what a change of a feature would have done to the orders in a journal.
 pub fn feature_rehearse(directory: &Path, arguments: &RehearseArguments, is_json: bool) -> Result<(), Fatal> {
     let mut out = std::io::BufWriter::new(std::io::stdout().lock());
-    rehearse::run(directory, arguments, is_json, &mut out).or_else(Failure::into_fatal)
+    commands::rehearse::run(directory, arguments, is_json, &mut out).or_else(Failure::into_fatal)
 }
 
 /// Prints what an old site acknowledged and the cluster lost in a forced promotion.
-pub fn cluster_loss(arguments: &loss::LossArguments, is_json: bool) -> Result<(), Fatal> {
+pub fn cluster_loss(arguments: &commands::loss::LossArguments, is_json: bool) -> Result<(), Fatal> {
     let mut out = std::io::BufWriter::new(std::io::stdout().lock());
-    let result = loss::run(arguments, is_json, &mut out);
+    let result = commands::loss::run(arguments, is_json, &mut out);
     let flushed = out.flush().map_err(Failure::from);
     match result.and(flushed) {
         Ok(()) => Ok(()),
@@ -111,8 +80,8 @@ pub fn cluster_loss(arguments: &loss::LossArguments, is_json: bool) -> Result<()
 /// The state at the end of a log.
 pub fn last_state(directory: &Path) -> Result<StateMachine, Fatal> {
     let last = || -> Result<StateMachine, Failure> {
-        let opened = journal_dir::open(directory, None)?;
-        let extent = extent::Extent::default();
+        let opened = read::journal_dir::open(directory, None)?;
+        let extent = replay::extent::Extent::default();
         let (replayed, _) = replay::replay(&opened, &extent, NullSink)?;
         replayed.result(&extent)?;
         replayed.warn_of_torn_tail();
@@ -128,16 +97,16 @@ pub fn last_state(directory: &Path) -> Result<StateMachine, Fatal> {
 pub fn run(command: &JournalCommand) -> Result<(), Fatal> {
     let mut out = std::io::BufWriter::new(std::io::stdout().lock());
     let result = match command {
-        JournalCommand::Inspect(arguments) => inspect::run(arguments, &mut out),
-        JournalCommand::Verify(arguments) => verify::run(arguments, &mut out),
-        JournalCommand::Replay(arguments) => replay_command::run(arguments, &mut out),
-        JournalCommand::Diff(arguments) => diff::run(arguments, &mut out),
-        JournalCommand::Export(arguments) => export::run(arguments, &mut out),
-        JournalCommand::Buffers(arguments) => log_buffers::run(arguments, &mut out),
-        JournalCommand::Repair(arguments) => repair::run(arguments, &mut out),
-        JournalCommand::Archive(arguments) => archive::archive(arguments, &mut out),
-        JournalCommand::Restore(arguments) => archive::restore(arguments, &mut out),
-        JournalCommand::Trace(arguments) => trace::run(arguments, &mut out),
+        JournalCommand::Inspect(arguments) => commands::inspect::run(arguments, &mut out),
+        JournalCommand::Verify(arguments) => commands::verify::run(arguments, &mut out),
+        JournalCommand::Replay(arguments) => commands::replay::run(arguments, &mut out),
+        JournalCommand::Diff(arguments) => commands::diff::run(arguments, &mut out),
+        JournalCommand::Export(arguments) => commands::export::run(arguments, &mut out),
+        JournalCommand::Buffers(arguments) => commands::log_buffers::run(arguments, &mut out),
+        JournalCommand::Repair(arguments) => commands::repair::run(arguments, &mut out),
+        JournalCommand::Archive(arguments) => commands::archive::archive(arguments, &mut out),
+        JournalCommand::Restore(arguments) => commands::archive::restore(arguments, &mut out),
+        JournalCommand::Trace(arguments) => commands::trace::run(arguments, &mut out),
     };
     // Flush partial results before the error is printed.
     let flushed = out.flush().map_err(Failure::from);

@@ -2,8 +2,8 @@
 //! anything.
 
 use super::arguments::Directory;
-use super::journal_dir;
-use super::output::Failure;
+use crate::print::output::Failure;
+use crate::read::journal_dir;
 use lockstep_core::{Capacity, StateMachine};
 use lockstep_journal::archive::{Archive, ArchiveKind};
 use lockstep_journal::segment::{SegmentHeader, segment_name};

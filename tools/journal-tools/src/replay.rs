@@ -1,12 +1,15 @@
 //! Applies a log to a new state machine, for every command that needs the state or the events of a journal.
 
-use super::extent::Extent;
-use super::journal_dir::OpenedJournal;
-use super::log_end::{self, LogEnd, Outcome};
-use super::output::Failure;
-use super::progress::Progress;
-use super::start;
-use super::stream_hash::StreamHashes;
+pub(crate) mod extent;
+pub(crate) mod start;
+pub(crate) mod stream_hash;
+
+use crate::print::output::Failure;
+use crate::read::journal_dir::OpenedJournal;
+use crate::read::log_end::{self, LogEnd, Outcome};
+use crate::read::progress::Progress;
+use crate::replay::extent::Extent;
+use crate::replay::stream_hash::StreamHashes;
 use lockstep_command::output::print_error;
 use lockstep_core::StateMachine;
 use lockstep_feed::{Checkpoint, Discard, Feed};

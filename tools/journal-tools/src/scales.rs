@@ -1,12 +1,12 @@
 //! Finds the scale of the prices and quantities in a record. It depends on the state: a record names its instrument by
 //! id, by symbol, or only through one of its orders.
 
-use super::cursor::Cursor;
-use super::extent::Extent;
 use super::filter::{instrument_of, key};
-use super::journal_dir::OpenedJournal;
-use super::start::{self, newest_snapshot};
-use lockstep_feed::order_tracker::OrderTracker;
+use crate::read::cursor::Cursor;
+use crate::read::journal_dir::OpenedJournal;
+use crate::replay::extent::Extent;
+use crate::replay::start::{self, newest_snapshot};
+use lockstep_feed::order_tracker::{OrderKey, OrderTracker};
 use lockstep_journal::BatchHeader;
 use lockstep_record::command::{CancelOrder, EnterOrder, ModifyOrder, ReplaceOrder};
 use lockstep_record::event::{Control, Delivery, Event, EventSink};
@@ -16,22 +16,29 @@ use lockstep_storage::replay::Replayer;
 /// `tracker` must be in the state before the record. `None` if the record names no known instrument or live order, and
 /// the venue has had more than the default scale.
 pub fn scale_of_record(record: &Record<'_>, tracker: &OrderTracker) -> Option<Scale> {
-    let of_order = |number: u32| tracker.get(&key(record, number)).map(|order| order.scale);
     let scales = tracker.scales();
     let named = if let Some(order) = record.body::<EnterOrder>() {
         scales.of_symbol(order.symbol)
-    } else if let Some(replace) = record.body::<ReplaceOrder>() {
-        of_order(replace.original_user_ref_num.to_native())
-    } else if let Some(cancel) = record.body::<CancelOrder>() {
-        of_order(cancel.user_ref_num.to_native())
-    } else if let Some(modify) = record.body::<ModifyOrder>() {
-        of_order(modify.user_ref_num.to_native())
-    } else if let Some(scale) = super::readable::own_scale(record) {
+    } else if let Some(order) = order_changed_by(record) {
+        tracker.get(&order).map(|order| order.scale)
+    } else if let Some(scale) = crate::print::readable::own_scale(record) {
         Some(scale)
     } else {
         instrument_of(record).and_then(|id| scales.of(InstrumentId(id)))
     };
     named.or(scales.common())
+}
+
+/// The order that a replace, a cancel or a modify names. `None` for other records.
+pub fn order_changed_by(record: &Record<'_>) -> Option<OrderKey> {
+    let number = if let Some(replace) = record.body::<ReplaceOrder>() {
+        replace.original_user_ref_num
+    } else if let Some(cancel) = record.body::<CancelOrder>() {
+        cancel.user_ref_num
+    } else {
+        record.body::<ModifyOrder>()?.user_ref_num
+    };
+    Some(key(record, number.to_native()))
 }
 
 /// The scales of the records of a log, for a tool that reads records without applying them. It replays the log from the

@@ -7,12 +7,12 @@ use axum::extract::{Request, State};
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
-use lockstep_api::config::MonitorConfig;
-use std::io::Read;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use lockstep_api::config::{MonitorConfig, SettingError};
+use std::io::{self, Read};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::ops::RangeInclusive;
 use std::os::unix::fs::PermissionsExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use subtle::ConstantTimeEq;
 
@@ -48,24 +48,46 @@ enum Refusal {
     Token,
 }
 
+/// Why the configuration gives no access rules.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum AccessError {
+    #[error(transparent)]
+    Setting(#[from] SettingError),
+    #[error("token file {}: {why}", path.display())]
+    Token { path: PathBuf, why: TokenError },
+    #[error(
+        "{0} is not a loopback address, so the monitor requires a token: create one with \
+         `(umask 077; od -An -N32 -tx1 /dev/urandom | tr -d ' \\n' > monitor.token)`, and name the file with \
+         monitor.token_file or --token-file"
+    )]
+    TokenRequired(SocketAddr),
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum TokenError {
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    #[error("mode {0:o} gives all users access: chmod o= it")]
+    Mode(u32),
+    #[error(
+        "it has {length} bytes, and must hold one word of {} to {} printable ASCII characters",
+        TOKEN_BYTES.start(),
+        TOKEN_BYTES.end()
+    )]
+    Content { length: usize },
+}
+
 impl Access {
     /// Reads the token file. The error names the setting and the remedy.
-    pub fn new(config: &MonitorConfig) -> Result<Self, String> {
-        config.check().map_err(|why| why.to_string())?;
+    pub fn new(config: &MonitorConfig) -> Result<Self, AccessError> {
+        config.check()?;
         let is_loopback = config.listen.ip().to_canonical().is_loopback();
-        let token = config
-            .token_file
-            .as_deref()
-            .map(|path| read_token(path).map_err(|why| format!("token file {}: {why}", path.display())));
-        if !is_loopback && token.is_none() {
-            return Err(format!(
-                "{} is not a loopback address, so the monitor requires a token: create one with \
-                 `(umask 077; od -An -N32 -tx1 /dev/urandom | tr -d ' \\n' > monitor.token)`, and name the file with \
-                 monitor.token_file or --token-file",
-                config.listen
-            ));
-        }
-        Ok(Self { is_loopback, host_names: config.host_names.clone(), token: token.transpose()? })
+        let token = match &config.token_file {
+            Some(path) => Some(read_token(path).map_err(|why| AccessError::Token { path: path.clone(), why })?),
+            None if is_loopback => None,
+            None => return Err(AccessError::TokenRequired(config.listen)),
+        };
+        Ok(Self { is_loopback, host_names: config.host_names.clone(), token })
     }
 
     fn check(&self, request: &Request) -> Result<(), Refusal> {
@@ -174,21 +196,17 @@ fn presented_token(headers: &HeaderMap) -> Option<Vec<u8>> {
     }
 }
 
-fn read_token(path: &Path) -> Result<Vec<u8>, String> {
-    let file = std::fs::File::open(path).map_err(|e| e.to_string())?;
-    let mode = file.metadata().map_err(|e| e.to_string())?.permissions().mode();
+fn read_token(path: &Path) -> Result<Vec<u8>, TokenError> {
+    let file = std::fs::File::open(path)?;
+    let mode = file.metadata()?.permissions().mode();
     if mode & 0o007 != 0 {
-        return Err(format!("mode {:o} gives all users access: chmod o= it", mode & 0o777));
+        return Err(TokenError::Mode(mode & 0o777));
     }
     let mut text = Vec::new();
-    file.take(4096).read_to_end(&mut text).map_err(|e| e.to_string())?;
+    file.take(4096).read_to_end(&mut text)?;
     let token = text.trim_ascii();
     if !TOKEN_BYTES.contains(&token.len()) || !token.iter().all(u8::is_ascii_graphic) {
-        let (min, max) = TOKEN_BYTES.into_inner();
-        return Err(format!(
-            "it has {} bytes, and must hold one word of {min} to {max} printable ASCII characters",
-            token.len()
-        ));
+        return Err(TokenError::Content { length: token.len() });
     }
     Ok(token.to_vec())
 }
@@ -290,12 +308,12 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("token");
         let mut config = MonitorConfig { listen: "0.0.0.0:9190".parse().unwrap(), ..MonitorConfig::default() };
-        assert!(Access::new(&config).err().unwrap().contains("requires a token"));
+        assert!(Access::new(&config).err().unwrap().to_string().contains("requires a token"));
         config.token_file = Some(path.clone());
         let with = |text: &str, mode| {
             std::fs::write(&path, text).unwrap();
             std::fs::set_permissions(&path, PermissionsExt::from_mode(mode)).unwrap();
-            Access::new(&config).map(|access| access.token)
+            Access::new(&config).map(|access| access.token).map_err(|error| error.to_string())
         };
         assert_eq!(with(&format!("{TOKEN}\n"), 0o640), Ok(Some(TOKEN.into())));
         assert!(with(TOKEN, 0o644).unwrap_err().contains("chmod"));

@@ -1,6 +1,7 @@
 //! The caches between the node and the clients. They make the node's work independent of the number of clients.
 
 use crate::api::Section;
+use lockstep_api::admin::protocol::Problem;
 use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
@@ -32,8 +33,20 @@ impl<T> Default for Polled<T> {
 }
 
 impl<T: Clone> Polled<T> {
-    pub fn set(&mut self, result: Result<Option<T>, String>) {
-        self.error = result.map(|data| self.success = Some((Instant::now(), data))).err();
+    /// Records the node's response. After a problem, the earlier data remains, and is stale.
+    pub fn set(&mut self, response: Result<Option<T>, Problem>) {
+        match response {
+            Ok(data) => {
+                self.success = Some((Instant::now(), data));
+                self.error = None;
+            }
+            Err(problem) => self.error = Some(problem.message),
+        }
+    }
+
+    /// Records why there is no response. The earlier data remains, and is stale.
+    pub fn fail(&mut self, error: &impl std::error::Error) {
+        self.error = Some(error.to_string());
     }
 
     pub fn data(&self) -> Option<&T> {

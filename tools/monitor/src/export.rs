@@ -99,7 +99,7 @@ mod tests {
     use super::*;
     use crate::reading::tests::TestNode;
     use lockstep_runtime::counters::CounterId;
-    use lockstep_runtime::histogram;
+    use lockstep_runtime::counters::histogram;
 
     #[test]
     fn values_have_their_types_labels_and_base_units() {

@@ -51,7 +51,7 @@ impl Monitor {
     /// `Configuration` for a missing or invalid token, `Bind` for the address, and `Setup` for a thread.
     pub fn start(config: &MonitorConfig, sources: Sources) -> Result<Self, Fatal> {
         let invalid = |why: String| Fatal::new(ExitCode::Configuration, why);
-        let access = Access::new(config).map_err(invalid)?;
+        let access = Access::new(config).map_err(|why| invalid(why.to_string()))?;
         let consoles = config.console_urls().map_err(|why| invalid(why.to_string()))?;
         let caches = Arc::new(Caches::new(sources.metrics_file, SharedHub::new(LIMITS), consoles));
         caches.sample();
@@ -68,10 +68,13 @@ impl Monitor {
             let what = format!("cannot listen on {} (monitor.listen or --listen): {error}", config.listen);
             Fatal::new(ExitCode::Bind, what)
         })?;
-        let configured_feeds = (!sources.feeds.is_empty())
-            .then(|| AddressList::start("--upstream", &sources.feeds))
-            .transpose()
-            .map_err(|e| Fatal::new(ExitCode::Setup, format!("cannot start the resolver's thread: {e}")))?;
+        let configured_feeds = if sources.feeds.is_empty() {
+            None
+        } else {
+            let feeds = AddressList::start("--upstream", &sources.feeds)
+                .map_err(|e| Fatal::new(ExitCode::Setup, format!("cannot start the resolver's thread: {e}")))?;
+            Some(feeds)
+        };
         Ok(Self { server, caches, configured_feeds, upstream: None })
     }
 

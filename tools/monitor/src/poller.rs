@@ -6,7 +6,8 @@ use crate::cache::{Polled, lock, unix_ms};
 use crate::reading::Reading;
 use lockstep_api::admin::client::{AdminClient, ClientError};
 use lockstep_api::admin::protocol::{
-    AccountView, ClusterView, Command, FeatureView, ProblemCode, Request, SessionView, ShowBalances, StatusView,
+    AccountView, ClusterView, Command, FeatureView, Problem, ProblemCode, Request, SessionView, ShowBalances,
+    StatusView,
 };
 use lockstep_runtime::counters::CounterId;
 use std::cmp::Reverse;
@@ -36,6 +37,17 @@ pub(crate) struct Views {
     pub sessions: Polled<Sessions>,
     pub features: Polled<Features>,
     pub balances: Polled<Balances>,
+}
+
+/// Why a round of queries has ended early.
+#[derive(Debug, thiserror::Error)]
+enum PollError {
+    #[error("no admin socket: set admin.enabled, or start the monitor with --socket")]
+    NoSocket,
+    #[error("the node is not up")]
+    NodeDown,
+    #[error(transparent)]
+    Client(#[from] ClientError),
 }
 
 pub(crate) struct Poller {
@@ -72,11 +84,11 @@ impl Poller {
                 // A late response may still arrive on this connection.
                 self.disconnect();
                 let mut views = lock(views);
-                views.status.set(Err(error.clone()));
-                views.cluster.set(Err(error.clone()));
-                views.sessions.set(Err(error.clone()));
-                views.balances.set(Err(error.clone()));
-                views.features.set(Err(error));
+                views.status.fail(&error);
+                views.cluster.fail(&error);
+                views.sessions.fail(&error);
+                views.balances.fail(&error);
+                views.features.fail(&error);
             }
             self.next_round = Instant::now() + PERIOD;
         }
@@ -88,17 +100,16 @@ impl Poller {
         self.next_outbound.clear();
     }
 
-    fn round(&mut self, views: &Mutex<Views>, status_pause: Option<Duration>) -> Result<(), String> {
-        let socket = self.socket.as_ref();
-        let socket = socket.ok_or("no admin socket: set admin.enabled, or start the monitor with --socket")?;
+    fn round(&mut self, views: &Mutex<Views>, status_pause: Option<Duration>) -> Result<(), PollError> {
+        let socket = self.socket.as_ref().ok_or(PollError::NoSocket)?;
         let Some(pause) = status_pause else {
             self.status_requested = None;
             // Connections to a frozen node would fill its listen backlog.
-            return Err("the node is not up".to_owned());
+            return Err(PollError::NodeDown);
         };
         let mut client = match self.client.take() {
             Some(client) => client,
-            None => AdminClient::connect_within(socket, TIMEOUT).map_err(|e| e.to_string())?,
+            None => AdminClient::connect_within(socket, TIMEOUT)?,
         };
         lock(views).status.pause = pause;
         if self.status_requested.is_none_or(|at| at.elapsed() >= pause) {
@@ -155,12 +166,12 @@ pub(crate) fn status_pause(node: &Reading) -> Duration {
 }
 
 /// The outer error ends the connection. The inner one is the node's response.
-fn outcome<T>(result: Result<T, ClientError>) -> Result<Result<Option<T>, String>, String> {
+fn outcome<T>(result: Result<T, ClientError>) -> Result<Result<Option<T>, Problem>, ClientError> {
     match result {
         Ok(reply) => Ok(Ok(Some(reply))),
         Err(ClientError::Problem(it)) if it.code == ProblemCode::NotFound => Ok(Ok(None)),
-        Err(ClientError::Problem(problem)) => Ok(Err(problem.message)),
-        Err(error) => Err(error.to_string()),
+        Err(ClientError::Problem(problem)) => Ok(Err(problem)),
+        Err(error) => Err(error),
     }
 }
 
@@ -183,7 +194,7 @@ fn read_balances(client: &mut AdminClient) -> Result<Balances, ClientError> {
     let page = Vec::<AccountView>::try_from(client.exchange(&mut request)?);
     let mut accounts = page.map_err(|e| ClientError::InvalidResponse(e.to_string()))?;
     if let Some(fee_account) = accounts.first_mut() {
-        // The console does not show it, and it can have thousands of assets.
+        // The console does not show the supply, which can have thousands of assets.
         fee_account.supply = None;
     }
     Ok(Balances { accounts, truncated: request.after.is_some() })

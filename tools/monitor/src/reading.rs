@@ -1,9 +1,9 @@
 //! One reading of the node's metrics file.
 
 use crate::cache::lock;
+use lockstep_runtime::counters::histogram::Distribution;
 use lockstep_runtime::counters::{CounterId, CountersView, Metric, Sample, Series};
 use lockstep_runtime::health::Health;
-use lockstep_runtime::histogram::Distribution;
 use std::io::{self, ErrorKind};
 use std::path::PathBuf;
 use std::sync::Mutex;

@@ -244,7 +244,7 @@ fn push<T>(entries: &mut VecDeque<T>, entry: T, length_max: usize) {
 mod tests {
     use super::*;
     use crate::reading::tests::TestNode;
-    use lockstep_runtime::histogram;
+    use lockstep_runtime::counters::histogram;
 
     fn dead() -> Reading {
         Reading { health: Health::Dead, content: None, error: None }

@@ -31,7 +31,7 @@ impl Client {
 #[derive(Clone, Copy, Debug)]
 pub struct ConnectionLimits {
     pub connections_max: usize,
-    /// Includes those whose credentials are being verified, but no subscribers.
+    /// This limit includes connections whose credentials are being verified, but no subscribers.
     pub unauthenticated_per_address_max: usize,
     pub subscribers_max: usize,
     pub authenticated_max: usize,
@@ -84,11 +84,11 @@ enum Class {
 
 #[derive(Debug, Default)]
 struct Table {
-    /// By id, without those that were evicted.
+    /// The connections by id, without those that were evicted.
     entries: HashMap<u64, Entry>,
     /// By [`Class`].
     pools: [Pool; 4],
-    /// Includes those that were evicted and are not closed yet.
+    /// The open connections, including those that were evicted and are not closed yet.
     open_count: usize,
     /// The source of ids and stamps.
     counter: u64,
@@ -101,7 +101,7 @@ struct Entry {
     owner: Client,
     /// Orders the entries by when their class was last set.
     stamp: u64,
-    /// It has no permits. An eviction closes it.
+    /// A semaphore without permits, which an eviction closes.
     eviction: Arc<Semaphore>,
 }
 
@@ -120,16 +120,19 @@ impl Admissions {
         Arc::new(Self { limits, table: Mutex::default(), closed: Notify::new() })
     }
 
-    /// Adds an unauthenticated connection. At a limit it evicts the oldest such one of the busiest address.
+    /// Adds an unauthenticated connection. At a limit it evicts the oldest unauthenticated connection of the same
+    /// address (limit per address) or of the busiest one (total limit).
     pub fn admit(self: &Arc<Self>, address: IpAddr) -> Result<Admission, Refused> {
         let address = Client::at(address);
         let mut table = self.lock();
         let evictable = table.pool(Class::Unauthenticated);
         let own_count = evictable.count_of(address) + table.pool(Class::Verifying).count_of(address);
         let victim = if own_count >= self.limits.unauthenticated_per_address_max {
-            Some(oldest(evictable.clients.get(&address).ok_or(Refused::PerAddress)?))
+            let Some(own) = evictable.clients.get(&address) else { return Err(Refused::PerAddress) };
+            Some(oldest(own))
         } else if table.entries.len() >= self.limits.connections_max {
-            Some(oldest(evictable.busiest().ok_or(Refused::Total)?))
+            let Some(busiest) = evictable.busiest() else { return Err(Refused::Total) };
+            Some(oldest(busiest))
         } else {
             None
         };
@@ -231,7 +234,7 @@ impl Admission {
         table.classify(self.id, Class::Subscriber, None)
     }
 
-    /// Makes it an unauthenticated connection again.
+    /// Makes the connection unauthenticated again, so that it can be evicted.
     pub fn end_protection(&self) {
         self.admissions.lock().classify(self.id, Class::Unauthenticated, None);
     }
@@ -252,7 +255,8 @@ impl Table {
         &self.pools[class as usize]
     }
 
-    /// Without a key, the connection counts for its address. Returns false if it has been evicted.
+    /// Moves a connection to `class`. Without a key, the connection counts for its address. Returns false if it has
+    /// been evicted.
     fn classify(&mut self, id: u64, class: Class, key: Option<Client>) -> bool {
         let Some(entry) = self.remove(id) else { return false };
         self.counter += 1;
@@ -288,6 +292,7 @@ impl Pool {
         Some(&self.clients[client])
     }
 
+    /// Changes a client's connections, and keeps `ranking` and `count` consistent with them.
     fn change(&mut self, client: Client, change: impl FnOnce(&mut BTreeMap<u64, u64>)) {
         let mut ids = self.clients.remove(&client).unwrap_or_default();
         if let Some(&stamp) = ids.keys().next() {

@@ -27,20 +27,20 @@ pub struct CpuBudgets {
     period_ns: u64,
     clients: Mutex<Clients>,
     all_addresses: Share,
-    /// Separate, so that no number of addresses delays the market data on a signed connection.
+    /// The keys have their own total, so that no number of addresses delays the market data on a signed connection.
     all_keys: Share,
 }
 
 #[derive(Debug, Default)]
 struct Clients {
     shares: HashMap<Client, Arc<Share>>,
-    /// The size at which those with a full budget are removed.
+    /// The size at which the shares with a full budget are removed.
     sweep_at: usize,
 }
 
 #[derive(Debug)]
 struct Share {
-    /// Its waiters are served in order.
+    /// A fair lock, so that waiting steps run in order of arrival.
     queue: tokio::sync::Mutex<()>,
     budget: Mutex<Budget>,
 }
@@ -104,7 +104,7 @@ impl Share {
     }
 }
 
-/// Unlike the elapsed time, it does not charge a client for the host's other load.
+/// This thread's processor time. Unlike the elapsed time, it does not charge a client for the host's other load.
 fn thread_time() -> Duration {
     clock_gettime(ClockId::ThreadCPUTime).try_into().expect("it is not negative")
 }

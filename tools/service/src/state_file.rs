@@ -13,7 +13,10 @@ pub fn replace(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
     // A leftover may have another owner or mode.
     let _ = fs::remove_file(&temporary);
     let mut file = File::options().write(true).create_new(true).mode(mode).open(&temporary)?;
-    file.write_all(bytes).and_then(|()| file.sync_all()).inspect_err(|_| drop(fs::remove_file(&temporary)))?;
+    if let Err(error) = file.write_all(bytes).and_then(|()| file.sync_all()) {
+        let _ = fs::remove_file(&temporary);
+        return Err(error);
+    }
     fs::rename(temporary, path)?;
     File::open(path.with_file_name("."))?.sync_all()
 }

@@ -24,13 +24,13 @@ pub struct Budget {
 }
 
 impl Budget {
-    /// It holds at most `burst` tokens, and gains one in each period.
+    /// The bucket holds at most `burst` tokens, and gains one in each period.
     pub fn new(burst: u32, period_ns: u64) -> Self {
         assert!(burst > 0);
         Self { burst, period_ns, full_at_ns: 0 }
     }
 
-    /// Takes one token, unless it is empty or in debt.
+    /// Takes one token, unless the bucket is empty or in debt.
     pub fn try_take(&mut self, now_ns: u64) -> bool {
         let has_token = self.wait_ns(now_ns) == 0;
         if has_token {
@@ -41,12 +41,15 @@ impl Budget {
 
     /// Takes tokens, also those that it does not have.
     pub fn charge(&mut self, tokens: u32, now_ns: u64) {
-        self.full_at_ns = self.full_at_ns.max(now_ns).saturating_add(self.period_ns.saturating_mul(tokens.into()));
+        let refill_ns = self.period_ns.saturating_mul(tokens.into());
+        self.full_at_ns = self.full_at_ns.max(now_ns).saturating_add(refill_ns);
     }
 
-    /// The time until it has a token.
+    /// The time until the bucket has a token; 0 if it has one now.
     pub fn wait_ns(&self, now_ns: u64) -> u64 {
-        self.full_at_ns.saturating_sub(now_ns).saturating_sub(self.period_ns.saturating_mul((self.burst - 1).into()))
+        let until_full_ns = self.full_at_ns.saturating_sub(now_ns);
+        let from_one_to_full_ns = self.period_ns.saturating_mul((self.burst - 1).into());
+        until_full_ns.saturating_sub(from_one_to_full_ns)
     }
 
     pub fn is_in_debt(&self, now_ns: u64) -> bool {

@@ -4,6 +4,7 @@
 
 mod input;
 pub mod login;
+pub mod stored_quantity;
 pub mod terms;
 
 pub use input::Input;

@@ -8,7 +8,7 @@ use lockstep_wire::ouch::outbound::SessionTerms;
 use lockstep_wire::ouch::{INBOUND_LENGTH_MAX, OptionTag, Outbound};
 use lockstep_wire::soup::{
     ClientSession, ClientTiming, FRAME_HEADER_LENGTH, LOGIN_REQUEST_FRAME_LENGTH, Login, PermanentRefusal,
-    RETAINED_SESSIONS, RetainedSession, ServerInput, encode_unsequenced,
+    RETAINED_SESSIONS, RetainedSession, ServerInput, encode_unsequenced, reject_code,
 };
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -98,7 +98,7 @@ pub enum Rejection {
 /// The response to [`Connection::query`].
 #[derive(Clone, Copy, Debug, Default)]
 pub struct QueryResponse {
-    /// The number of the message after it.
+    /// The sequence number of the message after the response.
     pub next_number: u64,
     /// `None` without the feature `corrections_0_3`.
     pub session_terms: Option<SessionTerms>,
@@ -126,7 +126,10 @@ impl Gateways {
         let mut wrong_gateways = 0;
         loop {
             let gateways = self.addresses.current();
-            let gateway = gateways[index.checked_rem(gateways.len()).ok_or(LoginError::NoGateway)?];
+            if gateways.is_empty() {
+                return Err(LoginError::NoGateway);
+            }
+            let gateway = gateways[index % gateways.len()];
             let route = Route { gateway, proxy_source: self.proxy_source, client };
             let error = match timeout_at(deadline, attempt(route)).await.unwrap_or_else(|elapsed| Err(elapsed.into())) {
                 Ok(Ok(result)) => {
@@ -167,7 +170,8 @@ impl Route {
         }
     }
 
-    /// Begins later if the message has been trimmed.
+    /// Opens a trading session at `number`, or at the first retained message after it. `None` if the venue does not
+    /// have the trading session.
     pub async fn open_retained(&self, mut session: [u8; 10], mut number: u64) -> io::Result<Option<Connection>> {
         loop {
             match self.open_again(session, number).await? {
@@ -192,6 +196,7 @@ impl Route {
         self.open(session, number).await
     }
 
+    /// Connects and logs in once. A [`Rejection`] is the leader's answer; any other refusal is an I/O error.
     pub async fn open(&self, session: [u8; 10], number: u64) -> io::Result<Result<Connection, Rejection>> {
         let socket = if self.gateway.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
         socket.set_nodelay(true)?;
@@ -230,13 +235,17 @@ impl Route {
             Ok(Ok(session)) => Ok(Ok(Connection { session, ..connection })),
             Ok(Err(_)) if debug.is_none() && !retained.is_empty() => Ok(Err(Rejection::Retained(retained))),
             Ok(Err(code)) => rejection(code, debug).map(Err),
-            Err(error) => Err(debug.map_or(error, io::Error::other)),
+            Err(error) => match debug {
+                // The peer's last Debug packet explains the failure better than the socket's error.
+                Some(text) => Err(io::Error::other(text)),
+                None => Err(error),
+            },
         }
     }
 }
 
 impl QueryResponse {
-    /// A venue that does not state its partition passes.
+    /// Fails if the venue has another partition. A venue that does not state its partition passes.
     pub fn check_partition(&self, expected: u8) -> Result<(), WrongPartition> {
         match self.session_terms {
             Some(terms) if terms.partition != expected => Err(WrongPartition { found: terms.partition, expected }),
@@ -316,11 +325,12 @@ pub fn parse_next_session(text: &[u8]) -> Option<[u8; 10]> {
     format!("{:>10}", name.trim()).as_bytes().try_into().ok()
 }
 
-/// A follower, and a gateway without a leader, send a Debug packet before `S`. They have not checked the password.
+/// Interprets Login Rejected. A follower, and a gateway without a leader, send a Debug packet before `S`. They have not
+/// checked the password.
 fn rejection(code: u8, debug: Option<String>) -> io::Result<Rejection> {
     match (code, debug) {
-        (b'S', None) => Ok(Rejection::NotAvailable),
-        (b'S', Some(text)) => match PermanentRefusal::parse(&text) {
+        (reject_code::SESSION_NOT_AVAILABLE, None) => Ok(Rejection::NotAvailable),
+        (reject_code::SESSION_NOT_AVAILABLE, Some(text)) => match PermanentRefusal::parse(&text) {
             Some(PermanentRefusal::Trimmed { session, first_available }) => {
                 Ok(Rejection::Trimmed { session, first_available })
             }

@@ -5,11 +5,12 @@
 //! ```
 
 use crate::product::Product;
-use crate::stream::Position;
+use crate::stream::FeedPosition;
 use crate::trades::Trades;
 use crc32c::crc32c;
 use lockstep_client::feed::{Book, InstrumentBook};
 use lockstep_record::Side;
+use lockstep_record::ouch::side;
 use lockstep_wire::itch::{self, AddOrder, InstrumentReference, StockDirectory, TradingAction, scale_field};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -33,7 +34,7 @@ pub(crate) struct Header {
     pub saved_at: u64,
     #[serde(default)]
     pub partition: u8,
-    pub position: Position,
+    pub position: FeedPosition,
     /// By instrument id.
     pub trades: BTreeMap<u32, Trades>,
 }
@@ -46,7 +47,7 @@ pub struct Checkpoint {
 }
 
 impl Checkpoint {
-    pub(crate) fn new(partition: u8, position: Position, book: &Book, products: &[Product], saved_at: u64) -> Self {
+    pub(crate) fn new(partition: u8, position: FeedPosition, book: &Book, products: &[Product], saved_at: u64) -> Self {
         let trades = products.iter().map(|it| (it.definition.reference.instrument, it.trades.clone())).collect();
         let mut checkpoint =
             Self { header: Header { version: VERSION, saved_at, partition, position, trades }, messages: Vec::new() };
@@ -74,7 +75,7 @@ impl Checkpoint {
             stock,
             market_category: b' ',
             financial_status: b' ',
-            round_lot_size: instrument.lot_size,
+            round_lot_size: instrument.lot_size.0,
             round_lots_only: b' ',
             issue_classification: b' ',
             issue_sub_type: *b"  ",
@@ -90,12 +91,12 @@ impl Checkpoint {
         let reason = if instrument.is_cancel_only { TradingAction::CANCEL_ONLY } else { *b"    " };
         let action = TradingAction { header, stock, state: instrument.state, reserved: b' ', reason };
         self.push(TradingAction::LENGTH, |out| action.encode(out));
-        for (side, letter) in [(Side::Buy, b'B'), (Side::Sell, b'S')] {
+        for (side, letter) in [(Side::Buy, side::BUY), (Side::Sell, side::SELL)] {
             for order in instrument.orders(side) {
                 let order_reference = order.reference;
                 let shares = order.quantity;
                 let price = order.price.0 as i32;
-                let add = AddOrder { header, order_reference, side: letter, shares, stock, price };
+                let add = AddOrder { header, order_reference, side: letter, shares: shares.0, stock, price };
                 self.push(AddOrder::LENGTH, |out| add.encode(out));
             }
         }

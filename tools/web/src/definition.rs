@@ -2,9 +2,10 @@
 
 use lockstep_client::feed::InstrumentBook;
 use lockstep_record::Price;
+use lockstep_record::codes::collar_action;
 use lockstep_runtime::notation::Decimal;
 use lockstep_runtime::notation::utc::Utc;
-use lockstep_wire::itch::{Collars, ExtendedTerms, InstrumentReference};
+use lockstep_wire::itch::{Collars, ExtendedTerms, InstrumentReference, action_state};
 use serde::{Serialize, Serializer};
 use serde_json::{Value, json};
 
@@ -128,8 +129,8 @@ impl Definition {
             "quote_increment": units.price(tick_size),
             "status": if is_retired { "delisted" } else { "online" },
             "status_message": "",
-            "trading_disabled": is_retired || !(is_cancel_only || matches!(state, b'T' | b'Q')),
-            "auction_mode": state == b'Q',
+            "trading_disabled": is_retired || !(is_cancel_only || matches!(state, action_state::TRADING | action_state::QUOTATION_ONLY)),
+            "auction_mode": state == action_state::QUOTATION_ONLY,
             "margin_enabled": false,
             "post_only": false,
             "limit_only": false,
@@ -159,8 +160,8 @@ fn collar_json(collars: Collars, units: Units) -> Value {
     let (low, high) = collars.static_band.unzip();
     let price = |price: Option<i32>| price.map(|price| units.price(price));
     let action = match collars.action {
-        b'V' => "auction",
-        b'P' => "reprice",
+        collar_action::AUCTION => "auction",
+        collar_action::REPRICE => "reprice",
         _ => "reject",
     };
     json!({

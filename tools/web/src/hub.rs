@@ -352,7 +352,8 @@ impl Hub {
             if !self.has_reference_data {
                 return Err(RequestError::NotReady);
             }
-            if self.catalog.get(id).is_none() && (channel, id.as_str()) != (Channel::Status, ALL_PRODUCTS) {
+            let is_all_statuses = channel == Channel::Status && id == ALL_PRODUCTS;
+            if !is_all_statuses && self.catalog.get(id).is_none() {
                 return Err(RequestError::Product(id.clone()));
             }
         }

@@ -178,7 +178,8 @@ impl Outbox {
     /// Like [`Self::close`], but the Close follows the messages that are queued.
     pub(crate) fn finish(&self, code: u16, reason: String) {
         let mut queue = self.lock();
-        if !std::mem::replace(&mut queue.is_closed, true) {
+        if !queue.is_closed {
+            queue.is_closed = true;
             queue.last = Some(Frame::Close { code, reason });
             self.filled.notify_one();
             self.closed.notify_one();
@@ -197,7 +198,10 @@ impl Outbox {
     /// `None` if the queue is empty.
     pub(crate) fn backlog(&self) -> Option<Backlog> {
         let queue = self.lock();
-        (!queue.entries.is_empty()).then(|| Backlog {
+        if queue.entries.is_empty() {
+            return None;
+        }
+        Some(Backlog {
             since_ns: queue.since_ns,
             queue_bytes: queue.entries.capacity() * size_of::<Entry>(),
             message_bytes: queue.snapshot_bytes + queue.other_bytes,

@@ -9,9 +9,10 @@ use crate::subscribers::SubscriberId;
 use crate::trades::{Trade, Trades, trade_id};
 use axum::body::Bytes;
 use lockstep_client::feed::{Book, InstrumentBook, Level, Update};
+use lockstep_record::ouch::flag;
 use lockstep_record::{MatchNumber, Side};
 use lockstep_runtime::notation::Decimal;
-use lockstep_wire::itch::{CrossTrade, TradingAction};
+use lockstep_wire::itch::{CrossTrade, TradingAction, action_state};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -32,7 +33,8 @@ pub(crate) struct Context<'a> {
 #[derive(Debug)]
 pub(crate) struct StatusCursor {
     pub outbox: Arc<Outbox>,
-    /// The instrument id from which on first statuses are still due. It gets the changes of all lower ones.
+    /// The instrument id from which on first statuses are still due. The subscriber gets the changes of all lower ids.
+    /// `None` once all first statuses are sent.
     pub next_instrument: Option<u32>,
 }
 
@@ -89,9 +91,9 @@ impl Product {
         let quoted = || instrument.and_then(|it| it.best_bid().or_else(|| it.best_offer())).map(|it| it.price.0);
         let price = self.trades.last().map(|it| it.price).or_else(quoted);
         Status {
-            state: instrument.map_or(b'H', |it| it.state),
+            state: instrument.map_or(action_state::HALTED, |it| it.state),
             is_cancel_only: instrument.is_some_and(|it| it.is_cancel_only),
-            is_retired: self.definition.reference.retired == b'Y',
+            is_retired: self.definition.reference.retired == flag::YES,
             tick_size: self.definition.tick_size_at(price.unwrap_or(0)),
             settlement_price: self.definition.reference.extended.settlement_price,
             collars: self.definition.reference.collars,
@@ -333,7 +335,7 @@ impl Product {
             sequence: self.topics[Channel::Level2 as usize].sequence,
             itch_sequence: cx.itch_number,
             time: cx.time,
-            auction_mode: self.status(cx.book).state == b'Q',
+            auction_mode: self.status(cx.book).state == action_state::QUOTATION_ONLY,
         }
     }
 
@@ -352,7 +354,8 @@ impl Product {
         if has_cursors {
             let instrument = self.definition.reference.instrument;
             for (id, cursor) in cx.all_statuses {
-                if cursor.next_instrument.is_none_or(|next| instrument < next) && !subscribers.contains_key(id) {
+                let has_first_status = cursor.next_instrument.is_none_or(|next| instrument < next);
+                if has_first_status && !subscribers.contains_key(id) {
                     // A close changes all products at once, which can exceed the backlog of other messages.
                     cursor.outbox.push_snapshot(&text, cx.now.monotonic_ns);
                 }

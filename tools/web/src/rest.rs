@@ -283,8 +283,12 @@ pub(crate) fn parse_time_ns(text: &str) -> Option<i128> {
 }
 
 fn parse_seconds(text: &str) -> Result<u64, Failure> {
-    let seconds = text.parse().ok().or_else(|| u64::try_from(parse_time_ns(text)? / 1_000_000_000).ok());
-    seconds.ok_or_else(|| bad_request(format!("{} is not a time; use ISO 8601 or seconds since 1970", echo(text))))
+    if let Ok(seconds) = text.parse() {
+        return Ok(seconds);
+    }
+    let invalid = || bad_request(format!("{} is not a time; use ISO 8601 or seconds since 1970", echo(text)));
+    let time_ns = parse_time_ns(text).ok_or_else(invalid)?;
+    u64::try_from(time_ns / 1_000_000_000).map_err(|_| invalid())
 }
 
 /// Unlike all its other prices, those of Coinbase's candles are JSON numbers.

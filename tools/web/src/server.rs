@@ -37,7 +37,7 @@ pub struct Server {
     runtime: Runtime,
     http: HttpServer,
     hub: SharedHub,
-    /// The trading port shares them, and with them the threads.
+    /// The trading port shares these budgets, and with them the threads.
     pub(crate) budgets: Budgets,
 }
 
@@ -98,7 +98,7 @@ impl Server {
         self.acceptor = None;
     }
 
-    /// Where it accepts connections, if it does.
+    /// Where the server accepts connections, if it does.
     pub fn address(&self) -> Option<SocketAddr> {
         self.acceptor.as_ref().map(|acceptor| acceptor.address)
     }

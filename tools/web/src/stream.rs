@@ -6,7 +6,7 @@
 use crate::definition::Time;
 use crate::limits::Now;
 use lockstep_record::SessionName;
-use lockstep_wire::itch::{InstrumentReference, Message};
+use lockstep_wire::itch::{InstrumentReference, Message, SystemCode};
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 
@@ -14,8 +14,8 @@ use std::collections::VecDeque;
 const HELD_MAX: usize = 1 << 20;
 /// The data is stale once messages have been held for this long.
 const HELD_NS_MAX: u64 = 2_000_000_000;
-/// Between two sessions, it is stale once no node has responded for this long. A node that hangs delays the others'
-/// turn.
+/// Between two sessions, the data is stale once no node has responded for this long. A node that hangs delays the
+/// others' turn.
 const CONTACT_NS_MAX: u64 = 20_000_000_000;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -31,7 +31,7 @@ pub(crate) enum Status {
 
 /// Where a stream can be resumed.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(crate) struct Position {
+pub(crate) struct FeedPosition {
     pub session: [u8; 10],
     pub next_number: u64,
     midnight: u64,
@@ -63,8 +63,8 @@ pub(crate) struct Stream {
 
 impl Stream {
     /// Continues with the reference data that the caller had at this position.
-    pub fn resume(position: Position) -> Self {
-        let Position { session, next_number, midnight, time_ns } = position;
+    pub fn resume(position: FeedPosition) -> Self {
+        let FeedPosition { session, next_number, midnight, time_ns } = position;
         Self {
             status: Status::Stale,
             session,
@@ -79,9 +79,9 @@ impl Stream {
     }
 
     /// `None` until the stream has reached its reference data.
-    pub fn position(&self) -> Option<Position> {
+    pub fn position(&self) -> Option<FeedPosition> {
         let Self { session, next_number, midnight, time_ns, .. } = *self;
-        (self.reference_number > 0 && self.pending.is_none()).then_some(Position {
+        (self.reference_number > 0 && self.pending.is_none()).then_some(FeedPosition {
             session,
             next_number,
             midnight,
@@ -165,7 +165,7 @@ impl Stream {
     /// Moves past the next message if its day's midnight is known.
     fn advance(&mut self, payload: &[u8]) -> bool {
         // Start of System Hours begins every day, also at a roll.
-        let begins_day = matches!(Message::parse(payload), Ok(Message::SystemEvent(event)) if event.code() == b'S');
+        let begins_day = matches!(Message::parse(payload), Ok(Message::SystemEvent(event)) if event.code() == SystemCode::StartOfSystemHours as u8);
         if self.reference_number == 0 || (begins_day && self.reference_number <= self.next_number) {
             return false;
         }

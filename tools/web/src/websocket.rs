@@ -33,7 +33,8 @@ const PING_INTERVAL: Duration = Duration::from_secs(30);
 const PINGS_MAX: u32 = 3;
 /// How long a closed subscriber has to read up to the Close frame.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(60);
-/// The same after a framing error. Its input can no longer be read, so its own Close frame cannot be awaited.
+/// How long a subscriber has to read the Close frame after a framing error. Its input can no longer be read, so its own
+/// Close frame cannot be awaited.
 const ERROR_LINGER: Duration = Duration::from_secs(1);
 /// How long a connection beyond the limit of subscribers has to present a key.
 const AUTHENTICATION_TIMEOUT: Duration = Duration::from_secs(10);
@@ -66,7 +67,7 @@ struct Subscriber<'a> {
     outbox: Arc<Outbox>,
     connection: &'a Connection,
     budgets: &'a CpuBudgets,
-    /// It has subscribed to the status of all products, and lacks some.
+    /// Notified when the client has subscribed to the status of all products, and lacks some.
     statuses_due: Notify,
 }
 
@@ -96,7 +97,8 @@ impl Subscriber<'_> {
         has_slot
     }
 
-    /// Never returns. The statuses of many products exceed the backlog, so they follow as the client reads.
+    /// Sends first statuses whenever some are due, and never returns. The statuses of many products exceed the backlog,
+    /// so they follow as the client reads.
     async fn send_first_statuses(&self) {
         loop {
             self.statuses_due.notified().await;
@@ -109,7 +111,7 @@ impl Subscriber<'_> {
         }
     }
 
-    /// Completes when its queue is closed, and the client has had time to read the reason.
+    /// Completes when the subscriber's queue is closed, and the client has had time to read the reason.
     async fn closed(&self) {
         if timeout(AUTHENTICATION_TIMEOUT, self.outbox.closed()).await.is_err() {
             self.keep_slot();

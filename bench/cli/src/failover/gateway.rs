@@ -5,7 +5,7 @@ use super::{Run, TIMEOUT};
 use anyhow::{Result, ensure};
 use lockstep_gateway_process::request_upgrade;
 use lockstep_runtime::counters::CounterId;
-use lockstep_runtime::signals;
+use lockstep_runtime::process::signals;
 use lockstep_testkit::cluster::Cluster;
 use lockstep_testkit::gateway::GatewayDir;
 use lockstep_testkit::venue::VenueProcess;

@@ -34,7 +34,8 @@ pub(super) fn measure(binary: &Path, disk: &Path, plan: &VenueOptions, rounds: u
     private.permissions(Permissions::from_mode(0o700));
     let memory = private.tempdir_in("/dev/shm")?;
     let binaries = private.tempdir()?;
-    // Writing a binary later would delay the journal.
+    // Rounds alternate between two binaries that differ in an appended digit. Both are written now, because writing
+    // one later would delay the journal.
     let releases = Vec::from_iter((0..2).map(|number| binaries.path().join(format!("lockstep-{number}"))));
     for (number, release) in releases.iter().enumerate() {
         fs::copy(binary, release)?;

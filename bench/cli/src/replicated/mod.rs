@@ -5,12 +5,14 @@
 //! venue       the nodes and the gateway, as processes with default settings
 //! counts      packets, system calls and context switches per request
 //! report      ratios, their validity, and the time per stage
+//! text        the summary and the details
 //! ```
 //! `bench/suite` has the baseline and the feed's subscriber.
 //! The nodes keep running while the baseline is measured, because suspending them would cause an election.
 
 mod counts;
 mod report;
+mod text;
 mod venue;
 
 use crate::html::percentile_page;
@@ -29,6 +31,7 @@ use serde::Serialize;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
+use thiserror::Error;
 use venue::Venue;
 
 const SESSIONS: u32 = 8;
@@ -45,13 +48,13 @@ pub struct ReplicatedArgs {
     #[arg(long, value_enum, value_delimiter = ',', default_value = "replicated,durable")]
     policy: Vec<Policy>,
     /// How the clients reach the leader, separated by commas
-    #[arg(long, value_enum, value_delimiter = ',', default_value = "direct,gateway")]
+    #[arg(long, value_enum, value_delimiter = ',', default_value = "direct")]
     path: Vec<Route>,
     /// Requests per second over all sessions, `one` for one at a time, or `max` to saturate; separated by commas
-    #[arg(long, value_name = "N", value_delimiter = ',', default_value = "one,200,20000,max", value_parser = parse_rate)]
+    #[arg(long, value_name = "N", value_delimiter = ',', default_value = "one,20000,max", value_parser = parse_rate)]
     rate: Vec<Pace>,
-    /// States of the market data feed, separated by commas [default: idle, and for `--rate one` also subscribed]
-    #[arg(long, value_enum, value_delimiter = ',')]
+    /// States of the market data feed, separated by commas
+    #[arg(long, value_enum, value_delimiter = ',', default_value = "idle")]
     feed: Vec<Feed>,
     /// How long to measure each side in each round
     #[arg(long, default_value = "1s", value_parser = duration_in(Duration::from_millis(10)..=DAY))]
@@ -62,6 +65,9 @@ pub struct ReplicatedArgs {
     /// The `lockstep` binary of the nodes and the gateway [default: this one]
     #[arg(long, value_name = "FILE")]
     binary: Option<PathBuf>,
+    /// Also print p99.9, the time per stage, counts per request, and the project's targets
+    #[arg(long)]
+    details: bool,
     /// Write the report as a self-contained HTML file with percentile charts
     #[arg(long, value_name = "FILE")]
     html: Option<PathBuf>,
@@ -117,12 +123,7 @@ impl ReplicatedArgs {
     fn scenarios(&self, policy: Policy, has_feed: bool) -> Vec<Scenario> {
         let mut scenarios = Vec::new();
         for &pace in &self.rate {
-            let feeds = match (self.feed.as_slice(), pace) {
-                ([], ONE_AT_A_TIME) => &[Feed::Idle, Feed::Subscribed][..],
-                ([], _) => &[Feed::Idle],
-                (chosen, _) => chosen,
-            };
-            for &feed in feeds.iter().filter(|feed| (**feed != Feed::Off) == has_feed) {
+            for &feed in self.feed.iter().filter(|feed| (**feed != Feed::Off) == has_feed) {
                 scenarios.extend(self.path.iter().map(|&route| Scenario { policy, route, pace, feed }));
             }
         }
@@ -167,6 +168,7 @@ pub fn run(arguments: &ReplicatedArgs) -> Result<ReplicatedReport> {
         duration_ms: arguments.duration.as_millis() as u64,
         cases,
         empty_leader_mb,
+        has_details: arguments.details,
     };
     if let Some(path) = &arguments.html {
         let page = percentile_page("replicated", "Order to acknowledgement, three nodes", &report, &report.curves())?;
@@ -196,16 +198,22 @@ fn measure_case(arguments: &ReplicatedArgs, scenario: Scenario, venue: &Venue, b
         // Counting slows the system calls, so it has a round of its own.
         let counts = RequestCounts::measure(venue, &load(&venue.addresses(route)))?;
         venue.await_published()?;
-        Ok(Case::new(scenario, &rounds, counts, venue.term().saturating_sub(first_term)))
+        // The terms come from the nodes' metrics files, so they are not trusted to rise.
+        let elections = venue.term().saturating_sub(first_term);
+        Ok(Case::new(scenario, &rounds, counts, elections))
     };
     if feed == Feed::Subscribed { subscriber::while_subscribed(venue.leader()?.feed, measure) } else { measure() }
 }
 
-fn parse_rate(text: &str) -> Result<Pace, String> {
+#[derive(Debug, Error)]
+#[error("a rate is 1 to {RATE_PER_S_MAX} requests per second, `one` or `max`")]
+struct ParseRateError;
+
+fn parse_rate(text: &str) -> Result<Pace, ParseRateError> {
     match text.parse() {
         Ok(per_s @ 1..=RATE_PER_S_MAX) => Ok(Pace::Rate { per_s }),
         _ if text == "max" => Ok(SATURATED),
         _ if text == "one" => Ok(ONE_AT_A_TIME),
-        _ => Err(format!("a rate is 1 to {RATE_PER_S_MAX} requests per second, `one` or `max`")),
+        _ => Err(ParseRateError),
     }
 }

@@ -11,13 +11,11 @@ use lockstep_bench::measure::latency::{CurvePoint, Latency, Summary};
 use lockstep_bench::measure::pauses::{Pauses, Spoiled};
 use lockstep_bench::measure::setting::Setting;
 use lockstep_bench::measure::stats::{median, percentile};
-use lockstep_bench::runner::table::{cells, decimal, report_table};
 use lockstep_bench::runner::{Report, Target};
 use lockstep_runtime::counters::STAGES;
-use lockstep_runtime::histogram::{CELLS, Distribution};
+use lockstep_runtime::counters::histogram::{CELLS, Distribution};
 use serde::Serialize;
-use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
+use std::collections::BTreeMap;
 
 struct Percentile {
     name: &'static str,
@@ -88,10 +86,10 @@ impl Rounds {
     }
 }
 
-/// Whether a percentile can be compared with the baseline's.
+/// Whether a figure can be compared with the baseline's.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
 #[serde(rename_all = "snake_case")]
-enum Validity {
+pub(super) enum Validity {
     Valid,
     TooFewSamples,
     /// The percentile shows the host's pauses.
@@ -103,10 +101,10 @@ enum Validity {
 
 /// The median, minimum and maximum of the rounds' ratios of venue to baseline.
 #[derive(Clone, Copy, PartialEq, Debug, Serialize)]
-struct Ratio {
-    median: f64,
-    lowest: f64,
-    highest: f64,
+pub(super) struct Ratio {
+    pub median: f64,
+    pub lowest: f64,
+    pub highest: f64,
 }
 
 impl Ratio {
@@ -114,23 +112,19 @@ impl Ratio {
         let ratios = || venue.iter().zip(baseline).map(|(venue, baseline)| *venue as f64 / (*baseline).max(1) as f64);
         Self { median: median(ratios()), lowest: percentile(ratios(), 0), highest: percentile(ratios(), 100) }
     }
-
-    fn spread(&self) -> String {
-        format!("{} to {}", decimal(self.lowest), decimal(self.highest))
-    }
 }
 
 /// One percentile of one case. Latencies are medians of the rounds.
 #[derive(Debug, Serialize)]
-struct Figure {
-    venue_ns: u64,
-    baseline_ns: u64,
-    /// In the baseline's rounds. Both latencies include such a delay.
-    send_delay_ns: u64,
-    ratio: Ratio,
-    validity: Validity,
+pub(super) struct Figure {
+    pub venue_ns: u64,
+    pub baseline_ns: u64,
+    /// The generator's send delay in the baseline's rounds. Both latencies include such a delay.
+    pub send_delay_ns: u64,
+    pub ratio: Ratio,
+    pub validity: Validity,
     /// This percentile of each stage in the leader, over all rounds and their warm-ups.
-    stages_ns: BTreeMap<&'static str, u64>,
+    pub stages_ns: BTreeMap<&'static str, u64>,
 }
 
 impl Figure {
@@ -141,7 +135,6 @@ impl Figure {
         let [venue_delay_ns, send_delay_ns] = sides.map(|runs| median(runs.iter().map(|it| (at.pick)(&it.send_delay))));
         let venue_ns = median(venue.iter().copied());
         let baseline_ns = median(baseline.iter().copied());
-        let [lower, upper] = [25, 75].map(|percent| percentile(baseline.iter().copied(), percent));
         let samples = || rounds.venue.iter().map(|run| run.latency.count());
         let spoiled =
             rounds.venue.iter().zip(&rounds.baseline).map(|(venue, baseline)| [&venue.spoiled, &baseline.spoiled]);
@@ -149,7 +142,7 @@ impl Figure {
             Validity::TooFewSamples
         } else if Spoiled::in_median(at.name, spoiled) {
             Validity::Spoiled
-        } else if upper > BASELINE_SPREAD_MAX * lower {
+        } else if is_noisy(&baseline) {
             Validity::NoisyBaseline
         } else if 2 * venue_delay_ns > venue_ns || 2 * send_delay_ns > baseline_ns {
             Validity::LateGenerator
@@ -165,18 +158,24 @@ impl Figure {
     }
 }
 
+fn is_noisy(baseline: &[u64]) -> bool {
+    let [lower, upper] = [25, 75].map(|percent| percentile(baseline.iter().copied(), percent));
+    upper > BASELINE_SPREAD_MAX * lower
+}
+
 /// One combination of policy, path, rate and feed.
 #[derive(Debug, Serialize)]
 pub(super) struct Case {
     #[serde(flatten)]
-    scenario: Scenario,
-    counts: RequestCounts,
-    /// In the timed rounds of both sides.
-    pauses: Pauses,
-    percentiles: BTreeMap<&'static str, Figure>,
-    venue_per_s: u64,
-    baseline_per_s: u64,
-    throughput_ratio: Ratio,
+    pub scenario: Scenario,
+    pub counts: RequestCounts,
+    /// The host's pauses in the timed rounds of both sides.
+    pub pauses: Pauses,
+    pub percentiles: BTreeMap<&'static str, Figure>,
+    pub venue_per_s: u64,
+    pub baseline_per_s: u64,
+    pub throughput_ratio: Ratio,
+    pub throughput_validity: Validity,
     elections: u64,
     /// Missing and unexpected responses.
     faults: Vec<String>,
@@ -199,6 +198,7 @@ impl Case {
             pauses: Pauses::sum(sides.into_iter().flatten().map(|run| run.pauses)),
             percentiles: PERCENTILES.iter().map(|at| (at.name, Figure::new(at, rounds))).collect(),
             throughput_ratio: Ratio::of(&venue, &baseline),
+            throughput_validity: if is_noisy(&baseline) { Validity::NoisyBaseline } else { Validity::Valid },
             venue_per_s: median(venue),
             baseline_per_s: median(baseline),
             elections,
@@ -212,8 +212,15 @@ impl Case {
     }
 
     /// At saturation the latency follows from the window and the throughput, so it has no target.
-    fn is_saturated(&self) -> bool {
+    pub fn is_saturated(&self) -> bool {
         self.scenario.pace == SATURATED
+    }
+
+    fn has_valid_figure(&self) -> bool {
+        if self.is_saturated() {
+            return self.throughput_validity == Validity::Valid;
+        }
+        self.percentiles.values().any(|figure| figure.validity == Validity::Valid)
     }
 
     /// A count that is not available has no target.
@@ -246,45 +253,13 @@ pub struct ReplicatedReport {
     pub(super) cases: BTreeMap<String, Case>,
     /// The leader's resident memory before the first request, by cluster.
     pub(super) empty_leader_mb: BTreeMap<String, u64>,
+    #[serde(skip)]
+    pub(super) has_details: bool,
 }
 
 impl ReplicatedReport {
-    /// The case's p50 divided by that of the same load without a feed. The two were not interleaved.
-    fn against_no_feed(&self, case: &Case) -> Option<f64> {
-        let without = self.cases.get(&Scenario { feed: Feed::Off, ..case.scenario }.name())?;
-        Some(case.percentiles["p50"].venue_ns as f64 / without.percentiles["p50"].venue_ns.max(1) as f64)
-    }
-
-    fn write_counts(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut table = report_table([
-            "per request",
-            "TCP segments",
-            "leader's system calls",
-            "leader's context switches",
-            "p50 / no feed",
-        ]);
-        let mut reasons = BTreeSet::new();
-        for (name, case) in &self.cases {
-            let RequestCounts { segments, system_calls, context_switches } = &case.counts;
-            let [segments, calls, switches] = [segments, system_calls, context_switches].map(|count| match count {
-                Count::PerRequest(count) => decimal(*count),
-                Count::NotAvailable(reason) => {
-                    reasons.insert(reason);
-                    "not available".to_owned()
-                }
-            });
-            table.row(cells![
-                name,
-                segments,
-                calls,
-                switches,
-                self.against_no_feed(case).map(decimal).unwrap_or_default()
-            ]);
-        }
-        write!(f, "{table}")?;
-        reasons.iter().try_for_each(|reason| writeln!(f, "not available: {reason}"))?;
-        let memory = Vec::from_iter(self.empty_leader_mb.iter().map(|(cluster, mb)| format!("{cluster} {mb} MB")));
-        writeln!(f, "resident memory of the empty leader: {}\n", memory.join(", "))
+    pub(super) fn elections(&self) -> u64 {
+        self.cases.values().map(|case| case.elections).sum()
     }
 
     pub(super) fn curves(&self) -> Vec<Curves<'_>> {
@@ -299,79 +274,42 @@ impl Report for ReplicatedReport {
     }
 
     fn invalid_reasons(&self) -> Vec<String> {
-        let cases = self.cases.iter();
-        cases.flat_map(|(name, case)| case.faults.iter().map(move |fault| format!("{name}, {fault}"))).collect()
+        let mut reasons = Vec::new();
+        for (name, case) in &self.cases {
+            reasons.extend(case.faults.iter().map(|fault| format!("{name}, {fault}")));
+        }
+        if !self.cases.values().any(Case::has_valid_figure) {
+            reasons.push("no figure is valid".to_owned());
+        }
+        reasons
     }
 
-    /// A ratio that the host's noise makes invalid counts as a miss. One that is spoiled, or for which the run is
-    /// too short, has no target.
     fn targets(&self) -> Vec<Target> {
         let mut targets = Vec::new();
+        if !self.has_details {
+            return targets;
+        }
         for (name, case) in self.cases.iter().filter(|(_, case)| !case.is_saturated()) {
             targets.extend(case.count_targets(name));
             for at in &PERCENTILES {
                 let figure = &case.percentiles[at.name];
-                if !matches!(figure.validity, Validity::TooFewSamples | Validity::Spoiled) {
-                    let ratio = (figure.validity == Validity::Valid).then_some(figure.ratio.median);
+                if figure.validity == Validity::Valid {
+                    let ratio = figure.ratio.median;
                     targets.push(Target::at_most(&format!("{name}, {} ratio", at.name), ratio, at.ratio_max));
                 }
             }
         }
-        let elections: u64 = self.cases.values().map(|case| case.elections).sum();
-        targets.push(Target::at_most("elections", elections as f64, 0.0));
+        targets.push(Target::at_most("elections", self.elections() as f64, 0.0));
         targets
-    }
-}
-
-impl fmt::Display for ReplicatedReport {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let us = |ns: u64| format!("{:.1}", ns as f64 / 1e3);
-        let mut latency = report_table(["µs", "", "venue", "baseline", "ratio", "spread", "send delay", "valid"]);
-        let mut throughput = report_table(["responses/s", "venue", "baseline", "ratio", "spread"]);
-        let mut stages = report_table(["µs in the leader", "", "sequence", "commit", "apply", "send", "total"]);
-        for (name, case) in &self.cases {
-            for (at, figure) in &case.percentiles {
-                let Figure { venue_ns, baseline_ns, send_delay_ns, ratio, validity, stages_ns } = figure;
-                let valid = match validity {
-                    Validity::Valid => "yes",
-                    Validity::TooFewSamples => "no: too few samples; raise --duration",
-                    Validity::Spoiled => "no: spoiled by host pauses",
-                    Validity::NoisyBaseline => "no: the baseline varies too much",
-                    Validity::LateGenerator => "no: the generator was late",
-                };
-                let [venue, baseline, delay] = [*venue_ns, *baseline_ns, *send_delay_ns].map(us);
-                latency.row(cells![name, at, venue, baseline, decimal(ratio.median), ratio.spread(), delay, valid]);
-                stages.row(cells![name, at].into_iter().chain(STAGES.iter().map(|stage| us(stages_ns[stage]))));
-            }
-            if case.is_saturated() {
-                let ratio = case.throughput_ratio;
-                throughput.row(cells![
-                    name,
-                    case.venue_per_s,
-                    case.baseline_per_s,
-                    decimal(ratio.median),
-                    ratio.spread()
-                ]);
-            }
-        }
-        writeln!(f, "nodes: {}", self.nodes_version)?;
-        writeln!(f, "medians of {} rounds of {} ms on each side\n\n{latency}", self.rounds, self.duration_ms)?;
-        for (name, case) in self.cases.iter().filter(|(_, case)| case.pauses.count > 0) {
-            writeln!(f, "{name}: {}", case.pauses)?;
-        }
-        writeln!(f, "all cases: {}\n", Pauses::sum(self.cases.values().map(|case| case.pauses)))?;
-        self.write_counts(f)?;
-        if self.cases.values().any(Case::is_saturated) {
-            writeln!(f, "{throughput}")?;
-        }
-        write!(f, "{stages}")
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use lockstep_bench::runner::Verdict;
+    use crate::replicated::ReplicatedArgs;
+    use clap::{Args, Command, FromArgMatches};
+    use lockstep_bench::runner::{Document, Verdict};
 
     const SCENARIO: Scenario =
         Scenario { policy: Policy::Replicated, route: Route::Direct, pace: ONE_AT_A_TIME, feed: Feed::Idle };
@@ -406,6 +344,7 @@ mod tests {
             duration_ms: 1,
             cases: [("case".to_owned(), Case::new(SCENARIO, &rounds, counts, 0))].into(),
             empty_leader_mb: BTreeMap::new(),
+            has_details: true,
         }
     }
 
@@ -439,6 +378,40 @@ mod tests {
         assert_eq!(report.verdict(), Verdict::TargetMissed);
     }
 
+    /// The default run took five minutes, printed 200 lines, and ended in "TARGET MISSED".
+    #[test]
+    fn the_default_run_is_short_and_has_no_targets() {
+        let matches = ReplicatedArgs::augment_args(Command::new("replicated")).get_matches_from(["replicated"]);
+        let arguments = ReplicatedArgs::from_arg_matches(&matches).unwrap();
+        let slow = || report(400, [900; 3], [100; 3], 0);
+        let mut report = ReplicatedReport { cases: BTreeMap::new(), has_details: arguments.details, ..slow() };
+        for scenario in arguments.policy.iter().flat_map(|policy| arguments.scenarios(*policy, true)) {
+            let pauses = Pauses { observed_ns: 1, count: 1, run_queue_waits: 1, ..Pauses::default() };
+            let case = Case { scenario, pauses, elections: 1, ..slow().cases.remove("case").unwrap() };
+            report.cases.insert(scenario.name(), case);
+        }
+        // Warm-ups and the starts of the nodes need the rest of two minutes.
+        let runs = report.cases.len() as u32 * (2 * arguments.rounds + 1);
+        assert!((arguments.duration * runs).as_secs() <= 70);
+        let text = Document::new("replicated", &report).to_string();
+        // An invalid run adds one line on standard error.
+        assert!(text.lines().count() < 30, "{text}");
+        assert!(report.cases.keys().all(|name| text.contains(name)), "{text}");
+        assert!(text.contains("6 election(s)") && text.ends_with("verdict: ok\n"), "{text}");
+        report.cases.values_mut().next().unwrap().faults.push("a request got no response".to_owned());
+        assert_eq!(report.verdict(), Verdict::Invalid);
+    }
+
+    #[test]
+    fn a_saturated_rate_needs_a_steady_baseline() {
+        for (highest_per_s, verdict) in [(200, Verdict::Ok), (201, Verdict::Invalid)] {
+            let runs = || [100, 100, highest_per_s].map(|completed_per_s| Run { completed_per_s, ..run(400, 100) });
+            let mut report = report_of(Rounds { venue: runs().into(), baseline: runs().into(), ..Rounds::default() });
+            report.cases.get_mut("case").unwrap().scenario.pace = SATURATED;
+            assert_eq!(report.verdict(), verdict);
+        }
+    }
+
     #[test]
     fn a_ratio_pairs_the_rounds() {
         let report = report(400, [110, 450, 240], [100, 150, 200], 0);
@@ -447,13 +420,14 @@ mod tests {
     }
 
     #[test]
-    fn only_valid_ratios_meet_their_targets() {
+    fn only_valid_ratios_have_targets_and_a_run_needs_one() {
         use Validity::{LateGenerator, NoisyBaseline, TooFewSamples, Valid};
         for (report, validity, verdict) in [
             (report(400, [120; 3], [100; 3], 50), [Valid, Valid, TooFewSamples], Verdict::Ok),
             (report(4_000, [130; 3], [100; 3], 0), [Valid; 3], Verdict::TargetMissed),
-            (report(4_000, [100; 3], [100, 100, 201], 0), [NoisyBaseline; 3], Verdict::TargetMissed),
-            (report(4_000, [100; 3], [100; 3], 51), [LateGenerator, Valid, Valid], Verdict::TargetMissed),
+            (report(4_000, [100; 3], [100, 100, 201], 0), [NoisyBaseline; 3], Verdict::Invalid),
+            (report(4_000, [130; 3], [100; 3], 51), [LateGenerator, Valid, Valid], Verdict::Ok),
+            (report(3, [100; 3], [100; 3], 0), [TooFewSamples; 3], Verdict::Invalid),
             (report(0, [100; 3], [100; 3], 0), [TooFewSamples; 3], Verdict::Invalid),
         ] {
             let found = Vec::from_iter(report.cases["case"].percentiles.values().map(|figure| figure.validity));

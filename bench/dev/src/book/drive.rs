@@ -6,6 +6,7 @@ use crate::workload::record::{Operation, TradeHash, WorkRecord};
 use lockstep_core::book::{
     BookCapacity, BookError, OrderBook, OrderBooks, OrderKey, PrefetchHint, Prefetcher, TICK_MAX, Trade, TradeSink,
 };
+use lockstep_record::Quantity;
 use std::hint::select_unpredictable;
 use thiserror::Error;
 
@@ -37,7 +38,7 @@ impl TradeSink for Trades {
     fn traded(&mut self, trade: &Trade) {
         let taker = id(trade.aggressor);
         let maker = id(trade.resting);
-        self.0.trade(taker, maker, trade.quantity, i64::from(trade.tick));
+        self.0.trade(taker, maker, trade.quantity.0, i64::from(trade.tick));
     }
 }
 
@@ -94,7 +95,7 @@ impl Driven for One {
         let key = key(record);
         let side = record.side;
         let tick = record.price as u32;
-        let quantity = record.quantity;
+        let quantity = Quantity(record.quantity);
         // Uses comparisons instead of a jump table, so that a branch misprediction is resolved
         // earlier.
         match record.operation {
@@ -127,7 +128,7 @@ impl Driven for Many {
     fn play(&mut self, at: usize, record: &WorkRecord, trades: &mut Trades) -> bool {
         let key = key(record);
         let tick = record.price as u32;
-        let quantity = record.quantity;
+        let quantity = Quantity(record.quantity);
         match record.operation {
             Operation::Cancel => self.books.cancel(key).is_some(),
             Operation::Replace => self.books.replace(key, key, tick, quantity, trades).is_ok(),

@@ -12,11 +12,13 @@ use crate::workload::record::{Operation, WorkRecord};
 use lockstep_core::{ApplyError, Capacity, Feature, StateMachine};
 use lockstep_record::Side;
 use lockstep_record::batch::BatchKind;
+use lockstep_record::codes::scope;
 use lockstep_record::command::{
     CancelOrder, DayOpen, DefineFirm, DefineInstrument, DefineRule, DefineSession, EnterOrder, Login, ReplaceOrder,
     SetBounds, SetLimits, SetRiskBounds, SetThrottle,
 };
 use lockstep_record::event::{Control, Delivery, Event, EventSink};
+use lockstep_record::ouch::{capacity, cross, display, flag, self_trade, side, tif};
 use lockstep_record::{
     Amount, BatchInfo, Body, ConnectionEpoch, Currency, Direction, FirmId, Funding, LogIndex, PartTag, Policy,
     RECORD_LENGTH_MAX, RecordWriter, Sequence, SessionId, Source, Term, Timestamp, TransferTerms,
@@ -134,7 +136,7 @@ impl EventSink for Observer {
             Event::Executed(executed) => {
                 self.counts.executed += 1;
                 let number = executed.user_ref.number;
-                self.executed.push((to.session.0, number, executed.quantity));
+                self.executed.push((to.session.0, number, executed.quantity.0));
             }
             Event::Canceled(_) => self.counts.canceled += 1,
             Event::Replaced(_) => self.counts.replaced += 1,
@@ -296,7 +298,7 @@ impl StreamBuilder {
             order_entry: 1,
             _reserved: [0; 8],
         };
-        let newest: &[u8] = b"N";
+        let newest: &[u8] = &[self_trade::CANCEL_NEWEST];
         self.put(Source::default(), &defined, &[(PartTag::SELF_TRADE_MODE, newest)])
     }
 
@@ -313,9 +315,9 @@ impl StreamBuilder {
         let limits = |scope, id| SetLimits {
             order_notional_max: 1 << 50,
             open_notional_max: 1 << 60,
-            long_max: if scope == b'F' { 1 << 40 } else { 0 },
-            short_max: if scope == b'F' { 1 << 40 } else { 0 },
-            gross_max: if scope == b'F' { 1 << 50 } else { 0 },
+            long_max: if scope == scope::FIRM { 1 << 40 } else { 0 },
+            short_max: if scope == scope::FIRM { 1 << 40 } else { 0 },
+            gross_max: if scope == scope::FIRM { 1 << 50 } else { 0 },
             order_quantity_max: 999_999,
             open_orders_max: 1 << 30,
             id,
@@ -323,10 +325,10 @@ impl StreamBuilder {
             _reserved: [0; 3],
         };
         for firm in 1..=arguments.firms() {
-            self.put(system, &limits(b'F', firm), &[])?;
+            self.put(system, &limits(scope::FIRM, firm), &[])?;
         }
         for session in 1..=arguments.sessions {
-            self.put(system, &limits(b'S', session), &[])?;
+            self.put(system, &limits(scope::SESSION, session), &[])?;
             let throttle = SetThrottle { window: 1_000_000_000, session, messages_max: 1 << 30 };
             self.put(system, &throttle, &[])?;
         }
@@ -430,12 +432,12 @@ impl StreamBuilder {
             symbol: symbol(market as u32 + 1),
             user_ref_num,
             quantity: record.quantity,
-            side: if record.side == Side::Buy { b'B' } else { b'S' },
-            time_in_force: b'0',
-            display: b'Y',
-            capacity: b'A',
-            intermarket_sweep: b'N',
-            cross_type: b'N',
+            side: if record.side == Side::Buy { side::BUY } else { side::SELL },
+            time_in_force: tif::DAY,
+            display: display::VISIBLE,
+            capacity: capacity::AGENCY,
+            intermarket_sweep: flag::NO,
+            cross_type: cross::CONTINUOUS,
             client_order_id: *b"BENCH ENGINE  ",
             _reserved: [0; 4],
         };
@@ -457,9 +459,9 @@ impl StreamBuilder {
             original_user_ref_num: chain.number,
             user_ref_num,
             quantity: chain.executed + record.quantity,
-            time_in_force: b'0',
-            display: b'Y',
-            intermarket_sweep: b'N',
+            time_in_force: tif::DAY,
+            display: display::VISIBLE,
+            intermarket_sweep: flag::NO,
             client_order_id: *b"BENCH ENGINE  ",
             _reserved: [0; 3],
         };

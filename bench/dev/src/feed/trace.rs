@@ -13,6 +13,7 @@ use lockstep_bench::load::stream::Class;
 use lockstep_bench::measure::clock::Clock;
 use lockstep_bench::measure::thread::join;
 use lockstep_client::feed::{FeedEvent, MulticastSockets, Subscriber, Subscription};
+use lockstep_wire::itch;
 use lockstep_wire::itch::Message;
 use std::net::Ipv4Addr;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -100,10 +101,10 @@ fn pair(completions: &[Completion], arrivals: &[Arrival]) -> Result<Vec<Traced>>
     for (completion, arrival) in completions.iter().zip(arrivals) {
         let class = completion.request.class;
         let kind = match class {
-            Class::Enter => b'A',
-            Class::Cancel => b'D',
-            Class::Replace => b'U',
-            Class::Cross => b'E',
+            Class::Enter => itch::AddOrder::TYPE,
+            Class::Cancel => itch::OrderDelete::TYPE,
+            Class::Replace => itch::OrderReplace::TYPE,
+            Class::Cross => itch::OrderExecuted::TYPE,
         };
         let number = arrival.number;
         let found = char::from(arrival.kind);

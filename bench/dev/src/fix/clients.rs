@@ -3,9 +3,11 @@
 use anyhow::{Result, bail, ensure};
 use lockstep_client::request::{LimitOrder, REQUEST_LENGTH_MAX, TimeInForce, encode_enter, symbol};
 use lockstep_client::{Price, Side};
+use lockstep_record::Quantity;
 use lockstep_runtime::notation::utc::Utc;
 use lockstep_testkit::venue::VenueDir;
-use lockstep_wire::soup::{ClientSession, LOGIN_REQUEST_FRAME_LENGTH, encode_unsequenced};
+use lockstep_wire::ouch::outbound;
+use lockstep_wire::soup::{ClientSession, LOGIN_REQUEST_FRAME_LENGTH, encode_unsequenced, packet_type};
 use rustix::event::{PollFd, PollFlags, poll};
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -14,6 +16,10 @@ use std::time::{Duration, Instant, SystemTime};
 pub const SYMBOL: &str = "DEMO";
 const TIMEOUT: Duration = Duration::from_secs(60);
 const READ_BYTES: usize = 64 << 10;
+
+// Values of FIX's MsgType (35). A bench may not depend on the translator, which defines all of them.
+const LOGON: char = 'A';
+const NEW_ORDER_SINGLE: char = 'D';
 
 #[derive(Clone, Copy)]
 pub enum Protocol {
@@ -45,7 +51,7 @@ impl Client {
         stream.set_read_timeout(Some(TIMEOUT))?;
         let mut this = Self { protocol, user: format!("T{session}"), stream, unread: Vec::new(), orders: 0 };
         let logon = match protocol {
-            Protocol::Fix => this.encode_fix('A', &format!("98=0|108=300|554={}|", directory.password)),
+            Protocol::Fix => this.encode_fix(LOGON, &format!("98=0|108=300|554={}|", directory.password)),
             Protocol::Ouch => {
                 let mut packet = [0; LOGIN_REQUEST_FRAME_LENGTH];
                 let length =
@@ -66,6 +72,7 @@ impl Client {
         for _ in 0..count {
             self.orders += 1;
             let side = if self.orders % 2 == 1 { Side::Buy } else { Side::Sell };
+            // A buy is only acknowledged. The sell that follows is acknowledged too, and fills both orders.
             reports += if side == Side::Buy { 1 } else { 3 };
             requests.extend(self.encode_order(side));
         }
@@ -80,12 +87,15 @@ impl Client {
     fn encode_order(&self, side: Side) -> Vec<u8> {
         if let Protocol::Fix = self.protocol {
             let side = if side == Side::Buy { 1 } else { 2 };
-            return self.encode_fix('D', &format!("11=order-{}|55={SYMBOL}|54={side}|38=100|40=2|44=1|", self.orders));
+            return self.encode_fix(
+                NEW_ORDER_SINGLE,
+                &format!("11=order-{}|55={SYMBOL}|54={side}|38=100|40=2|44=1|", self.orders),
+            );
         }
         let order = LimitOrder {
             user_ref: self.orders,
             side,
-            quantity: 100,
+            quantity: Quantity(100),
             symbol: symbol(SYMBOL).expect("a valid symbol"),
             price: Price(10_000),
             time_in_force: TimeInForce::Day,
@@ -107,6 +117,7 @@ impl Client {
         format!("{message}10={checksum:03}\x01").into_bytes()
     }
 
+    /// Reads until `count` messages of the wanted kind have arrived, and skips all others.
     fn receive(&mut self, wanted: &Kind, mut count: u32) -> Result<()> {
         let mut bytes = [0; READ_BYTES];
         while count > 0 {
@@ -117,7 +128,9 @@ impl Client {
             while count > 0
                 && let Some((kind, length)) = self.split(&self.unread[consumed..])?
             {
-                count -= u32::from(kind == *wanted);
+                if kind == *wanted {
+                    count -= 1;
+                }
                 consumed += length;
             }
             self.unread.drain(..consumed);
@@ -140,9 +153,16 @@ impl Client {
             (Protocol::Fix, _) if has(b"\x01150=0\x01") || has(b"\x01150=F\x01") => Kind::Report,
             (Protocol::Fix, _) if has(b"\x0135=A\x01") => Kind::LoggedOn,
             (Protocol::Fix, _) if has(b"\x0135=0\x01") => Kind::Other,
-            (Protocol::Ouch, [b'S', b'A' | b'E', ..]) => Kind::Report,
-            (Protocol::Ouch, [b'A', ..]) => Kind::LoggedOn,
-            (Protocol::Fix, _) | (Protocol::Ouch, [b'J', ..] | [b'S', b'J', ..]) => {
+            (
+                Protocol::Ouch,
+                [packet_type::SEQUENCED_DATA, outbound::Accepted::TYPE | outbound::Executed::TYPE, ..],
+            ) => Kind::Report,
+            (Protocol::Ouch, [packet_type::LOGIN_ACCEPTED, ..]) => Kind::LoggedOn,
+            (Protocol::Fix, _)
+            | (
+                Protocol::Ouch,
+                [packet_type::LOGIN_REJECTED, ..] | [packet_type::SEQUENCED_DATA, outbound::Rejected::TYPE, ..],
+            ) => {
                 bail!("{} received {}", self.user, message.escape_ascii())
             }
             (Protocol::Ouch, _) => Kind::Other,

@@ -21,6 +21,7 @@ use crate::market::plan::{Event, ORDER_QUANTITY_MAX, Planner, Role};
 use crate::market::run::Recording;
 use lockstep_core::PRICE_CEILING;
 use lockstep_record::Side;
+use lockstep_wire::itch;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::path::Path;
 
@@ -131,10 +132,10 @@ impl ItchRecording {
             ItchKind::Replace { original, order, shares, price } => {
                 self.replace(original, order, shares, price, planner)
             }
-            ItchKind::Stock { .. } => self.counts.skip(Skip::Other('R')),
+            ItchKind::Stock { .. } => self.counts.skip(Skip::Other(char::from(itch::StockDirectory::TYPE))),
             ItchKind::Other(kind) => self.counts.skip(match kind {
-                b'P' => Skip::HiddenTrade,
-                b'Q' => Skip::CrossTrade,
+                itch::Trade::TYPE => Skip::HiddenTrade,
+                itch::CrossTrade::TYPE => Skip::CrossTrade,
                 other => Skip::Other(char::from(other)),
             }),
         }

@@ -6,6 +6,7 @@
 
 use flate2::read::MultiGzDecoder;
 use lockstep_record::Side;
+use lockstep_record::ouch::side;
 use lockstep_wire::itch::{self, Message};
 use std::fs::File;
 use std::io::{self, BufReader, ErrorKind, Read};
@@ -53,7 +54,16 @@ pub enum ItchError {
     #[error("{path} message {number}: type `{kind}` has {found} bytes, expected {expected}")]
     Length { path: PathBuf, number: u64, kind: char, found: usize, expected: usize },
     #[error("{path} message {number}: {what}")]
-    Field { path: PathBuf, number: u64, what: &'static str },
+    Field { path: PathBuf, number: u64, what: FieldError },
+}
+
+/// An invalid field of a message.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
+pub enum FieldError {
+    #[error("the quantity is 0")]
+    ZeroQuantity,
+    #[error("the side is neither B nor S")]
+    UnknownSide,
 }
 
 /// A file, read message by message.
@@ -177,17 +187,17 @@ impl ItchFile {
 }
 
 /// The message's effect on displayed orders, if any.
-fn order_event(message: &Message<'_>) -> Result<Option<ItchKind>, &'static str> {
+fn order_event(message: &Message<'_>) -> Result<Option<ItchKind>, FieldError> {
     let some = |shares: u32| {
-        if shares == 0 { Err("the quantity is 0") } else { Ok(shares) }
+        if shares == 0 { Err(FieldError::ZeroQuantity) } else { Ok(shares) }
     };
     let add = |order, side, shares, symbol, price: i32| {
         Ok(ItchKind::Add {
             order,
             side: match side {
-                b'B' => Side::Buy,
-                b'S' => Side::Sell,
-                _ => return Err("the side is neither B nor S"),
+                side::BUY => Side::Buy,
+                side::SELL => Side::Sell,
+                _ => return Err(FieldError::UnknownSide),
             },
             shares: some(shares)?,
             symbol,

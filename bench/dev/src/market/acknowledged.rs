@@ -6,7 +6,7 @@
 
 use super::levels::Level;
 use lockstep_client::{Change, Order};
-use lockstep_record::Side;
+use lockstep_record::{Quantity, Side};
 use std::collections::BTreeMap;
 
 /// Open quantity by symbol and price, for each side.
@@ -43,13 +43,13 @@ impl AcknowledgedLevels {
     }
 
     fn add(&mut self, order: &Order) {
-        if !order.is_immediate && order.open > 0 {
+        if !order.is_immediate && !order.open.is_zero() {
             let levels = &mut self.0[order.side as usize];
             *levels.entry((order.symbol, order.price.0.cast_unsigned())).or_default() += u64::from(order.open);
         }
     }
 
-    fn take(&mut self, order: &Order, removed: u32) {
+    fn take(&mut self, order: &Order, removed: Quantity) {
         if order.is_immediate {
             return;
         }

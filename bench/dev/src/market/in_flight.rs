@@ -3,7 +3,8 @@
 use super::plan::{Action, Comparison, Fill, OrderKey, Request, Role};
 use lockstep_client::request::{LimitOrder, TimeInForce};
 use lockstep_client::{Cause, Change, Order, OrderId};
-use lockstep_record::{MatchNumber, Price};
+use lockstep_record::event::CancelReason;
+use lockstep_record::{MatchNumber, Price, Quantity};
 
 /// How a response matches the oldest request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -20,7 +21,7 @@ pub(super) enum Match {
 struct HalfTrade {
     match_number: MatchNumber,
     key: OrderKey,
-    quantity: u32,
+    quantity: Quantity,
     price: Price,
 }
 
@@ -30,14 +31,14 @@ pub(super) struct InFlight {
     /// Comparisons to make when the request completes.
     pub comparisons: Vec<Comparison>,
     /// For an aggressor: the quantity executed or cancelled so far, and both sides of the trades.
-    done_quantity: u32,
+    done_quantity: Quantity,
     takers: Vec<HalfTrade>,
     makers: Vec<HalfTrade>,
 }
 
 impl InFlight {
     pub fn new(request: Request) -> Self {
-        Self { request, comparisons: Vec::new(), done_quantity: 0, takers: Vec::new(), makers: Vec::new() }
+        Self { request, comparisons: Vec::new(), done_quantity: Quantity::ZERO, takers: Vec::new(), makers: Vec::new() }
     }
 
     /// Handles a change of an order of the session with this `role`.
@@ -56,7 +57,9 @@ impl InFlight {
                 let from = OrderKey { role, user_ref };
                 return self.handle_trade(quantity, from, is_own(id), *by, *cause);
             }
-            (Action::Cancel { removes, .. }, Change::Reduced { id, by, cause: Cause::Canceled(b'U'), .. }) => {
+            (Action::Cancel { removes, .. }, Change::Reduced { id, by, cause: Cause::Canceled(reason), .. })
+                if *reason == CancelReason::User as u8 =>
+            {
                 is_own(id) && by == removes
             }
             (Action::Replace { original, order: want, .. }, Change::Replaced { original: replaced, id, order, .. }) => {
@@ -69,7 +72,14 @@ impl InFlight {
     }
 
     /// Handles one side of an aggressor's execution. Both sides of every execution must arrive.
-    fn handle_trade(&mut self, wanted: u32, key: OrderKey, is_own: bool, quantity: u32, cause: Cause) -> Match {
+    fn handle_trade(
+        &mut self,
+        wanted: Quantity,
+        key: OrderKey,
+        is_own: bool,
+        quantity: Quantity,
+        cause: Cause,
+    ) -> Match {
         match cause {
             Cause::Executed { price, match_number, .. } => {
                 let half = HalfTrade { match_number, key, quantity, price };

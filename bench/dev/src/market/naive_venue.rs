@@ -8,7 +8,10 @@ use lockstep_record::event::{
     Accepted, CancelReason, Canceled, Delivery, Event, Executed, OrderState, OrderTerms, RejectReason, Rejected,
     UserRef,
 };
-use lockstep_record::{InstrumentId, MatchNumber, OrderReference, Parts, Price, SessionId, Side, StreamNumber};
+use lockstep_record::ouch::{liquidity, side, tif};
+use lockstep_record::{
+    InstrumentId, MatchNumber, OrderReference, Parts, Price, Quantity, SessionId, Side, StreamNumber,
+};
 use lockstep_wire::ouch::inbound::EnterOrder;
 use lockstep_wire::ouch::{Inbound, OUTBOUND_LENGTH_MAX, encode_event};
 use std::collections::VecDeque;
@@ -87,7 +90,7 @@ impl NaiveVenue {
         let price = if self.bug == Bug::WrongPrice { price + 100 } else { price };
         let executed = Executed {
             user_ref: UserRef { number: user_ref, index: 0 },
-            quantity,
+            quantity: Quantity(quantity),
             price: Price(price.cast_signed()),
             liquidity,
             match_number: MatchNumber(self.next_match),
@@ -96,7 +99,8 @@ impl NaiveVenue {
     }
 
     fn canceled(&mut self, session: usize, user_ref: u32, quantity: u32, reason: CancelReason) {
-        let canceled = Canceled { user_ref: UserRef { number: user_ref, index: 0 }, quantity, reason };
+        let canceled =
+            Canceled { user_ref: UserRef { number: user_ref, index: 0 }, quantity: Quantity(quantity), reason };
         self.respond(session, Event::Canceled(&canceled));
     }
 
@@ -114,7 +118,7 @@ impl NaiveVenue {
             terms: OrderTerms {
                 user_ref,
                 side: order.side,
-                quantity,
+                quantity: Quantity(quantity),
                 symbol: order.symbol,
                 price: order.price,
                 time_in_force: order.time_in_force,
@@ -136,7 +140,7 @@ impl NaiveVenue {
     }
 
     fn match_and_rest(&mut self, session: usize, order: &EnterOrder, quantity: u32) {
-        let side = if order.side == b'B' { Side::Buy } else { Side::Sell };
+        let side = if order.side == side::BUY { Side::Buy } else { Side::Sell };
         let price = order.price.0.cast_unsigned();
         let mut open = quantity;
         let is_short = matches!(self.bug, Bug::TradesLess | Bug::ImmediateRests);
@@ -155,15 +159,15 @@ impl NaiveVenue {
                 self.book.remove(at);
             }
             if self.bug != Bug::OneSidedTrade {
-                self.executed(maker_session, maker_ref, traded, at_price, b'A');
+                self.executed(maker_session, maker_ref, traded, at_price, liquidity::ADDED);
             }
-            self.executed(session, order.user_ref_num, traded, at_price, b'R');
+            self.executed(session, order.user_ref_num, traded, at_price, liquidity::REMOVED);
             self.next_match += 1;
         }
         if open == 0 {
             return;
         }
-        if order.time_in_force == b'3' && self.bug != Bug::ImmediateRests {
+        if order.time_in_force == tif::IOC && self.bug != Bug::ImmediateRests {
             return self.canceled(session, order.user_ref_num, open, CancelReason::ImmediateOrCancel);
         }
         self.book.push(Resting { session, user_ref: order.user_ref_num, side, price, total: quantity, open });

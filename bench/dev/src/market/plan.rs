@@ -8,7 +8,7 @@
 use super::book::{FileBook, FileOrder};
 use super::levels::Determined;
 use lockstep_client::request::{LimitOrder, TimeInForce};
-use lockstep_record::Price;
+use lockstep_record::{Price, Quantity};
 use serde::Serialize;
 use std::collections::{HashMap, VecDeque};
 
@@ -46,7 +46,7 @@ pub struct OrderKey {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Fill {
     pub key: OrderKey,
-    pub quantity: u32,
+    pub quantity: Quantity,
 }
 
 /// The events of a file that a venue can reproduce.
@@ -70,14 +70,14 @@ pub enum Action {
     Cancel {
         /// The OUCH quantity: the chain's new total, including what has executed. 0 cancels
         /// everything that is open.
-        new_total: u32,
+        new_total: Quantity,
         /// The quantity that the venue must report as cancelled.
-        removes: u32,
+        removes: Quantity,
     },
     Replace {
         original: u32,
         /// The chain's total quantity, including what has executed.
-        total: u32,
+        total: Quantity,
         /// The resulting order, with its open quantity.
         order: LimitOrder,
     },
@@ -192,13 +192,13 @@ impl Planner {
                 sent.executed += quantity;
             }
             let key = sent.key;
-            fills.push(Fill { key, quantity });
+            fills.push(Fill { key, quantity: Quantity(quantity) });
             maker = Some((terms, sent));
         }
         let Some((terms, maker)) = maker else { return };
         let key = self.next_key(Role::Taker);
         let terms =
-            FileOrder { side: terms.side.opposite(), open: fills.iter().map(|fill| fill.quantity).sum(), ..terms };
+            FileOrder { side: terms.side.opposite(), open: fills.iter().map(|fill| fill.quantity.0).sum(), ..terms };
         let order = LimitOrder { time_in_force: TimeInForce::Ioc, ..Sent { key, ..maker }.order(&terms) };
         self.push(event, key, Action::Cross(order, fills));
     }
@@ -210,7 +210,7 @@ impl Planner {
         };
         let left = before.open - removes;
         let new_total = if left == 0 { 0 } else { sent.executed + left };
-        self.push(event, sent.key, Action::Cancel { new_total, removes });
+        self.push(event, sent.key, Action::Cancel { new_total: Quantity(new_total), removes: Quantity(removes) });
     }
 
     /// Replaces the order `original` by `order` in the same book. The new reference must not be in use.
@@ -224,8 +224,11 @@ impl Planner {
         let key = self.next_key(replaced.key.role);
         let sent = Sent { key, ..replaced };
         self.sent.insert(order, sent);
-        let action =
-            Action::Replace { original: replaced.key.user_ref, total: sent.executed + open, order: sent.order(&terms) };
+        let action = Action::Replace {
+            original: replaced.key.user_ref,
+            total: Quantity(sent.executed + open),
+            order: sent.order(&terms),
+        };
         self.push(event, key, action);
     }
 
@@ -272,7 +275,7 @@ impl Sent {
         LimitOrder {
             user_ref: self.key.user_ref,
             side: terms.side,
-            quantity: terms.open,
+            quantity: Quantity(terms.open),
             symbol: self.symbol,
             price: Price(terms.price.cast_signed()),
             time_in_force: TimeInForce::Day,
@@ -298,7 +301,7 @@ mod tests {
         };
         let new_total = 5;
         let removes = 5;
-        assert_eq!(cancel.action, Action::Cancel { new_total, removes });
+        assert_eq!(cancel.action, Action::Cancel { new_total: Quantity(new_total), removes: Quantity(removes) });
         assert_eq!(planner.book().level(0, 0, Side::Sell, 100), [(11, 1)]);
     }
 }

@@ -14,7 +14,7 @@ use super::plan::{Action, Comparison, OpenOrder, Planner, Request, Role, Step};
 use super::report::{Compared, Mismatch, Shown};
 use lockstep_client::request::{REQUEST_LENGTH_MAX, TimeInForce, encode_cancel, encode_enter, encode_replace};
 use lockstep_client::{Change, OrderId, Orders};
-use lockstep_record::{Price, Side};
+use lockstep_record::{Price, Quantity, Side};
 use lockstep_wire::ouch::Outbound;
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -248,7 +248,7 @@ impl Replay {
         for (order, key, terms) in orders {
             let tracked = self.orders[key.role.session()].get(OrderId::new(key.user_ref));
             let reported = tracked.map(|order| (order.side, order.price.0.cast_unsigned(), order.open));
-            if reported == Some((terms.side, terms.price, terms.open)) {
+            if reported == Some((terms.side, terms.price, Quantity(terms.open))) {
                 self.compared.open_orders += 1;
                 if is_hashed {
                     self.compared.hash.number(*order);

@@ -444,6 +444,7 @@ mod tests {
     use super::*;
     use crate::book::drive::Trades;
     use lockstep_core::book::{BookCapacity, LiveOrder, OrderBook, OrderKey};
+    use lockstep_record::Quantity;
     use sha2::{Digest, Sha256};
 
     fn sha256(records: &[WorkRecord]) -> String {
@@ -478,13 +479,17 @@ mod tests {
             let tick = record.price as u32;
             let quantity = record.quantity;
             match record.operation {
-                Operation::Add => assert_eq!(book.add(key, side, tick, quantity, &mut trades), Ok(quantity)),
-                Operation::Aggress => {
-                    assert!(book.add(key, side, tick, quantity, &mut trades).unwrap() < quantity)
+                Operation::Add => {
+                    assert_eq!(book.add(key, side, tick, Quantity(quantity), &mut trades), Ok(Quantity(quantity)))
                 }
-                Operation::Replace => assert_eq!(book.replace(key, key, tick, quantity, &mut trades), Ok(quantity)),
+                Operation::Aggress => {
+                    assert!(book.add(key, side, tick, Quantity(quantity), &mut trades).unwrap() < Quantity(quantity))
+                }
+                Operation::Replace => {
+                    assert_eq!(book.replace(key, key, tick, Quantity(quantity), &mut trades), Ok(Quantity(quantity)))
+                }
                 Operation::Cancel => {
-                    let order = Some(LiveOrder { side, tick, quantity });
+                    let order = Some(LiveOrder { side, tick, quantity: Quantity(quantity) });
                     assert_eq!((book.order(key), book.cancel(key), book.order(key)), (order, order, None));
                 }
             }

@@ -10,6 +10,7 @@ use crate::echo::{Echo, RESPONSE_LENGTH_MAX};
 use anyhow::Result;
 use lockstep_journal::{BATCH_HEADER_LENGTH, batch_length};
 use lockstep_net::{AnyDriver, Close, CloseReason, ConnectionId, Connections, Driver, Handler, ListenerId, WaitSet};
+use lockstep_wire::ouch::inbound;
 use lockstep_wire::soup::split_client;
 use std::collections::VecDeque;
 use std::io;
@@ -22,8 +23,8 @@ pub(super) const APPEND_LENGTH_MAX: usize = 256 << 10;
 /// The length of a request's record (docs/reference/journal-format.md). A login or a query counts as a cancel.
 fn record_length(request: &[u8]) -> u64 {
     match request.first() {
-        Some(b'O') => 72,
-        Some(b'U') => 64,
+        Some(&inbound::EnterOrder::TYPE) => 72,
+        Some(&inbound::ReplaceOrder::TYPE) => 64,
         _ => 32,
     }
 }

@@ -6,6 +6,7 @@ use super::stream::{Market, Mix};
 use crate::measure::thread::Idle;
 use lockstep_client::SESSIONS_MAX;
 use lockstep_net::DriverKind;
+use lockstep_record::Quantity;
 use lockstep_wire::soup::Login;
 use serde::Serialize;
 use std::net::SocketAddr;
@@ -81,7 +82,7 @@ impl LoadOptions {
             driver: DriverKind::Auto,
             logins,
             idle_logins: Vec::new(),
-            markets: vec![Market { symbol, price: 1_000_000, tick: 100, quantity: 100 }],
+            markets: vec![Market { symbol, price: 1_000_000, tick: 100, quantity: Quantity(100) }],
             pace,
             profile: Profile::Even,
             mix: Mix::default(),

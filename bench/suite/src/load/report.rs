@@ -196,9 +196,13 @@ fn invalid(pace: Pace, counts: &Counts, all: &Summary, send_delay: &Summary, spo
     let mut why = response_faults(counts, all.count);
     let is_open = matches!(pace, Pace::Rate { .. });
     // A pause delays the generator too, so its send delay is checked at a percentile that pauses have not spoiled.
-    let percentiles = [("p99", send_delay.p99, all.p99), ("p90", send_delay.p90, all.p90)];
-    let unspoiled = percentiles.into_iter().find(|(name, ..)| !spoiled.contains(name));
-    let (name, delay_ns, latency_ns) = unspoiled.unwrap_or(("p50", send_delay.p50, all.p50));
+    let (name, delay_ns, latency_ns) = if !spoiled.contains("p99") {
+        ("p99", send_delay.p99, all.p99)
+    } else if !spoiled.contains("p90") {
+        ("p90", send_delay.p90, all.p90)
+    } else {
+        ("p50", send_delay.p50, all.p50)
+    };
     // During a failover, requests wait for the cluster, not for the generator.
     if is_open && counts.failovers == 0 && delay_ns.saturating_mul(10) > latency_ns {
         why.push(format!(

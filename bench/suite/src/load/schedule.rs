@@ -14,6 +14,7 @@ use lockstep_testkit::random::Random;
 use serde::Serialize;
 use std::fmt;
 use std::str::FromStr;
+use thiserror::Error;
 
 /// Maximum number of requests in one burst.
 pub const BURST_MAX: u64 = 1_000_000;
@@ -30,19 +31,22 @@ pub enum Profile {
     Market,
 }
 
-impl FromStr for Profile {
-    type Err = String;
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
+#[error("a profile is even, market, or bursts:N with N from 1 to 1,000,000")]
+pub struct ParseProfileError;
 
-    fn from_str(text: &str) -> Result<Self, String> {
-        let invalid = || "a profile is even, market, or bursts:N with N from 1 to 1,000,000".to_owned();
+impl FromStr for Profile {
+    type Err = ParseProfileError;
+
+    fn from_str(text: &str) -> Result<Self, ParseProfileError> {
         match (text, text.strip_prefix("bursts:")) {
             ("even", _) => Ok(Self::Even),
             ("market", _) => Ok(Self::Market),
             (_, Some(requests)) => match requests.parse() {
                 Ok(requests) if (1..=BURST_MAX).contains(&requests) => Ok(Self::Bursts { requests }),
-                _ => Err(invalid()),
+                _ => Err(ParseProfileError),
             },
-            _ => Err(invalid()),
+            _ => Err(ParseProfileError),
         }
     }
 }
@@ -155,7 +159,7 @@ mod tests {
         assert_eq!("bursts:32".parse(), Ok(Profile::Bursts { requests: 32 }));
         for wrong in ["", "bursts", "bursts:0", "bursts:x", "bursts:1000001"] {
             let error = wrong.parse::<Profile>().expect_err(wrong);
-            assert!(error.contains("bursts:N"), "{error}");
+            assert!(error.to_string().contains("bursts:N"), "{error}");
         }
     }
 }

@@ -11,7 +11,7 @@
 //! crosses than targets, so each cross finds one.
 
 use lockstep_client::request::{LimitOrder, TimeInForce, encode_cancel, encode_enter, encode_replace};
-use lockstep_record::{Price, Side};
+use lockstep_record::{Price, Quantity, Side};
 use lockstep_testkit::random::Random;
 use serde::Serialize;
 use std::collections::VecDeque;
@@ -72,7 +72,7 @@ pub struct Market {
     /// Price of the target bids. Other resting bids are below it, resting asks above.
     pub price: u64,
     pub tick: u64,
-    pub quantity: u32,
+    pub quantity: Quantity,
 }
 
 /// Number of ticks over which resting orders are spread.
@@ -151,7 +151,7 @@ impl RequestStream {
     /// Writes the cancel of a resting order. `None` when none is left.
     pub fn next_clean_up(&mut self, out: &mut [u8]) -> Option<Written> {
         let (user_ref, _) = self.resting.pop_front()?;
-        Some(Written { class: Class::Cancel, user_ref, length: encode_cancel(user_ref, 0, out) })
+        Some(Written { class: Class::Cancel, user_ref, length: encode_cancel(user_ref, Quantity::ZERO, out) })
     }
 
     fn take_user_ref(&mut self) -> u32 {
@@ -204,7 +204,7 @@ impl RequestStream {
 
     fn cancel(&mut self, out: &mut [u8]) -> Written {
         let user_ref = self.pick().map_or(0, |(user_ref, _)| user_ref);
-        Written { class: Class::Cancel, user_ref, length: encode_cancel(user_ref, 0, out) }
+        Written { class: Class::Cancel, user_ref, length: encode_cancel(user_ref, Quantity::ZERO, out) }
     }
 
     fn replace(&mut self, out: &mut [u8]) -> Written {
@@ -235,7 +235,7 @@ mod tests {
     use lockstep_wire::ouch::Inbound;
     use std::collections::BTreeSet;
 
-    const MARKET: Market = Market { symbol: *b"TEST    ", price: 1_000_000, tick: 100, quantity: 100 };
+    const MARKET: Market = Market { symbol: *b"TEST    ", price: 1_000_000, tick: 100, quantity: Quantity(100) };
 
     fn stream(seed: u64) -> RequestStream {
         RequestStream::new(Mix::default(), MARKET, 100, Random::part(seed, 0))

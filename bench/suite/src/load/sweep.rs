@@ -13,6 +13,7 @@ use crate::runner::{Report, progress};
 use serde::Serialize;
 use std::fmt;
 use std::str::FromStr;
+use thiserror::Error;
 
 /// Ratio of two successive rates.
 const FACTOR_PER_MILLE: u64 = 1_500;
@@ -30,16 +31,20 @@ pub struct Range {
     pub to_per_s: u64,
 }
 
-impl FromStr for Range {
-    type Err = String;
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
+#[error("a sweep is FROM:TO, in requests per second, with FROM at most TO")]
+pub struct ParseRangeError;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+impl FromStr for Range {
+    type Err = ParseRangeError;
+
+    fn from_str(text: &str) -> Result<Self, ParseRangeError> {
         let parsed = text.split_once(':').and_then(|(from, to)| Some((from.parse().ok()?, to.parse().ok()?)));
         match parsed {
             Some((from_per_s, to_per_s)) if from_per_s >= 1 && to_per_s >= from_per_s => {
                 Ok(Self { from_per_s, to_per_s })
             }
-            _ => Err("a sweep is FROM:TO, in requests per second, with FROM at most TO".to_owned()),
+            _ => Err(ParseRangeError),
         }
     }
 }

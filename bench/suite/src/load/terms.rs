@@ -8,7 +8,8 @@ use super::stream::Market;
 use anyhow::{Context, Result, ensure};
 use lockstep_client::{Client, Clock, Listener, SessionEnd};
 use lockstep_net::{AnyDriver, Limits};
-use lockstep_record::{Price, Scale, StreamNumber};
+use lockstep_record::ouch::flag;
+use lockstep_record::{Price, Quantity, Scale, StreamNumber};
 use lockstep_runtime::notation::Decimal;
 use lockstep_wire::ouch::inbound::AccountQuery;
 use lockstep_wire::ouch::outbound::TradingTerms;
@@ -53,7 +54,7 @@ impl Values {
         let lots = QUANTITY_UNITS.div_ceil(lot_size.max(1)).min(quantity_max / lot_size.max(1));
         let quantity = self.quantity.unwrap_or(Decimal::quantity(lots * lot_size, scale));
         let quantity = convert("--quantity", quantity, scale.quantity_exponent(), lot_size, 0, quantity_max.into())?;
-        Ok(Market { symbol, price, tick, quantity: u32::try_from(quantity)? })
+        Ok(Market { symbol, price, tick, quantity: Quantity(u32::try_from(quantity)?) })
     }
 }
 
@@ -67,7 +68,7 @@ fn plain_terms(symbol: [u8; 8]) -> TradingTerms {
         price_min: Price(0),
         price_max: Price(i32::MAX.into()),
         quantity_max: u32::MAX,
-        cancel_on_disconnect: b'N',
+        cancel_on_disconnect: flag::NO,
     }
 }
 
@@ -160,7 +161,7 @@ mod tests {
             let tick_size = tick_size.parse().ok();
             let quantity = quantity.parse().ok();
             let market = Values { price: price.parse().unwrap(), tick_size, quantity }.market(symbol, Some(&terms));
-            market.map(|it| (it.price, it.tick, it.quantity)).map_err(|error| error.to_string())
+            market.map(|it| (it.price, it.tick, it.quantity.0)).map_err(|error| error.to_string())
         };
         assert_eq!(market("95000", "", ""), Ok((9_500_000, 50, 120)));
         assert_eq!(market("0.5", "2", "1.5"), Ok((50, 200, 150_000)));

@@ -21,7 +21,7 @@ const PERCENTILES: [(&str, u64); 6] =
 /// The gaps that one thread has observed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize)]
 pub struct Pauses {
-    /// 0 if the kernel has no `schedstat`, in which case nothing is detected.
+    /// The length of the observation; 0 if the kernel has no `schedstat`, in which case nothing is detected.
     pub observed_ns: u64,
     pub count: u64,
     pub total_ns: u64,
@@ -34,6 +34,7 @@ impl Pauses {
     /// Records the time between two cycles, of which the thread spent at most `run_queue_ns` in the run queue.
     fn record(&mut self, gap_ns: u64, run_queue_ns: u64) {
         self.observed_ns += gap_ns;
+        // The run queue time may include waiting from before the gap, and so exceed it.
         let paused_ns = gap_ns.saturating_sub(run_queue_ns);
         if paused_ns >= PAUSE_NS_MIN {
             self.count += 1;
@@ -66,10 +67,12 @@ impl Pauses {
 
     /// Says what happened and what it spoils, in whole lines. Empty if there was no gap.
     pub fn explain(&self, spoiled: &Spoiled) -> String {
-        match (self.count + self.run_queue_waits, spoiled.0.is_empty()) {
-            (0, _) => String::new(),
-            (_, true) => format!("{self}\n"),
-            (_, false) => format!("{self}\nspoiled by these pauses: {spoiled}\n"),
+        if self.count == 0 && self.run_queue_waits == 0 {
+            String::new()
+        } else if spoiled.0.is_empty() {
+            format!("{self}\n")
+        } else {
+            format!("{self}\nspoiled by these pauses: {spoiled}\n")
         }
     }
 }
@@ -107,6 +110,7 @@ pub struct Spoiled(Vec<&'static str>);
 impl Spoiled {
     /// A percentile is spoiled if pauses account for half of the requests that are slower than it.
     fn of(delayed: u64, all: u64) -> Self {
+        // The product saturates for `max`, which any delayed request spoils.
         let is_spoiled = |one_in: u64| delayed > 0 && delayed.saturating_mul(one_in).saturating_mul(2) >= all;
         Self(PERCENTILES.iter().filter(|(_, one_in)| is_spoiled(*one_in)).map(|(name, _)| *name).collect())
     }

@@ -9,6 +9,7 @@ use lockstep_record::command::{
     CancelOrder, DayOpen, DefineFirm, DefineInstrument, DefineSession, EnterOrder, Login, ReplaceOrder, SetBounds,
 };
 use lockstep_record::event::EventSink;
+use lockstep_record::ouch::{capacity, cross, display, flag, side, tif};
 use lockstep_record::{Body, ConnectionEpoch, Gateway, RecordWriter, SessionId, Side, Source};
 use lockstep_testkit::model::options::{FlowOptions as ModelOptions, LIVE_ORDERS_MAX, SymbolOptions};
 use lockstep_testkit::model::{Flow as Model, FlowAction, FlowEvent};
@@ -189,11 +190,11 @@ impl Flow {
             FlowAction::Enter { slot, side, price, quantity } => {
                 self.user_refs[slot.0 as usize] = user_ref_num;
                 let terms = (side, price, quantity);
-                self.put_enter(source, user_ref_num, instrument, terms, b'0');
+                self.put_enter(source, user_ref_num, instrument, terms, tif::DAY);
             }
             FlowAction::Aggress { side, price, quantity, .. } => {
                 let terms = (side, price, quantity);
-                self.put_enter(source, user_ref_num, instrument, terms, b'3');
+                self.put_enter(source, user_ref_num, instrument, terms, tif::IOC);
             }
             FlowAction::Cancel { slot, new_total } => {
                 takes_number = false;
@@ -207,9 +208,9 @@ impl Flow {
                     original_user_ref_num: *original,
                     user_ref_num,
                     quantity: total,
-                    time_in_force: b'0',
-                    display: b'Y',
-                    intermarket_sweep: b'N',
+                    time_in_force: tif::DAY,
+                    display: display::VISIBLE,
+                    intermarket_sweep: flag::NO,
                     client_order_id: *b"FLOW          ",
                     _reserved: [0; 3],
                 };
@@ -233,12 +234,12 @@ impl Flow {
             symbol: symbol(u32::from(instrument)),
             user_ref_num,
             quantity,
-            side: if side == Side::Buy { b'B' } else { b'S' },
+            side: if side == Side::Buy { side::BUY } else { side::SELL },
             time_in_force,
-            display: b'Y',
-            capacity: b'A',
-            intermarket_sweep: b'N',
-            cross_type: b'N',
+            display: display::VISIBLE,
+            capacity: capacity::AGENCY,
+            intermarket_sweep: flag::NO,
+            cross_type: cross::CONTINUOUS,
             client_order_id: *b"FLOW          ",
             _reserved: [0; 4],
         };

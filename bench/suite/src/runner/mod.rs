@@ -26,7 +26,7 @@ pub trait Report: Serialize + Display {
         Vec::new()
     }
 
-    /// The limits that the figures should meet.
+    /// The project's own goals for the figures. A figure that is invalid, or was not measured, has none.
     fn targets(&self) -> Vec<Target> {
         Vec::new()
     }
@@ -49,7 +49,7 @@ pub trait Report: Serialize + Display {
 pub enum Verdict {
     /// The figures are valid and meet all targets.
     Ok,
-    /// The figures are valid and miss a target. This depends on the host and its load, so tests accept it.
+    /// The figures are valid and miss a target. This depends on the host, so only `lockstep-dev` fails for it.
     TargetMissed,
     /// The figures must not be used.
     Invalid,
@@ -60,23 +60,15 @@ pub enum Verdict {
 pub struct Target {
     /// Includes the unit.
     name: String,
-    /// `None` if the run did not produce this figure, which counts as a miss.
-    measured: Option<f64>,
+    measured: f64,
     comparison: &'static str,
     limit: f64,
     is_met: bool,
 }
 
 impl Target {
-    pub fn at_most(name: &str, measured: impl Into<Option<f64>>, limit: f64) -> Self {
-        let measured = measured.into();
-        Self {
-            name: name.to_owned(),
-            measured,
-            comparison: "<=",
-            limit,
-            is_met: measured.is_some_and(|measured| measured <= limit),
-        }
+    pub fn at_most(name: &str, measured: f64, limit: f64) -> Self {
+        Self { name: name.to_owned(), measured, comparison: "<=", limit, is_met: measured <= limit }
     }
 
     pub fn at_least(name: &str, measured: f64, limit: f64) -> Self {
@@ -170,7 +162,7 @@ impl Envelope<'_> {
             let number = |value: f64| (value * 100.0).round() / 100.0;
             let mut table = report_table(["target", "measured", "", "limit", ""]);
             for target in &self.targets {
-                let measured = target.measured.map_or("-".to_owned(), |value| number(value).to_string());
+                let measured = number(target.measured);
                 let outcome = if target.is_met { "met" } else { "MISSED" };
                 table.row(cells![target.name, measured, target.comparison, number(target.limit), outcome]);
             }
@@ -178,7 +170,7 @@ impl Envelope<'_> {
         }
         match self.verdict {
             Verdict::Ok => writeln!(f, "verdict: ok"),
-            Verdict::TargetMissed => writeln!(f, "verdict: TARGET MISSED"),
+            Verdict::TargetMissed => writeln!(f, "verdict: valid, but a target of the project was missed"),
             Verdict::Invalid => {
                 writeln!(f, "verdict: INVALID: {}", self.invalid_reasons.join("; "))
             }
@@ -189,7 +181,7 @@ impl Envelope<'_> {
 /// Runs a bench as the process's command, with a progress bar. The error has the exit code.
 pub fn execute(bench: impl FnOnce(&mut dyn Write) -> Result<Verdict>) -> Result<(), Fatal> {
     // `serve` does the same. If this fails, the page faults show up in the figures.
-    let _ = lockstep_runtime::mlock::prefault_binary();
+    let _ = lockstep_runtime::process::mlock::prefault_binary();
     progress::enable();
     let outcome = bench(&mut io::stdout());
     progress::clear();

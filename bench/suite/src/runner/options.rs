@@ -2,13 +2,15 @@
 
 use anyhow::{Result, anyhow};
 use clap::Args;
-use lockstep_api::config::units::{Bytes, Unit};
-use lockstep_runtime::notation;
+use lockstep_api::config::ValueError;
+use lockstep_api::config::values::units::{Bytes, Unit};
+use lockstep_runtime::notation::{self, NotationError};
 use lockstep_testkit::venue::create_run_dir;
-use lockstep_wire::soup::Login;
+use lockstep_wire::soup::{CredentialError, Login};
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+use thiserror::Error;
 
 /// The longest value of any duration option.
 pub const DAY: Duration = Duration::from_secs(86_400);
@@ -51,28 +53,49 @@ impl DirArgs {
     }
 }
 
+/// Why the value of an option is invalid.
+#[derive(Debug, Error)]
+pub enum OptionError {
+    #[error("a login is USER:PASSWORD")]
+    NoPassword,
+    #[error(transparent)]
+    Credential(#[from] CredentialError),
+    #[error(transparent)]
+    NotADuration(#[from] NotationError),
+    #[error("choose a duration from {} to {}", notation::duration(*.min_ns), notation::duration(*.max_ns))]
+    DurationOutOfRange { min_ns: u64, max_ns: u64 },
+    #[error(transparent)]
+    NotASize(#[from] ValueError),
+    #[error("choose a size from {} to {}", Bytes::format(*.min), Bytes::format(*.max))]
+    SizeOutOfRange { min: u64, max: u64 },
+}
+
 /// Parses `USER:PASSWORD`. The login requests only new messages.
-pub fn parse_login(text: &str) -> Result<Login, String> {
-    let (user, password) = text.split_once(':').ok_or("a login is USER:PASSWORD")?;
-    Login::new(user, password, 0).map_err(|error| error.to_string())
+pub fn parse_login(text: &str) -> Result<Login, OptionError> {
+    let (user, password) = text.split_once(':').ok_or(OptionError::NoPassword)?;
+    Ok(Login::new(user, password, 0)?)
 }
 
 /// Parses a duration such as `2s` or `1m30s` that must be within `range`.
-pub fn duration_in(range: RangeInclusive<Duration>) -> impl Fn(&str) -> Result<Duration, String> + Clone {
+pub fn duration_in(range: RangeInclusive<Duration>) -> impl Fn(&str) -> Result<Duration, OptionError> + Clone {
     move |text| {
-        let ns = notation::parse_duration(text).map_err(|error| error.to_string())?;
-        let [min, max] = [range.start(), range.end()].map(|limit| notation::duration(limit.as_nanos() as u64));
-        let duration = Some(Duration::from_nanos(ns)).filter(|duration| range.contains(duration));
-        duration.ok_or_else(|| format!("choose a duration from {min} to {max}"))
+        let duration = Duration::from_nanos(notation::parse_duration(text)?);
+        if !range.contains(&duration) {
+            let [min_ns, max_ns] = [range.start(), range.end()].map(|limit| limit.as_nanos() as u64);
+            return Err(OptionError::DurationOutOfRange { min_ns, max_ns });
+        }
+        Ok(duration)
     }
 }
 
 /// Parses a size such as `64MiB` that must be within `range`, in bytes.
-pub fn size_in(range: RangeInclusive<u64>) -> impl Fn(&str) -> Result<u64, String> + Clone {
+pub fn size_in(range: RangeInclusive<u64>) -> impl Fn(&str) -> Result<u64, OptionError> + Clone {
     move |text| {
-        let bytes = Bytes::parse(text).map_err(|why| why.to_string())?;
-        let [min, max] = [*range.start(), *range.end()].map(Bytes::format);
-        range.contains(&bytes).then_some(bytes).ok_or_else(|| format!("choose a size from {min} to {max}"))
+        let bytes = Bytes::parse(text)?;
+        if !range.contains(&bytes) {
+            return Err(OptionError::SizeOutOfRange { min: *range.start(), max: *range.end() });
+        }
+        Ok(bytes)
     }
 }
 

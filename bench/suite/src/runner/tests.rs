@@ -3,7 +3,7 @@ use serde_json::{Value, json};
 
 #[derive(Serialize)]
 struct Sample {
-    p99_ns: Option<f64>,
+    p99_ns: f64,
     is_late: bool,
 }
 
@@ -37,10 +37,9 @@ fn emit(report: &Sample, json: bool, out: Option<PathBuf>) -> (Result<Verdict>, 
 #[test]
 fn text_json_and_exit_code_agree() {
     for (p99_ns, is_late, code, verdict, last_line) in [
-        (Some(10.0), false, 0, "ok", "verdict: ok"),
-        (Some(10.1), false, 3, "target_missed", "verdict: TARGET MISSED"),
-        (None, false, 3, "target_missed", "verdict: TARGET MISSED"),
-        (Some(11.0), true, 1, "invalid", "verdict: INVALID: the generator was late"),
+        (10.0, false, 0, "ok", "verdict: ok"),
+        (10.1, false, 3, "target_missed", "verdict: valid, but a target of the project was missed"),
+        (11.0, true, 1, "invalid", "verdict: INVALID: the generator was late"),
     ] {
         let report = Sample { p99_ns, is_late };
         let (outcome, text) = emit(&report, false, None);
@@ -58,7 +57,7 @@ fn text_json_and_exit_code_agree() {
 #[test]
 fn out_redirects_the_report_and_a_failure_names_the_file() {
     let dir = tempfile::tempdir().unwrap();
-    let report = Sample { p99_ns: None, is_late: false };
+    let report = Sample { p99_ns: 1.0, is_late: false };
     let path = dir.path().join("report");
     assert_eq!(emit(&report, false, Some(path.clone())).1, "");
     assert_eq!(std::fs::read_to_string(path).unwrap(), emit(&report, false, None).1);

@@ -1,6 +1,7 @@
 //! Validation of a node's settings: each section, and the constraints between them.
 
-use super::{Config, Invalid, threads};
+use super::node::threads;
+use super::{Config, Invalid};
 
 impl Config {
     /// A warning if clients are redirected to an IP address on which this node does not listen. That is no error,

@@ -2,7 +2,7 @@
 
 use super::error::DayError;
 #[cfg(test)]
-use super::units::ClockTime;
+use super::values::units::ClockTime;
 use jiff::civil::Date;
 use jiff::tz::TimeZone;
 use lockstep_core::inspect::Schedule;

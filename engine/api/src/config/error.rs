@@ -5,7 +5,7 @@
 
 use jiff::civil::Date;
 use lockstep_record::Currency;
-use lockstep_runtime::notation::{Decimal, NotationError, TimeOfDay};
+use lockstep_runtime::notation::{Decimal, NotationError, TimeOfDay, TimeOfDayError};
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 use thiserror::Error;
 
@@ -128,8 +128,8 @@ pub enum SettingError {
     NoBypassSessions,
     #[error("network.send_buffer_bytes = {size}: must be at least 16KiB")]
     SendBufferTooSmall { size: String },
-    #[error("seed.features: {name:?} is not a feature that is on or off; docs/reference/features.md lists them")]
-    NotFlag { name: String },
+    #[error("seed.features: {name:?} is not a feature that is on or off; choose from {flags}")]
+    NotFlag { name: String, flags: String },
     #[error("journal.scrub_every = 0s: must be at least 1s; `scrub_bytes_per_second = 0` disables the scrub")]
     ScrubIntervalZero,
     #[error(
@@ -156,7 +156,7 @@ pub enum DayError {
     #[error("unknown time zone {name:?}: use a name from the IANA database, such as \"Europe/Zurich\" or \"UTC\"")]
     UnknownTimeZone { name: String },
     #[error("{why}; or \"never\" for a venue that trades around the clock")]
-    NotCloseTime { why: String },
+    NotCloseTime { why: TimeOfDayError },
     #[error(
         "day.close_at = \"never\" excludes day.closed_weekdays and day.holidays: remove them, or set a time of day"
     )]
@@ -333,6 +333,12 @@ pub enum DefinitionError {
     BrokerWithDropCopy,
     #[error("broker: an API key trades only for its own firm, so it cannot be a broker; choose another user")]
     BrokerWithApiKey,
+    #[error(
+        "broker: with its present password, the backend of {user} could trade the money of the session's own firm. \
+         Set a different password in the same change, or remove it: \
+         `lockstep admin define session --user {user} --broker=false --password-argon2id none`"
+    )]
+    FormerBrokerKeepsPassword { user: String },
     #[error("notional.rates: rates need a currency: set notional.currency in a file, and apply it")]
     RatesWithoutCurrency,
     #[error("notional.rates: {count} currencies; the limit is {max}")]

@@ -2,8 +2,9 @@
 //! `[gateway]` and `[thread]`.
 
 use super::error::{FileError, SettingError};
-use super::units::{Bytes, Milliseconds, Unit};
-use super::{HostPort, Idle, Invalid, LogConfig, MonitorConfig, NetworkConfig, validate};
+use super::values::units::{Bytes, Milliseconds, Unit};
+use super::values::validate;
+use super::{HostPort, Idle, Invalid, LogConfig, MonitorConfig, NetworkConfig};
 use lockstep_runtime::counters::{CountersView, counters_path, counters_path_unresolved, resolved};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use serde::{Deserialize, Serialize};

@@ -5,77 +5,56 @@
 //!
 //! docs/reference/configuration.md is generated from the doc comments of these types, so write them for operators.
 
-mod admin;
-pub mod api_key;
-mod capacity_fields;
 mod check;
-mod cluster;
-mod cluster_ids;
 mod day;
 pub mod definition;
-mod definition_file;
 mod error;
-mod feed;
-mod firm_defaults;
 mod gateway;
-mod instrument;
 mod invalid;
-mod limits;
-mod logins;
-mod monitor;
-mod network;
-mod notional;
-mod participant;
-mod password;
+mod node;
 mod paths;
-mod precision;
-mod proxies;
-pub mod real;
-mod seed;
-mod storage;
-mod threads;
-pub mod units;
-mod validate;
+pub mod values;
+pub(crate) mod venue;
 
-pub use admin::{AdminConfig, OPERATOR_NAME_MAX, OperatorName, Peer, Role, SOCKET_PATH_MAX, is_operator_name};
-pub use capacity_fields::{SetCapacity, capacity_fields};
-pub use cluster::{ClusterConfig, ClusterNode};
-pub use cluster_ids::ClusterIds;
 pub use day::{AfterOutage, CloseAt, DayConfig, DayOpening, Weekday, ZoneName, date_of, number_of};
 use definition::{InstrumentFields, SessionFields};
-pub use definition_file::DefinitionFile;
 pub use error::{DayError, DefinitionError, FileError, InstrumentError, PasswordError, SettingError, ValueError};
-pub use feed::FeedConfig;
-pub use firm_defaults::FirmDefaultsConfig;
 pub use gateway::{GATEWAY_PORT, GatewayConfig, GatewayName, REQUEST_BUFFER_BYTES_MIN, RelayConfig, RelayThreadConfig};
-pub use instrument::InstrumentConfig;
 pub use invalid::{Entry, Invalid};
-pub use limits::{LimitsConfig, ThrottleConfig};
 pub use lockstep_journal::directory::AcknowledgementPolicy;
 pub use lockstep_runtime::event_log::{LogConfig, LogFormat};
 pub use lockstep_runtime::host_port::HostPort;
 pub use lockstep_runtime::notation::TimeOfDay;
 use lockstep_runtime::notation::without_hashes;
-pub use logins::LoginsConfig;
-pub use monitor::{MONITOR_PORT, MonitorConfig};
-pub use network::{BypassChoice, DriverChoice, NetworkConfig, SPARE_CONNECTIONS};
-pub use notional::NotionalConfig;
-pub use participant::{FirmConfig, SessionConfig};
-pub use password::{HashCost, Secret, hash_password, parse_hash};
+pub use node::admin::{AdminConfig, OPERATOR_NAME_MAX, OperatorName, Peer, Role, SOCKET_PATH_MAX, is_operator_name};
+pub use node::cluster::{ClusterConfig, ClusterNode};
+pub use node::cluster_ids::ClusterIds;
+pub use node::feed::FeedConfig;
+pub use node::logins::LoginsConfig;
+pub use node::monitor::{MONITOR_PORT, MonitorConfig};
+pub use node::network::{BypassChoice, DriverChoice, NetworkConfig, SPARE_CONNECTIONS};
+pub use node::seed::SeedConfig;
+pub use node::storage::{
+    AcknowledgeConfig, ArchiveConfig, CapacityConfig, DataConfig, DiskConfig, JournalConfig, SealConfig,
+    SnapshotConfig, StreamsConfig,
+};
+pub use node::threads::{AgentName, Idle, MemoryConfig, ThreadConfig};
 pub use paths::{
     ARCHIVE_DIRECTORY, ASIDE, FEED_DIRECTORY, JOURNAL_DIRECTORY, STREAM_DIRECTORY, counters_file,
     default_archive_directory, feed_directory, journal_directory, stream_directory,
 };
-pub use precision::PrecisionConfig;
-pub use proxies::AddressRange;
-pub use seed::SeedConfig;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
-pub use storage::{
-    AcknowledgeConfig, ArchiveConfig, CapacityConfig, DataConfig, DiskConfig, JournalConfig, SealConfig,
-    SnapshotConfig, StreamsConfig,
-};
-pub use threads::{AgentName, Idle, MemoryConfig, ThreadConfig};
+pub use values::password::{HashCost, Secret, hash_password, parse_hash};
+pub use values::proxies::AddressRange;
+pub use venue::capacity_fields::{SetCapacity, capacity_fields};
+pub use venue::definition_file::DefinitionFile;
+pub use venue::firm_defaults::FirmDefaultsConfig;
+pub use venue::instrument::InstrumentConfig;
+pub use venue::limits::{LimitsConfig, ThrottleConfig};
+pub use venue::notional::NotionalConfig;
+pub use venue::participant::{FirmConfig, SessionConfig};
+pub use venue::precision::PrecisionConfig;
 
 /// A node's configuration.
 #[derive(Clone, Debug, Deserialize, Serialize, PartialEq)]
@@ -174,7 +153,7 @@ impl Config {
         if self.feed.is_some() {
             optional.extend(AgentName::FEED);
         }
-        threads::add_defaults(&mut self.threads, &optional);
+        node::threads::add_defaults(&mut self.threads, &optional);
     }
 
     /// The cores to which a `[[thread]]` is pinned, in the order of the file.

@@ -4,7 +4,7 @@
 
 use super::ids::InstrumentIds;
 use crate::config::capacity_fields;
-use crate::config::definition::{InstrumentDefinition, SessionDefinition, trimmed};
+use crate::config::definition::{InstrumentDefinition, Requirement, SessionDefinition, trimmed};
 use crate::config::{
     DayConfig, FirmConfig, FirmDefaultsConfig, InstrumentConfig, LimitsConfig, NotionalConfig, PrecisionConfig,
     SessionConfig, ThrottleConfig,
@@ -16,6 +16,7 @@ use lockstep_record::{Currency, FirmId, InstrumentId, Locate, Sequence, SessionI
 use serde::Serialize;
 use std::collections::HashMap;
 use std::fmt::Write;
+use std::vec;
 
 /// The venue's definition. Each list is in ascending order of id.
 #[derive(Clone, Debug, Default)]
@@ -182,6 +183,30 @@ impl VenueDefinition {
         self.instruments.iter().map(names).collect()
     }
 
+    /// The keys of `[firm_defaults]`, sessions and instruments that require a feature. Each item names one entry.
+    pub fn uses_of(&self, feature: &str) -> Vec<String> {
+        let keys = |required: &[Requirement]| {
+            let required = required.iter().filter(|it| it.feature_name() == feature);
+            Some(Vec::from_iter(required.map(Requirement::key)).join(", ")).filter(|keys| !keys.is_empty())
+        };
+        let mut uses = Vec::new();
+        if self.settings.firm_defaults != FirmDefaults::default() {
+            uses.extend(keys(&FirmDefaultsConfig::requirements()));
+        }
+        for Session { definition, .. } in &self.sessions {
+            if let Some(keys) = keys(&definition.required_features()) {
+                uses.push(format!("{keys} of session {}", trimmed(&definition.user)));
+            }
+        }
+        for Instrument { definition, is_retired, .. } in &self.instruments {
+            if let Some(keys) = keys(&definition.required_features()) {
+                let note = if *is_retired { " (retired: wait until a new day deletes it)" } else { "" };
+                uses.push(format!("{keys} of instrument {}{note}", trimmed(&definition.symbol)));
+            }
+        }
+        uses
+    }
+
     pub(super) fn firm_codes(&self) -> HashMap<u32, String> {
         let code = |firm: &Firm| (firm.id, trimmed(&firm.code));
         self.firms.iter().map(code).collect()
@@ -190,6 +215,10 @@ impl VenueDefinition {
     /// The definition as a file, without password hashes, API keys and retired or expired instruments. It has every
     /// setting, so applying it also undoes later changes. The same revision always gives the same text.
     pub fn export(&self) -> String {
+        Export::new(self.clone()).render_beyond(usize::MAX).to_owned()
+    }
+
+    fn export_settings(&self) -> String {
         let settings = &self.settings;
         let mut text = format!(
             "# The venue's definition at revision {}. Password hashes are omitted: sessions keep theirs.\n",
@@ -215,23 +244,59 @@ impl VenueDefinition {
         if settings.features.corrections_0_4 {
             write_table(&mut text, "[firm_defaults]", &FirmDefaultsConfig::from(settings.firm_defaults));
         }
-        for firm in &self.firms {
-            write_table(&mut text, "[[firm]]", &firm.config());
-        }
-        let codes = self.firm_codes();
-        for session in self.sessions.iter().filter(|it| !it.definition.is_api_key()) {
-            let mut config = session.config(&codes);
-            if !settings.features.corrections_0_4 {
-                config.fields.broker = None;
-            }
-            write_table(&mut text, "[[session]]", &config);
-        }
-        for instrument in self.instruments.iter().filter(|it| !it.is_retired) {
-            let mut config = instrument.config();
-            config.fields.omit_inactive(&settings.features);
-            write_table(&mut text, "[[instrument]]", &config);
-        }
         text
+    }
+}
+
+/// Renders [`VenueDefinition::export`] piece by piece, because the text of a large venue takes seconds.
+#[derive(Debug)]
+pub struct Export {
+    settings: Settings,
+    codes: HashMap<u32, String>,
+    text: String,
+    /// The entries that `text` does not have yet.
+    firms: vec::IntoIter<Firm>,
+    sessions: vec::IntoIter<Session>,
+    instruments: vec::IntoIter<Instrument>,
+}
+
+impl Export {
+    pub fn new(venue: VenueDefinition) -> Self {
+        Self {
+            settings: venue.settings,
+            codes: venue.firm_codes(),
+            text: venue.export_settings(),
+            firms: venue.firms.into_iter(),
+            sessions: venue.sessions.into_iter(),
+            instruments: venue.instruments.into_iter(),
+        }
+    }
+
+    pub fn revision(&self) -> Sequence {
+        self.settings.revision
+    }
+
+    /// The text so far. It is longer than `length` bytes, unless it is complete.
+    pub fn render_beyond(&mut self, length: usize) -> &str {
+        let features = &self.settings.features;
+        while self.text.len() <= length {
+            if let Some(firm) = self.firms.next() {
+                write_table(&mut self.text, "[[firm]]", &firm.config());
+            } else if let Some(session) = self.sessions.find(|it| !it.definition.is_api_key()) {
+                let mut config = session.config(&self.codes);
+                if !features.corrections_0_4 {
+                    config.fields.broker = None;
+                }
+                write_table(&mut self.text, "[[session]]", &config);
+            } else if let Some(instrument) = self.instruments.find(|it| !it.is_retired) {
+                let mut config = instrument.config();
+                config.fields.omit_inactive(features);
+                write_table(&mut self.text, "[[instrument]]", &config);
+            } else {
+                break;
+            }
+        }
+        &self.text
     }
 }
 

@@ -11,6 +11,7 @@ use crate::config::{
 };
 use lockstep_core::inspect::Schedule;
 use lockstep_core::{FeatureLimits, PasswordHash};
+use lockstep_record::codes::scope;
 use lockstep_record::command::{DefineFirm, RetireInstrument, SetThrottle};
 use lockstep_record::{Locate, Timestamp};
 use lockstep_runtime::notation::escaped;
@@ -47,10 +48,12 @@ impl Plan {
             }
             if limits != limits_before {
                 let key = limits.position_limit();
-                if let Some(key) = key.filter(|_| self.risk_bounds.positions_max == 0) {
+                if let Some(key) = key
+                    && self.risk_bounds.positions_max == 0
+                {
                     return Err(entry.invalid(DefinitionError::LimitWithoutPositions { key }));
                 }
-                records.push(limits_record(b'F', id, &limits).map_err(|e| entry.invalid(e))?);
+                records.push(limits_record(scope::FIRM, id, &limits).map_err(|e| entry.invalid(e))?);
             }
             let after = Firm { id, code, limits };
             let fields = |before: &Firm| differences(&before.config(), &after.config());
@@ -82,7 +85,7 @@ impl Plan {
         let mut api_keys = Vec::new();
         for (config, (entry, id)) in configs.iter().zip(names.resolve(users.enumerate())?) {
             let before = current.remove(&id);
-            // The file may be older than a revocation, or than the key that is now read-only.
+            // A file never changes an API key: an outdated file could undo a revocation, or let a read-only key trade.
             if before.is_some_and(|it| it.definition.is_api_key()) {
                 api_keys.push(entry.name);
                 continue;
@@ -170,9 +173,7 @@ impl Plan {
                 let unmet = required.filter(|it| !it.is_met(&venue.settings.features));
                 self.unmet.extend(unmet.map(|it| (entry.clone(), it)));
             }
-            let is_new =
-                before.is_none_or(|it| !it.definition.is_unfunded_pair() && after.definition.is_unfunded_pair());
-            if is_new && after.definition.is_unfunded_spot() && configs[entry.index].fields.funded.is_none() {
+            if is_unfunded_by_omission(&configs[entry.index], before, &after) {
                 unfunded.push(entry.name.clone());
             }
             let range = |it: &Instrument| it.definition.range_text(it.feature_limits);
@@ -183,12 +184,7 @@ impl Plan {
             self.define(entry, id, records, || before.map(fields));
         }
         if venue.settings.features.funds && !unfunded.is_empty() {
-            let count = unfunded.len();
-            let first = unfunded[..count.min(10)].join(" ");
-            self.warning = Some(format!(
-                "new instruments that are NOT FUNDED, so firms can trade them without a balance: {count}, first {first}; \
-                 set funded = true, or funded = false if that is intended"
-            ));
+            self.warning = Some(unfunded_warning(&unfunded));
         }
         let mut removals = Vec::new();
         for (instrument, omitted) in current.into_iter().filter(|(_, it)| !it.is_retired) {
@@ -223,11 +219,11 @@ impl Plan {
             })
         };
         let (ended, listed): (Vec<_>, _) = configs.iter().enumerate().partition(|(_, it)| has_ended(it));
-        self.notes.extend(ended.first().map(|(_, first)| {
+        if let Some((_, first)) = ended.first() {
             let count = ended.len();
             let first = escaped(&first.symbol);
-            format!("contracts in the file that have ended are ignored: {count}, first {first}")
-        }));
+            self.notes.push(format!("contracts in the file that have ended are ignored: {count}, first {first}"));
+        }
         listed
     }
 
@@ -298,7 +294,7 @@ fn session(
         return Err(DefinitionError::PositionLimitOfSession { key });
     }
     if limits != limits_before {
-        records.push(limits_record(b'S', id, &limits)?);
+        records.push(limits_record(scope::SESSION, id, &limits)?);
     }
     let throttle_before = before.map_or(ThrottleConfig::default(), |it| it.throttle);
     let throttle = match config.throttle.unwrap_or(throttle_before) {
@@ -360,6 +356,26 @@ fn instrument(
         records.push(record(&set_schedule(id, &after.schedule), &[], OPERATOR));
     }
     Ok((after, records))
+}
+
+/// Whether an entry creates an unfunded spot instrument, or makes one a pair, without stating `funded = false`.
+fn is_unfunded_by_omission(config: &InstrumentConfig, before: Option<&Instrument>, after: &Instrument) -> bool {
+    if config.fields.funded.is_some() {
+        return false;
+    }
+    match before {
+        None => after.definition.is_unfunded_spot(),
+        Some(before) => after.definition.is_unfunded_pair() && !before.definition.is_unfunded_pair(),
+    }
+}
+
+fn unfunded_warning(symbols: &[String]) -> String {
+    let count = symbols.len();
+    let first = symbols[..count.min(10)].join(" ");
+    format!(
+        "new instruments that are NOT FUNDED, so firms can trade them without a balance: {count}, first {first}; \
+         set funded = true, or funded = false if that is intended"
+    )
 }
 
 fn limits_record(scope: u8, id: u32, limits: &LimitsConfig) -> Result<Vec<u8>, DefinitionError> {

@@ -34,13 +34,13 @@ impl InstrumentIds {
 
     /// Checks an id that an operator has chosen for a new instrument.
     pub fn check_chosen(self, id: u32) -> Result<(), DefinitionError> {
-        match self.deleted_max {
-            _ if !(1..=CHOSEN_ID_MAX).contains(&id) => {
-                Err(DefinitionError::ChosenIdOutOfRange { id, max: CHOSEN_ID_MAX })
-            }
-            deleted if id <= deleted => Err(DefinitionError::ReusedId { id, deleted }),
-            _ => Ok(()),
+        if !(1..=CHOSEN_ID_MAX).contains(&id) {
+            return Err(DefinitionError::ChosenIdOutOfRange { id, max: CHOSEN_ID_MAX });
         }
+        if id <= self.deleted_max {
+            return Err(DefinitionError::ReusedId { id, deleted: self.deleted_max });
+        }
+        Ok(())
     }
 }
 
@@ -105,7 +105,9 @@ impl Names {
             let Some(id) = id.or_else(|| free.next()) else {
                 return Err(entry.invalid(InstrumentIds::EXHAUSTED));
             };
-            count += usize::from(!self.defined.contains_key(&id));
+            if !self.defined.contains_key(&id) {
+                count += 1;
+            }
             if count > count_max as usize {
                 return Err(entry.invalid(DefinitionError::NoFreeLocate { count_max }));
             }

@@ -16,7 +16,7 @@ use crate::config::{
     DayConfig, DefinitionError, DefinitionFile, Entry, FirmDefaultsConfig, Invalid, NotionalConfig, PrecisionConfig,
 };
 use crate::day;
-pub use current::{Firm, Instrument, Session, Settings, VenueDefinition};
+pub use current::{Export, Firm, Instrument, Session, Settings, VenueDefinition};
 pub use ids::InstrumentIds;
 use lockstep_core::{Bounds, Features, RiskBounds};
 use lockstep_record::command::{CommitDefinition, SetBounds, SetRiskBounds};
@@ -44,7 +44,7 @@ pub struct Plan {
     pub ranges: BTreeMap<u32, String>,
     /// The features that the changed entries require and the venue lacks.
     unmet: Vec<(Entry, Requirement)>,
-    /// The same for the changed sections.
+    /// The features that the changed sections require and the venue lacks.
     unmet_by_sections: Vec<Requirement>,
     /// In dependency order.
     steps: Vec<Step>,
@@ -199,10 +199,13 @@ impl Plan {
         calendar.check()?;
         let fields = differences(&settings.calendar().unwrap_or_default(), calendar);
         self.change_section("day", fields, vec![calendar.record(OPERATOR)]);
-        self.day_times = settings.day_times.and_then(|before| {
-            let day = day::venue_day(calendar, before.date)?;
-            (day.times != before || day.clock_change.is_some()).then(|| day.times_record(OPERATOR))
-        });
+        self.day_times = None;
+        if let Some(before) = settings.day_times
+            && let Some(day) = day::venue_day(calendar, before.date)
+            && (day.times != before || day.clock_change.is_some())
+        {
+            self.day_times = Some(day.times_record(OPERATOR));
+        }
         Ok(())
     }
 
@@ -250,7 +253,11 @@ fn differences<T: Serialize>(before: &T, after: &T) -> Vec<String> {
 
 /// The features without which these capacities cannot be set.
 pub fn capacity_requirements(risk: &RiskBounds) -> Vec<Requirement> {
-    if risk.has_raised_assets() { Requirement::corrections_0_4("capacity.assets_max").into() } else { Vec::new() }
+    if risk.has_raised_assets() {
+        Requirement::corrections_0_4("capacity.assets_max above 256").into()
+    } else {
+        Vec::new()
+    }
 }
 
 /// The records that set these capacities.
@@ -263,14 +270,17 @@ pub fn capacity_records(bounds: &Bounds, risk: &RiskBounds) -> [Vec<u8>; 2] {
         price_levels_max: bounds.price_levels_max,
         _reserved: [0; 12],
     };
-    let assets_max = risk.has_raised_assets().then(|| (PartTag::ASSETS_MAX, risk.assets_max.to_le_bytes().to_vec()));
+    let mut risk_parts = Vec::new();
+    if risk.has_raised_assets() {
+        risk_parts.push((PartTag::ASSETS_MAX, risk.assets_max.to_le_bytes().to_vec()));
+    }
     let risk = SetRiskBounds {
         positions_max: risk.positions_max,
         trades_max: risk.trades_max,
         protections_max: risk.protections_max,
         _reserved: [0; 4],
     };
-    [record(&bounds, &[], OPERATOR), record(&risk, assets_max.as_slice(), OPERATOR)]
+    [record(&bounds, &[], OPERATOR), record(&risk, &risk_parts, OPERATOR)]
 }
 
 /// The records as staged ones, followed by their commit, which is refused unless the venue has `revision`. Empty

@@ -104,7 +104,8 @@ fn a_broker_in_a_file_needs_its_feature_and_stays_one_if_the_key_is_omitted() {
     assert!(!Venue::new().definition().export().contains("broker"), "release 0.3.0 refuses the key");
     let mut venue = Venue::seeded(&with(true));
     assert!(venue.definition().export().contains("broker = true"));
-    for (text, is_broker) in [(entries(), true), (with(false), false)] {
+    assert!(venue.plan(&with(false), false).is_err_and(|why| why.contains("different password")));
+    for (text, is_broker) in [(entries(), true), (with(false).replace("aGFz", "bGFz"), false)] {
         venue.apply(&text, false);
         assert_eq!(venue.0.session(SessionId(2)).unwrap().is_broker, is_broker);
     }
@@ -130,6 +131,7 @@ fn a_new_venue_starts_with_the_features_that_its_file_needs() {
     assert_eq!(venue.0.funding(InstrumentId(1)), Some(lockstep_record::Funding::default()));
     let error = Config::parse(&format!("{NODE}[seed]\nfeatures = [\"work_max\"]")).unwrap_err().to_string();
     assert!(error.contains("\"work_max\" is not a feature that is on or off"), "{error}");
+    assert!(error.contains("choose from ") && error.contains(", corrections_0_4"), "{error}");
 }
 
 #[test]
@@ -143,7 +145,7 @@ fn one_file_raises_assets_max_and_fills_it() {
     };
     let old = Venue::seeded("[seed]\nfeatures = ['funds', 'corrections_0_3']\n");
     let why = old.plan(&file(1), false).unwrap().check_features(&old.0.features()).unwrap_err().in_text("");
-    assert!(why.contains("capacity.assets_max") && why.contains("corrections_0_4"), "{why}");
+    assert!(why.contains("capacity.assets_max above 256 requires the feature corrections_0_4"), "{why}");
     assert!(!old.definition().export().contains("assets_max"));
 
     let mut venue = Venue::seeded("[seed]\nfeatures = ['funds', 'corrections_0_3', 'corrections_0_4']\n");
@@ -183,6 +185,29 @@ fn the_keys_of_the_band_and_the_defaults_for_firms_survive_an_export_and_an_omis
     assert_eq!(venue.apply(&export, false).len(), 2);
     // The first line names the revision.
     assert!(venue.definition().export().lines().skip(1).eq(export.lines().skip(1)));
+}
+
+/// Regression: the refusal said that `collar_action` requires the feature, although its other values do not.
+#[test]
+fn a_refusal_names_the_value_that_requires_a_feature() {
+    let venue = Venue::seeded(&format!("{FUNDED}[seed]\nfeatures = ['corrections_0_3']\n"));
+    let check = |text: &str| venue.plan(text, false).unwrap().check_features(&venue.0.features());
+    check(&format!("{FUNDED}collar_action = 'auction'")).unwrap();
+    let error = check(&format!("{FUNDED}{BANDED}")).unwrap_err().to_string();
+    assert!(error.contains("collar_action = \"reprice\" requires"), "{error}");
+}
+
+/// Regression: a refused revert listed every key that can require the feature, and no instrument.
+#[test]
+fn the_uses_of_a_feature_are_the_keys_that_are_set() {
+    let uses = |text: &str| Venue::seeded(text).definition().uses_of("corrections_0_4");
+    assert!(uses(FUNDED).is_empty());
+    assert_eq!(
+        uses(&format!("{FUNDED}{BANDED}reference_drift_max = '25%'\n[firm_defaults]\nopen_orders_max = 3\n")),
+        ["firm_defaults", "reference_drift_max, collar_action = \"reprice\" of instrument A"]
+    );
+    let broker = entries().replace("user = \"BOB\",", "user = \"BOB\", broker = true,");
+    assert_eq!(uses(&broker), ["broker of session BOB"]);
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! The address table on disk, so that a node finds its peers after a restart, whatever its configuration file lists.
 
 use lockstep_journal::storage::{Storage, StorageError, replace_file};
-use lockstep_pipeline::addresses::{ADDRESSES_MAX, NodeAddress};
+use lockstep_pipeline::status::addresses::{ADDRESSES_MAX, NodeAddress, NodeAddressError};
 
 /// The file in the journal directory.
 pub const NAME: &str = lockstep_journal::directory::ADDRESSES_NAME;
@@ -17,7 +17,7 @@ pub fn read<S: Storage>(journal: &S) -> Result<Vec<NodeAddress>, StorageError> {
     };
     let text = String::from_utf8_lossy(&bytes);
     let lines = text.lines().filter(|line| !line.starts_with('#'));
-    let warn = |error: &String| {
+    let warn = |error: &NodeAddressError| {
         tracing::warn!("cluster: a line of `{NAME}` in the journal directory is ignored: {error}");
     };
     let parse = |line: &str| line.parse().inspect_err(warn).ok();

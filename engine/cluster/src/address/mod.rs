@@ -8,8 +8,8 @@ pub mod resolver;
 
 use crate::protocol::address::{AddressFragment, Reassembly};
 use lockstep_api::config::{ClusterConfig, ClusterNode, HostPort};
-use lockstep_pipeline::addresses::{Addresses, NodeAddress};
 use lockstep_pipeline::status::Status;
+use lockstep_pipeline::status::addresses::{Addresses, NodeAddress};
 use lockstep_raft::NodeId;
 use resolver::Names;
 use std::collections::BTreeMap;

@@ -15,7 +15,7 @@ use lockstep_raft::{Membership, NodeId};
 use std::fmt::Write;
 
 /// The file in the journal directory.
-pub const NAME: &str = "cut.off";
+pub const NAME: &str = lockstep_journal::directory::FENCED_NODES_NAME;
 /// The capacity of the list.
 pub const FENCED_NODES_MAX: usize = 32;
 

@@ -65,10 +65,10 @@ pub fn read<S: Storage>(journal: &S) -> Result<Option<TimelineRank>, Fatal> {
     let timeline_rank = (|| {
         Some(TimelineRank { timeline_id: numbers.next()?.parse().ok()?, records_log2: numbers.next()?.parse().ok()? })
     })();
-    // Without the rank, this node cannot notify its peers, so it exits immediately.
-    let why = || {
+    if timeline_rank.is_none() {
+        // Without the rank, this node cannot notify its peers, so it exits immediately.
         let what = format!("{}/{NAME} is damaged, but shows that this {}", journal.describe(), explanation("ID"));
-        Fatal::new(ExitCode::Removed, what)
-    };
-    timeline_rank.map(Some).ok_or_else(why)
+        return Err(Fatal::new(ExitCode::Removed, what));
+    }
+    Ok(timeline_rank)
 }

@@ -196,8 +196,8 @@ impl Identity {
         } else if NodeId(hello.to.get()) != self.node {
             Err(HandshakeError::WrongNode(NodeId(hello.to.get())))
         } else if hello.version().minor_release() < BuildVersion::of_this_binary().oldest_peer() {
-            // This comes last, so that a node of any release is still fenced or removed. A newer peer is not refused:
-            // only it knows which releases it supports.
+            // The release is checked last, so that a node of any release is still fenced or removed. A newer peer is
+            // not refused: only it knows which releases it supports.
             Err(HandshakeError::OldRelease(hello.version()))
         } else {
             Ok(())

@@ -14,6 +14,15 @@ use lockstep_runtime::fatal::{ExitCode, Fatal};
 /// The interval between two steps of the search for the first batch that differs.
 const SEARCH_NS: u64 = 1_000_000;
 
+/// The final result for a node that differs from a quorum.
+#[derive(Debug)]
+pub struct Outvoted {
+    /// The error with which the node must exit.
+    pub fatal: Fatal,
+    /// The last batch after which the node agreed with the quorum.
+    pub last_match: u64,
+}
+
 /// The progress and result of one comparison. The caller owns the peers' reports.
 #[derive(Debug)]
 pub struct Comparison {
@@ -67,8 +76,8 @@ impl Comparison {
         }
     }
 
-    /// The error with which `node` must halt, and the last batch that was the same. So it waits for the binary search.
-    pub fn failure(&self, node: NodeId, reports: &PeerReports) -> Option<(Fatal, u64)> {
+    /// Why `node` must halt. `None` unless it is outvoted, and the search for the first differing batch has ended.
+    pub fn failure(&self, node: NodeId, reports: &PeerReports) -> Option<Outvoted> {
         if self.verdict != Verdict::InMinority || reports.is_searching() {
             return None;
         }
@@ -79,7 +88,7 @@ impl Comparison {
             log (docs/reference/cluster.md, \"A node has diverged\")",
             self.subject
         );
-        Some((Fatal::new(ExitCode::Diverged, what), same))
+        Some(Outvoted { fatal: Fatal::new(ExitCode::Diverged, what), last_match: same })
     }
 
     #[cold]

@@ -8,7 +8,7 @@ use super::peer_reports::{PeerReports, Verdict};
 use crate::protocol::control::{ControlMessage, StateDigest};
 use crate::transport::Peers;
 use lockstep_net::Connections;
-use lockstep_pipeline::feed_status::FeedStatus;
+use lockstep_pipeline::status::feed_status::FeedStatus;
 use lockstep_raft::NodeId;
 use lockstep_runtime::counters::Counter;
 
@@ -22,10 +22,10 @@ pub struct FeedComparison {
     /// The peers that have sent a checksum on their current connection.
     publishers: Vec<NodeId>,
     /// The peers that have reported that their feed has no receivers.
-    unread: Vec<NodeId>,
+    without_receivers: Vec<NodeId>,
     /// What this node has last reported to all connected peers.
     sent_receivers: Option<bool>,
-    /// Those whose feed differs from this node's.
+    /// The peers whose feed differs from this node's.
     differing: Vec<NodeId>,
     verdict: Verdict,
     sent_index: u64,
@@ -37,9 +37,9 @@ impl FeedComparison {
     pub fn new(node: NodeId, peers: &[NodeId], mismatches: Counter) -> Self {
         Self {
             node,
-            reports: PeerReports::new(peers.iter().copied()),
+            reports: PeerReports::new(node, peers.iter().copied()),
             publishers: Vec::new(),
-            unread: Vec::new(),
+            without_receivers: Vec::new(),
             sent_receivers: None,
             differing: Vec::new(),
             verdict: Verdict::Same,
@@ -52,12 +52,14 @@ impl FeedComparison {
     /// The connected peers whose feed has receivers, which wait for each commit.
     #[inline]
     pub fn awaiting_commits(&self) -> impl Iterator<Item = NodeId> {
-        self.publishers.iter().copied().filter(|node| !self.unread.contains(node))
+        self.publishers.iter().copied().filter(|node| !self.without_receivers.contains(node))
     }
 
     pub fn handle_receivers(&mut self, from: NodeId, has_receivers: bool) {
-        self.unread.retain(|known| *known != from);
-        self.unread.extend((!has_receivers).then_some(from));
+        self.without_receivers.retain(|known| *known != from);
+        if !has_receivers {
+            self.without_receivers.push(from);
+        }
     }
 
     /// Whether the peers have yet to learn whether this node's feed has receivers.
@@ -71,7 +73,7 @@ impl FeedComparison {
         self.reports.reset_peer(node);
         self.publishers.retain(|known| *known != node);
         self.differing.retain(|known| *known != node);
-        self.unread.retain(|known| *known != node);
+        self.without_receivers.retain(|known| *known != node);
         self.sent_receivers = None;
         self.verdict = Verdict::Same;
         self.sent_index = 0;
@@ -90,7 +92,7 @@ impl FeedComparison {
             return;
         }
         self.reports.compare(&feed.checksums, feed.index());
-        for peer in self.reports.iter().filter(|peer| peer.other_index != 0) {
+        for peer in self.reports.iter().filter(|peer| peer.first_mismatch != 0) {
             if !self.differing.contains(&peer.node) {
                 self.differing.push(peer.node);
                 self.mismatches.add(1);
@@ -98,8 +100,8 @@ impl FeedComparison {
                 self.sent_index = 0;
                 tracing::error!(
                     node = %peer.node,
-                    same = peer.same_index,
-                    other = peer.other_index,
+                    same = peer.last_match,
+                    other = peer.first_mismatch,
                     "feed: a peer's market data differs from this node's after batch `other`. Trading continues \
                      (docs/reference/market-data.md, \"Feeds differ\")"
                 );
@@ -120,9 +122,11 @@ impl FeedComparison {
     /// Sends the newest checksum if it is due. A node without a feed has none.
     #[inline]
     pub fn send(&mut self, now_ns: u64, feed: &FeedStatus, peers: &mut Peers, to: &mut Connections) {
-        // A full send buffer drops the message, so it is repeated with each checksum.
-        if self.have_receivers_changed(feed) || now_ns >= self.due_ns && feed.index() != self.sent_index {
-            let has_receivers = *self.sent_receivers.insert(feed.has_receivers());
+        // A full send buffer drops `FeedReceivers`, so that message is repeated with each checksum.
+        let is_checksum_due = || now_ns >= self.due_ns && feed.index() != self.sent_index;
+        if self.have_receivers_changed(feed) || is_checksum_due() {
+            let has_receivers = feed.has_receivers();
+            self.sent_receivers = Some(has_receivers);
             peers.send_control(to, |_| Some(ControlMessage::FeedReceivers(has_receivers)));
         }
         // Reading the publisher's index in every duty cycle would cost a cache miss each time.

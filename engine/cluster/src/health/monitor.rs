@@ -8,7 +8,7 @@ use super::cluster_time::ClusterTime;
 use super::divergence::Comparison;
 use super::feed::FeedComparison;
 use super::peer_reports::{PeerReports, Verdict};
-use super::reference::Reference;
+use super::reference::{Reference, Reports};
 use crate::protocol::control::{ControlMessage, LogReport};
 use crate::replication::log::ReplicatedLog;
 use crate::transport::{PeerEvent, Peers};
@@ -110,10 +110,10 @@ impl HealthMonitor {
         Self {
             node: parts.node,
             feed: FeedComparison::new(parts.node, &parts.peer_reports, parts.feed_mismatches),
-            stream_reports: PeerReports::new(parts.peer_reports.iter().copied()),
+            stream_reports: PeerReports::new(parts.node, parts.peer_reports.iter().copied()),
             state: Comparison::new("state", ControlMessage::State),
             streams: Comparison::new("output to clients", ControlMessage::StreamChecksum),
-            peer_reports: PeerReports::new(parts.peer_reports.into_iter()),
+            peer_reports: PeerReports::new(parts.node, parts.peer_reports.into_iter()),
             reference: Reference::default(),
             is_suspect: false,
             time: parts.time,
@@ -308,7 +308,10 @@ impl HealthMonitor {
     /// The last batch that the leader has applied. `None` unless it works: a new one must have taken over, and one that
     /// has lost its quorum steps down within two election timeouts.
     fn leader_index(&self, log: &ReplicatedLog, applied: u64) -> Option<u64> {
-        let leader = log.raft.leader().filter(|_| !log.raft.is_leader_silent())?;
+        let leader = log.raft.leader()?;
+        if log.raft.is_leader_silent() {
+            return None;
+        }
         if leader == self.node {
             return self.status.is_serving().then_some(applied);
         }
@@ -347,23 +350,25 @@ impl HealthMonitor {
         let stored = status.streams.index();
         state.compare(&status.digests, applied);
         streams.compare(&status.streams.checksums, stored);
-        let verdicts = [state.verdict(voters), streams.verdict(voters)];
+        let state_verdict = state.verdict(voters);
+        let stream_verdict = streams.verdict(voters);
+        let reports = Reports { state, streams };
         if let Some(leader) = log.raft.leader() {
-            self.reference.check_leader(leader, log.raft.term().0, [state, streams], &status.served);
+            self.reference.check_leader(leader, log.raft.term().0, reports, &status.served);
         }
-        self.reference.check(voters.contains(&self.node).then_some(voters), [state, streams], &status.served);
-        let is_suspect = self.reference.is_suspect() || verdicts.iter().any(|verdict| verdict.is_suspect());
+        self.reference.check(voters.contains(&self.node).then_some(voters), reports, &status.served);
+        let is_suspect = self.reference.is_suspect() || state_verdict.is_suspect() || stream_verdict.is_suspect();
         if std::mem::replace(&mut self.is_suspect, is_suspect) != is_suspect {
-            // This comes first, because a wrong response to a client cannot be retracted.
+            // Output is suppressed before anything is logged, because a wrong response to a client cannot be retracted.
             status.set_silent(is_suspect);
         }
-        self.state.set_verdict(verdicts[0], state);
-        self.streams.set_verdict(verdicts[1], streams);
+        self.state.set_verdict(state_verdict, state);
+        self.streams.set_verdict(stream_verdict, streams);
         let confirmed = state.confirmed_index(voters, applied).min(streams.confirmed_index(voters, stored));
         status.set_confirmed_index(confirmed);
         self.reference.handle_confirmed(confirmed);
         // Different streams may be only the consequence of different states.
-        let failure = if verdicts[0] == Verdict::InMinority {
+        let failure = if state_verdict == Verdict::InMinority {
             self.state.failure(self.node, state)
         } else {
             self.streams.failure(self.node, streams)
@@ -406,7 +411,7 @@ impl HealthMonitor {
                 let acknowledged = ControlMessage::Acknowledged(Acknowledged { term, index });
                 peers.send_control(to, |_| Some(acknowledged));
             }
-            // The first message was dropped if a send buffer was full.
+            // The loss term is repeated, because a full send buffer drops a control message.
             peers.send_loss_term(to, |_| true);
             // The clock precedes the log report, which may confirm the receiver's incarnation.
             let clock = ControlMessage::Clock(self.time.report(log.raft.is_leader()));

@@ -2,6 +2,8 @@
 //!
 //! Every node sends its digests to every peer. A digest covers all events since the beginning of
 //! the log, so two states that diverge stay different. A node that diverges from a quorum halts.
+//!
+//! The health monitor has a second [`PeerReports`], which compares the checksums of the stream files in the same way.
 
 use crate::protocol::control::{LogReport, StateDigest};
 use lockstep_journal::directory::{Acknowledged, NodeIds};
@@ -18,9 +20,9 @@ const SEARCH_STEPS_MAX: u32 = 32;
 pub struct PeerReport {
     pub node: NodeId,
     pub position: Option<LogReport>,
-    /// Its last batch that is both committed and on its disk.
+    /// The peer's last batch that is both committed and on its disk.
     pub acknowledged: Option<Acknowledged>,
-    /// If it has no vote: the voters that it has never reached. `None`: not reported yet.
+    /// If the peer has no vote: the voters and standbys that it has never reached. `None`: not reported yet.
     unreached: Option<NodeIds>,
     /// The progress of its state sync; `None`: it is not in state sync.
     pub copied: Option<TransferProgress>,
@@ -29,10 +31,10 @@ pub struct PeerReport {
     /// The digest of the newest batch that it has reported as applied.
     pub state: Option<StateDigest>,
     /// The last batch after which both had the same digest, and the first after which they had not; 0 = none.
-    pub same_index: u64,
-    pub other_index: u64,
-    /// Like `other_index`, but from any connection, until the two are the same again from there on. A diverged node
-    /// exits, which ends its connection.
+    pub last_match: u64,
+    pub first_mismatch: u64,
+    /// The first batch after which the peer differed; 0 = none. Unlike `first_mismatch`, this survives the connection,
+    /// which a diverged peer ends by exiting. A matching digest at that batch or a later one clears it.
     pub diverged_index: u64,
     search_steps: u32,
 }
@@ -60,6 +62,8 @@ impl Verdict {
 /// The reports of all peers.
 #[derive(Debug)]
 pub struct PeerReports {
+    /// This node.
+    node: NodeId,
     peers: Vec<PeerReport>,
 }
 
@@ -73,23 +77,24 @@ impl PeerReport {
             copied: None,
             pending: None,
             state: None,
-            same_index: 0,
-            other_index: 0,
+            last_match: 0,
+            first_mismatch: 0,
             diverged_index: 0,
             search_steps: 0,
         }
     }
 
     fn record_match(&mut self, index: u64) {
-        self.same_index = self.same_index.max(index);
-        if self.other_index == 0 && index >= self.diverged_index {
+        self.last_match = self.last_match.max(index);
+        if self.first_mismatch == 0 && index >= self.diverged_index {
             self.diverged_index = 0;
         }
     }
 
     fn record_mismatch(&mut self, index: u64) {
-        if index != 0 && (self.other_index == 0 || index < self.other_index) {
-            (self.other_index, self.diverged_index) = (index, index);
+        if index != 0 && (self.first_mismatch == 0 || index < self.first_mismatch) {
+            self.first_mismatch = index;
+            self.diverged_index = index;
         }
     }
 
@@ -110,13 +115,13 @@ impl PeerReport {
     /// Whether the search continues between the last batch known to be equal and the first known to
     /// differ.
     fn is_searching(&self) -> bool {
-        self.other_index > self.same_index + 1 && self.search_steps < SEARCH_STEPS_MAX
+        self.first_mismatch > self.last_match + 1 && self.search_steps < SEARCH_STEPS_MAX
     }
 }
 
 impl PeerReports {
-    pub fn new(nodes: impl Iterator<Item = NodeId>) -> Self {
-        Self { peers: nodes.map(PeerReport::new).collect() }
+    pub fn new(node: NodeId, peers: impl Iterator<Item = NodeId>) -> Self {
+        Self { node, peers: peers.map(PeerReport::new).collect() }
     }
 
     pub fn iter(&self) -> impl Iterator<Item = &PeerReport> {
@@ -186,7 +191,7 @@ impl PeerReports {
         other?.copied
     }
 
-    /// The voters that a node without a vote has never reached, if it has reported them.
+    /// The voters and standbys that a node without a vote has never reached, if it has reported them.
     pub fn unreached(&self, node: NodeId) -> Option<NodeIds> {
         let other = self.peers.iter().find(|other| other.node == node);
         other?.unreached
@@ -194,11 +199,11 @@ impl PeerReports {
 
     pub fn handle_state(&mut self, from: NodeId, state: StateDigest) {
         if let Some(other) = self.find(from) {
-            other.record_match(state.same_index);
-            other.record_mismatch(state.other_index);
+            other.record_match(state.last_match);
+            other.record_mismatch(state.first_mismatch);
             other.state = Some(state);
             // While states differ, the newest digest replaces a pending one.
-            if other.pending.is_none() || state.other_index != 0 {
+            if other.pending.is_none() || state.first_mismatch != 0 {
                 other.pending = Some(state);
             }
         }
@@ -218,7 +223,7 @@ impl PeerReports {
         let mut index = applied;
         if other.is_searching() {
             other.search_steps += 1;
-            index = other.same_index + (other.other_index - other.same_index) / 2;
+            index = other.last_match + (other.first_mismatch - other.last_match) / 2;
             if digests.get(index).is_none() {
                 index = applied;
             }
@@ -226,8 +231,8 @@ impl PeerReports {
         Some(StateDigest {
             index,
             digest: digests.get(index)?,
-            same_index: other.same_index,
-            other_index: other.other_index,
+            last_match: other.last_match,
+            first_mismatch: other.first_mismatch,
         })
     }
 
@@ -242,8 +247,8 @@ impl PeerReports {
             let peers = self.peers.iter();
             peers.filter(|other| voters.contains(&other.node))
         };
-        let differing = voting().filter(|other| other.other_index != 0);
-        let Some(first) = differing.clone().map(|other| other.other_index).min() else {
+        let differing = voting().filter(|other| other.first_mismatch != 0);
+        let Some(first) = differing.clone().map(|other| other.first_mismatch).min() else {
             return Verdict::Same;
         };
         let majority = voters.len() / 2 + 1;
@@ -256,24 +261,35 @@ impl PeerReports {
         }
     }
 
-    /// Whether a quorum, including this node, has the same state after batch `index`.
+    /// Whether a quorum of `voters` has this node's state after batch `index`.
     pub fn has_quorum_at(&self, voters: &[NodeId], index: u64) -> bool {
-        let is_same = |other: &&PeerReport| other.other_index == 0 && other.same_index >= index;
-        self.peers.iter().filter(is_same).filter(|other| voters.contains(&other.node)).count() >= voters.len() / 2
+        let is_same = |other: &&PeerReport| other.first_mismatch == 0 && other.last_match >= index;
+        let agreeing_peers = self.peers.iter().filter(is_same).filter(|other| voters.contains(&other.node)).count();
+        agreeing_peers >= self.peers_for_quorum(voters)
+    }
+
+    /// How many peers among `voters` must agree with this node for a quorum. A standby or learner is no part of one.
+    fn peers_for_quorum(&self, voters: &[NodeId]) -> usize {
+        let quorum = voters.len() / 2 + 1;
+        if voters.contains(&self.node) { quorum - 1 } else { quorum }
     }
 
     /// A batch after which `node` has another state.
     pub fn difference_from(&self, node: NodeId) -> Option<u64> {
-        self.peers.iter().find(|other| other.node == node).map(|other| other.other_index).filter(|index| *index != 0)
+        let peer = self.peers.iter().find(|peer| peer.node == node)?;
+        match peer.first_mismatch {
+            0 => None,
+            index => Some(index),
+        }
     }
 
-    /// The last batch after which a quorum, including this node, had the same digest.
+    /// The last batch after which a quorum of `voters` had this node's digest.
     pub fn confirmed_index(&self, voters: &[NodeId], applied: u64) -> u64 {
         let peers = self.peers.iter();
         let peers = peers.filter(|other| voters.contains(&other.node));
-        let mut same: Vec<u64> = peers.map(|other| other.same_index).collect();
+        let mut same: Vec<u64> = peers.map(|other| other.last_match).collect();
         same.sort_unstable_by(|a, b| b.cmp(a));
-        match voters.len() / 2 {
+        match self.peers_for_quorum(voters) {
             0 => applied,
             needed => same.get(needed - 1).copied().unwrap_or(0).min(applied),
         }
@@ -303,13 +319,14 @@ impl PeerReports {
 
     /// The last batch after which the states were equal, and the first after which they differed.
     pub fn diverged(&self) -> Option<(u64, u64)> {
-        let differing = self.peers.iter().filter(|other| other.other_index != 0);
-        let first = differing.min_by_key(|other| other.other_index)?;
-        Some((first.same_index, first.other_index))
+        let differing = self.peers.iter().filter(|other| other.first_mismatch != 0);
+        let first = differing.min_by_key(|other| other.first_mismatch)?;
+        Some((first.last_match, first.first_mismatch))
     }
 
     /// Whether a quorum, including this node, has stored the incarnation `start`, and so would
-    /// detect a rollback of this node's disk.
+    /// detect a rollback of this node's disk. A standby counts itself too: it is in no quorum that a rollback could
+    /// weaken, and must not stay unhealthy because the voters have lost theirs.
     pub fn is_start_stored_by_quorum(&self, voters: &[NodeId], start: u64) -> bool {
         let has_stored = |other: &&PeerReport| {
             let position = other.position.filter(|position| position.known_start == start);
@@ -346,7 +363,7 @@ mod tests {
                 digests.record(index, digest);
             }
             let peers = VOTERS.into_iter().filter(|other| other.0 != node);
-            Self { peers: PeerReports::new(peers), digests, applied }
+            Self { peers: PeerReports::new(NodeId(node), peers), digests, applied }
         }
 
         fn verdict(&self) -> Verdict {
@@ -425,12 +442,47 @@ mod tests {
         assert_eq!(all[1].verdict(), Verdict::InMajority);
     }
 
+    const STANDBY: NodeId = NodeId(4);
+
+    /// Gives `own` the digest after batch 100 of a node that differs from the batch `diverged` on.
+    fn report(own: &mut Machine, from: NodeId, diverged: u64) {
+        let digest = Machine::new(from.0, 100, diverged).digests.get(100).unwrap();
+        own.peers.handle_state(from, StateDigest { index: 100, digest, last_match: 0, first_mismatch: 0 });
+        own.peers.compare(&own.digests, own.applied);
+    }
+
+    /// Regression: a standby counted itself as a voter. With one voter of the same wrong release it kept publishing,
+    /// and beside a sole voter its restart was ready without any comparison.
+    #[test]
+    fn a_standby_needs_a_quorum_of_voters() {
+        let mut standby = Machine::new(STANDBY.0, 100, 50);
+        assert_eq!(standby.peers.confirmed_index(&VOTERS[..1], 100), 0);
+        report(&mut standby, VOTERS[0], 50);
+        assert_eq!(standby.peers.confirmed_index(&VOTERS[..1], 100), 100);
+        report(&mut standby, VOTERS[1], NEVER);
+        assert_eq!((standby.verdict(), standby.peers.confirmed_index(&VOTERS, 100)), (Verdict::Undecided, 0));
+        report(&mut standby, VOTERS[2], 50);
+        assert_eq!((standby.verdict(), standby.peers.confirmed_index(&VOTERS, 100)), (Verdict::InMajority, 100));
+    }
+
+    #[test]
+    fn a_standby_neither_confirms_nor_outvotes_a_voter() {
+        for diverged in [50, NEVER] {
+            let mut voter = Machine::new(1, 100, NEVER);
+            voter.peers.reset_peer(STANDBY);
+            report(&mut voter, STANDBY, diverged);
+            assert_eq!((voter.verdict(), voter.peers.confirmed_index(&VOTERS, 100)), (Verdict::Same, 0));
+            report(&mut voter, VOTERS[1], 50);
+            assert_eq!(voter.verdict(), Verdict::Undecided);
+        }
+    }
+
     #[test]
     fn confirmed_index_follows_the_quorum() {
         let mut all = [100, 60, 80].map(|applied| Machine::new(1, applied, NEVER));
         for (machine, node) in all.iter_mut().zip(VOTERS) {
             let peers = VOTERS.into_iter().filter(|other| *other != node);
-            machine.peers = PeerReports::new(peers);
+            machine.peers = PeerReports::new(node, peers);
         }
         exchange(&mut all, &[0, 1, 2]);
         assert_eq!(all[0].verdict(), Verdict::Same);

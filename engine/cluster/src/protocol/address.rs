@@ -1,6 +1,6 @@
 //! An entry of the address table as control messages: its text and a zero byte, in fragments.
 
-use lockstep_pipeline::addresses::NodeAddress;
+use lockstep_pipeline::status::addresses::NodeAddress;
 
 const FRAGMENT_LENGTH: usize = 56;
 

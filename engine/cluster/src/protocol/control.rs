@@ -12,8 +12,8 @@ use crate::keys::{Fingerprint, Fingerprints};
 use lockstep_journal::Checksum;
 use lockstep_journal::directory::{Acknowledged, NodeIds};
 use lockstep_journal::state_sync::{ChunkPosition, TransferProgress};
-use lockstep_pipeline::audit::Fragment;
-use lockstep_pipeline::logins::LoginMac;
+use lockstep_pipeline::secrets::logins::LoginMac;
+use lockstep_pipeline::status::audit::Fragment;
 use lockstep_raft::message::MESSAGE_LENGTH;
 use lockstep_raft::{NodeId, Restriction};
 use lockstep_record::command::ReportMember;
@@ -204,18 +204,18 @@ pub struct StateDigest {
     pub index: u64,
     pub digest: u64,
     /// The last batch after which the receiver had the sender's digest; 0 = not known.
-    pub same_index: u64,
+    pub last_match: u64,
     /// The first batch after which the digests differed; 0 = none.
-    pub other_index: u64,
+    pub first_mismatch: u64,
 }
 
 impl StateDigest {
     fn numbers(self) -> [u64; 4] {
-        [self.index, self.digest, self.same_index, self.other_index]
+        [self.index, self.digest, self.last_match, self.first_mismatch]
     }
 
-    fn of_numbers([index, digest, same_index, other_index, ..]: [u64; WORDS]) -> Self {
-        Self { index, digest, same_index, other_index }
+    fn of_numbers([index, digest, last_match, first_mismatch, ..]: [u64; WORDS]) -> Self {
+        Self { index, digest, last_match, first_mismatch }
     }
 }
 
@@ -233,7 +233,7 @@ pub enum ControlError {
 #[derive(Clone, Copy, TryFromBytes, IntoBytes)]
 #[repr(u8)]
 enum Kind {
-    Position = FIRST_KIND,
+    LogReport = FIRST_KIND,
     State = 129,
     Login = 130,
     OtherJournal = 131,
@@ -320,7 +320,7 @@ impl ControlMessage {
                 let numbers = [p.term, p.last, p.last_term, p.timestamp, p.sequence, p.known_start, p.restart_id];
                 let restriction = p.restriction.map_or(0, |restriction| restriction as u8);
                 let leader = u32::try_from(p.leader).unwrap_or(0);
-                Layout::of_numbers(Kind::Position, &numbers).with(restriction, leader)
+                Layout::of_numbers(Kind::LogReport, &numbers).with(restriction, leader)
             }
             Self::Clock(clock) => {
                 let numbers = [clock.host_ns, clock.cluster_ns.unwrap_or(0)];
@@ -416,7 +416,7 @@ impl ControlMessage {
         let words = words.map(U64::get);
         let at = ChunkPosition { list: words[0], file: words[1], offset: words[2] };
         Some(match kind {
-            Kind::Position => {
+            Kind::LogReport => {
                 let [term, last, last_term, timestamp, sequence, known_start, restart_id] = words;
                 let restrictions = [Restriction::TruncatedTail, Restriction::DataLoss];
                 let restriction = restrictions.into_iter().find(|known| *known as u8 == flags);
@@ -528,7 +528,7 @@ pub(crate) mod tests {
                 known_start: 7,
                 restart_id: 8,
             }),
-            ControlMessage::State(StateDigest { index: 1, digest: u64::MAX, same_index: 3, other_index: 4 }),
+            ControlMessage::State(StateDigest { index: 1, digest: u64::MAX, last_match: 3, first_mismatch: 4 }),
             ControlMessage::LoginMac(LoginMac {
                 session: 7,
                 mac: std::array::from_fn(|i| i as u8),

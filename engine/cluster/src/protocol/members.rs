@@ -6,6 +6,7 @@ use lockstep_api::config::definition::record;
 use lockstep_journal::directory::{NodeIds, StoredMembership};
 use lockstep_raft::{AcknowledgePolicy, Membership, NodeId, NodeSet};
 use lockstep_record::batch::BatchKind;
+use lockstep_record::codes::acknowledge_policy;
 use lockstep_record::command::SetMembers;
 use lockstep_record::{Body, PartTag, Record};
 use thiserror::Error;
@@ -29,8 +30,8 @@ pub fn signed_record(membership: &Membership, parts: &[(PartTag, Vec<u8>)], iden
         leaving_voters: stored.leaving_voters,
         learners: stored.learners,
         policy: match membership.policy {
-            AcknowledgePolicy::Durable => b'D',
-            AcknowledgePolicy::Replicated => b'R',
+            AcknowledgePolicy::Durable => acknowledge_policy::DURABLE,
+            AcknowledgePolicy::Replicated => acknowledge_policy::REPLICATED,
         },
         standbys: stored.standbys,
         leaving_stay: stored.leaving_stay.into(),
@@ -60,8 +61,8 @@ pub fn of_batch(kind: u8, body: &[u8]) -> Result<Option<Membership>, Unreadable>
         leaving_voters: body.leaving_voters,
         learners: body.learners,
         is_replicated: match body.policy {
-            b'D' => false,
-            b'R' => true,
+            acknowledge_policy::DURABLE => false,
+            acknowledge_policy::REPLICATED => true,
             _ => return Err(Unreadable),
         },
         standbys: body.standbys,

@@ -51,8 +51,8 @@ impl BuildVersion {
 }
 
 impl MinorRelease {
-    /// A binary cannot know where its own major version will end, so it lets any minor release precede the next major
-    /// one. That later binary knows, and checks its peers itself.
+    /// The minor release before this one. A binary cannot know where its own major version will end, so it lets any
+    /// minor release precede the next major one. That later binary knows, and checks its peers itself.
     fn previous(self, last_minors: &[u16]) -> Self {
         match (self.major, self.minor) {
             (0, 0) => self,

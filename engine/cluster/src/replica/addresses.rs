@@ -7,12 +7,12 @@ use crate::protocol::members;
 use crate::transport::probe::Contact;
 use lockstep_api::config::HostPort;
 use lockstep_net::Driver;
-use lockstep_pipeline::addresses::NodeAddress;
+use lockstep_pipeline::status::addresses::NodeAddress;
 use lockstep_raft::NodeId;
 use std::net::SocketAddr;
 
 impl<D: Driver> Replica<D> {
-    /// Handles finished lookups, and corrects this node's entry if that is due.
+    /// Handles finished lookups, and gossips this node's entry again if a peer has a wrong one that would prevail.
     pub(super) fn poll_addresses(&mut self, now_ns: u64) {
         if self.addresses.names.poll(now_ns) {
             self.update_routes();
@@ -39,6 +39,8 @@ impl<D: Driver> Replica<D> {
         }
     }
 
+    /// Merges a gossiped entry once all its fragments have arrived, and forwards it if the table has changed. A full
+    /// table never evicts the entry of a member or of a fenced node.
     pub(super) fn handle_address(&mut self, from: NodeId, fragment: &AddressFragment) {
         let current = &self.membership.current;
         let fenced = &self.fencing.nodes;
@@ -94,6 +96,7 @@ impl<D: Driver> Replica<D> {
             }
             node == self.node || self.peers.contains(node)
         });
+        // A fence is unresolved until its node has rejoined or was removed. The word does not refer to DNS here.
         let unresolved = Vec::from_iter(self.fenced_nodes().iter().map(|known| known.node));
         self.peers.set_fenced(&fenced, &unresolved);
         let is_member = |known: &&NodeAddress| members::is_member(&current, NodeId(known.node));
@@ -148,7 +151,8 @@ impl<D: Driver> Replica<D> {
         route
     }
 
-    /// Takes the next step of a probe that began at `since_ns`. A node whose name does not resolve is unreachable.
+    /// Advances the check, begun at `since_ns` for an operator's command, of whether `node` is reachable. A node whose
+    /// name does not resolve is unreachable.
     ///
     /// A drill dials nobody, but needs the same addresses as the restore that it rehearses.
     pub(super) fn probe(&mut self, node: NodeId, since_ns: u64) -> Contact {

@@ -72,7 +72,7 @@ impl<D: Driver> Replica<D> {
         // In a term below the loss term, the next leader would start another timeline for the same loss.
         let term_min = Term(self.peers.loss_term);
         self.log.force_promote(timeline_id, id, term_min);
-        // The promotion has reset Raft's copy, and the backup may report a loss again that it covers.
+        // The promotion has reset Raft's loss term. Without it, a covered loss that the backup reports would look new.
         self.log.raft.handle_loss_term(term_min);
         // The operator has accepted the loss of whatever this disk no longer has.
         self.persistence.acknowledged = Default::default();
@@ -207,12 +207,12 @@ impl<D: Driver> Replica<D> {
                 let highest = self.highest_node_id();
                 let log = &mut self.log;
                 let peer_reports = &self.health.peer_reports;
-                let is_lost = join
-                    .old
-                    .map_or(Ok(()), |old| change::check_lost(log, old, self.peers.is_up(old), now_ns, silence_ns));
-                AdminResponse::Join(
-                    is_lost.and_then(|()| change::advance(log, join, highest, peer_reports, now_ns, silence_ns)),
-                )
+                if let Some(old) = join.old
+                    && let Err(refused) = change::check_lost(log, old, self.peers.is_up(old), now_ns, silence_ns)
+                {
+                    return AdminResponse::Join(Err(refused));
+                }
+                AdminResponse::Join(change::advance(log, join, highest, peer_reports, now_ns, silence_ns))
             }
         }
     }

@@ -19,15 +19,17 @@ impl<D: Driver> Replica<D> {
         if committed.index <= stored {
             return committed;
         }
-        // Under load, the latest commit is always ahead of the disk. So it waits for one commit at a time.
+        // Under load, the latest commit is always ahead of the disk. So the standby waits for one commit at a time.
         let awaited = self.awaited_commit;
-        if awaited.index <= stored {
-            self.awaited_commit = committed;
+        if awaited.index > stored {
+            return self.committed;
         }
-        if awaited.index <= stored && awaited.index > self.committed.index { awaited } else { self.committed }
+        self.awaited_commit = committed;
+        if awaited.index > self.committed.index { awaited } else { self.committed }
     }
 
-    /// Call it before `self.committed` is published.
+    /// Publishes the durability that holds for every committed batch. A weaker level applies at once, and a stronger
+    /// one when the disk has caught up. Call it before `self.committed` is published.
     pub(super) fn publish_durability(&self, is_standby: bool) {
         let wanted = match self.log.raft.policy() {
             _ if is_standby => Durability::Standby,
@@ -37,12 +39,13 @@ impl<D: Driver> Replica<D> {
         let status = &self.host.status;
         let current = status.durability();
         // Batches from before a change of role or policy may not be on the disk yet.
-        if wanted < current || (wanted > current && self.committed.index <= self.log.raft.stored_index()) {
+        let is_all_stored = || self.committed.index <= self.log.raft.stored_index();
+        if wanted < current || (wanted > current && is_all_stored()) {
             status.set_durability(wanted);
         }
     }
 
-    /// Call it in each health check.
+    /// Publishes the last batch that the promotion of a connected standby would keep. Call it in each health check.
     pub(super) fn publish_standby_index(&self) {
         let index = self.health.peer_reports.iter().filter_map(|peer| self.kept_by_promotion_of(peer)).max();
         let status = &self.host.status;
@@ -61,7 +64,7 @@ impl<D: Driver> Replica<D> {
             return None;
         }
         let mut reports = self.health.peer_reports.iter().chain(self.health.stream_reports.iter());
-        if reports.any(|it| it.node == peer.node && it.diverged_index != 0) {
+        if reports.any(|report| report.node == peer.node && report.diverged_index != 0) {
             return None;
         }
         let batch = peer.acknowledged?;

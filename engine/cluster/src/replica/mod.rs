@@ -67,13 +67,36 @@ pub struct Replica<D> {
     host: Host,
 }
 
+/// Creates the Raft node from the recovered log, and gives it the evidence of data loss that the hard state has.
+fn restore_raft(parts: &ReplicaParts, seed: u64, now: Now) -> RaftNode {
+    let config = parts.config;
+    let stored = &parts.persistence.stored;
+    let mut raft = RaftNode::new(config, stored.hard_state, &parts.log, seed, now.monotonic_ns);
+    assert_eq!(raft.restriction(), stored.restriction);
+    assert!(raft.term() >= stored.hard_state.term, "the term decreased at the start");
+    raft.set_acks_from_memory(stored.has_unsynced_acks);
+    raft.set_volatile(parts.is_volatile);
+    raft.handle_loss_term(Term(stored.loss_term));
+    // Only current members count: a former member's commit may belong to a timeline that a promotion has ended.
+    let of_peers = raft.membership().nodes().into_iter().map(|node| stored.journals.acknowledged(node.0));
+    for batch in of_peers.chain([stored.acknowledged, parts.torn_commit]) {
+        raft.handle_known_commit(Term(batch.term), LogIndex(batch.index));
+    }
+    if let Some(wait_ns) = parts.voter_wait_ns {
+        raft.await_voters(now.monotonic_ns.saturating_add(wait_ns));
+    }
+    // The node must not vote before its first health check.
+    raft.set_health(Health { is_bootstrapping: raft.membership().nodes() != [config.node], ..Health::default() });
+    raft
+}
+
 impl<D: Driver> Replica<D> {
     /// Call it on the thread that will run the replica.
     pub fn new(parts: ReplicaParts, mut driver: D, now: Now) -> Result<Self, Fatal> {
         let setup =
             |what: &str, e: &dyn std::fmt::Display| Fatal::new(ExitCode::Setup, format!("cluster: {what}: {e}"));
         let config = parts.config;
-        let host = parts.host;
+        let host = &parts.host;
         let stored = parts.persistence.stored;
         transport::listen(&mut driver, parts.listen)?;
         if let Some(waker) = host.status.wakers.of(AgentName::Consensus) {
@@ -85,22 +108,7 @@ impl<D: Driver> Replica<D> {
         let seed = host.platform.random_id();
         let seed = seed.map_err(|e| setup("random numbers", &e))?;
         let seed = u64::from_le_bytes(*seed.first_chunk().expect("sixteen bytes"));
-        let mut raft = RaftNode::new(config, stored.hard_state, &parts.log, seed, now.monotonic_ns);
-        assert_eq!(raft.restriction(), stored.restriction);
-        assert!(raft.term() >= stored.hard_state.term, "the term decreased at the start");
-        raft.set_acks_from_memory(stored.has_unsynced_acks);
-        raft.set_volatile(parts.is_volatile);
-        raft.handle_loss_term(Term(stored.loss_term));
-        // What a former member has reported may belong to a timeline that a promotion has ended.
-        let of_peers = raft.membership().nodes().into_iter().map(|node| stored.journals.acknowledged(node.0));
-        for batch in of_peers.chain([stored.acknowledged, parts.torn_commit]) {
-            raft.handle_known_commit(Term(batch.term), LogIndex(batch.index));
-        }
-        if let Some(wait_ns) = parts.voter_wait_ns {
-            raft.await_voters(now.monotonic_ns.saturating_add(wait_ns));
-        }
-        // The node must not vote before its first health check.
-        raft.set_health(Health { is_bootstrapping: raft.membership().nodes() != [config.node], ..Health::default() });
+        let raft = restore_raft(&parts, seed, now);
         let monitor = MonitorParts {
             node: config.node,
             peer_reports: parts.peers.clone(),
@@ -150,7 +158,7 @@ impl<D: Driver> Replica<D> {
             fencing: parts.fencing,
             health: HealthMonitor::new(monitor, now),
             admin: parts.admin,
-            host,
+            host: parts.host,
         };
         replica.peers.superseded_by = parts.superseded_by;
         replica.peers.is_drill = parts.is_drill;
@@ -197,6 +205,7 @@ impl<D: Driver> Replica<D> {
     fn check_health(&mut self, now: Now) -> Result<(), Fatal> {
         self.update_timeline_rank();
         self.update_loss_evidence(now.monotonic_ns);
+        self.check_missed_timeline();
         if self.peers.is_checkpoint_due() {
             self.checkpoint();
         }
@@ -226,7 +235,9 @@ impl<D: Driver> Replica<D> {
         let loss_term = self.peers.loss_term;
         // The leader of an earlier term may not know of the loss yet.
         let is_contradicted = self.log.contradicted_commit().is_some() && loss_term <= self.log.raft.term().0;
-        if self.log.last_tail().term >= loss_term || !(has_diverged || is_contradicted) {
+        let has_missed_loss = self.log.last_tail().term < loss_term;
+        let differs_from_cluster = has_diverged || is_contradicted;
+        if !has_missed_loss || !differs_from_cluster {
             return Ok(());
         }
         let node = self.node;
@@ -323,7 +334,7 @@ impl<D: Driver> Consensus for Replica<D> {
         if std::mem::take(&mut self.has_appended) {
             self.send(now);
         }
-        // This is one duty cycle after the commit, so that the clients' acknowledgements leave first.
+        // Publishing peers get a commit one duty cycle later, so that the clients' acknowledgements leave first.
         for node in self.health.feed.awaiting_commits() {
             self.log.raft.send_commit_to(node);
         }
@@ -470,7 +481,7 @@ impl<D: Driver> Consensus for Replica<D> {
     }
 
     fn may_shut_down(&mut self, _: bool, now: Now) -> bool {
-        let has_timed_out = self.lifecycle.poll_handover_timeout(now.monotonic_ns);
+        let has_timed_out = self.lifecycle.poll_leadership_transfer_timeout(now.monotonic_ns);
         let has_no_peers = self.peers.up_count() == 0;
         !self.persistence.writer.is_waiting() && (self.has_other_leader() || has_no_peers || has_timed_out)
     }

@@ -17,7 +17,7 @@ use lockstep_journal::directory::Acknowledged;
 use lockstep_journal::directory::{JournalMeta, StoredMembership};
 use lockstep_journal::{Follower, LogTail};
 use lockstep_net::{Limits, Waker};
-use lockstep_pipeline::logins::SharedLogins;
+use lockstep_pipeline::secrets::logins::SharedLogins;
 use lockstep_pipeline::status::Status;
 use lockstep_raft::{Config, LogIndex, LogState, NodeId, Restriction};
 use lockstep_record::Term;

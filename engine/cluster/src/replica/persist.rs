@@ -65,7 +65,9 @@ impl<D: Driver> Replica<D> {
     pub(super) fn checkpoint(&mut self) {
         self.peers.checkpoint_acknowledged();
         // A crash undoes a promotion that is not stored yet, and truncates its batches.
-        if let Some((term, index)) = self.log.raft.acknowledged().filter(|_| self.lifecycle.may_commit()) {
+        if let Some((term, index)) = self.log.raft.acknowledged()
+            && self.lifecycle.may_commit()
+        {
             assert!(index <= self.log.raft.last_index(), "batch {index} is acknowledged, but not in the log");
             assert!(term <= self.log.raft.term(), "batch {index} is of term {term}, which has not begun");
             // After a start, the commit index may be behind what the last run has stored.

@@ -14,7 +14,7 @@ const RETRY_NS: u64 = 10_000_000_000;
 
 #[derive(Debug, Default)]
 pub(super) struct RepairState {
-    /// See [`lockstep_pipeline::repairs::Repairs::log_version`].
+    /// See [`lockstep_pipeline::status::repairs::Repairs::log_version`].
     log_version: u64,
     check_ns: u64,
     retry_ns: u64,

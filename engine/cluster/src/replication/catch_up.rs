@@ -9,7 +9,7 @@ use lockstep_journal::repair::{FileName, FileServer};
 use lockstep_journal::state_sync::{Chunk, ChunkPosition, StateSyncSender};
 use lockstep_journal::storage::Storage;
 use lockstep_journal::{Checksum, LogBuffer, LogPosition, LogTail};
-use lockstep_pipeline::repairs::Repairs;
+use lockstep_pipeline::status::repairs::Repairs;
 use lockstep_runtime::agent::Now;
 use lockstep_runtime::event_log::Warnings;
 use lockstep_runtime::worker::{Wake, Worker};
@@ -64,7 +64,8 @@ pub struct ReplacedBatches {
 }
 
 impl ReplacedBatches {
-    /// Saves and reports them. A failure does not stop the node, which could otherwise never follow its leader.
+    /// Saves the batches in a `.cut` file, and logs that. A failure does not stop the node, which could otherwise never
+    /// follow its leader.
     fn keep<S: Storage>(&self, storage: &S) {
         let kept = match lockstep_journal::recovery::keep_replaced(storage, self.position, &self.bytes) {
             Ok(Some(name)) => format!("they are saved in {}/{name}", storage.describe()),

@@ -108,7 +108,8 @@ impl<S: Storage> HardStateWriter<S> {
             Some(Restriction::TruncatedTail) => before.owed_index,
             Some(Restriction::DataLoss) => directory::OWED_UNKNOWN,
         };
-        // By then the log has that batch, a loss term covers it, or a promotion has ended its timeline.
+        // Once this node has acknowledged past `torn_commit`, the log has that batch or a loss term covers it.
+        // A promotion also makes `torn_commit` obsolete, because it ends the timeline.
         let is_settled =
             state.acknowledged >= before.torn_commit || state.membership.timeline_id != before.membership.timeline_id;
         self.file.store(&directory::HardState {

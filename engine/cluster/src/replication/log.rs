@@ -93,8 +93,8 @@ pub struct ReplicatedLog {
     changes: Changes,
 }
 
-/// The batches that a truncation removes were never committed, unless a disk has lost writes. Nothing may prove that,
-/// so they are saved first. Both variants hold the end of the log that remains.
+/// The progress of saving the batches that a truncation removes. They were never committed, unless a disk has lost
+/// writes, which may leave no evidence. Both variants hold the end of the log that remains.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Keeping {
     Wanted(LogTail),
@@ -440,7 +440,9 @@ impl ReplicatedLog {
     /// Term and index of the last batch that is committed here, if the current term's leader lacks it.
     #[inline]
     pub fn contradicted_commit(&self) -> Option<(Term, LogIndex)> {
-        self.contradicted_in.filter(|term| *term == self.raft.term())?;
+        if self.contradicted_in != Some(self.raft.term()) {
+            return None;
+        }
         self.tails.front().map(|committed| (Term(committed.term), LogIndex(committed.index)))
     }
 
@@ -598,15 +600,16 @@ impl ReplicatedLog {
         self.is_truncating = true;
     }
 
+    /// Has the batches after `end` saved before they are truncated. Without records, they are truncated at once.
     #[cold]
     fn keep_tail(&mut self, end: LogTail) {
         let records = end.next_sequence..self.follower.tail().next_sequence;
-        match self.follower.copy_after(&end).filter(|_| !records.is_empty()) {
-            Some((position, bytes)) => {
+        match self.follower.copy_after(&end) {
+            Some((position, bytes)) if !records.is_empty() => {
                 self.keeping = Some(Keeping::Requested(end));
                 self.catch_up.send(ReadRequest::Keep(ReplacedBatches { position, bytes, records }));
             }
-            None => self.truncate_buffer(&end),
+            _ => self.truncate_buffer(&end),
         }
     }
 

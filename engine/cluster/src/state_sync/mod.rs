@@ -57,13 +57,13 @@ pub fn run(
     let node = config.cluster.node;
     let peers = config.cluster.nodes.iter();
     let peers = peers.filter(|member| member.node != node);
-    let mut peers: Vec<_> = peers.map(|member| (NodeId(member.node), member.address.clone())).collect();
-    let journal = data.open_directory(JOURNAL_DIRECTORY).ok();
+    let peers: Vec<_> = peers.map(|member| (NodeId(member.node), member.address.clone())).collect();
     // Recovery reports what is wrong with the directory.
-    let journal = journal.and_then(|journal| Some((read_meta(&journal).ok()?, journal)));
-    let Some((meta, journal)) = journal.filter(|_| !peers.is_empty()) else {
+    let Ok(journal) = data.open_directory(JOURNAL_DIRECTORY) else { return Ok(()) };
+    let Ok(meta) = read_meta(&journal) else { return Ok(()) };
+    if peers.is_empty() {
         return Ok(());
-    };
+    }
     if Drill::read(&journal).map_err(|e| storage_fatal(&e))?.is_some() {
         return Ok(());
     }
@@ -92,14 +92,30 @@ pub fn run(
         platform: Arc::clone(platform),
         copied: SharedProgress::default(),
     };
-    let mut must_copy = config.cluster.join.is_some();
+    let is_joining = config.cluster.join.is_some();
+    let begin = || StateSyncReceiver::begin(&journal, &streams, &meta);
+    sync_with_retries(begin, &local, peers, is_joining, report, on_attempt)
+}
+
+/// Repeats attempts until the copy is complete, or the node may start empty. `begin` opens the receiver of an attempt.
+fn sync_with_retries(
+    begin: impl Fn() -> Result<Option<StateSyncReceiver<DirectStorage>>, StateSyncError>,
+    local: &LocalNode,
+    mut peers: Vec<(NodeId, HostPort)>,
+    is_joining: bool,
+    report: fn(&str),
+    on_attempt: impl Fn(),
+) -> Result<(), Fatal> {
+    let node = local.identity.node.0;
+    let platform = &local.platform;
+    let mut must_copy = is_joining;
     let mut failures = 0;
     let mut most_done = 0;
     let mut reported = None::<(String, Instant)>;
     loop {
         // State sync applies only to a journal that never had a batch, or whose state sync was
         // interrupted.
-        let mut receiver = match StateSyncReceiver::begin(&journal, &streams, &meta) {
+        let mut receiver = match begin() {
             Ok(Some(receiver)) => receiver,
             Ok(None) => return Ok(()),
             Err(why) => {
@@ -108,7 +124,7 @@ pub fn run(
             }
         };
         on_attempt();
-        let outcome = sync_once(&mut receiver, &local, &peers, report);
+        let outcome = sync_once(&mut receiver, local, &peers, report);
         let done = receiver.copied().done;
         must_copy |= receiver.is_resumed() || receiver.file_count() != 0;
         let why = match outcome {

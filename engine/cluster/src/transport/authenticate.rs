@@ -364,8 +364,8 @@ impl Peers {
         peer.outbox.begin(self.now_ns);
         self.counters.up.set(self.up_count() as u64);
         tracing::info!(%node, %address, %key, encrypted = is_encrypted, release = %theirs.version(), protocol, "cluster: connected");
-        // This comes first on every connection. A peer that has missed a loss would otherwise take any message for
-        // proof of a new one.
+        // The loss term is the first message on every connection. A peer that has missed a loss would otherwise take
+        // any message for evidence of a new one.
         self.send_loss_term(to, |other| other == node);
         // Messages on the old connection may be lost.
         if let Some(log) = log {
@@ -398,7 +398,9 @@ impl Peers {
         let [term, index] = theirs.acknowledged.map(|number| number.get());
         // A peer that was absent when a new timeline began reports the loss that caused it. Acting on it would start
         // another one.
-        if (1..self.loss_term).contains(&term) && self.loss_term <= log.last_tail().term {
+        let is_covered = term != 0 && term < self.loss_term;
+        let has_timeline_begun = self.loss_term <= log.last_tail().term;
+        if is_covered && has_timeline_begun {
             return;
         }
         if theirs.known_start().is_later_than(&self.identity.start) {

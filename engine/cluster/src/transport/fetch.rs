@@ -5,7 +5,7 @@ use crate::protocol::control::{ChunkHeader, ControlMessage};
 use crate::replication::catch_up::{ReadChunk, checksum};
 use lockstep_journal::state_sync::{Chunk, ChunkPosition};
 use lockstep_net::Connections;
-use lockstep_pipeline::repairs::{FetchRequest, FetchResponse, Repairs};
+use lockstep_pipeline::status::repairs::{FetchRequest, FetchResponse, Repairs};
 use lockstep_raft::NodeId;
 
 /// A peer that takes longer counts as having no copy. It may have to decompress an archived segment first.

@@ -46,7 +46,10 @@ impl Peers {
     /// Sends the loss term, if there is one, to each connected peer that `is_receiver` selects.
     pub fn send_loss_term(&mut self, to: &mut Connections, is_receiver: impl Fn(NodeId) -> bool) {
         let term = self.loss_term;
-        self.send_control(to, |node| (term != 0 && is_receiver(node)).then_some(ControlMessage::LossTerm(term)));
+        if term == 0 {
+            return;
+        }
+        self.send_control(to, |node| is_receiver(node).then_some(ControlMessage::LossTerm(term)));
     }
 
     /// Sends a fragment of a forwarded admin request or of its response.
@@ -131,7 +134,7 @@ impl Peers {
         })
     }
 
-    /// Breaks if the connection is paused or closed.
+    /// Handles one frame from the peer `at`. Breaks if the connection is paused or closed.
     fn handle_frame(
         &mut self,
         at: usize,
@@ -140,104 +143,101 @@ impl Peers {
         to: &mut Connections,
         log: &mut MaybeLog<'_>,
     ) -> ControlFlow<()> {
-        let peer = &mut self.peers[at];
-        let now_ns = self.now_ns;
-        let node = peer.node;
-        let outcome = match frame.content {
-            Content::Keepalive => None,
+        let node = self.peers[at].node;
+        match frame.content {
+            Content::Keepalive => {}
             Content::Message(message) => {
-                log.as_mut().map(|log| log.handle_message(node, &message, frame.batches, now_ns))
+                // A node that is repairing its files has no log, and ignores Raft.
+                let Some(log) = log else {
+                    return ControlFlow::Continue(());
+                };
+                match log.handle_message(node, &message, frame.batches, self.now_ns) {
+                    Ok(MessageOutcome::Whole) => {}
+                    Ok(MessageOutcome::LogFull) => {
+                        // Backpressure: further batches wait in the leader's buffers for this node,
+                        // where they affect no other peer.
+                        self.peers[at].is_paused = true;
+                        to.pause(id);
+                        return ControlFlow::Break(());
+                    }
+                    Err(why) => {
+                        self.log_refusal(format_args!("node {node}"), why);
+                        if why.ends_connection() {
+                            to.close(id, Close::Now);
+                            return ControlFlow::Break(());
+                        }
+                    }
+                }
             }
-            Content::Control(control)
-                if log.as_ref().is_some_and(|log| log.raft.is_unreachable(Term(control.term()))) =>
-            {
-                self.log_refusal(
-                    format_args!("node {node}"),
-                    format_args!("no election reaches term {}", control.term()),
-                );
-                to.close(id, Close::Now);
-                return ControlFlow::Break(());
+            Content::Control(control) => {
+                let term = control.term();
+                if log.as_ref().is_some_and(|log| log.raft.is_unreachable(Term(term))) {
+                    self.log_refusal(format_args!("node {node}"), format_args!("no election reaches term {term}"));
+                    to.close(id, Close::Now);
+                    return ControlFlow::Break(());
+                }
+                self.handle_control(at, control, frame.batches, log);
             }
-            Content::Control(ControlMessage::Chunk(header)) => {
-                self.handle_fetched(node, &header, frame.batches);
-                return ControlFlow::Continue(());
+        }
+        ControlFlow::Continue(())
+    }
+
+    /// Applies the control messages that concern the transport or cannot wait, and queues the others as events.
+    fn handle_control(&mut self, at: usize, control: ControlMessage, payload: &[u8], log: &mut MaybeLog<'_>) {
+        let peer = &mut self.peers[at];
+        let node = peer.node;
+        match control {
+            ControlMessage::Chunk(header) => {
+                self.handle_fetched(node, &header, payload);
             }
-            Content::Control(ControlMessage::ChunkRequest(wanted)) => {
+            ControlMessage::ChunkRequest(wanted) => {
                 peer.outbox.handle_chunk_request(wanted);
-                None
             }
-            Content::Control(ControlMessage::Keys(theirs)) => {
+            ControlMessage::Keys(theirs) => {
                 if let Some(keys) = &mut peer.keys {
                     keys.theirs = Some(theirs);
                 }
                 peer.last_keys = theirs;
                 self.update_retired_keys();
-                return ControlFlow::Continue(());
             }
-            Content::Control(ControlMessage::GatewayKeys(fragment)) => {
+            ControlMessage::GatewayKeys(fragment) => {
                 peer.gateway_keys.handle_fragment(&fragment);
-                None
             }
-            Content::Control(ControlMessage::Gateway(key)) => {
+            ControlMessage::Gateway(key) => {
                 peer.gateway_keys.connected = key;
-                None
             }
-            Content::Control(ControlMessage::Admin(header)) => {
-                let bytes = frame.batches.to_vec();
+            ControlMessage::Admin(header) => {
+                let bytes = payload.to_vec();
                 self.events.push(PeerEvent::Admin(node, header, bytes));
-                None
             }
             // A lower value replaces a higher one: the peer has checked its log against that in the handshake, and
             // since then an operator may have accepted the loss.
-            Content::Control(control @ ControlMessage::Acknowledged(acknowledged)) => {
+            ControlMessage::Acknowledged(acknowledged) => {
                 peer.acknowledged = Some(acknowledged);
                 self.events.push(PeerEvent::Control(node, control));
-                // It takes effect at once: the next control message lets a sole voter elect
-                // itself.
+                // Raft gets the commit at once, because the next control message may let a sole voter elect itself.
                 let term = Term(acknowledged.term);
                 let index = LogIndex(acknowledged.index);
                 if let Some(log) = log {
                     log.raft.handle_known_commit(term, index);
                 }
-                None
             }
-            Content::Control(ControlMessage::LossEvidence(evidence)) => {
+            ControlMessage::LossEvidence(evidence) => {
                 peer.truncated_end = evidence.truncated_end;
                 if let Some(log) = log {
                     log.raft.handle_known_commit(Term(evidence.commit_term), LogIndex(evidence.commit_index));
                 }
-                None
             }
-            // It takes effect at once: a vote in the same read may make this node the leader.
-            Content::Control(ControlMessage::LossTerm(term)) => {
+            // The loss term takes effect at once: a vote in the same read may make this node the leader.
+            ControlMessage::LossTerm(term) => {
                 self.loss_term = self.loss_term.max(term);
                 if let Some(log) = log {
                     log.raft.handle_loss_term(Term(self.loss_term));
                 }
-                None
             }
-            Content::Control(control) => {
+            _ => {
                 self.events.push(PeerEvent::Control(node, control));
-                None
-            }
-        };
-        match outcome {
-            None | Some(Ok(MessageOutcome::Whole)) => {}
-            Some(Ok(MessageOutcome::LogFull)) => {
-                // Backpressure: further batches wait in the leader's buffers for this node,
-                // where they affect no other peer.
-                peer.is_paused = true;
-                to.pause(id);
-                return ControlFlow::Break(());
-            }
-            Some(Err(why)) => {
-                self.log_refusal(format_args!("node {node}"), why);
-                if why.ends_connection() {
-                    to.close(id, Close::Now);
-                    return ControlFlow::Break(());
-                }
             }
         }
-        ControlFlow::Continue(())
     }
 }

@@ -5,7 +5,7 @@ use super::Peers;
 use crate::keys::Fingerprint;
 use crate::protocol::control::{ControlMessage, GatewayKeysFragment};
 use lockstep_net::Connections;
-use lockstep_pipeline::gateway_keys::{GatewayKey, GatewayKeys};
+use lockstep_pipeline::secrets::gateway_keys::{GatewayKey, GatewayKeys};
 use lockstep_raft::{NodeId, NodeSet};
 
 /// What was sent and received on the current connection to a peer.
@@ -100,7 +100,7 @@ impl Peers {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use lockstep_pipeline::gateway_keys::GATEWAY_KEYS_MAX;
+    use lockstep_pipeline::secrets::gateway_keys::GATEWAY_KEYS_MAX;
 
     #[test]
     fn a_list_of_any_length_arrives_also_after_an_interrupted_one() {

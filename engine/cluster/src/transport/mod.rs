@@ -140,21 +140,21 @@ struct Peer {
     /// The last key that it is known to have had in common with this node. Before its first report, that is this node's
     /// key.
     shared_key: Option<HandshakeKey>,
-    /// It has refused this node's keys when this node dialled it. That outlasts its death, because it may be impossible
-    /// to fence when it returns. It ends when the peer authenticates itself, or this node's keys change.
+    /// The peer has refused this node's keys when this node dialled it. That outlasts its death, because it may be
+    /// impossible to fence when it returns. It ends when the peer authenticates itself, or this node's keys change.
     has_other_key: bool,
     /// The peer is a former member that must be notified that it is fenced.
     is_fenced: bool,
-    /// It is fenced, and no operator has rejoined or removed it.
+    /// The peer is fenced, and no operator has rejoined or removed it.
     is_unresolved: bool,
     /// When to connect again; 0 = not scheduled.
     retry_ns: u64,
     /// The membership index in its hello.
     membership_index: u64,
     start: NodeStart,
-    /// Its latest report. [`Peers::journals`] has it after the next checkpoint.
+    /// The peer's latest report. [`Peers::journals`] has it after the next checkpoint.
     acknowledged: Option<Acknowledged>,
-    /// What it has reported in [`crate::protocol::control::LossEvidence`] on this connection; 0 if nothing.
+    /// What the peer has reported in [`crate::protocol::control::LossEvidence`] on this connection; 0 if nothing.
     truncated_end: u64,
     /// The length of its log buffer, if its hello had one.
     ring_length: Option<u64>,

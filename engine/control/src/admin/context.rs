@@ -1,32 +1,42 @@
 //! The state that all command handlers share.
 
-use super::bypass_control::BypassControl;
-use super::followed::Followed;
-use super::forwarder::Forwarder;
-use super::monitor::ClusterMonitor;
-use super::repeat_filter::RepeatFilter;
-use super::restart_state::Restarts;
+pub(crate) mod bypass_control;
+mod client_interface;
+pub(crate) mod followed;
+pub(crate) mod forwarder;
+pub(crate) mod monitor;
+mod repeat_filter;
+pub(crate) mod restart_state;
+pub(crate) mod uploads;
+
 use super::submit::Submitter;
-use super::uploads::Uploads;
 use crate::disk_space::SpaceMonitor;
 use crate::schedule::Schedule;
-use lockstep_api::admin::protocol::{Command, ExportedDefinition, Reply};
+use bypass_control::BypassControl;
+use followed::Followed;
+use forwarder::Forwarder;
+use lockstep_api::admin::protocol::{Command, Reply};
 use lockstep_api::config::Config;
+use lockstep_api::proposals::Export;
 use lockstep_cluster::ReplicaClient;
 use lockstep_order_entry::passwords::Passwords;
-use lockstep_pipeline::audit::AuditEntry;
 use lockstep_pipeline::queries::EngineQueries;
 use lockstep_pipeline::status::Status;
+use lockstep_pipeline::status::audit::AuditEntry;
 use lockstep_runtime::counters::Counters;
 use lockstep_runtime::event_log::Bucket;
 use lockstep_runtime::platform::SharedPlatform;
 use lockstep_storage::snapshot::SnapshotRequest;
+use monitor::ClusterMonitor;
+use repeat_filter::RepeatFilter;
+use restart_state::Restarts;
 use std::sync::Arc;
+use uploads::Uploads;
 
 /// Everything that is needed to execute commands.
 #[derive(Debug)]
 pub struct CommandContext {
-    /// The file with which the node started. Its definition is not the venue's: see [`super::seed`].
+    /// The file with which the node started. Its definition is not the venue's: see [`super::commands::seed`].
     pub config: Config,
     /// The file has not been compared with the venue yet.
     pub must_compare_file: bool,
@@ -55,8 +65,8 @@ pub struct CommandContext {
     pub forwarder: Forwarder,
     pub repeats: RepeatFilter,
     pub uploads: Uploads,
-    /// The whole text of the latest export, until its last page has been read.
-    pub export: Option<ExportedDefinition>,
+    /// The latest export, until its last page has been read.
+    pub export: Option<Box<Export>>,
     pub restarts: Restarts,
 }
 

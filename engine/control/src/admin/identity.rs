@@ -11,6 +11,13 @@ pub(super) const IDENTITY_LENGTH_MAX: usize = 256;
 
 const TRANSFER_ROLE: &str = " (role transfer, ";
 
+/// Why a request cannot be given an identity.
+#[derive(Debug, thiserror::Error)]
+pub enum IdentityError {
+    #[error("note: at most {NOTE_LENGTH_MAX} bytes, no control characters")]
+    InvalidNote,
+}
+
 /// The name in `admin.operators`, or else the login name, or else `uid N`.
 #[expect(clippy::disallowed_methods, reason = "the simulator passes identities itself")]
 pub(super) fn operator_name(access: &AdminConfig, uid: u32) -> String {
@@ -31,24 +38,30 @@ fn name_in(access: &AdminConfig, passwd: &str, uid: u32) -> String {
     name.map_or_else(|| format!("uid {uid}"), str::to_owned)
 }
 
-/// The identity of a process on this host. The error is the reason why the note is invalid.
-pub fn identity(config: &Config, uid: u32, pid: i32, note: Option<&str>) -> Result<String, String> {
+/// The identity of a process on this host.
+pub fn identity(config: &Config, uid: u32, pid: i32, note: Option<&str>) -> Result<String, IdentityError> {
     let name = operator_name(&config.admin, uid);
     let node = config.cluster.is_enabled().then_some(config.cluster.node);
     format_identity(&name, uid, pid, node, note)
 }
 
-fn format_identity(name: &str, uid: u32, pid: i32, node: Option<u64>, note: Option<&str>) -> Result<String, String> {
+fn format_identity(
+    name: &str,
+    uid: u32,
+    pid: i32,
+    node: Option<u64>,
+    note: Option<&str>,
+) -> Result<String, IdentityError> {
     if note.is_some_and(|note| note.len() > NOTE_LENGTH_MAX || note.chars().any(char::is_control)) {
-        return Err(format!("note: at most {NOTE_LENGTH_MAX} bytes, no control characters"));
+        return Err(IdentityError::InvalidNote);
     }
     let node = node.map_or_else(String::new, |node| format!(", node {node}"));
     let note = note.map_or_else(String::new, |note| format!(": {note}"));
     Ok(format!("{name} (uid {uid}, pid {pid}{node}){note}"))
 }
 
-/// Marks the identity of a user who is listed for the role *transfer*. It precedes the details, which no name or note
-/// can.
+/// Marks the identity of a user who is listed for the role *transfer*. The mark follows the first opening parenthesis,
+/// where neither a name nor a note can forge it.
 pub(super) fn with_transfer_role(identity: &str) -> String {
     identity.replacen(" (", TRANSFER_ROLE, 1)
 }

@@ -2,7 +2,7 @@
 //! schedule. Every node does this, so a new leader has both at once.
 
 use super::context::CommandContext;
-use super::followed::Followed;
+use super::context::followed::Followed;
 use lockstep_core::{Credential, StateMachine};
 use lockstep_pipeline::queries::{EngineQueries, PAGE_ENTRIES};
 use lockstep_record::{Sequence, SessionId};
@@ -46,7 +46,11 @@ impl CommandContext {
 pub(super) async fn changed_credentials(queries: &EngineQueries, copied: Sequence) -> Option<Vec<Credential>> {
     let mut changed: Vec<Credential> = Vec::new();
     loop {
-        let after = changed.last().map_or((copied, SessionId(u32::MAX)), |last| (last.sequence, last.session));
+        let after = match changed.last() {
+            Some(last) => (last.sequence, last.session),
+            // The highest id skips every session that record `copied` itself has changed.
+            None => (copied, SessionId(u32::MAX)),
+        };
         let query = queries.ask(Vec::with_capacity(PAGE_ENTRIES), move |machine, page| {
             page.extend(machine.credentials_after(after).take(PAGE_ENTRIES));
         });

@@ -13,11 +13,14 @@ use lockstep_runtime::agent::Stop;
 use lockstep_runtime::ring::Producer;
 use lockstep_runtime::task::Steps;
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// Limit of records in flight. The result ring holds several times as many.
 const IN_FLIGHT_MAX: usize = 256;
+/// Limit of records in flight that may each uncross a book. A new order waits behind all of them.
+const UNCROSSINGS_IN_FLIGHT_MAX: usize = 16;
 /// After this time the result of a record is reported as unknown.
 pub(super) const RESULT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The same once the term has ended. The record was probably dropped, and the client's retry should not wait.
@@ -51,6 +54,8 @@ pub struct Submitter {
     key: Option<(u64, u32)>,
     /// The state machine has refused a record of the current command as a duplicate.
     is_duplicate: bool,
+    /// See [`Self::expect_uncrossings`].
+    may_uncross: Vec<bool>,
 }
 
 impl Submitter {
@@ -76,6 +81,7 @@ impl Submitter {
             last_result: 0,
             key: None,
             is_duplicate: false,
+            may_uncross: Vec::new(),
         }
     }
 
@@ -89,6 +95,11 @@ impl Submitter {
     pub(super) fn end_command(&mut self) -> bool {
         self.key = None;
         self.is_duplicate
+    }
+
+    /// States for each record of the next submission whether it may uncross a book.
+    pub(super) fn expect_uncrossings(&mut self, may_uncross: Vec<bool>) {
+        self.may_uncross = may_uncross;
     }
 
     /// Begins a takeover, or another attempt at it. From now on the node proposes records for this term only.
@@ -235,9 +246,10 @@ impl Submitter {
         let mut sent: Vec<(Vec<u8>, Option<RecordResult>)> = Vec::with_capacity(records.len());
         let mut known = 0;
         let key = self.key.take();
+        let may_uncross = std::mem::take(&mut self.may_uncross);
         let mut last_ns = self.steps.now_ns();
         while known < records.len() {
-            while sent.len() < records.len() && sent.len() - known < IN_FLIGHT_MAX && self.flush() {
+            while sent.len() < records.len() && may_send(known..sent.len(), &may_uncross) && self.flush() {
                 self.last_request += 1;
                 let mut record = signed(&records[sent.len()], identity, self.last_request);
                 if let Some((key, fingerprint)) = key {
@@ -274,6 +286,13 @@ impl Submitter {
         sent.extend(unsent);
         sent
     }
+}
+
+/// Returns whether another record may follow those in flight. `may_uncross` has a flag for each record of the
+/// submission, or is empty if none may uncross a book.
+fn may_send(in_flight: Range<usize>, may_uncross: &[bool]) -> bool {
+    let uncrossings = may_uncross.get(in_flight.clone()).unwrap_or_default().iter().filter(|it| **it).count();
+    in_flight.len() < IN_FLIGHT_MAX && uncrossings < UNCROSSINGS_IN_FLIGHT_MAX
 }
 
 /// Without this, a refusal would only be visible in a counter.
@@ -315,7 +334,7 @@ mod tests {
         });
         operator.do_work(Now { monotonic_ns: 0 });
         status.set_leading(Some(Term(2)));
-        sender.send(&Control::OperatorResult { request: (1 << 32) + 1, sequence: Sequence(1), refusal: None }, 0);
+        sender.send(&Control::OperatorResult { request: (1 << 32) + 1, sequence: Sequence(1), refusal: None }, None);
         operator.do_work(Now { monotonic_ns: 0 });
         let mut tags = Vec::new();
         while let Some(frame) = out.peek() {
@@ -381,8 +400,22 @@ mod tests {
         let mut submitter = Submitter::new(ring, results, Arc::default(), Steps::default(), status);
         submitter.push_numbered(&record, "schedule");
         assert!(!submitter.has_all_results() && !submitter.has_records_in_flight());
-        sender.send(&Control::OperatorResult { request: (1 << 32) + 1, sequence: Sequence(1), refusal: None }, 0);
+        sender.send(&Control::OperatorResult { request: (1 << 32) + 1, sequence: Sequence(1), refusal: None }, None);
         assert!(submitter.has_all_results());
+    }
+
+    #[test]
+    fn only_uncrossings_count_against_their_lower_limit() {
+        let (ring, _out) = lockstep_runtime::ring::create(64 << 10, 1).unwrap();
+        let records = vec![lockstep_api::config::definition::record(&DayClose { _reserved: 0 }, &[], ""); 300];
+        let status = Arc::new(Status::new(AppliedDigest::default(), LogIndex(0)));
+        let mut submitter =
+            Submitter::new(ring, queries::create().unwrap().1, Arc::default(), Steps::default(), status);
+        submitter.expect_uncrossings((1..=300).map(|number| number % 3 == 0).collect());
+        for sent in [3 * UNCROSSINGS_IN_FLIGHT_MAX, 3 * UNCROSSINGS_IN_FLIGHT_MAX + IN_FLIGHT_MAX] {
+            lockstep_runtime::task::at_once(submitter.submit_until(0, &records, "anna", |_| true));
+            assert_eq!(submitter.sent_count(), sent as u64);
+        }
     }
 
     /// With more records than may be in flight, each gets its own result, and each has the identity.
@@ -415,7 +448,7 @@ mod tests {
                         sequence: Sequence(sequence),
                         refusal: sequence.is_multiple_of(3).then_some(Refusal::NoDay),
                     },
-                    0,
+                    Some(0),
                 );
                 out.advance();
             }

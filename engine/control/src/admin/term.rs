@@ -1,13 +1,13 @@
 //! The operator worker's takeover when its node becomes leader: it continues from the replicated
 //! state.
 
-use super::audit::audit_record;
+use super::commands::days;
 use super::context::CommandContext;
-use super::days;
+use super::node::audit::audit_record;
 use crate::schedule::Schedule;
 use lockstep_api::config::definition::record;
 use lockstep_api::proposals::OPERATOR;
-use lockstep_core::{Handover, StateMachine, inspect};
+use lockstep_core::{LeaderState, StateMachine, inspect};
 use lockstep_record::command::SetGrace;
 use lockstep_record::{LogIndex, Term, Timestamp};
 use lockstep_runtime::task::Steps;
@@ -27,7 +27,7 @@ const GRACE: Duration = Duration::from_secs(30);
 struct TermStart {
     index: LogIndex,
     day: inspect::DayView,
-    handover: Handover,
+    leader_state: LeaderState,
     is_cancel_only: bool,
     grace_ns: u64,
     /// The log has the capabilities of this node's binary.
@@ -52,7 +52,7 @@ impl CommandContext {
         if let Some(monitor) = &mut self.monitor {
             monitor.begin_term();
         }
-        if let Some(entry) = self.status.audit.due(start.handover.term) {
+        if let Some(entry) = self.status.audit.due(start.leader_state.term) {
             self.submitter.push(&[audit_record(&entry)]);
         }
         if !start.is_reported && !self.report_members().await {
@@ -72,13 +72,13 @@ impl CommandContext {
         if !due.is_empty() && self.renew_suspension().await.is_err() {
             return false;
         }
-        if start.handover.term == Term(0) && start.grace_ns == 0 {
+        if start.leader_state.term == Term(0) && start.grace_ns == 0 {
             let grace = GRACE.as_nanos() as u64;
             due.insert(0, record(&SetGrace { grace }, &[], OPERATOR));
         }
         let has_handed_over = due.is_empty();
         if has_handed_over {
-            self.hand_over();
+            self.log_leader_state();
         }
         self.await_agreement(term, start.index, steps).await;
         let results = self.submitter.submit_at_start(&due, OPERATOR).await;
@@ -86,7 +86,7 @@ impl CommandContext {
             return false;
         }
         if !has_handed_over {
-            self.hand_over();
+            self.log_leader_state();
         }
         if !self.submitter.flush() {
             return false;
@@ -97,9 +97,9 @@ impl CommandContext {
 
     /// Logs that this leader has taken over. If nothing else is due, the record is stored while the
     /// followers apply the term's first batch. It precedes the first login, which is written later.
-    fn hand_over(&mut self) {
-        let handover = days::handover(self.schedule.announced_ns(), OPERATOR);
-        self.submitter.push(&[handover]);
+    fn log_leader_state(&mut self) {
+        let leader_state = days::handover_record(self.schedule.announced_ns(), OPERATOR);
+        self.submitter.push(&[leader_state]);
     }
 
     /// Waits until the engine has applied all batches of earlier terms. `None` if the term has
@@ -113,7 +113,7 @@ impl CommandContext {
                 let start = TermStart {
                     index: machine.last_index(),
                     day: machine.day(),
-                    handover: machine.handover(),
+                    leader_state: machine.leader_state(),
                     is_cancel_only: machine.is_cancel_only(),
                     grace_ns: machine.grace_period(),
                     is_reported: members.any(|member| Some(member.report) == report),
@@ -151,9 +151,9 @@ impl CommandContext {
         let platform = Arc::clone(&self.platform);
         let calendar = self.schedule.calendar().clone();
         self.schedule = Schedule::new(calendar, open_date, day.date, platform);
-        self.schedule.resume(served_until_ns.max(start.handover.until.0));
-        if start.handover.closes_at != Timestamp(0) {
-            self.schedule.continue_close(start.handover.closes_at.0);
+        self.schedule.resume(served_until_ns.max(start.leader_state.until.0));
+        if start.leader_state.closes_at != Timestamp(0) {
+            self.schedule.continue_close(start.leader_state.closes_at.0);
         }
     }
 }

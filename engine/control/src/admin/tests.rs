@@ -2,7 +2,8 @@
 
 mod many_customers;
 
-use super::{translate, views};
+use super::commands::translate;
+use super::views;
 use lockstep_api::admin::protocol::{AccountView, Command, IdOrName, Problem, ProblemCode, Request, ShowBalances};
 use lockstep_api::config::definition;
 use lockstep_api::proposals::VenueState;
@@ -10,7 +11,7 @@ use lockstep_core::{Capacity, StateMachine};
 use lockstep_pipeline::queries::{EngineQueries, QuerySlot};
 use lockstep_record::batch::BatchKind;
 use lockstep_record::event::{Control, Delivery, Event, EventSink, Refusal};
-use lockstep_record::{BatchInfo, LogIndex, Sequence, Term, Timestamp};
+use lockstep_record::{BatchInfo, LogIndex, Quantity, Sequence, Term, Timestamp};
 use lockstep_runtime::agent::Now;
 use lockstep_runtime::notation;
 use lockstep_runtime::task::{Steps, Task, at_once};
@@ -243,6 +244,25 @@ fn a_broker_needs_its_feature_and_is_never_an_api_key() {
     venue.rejects(drop_copy, ProblemCode::Refused, "venue");
 }
 
+/// Regression: after a back-out, the backend of a former broker logged on to a FIX translator that only echoed Account.
+/// Its customers' orders traded the money of the session's own firm.
+#[test]
+fn a_former_broker_does_not_keep_its_password() {
+    let define = |fields: &str| format!(r#"{{"define_session":{{"id":1,{fields}}}}}"#);
+    let with = |is_broker: bool, hash: &str| define(&format!(r#""broker":{is_broker},"password_argon2id":"{hash}""#));
+    let hash = "$argon2id$v=19$m=19456,t=2,p=1$c29tZXNhbHQ$aGFzaGhhc2hoYXNo";
+    for other in ["none", "revoked", &hash.replace("aGFz", "bGFz")] {
+        let mut venue = Venue::new();
+        let required = definition::Requirement::corrections_0_4("broker").into();
+        venue.put(&definition::activations(required, &venue.machine.features(), &[], ""));
+        venue.accepts(&with(true, hash));
+        for command in [define(r#""broker":false"#), with(false, hash)] {
+            venue.rejects(&command, ProblemCode::Refused, "--password-argon2id none");
+        }
+        venue.accepts(&with(false, other));
+    }
+}
+
 /// Regression: an operator who lowered one limit of a firm removed all others.
 #[test]
 fn limit_change_keeps_omitted_limits() {
@@ -465,7 +485,7 @@ fn commands_take_names_and_real_decimals() {
     );
     venue.accepts(r#"{"define_instrument":{"name":"SHIB-USDT","lot_size":"5000"}}"#);
     let id = venue.machine.find_instrument(*b"SHIBUSDT").unwrap();
-    assert_eq!(venue.machine.instrument(id).unwrap().lot_size, 5);
+    assert_eq!(venue.machine.instrument(id).unwrap().lot_size, Quantity(5));
     let reference = |price| format!(r#"{{"set_reference_price":{{"symbol":"shib-usdt","price":"{price}"}}}}"#);
     for (price, units) in [("0.00001234", Some(1_234)), ("none", None)] {
         venue.accepts(&reference(price));
@@ -810,4 +830,14 @@ fn a_new_pair_on_a_venue_with_funds_must_say_whether_it_is_funded() {
     venue.rejects(r#"{"define_instrument":{"symbol":"SOL-USD"}}"#, ProblemCode::Refused, "SOL-USD is a new pair");
     venue.accepts(&define(3, r#","symbol":"E","funded":false"#));
     venue.accepts(&define(4, r#","symbol":"F","funded":true"#));
+}
+
+/// Regression: `set-protection` without limits was refused, because of the command line's default window.
+#[test]
+fn a_protection_without_limits_is_removed_whatever_its_window() {
+    let mut venue = Venue::new();
+    for (limit, count) in [(r#","executions_max":1"#, 1), (r#","quantity_max":"1""#, 1), ("", 0)] {
+        venue.accepts(&format!(r#"{{"set_protection":{{"session":1,"window_ns":1000000000{limit}}}}}"#));
+        assert_eq!(venue.machine.protections(lockstep_record::SessionId(1)).count(), count);
+    }
 }

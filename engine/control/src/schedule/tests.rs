@@ -262,7 +262,7 @@ fn a_refused_roll_is_due_again() {
 fn a_venue_that_never_closes_is_at_most_one_day_ahead() {
     let check = |text, date| schedule(text).check_not_far_ahead(date, MIDNIGHT + HOUR);
     assert_eq!(check(NEVER, 20_261_122), Ok(()));
-    let why = check(NEVER, 20_261_123).unwrap_err();
+    let why = check(NEVER, 20_261_123).unwrap_err().to_string();
     assert!(why.contains("the latest is 20261122"), "{why}");
     assert_eq!(check("", 20_261_123), Ok(()));
 }

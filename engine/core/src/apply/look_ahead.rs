@@ -8,22 +8,23 @@ use crate::book;
 use crate::book::pool::lane;
 use crate::book::prefetcher::{Bucket, RING, STEP};
 use crate::state::machine::StateMachine;
-use crate::state::ouch::side;
-use crate::state::session::owner;
+use crate::state::sessions::session::owner;
 use crate::table::NONE;
 use core::hint::select_unpredictable;
 use core::mem::offset_of;
 use lockstep_prefetch::prefetch;
 use lockstep_record::command::{ArchivedCancelOrder, ArchivedEnterOrder, ArchivedModifyOrder, ArchivedReplaceOrder};
+use lockstep_record::ouch::side;
 use lockstep_record::{FirmId, Kind, Locate, RECORD_HEADER_LENGTH, SessionId, Side};
 
 /// A record takes its first step this many records before it is applied, with [`Far`].
 const FAR_DISTANCE: usize = book::prefetcher::Prefetcher::DISTANCE;
 /// With [`Near`], a record takes its first step this many records before it is applied.
 const NEAR_DISTANCE: usize = 2;
-/// [`Near`] is used if `open_orders_max` is below this. `Far` costs about 120 instructions per
-/// record, more than it saves when the orders fit in the L2 and L3 caches.
-const FAR_ORDERS_MIN: u32 = 1 << 17;
+/// [`Near`] is used while fewer orders are live. [`Far`] costs about 300 more instructions per record, which is more
+/// than it saves while the orders fit in the L2 and L3 caches. The capacity does not matter, because free slots are
+/// never read.
+const FAR_ORDERS_MIN: u32 = 1 << 16;
 
 /// Prefetches the cache lines that the next records of a batch need, one step per applied record.
 pub(crate) struct LookAhead<'a> {
@@ -51,7 +52,9 @@ impl<'a> LookAhead<'a> {
             return;
         }
         self.enabled = true;
-        if machine.bounds.open_orders_max >= FAR_ORDERS_MIN {
+        // Tests cannot afford that many orders, so in their builds a venue counts as half full.
+        let orders = if cfg!(debug_assertions) { machine.bounds.open_orders_max / 2 } else { machine.pool.live() };
+        if orders >= FAR_ORDERS_MIN {
             let far = self.far.insert(Far::new(self.near.rest, next_batch));
             (0..FAR_DISTANCE).for_each(|_| far.step(machine));
         } else {
@@ -199,8 +202,7 @@ fn peek(rest: &mut &[u8]) -> Option<RawFields> {
         let bytes = bytes.get(at..at + 4).and_then(|b| b.first_chunk());
         bytes.map_or(0, |bytes| u32::from_le_bytes(*bytes))
     };
-    let length = (word(0) as usize).max(RECORD_HEADER_LENGTH);
-    *rest = rest.get(length..).unwrap_or(&[]);
+    *rest = rest.get(word(0) as usize..)?;
     let mut symbol = [0; 8];
     symbol.copy_from_slice(&bytes[SYMBOL..SYMBOL + 8]);
     Some(RawFields {

@@ -1,13 +1,13 @@
 //! Checks the sender of a record and dispatches it to its handler in `matching`.
 
 use crate::error::ApplyError;
-use crate::matching::operator_parts::is_operator_part;
-use crate::matching::options::{Halt, Options};
-use crate::matching::outbox::Outbox;
-use crate::matching::staging::{is_definition, is_staged};
+use crate::matching::definition::operator_parts::is_operator_part;
+use crate::matching::definition::staging::{is_definition, is_staged};
+use crate::matching::reports::outbox::Outbox;
+use crate::matching::request::options::{Halt, Options};
 use crate::state::bounds::Bounds;
+use crate::state::cluster::member::BACK_OUT_COMMAND;
 use crate::state::machine::StateMachine;
-use crate::state::member::BACK_OUT_COMMAND;
 use lockstep_record::command::{
     AccountQuery, ActivateFeature, BreakTrade, CancelOrder, CancelTransfer, CommitDefinition, ConfirmFeature, DayClose,
     DayOpen, DayRoll, DefineFirm, DefineInstrument, DefineRule, DefineSession, DisableEntry, Disconnect, EnableEntry,
@@ -30,7 +30,7 @@ impl StateMachine {
     ) -> Result<(), ApplyError> {
         let header = record.header();
         if header.partition != Partition(0) {
-            let sequence = self.position.sequence;
+            let sequence = self.applied.sequence;
             let partition = header.partition;
             return Err(ApplyError::Partition { sequence, partition });
         }
@@ -50,12 +50,15 @@ impl StateMachine {
             }
             Ok(())
         } else {
-            self.apply_uncommon(record, out)
+            self.apply_uncommon(*record, out)
         }
     }
 
+    /// Applies any record but an Enter Order or a Cancel Order without options. The record is passed by value, so that
+    /// the caller can keep it in registers.
     #[inline(never)]
-    fn apply_uncommon<S: EventSink>(&mut self, record: &Record<'_>, out: &mut Outbox<'_, S>) -> Result<(), ApplyError> {
+    fn apply_uncommon<S: EventSink>(&mut self, record: Record<'_>, out: &mut Outbox<'_, S>) -> Result<(), ApplyError> {
+        let record = &record;
         match record.header().kind {
             Kind::REPLACE_ORDER => self.client::<ReplaceOrder, S>(record, out, Self::replace_order),
             Kind::MODIFY_ORDER => self.client::<ModifyOrder, S>(record, out, Self::modify_order),
@@ -65,7 +68,8 @@ impl StateMachine {
         }
     }
 
-    /// It is not generic, so that the handlers of rare records are compiled once, and not for each type of sink.
+    /// Calls [`Self::apply_rare`] with the sink as a trait object, so that the handlers of rare records are compiled
+    /// once, and not for each type of sink.
     #[inline(never)]
     fn apply_rare_dyn(
         &mut self,
@@ -81,7 +85,7 @@ impl StateMachine {
         record: &Record<'_>,
         out: &mut Outbox<'_, S>,
     ) -> Result<(), ApplyError> {
-        if idempotency(record).is_some_and(|part| self.execution(part.key).is_some()) {
+        if idempotency(record).is_some_and(|part| self.command_result(part.key).is_some()) {
             self.report_result(record, Some(Refusal::Duplicate), out);
             return Ok(());
         }
@@ -123,12 +127,13 @@ impl StateMachine {
             Kind::DAY_OPEN => self.operator::<DayOpen, S>(record, out, Self::open_day),
             Kind::DAY_ROLL => self.operator::<DayRoll, S>(record, out, Self::roll_day),
             Kind::DAY_CLOSE => self.operator::<DayClose, S>(record, out, Self::close_day),
-            _ => self.apply_protection(record, out),
+            _ => self.apply_supervisory_record(record, out),
         }
     }
 
+    /// Continues [`Self::apply_rare`] with the operator's records about risk, live orders, contracts and the cluster.
     #[inline(never)]
-    fn apply_protection<S: EventSink>(
+    fn apply_supervisory_record<S: EventSink>(
         &mut self,
         record: &Record<'_>,
         out: &mut Outbox<'_, S>,
@@ -164,17 +169,29 @@ impl StateMachine {
             // Valid only as the first record of a term, where `apply_start_timeline` consumes it.
             Kind::START_TIMELINE => self.operator::<StartTimeline, S>(record, out, |_, _, _, _| Err(Refusal::Value)),
             Kind::SET_GRACE => self.operator::<SetGrace, S>(record, out, Self::set_grace),
-            Kind::HANDOVER => self.operator::<Handover, S>(record, out, Self::set_handover),
+            Kind::HANDOVER => self.operator::<Handover, S>(record, out, Self::set_leader_state),
             Kind::SET_MEMBERS => self.operator::<SetMembers, S>(record, out, Self::set_members),
             Kind::REPORT_MEMBER => self.operator::<ReportMember, S>(record, out, Self::report_member),
             Kind::CLUSTER_COMMAND => {
                 let command = record.parts().find(PartTag::COMMAND);
                 if command.is_some_and(|part| part.value.starts_with(BACK_OUT_COMMAND.as_bytes())) {
-                    self.back_out_index = self.position.index;
+                    self.back_out_index = self.applied.index;
                 }
                 self.unknown(record, out)
             }
             Kind::SKIP_RECORD => self.operator::<SkipRecord, S>(record, out, Self::skip_record),
+            _ => self.apply_feature_record(record, out),
+        }
+    }
+
+    /// Applies a record that changes a feature, or whose kind exists only while its feature is active. Any other kind
+    /// is unknown.
+    fn apply_feature_record<S: EventSink>(
+        &mut self,
+        record: &Record<'_>,
+        out: &mut Outbox<'_, S>,
+    ) -> Result<(), ApplyError> {
+        match record.header().kind {
             Kind::ACTIVATE_FEATURE => self.fallible_command::<ActivateFeature, S>(record, out, Self::activate_or_defer),
             Kind::CONFIRM_FEATURE => self.fallible_command::<ConfirmFeature, S>(record, out, Self::confirm_feature),
             Kind::SET_FEATURE_OPERATORS => {
@@ -199,8 +216,8 @@ impl StateMachine {
                 self.operator_with::<DefineRule, S>(record, is_known, out, Self::define_rule)
             }
             #[cfg(feature = "future")]
-            crate::matching::future::SetOrderCount::KIND if self.features.orders_max != u32::MAX => {
-                self.operator::<crate::matching::future::SetOrderCount, S>(record, out, Self::set_order_count)
+            crate::matching::features::future::SetOrderCount::KIND if self.features.orders_max != u32::MAX => {
+                self.operator::<crate::matching::features::future::SetOrderCount, S>(record, out, Self::set_order_count)
             }
             Kind::REVERT_FEATURE => self.operator::<RevertFeature, S>(record, out, Self::revert_or_defer),
             Kind::FINALISE_FEATURE => self.operator::<FinaliseFeature, S>(record, out, Self::finalise_or_defer),
@@ -209,7 +226,7 @@ impl StateMachine {
     }
 
     /// The last batch with a [`BACK_OUT_COMMAND`] that this process has applied; 0 = none.
-    /// It is no part of the state, so a snapshot does not have it.
+    /// The index is no part of the state, so a snapshot does not have it.
     #[inline]
     pub fn back_out_index(&self) -> lockstep_record::LogIndex {
         self.back_out_index
@@ -232,8 +249,8 @@ impl StateMachine {
         let Some((record, after)) = first.filter(|(record, _)| starts(record)) else {
             return Ok(None);
         };
-        self.position.sequence.0 += 1;
-        out.sink.record(self.position.sequence, &record);
+        self.applied.sequence.0 += 1;
+        out.sink.record(self.applied.sequence, &record);
         self.operator::<StartTimeline, S>(&record, out, Self::start_timeline)?;
         Ok(Some(after))
     }
@@ -253,7 +270,7 @@ impl StateMachine {
             }
             Policy::Reject => self.reject_unknown(record, out),
             Policy::Halt => Err(ApplyError::HaltPolicy {
-                sequence: self.position.sequence,
+                sequence: self.applied.sequence,
                 kind: header.kind,
                 version: header.version,
             }),
@@ -281,15 +298,15 @@ impl StateMachine {
     #[cold]
     fn no_body<B: Body, S: EventSink>(
         &mut self,
-        record: &Record<'_>,
+        record: Record<'_>,
         out: &mut Outbox<'_, S>,
     ) -> Result<(), ApplyError> {
         let header = record.header();
         if header.version != B::VERSION {
-            return self.unknown(record, out);
+            return self.unknown(&record, out);
         }
         Err(ApplyError::BodyLength {
-            sequence: self.position.sequence,
+            sequence: self.applied.sequence,
             kind: header.kind,
             version: header.version,
             length: header.body_length,
@@ -304,7 +321,7 @@ impl StateMachine {
         handle: impl FnOnce(&mut Self, SessionId, &B::Archived, &Options, &mut Outbox<'_, S>),
     ) -> Result<(), ApplyError> {
         let Some(body) = record.body::<B>() else {
-            return self.no_body::<B, S>(record, out);
+            return self.no_body::<B, S>(*record, out);
         };
         let options = if record.parts().is_empty() {
             Options::NONE
@@ -326,7 +343,7 @@ impl StateMachine {
         out: &mut Outbox<'_, S>,
     ) -> Result<Option<(SessionId, &'a B::Archived)>, ApplyError> {
         let Some(body) = record.body::<B>() else {
-            return self.no_body::<B, S>(record, out).map(|()| None);
+            return self.no_body::<B, S>(*record, out).map(|()| None);
         };
         let current = self.is_current(record, out);
         Ok(current.then(|| (record.header().source.session, body)))
@@ -342,7 +359,7 @@ impl StateMachine {
             return false;
         };
         self.risk.is_restricted = session.is_screened
-            && self.risk.throttle_mut(source.session).count(self.position.timestamp)
+            && self.risk.throttle_mut(source.session).count(self.applied.timestamp)
             && self.screen_request(source.session, record.parts(), out);
         true
     }
@@ -355,7 +372,7 @@ impl StateMachine {
         handle: impl FnOnce(&mut Self, &Record<'_>, &B::Archived, &mut Outbox<'_, S>),
     ) -> Result<(), ApplyError> {
         let Some(body) = record.body::<B>() else {
-            return self.no_body::<B, S>(record, out);
+            return self.no_body::<B, S>(*record, out);
         };
         self.check_parts(record, |tag| matches!(tag, PartTag::CREDENTIAL_SEQUENCE | PartTag::GATEWAY_LOGIN))?;
         handle(self, record, body, out);
@@ -381,7 +398,7 @@ impl StateMachine {
         handle: impl FnOnce(&mut Self, &Record<'_>, &B::Archived, &mut Outbox<'_, S>) -> Result<(), Refusal>,
     ) -> Result<(), ApplyError> {
         let Some(body) = record.body::<B>() else {
-            return self.no_body::<B, S>(record, out);
+            return self.no_body::<B, S>(*record, out);
         };
         let known = self.check_parts(record, is_known)?;
         // A record from a client's session cannot be an operator's command.
@@ -448,9 +465,9 @@ impl StateMachine {
         if let Some(part) = idempotency(record)
             && !self.store_marker(part)
         {
-            let sequence = self.position.sequence;
+            let sequence = self.applied.sequence;
             let kind = record.header().kind;
-            self.executions.insert(part, sequence, kind, refusal);
+            self.command_results.insert(part, sequence, kind, refusal);
         }
         self.report_result(record, refusal, out);
     }
@@ -460,7 +477,7 @@ impl StateMachine {
         let part = record.parts().find(PartTag::OPERATOR_REQUEST);
         let request = part.and_then(|part| part.u64()).unwrap_or(0);
         if request != 0 {
-            out.control(&Control::OperatorResult { request, sequence: self.position.sequence, refusal });
+            out.control(&Control::OperatorResult { request, sequence: self.applied.sequence, refusal });
         }
     }
 
@@ -479,14 +496,14 @@ impl StateMachine {
 
     #[cold]
     fn halt(&self, record: &Record<'_>, halt: Halt) -> ApplyError {
-        let sequence = self.position.sequence;
+        let sequence = self.applied.sequence;
         let kind = record.header().kind;
         ApplyError::HaltPart { sequence, kind, tag: halt.0.0 }
     }
 
     fn set_bounds<S: EventSink>(&mut self, record: &Record<'_>, out: &mut Outbox<'_, S>) -> Result<(), ApplyError> {
         let Some(body) = record.body::<SetBounds>() else {
-            return self.no_body::<SetBounds, S>(record, out);
+            return self.no_body::<SetBounds, S>(*record, out);
         };
         let is_signature = |tag| matches!(tag, PartTag::OPERATOR | PartTag::OPERATOR_REQUEST);
         let known = self.check_parts(record, is_signature)?;

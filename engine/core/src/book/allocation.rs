@@ -10,7 +10,8 @@
 use super::ladder::{Best, Level};
 use super::pool::{Book, LANES, OrderPool};
 use super::take::{Fill, FillSink, Limit};
-use crate::table::NONE;
+use crate::table::{NONE, Progress};
+use lockstep_record::codes::allocation_method;
 use lockstep_record::{Quantity, Side};
 
 /// The allocation algorithm of an instrument.
@@ -21,7 +22,7 @@ pub enum Allocation {
     /// Proportional to size. An allocation below `minimum` becomes 0.
     ProRata {
         /// The smallest nonzero allocation, as a quantity.
-        minimum: u32,
+        minimum: Quantity,
     },
     /// The first order gets up to this percentage of the aggressor's quantity; the orders behind it
     /// get the rest.
@@ -34,11 +35,11 @@ pub enum Allocation {
 impl Allocation {
     /// Reads the allocation from the code and the parameters of a definition. `None` if the
     /// combination is invalid.
-    pub fn of(letter: u8, minimum: u32, percent: u32) -> Option<Self> {
+    pub fn of(letter: u8, minimum: Quantity, percent: u32) -> Option<Self> {
         match (letter, minimum, percent) {
-            (b'F', 0, 0) => Some(Self::PriceTime),
-            (b'P', minimum, 0) => Some(Self::ProRata { minimum }),
-            (b'T', 0, percent @ 1..=100) => Some(Self::TopShare { percent }),
+            (allocation_method::PRICE_TIME, Quantity::ZERO, 0) => Some(Self::PriceTime),
+            (allocation_method::PRO_RATA, minimum, 0) => Some(Self::ProRata { minimum }),
+            (allocation_method::TOP_SHARE, Quantity::ZERO, percent @ 1..=100) => Some(Self::TopShare { percent }),
             _ => None,
         }
     }
@@ -47,9 +48,9 @@ impl Allocation {
     /// 0.
     pub fn parts(self) -> (u8, u32, u32) {
         match self {
-            Self::PriceTime => (b'F', 0, 0),
-            Self::ProRata { minimum } => (b'P', minimum, 0),
-            Self::TopShare { percent } => (b'T', 0, percent),
+            Self::PriceTime => (allocation_method::PRICE_TIME, 0, 0),
+            Self::ProRata { minimum } => (allocation_method::PRO_RATA, minimum.0, 0),
+            Self::TopShare { percent } => (allocation_method::TOP_SHARE, 0, percent),
         }
     }
 }
@@ -58,7 +59,7 @@ impl Allocation {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct AllocationPolicy {
     pub allocation: Allocation,
-    pub lot_size: u32,
+    pub lot_size: Quantity,
 }
 
 /// One round of a pro-rata allocation.
@@ -117,8 +118,11 @@ impl OrderPool {
     }
 
     /// Starts or stops ranking the displayed orders of a book by size.
-    pub fn set_ranked(&mut self, book: &Book, books_max: u32, ranked: bool) {
-        self.sizes.set_ranked(book.id, books_max, ranked);
+    pub fn set_ranked(&mut self, book: &Book, books_max: u32, ranked: bool, progress: Progress<'_>) {
+        self.sizes.set_ranked(book.id, books_max, ranked, progress);
+        if !ranked {
+            return;
+        }
         for lane in 0..LANES {
             let mut at = None;
             while let Some((level, _)) = self.next_level(book, lane, at) {
@@ -129,6 +133,7 @@ impl OrderPool {
                     let order = self.orders[slot as usize];
                     self.sizes.enter(slot, &order, key);
                     slot = order.next;
+                    progress();
                 }
             }
         }
@@ -189,7 +194,7 @@ impl OrderPool {
         lane: usize,
         tick: u32,
         wanted: Quantity,
-        (percent, lot_size): (u32, u32),
+        (percent, lot_size): (u32, Quantity),
         sink: &mut S,
     ) -> Quantity {
         let Level { head, quantity, .. } = *self.level(level);

@@ -4,22 +4,23 @@ use super::pool::{Book, OrderPool, lane};
 use super::{BookCapacity, BookError, LiveOrder, OrderKey, PrefetchHint, Prefetcher, Side, TradeSink, depth};
 use crate::table::NONE;
 use alloc::vec::Vec;
+use lockstep_record::Quantity;
 
 /// The books of many instruments, numbered from 0. A key can be live in only one of them.
 ///
 /// ```
-/// use lockstep_core::book::{BookCapacity, BookError, OrderBooks, OrderKey, Side, Trade};
+/// use lockstep_core::book::{BookCapacity, BookError, OrderBooks, OrderKey, Quantity, Side, Trade};
 ///
 /// let mut books = OrderBooks::new(BookCapacity { orders_max: 1_000, levels_max: 100 }, 2);
 /// let mut sink = |_: &Trade| {};
 /// let key = |number| OrderKey { owner: 7, number };
-/// books.add(0, key(1), Side::Sell, 100, 30, &mut sink).unwrap();
+/// books.add(0, key(1), Side::Sell, 100, Quantity(30), &mut sink).unwrap();
 /// // Orders of different instruments do not trade with each other.
-/// assert_eq!(books.add(1, key(2), Side::Buy, 100, 40, &mut sink), Ok(40));
+/// assert_eq!(books.add(1, key(2), Side::Buy, 100, Quantity(40), &mut sink), Ok(Quantity(40)));
 /// // An order is found without naming its book.
-/// assert_eq!(books.cancel(key(1)).unwrap().quantity, 30);
+/// assert_eq!(books.cancel(key(1)).unwrap().quantity, Quantity(30));
 /// assert_eq!(books.best(1, Side::Buy), Some(100));
-/// assert_eq!(books.add(2, key(3), Side::Buy, 1, 1, &mut sink), Err(BookError::NoBook(2)));
+/// assert_eq!(books.add(2, key(3), Side::Buy, 1, Quantity(1), &mut sink), Err(BookError::NoBook(2)));
 /// ```
 #[derive(Debug)]
 pub struct OrderBooks {
@@ -60,9 +61,9 @@ impl OrderBooks {
         key: OrderKey,
         side: Side,
         tick: u32,
-        quantity: u32,
+        quantity: Quantity,
         sink: &mut S,
-    ) -> Result<u32, BookError> {
+    ) -> Result<Quantity, BookError> {
         let Some(Lines(at)) = self.books.get_mut(book as usize) else {
             return Err(BookError::NoBook(book));
         };
@@ -82,7 +83,7 @@ impl OrderBooks {
     }
 
     /// Reduces an order in any book, like [`super::OrderBook::reduce`] and with the same errors.
-    pub fn reduce(&mut self, key: OrderKey, open: u32) -> Result<u32, BookError> {
+    pub fn reduce(&mut self, key: OrderKey, open: Quantity) -> Result<Quantity, BookError> {
         let (slot, bucket) = self.pool.find_with_bucket(key.owner, key.number);
         if slot == NONE {
             return Err(BookError::NotLive);
@@ -99,9 +100,9 @@ impl OrderBooks {
         key: OrderKey,
         new: OrderKey,
         tick: u32,
-        quantity: u32,
+        quantity: Quantity,
         sink: &mut S,
-    ) -> Result<u32, BookError> {
+    ) -> Result<Quantity, BookError> {
         OrderPool::check(new.number, tick, quantity)?;
         let (slot, bucket) = self.pool.find_with_bucket(key.owner, key.number);
         if slot == NONE {

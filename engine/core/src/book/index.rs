@@ -10,10 +10,10 @@
 //! number their orders sequentially. The rest of the hash is keyed, so that a client cannot choose
 //! colliding numbers.
 
-use crate::table::{NONE, Progress, grow_in_steps, in_steps};
+use crate::table::{NONE, Progress, grow_in_steps};
 use alloc::vec::Vec;
 use core::hint::select_unpredictable;
-use lockstep_prefetch::prefetch;
+use lockstep_prefetch::{prefetch, prefetch_if_present};
 
 /// How many consecutive numbers have adjacent buckets. These buckets fill one cache line.
 const GROUP: u32 = 16;
@@ -21,6 +21,7 @@ const GROUP: u32 = 16;
 const BUCKETS_PER_ORDER: usize = 2;
 /// Buckets that are always in use.
 const BUCKETS_MIN: usize = 1024;
+const _: () = assert!(BUCKETS_MIN.is_power_of_two());
 
 #[derive(Debug)]
 pub(crate) struct OrderIndex {
@@ -53,8 +54,9 @@ fn mix(key: u64) -> u64 {
 
 impl OrderIndex {
     pub fn new() -> Self {
-        let mut index = Self { heads: Vec::new(), next: Vec::new(), used: 0, mask: 0, live: 0, seed: 0 };
-        index.grow(0, 0, core::iter::empty(), &mut || ());
+        let mut index =
+            Self { heads: Vec::new(), next: Vec::new(), used: BUCKETS_MIN, mask: BUCKETS_MIN - 1, live: 0, seed: 0 };
+        index.grow(0, 0, &mut || ());
         index
     }
 
@@ -63,26 +65,13 @@ impl OrderIndex {
         (BUCKETS_PER_ORDER + 1) * size_of::<u32>()
     }
 
-    /// Grows the capacity to `orders_max` keys and rehashes with `seed`. `slots` yields the entry of each
-    /// slot as (owner, number, slot), or `None` if the slot is free.
-    pub fn grow(
-        &mut self,
-        orders_max: u32,
-        seed: u64,
-        slots: impl Iterator<Item = Option<(u32, u32, u32)>> + Clone,
-        progress: Progress<'_>,
-    ) {
+    /// Grows the capacity to `orders_max` keys. No key changes its bucket, so only an empty table adopts `seed`.
+    pub fn grow(&mut self, orders_max: u32, seed: u64, progress: Progress<'_>) {
         let buckets = (orders_max as usize * BUCKETS_PER_ORDER).max(BUCKETS_MIN);
-        self.heads.clear();
-        self.next.clear();
         grow_in_steps(&mut self.heads, buckets, NONE, progress);
         grow_in_steps(&mut self.next, orders_max as usize, NONE, progress);
-        self.seed = seed;
-        self.live = in_steps(slots.clone(), progress).flatten().count();
-        self.used = (self.live * BUCKETS_PER_ORDER).clamp(BUCKETS_MIN, buckets);
-        self.mask = self.used.next_power_of_two() - 1;
-        for (owner, number, order) in in_steps(slots, progress).flatten() {
-            self.link(self.bucket(owner, number), order);
+        if self.live == 0 {
+            self.seed = seed;
         }
     }
 
@@ -107,7 +96,7 @@ impl OrderIndex {
     #[inline(always)]
     pub fn warm(&self, owner: u32, number: u32) -> Bucket {
         let bucket = self.bucket(owner, number);
-        prefetch(&self.heads, bucket.0 as usize);
+        prefetch_if_present(&self.heads, bucket.0 as usize);
         bucket
     }
 
@@ -217,14 +206,13 @@ mod tests {
         fn agrees_with_a_map(steps in proptest::collection::vec(key(), 1..3_000), grows_at in 0..3_000usize) {
             const KEYS: u32 = 1_000;
             let mut index = OrderIndex::new();
-            index.grow(KEYS, 5, core::iter::empty(), &mut || ());
+            index.grow(KEYS, 5, &mut || ());
             let mut keys = [(0, 0); 2 * KEYS as usize];
             let mut free: Vec<u32> = (0..KEYS).collect();
             let mut map = BTreeMap::new();
             for (step, (owner, number)) in steps.into_iter().enumerate() {
                 if step == grows_at {
-                    let live = map.iter().map(|(&(owner, number), &order)| (owner, number, order));
-                    index.grow(2 * KEYS, 6, live.map(Some), &mut || ());
+                    index.grow(2 * KEYS, 6, &mut || ());
                     free.extend(KEYS..2 * KEYS);
                 }
                 let has_key = |order: u32| keys[order as usize] == (owner, number);
@@ -263,7 +251,7 @@ mod tests {
             for orders_max in [50_000, 1_000_000] {
                 let number = |order: u32| (order + 1).wrapping_mul(step);
                 let mut index = OrderIndex::new();
-                index.grow(orders_max, 99, core::iter::empty(), &mut || ());
+                index.grow(orders_max, 99, &mut || ());
                 for order in 0..50_000u32 {
                     index.insert(1, number(order), order, |order| (1, number(order)));
                 }
@@ -286,7 +274,7 @@ mod tests {
     #[test]
     fn few_orders_use_few_buckets() {
         let mut index = OrderIndex::new();
-        index.grow(1_000_000, 7, core::iter::empty(), &mut || ());
+        index.grow(1_000_000, 7, &mut || ());
         for number in 1..1_000_000u32 {
             let order = number % 1_000;
             if number > 1_000 {

@@ -67,6 +67,12 @@ impl Key {
         Self::of(side, self.0).0
     }
 
+    /// The worst price that a level of the same leaf can have.
+    #[inline(always)]
+    pub fn leaf_end(self) -> Self {
+        Self(self.0 | (LEAF_LEVELS - 1))
+    }
+
     #[inline(always)]
     fn base(self) -> u32 {
         self.0 >> LEAF_BITS
@@ -401,6 +407,27 @@ impl LevelPool {
             }
         }
         self.first_from(ladder, key.base() + 1)
+    }
+
+    /// The total quantity from the occupied level `id` to the end of its leaf, and the next level after that, or
+    /// `NONE`.
+    #[inline]
+    pub fn sum_to_leaf_end(&self, ladder: &Ladder, id: u32) -> (u64, u32) {
+        let leaf = id >> LEAF_BITS;
+        let Leaf { base, bits } = self.leaves[leaf as usize];
+        let levels = &self.levels[id as usize..=level_id(leaf, bits.ilog2()) as usize];
+        (levels.iter().map(|level| level.quantity).sum(), self.first_from(ladder, base + 1))
+    }
+
+    /// The worst price of a ladder. `None` if it is empty.
+    pub fn worst_key(&self, ladder: &Ladder) -> Option<Key> {
+        let mut worst = self.leaves.get(self.last_in_trie(ladder) as usize);
+        for (&base, &leaf) in ladder.bases.iter().zip(&ladder.leaves) {
+            if base != NONE && worst.is_none_or(|worst| base > worst.base) {
+                worst = Some(&self.leaves[leaf as usize]);
+            }
+        }
+        worst.map(|leaf| Key(level_id(leaf.base, leaf.bits.ilog2())))
     }
 
     /// The next worse occupied level after an occupied one, or `NONE`.

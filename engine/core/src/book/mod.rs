@@ -9,20 +9,20 @@
 //! memory is allocated on construction.
 //!
 //! ```
-//! use lockstep_core::book::{BookCapacity, OrderBook, OrderKey, Side, Trade};
+//! use lockstep_core::book::{BookCapacity, OrderBook, OrderKey, Quantity, Side, Trade};
 //!
 //! let mut book = OrderBook::new(BookCapacity { orders_max: 1_000, levels_max: 100 });
 //! let mut trades = Vec::new();
 //! let mut sink = |trade: &Trade| trades.push(*trade);
 //! let key = |number| OrderKey { owner: 1, number };
-//! book.add(key(1), Side::Sell, 100, 30, &mut sink).unwrap();
-//! book.add(key(2), Side::Sell, 101, 30, &mut sink).unwrap();
+//! book.add(key(1), Side::Sell, 100, Quantity(30), &mut sink).unwrap();
+//! book.add(key(2), Side::Sell, 101, Quantity(30), &mut sink).unwrap();
 //! // Takes 30 at 100 and 10 at 101; nothing is left to rest.
-//! assert_eq!(book.add(key(3), Side::Buy, 101, 40, &mut sink), Ok(0));
+//! assert_eq!(book.add(key(3), Side::Buy, 101, Quantity(40), &mut sink), Ok(Quantity::ZERO));
 //! assert_eq!(book.best(Side::Sell), Some(101));
 //! let cancelled = book.cancel(key(2)).unwrap();
-//! assert_eq!((cancelled.side, cancelled.tick, cancelled.quantity), (Side::Sell, 101, 20));
-//! assert_eq!((trades[0].tick, trades[0].quantity, trades[1].quantity), (100, 30, 10));
+//! assert_eq!((cancelled.side, cancelled.tick, cancelled.quantity), (Side::Sell, 101, Quantity(20)));
+//! assert_eq!((trades[0].tick, trades[0].quantity, trades[1].quantity), (100, Quantity(30), Quantity(10)));
 //! ```
 
 #![warn(missing_docs)]
@@ -41,7 +41,7 @@ pub(crate) mod uncross;
 
 pub use books::OrderBooks;
 pub use ladder::{LEVELS_MAX, TICK_MAX};
-pub use lockstep_record::Side;
+pub use lockstep_record::{Quantity, Side};
 pub use pool::ORDERS_MAX;
 pub use prefetcher::{PrefetchHint, Prefetcher};
 pub use take::Limit;
@@ -76,7 +76,7 @@ pub struct LiveOrder {
     /// Limit price, in ticks.
     pub tick: u32,
     /// Open quantity.
-    pub quantity: u32,
+    pub quantity: Quantity,
 }
 
 /// One trade, at the resting order's price.
@@ -89,9 +89,9 @@ pub struct Trade {
     /// Price, in ticks.
     pub tick: u32,
     /// Traded quantity.
-    pub quantity: u32,
+    pub quantity: Quantity,
     /// Open quantity of the resting order after the trade; 0 if it is filled.
-    pub resting_open: u32,
+    pub resting_open: Quantity,
 }
 
 /// Receives the trades in the order in which they happen.
@@ -165,16 +165,23 @@ impl OrderBook {
         key: OrderKey,
         side: Side,
         tick: u32,
-        quantity: u32,
+        quantity: Quantity,
         sink: &mut S,
-    ) -> Result<u32, BookError> {
+    ) -> Result<Quantity, BookError> {
         self.pool.add(&mut self.book, key, side, tick, quantity, sink)
     }
 
     /// Executes an immediate-or-cancel (IOC) order up to `limit`. Returns the unfilled quantity,
     /// which does not rest.
     #[inline]
-    pub fn take<S: TradeSink>(&mut self, key: OrderKey, side: Side, limit: Limit, quantity: u32, sink: &mut S) -> u32 {
+    pub fn take<S: TradeSink>(
+        &mut self,
+        key: OrderKey,
+        side: Side,
+        limit: Limit,
+        quantity: Quantity,
+        sink: &mut S,
+    ) -> Quantity {
         self.pool.take_for(&mut self.book, key, side, limit, quantity, sink)
     }
 
@@ -196,7 +203,7 @@ impl OrderBook {
     /// # Errors
     ///
     /// [`BookError::NotLive`] if no live order has this key.
-    pub fn reduce(&mut self, key: OrderKey, open: u32) -> Result<u32, BookError> {
+    pub fn reduce(&mut self, key: OrderKey, open: Quantity) -> Result<Quantity, BookError> {
         let (slot, bucket) = self.pool.find_with_bucket(key.owner, key.number);
         if slot == NONE {
             return Err(BookError::NotLive);
@@ -218,9 +225,9 @@ impl OrderBook {
         key: OrderKey,
         new: OrderKey,
         tick: u32,
-        quantity: u32,
+        quantity: Quantity,
         sink: &mut S,
-    ) -> Result<u32, BookError> {
+    ) -> Result<Quantity, BookError> {
         OrderPool::check(new.number, tick, quantity)?;
         let (slot, bucket) = self.pool.find_with_bucket(key.owner, key.number);
         if slot == NONE {

@@ -11,8 +11,8 @@ use lockstep_record::Quantity;
 impl OrderPool {
     /// Validates the values of a new order.
     #[inline(always)]
-    pub(super) fn check(number: u32, tick: u32, quantity: u32) -> Result<(), BookError> {
-        if (number == 0) | (quantity == 0) | (tick > TICK_MAX) {
+    pub(super) fn check(number: u32, tick: u32, quantity: Quantity) -> Result<(), BookError> {
+        if (number == 0) | quantity.is_zero() | (tick > TICK_MAX) {
             return Err(refusal(tick));
         }
         Ok(())
@@ -26,9 +26,9 @@ impl OrderPool {
         key: OrderKey,
         side: Side,
         tick: u32,
-        quantity: u32,
+        quantity: Quantity,
         sink: &mut S,
-    ) -> Result<u32, BookError> {
+    ) -> Result<Quantity, BookError> {
         Self::check(key.number, tick, quantity)?;
         if self.is_full() {
             return Err(BookError::OrdersFull);
@@ -46,22 +46,16 @@ impl OrderPool {
         key: OrderKey,
         side: Side,
         tick: u32,
-        quantity: u32,
+        quantity: Quantity,
         sink: &mut S,
-    ) -> u32 {
+    ) -> Quantity {
         debug_assert!(self.find(key.owner, key.number) == NONE, "the key is live");
         let mut open = quantity;
         if book.crosses(side, tick) {
             open = self.take_for(book, key, side, Limit::Tick(tick), quantity, sink);
         }
-        if open != 0 {
-            let new = NewOrder {
-                owner: key.owner,
-                number: key.number,
-                open: Quantity(open),
-                executed: Quantity::ZERO,
-                hidden: false,
-            };
+        if !open.is_zero() {
+            let new = NewOrder { owner: key.owner, number: key.number, open, executed: Quantity::ZERO, hidden: false };
             self.rest(book, side, tick, &new);
         }
         open
@@ -75,20 +69,20 @@ impl OrderPool {
         key: OrderKey,
         side: Side,
         limit: Limit,
-        quantity: u32,
+        quantity: Quantity,
         sink: &mut S,
-    ) -> u32 {
+    ) -> Quantity {
         let mut trades = Trades { aggressor: key, sink };
-        self.take(book, side, limit, Quantity(quantity), &mut trades).0
+        self.take(book, side, limit, quantity, &mut trades)
     }
 
     /// Reduces a live order, as [`super::OrderBook::reduce`] does.
-    pub(super) fn lower(&mut self, book: &mut Book, slot: u32, bucket: Bucket, open: u32) -> u32 {
-        let before = self.order(slot).open.0;
-        if open == 0 {
+    pub(super) fn lower(&mut self, book: &mut Book, slot: u32, bucket: Bucket, open: Quantity) -> Quantity {
+        let before = self.order(slot).open;
+        if open.is_zero() {
             self.remove_at(book, slot, bucket);
         } else if open < before {
-            self.reduce(slot, Quantity(open));
+            self.reduce(slot, open);
         }
         before.saturating_sub(open)
     }
@@ -103,9 +97,9 @@ impl OrderPool {
         bucket: Bucket,
         new: OrderKey,
         tick: u32,
-        quantity: u32,
+        quantity: Quantity,
         sink: &mut S,
-    ) -> Result<u32, BookError> {
+    ) -> Result<Quantity, BookError> {
         let order = *self.order(slot);
         let side = order.side();
         let is_only_order = order.prev == NONE && order.next == NONE;
@@ -134,8 +128,8 @@ impl<S: TradeSink> FillSink for Trades<'_, S> {
             resting: OrderKey { owner: fill.owner, number: fill.number },
             aggressor: self.aggressor,
             tick: fill.tick,
-            quantity: fill.quantity.0,
-            resting_open: fill.resting_open.0,
+            quantity: fill.quantity,
+            resting_open: fill.resting_open,
         });
         Quantity::ZERO
     }

@@ -188,7 +188,7 @@ impl OrderPool {
         size_of::<Order>() + OrderIndex::bytes_per_order()
     }
 
-    /// Grows the capacity for orders and levels, and sets the hash seed of the index. Allocates and
+    /// Grows the capacity for orders and levels, and sets the hash seed of an empty index. Allocates and
     /// pre-faults the memory, so it must not run on the hot path.
     pub fn grow(&mut self, orders_max: u32, levels_max: u32, seed: u64, progress: Progress<'_>) {
         assert!(orders_max >= self.orders_max && orders_max <= ORDERS_MAX);
@@ -199,12 +199,7 @@ impl OrderPool {
             self.orders[slot as usize].next = self.free;
             self.free = slot;
         }
-        if orders_max != from {
-            // The new slots are free.
-            let slots = self.orders[..from as usize].iter().zip(0..);
-            let slots = slots.map(|(order, slot)| (!order.open.is_zero()).then_some((order.owner, order.number, slot)));
-            self.index.grow(orders_max, seed, slots, progress);
-        }
+        self.index.grow(orders_max, seed, progress);
         self.levels.grow(levels_max, progress);
         self.sizes.grow(orders_max, seed, progress);
     }
@@ -212,6 +207,13 @@ impl OrderPool {
     #[inline(always)]
     pub fn live(&self) -> u32 {
         self.live
+    }
+
+    /// The slots of all live orders, in ascending order. That order differs between replicas, so it must not influence
+    /// an outcome. Unlike a walk along links, this does not miss the cache at every order.
+    pub fn live_slots(&self, progress: Progress<'_>) -> impl Iterator<Item = u32> {
+        let slots = in_steps(0..self.orders_max, progress);
+        slots.filter(|&slot| !self.orders[slot as usize].open.is_zero()).take(self.live as usize)
     }
 
     #[inline(always)]
@@ -240,7 +242,7 @@ impl OrderPool {
     #[inline(always)]
     pub fn live_order(&self, slot: u32) -> LiveOrder {
         let order = self.order(slot);
-        LiveOrder { side: order.side(), tick: self.tick(order), quantity: order.open.0 }
+        LiveOrder { side: order.side(), tick: self.tick(order), quantity: order.open }
     }
 
     /// Slot of the live order of this key, or `NONE`.

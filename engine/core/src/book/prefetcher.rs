@@ -225,13 +225,14 @@ mod tests {
     use super::*;
     use crate::book::{BookCapacity, BookError, OrderBooks, Trade};
     use alloc::vec::Vec;
+    use lockstep_record::Quantity;
     use proptest::prelude::*;
 
     const BOOKS: u32 = 3;
 
     type Command = (u8, u32, u32, u32);
 
-    fn play(commands: &[Command], hinted: &[Command]) -> (Vec<Trade>, Vec<Option<u32>>) {
+    fn play(commands: &[Command], hinted: &[Command]) -> (Vec<Trade>, Vec<Option<Quantity>>) {
         let bounds = BookCapacity { orders_max: 40, levels_max: 30 };
         let mut books = OrderBooks::new(bounds, BOOKS);
         let mut ahead = Prefetcher::default();
@@ -249,9 +250,9 @@ mod tests {
             left.push(match what / 2 {
                 0 if live => books.cancel(key).map(|order| order.quantity),
                 0 => None,
-                1 if live => books.replace(key, key, tick, 7, &mut sink).ok(),
-                _ if live => books.reduce(key, 2).ok(),
-                _ => match books.add(book, key, side, tick, number % 9 + 1, &mut sink) {
+                1 if live => books.replace(key, key, tick, Quantity(7), &mut sink).ok(),
+                _ if live => books.reduce(key, Quantity(2)).ok(),
+                _ => match books.add(book, key, side, tick, Quantity(number % 9 + 1), &mut sink) {
                     Ok(left) => Some(left),
                     Err(BookError::OrdersFull | BookError::LevelsFull) => None,
                     Err(error) => panic!("{error}"),

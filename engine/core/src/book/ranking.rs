@@ -1,7 +1,7 @@
 //! Finds the first order, by priority, whose value is at least a given value.
 //!
 //! For pro-rata allocation the value is the order's open quantity (`sizes.rs`). For a pegged order
-//! it is how far the order can follow the quote (`state/peg.rs`).
+//! it is how far the order can follow the quote (`state/orders/peg.rs`).
 //!
 //! A ranking is a treap in which each node also stores the maximum value of its subtree. Every
 //! operation takes expected logarithmic time. All rankings of one [`Rankings`] share its node pool,

@@ -4,7 +4,7 @@
 //! An auction may combine several books of one instrument. This module works with ticks and
 //! quantities, and is independent of trading states, days and protocols.
 
-use super::ladder::{Key, market_tick};
+use super::ladder::{Best, Key, Ladder, market_tick};
 use super::pool::{Book, LANES, Order, OrderPool, side_of};
 use crate::table::NONE;
 use core::cmp::Ordering;
@@ -29,13 +29,16 @@ pub(crate) struct Equilibrium {
     pub surplus: Option<Side>,
 }
 
-/// Walks over all orders of one side, level by level, best price first.
+/// Walks over all orders of one side, best price first: level by level, or much faster by the ladders' leaves.
+#[derive(Clone, Copy)]
 struct Walk<'a> {
     pool: &'a OrderPool,
     books: Books<'a>,
     side: Side,
-    /// The next level of each ladder, or `NONE`.
-    at: [u32; WALKS],
+    /// The next level of each ladder.
+    at: [Best; WALKS],
+    /// The total quantity before those levels.
+    passed: u64,
 }
 
 /// The ladder of a side at position `at`: displayed orders of each book, then hidden ones.
@@ -43,69 +46,105 @@ fn ladder_at(side: Side, at: usize) -> (usize, usize) {
     (at % BOOKS, side as usize | (at / BOOKS) << 1)
 }
 
+/// The best level of each ladder of a side, in the order of [`ladder_at`].
+fn best_levels(books: Books<'_>, side: Side) -> [Best; WALKS] {
+    core::array::from_fn(|at| {
+        let (book, lane) = ladder_at(side, at);
+        books[book].best[lane]
+    })
+}
+
+/// The first of the levels with the best price.
+fn best_of(levels: &[Best; WALKS]) -> Best {
+    let mut best = Best::NONE;
+    for &level in levels {
+        if level.key < best.key {
+            best = level;
+        }
+    }
+    best
+}
+
+/// Returns whether orders of these books would trade with each other.
+pub(crate) fn is_crossed(books: Books<'_>) -> bool {
+    let bid = best_of(&best_levels(books, Side::Buy));
+    let ask = best_of(&best_levels(books, Side::Sell));
+    !bid.is_none() && !ask.is_none() && bid.key.tick(Side::Buy) >= ask.key.tick(Side::Sell)
+}
+
 impl<'a> Walk<'a> {
     fn new(pool: &'a OrderPool, books: Books<'a>, side: Side) -> Self {
-        let mut at = [NONE; WALKS];
-        for (index, level) in at.iter_mut().enumerate() {
-            let (book, lane) = ladder_at(side, index);
-            *level = books[book].best[lane].level;
-        }
-        Self { pool, books, side, at }
+        Self { pool, books, side, at: best_levels(books, side), passed: 0 }
     }
 
-    fn best(&self) -> Key {
-        let keys = self.at.iter().map(|&level| match level {
-            NONE => Key(NONE),
-            level => self.pool.levels.key(level),
-        });
-        keys.min().unwrap_or(Key(NONE))
+    fn best(&self) -> Option<Key> {
+        let best = best_of(&self.at);
+        (!best.is_none()).then_some(best.key)
+    }
+
+    fn ladder(&self, at: usize) -> &'a Ladder {
+        let (book, lane) = ladder_at(self.side, at);
+        &self.books[book].ladders[lane]
+    }
+
+    fn move_to(&mut self, at: usize, level: u32) {
+        self.at[at] = if level == NONE { Best::NONE } else { Best { key: self.pool.levels.key(level), level } };
     }
 
     /// The next price in ticks, and the total quantity at it.
     fn next(&mut self) -> Option<(u32, u64)> {
-        let best = self.best();
-        if best == Key(NONE) {
-            return None;
-        }
-        let mut quantity = 0;
+        let best = self.best()?;
+        let before = self.passed;
         for at in 0..WALKS {
-            let level = self.at[at];
-            if level == NONE || self.pool.levels.key(level) != best {
-                continue;
+            let Best { key, level } = self.at[at];
+            if key == best {
+                self.passed += self.pool.level(level).quantity;
+                self.move_to(at, self.pool.levels.behind(self.ladder(at), level));
             }
-            quantity += self.pool.level(level).quantity;
-            let (book, lane) = ladder_at(self.side, at);
-            self.at[at] = self.pool.levels.behind(&self.books[book].ladders[lane], level);
         }
-        Some((best.tick(self.side), quantity))
+        Some((best.tick(self.side), self.passed - before))
     }
 
-    /// The total quantity at a price or better, and the first level after that price.
-    fn up_to(&mut self, tick: u32) -> (u64, Option<(u32, u64)>) {
-        let mut sum = 0;
-        while let Some((next, quantity)) = self.next() {
-            let behind = match self.side {
-                Side::Buy => next < tick,
-                Side::Sell => next > tick,
-            };
-            if behind {
-                return (sum, Some((next, quantity)));
+    /// Passes the remaining prices of the next leaf. Returns the worst tick that this leaf could hold.
+    fn next_leaf(&mut self) -> Option<u32> {
+        let end = self.best()?.leaf_end();
+        for at in 0..WALKS {
+            let Best { key, level } = self.at[at];
+            if key <= end {
+                lockstep_prefetch::work::step();
+                let (quantity, behind) = self.pool.levels.sum_to_leaf_end(self.ladder(at), level);
+                self.passed += quantity;
+                self.move_to(at, behind);
             }
-            sum += quantity;
         }
-        (sum, None)
+        Some(end.tick(self.side))
+    }
+
+    /// The total quantity at a price or better, and the first level after that price. The walk must not have passed
+    /// that level.
+    fn up_to(&mut self, tick: u32) -> (u64, Option<(u32, u64)>) {
+        let limit = Key::of(self.side, tick);
+        while let Some(best) = self.best().filter(|best| *best <= limit) {
+            if best.leaf_end() <= limit {
+                self.next_leaf();
+            } else {
+                self.next();
+            }
+        }
+        (self.passed, self.next())
     }
 
     /// Best and worst limit price.
     fn limits(mut self) -> Option<(u32, u32)> {
-        let mut limits = None;
-        while let Some((tick, _)) = self.next() {
-            if tick != market_tick(self.side) {
-                let (best, _) = limits.unwrap_or((tick, tick));
-                limits = Some((best, tick));
-            }
+        let (mut best, _) = self.next()?;
+        if best == market_tick(self.side) {
+            (best, _) = self.next()?;
         }
-        limits
+        let mut worst = None;
+        for at in 0..WALKS {
+            worst = worst.max(self.pool.levels.worst_key(self.ladder(at)));
+        }
+        Some((best, worst?.tick(self.side)))
     }
 }
 
@@ -121,16 +160,18 @@ impl OrderPool {
     /// market pressure, proximity to the reference price. Without a reference price the last
     /// criterion picks the midpoint.
     ///
-    /// Visits only price levels, each of them a few times.
+    /// Visits only the price levels that would trade and their neighbours, and most of them only to add them up.
     pub fn equilibrium(&self, books: Books<'_>, reference: Option<u32>) -> Option<Equilibrium> {
-        let range = self.max_volume(books)?;
+        let mut bids = Walk::new(self, books, Side::Buy);
+        let mut asks = Walk::new(self, books, Side::Sell);
+        // Whole leaves bring both walks close to the price.
+        max_volume(&mut bids, &mut asks, Walk::next_leaf);
+        let range = max_volume(&mut bids, &mut asks, |walk| walk.next().map(|(tick, _)| tick))?;
         let quantity = range.quantity;
         let Some(Range { low, high, .. }) = self.within_limits(books, &range) else {
             // Only market orders match, so the reference price applies.
             return self.uncross_at(books, reference?);
         };
-        let mut bids = Walk::new(self, books, Side::Buy);
-        let mut asks = Walk::new(self, books, Side::Sell);
         let (bid_sum, next_bid) = bids.up_to(high);
         let (ask_sum, next_ask) = asks.up_to(low);
         let of = |tick, imbalance, side| Equilibrium {
@@ -169,25 +210,6 @@ impl OrderPool {
         Some(if tick <= bid { of(tick, bid_over, Side::Buy) } else { of(tick, ask_over, Side::Sell) })
     }
 
-    /// Matches the best bid with the best ask while they cross.
-    fn max_volume(&self, books: Books<'_>) -> Option<Range> {
-        let mut bids = Walk::new(self, books, Side::Buy);
-        let mut asks = Walk::new(self, books, Side::Sell);
-        let mut bid = bids.next();
-        let mut ask = asks.next();
-        let mut range = None;
-        while let (Some((high, bid_left)), Some((low, ask_left))) = (bid, ask)
-            && high >= low
-        {
-            let matched = bid_left.min(ask_left);
-            let quantity = range.map_or(0, |range: Range| range.quantity) + matched;
-            range = Some(Range { quantity, low, high });
-            bid = step(&mut bids, high, bid_left - matched);
-            ask = step(&mut asks, low, ask_left - matched);
-        }
-        range
-    }
-
     /// The range without prices beyond all limits. `None` if there is no limit order.
     fn within_limits(&self, books: Books<'_>, range: &Range) -> Option<Range> {
         let Range { quantity, low, high } = *range;
@@ -219,20 +241,11 @@ impl OrderPool {
         (quantity != 0).then_some(Equilibrium { tick, quantity, imbalance: bids.abs_diff(asks), surplus })
     }
 
-    /// Returns whether orders of these books would trade with each other.
-    pub fn is_crossed(&self, books: Books<'_>) -> bool {
-        let bid = Walk::new(self, books, Side::Buy).best();
-        let ask = Walk::new(self, books, Side::Sell).best();
-        bid != Key(NONE) && ask != Key(NONE) && bid.tick(Side::Buy) >= ask.tick(Side::Sell)
-    }
-
     /// The order of a side that executes first: by price, then displayed before hidden, then the
     /// continuous book before auction-only orders, then time.
     pub fn first_in_auction(&self, books: Books<'_>, side: Side) -> u32 {
-        let walk = Walk::new(self, books, side);
-        let best = walk.best();
-        let at = walk.at.iter().find(|&&level| level != NONE && self.levels.key(level) == best);
-        at.map_or(NONE, |&level| self.levels.level(level).head)
+        let best = best_of(&best_levels(books, side));
+        if best.is_none() { NONE } else { self.levels.level(best.level).head }
     }
 
     /// Visits the orders in the displayed ladder of the continuous book that execute if `quantity` of a side does, in
@@ -245,11 +258,12 @@ impl OrderPool {
         mut visit: impl FnMut(u32, Quantity),
     ) {
         let mut walk = Walk::new(self, books, side);
-        while quantity != 0 && walk.at[0] != NONE {
-            let level = walk.at[0];
+        while quantity != 0 && !walk.at[0].is_none() {
+            let level = walk.at[0].level;
             let at_price = walk.next().map_or(0, |(_, quantity)| quantity);
-            // That ladder has a level at this price only if it has advanced, and it has the highest priority there.
-            let mut left = if walk.at[0] == level { 0 } else { quantity };
+            // The displayed ladder has a level at this price only if it has advanced, and it has the highest priority
+            // there.
+            let mut left = if walk.at[0].level == level { 0 } else { quantity };
             for slot in self.level_orders(level) {
                 if left == 0 {
                     break;
@@ -258,6 +272,7 @@ impl OrderPool {
                 visit(slot, Quantity(fill as u32));
                 left -= fill;
             }
+            // The last price may have more quantity than executes.
             quantity = quantity.saturating_sub(at_price);
         }
     }
@@ -287,6 +302,32 @@ impl OrderPool {
     }
 }
 
-fn step(walk: &mut Walk<'_>, tick: u32, left: u64) -> Option<(u32, u64)> {
-    if left == 0 { walk.next() } else { Some((tick, left)) }
+/// Matches the best bids with the best asks while they cross, in steps. `next` advances a walk by one step, and returns
+/// its worst tick. Both walks are left before the last two steps that matched, so smaller steps can continue from
+/// there.
+fn max_volume<'a>(
+    bids: &mut Walk<'a>,
+    asks: &mut Walk<'a>,
+    next: impl Fn(&mut Walk<'a>) -> Option<u32>,
+) -> Option<Range> {
+    let (mut before_bid, mut before_ask) = (*bids, *asks);
+    let (mut after_bid, mut after_ask) = (*bids, *asks);
+    let (mut bid, mut ask) = (next(&mut after_bid), next(&mut after_ask));
+    let mut range = None;
+    while let (Some(high), Some(low)) = (bid, ask)
+        && high >= low
+    {
+        (*bids, *asks) = (before_bid, before_ask);
+        let quantity = after_bid.passed.min(after_ask.passed);
+        range = Some(Range { quantity, low, high });
+        if after_bid.passed == quantity {
+            before_bid = after_bid;
+            bid = next(&mut after_bid);
+        }
+        if after_ask.passed == quantity {
+            before_ask = after_ask;
+            ask = next(&mut after_ask);
+        }
+    }
+    range
 }

@@ -1,55 +1,46 @@
-//! The state that exists only while the feature `corrections_0_3` is active. It follows the sessions.
+//! The order of the parts that exist only while a correction is active.
+//!
+//! The parts of `corrections_0_3` end the section `Sessions`, and those of `corrections_0_4` end the section `Waiting`.
 
-use super::load::Loaded;
+use super::Loaded;
+use super::definition::firm::walk_firm_defaults;
+use super::definition::reserved::{read_reserved, write_reserved};
 use super::walk::{Reader, Walk, Writer};
-use crate::state::day::ClockChange;
 use crate::state::machine::StateMachine;
-use alloc::collections::BTreeMap;
-use lockstep_record::SessionId;
 
 impl StateMachine {
-    pub(super) fn write_corrections(&self, writer: &mut Writer<'_>) {
-        writer.bytes(&mut self.day.times.clock_change.to_bytes());
+    pub(crate) fn write_corrections(&self, writer: &mut Writer<'_>) {
+        self.write_clock_change(writer);
         write_reserved(writer, &self.reserved.names);
         write_reserved(writer, &self.reserved.codes);
-        for id in self.sessions.defined() {
-            writer.u64(&mut self.sessions.balances_paid_at[id.0 as usize].0.clone());
-            writer.flag(&mut self.sessions.wants_terms[id.0 as usize].clone());
-        }
+        self.write_query_states(writer);
     }
 
-    pub(super) fn read_corrections(&mut self, reader: &mut Reader<'_>) -> Loaded {
-        let mut change = ClockChange::NONE.to_bytes();
-        reader.bytes(&mut change);
-        self.day.times.clock_change = ClockChange::from_bytes(change);
+    pub(crate) fn read_corrections(&mut self, reader: &mut Reader<'_>) -> Loaded {
+        self.read_clock_change(reader);
         read_reserved(reader, &mut self.reserved.names)?;
         read_reserved(reader, &mut self.reserved.codes)?;
-        for id in (1..self.sessions.id_end()).map(SessionId) {
-            if self.sessions.get(id).defined {
-                reader.u64(&mut self.sessions.balances_paid_at[id.0 as usize].0);
-                reader.flag(&mut self.sessions.wants_terms[id.0 as usize]);
-            }
-        }
+        self.read_query_states(reader);
         reader.check()
     }
-}
 
-fn write_reserved<const N: usize>(writer: &mut Writer<'_>, reserved: &BTreeMap<[u8; N], u32>) {
-    writer.put(reserved.len() as u32);
-    for (name, holder) in reserved {
-        writer.bytes(&mut name.clone());
-        writer.put(*holder);
+    pub(crate) fn write_corrections_0_4(&self, writer: &mut Writer<'_>) {
+        self.write_assets_max(writer);
+        self.write_bands(writer);
+        writer.u64(&mut { self.auctions_from.0 });
+        walk_firm_defaults(writer, &mut self.firm_defaults());
+        self.write_client_order_ids(writer);
+        self.write_pending_cancels(writer);
+        self.write_suspension(writer);
     }
-}
 
-fn read_reserved<const N: usize>(reader: &mut Reader<'_>, reserved: &mut BTreeMap<[u8; N], u32>) -> Loaded {
-    for _ in 0..reader.get()? {
-        let mut name = [0; N];
-        reader.bytes(&mut name);
-        if reserved.last_key_value().is_some_and(|(last, _)| *last >= name) {
-            return Err(reader.invalid("a reserved name is out of order"));
-        }
-        reserved.insert(name, reader.get()?);
+    pub(crate) fn read_corrections_0_4(&mut self, reader: &mut Reader<'_>) -> Loaded {
+        self.read_assets_max(reader)?;
+        self.read_bands(reader);
+        reader.u64(&mut self.auctions_from.0);
+        walk_firm_defaults(reader, &mut self.sessions.firm_defaults);
+        self.read_client_order_ids(reader)?;
+        self.read_pending_cancels(reader)?;
+        self.read_suspension(reader)
     }
-    Ok(())
 }

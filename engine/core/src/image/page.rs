@@ -4,10 +4,14 @@
 //! regardless of memory layout. A pass covers instruments with their rule state, sessions with their limits, live
 //! orders with their prices and links, and accounts with their balances and rule state, but no positions or trades.
 
-use super::instrument::{walk_instrument, walk_phase, walk_ticks};
-use super::session::walk_session;
-use super::venue::{walk_bounds, walk_counters, walk_last_numbers};
-use super::{ImageSink, Section, Walk, Writer};
+use super::bounds::walk_bounds;
+use super::definition::instrument::walk_instrument;
+use super::definition::tick::walk_ticks;
+use super::machine::{walk_counters, walk_last_numbers};
+use super::market::schedule::walk_phase;
+use super::sessions::session::walk_session;
+use super::walk::{Walk, Writer};
+use super::{ImageSink, Section};
 use crate::state::digest;
 use crate::state::machine::StateMachine;
 use crate::table::NONE;

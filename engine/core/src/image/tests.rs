@@ -10,17 +10,17 @@ use super::*;
 use crate::book::allocation::Allocation;
 use crate::book::pool::Order;
 use crate::state::bounds::Capacity;
-use crate::state::extension::Extension;
-use crate::state::instrument::Instrument;
-use crate::state::order::Detail;
-use crate::state::peg::{Peg, PegKind};
+use crate::state::definition::instrument::Instrument;
+use crate::state::market::schedule::Phase;
+use crate::state::market::trading_state::TradingState;
+use crate::state::orders::extension::Extension;
+use crate::state::orders::order::Detail;
+use crate::state::orders::peg::{Peg, PegKind};
 use crate::state::risk::EntryState;
 use crate::state::risk::position::Position;
 use crate::state::risk::protection::Protection;
 use crate::state::risk::trade::Trade;
-use crate::state::schedule::Phase;
-use crate::state::session::Session;
-use crate::state::trading_state::TradingState;
+use crate::state::sessions::session::Session;
 use alloc::vec::Vec;
 use lockstep_record::batch::BatchKind;
 use lockstep_record::command::Handover as HandoverBody;
@@ -49,10 +49,10 @@ fn apply_unchecked<B: Body>(machine: &mut StateMachine, session: u32, body: &B, 
     let batch = BatchInfo {
         kind: BatchKind::Commands,
         term: Term(1),
-        index: LogIndex(machine.position.index.0 + 1),
-        first_sequence: Sequence(machine.position.sequence.0 + 1),
+        index: LogIndex(machine.applied.index.0 + 1),
+        first_sequence: Sequence(machine.applied.sequence.0 + 1),
         record_count: 1,
-        timestamp: Timestamp(machine.position.timestamp.0 + 1),
+        timestamp: Timestamp(machine.applied.timestamp.0 + 1),
         feature_set_version: 0,
     };
     machine.apply(&batch, &bytes.0[..length], &mut NullSink).unwrap();

@@ -1,85 +1,17 @@
-//! The venue's trading logic: one file for each subject, as methods of `StateMachine`.
+//! The venue's logic, as methods of `StateMachine`: one folder for each subject (see the table in `lib.rs`).
 //!
-//! `apply/records.rs` calls them. The data of a subject is in `state`, in the file of the same name.
+//! `apply` calls these methods for each record, and for the work that is due at the start of a batch. A subject keeps
+//! its data in the folder of the same name in `state`. Subjects call each other's methods, and each `mod.rs` says what
+//! its own code changes.
 
-pub(crate) mod account_query;
-pub(crate) mod admission;
-pub(crate) mod amendment;
-pub(crate) mod attribution;
-pub(crate) mod auction;
-mod band;
-mod broker;
-mod budget;
-pub(crate) mod calendar;
-pub(crate) mod call;
-pub(crate) mod cancel;
-mod cancel_only;
-pub(crate) mod cascade;
-pub(crate) mod collar;
-pub(crate) mod confirmation;
-pub(crate) mod connection;
-pub(crate) mod contract;
-pub(crate) mod day;
+pub(crate) mod cancels;
+mod cluster;
 pub(crate) mod definition;
-mod deployment;
-mod drift;
-pub(crate) mod drop_copy;
-pub(crate) mod entry;
-pub(crate) mod entry_state;
-pub(crate) mod execution;
-pub(crate) mod expired;
-pub(crate) mod expiry;
-pub(crate) mod feature;
-mod firm_defaults;
-pub(crate) mod funds;
-#[cfg(feature = "future")]
-pub(crate) mod future;
-pub(crate) mod grace;
-mod guard;
-pub(crate) mod handover;
-mod instrument_limits;
-mod last_price;
-pub(crate) mod limits;
-mod market_buy;
-pub(crate) mod market_data;
-mod mass_cancel;
-pub(crate) mod member;
-pub(crate) mod minimum;
-pub(crate) mod modify;
-pub(crate) mod notional;
-pub(crate) mod operator_cancel;
-pub(crate) mod operator_parts;
-pub(crate) mod options;
-mod order_rule;
-pub(crate) mod outbox;
-mod partition;
-pub(crate) mod peg;
-pub(crate) mod pending_units;
-pub(crate) mod positions;
-pub(crate) mod post_only;
-pub(crate) mod protection;
-pub(crate) mod reduction;
-pub(crate) mod reference_price;
-mod regrid;
-pub(crate) mod rehearsal;
-pub(crate) mod reject;
-pub(crate) mod replace;
-mod reserved;
-mod resume;
-pub(crate) mod retire;
-pub(crate) mod revert;
-pub(crate) mod risk_bounds;
-pub(crate) mod scale;
-pub(crate) mod schedule;
-mod screening;
-pub(crate) mod skip;
-pub(crate) mod staging;
-pub(crate) mod stop;
-mod suspension;
-pub(crate) mod sweep;
-pub(crate) mod timeline;
-pub(crate) mod trade_or_rest;
-pub(crate) mod trading_state;
-pub(crate) mod transfer;
-pub(crate) mod user_ref;
-pub(crate) mod withdrawal;
+mod execution;
+pub(crate) mod features;
+mod market;
+pub(crate) mod orders;
+pub(crate) mod reports;
+pub(crate) mod request;
+pub(crate) mod risk;
+mod sessions;

@@ -3,7 +3,7 @@
 
 use crate::book::{LEVELS_MAX, ORDERS_MAX};
 use crate::error::TooSmall;
-use crate::state::registry::{Feature, REGISTRY};
+use crate::state::features::registry::{Feature, REGISTRY};
 use crate::state::risk::RiskBounds;
 use lockstep_record::command::ArchivedSetBounds;
 
@@ -16,6 +16,9 @@ pub const SESSIONS_MAX: u32 = (1 << 24) - 1;
 /// Highest firm id: an order stores it in 16 bits.
 pub const FIRMS_MAX: u32 = 65_535;
 
+// The table of positions has a 16-bit count of firms for each 16-bit locate.
+const _: () = assert!(FIRMS_MAX <= u16::MAX as u32 && INSTRUMENTS_MAX <= u16::MAX as u32);
+
 /// What this process can hold, and the features of its binary. The node stops at a record or
 /// snapshot that needs more.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -25,15 +28,15 @@ pub struct Capacity {
     /// Number of the last feature that the binary supports. Only the simulator lowers it, to model
     /// earlier releases.
     pub features_max: u32,
-    /// Only tests set it, to model a release that matches differently once an order rule is deployed. A release build
-    /// ignores it.
+    /// Makes the order rule accept every order. Only tests set this field, to model a release that matches differently
+    /// once an order rule is deployed. A release build ignores it.
     pub ignores_order_rule: bool,
     /// `None`: the tables of orders and levels are allocated for the venue's limits. Otherwise they start with space
     /// for this many live orders, and [`reserve_orders`](crate::StateMachine::reserve_orders) must precede each batch.
     pub orders_reserved: Option<u32>,
 }
 
-/// Tests with real processes build such a release by changing the last byte in a copy of the binary.
+/// Tests with real processes set [`Capacity::ignores_order_rule`] by changing the last byte in a copy of the binary.
 static WRONG_RELEASE: [u8; 28] = *b"lockstep:ignore-order-rule=0";
 
 impl Default for Capacity {
@@ -49,22 +52,65 @@ impl Default for Capacity {
     }
 }
 
-/// An upper estimate of the bytes in the tables of one state machine with these limits. `tests/capacity.rs` compares
-/// it with the real allocations.
+/// An upper estimate of the bytes in the tables of one state machine with these limits. `tests/definition/capacity.rs`
+/// compares it with the real allocations.
 pub fn state_bytes(bounds: &Bounds, risk: &RiskBounds) -> u64 {
-    // The position table has a power of two of entries, and is at most half full.
-    let position_slots = (2 * u64::from(risk.positions_max)).next_power_of_two();
-    let tables = [
+    let position_counts = if risk.positions_max == 0 { 0 } else { 2 * (u64::from(INSTRUMENTS_MAX) + 1) };
+    tables_bytes(&tables(bounds, risk)) + positions_bytes(risk) + position_counts + balances_bytes(bounds, risk)
+}
+
+/// Upper estimates for the tables that a raise of capacities allocates anew.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Growth {
+    /// The tables' address space, without the list of balances, which is mostly unused.
+    pub allocated_bytes: u64,
+    /// The part of `allocated_bytes` that the raise writes.
+    pub written_bytes: u64,
+}
+
+impl Growth {
+    pub fn between((old_bounds, old_risk): (&Bounds, &RiskBounds), (bounds, risk): (&Bounds, &RiskBounds)) -> Self {
+        let mut bytes = 0;
+        for (old, new) in tables(old_bounds, old_risk).into_iter().zip(tables(bounds, risk)) {
+            if new != old {
+                bytes += tables_bytes(&[new]);
+            }
+        }
+        if risk.positions_max != old_risk.positions_max {
+            bytes += positions_bytes(risk);
+        }
+        let mut growth = Self { allocated_bytes: bytes, written_bytes: bytes };
+        if risk.assets_max != old_risk.assets_max || bounds.firms_max != old_bounds.firms_max {
+            // The index of balances has a row for each asset, which is first written when the asset is listed.
+            let row_bytes = size_of::<u32>() as u64 * (u64::from(bounds.firms_max) + 1);
+            growth.allocated_bytes += row_bytes * u64::from(risk.assets_max);
+            growth.written_bytes += row_bytes * u64::from(old_risk.assets_max);
+        }
+        growth
+    }
+}
+
+/// The tables whose size is proportional to one capacity, for [`tables_bytes`].
+fn tables(bounds: &Bounds, risk: &RiskBounds) -> [(u32, u64); 7] {
+    [
         (bounds.open_orders_max, 275),
         (bounds.price_levels_max, 540),
-        (bounds.instruments_max, 1_720),
-        (bounds.sessions_max, 2_224),
+        (bounds.instruments_max, 1_853),
+        (bounds.sessions_max, 2_288),
         (bounds.firms_max, 817),
         (risk.trades_max, 80),
         (risk.protections_max, 96),
-    ];
-    let tables = tables.map(|(entries, entry_bytes)| u64::from(entries) * entry_bytes);
-    tables.iter().sum::<u64>() + 64 * position_slots + balances_bytes(bounds, risk)
+    ]
+}
+
+/// Each table is given as its number of entries, and the bytes of one.
+fn tables_bytes(tables: &[(u32, u64)]) -> u64 {
+    tables.iter().map(|&(entries, entry_bytes)| u64::from(entries) * entry_bytes).sum()
+}
+
+/// The position table has a power of two of entries, and is at most half full.
+fn positions_bytes(risk: &RiskBounds) -> u64 {
+    64 * (2 * u64::from(risk.positions_max)).next_power_of_two()
 }
 
 /// The part of [`state_bytes`] for balances. It is reached only if every account has held every asset.
@@ -75,11 +121,22 @@ pub fn balances_bytes(bounds: &Bounds, risk: &RiskBounds) -> u64 {
     u64::from(risk.assets_max) * (ASSET_BYTES + accounts * BALANCE_BYTES)
 }
 
-/// The memory without which a node stops at these limits. Releases before 0.4.0 did not count balances, and an upgraded
-/// node must accept their logs. So balances count here only once `assets_max` has been raised.
+/// The memory without which a node stops at these limits. An upgraded node must accept every log that release 0.3.0
+/// accepted, so this is that release's estimate until `assets_max` has been raised. Never raise its numbers.
 pub fn state_bytes_required(bounds: &Bounds, risk: &RiskBounds) -> u64 {
-    let all = state_bytes(bounds, risk);
-    if risk.has_raised_assets() { all } else { all - balances_bytes(bounds, risk) }
+    if risk.has_raised_assets() {
+        return state_bytes(bounds, risk);
+    }
+    let tables = [
+        (bounds.open_orders_max, 190),
+        (bounds.price_levels_max, 540),
+        (bounds.instruments_max, 1_650),
+        (bounds.sessions_max, 2_128),
+        (bounds.firms_max, 741),
+        (risk.trades_max, 80),
+        (risk.protections_max, 96),
+    ];
+    tables_bytes(&tables) + positions_bytes(risk)
 }
 
 impl Capacity {

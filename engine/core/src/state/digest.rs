@@ -9,7 +9,7 @@ use lockstep_record::event::{
     Accepted, Balance, ConnectionEnd, Control, Delivery, Event, ExecutedWithFee, OrderTerms, Payment, Replaced,
     Settlement, Transferred, UserRef, WithheldBalances,
 };
-use lockstep_record::{Amount, ConnectionEpoch, Currency, Gateway, SessionId, TransferTerms};
+use lockstep_record::{Amount, ConnectionEpoch, Currency, Gateway, Quantity, SessionId, TransferTerms};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Digest(pub u64);
@@ -175,7 +175,10 @@ impl Digest {
             }
             Control::TradeSettled(Settlement { instrument, match_number, base, quote, quote_fee }) => {
                 let paid = fold([u64::from(instrument.0), match_number.0, payment(base), payment(quote)]);
-                (100, quote_fee.map(halves).map_or(paid, |[low, high]| fold([paid, low, high, 0])))
+                match quote_fee.map(halves) {
+                    Some([low, high]) => (100, fold([paid, low, high, 0])),
+                    None => (100, paid),
+                }
             }
             Control::Transferred(outcome) => (101, transfer(outcome)),
             Control::TransferReported(outcome) => (102, transfer(outcome)),
@@ -313,10 +316,10 @@ fn rare_event(event: &Event<'_>) -> (u64, u64) {
                 fold([
                     user_ref(r.user_ref),
                     flags,
-                    u64::from(r.display_quantity.unwrap_or(0)),
+                    u64::from(r.display_quantity.unwrap_or(Quantity::ZERO)),
                     r.display_price.map_or(0, |p| p.0.cast_unsigned()),
                     r.secondary_reference.map_or(0, |r| r.0),
-                    u64::from(r.open_quantity.unwrap_or(0)),
+                    u64::from(r.open_quantity.unwrap_or(Quantity::ZERO)),
                 ]),
             )
         }

@@ -2,18 +2,19 @@
 //! totals.
 
 use crate::book::take::Limit;
-use crate::state::book_kind::BookKind;
+use crate::state::cancels::pending_cancels::PendingCancel;
+use crate::state::cancels::sweep::OrderFilter;
 use crate::state::machine::StateMachine;
-use crate::state::peg::{Peg, PegInputs, PricedPeg};
+use crate::state::market::book_kind::BookKind;
+use crate::state::orders::peg::{Peg, PegInputs, PricedPeg};
 use crate::state::risk::OrderRisk;
-use crate::state::session::owner_session;
-use crate::state::sweep::OrderFilter;
+use crate::state::sessions::session::owner_session;
 use crate::table::NONE;
 use lockstep_record::OrderReference;
 use lockstep_record::Price;
 use lockstep_record::Side;
 use lockstep_record::Timestamp;
-use lockstep_record::{ClientOrderId, Locate, Quantity};
+use lockstep_record::{ClientOrderId, Locate, Quantity, SessionId};
 
 impl StateMachine {
     /// Open quantity of a live order, including its reserve.
@@ -24,6 +25,7 @@ impl StateMachine {
     }
 
     /// The quantity of a live order that the market sees; 0 for hidden, held and auction-only orders.
+    #[inline(always)]
     pub(crate) fn displayed_of(&self, slot: u32) -> Quantity {
         let order = self.pool.order(slot);
         if order.is_hidden() || order.is_held() || order.book_kind() != BookKind::Continuous {
@@ -34,6 +36,7 @@ impl StateMachine {
     }
 
     /// The reference under which the market sees a live order.
+    #[inline(always)]
     pub(crate) fn display_reference(&self, slot: u32) -> OrderReference {
         self.extensions.display_reference(&self.details[slot as usize])
     }
@@ -43,7 +46,7 @@ impl StateMachine {
         self.client_order_ids.get(slot, self.details[slot as usize].reference)
     }
 
-    /// Call it after an order with the option LongClOrdID has traded. It has no effect unless the order is still live.
+    /// Stores the option LongClOrdID of an order, if the order is still live. Call it after the order has been matched.
     #[inline(never)]
     pub(crate) fn store_client_order_id(&mut self, owner: u32, number: u32, id: &[u8]) {
         debug_assert!(self.features.corrections_0_4, "the image would omit the id");
@@ -121,19 +124,29 @@ impl StateMachine {
         )
     }
 
+    pub(crate) fn session_of(&self, slot: u32) -> SessionId {
+        owner_session(self.pool.order(slot).owner)
+    }
+
     pub(crate) fn matches_filter(&self, slot: u32, filter: &OrderFilter) -> bool {
-        let detail = &self.details[slot as usize];
-        let instrument = self.pool.order(slot).instrument();
-        filter.firm.is_none_or(|wanted| wanted == detail.firm())
-            && filter.instrument.is_none_or(|wanted| wanted == instrument)
-            && filter.side.is_none_or(|wanted| wanted == detail.side)
-            && filter.group_id.is_none_or(|wanted| wanted == detail.group_id)
+        filter.matches(self.pool.order(slot).instrument(), &self.details[slot as usize])
+    }
+
+    pub(crate) fn is_selected_by(&self, slot: u32, cancel: &PendingCancel) -> bool {
+        cancel.selects(self.session_of(slot), self.pool.order(slot).instrument(), &self.details[slot as usize])
     }
 
     /// The order with the highest priority on one ladder of a book.
     pub(crate) fn first_in_lane(&self, id: Locate, kind: BookKind, lane: usize) -> Option<u32> {
         let (level, _) = self.pool.next_level(self.instruments.book(id, kind), lane, None)?;
         Some(self.pool.level(level).head)
+    }
+
+    /// Returns whether an instrument has pegged orders. The venue's count is tested first, so that a venue without any
+    /// does not read the instrument's entry.
+    #[inline(always)]
+    pub(crate) fn has_pegs(&self, id: Locate) -> bool {
+        self.pegs.any() && self.pegs.any_of(id.0)
     }
 
     /// The current inputs for pricing one side's pegged orders.

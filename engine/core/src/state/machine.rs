@@ -1,37 +1,38 @@
-//! `StateMachine`: the whole state in one struct, and the only place that allocates its memory.
+//! `StateMachine`: the whole state in one struct, and the allocation of its tables for the capacity limits.
 
 use crate::book::pool::OrderPool;
-use crate::state::active::ActiveFeatures;
 use crate::state::bounds::{Bounds, Capacity};
-use crate::state::calendar::Calendar;
-use crate::state::client_order_ids::ClientOrderIds;
-use crate::state::confirmation::Confirmation;
-use crate::state::day::{Day, DayTimes};
+use crate::state::cancels::expiry::Expiry;
+use crate::state::cancels::order_counts::OrderCounts;
+use crate::state::cancels::pending_cancels::PendingCancels;
+use crate::state::cluster::admin_commands::CommandResults;
+use crate::state::cluster::leader_state::LeaderState;
+use crate::state::cluster::member::Members;
+use crate::state::cluster::suspension::Suspension;
+use crate::state::definition::directory::Directory;
+use crate::state::definition::firm::Firms;
+use crate::state::definition::instrument::Instruments;
+use crate::state::definition::reserved::Reserved;
+use crate::state::definition::staging::Staging;
+use crate::state::definition::tick::TickTables;
 use crate::state::digest::Digest;
-use crate::state::directory::Directory;
-use crate::state::executions::Executions;
-use crate::state::expiry::Expiry;
-use crate::state::extension::Extensions;
-use crate::state::features::Features;
-use crate::state::firm::Firms;
-use crate::state::handover::Handover;
-use crate::state::instrument::Instruments;
-use crate::state::member::Members;
-use crate::state::order::{Detail, FREE_DETAIL};
-use crate::state::order_counts::OrderCounts;
-use crate::state::order_rule::OrderRules;
-use crate::state::peg::Pegs;
-use crate::state::reserved::Reserved;
+use crate::state::execution::touched::Touched;
+use crate::state::execution::work::Work;
+use crate::state::features::active::ActiveFeatures;
+use crate::state::features::confirmation::Confirmation;
+use crate::state::features::order_rule::OrderRules;
+use crate::state::features::values::Features;
+use crate::state::market::calendar::Calendar;
+use crate::state::market::day::{Day, DayTimes};
+use crate::state::orders::client_order_ids::ClientOrderIds;
+use crate::state::orders::extension::Extensions;
+use crate::state::orders::order::{Detail, FREE_DETAIL};
+use crate::state::orders::peg::Pegs;
+use crate::state::orders::stop::Stops;
 use crate::state::risk::Risk;
-use crate::state::session::Sessions;
-use crate::state::staging::Staging;
-use crate::state::stop::Stops;
-use crate::state::suspension::Suspension;
-use crate::state::tick::TickTables;
+use crate::state::sessions::session::{Sessions, owner_session};
 use crate::state::timers::Timers;
-use crate::state::touched::Touched;
-use crate::state::work::Work;
-use crate::table::{NONE, Progress, grow_in_steps};
+use crate::table::{Progress, grow_in_steps};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use lockstep_random::Random;
@@ -40,30 +41,36 @@ use lockstep_record::{InstrumentId, Locate, LogIndex, Sequence, Term, Timestamp}
 impl StateMachine {
     /// Allocates and pre-faults the tables for new capacity limits, or for more reserved orders.
     pub(crate) fn grow(&mut self, bounds: &Bounds, progress: Progress<'_>) {
+        let open_orders_max_before = self.bounds.open_orders_max;
         self.bounds = *bounds;
-        let slots_before = self.order_slots();
         let Bounds { open_orders_max: orders_max, instruments_max, sessions_max, firms_max, price_levels_max } =
             self.table_bounds();
-        self.executions.reserve();
+        self.command_results.reserve();
         self.firms.grow(firms_max, progress);
         self.sessions.grow(sessions_max, progress);
         self.sessions.sweeps.grow(&self.features);
+        self.pending_cancels.grow(sessions_max, &self.features);
         self.instruments.grow(instruments_max, progress);
         self.ticks.grow(instruments_max, progress);
         self.directory.grow(instruments_max, progress);
         if self.order_rules.in_force.is_some() {
-            self.order_rules.grow_states(self.instruments.id_end(), progress);
+            self.order_rules.instruments.grow(instruments_max, progress);
+        } else {
+            self.order_rules.instruments.reserve(instruments_max, progress);
         }
         if self.features.rules_2 {
             self.order_rules.firms.grow(firms_max, progress);
+        } else {
+            self.order_rules.firms.reserve(firms_max, progress);
         }
         self.risk.grow(instruments_max, sessions_max, firms_max, progress);
         // The hash seed is the same on every node, and a client can neither know nor choose it.
-        let seed = self.position.timestamp.0;
+        let seed = self.applied.timestamp.0;
         self.pool.grow(orders_max, price_levels_max, seed, progress);
         self.extensions.grow(orders_max, instruments_max, progress);
         self.expiry.grow(instruments_max);
         self.timers.grow(instruments_max);
+        self.uncross_timers.grow(instruments_max);
         let slots_max = Extensions::slots_max(orders_max);
         self.stops.grow(slots_max, instruments_max, seed, progress);
         self.pegs.grow(slots_max, instruments_max, seed, progress);
@@ -72,12 +79,13 @@ impl StateMachine {
         grow_in_steps(&mut self.details, details, FREE_DETAIL, progress);
         self.client_order_ids.grow(orders_max, progress);
         self.sessions.broker_orders.grow(firms_max, orders_max, progress);
-        if orders_max != slots_before {
+        if bounds.open_orders_max != open_orders_max_before {
             self.sessions.order_counts = self.order_counts(progress);
         }
     }
 
-    /// The sizes of the tables. One that is below its limit never fills up, so the outcome does not depend on it.
+    /// The sizes of the tables. A table that is smaller than its capacity limit never fills up, so no outcome depends
+    /// on its size.
     fn table_bounds(&self) -> Bounds {
         let reserved = self.capacity.orders_reserved.unwrap_or(u32::MAX);
         Bounds {
@@ -95,7 +103,8 @@ impl StateMachine {
         let Some(reserved) = self.capacity.orders_reserved else {
             return;
         };
-        // A record adds at most one order. A replacement needs one more slot until its original ends.
+        // A record adds at most one order. A replacement needs one more slot until its original ends. The sum
+        // saturates, because `record_count` comes from the log.
         let needed = self.open_order_count().saturating_add(record_count).saturating_add(2);
         if needed > reserved {
             self.capacity.orders_reserved = Some(needed.max(reserved.saturating_mul(2)));
@@ -113,23 +122,19 @@ impl StateMachine {
     /// Counts the live orders of all sessions again.
     pub(crate) fn order_counts(&self, progress: Progress<'_>) -> OrderCounts {
         let mut order_counts = OrderCounts::new();
-        order_counts.grow(self.order_slots(), progress);
-        for id in self.sessions.defined() {
-            let mut slot = self.sessions.get(id).first_order;
-            while slot != NONE {
-                let detail = &self.details[slot as usize];
-                order_counts.enter(id, self.pool.order(slot).instrument(), detail);
-                slot = detail.next;
-                progress();
-            }
+        // Collisions influence outcomes, so the size must not depend on the orders that this process has reserved.
+        order_counts.grow(self.bounds.open_orders_max, progress);
+        for slot in self.pool.live_slots(progress) {
+            let order = self.pool.order(slot);
+            order_counts.enter(owner_session(order.owner), order.instrument(), &self.details[slot as usize]);
         }
         order_counts
     }
 }
 
-/// The position in the log up to which batches were applied.
+/// How far the log has been applied: the last batch, and the last record.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Position {
+pub(crate) struct Applied {
     pub term: Term,
     pub index: LogIndex,
     pub sequence: Sequence,
@@ -165,11 +170,11 @@ pub struct StateMachine {
     pub(crate) members: Box<Members>,
     pub(crate) confirmation: Confirmation,
     pub(crate) staging: Staging,
-    pub(crate) position: Position,
-    pub(crate) executions: Executions,
+    pub(crate) applied: Applied,
+    pub(crate) command_results: CommandResults,
     pub(crate) day: Day,
     pub(crate) calendar: Calendar,
-    pub(crate) handover: Handover,
+    pub(crate) leader_state: LeaderState,
     /// Only with the feature `corrections_0_4`. Enabling the venue ends it.
     pub(crate) suspension: Option<Suspension>,
     pub(crate) firms: Firms,
@@ -183,15 +188,21 @@ pub struct StateMachine {
     pub(crate) client_order_ids: ClientOrderIds,
     pub(crate) extensions: Extensions,
     pub(crate) expiry: Expiry,
+    /// Empty without the feature `corrections_0_4`, and between days.
+    pub(crate) pending_cancels: PendingCancels,
     /// The next timed change of each instrument.
     pub(crate) timers: Timers,
-    /// The same on every node, because it depends only on the log: each new day mixes in the
-    /// timestamp of its batch, which a client can neither choose nor predict. Anyone with access to
+    /// The next timed change of each instrument that may uncross its book.
+    pub(crate) uncross_timers: Timers,
+    /// The end of the reconnect period after the last outage (`matching/market/outage.rs`); 0 = none.
+    pub(crate) auctions_from: Timestamp,
+    /// The random number generator. Its state is the same on every node, because it depends only on the log: each new
+    /// day mixes in the timestamp of its batch, which a client can neither choose nor predict. Anyone with access to
     /// the log can compute the numbers.
     pub(crate) random: Random,
     pub(crate) stops: Stops,
     pub(crate) pegs: Pegs,
-    /// Instruments whose cascade must run; see `matching/cascade.rs`.
+    /// Instruments whose cascade must run; see `matching/execution/cascade.rs`.
     pub(crate) touched: Touched,
     pub(crate) work: Work,
     pub(crate) risk: Risk,
@@ -224,8 +235,8 @@ impl StateMachine {
             confirmation: Confirmation::default(),
             staging: Staging::default(),
             suspension: None,
-            position: Position { term: Term(0), index: LogIndex(0), sequence: Sequence(0), timestamp: Timestamp(0) },
-            executions: Executions::default(),
+            applied: Applied { term: Term(0), index: LogIndex(0), sequence: Sequence(0), timestamp: Timestamp(0) },
+            command_results: CommandResults::default(),
             day: Day {
                 open: false,
                 has_rolled: false,
@@ -237,7 +248,7 @@ impl StateMachine {
                 times: DayTimes::of_midnight(0, 0),
             },
             calendar: Calendar::NONE,
-            handover: Handover::default(),
+            leader_state: LeaderState::default(),
             firms: Firms::new(),
             sessions: Sessions::new(),
             instruments: Instruments::new(),
@@ -246,7 +257,10 @@ impl StateMachine {
             client_order_ids: ClientOrderIds::default(),
             extensions: Extensions::new(),
             expiry: Expiry::new(),
+            pending_cancels: PendingCancels::default(),
             timers: Timers::new(),
+            uncross_timers: Timers::new(),
+            auctions_from: Timestamp(0),
             random: Random(0),
             stops: Stops::new(),
             pegs: Pegs::new(),

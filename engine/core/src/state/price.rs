@@ -5,9 +5,11 @@
 //! [`Grid`].
 
 use crate::book::TICK_MAX;
-use crate::state::features::PRICE_CEILING;
 use core::fmt;
 use lockstep_record::{Price, Scale};
+
+/// Hard maximum of a limit price, in its instrument's units. It comes from OUCH, and no feature raises it.
+pub const PRICE_CEILING: u64 = 1_999_999_900;
 
 // No limit price is a market value.
 const _: () = assert!(PRICE_CEILING.cast_signed() < Price::market(Scale::DEFAULT).0);

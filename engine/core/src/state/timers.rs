@@ -1,113 +1,142 @@
-//! The next timed change of each instrument, in one heap for all instruments.
+//! At most one timer for each id: the next timed change of an instrument, or the end of a session's grace period.
 
-use crate::table::{NONE, grow_table};
+use crate::table::grow_table;
 use alloc::vec::Vec;
-use lockstep_record::{Locate, Timestamp};
+use lockstep_record::Timestamp;
 
-/// An indexed min-heap of each instrument's next timer, ordered by time and then by locate.
+/// Like `Option<Timestamp>`, but an absent time is later than all others.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+enum Due {
+    At(Timestamp),
+    Unset,
+}
+
+impl Due {
+    #[inline]
+    fn time(self) -> Option<Timestamp> {
+        match self {
+            Self::At(time) => Some(time),
+            Self::Unset => None,
+        }
+    }
+}
+
+/// The earlier of two times. `None` means never.
+#[inline]
+pub(crate) fn earlier(one: Option<Timestamp>, other: Option<Timestamp>) -> Option<Timestamp> {
+    match (one, other) {
+        (Some(one), Some(other)) => Some(one.min(other)),
+        _ => one.or(other),
+    }
+}
+
+const ROOT: usize = 1;
+
+/// A tournament tree, ordered by time and then by id. Thousands of timers often share one time. Changing all of those
+/// writes each node once, whereas a heap would sift each timer through all levels.
 #[derive(Debug)]
 pub(crate) struct Timers {
-    heap: Vec<(Timestamp, u32)>,
-    /// By locate: its index in the heap, or `NONE`.
-    heap_index: Vec<u32>,
+    /// Node *n* is the earlier of the nodes 2*n* and 2*n* + 1. The second half holds the timers, by id.
+    nodes: Vec<Due>,
 }
 
 impl Timers {
     pub fn new() -> Self {
-        Self { heap: Vec::new(), heap_index: Vec::new() }
+        Self { nodes: Vec::new() }
     }
 
-    pub fn grow(&mut self, instruments_max: u32) {
-        let length = instruments_max as usize + 1;
-        grow_table(&mut self.heap_index, length, NONE);
-        let used = self.heap.len();
-        self.heap.reserve_exact(length - used);
-        // Pre-fault the memory, so that no later push takes a page fault.
-        self.heap.resize(length, (Timestamp(0), 0));
-        self.heap.truncate(used);
-    }
-
-    pub fn first(&self) -> Option<(Timestamp, Locate)> {
-        self.heap.first().map(|&(time, id)| (time, Locate(id)))
-    }
-
-    /// Sets an instrument's next time; `None` removes it.
-    pub fn set(&mut self, id: Locate, time: Option<Timestamp>) {
-        let at = self.heap_index[id.0 as usize];
-        match (at, time) {
-            (NONE, None) => {}
-            (NONE, Some(time)) => {
-                self.heap.push((time, id.0));
-                self.sift_up(self.heap.len() - 1);
-            }
-            (at, Some(time)) => {
-                self.heap[at as usize].0 = time;
-                self.sift(at as usize);
-            }
-            (at, None) => {
-                self.heap_index[id.0 as usize] = NONE;
-                self.heap.swap_remove(at as usize);
-                if (at as usize) < self.heap.len() {
-                    self.sift(at as usize);
-                }
-            }
+    pub fn grow(&mut self, id_max: u32) {
+        let length = 2 * (id_max as usize + 1).next_power_of_two();
+        if length == self.nodes.len() {
+            return;
+        }
+        let before = core::mem::take(&mut self.nodes);
+        grow_table(&mut self.nodes, length, Due::Unset);
+        for (id, due) in (0..).zip(&before[before.len() / 2..]) {
+            self.set(id, due.time());
         }
     }
 
-    fn sift(&mut self, at: usize) {
-        self.sift_down(at);
-        self.sift_up(at);
+    fn first_leaf(&self) -> usize {
+        self.nodes.len() / 2
     }
 
-    fn set_entry(&mut self, at: usize, entry: (Timestamp, u32)) {
-        self.heap[at] = entry;
-        self.heap_index[entry.1 as usize] = at as u32;
+    /// The earliest time.
+    #[inline]
+    pub fn next_time(&self) -> Option<Timestamp> {
+        self.nodes.get(ROOT)?.time()
     }
 
-    fn sift_up(&mut self, mut at: usize) {
-        let entry = self.heap[at];
-        while at != 0 && entry < self.heap[(at - 1) / 2] {
-            self.set_entry(at, self.heap[(at - 1) / 2]);
-            at = (at - 1) / 2;
+    /// The lowest id of the earliest timers, if their time is `time`.
+    pub fn first_at(&self, time: Timestamp) -> Option<u32> {
+        if self.next_time() != Some(time) {
+            return None;
         }
-        self.set_entry(at, entry);
-    }
-
-    fn sift_down(&mut self, mut at: usize) {
-        let entry = self.heap[at];
-        loop {
-            let children = [at * 2 + 1, at * 2 + 2];
-            let below = children.into_iter().filter_map(|child| Some((*self.heap.get(child)?, child)));
-            match below.min() {
-                Some((first, child)) if first < entry => {
-                    self.set_entry(at, first);
-                    at = child;
-                }
-                _ => break,
-            }
+        let mut at = ROOT;
+        while at < self.first_leaf() {
+            // The left child has the lower ids.
+            let left = 2 * at;
+            at = if self.nodes[left] == Due::At(time) { left } else { left + 1 };
         }
-        self.set_entry(at, entry);
+        Some((at - self.first_leaf()) as u32)
     }
 
-    /// Checks the heap order and the stored indices.
+    #[inline]
+    pub fn of(&self, id: u32) -> Option<Timestamp> {
+        self.nodes[self.first_leaf() + id as usize].time()
+    }
+
+    /// Sets the timer of an id; `None` removes it.
+    pub fn set(&mut self, id: u32, time: Option<Timestamp>) {
+        let mut at = self.first_leaf() + id as usize;
+        let mut due = time.map_or(Due::Unset, Due::At);
+        while at >= ROOT && self.nodes[at] != due {
+            self.nodes[at] = due;
+            let sibling = at ^ 1;
+            due = due.min(self.nodes[sibling]);
+            at /= 2;
+        }
+    }
+
     pub fn check(&self) -> Result<(), &'static str> {
-        for (at, entry) in self.heap.iter().enumerate() {
-            if at != 0 && self.heap[(at - 1) / 2] > *entry {
-                return Err("the timer heap is out of order");
+        for at in ROOT..self.first_leaf() {
+            if self.nodes[at] != self.nodes[2 * at].min(self.nodes[2 * at + 1]) {
+                return Err("a tree of timers is out of order");
             }
-            if self.heap_index[entry.1 as usize] as usize != at {
-                return Err("an instrument's heap index is wrong");
-            }
-        }
-        let indexed = self.heap_index.iter().filter(|&&at| at != NONE).count();
-        if indexed != self.heap.len() {
-            return Err("the timer heap and its index differ in size");
         }
         Ok(())
     }
+}
 
-    pub fn of(&self, id: Locate) -> Option<Timestamp> {
-        let at = self.heap_index[id.0 as usize];
-        (at != NONE).then(|| self.heap[at as usize].0)
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use alloc::collections::BTreeSet;
+    use proptest::prelude::*;
+
+    proptest! {
+        #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
+
+        /// The tree grows meanwhile, and the times include the highest one.
+        #[test]
+        fn agrees_with_an_ordered_set(
+            steps in proptest::collection::vec((any::<u32>(), proptest::option::of(u64::MAX - 4..=u64::MAX)), 1..80),
+        ) {
+            let mut timers = Timers::new();
+            let mut sorted = BTreeSet::<(Timestamp, u32)>::new();
+            for (count, (pick, time)) in (0..).zip(steps) {
+                let id_max = count / 4;
+                let id = pick % (id_max + 1);
+                let time = time.map(Timestamp);
+                timers.grow(id_max);
+                timers.set(id, time);
+                sorted.retain(|timer| timer.1 != id);
+                sorted.extend(time.map(|time| (time, id)));
+                prop_assert_eq!((timers.check(), timers.of(id)), (Ok(()), time));
+                let first = timers.next_time().map(|time| (time, timers.first_at(time).unwrap()));
+                prop_assert_eq!(first, sorted.first().copied());
+                prop_assert_eq!(timers.first_at(Timestamp(0)), None);
+            }
+        }
     }
 }

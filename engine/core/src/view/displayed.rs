@@ -36,6 +36,7 @@ impl StateMachine {
     }
 
     /// The order must be displayed.
+    #[inline(always)]
     pub(crate) fn displayed_order(&self, slot: u32) -> DisplayedOrder {
         let order = self.pool.order(slot);
         let grid = self.instruments.get(order.instrument()).grid();
@@ -43,7 +44,7 @@ impl StateMachine {
             reference: self.display_reference(slot),
             side: order.side(),
             price: Price(grid.price(self.pool.tick(order))),
-            quantity: self.displayed_of(slot).0,
+            quantity: self.displayed_of(slot),
         }
     }
 }

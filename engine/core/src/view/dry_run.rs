@@ -1,10 +1,10 @@
 //! Dry run of a feature against the live orders, slot by slot, before it is activated or reverted.
 //!
-//! It works on any copy of the state, so it does not need the engine thread.
+//! A dry run works on any copy of the state, so it does not need the engine thread.
 
-use crate::matching::reduction::initial_quantity;
+use crate::matching::orders::reduction::initial_quantity;
+use crate::state::features::registry::Feature;
 use crate::state::machine::StateMachine;
-use crate::state::registry::Feature;
 use crate::view::OrderView;
 
 /// How a feature affects a live order.
@@ -28,6 +28,7 @@ impl Feature {
 impl StateMachine {
     /// Number of slots for live orders.
     pub fn order_slots(&self) -> u32 {
+        // `details` ends with a dummy entry, but is empty before the first `SetBounds`.
         self.details.len().saturating_sub(1) as u32
     }
 

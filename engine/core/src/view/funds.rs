@@ -1,7 +1,7 @@
 //! Views of balances, assets and transfers.
 
 use crate::state::machine::StateMachine;
-use crate::state::risk::ledger::StoredTransfer;
+use crate::state::risk::funds::StoredTransfer;
 use lockstep_record::{Amount, Currency, FirmId, Funding, InstrumentId, TransferTerms};
 
 /// What an account has of an asset.
@@ -67,7 +67,7 @@ impl StateMachine {
         self.risk.ledger.transfers.of(firm)
     }
 
-    /// The one of them with this id.
+    /// An account's stored manual transfer with this id.
     pub fn stored_transfer(&self, firm: FirmId, id: u64) -> Option<StoredTransfer> {
         self.risk.ledger.transfers.find(firm, id)
     }
@@ -80,6 +80,7 @@ impl StateMachine {
     /// The number that the next transfer of a series must have. `None` if there is no such series.
     pub fn next_transfer(&self, series: u8) -> Option<u64> {
         let last = self.risk.ledger.transfers.last_numbers.get(usize::from(series.checked_sub(1)?))?;
+        // A snapshot can supply any last number.
         Some(last.saturating_add(1))
     }
 

@@ -1,15 +1,16 @@
 //! Views of instruments: definition, trading state, auction and statistics.
 
 use crate::book::allocation::Allocation;
-use crate::state::band::ReferenceParameters;
-use crate::state::directory::DirectoryEntry;
+use crate::state::definition::directory::DirectoryEntry;
+use crate::state::definition::tick::TickBand;
 use crate::state::machine::StateMachine;
-use crate::state::ouch::imbalance;
-use crate::state::schedule::{AuctionParameters, NEVER, SCHEDULED, Schedule};
-use crate::state::statistics::Statistics;
-use crate::state::tick::TickBand;
-use crate::state::trading_state::TradingState;
-use lockstep_record::{InstrumentId, InstrumentName, Locate, Price, ReferenceData, Scale, Side, Timestamp};
+use crate::state::market::band::ReferenceParameters;
+use crate::state::market::collar::AuctionParameters;
+use crate::state::market::schedule::{NEVER, SCHEDULED, Schedule};
+use crate::state::market::statistics::Statistics;
+use crate::state::market::trading_state::TradingState;
+use lockstep_record::ouch::imbalance;
+use lockstep_record::{InstrumentId, InstrumentName, Locate, Price, Quantity, ReferenceData, Scale, Side, Timestamp};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct InstrumentView {
@@ -25,7 +26,7 @@ pub struct InstrumentView {
     /// The highest price that the instrument can carry. Its definition and the feature `price_max` may set lower
     /// limits.
     pub price_ceiling: Price,
-    pub lot_size: u32,
+    pub lot_size: Quantity,
     /// True if it has expired or was removed from trading. It is deleted when the next day begins; a contract only
     /// after its settlement.
     pub retired: bool,
@@ -48,7 +49,7 @@ impl InstrumentView {
 pub struct OrderLimits {
     pub price_min: Price,
     pub price_max: Price,
-    pub quantity_max: u32,
+    pub quantity_max: Quantity,
 }
 
 /// The current position of an instrument's collars.
@@ -59,11 +60,11 @@ pub struct CollarView {
     /// The lowest price to which the static collar lets a sell trade, and the highest for a buy. With the feature
     /// `corrections_0_4`, the edges of the band.
     pub static_band: Option<(Price, Price)>,
-    /// The price around which a dynamic collar would lie. `None` with that feature, where it is part of the band.
+    /// The price around which a dynamic collar would lie. `None` with `corrections_0_4`, where it is part of the band.
     pub dynamic_centre: Option<Price>,
-    /// With that feature, the lowest and the highest reference price that can be reached without an operator.
+    /// With `corrections_0_4`, the lowest and the highest reference price that can be reached without an operator.
     pub drift_range: Option<(Price, Price)>,
-    /// With that feature, the smallest price times quantity that moves the reference price.
+    /// With `corrections_0_4`, the smallest price times quantity that moves the reference price.
     pub notional_min: Option<u64>,
 }
 
@@ -137,13 +138,28 @@ impl StateMachine {
     /// The state that an instrument's schedule prescribes now. `None` if it has no schedule.
     pub(super) fn scheduled_state(&self, id: Locate) -> Option<TradingState> {
         let schedule = &self.instruments.phase(id).schedule;
-        let last = (0..self.scheduled_times_passed(id)).rfind(|at| schedule.times_ms[*at] != NEVER);
-        (!schedule.is_none()).then(|| last.map_or(TradingState::Closed, |at| SCHEDULED[at]))
+        if schedule.is_none() {
+            return None;
+        }
+        match (0..self.scheduled_times_passed(id)).rfind(|at| schedule.times_ms[*at] != NEVER) {
+            Some(last_passed) => Some(SCHEDULED[last_passed]),
+            None => Some(TradingState::Closed),
+        }
+    }
+
+    /// The number of [`Self::instruments`], in constant time.
+    pub fn instrument_count(&self) -> u32 {
+        self.instruments.locates.count()
     }
 
     /// Defined instruments by id.
     pub fn instruments(&self) -> impl Iterator<Item = InstrumentView> + '_ {
-        let locates = self.instruments.locates.by_id();
+        self.instruments_after(InstrumentId(0))
+    }
+
+    /// [`Self::instruments`] with an id above `after`.
+    pub fn instruments_after(&self, after: InstrumentId) -> impl Iterator<Item = InstrumentView> + '_ {
+        let locates = self.instruments.locates.by_id_after(after);
         locates.map(|locate| self.instrument_view(locate))
     }
 
@@ -215,6 +231,12 @@ impl StateMachine {
         defined.then(|| self.instrument_view(id))
     }
 
+    /// The symbol of a defined instrument.
+    pub fn symbol(&self, id: InstrumentId) -> Option<[u8; 8]> {
+        let id = self.instruments.locate(id);
+        self.instruments.is_defined(id).then(|| self.instruments.get(id).symbol)
+    }
+
     /// The scale, name, currencies and ISIN of a defined instrument.
     pub fn reference_data(&self, id: InstrumentId) -> Option<ReferenceData> {
         self.directory_entry(id).map(|entry| entry.data)
@@ -278,14 +300,19 @@ impl StateMachine {
         let price = |tick: u32| Price(grid.price(tick.min(self.tick_max(id)).max(1)));
         let is_banded = self.is_banded(id);
         let edge = |side| if is_banded { Some(self.band(id)?.edge(side)) } else { self.collar_ticks(id, side)[0] };
+        let [_, dynamic_centre] = self.collar_centres(id);
+        // A large drift limit ends at the lowest and the highest valid price.
+        let drift_range = self.current_drift(id).map(|drift| {
+            let lowest = drift.anchor.saturating_sub(drift.max);
+            let highest = drift.anchor.saturating_add(drift.max);
+            (price(lowest), price(highest))
+        });
         Some(CollarView {
             parameters: phase.parameters,
             reference_price: phase.reference_price.get().map(Price),
             static_band: edge(Side::Sell).map(price).zip(edge(Side::Buy).map(price)),
-            dynamic_centre: self.collar_centres(id)[1].filter(|_| !is_banded).map(Price),
-            drift_range: self
-                .current_drift(id)
-                .map(|it| (price(it.anchor.saturating_sub(it.max)), price(it.anchor.saturating_add(it.max)))),
+            dynamic_centre: if is_banded { None } else { dynamic_centre.map(Price) },
+            drift_range,
             notional_min: is_banded.then(|| self.reference_notional_min(id)),
         })
     }

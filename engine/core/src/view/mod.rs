@@ -13,12 +13,13 @@ mod risk;
 mod venue;
 
 pub use crate::book::allocation::Allocation;
-pub use crate::state::band::ReferenceParameters;
+pub use crate::state::market::band::ReferenceParameters;
+pub use crate::state::market::collar::AuctionParameters;
+pub use crate::state::market::schedule::Schedule;
+pub use crate::state::market::statistics::Statistics;
+pub use crate::state::market::trading_state::TradingState;
 pub use crate::state::price::OptionalPrice;
 pub use crate::state::risk::EntryState;
-pub use crate::state::schedule::{AuctionParameters, Schedule};
-pub use crate::state::statistics::Statistics;
-pub use crate::state::trading_state::TradingState;
 pub use dry_run::DryRunResult;
 pub use funds::{AssetView, BalanceView};
 pub use instruments::{AuctionView, CollarView, InstrumentView, OrderLimits, OutcomeView, PhaseView};

@@ -1,19 +1,19 @@
 //! What keeps an instrument from trading at its market's price, so that no operator has to look for it.
 
 use crate::state::machine::StateMachine;
-use crate::state::schedule::NEVER;
-use crate::state::trading_state::TradingState;
-use lockstep_record::{InstrumentId, Locate, Side};
+use crate::state::market::schedule::NEVER;
+use crate::state::market::trading_state::TradingState;
+use lockstep_record::{InstrumentId, Locate, Price, Side};
 
 /// Why a live instrument trades not at all, or only at prices that its market may have left.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Obstacle {
     Halted,
-    /// It is in pre-open or in an auction, and its schedule does not prescribe that.
+    /// The instrument is in pre-open or in an auction, and its schedule does not prescribe that.
     Auction,
-    /// It is funded and collared, and rejects orders until it has a reference price.
+    /// The instrument is funded and collared, and rejects orders until it has a reference price.
     NoReferencePrice,
-    /// Its reference price has moved as far as it may without an operator.
+    /// The reference price has moved as far as it may without an operator.
     DriftLimit,
     /// A displayed bid is at the upper edge of its band, or an offer at the lower one. Or the band has stopped an
     /// order, and apart from dust the displayed orders of the other side are all outside it.
@@ -30,10 +30,10 @@ impl Obstacle {
 /// What the activation of the feature `corrections_0_4` would do to an instrument.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum BandEffect {
-    /// It would reject orders until it has a reference price.
+    /// The instrument would reject orders until it has a reference price.
     Closes,
-    /// It has a bid above its future band, or an offer below it.
-    CancelsOrders,
+    /// The instrument has a bid above its future band, or an offer below it.
+    CancelsOrders { centre: Price },
 }
 
 impl StateMachine {
@@ -49,7 +49,7 @@ impl StateMachine {
         let band = self.band_around(id, centre)?;
         let book = &self.instruments.get(id).book;
         let is_beyond = |side| book.best_of_all(side).is_some_and(|tick| band.is_beyond_edge(side, tick));
-        [Side::Buy, Side::Sell].into_iter().any(is_beyond).then_some(BandEffect::CancelsOrders)
+        (is_beyond(Side::Buy) || is_beyond(Side::Sell)).then_some(BandEffect::CancelsOrders { centre: Price(centre) })
     }
 
     /// The first obstacle that applies to the instrument with this locate.
@@ -58,17 +58,22 @@ impl StateMachine {
             return None;
         }
         let state = self.instruments.get(id).state;
+        let is_unscheduled_auction = state.accumulates()
+            && self.day.open
+            && self.scheduled_state(id) != Some(state)
+            && !self.is_in_random_extension(id);
         if state == TradingState::Halted {
             Some(Obstacle::Halted)
-        } else if state.accumulates() && self.day.open && self.scheduled_state(id) != Some(state) && !self.is_ending(id)
-        {
+        } else if is_unscheduled_auction {
             Some(Obstacle::Auction)
         } else if self.lacks_reference_price(id) {
             Some(Obstacle::NoReferencePrice)
         } else if self.drift(id).is_some_and(|drift| drift.is_at_limit()) {
             Some(Obstacle::DriftLimit)
+        } else if self.is_trading(id) && self.is_at_band_edge(id) {
+            Some(Obstacle::BandEdge)
         } else {
-            (self.is_trading(id) && self.is_at_band_edge(id)).then_some(Obstacle::BandEdge)
+            None
         }
     }
 
@@ -79,7 +84,7 @@ impl StateMachine {
     }
 
     /// Returns whether a scheduled auction is in its random extension.
-    fn is_ending(&self, id: Locate) -> bool {
+    fn is_in_random_extension(&self, id: Locate) -> bool {
         let phase = self.instruments.phase(id);
         phase.call_ends.0 != 0 && phase.call_ms == NEVER
     }
@@ -87,17 +92,25 @@ impl StateMachine {
     fn is_at_band_edge(&self, id: Locate) -> bool {
         let instrument = self.instruments.get(id);
         let grid = instrument.grid();
+        let Some(band) = self.band(id) else {
+            return false;
+        };
         let is_at_edge = |side| {
-            let (band, best) = self.band(id).zip(instrument.book.best(side))?;
+            let Some(best) = instrument.book.best(side) else {
+                return false;
+            };
+            let edge = band.edge(side);
             // The end of the range of prices is no obstacle.
-            let edge = Some(band.edge(side)).filter(|&edge| edge != 1 && edge != self.tick_max(id))?;
-            Some(grid.price(best) == self.ticks.get(id).nearest(grid.price(edge), grid.tick_size, side == Side::Buy))
+            if edge == 1 || edge == self.tick_max(id) {
+                return false;
+            }
+            grid.price(best) == self.ticks.get(id).nearest(grid.price(edge), grid.tick_size, side == Side::Buy)
         };
         let is_stopped = |side: Side| {
             self.instruments.phase(id).band.has_stopped[side as usize]
                 && instrument.book.best(side.opposite()).is_some()
-                && self.band(id).is_some_and(|band| !self.has_depth(id, side.opposite(), band.edge(side)))
+                && !self.has_depth(id, side.opposite(), band.edge(side))
         };
-        [Side::Buy, Side::Sell].into_iter().any(|side| is_at_edge(side) == Some(true) || is_stopped(side))
+        [Side::Buy, Side::Sell].into_iter().any(|side| is_at_edge(side) || is_stopped(side))
     }
 }

@@ -2,11 +2,13 @@
 
 use crate::book::TICK_MAX;
 use crate::book::pool::lane;
-use crate::state::book_kind::BookKind;
 use crate::state::machine::StateMachine;
-use crate::state::session::{owner_ref, owner_session};
+use crate::state::market::book_kind::BookKind;
+use crate::state::sessions::session::{owner_ref, owner_session};
 use lockstep_record::event::UserRef;
-use lockstep_record::{ClientOrderId, FirmId, InstrumentId, Locate, OrderReference, Price, SessionId, Side, Timestamp};
+use lockstep_record::{
+    ClientOrderId, FirmId, InstrumentId, Locate, OrderReference, Price, Quantity, SessionId, Side, Timestamp,
+};
 
 /// One price level.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -38,18 +40,18 @@ pub struct OrderView {
     /// 200,000: a market order that waits for an auction.
     pub price: Price,
     /// Open quantity, including the reserve.
-    pub open: u32,
+    pub open: Quantity,
     /// Open quantity that can trade now; the rest is the reserve.
-    pub shown: u32,
+    pub shown: Quantity,
     /// Quantity that is visible to the market: 0 for hidden, auction-only and market orders and for
     /// waiting stops. A reserve is not displayed even during an auction, in which it takes part.
-    pub displayed: u32,
+    pub displayed: Quantity,
     /// The reference on the market data feed. It differs from `reference` once an iceberg order has been refreshed.
     pub display_reference: OrderReference,
     /// Maximum displayed quantity; 0 = fully displayed.
-    pub max_floor: u32,
+    pub max_floor: Quantity,
     /// Executed quantity, cumulative over the replace chain.
-    pub executed: u32,
+    pub executed: Quantity,
     pub time_in_force: u8,
     pub display: u8,
     /// OUCH cross type: `N`, or the code of the order's auction.
@@ -62,13 +64,23 @@ pub struct OrderView {
     pub deadline: Timestamp,
     /// True for GTC and GTD orders.
     pub outlives_day: bool,
-    /// True if it has expired and only waits for its removal.
+    /// True if it has expired or was cancelled, and only waits for its removal.
     pub has_expired: bool,
     /// The current trigger price, if it is a waiting stop.
     pub trigger: Option<Price>,
 }
 
 impl StateMachine {
+    /// Returns whether the removal of cancelled or expired orders is in progress anywhere in the venue. Meanwhile
+    /// counts, price levels and holds may include orders that can no longer trade.
+    pub fn is_removing_orders(&self) -> bool {
+        let has_canceled = self.pending_cancels.any() || self.may_have_overdue_sessions();
+        let has_expired = self.expiry.day_reference != 0
+            || self.first_timed_out().is_some()
+            || self.expiry.draining().any(|id| self.is_draining(id));
+        self.day.open && (has_canceled || has_expired)
+    }
+
     /// Displayed price levels of one side, best first. Empty if the instrument is not defined.
     pub fn depth(&self, id: InstrumentId, side: Side) -> impl Iterator<Item = LevelView> + '_ {
         let id = self.instruments.locate(id);
@@ -169,7 +181,7 @@ impl StateMachine {
     /// The live order of a session with this user reference.
     pub fn open_order(&self, id: SessionId, user_ref: UserRef) -> Option<OrderView> {
         self.sessions.find(id)?;
-        let owner = crate::state::session::owner(id, user_ref.index);
+        let owner = crate::state::sessions::session::owner(id, user_ref.index);
         let slot = self.pool.find(owner, user_ref.number);
         (slot != crate::table::NONE).then(|| self.order_view(slot))
     }
@@ -190,9 +202,12 @@ impl StateMachine {
     /// The session's live orders after a given one. If there is none, or it is no longer live, from the oldest on.
     pub fn open_orders_after(&self, id: SessionId, at: Option<UserRef>) -> impl Iterator<Item = OrderView> + '_ {
         let defined = self.sessions.find(id);
-        let at = at
-            .filter(|_| defined.is_some())
-            .map_or(crate::table::NONE, |at| self.pool.find(crate::state::session::owner(id, at.index), at.number));
+        let at = match at {
+            Some(at) if defined.is_some() => {
+                self.pool.find(crate::state::sessions::session::owner(id, at.index), at.number)
+            }
+            _ => crate::table::NONE,
+        };
         let mut slot = if at == crate::table::NONE {
             defined.map_or(crate::table::NONE, |session| session.first_order)
         } else {
@@ -220,12 +235,12 @@ impl StateMachine {
             reference: OrderReference(detail.reference),
             side: detail.side,
             price: Price(self.price_of(slot)),
-            open: self.open_of(slot).0,
-            shown: order.open.0,
-            displayed: self.displayed_of(slot).0,
+            open: self.open_of(slot),
+            shown: order.open,
+            displayed: self.displayed_of(slot),
             display_reference: self.display_reference(slot),
             max_floor,
-            executed: order.executed.0,
+            executed: order.executed,
             time_in_force: detail.time_in_force,
             display: detail.display,
             cross_type: detail.cross_type,

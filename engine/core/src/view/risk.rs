@@ -7,11 +7,11 @@ use crate::state::risk::position::Position;
 use crate::state::risk::rates::Rates;
 use crate::state::risk::trade::TradeSide;
 use crate::state::risk::{Exposure, RiskBounds, Scope, notional};
-use crate::state::session::{owner_ref, owner_session};
+use crate::state::sessions::session::{owner_ref, owner_session};
 use crate::table::NONE;
 use lockstep_record::event::Refusal;
 use lockstep_record::event::UserRef;
-use lockstep_record::{Currency, FirmId, InstrumentId, Locate, MatchNumber, SessionId, Side, Timestamp};
+use lockstep_record::{Currency, FirmId, InstrumentId, Locate, MatchNumber, Quantity, SessionId, Side, Timestamp};
 
 /// A firm's position in an instrument, as quantities.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -61,7 +61,7 @@ pub struct ProtectionView {
 pub struct TradeView {
     pub match_number: MatchNumber,
     pub instrument: InstrumentId,
-    pub quantity: u32,
+    pub quantity: Quantity,
     pub buyer: TradeSideView,
     pub seller: TradeSideView,
 }
@@ -75,6 +75,7 @@ pub struct TradeSideView {
 }
 
 impl StateMachine {
+    /// The capacities of the risk tables.
     pub fn risk_bounds(&self) -> RiskBounds {
         self.risk.bounds
     }
@@ -93,7 +94,7 @@ impl StateMachine {
         defined.then(|| self.risk.firm(id).usage.limits)
     }
 
-    /// [`Self::firm_limits`], with the venue's default where the firm has none.
+    /// [`Self::firm_limits`], with the venue's default for `open_orders_max` where the firm has none.
     pub fn firm_limits_in_force(&self, id: FirmId) -> Option<Limits> {
         let own = self.firm_limits(id)?;
         Some(Limits { open_orders_max: self.risk.firm(id).usage.open_orders_max, ..own })
@@ -114,7 +115,7 @@ impl StateMachine {
 
     /// The limit currency and the rates of other currencies.
     pub fn rates(&self) -> Rates {
-        self.risk.conversion.rates
+        self.risk.conversion.rates.sorted()
     }
 
     /// The value of all live orders of a defined session or firm, in the limit currency. `None` while totals are not
@@ -142,11 +143,14 @@ impl StateMachine {
     }
 
     /// Calculates the totals of a session's live orders by visiting them.
+    ///
+    /// The notional omits instruments whose currency or scale needs a conversion; [`Self::open_notional`] has them all.
     pub fn session_exposure(&self, id: SessionId) -> Exposure {
         self.exposure_of(id, |_| true)
     }
 
     /// Calculates the totals of a firm's live orders by visiting all live orders.
+    /// The notional omits the same instruments as in [`Self::session_exposure`].
     pub fn firm_exposure(&self, firm: FirmId) -> Exposure {
         let mut sum = Exposure::default();
         for id in self.sessions.defined() {
@@ -243,7 +247,8 @@ impl StateMachine {
     /// Match numbers of the trades that can be broken, in ascending order.
     pub fn breakable_trades(&self) -> impl Iterator<Item = MatchNumber> + '_ {
         let known = self.risk.trades.known();
-        let unbroken = known.filter(|trade| trade.quantity != 0 && !self.risk.ledger.is_funded(trade.instrument));
+        // A broken trade has quantity 0. A funded trade cannot be broken, because its proceeds may have been spent.
+        let unbroken = known.filter(|trade| !trade.quantity.is_zero() && !self.risk.ledger.is_funded(trade.instrument));
         unbroken.map(|trade| MatchNumber(trade.match_number))
     }
 

@@ -1,17 +1,17 @@
 //! Views of the day, firms and sessions.
 
-use crate::state::active::{FeatureState, Override};
 use crate::state::bounds::Bounds;
-use crate::state::calendar::Calendar;
-use crate::state::credential::{Access, Credential};
-use crate::state::drop_copy::DropCopy;
-use crate::state::executions::Execution;
-use crate::state::features::Features;
-use crate::state::handover::Handover;
+use crate::state::cluster::admin_commands::CommandResult;
+use crate::state::cluster::leader_state::LeaderState;
+use crate::state::features::active::{FeatureState, Override};
+use crate::state::features::order_rule::StoredRule;
+use crate::state::features::registry::Feature;
+use crate::state::features::values::Features;
 use crate::state::machine::{Counters, StateMachine};
-use crate::state::order_rule::StoredRule;
-use crate::state::registry::Feature;
+use crate::state::market::calendar::Calendar;
 use crate::state::risk::EntryState;
+use crate::state::sessions::credential::{Access, Credential};
+use crate::state::sessions::drop_copy::DropCopy;
 use lockstep_record::command::SetDayTimes;
 use lockstep_record::{ConnectionEpoch, FirmId, InstrumentId, Sequence, SessionId, StreamNumber, Term, Timestamp};
 
@@ -87,22 +87,30 @@ impl StateMachine {
         &self.order_rules.stored
     }
 
+    /// Whether a swap of rules should wait for the conversions of earlier ones. It differs between replicas, so it must
+    /// not influence an outcome.
+    pub fn has_full_rule_backlog(&self) -> bool {
+        self.order_rules.has_full_backlog()
+    }
+
     /// The order rule that new orders and replacements must pass.
     pub fn rule_in_force(&self) -> Option<&StoredRule> {
         self.order_rules.in_force.map(|index| &self.order_rules.stored[index])
     }
 
     /// An instrument's state under the rule in force. `None` without such a rule or instrument.
-    pub fn rule_state(&self, id: InstrumentId) -> Option<&lockstep_rule::State> {
+    pub fn rule_state(&self, id: InstrumentId) -> Option<lockstep_rule::State> {
         let id = self.instruments.locate(id);
-        self.order_rules.state(id).filter(|_| self.instruments.is_defined(id))
+        if self.instruments.is_defined(id) { self.order_rules.state(id) } else { None }
     }
 
     /// A firm's code and its state under the rule in force. `None` if there is no such firm, or no rule with fields for
     /// firms.
     pub fn firm_rule_state(&self, firm: FirmId) -> Option<([u8; 4], lockstep_rule::State)> {
-        let code = self.firms.is_defined(firm).then(|| self.firms.code(firm))?;
-        Some((code, self.order_rules.firm_state(firm)?))
+        if !self.firms.is_defined(firm) {
+            return None;
+        }
+        Some((self.firms.code(firm), self.order_rules.firm_state(firm)?))
     }
 
     /// The per-instrument overrides, sorted by feature and instrument.
@@ -114,22 +122,22 @@ impl StateMachine {
         self.counters
     }
 
-    /// The handover state of the last leader that served clients.
-    pub fn handover(&self) -> Handover {
-        self.handover
+    /// The state of the last leader that served clients.
+    pub fn leader_state(&self) -> LeaderState {
+        self.leader_state
     }
 
-    /// The result of the admin command with this idempotency key, if it is among the last `EXECUTIONS_MAX`.
-    pub fn execution(&self, key: u64) -> Option<Execution> {
-        self.executions.completed(key)
+    /// The result of the admin command with this idempotency key, if it is among the last `COMMAND_RESULTS_MAX`.
+    pub fn command_result(&self, key: u64) -> Option<CommandResult> {
+        self.command_results.completed(key)
     }
 
     pub fn last_term(&self) -> Term {
-        self.position.term
+        self.applied.term
     }
 
     pub fn last_timestamp(&self) -> Timestamp {
-        self.position.timestamp
+        self.applied.timestamp
     }
 
     /// Number of live orders in all books.
@@ -146,12 +154,12 @@ impl StateMachine {
     /// counts, but not price levels.
     pub const fn bytes_per_order() -> usize {
         crate::book::OrderBook::bytes_per_order()
-            + size_of::<crate::state::order::Detail>()
-            + crate::state::order_counts::OrderCounts::BYTES_PER_ORDER
+            + size_of::<crate::state::orders::order::Detail>()
+            + crate::state::cancels::order_counts::OrderCounts::BYTES_PER_ORDER
     }
 
     pub fn day(&self) -> DayView {
-        let crate::state::day::Day { open, date, midnight, session_name, timeline, times, .. } = self.day;
+        let crate::state::market::day::Day { open, date, midnight, session_name, timeline, times, .. } = self.day;
         DayView {
             open,
             date,
@@ -300,6 +308,6 @@ impl StateMachine {
     /// The last user reference number on a session's channel today; 0 = none.
     pub fn last_user_ref(&self, id: SessionId, channel: u8) -> u32 {
         let defined = self.sessions.find(id).is_some();
-        if defined { self.sessions.channel(crate::state::session::owner(id, channel)).last } else { 0 }
+        if defined { self.sessions.channel(crate::state::sessions::session::owner(id, channel)).last } else { 0 }
     }
 }

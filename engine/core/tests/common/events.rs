@@ -61,7 +61,7 @@ fn terms(instrument: InstrumentId, terms: &OrderTerms<'_>) -> Terms {
         instrument: instrument.0,
         user_ref: terms.user_ref,
         side: terms.side,
-        quantity: terms.quantity,
+        quantity: terms.quantity.0,
         symbol: terms.symbol,
         price: terms.price.0,
         time_in_force: terms.time_in_force,
@@ -105,7 +105,7 @@ impl EventSink for Recorder {
             Event::AccountQueryResponse(e) => Message::AccountQueryResponse(*e),
             Event::SessionTerms(e) => Message::SessionTerms(*e),
             Event::TradingTerms(e) => Message::TradingTerms(*e),
-            Event::OpenOrder(e) => Message::OpenOrder(e.executed, terms(e.instrument, &e.terms)),
+            Event::OpenOrder(e) => Message::OpenOrder(e.executed.0, terms(e.instrument, &e.terms)),
         };
         let session = to.session.0;
         let number = to.number.0;

@@ -3,6 +3,15 @@
 //! Proptest draws each step as plain numbers so that it can shrink a failure. This module converts
 //! them into commands and uses the oracle's state to target existing orders and numbers.
 
+mod band;
+mod brokers;
+mod contracts;
+pub(crate) mod drop_copy;
+pub(crate) mod gateway;
+mod instrument_limits;
+mod prices;
+mod protection;
+
 use super::oracle::Oracle;
 use super::*;
 use lockstep_core::{Guard, Guarded};

@@ -1,6 +1,7 @@
 //! Formats events in the notation of scenario scripts.
 
 use super::*;
+use lockstep_record::Quantity;
 use std::fmt;
 
 fn text(bytes: &[u8]) -> String {
@@ -170,7 +171,7 @@ impl fmt::Display for Message {
             ),
             Message::Restated(r) => {
                 write!(f, "restated {} {}", user_ref(r.user_ref), r.reason as char)?;
-                write!(f, " shows {}", r.display_quantity.unwrap_or(0))?;
+                write!(f, " shows {}", r.display_quantity.unwrap_or(Quantity::ZERO))?;
                 r.display_price.map_or(Ok(()), |price| write!(f, " @{price}"))?;
                 r.secondary_reference.map_or(Ok(()), |reference| write!(f, " ref {reference}"))
             }

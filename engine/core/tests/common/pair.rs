@@ -6,6 +6,7 @@ use super::oracle::Oracle;
 use super::oracle::fault::Fault;
 use super::*;
 use lockstep_core::{FeatureState, REGISTRY, inspect};
+use lockstep_record::Quantity;
 use std::collections::BTreeMap;
 
 /// Capacities for open orders and price levels. Each stream uses one pair, so that each capacity is
@@ -137,7 +138,7 @@ impl Coverage {
                     }
                     Message::Canceled(it) if it.reason == CancelReason::NotionalLimit => self.over_notional += 1,
                     Message::Executed(executed) => {
-                        self.large += usize::from(executed.quantity > 1 << 29);
+                        self.large += usize::from(executed.quantity > Quantity(1 << 29));
                         self.by_sign[(executed.price.0.signum() + 1) as usize] += 1
                     }
                     _ => {}
@@ -410,7 +411,7 @@ impl Pair {
                 let view = |o: inspect::OrderView| {
                     let number = o.user_ref.number;
                     let channel = o.user_ref.index;
-                    (o.session.0, number, channel, o.price.0, (o.open, o.shown), o.executed, o.reference.0)
+                    (o.session.0, number, channel, o.price.0, (o.open.0, o.shown.0), o.executed.0, o.reference.0)
                 };
                 let orders: Vec<_> = machine.book_orders(id, side).map(view).collect();
                 let wanted = self.oracle.side(instrument, side == Side::Buy);

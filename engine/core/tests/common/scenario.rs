@@ -2,7 +2,7 @@
 
 use super::script::{Line, parse};
 use super::*;
-use lockstep_record::Side;
+use lockstep_record::{Quantity, Side};
 
 /// One scenario of a file.
 #[derive(Clone, Debug)]
@@ -83,7 +83,7 @@ impl Stage {
             let side = order.side as char;
             let price = order.price.0;
             let reserve = match order.open - order.shown {
-                0 => String::new(),
+                Quantity::ZERO => String::new(),
                 reserve => format!(" reserve {reserve}"),
             };
             format!("{side} {} @{price} {session} {who}{reserve}", order.shown)

@@ -68,7 +68,7 @@ impl Directory {
 
     /// The currencies that the execution of a funded instrument states.
     pub fn assets(&self, id: InstrumentId) -> Option<[[u8; 8]; 2]> {
-        self.has_corrections.then(|| self.assets[&id])
+        if self.has_corrections { Some(self.assets[&id]) } else { None }
     }
 
     /// Returns the previous settlement price.
@@ -95,9 +95,12 @@ impl Directory {
         named.copied().unwrap_or(self.session(session).firm)
     }
 
-    /// Spaces for the fee account, and for a firm that is not defined.
+    /// A firm's code. It is spaces for the fee account, and for a firm that is not defined.
     pub fn code(&self, firm: FirmId) -> [u8; 4] {
-        self.codes.get(firm.0 as usize).copied().filter(|code| *code != [0; 4]).unwrap_or([b' '; 4])
+        match self.codes.get(firm.0 as usize) {
+            Some(&code) if code != [0; 4] => code,
+            _ => [b' '; 4],
+        }
     }
 
     pub fn session(&self, session: SessionId) -> Owner {

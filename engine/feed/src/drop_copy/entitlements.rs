@@ -10,7 +10,7 @@ use lockstep_record::{FirmId, PartTag, Record};
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Entitlement {
     pub stream: StreamId,
-    /// False if its only reports are funded executions.
+    /// False if the stream's only reports are funded executions.
     pub has_orders: bool,
     /// [`DropCopy::Funds`] is stored as [`DropCopy::Venue`] without `has_orders`.
     scope: DropCopy,

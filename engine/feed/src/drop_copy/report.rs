@@ -5,9 +5,11 @@ use super::entitlements::{Entitlement, Entitlements};
 use crate::{Output, Streams};
 use lockstep_core::inspect::{BalanceView, OrderView};
 use lockstep_record::event::{Event, OrderState, OrderTerms, SystemEventCode, Transferred, UserRef};
-use lockstep_record::{ClientOrderId, Direction, FirmId, InstrumentId, MatchNumber, OrderReference, Price, SessionId};
+use lockstep_record::{
+    ClientOrderId, Direction, FirmId, InstrumentId, MatchNumber, OrderReference, Price, Quantity, SessionId,
+};
 use lockstep_wire::Fee;
-use lockstep_wire::drop_copy::{Balance, Outcome, Report, Settlement, SystemEvent, Transfer};
+use lockstep_wire::drop_copy::{Balance, Outcome, Report, Settlement, SystemEvent, Transfer, transfer_kind};
 
 /// What every report states about its order.
 #[derive(Clone, Copy, Debug)]
@@ -18,8 +20,8 @@ pub(super) struct Order {
     pub instrument: InstrumentId,
     pub reference: OrderReference,
     pub price: Price,
-    pub leaves: u32,
-    pub executed: u32,
+    pub leaves: Quantity,
+    pub executed: Quantity,
     pub side: u8,
     pub time_in_force: u8,
     pub client_order_id: [u8; 14],
@@ -36,8 +38,8 @@ impl Order {
             instrument,
             reference: terms.order_reference,
             price: terms.price,
-            leaves: if is_live { terms.quantity } else { 0 },
-            executed: 0,
+            leaves: if is_live { terms.quantity } else { Quantity::ZERO },
+            executed: Quantity::ZERO,
             side: terms.side,
             time_in_force: terms.time_in_force,
             client_order_id: terms.client_order_id,
@@ -76,7 +78,7 @@ impl Order {
         }
     }
 
-    fn reduce(&mut self, quantity: u32) {
+    fn reduce(&mut self, quantity: Quantity) {
         debug_assert!(quantity <= self.leaves, "{quantity} is taken from {self:?}");
         self.leaves = self.leaves.saturating_sub(quantity);
     }
@@ -110,9 +112,9 @@ impl<'a, O: Output> Sender<'a, O> {
         // A refused amount may exceed every balance.
         let amount = i128::try_from(terms.amount.0).unwrap_or(i128::MAX);
         let (kind, signed) = match (terms.direction, terms.payee) {
-            (Direction::Deposit, _) => (b'D', amount),
-            (Direction::Withdrawal, None) => (b'W', -amount),
-            (Direction::Withdrawal, Some(_)) => (b'P', -amount),
+            (Direction::Deposit, _) => (transfer_kind::DEPOSIT, amount),
+            (Direction::Withdrawal, None) => (transfer_kind::WITHDRAWAL, -amount),
+            (Direction::Withdrawal, Some(_)) => (transfer_kind::PAID, -amount),
         };
         let own = Outcome {
             timestamp: self.timestamp,
@@ -129,9 +131,12 @@ impl<'a, O: Output> Sender<'a, O> {
         };
         let length = if directory.has_corrections { Outcome::LENGTH } else { Transfer::LENGTH };
         self.send_to_each(entitlements.covering(terms.firm), &own.encode_typed()[..length]);
-        if let Some(payee) = terms.payee.filter(|_| refusal.is_none()) {
+        if let Some(payee) = terms.payee
+            && refusal.is_none()
+        {
             let firm = directory.code(payee);
-            let other = Outcome { firm, amount, total: payee_total, firm_id: payee.0, kind: b'R', ..own };
+            let other =
+                Outcome { firm, amount, total: payee_total, firm_id: payee.0, kind: transfer_kind::RECEIVED, ..own };
             self.send_to_each(entitlements.covering(payee), &other.encode());
         }
     }
@@ -179,14 +184,14 @@ impl<'a, O: Output> Sender<'a, O> {
             client_order_id: order.client_order_id,
             // A client may write "market" in two ways, and the state does not keep which.
             order_price: if order.price.is_market() { Price::market(scale) } else { order.price },
-            quantity: order.leaves,
-            leaves: order.leaves,
+            quantity: order.leaves.0,
+            leaves: order.leaves.0,
             execution_price: Price(0),
             match_number: MatchNumber(0),
             liquidity: b' ',
             reason: b' ',
             time_in_force: order.time_in_force,
-            executed: order.executed,
+            executed: order.executed.0,
             previous_user_ref_num: 0,
         }
     }
@@ -208,12 +213,12 @@ impl<'a, O: Output> Sender<'a, O> {
             }
             let is_named = entered_by == order.firm || to.covers(entered_by);
             let shown = if is_named { report } else { Report { session: 0, user: [b' '; 6], ..report } };
+            if !order.long_client_order_id.is_none() {
+                let funding = fee.map(|fee| (fee, directory.assets(order.instrument).unwrap_or([[b' '; 8]; 2])));
+                self.streams.send(to.stream, &shown.encode_with_id(funding, order.firm, &order.long_client_order_id));
+                continue;
+            }
             match fee {
-                _ if !order.long_client_order_id.is_none() => {
-                    let funding = fee.map(|fee| (fee, directory.assets(order.instrument).unwrap_or([[b' '; 8]; 2])));
-                    self.streams
-                        .send(to.stream, &shown.encode_with_id(funding, order.firm, &order.long_client_order_id));
-                }
                 None => self.streams.send(to.stream, &shown.encode()),
                 Some(fee) => match directory.assets(order.instrument) {
                     Some(assets) => self.streams.send(to.stream, &shown.encode_with_assets(fee, assets, order.firm)),

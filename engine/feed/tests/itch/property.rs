@@ -122,7 +122,7 @@ fn count_orders(machine: &StateMachine, reached: &mut Reached) {
     for view in machine.instruments() {
         let sides = [Side::Buy, Side::Sell].into_iter();
         let orders = sides.flat_map(|side| machine.book_orders(view.instrument, side));
-        for order in orders.filter(|order| order.displayed != 0) {
+        for order in orders.filter(|order| !order.displayed.is_zero()) {
             let is_refreshed = order.display_reference != order.reference;
             reached.add("refreshed iceberg", is_refreshed.into());
             reached.add("iceberg in a call", (order.displayed < order.shown).into());

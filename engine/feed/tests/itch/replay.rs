@@ -3,7 +3,7 @@
 use crate::common::{Driver, Records};
 use crate::reader::{Order, Reader};
 use lockstep_core::{EntryState, StateMachine};
-use lockstep_feed::{Checkpoint, Feed, FeedDay, Output, StreamId};
+use lockstep_feed::{Checkpoint, Feed, FeedDay, Mark, Output, StreamId};
 use lockstep_record::event::DisplayedOrder;
 use lockstep_record::{BatchInfo, Sequence, Side};
 use lockstep_wire::itch::EndOfSnapshot;
@@ -22,9 +22,9 @@ impl Output for Tape {
         }
     }
 
-    fn message(&mut self, stream: StreamId, number: u64, message: &[u8]) {
+    fn message(&mut self, stream: StreamId, mark: Mark, message: &[u8]) {
         self.count += 1;
-        assert_eq!((stream, number), (StreamId::ITCH, self.count));
+        assert_eq!((stream, mark.count), (StreamId::ITCH, self.count));
         self.messages.push(message.to_vec());
     }
 
@@ -162,10 +162,10 @@ fn compare(reader: &Reader, machine: &StateMachine, context: &str) -> usize {
         for (side, seen) in [Side::Buy, Side::Sell].into_iter().zip(&seen.sides) {
             // All orders, not `displayed_orders`, from which the feed itself restates the book.
             let orders = machine.book_orders(view.instrument, side);
-            let displayed = orders.filter(|order| order.displayed != 0).map(|order| {
+            let displayed = orders.filter(|order| !order.displayed.is_zero()).map(|order| {
                 let is_public = order.display != b'N' && order.cross_type == b'N';
                 assert!(is_public && order.displayed <= order.open);
-                assert!(order.max_floor == 0 || order.displayed < 2 * order.max_floor);
+                assert!(order.max_floor.is_zero() || order.displayed.0 < 2 * order.max_floor.0);
                 (order.display_reference.0, order.price.0, order.displayed.into())
             });
             assert_eq!(*seen, displayed.collect::<Vec<Order>>(), "{context}");

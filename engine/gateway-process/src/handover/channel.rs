@@ -1,7 +1,7 @@
 //! Frames with descriptors (`SCM_RIGHTS`) on a Unix stream socket. No call blocks beyond its deadline or a stop signal.
 
 use lockstep_gateway::handover::{DESCRIPTORS_MAX, HEADER_BYTES, Message};
-use lockstep_runtime::signals;
+use lockstep_runtime::process::signals;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
 use rustix::net::{
@@ -44,7 +44,8 @@ impl Channel {
         self.deadline = Some((Instant::now(), timeout));
     }
 
-    /// A short message is queued completely or not at all.
+    /// Sends a frame without payload or descriptors. The kernel queues a frame as short as [`Message::Commit`]
+    /// completely or not at all, so an error means that the peer cannot receive it.
     pub fn send(&self, message: &Message) -> io::Result<()> {
         self.send_with(message, &[], &[])
     }

@@ -4,17 +4,17 @@
 //! capabilities of kernel bypass, because the new process inherits both from it.
 
 use super::channel::Channel;
-use super::old_process::{self, Failure, Successor};
+use super::old_process::{self, Failure, ServiceLost, Successor};
 use super::preflight::Upstream;
 use super::socket_file::SocketFile;
 use super::{parent, probation};
 use crate::Host;
-use lockstep_control::admin::os::{has_hung_up, own_uid, peer_of};
+use lockstep_control::admin::socket::os::{has_hung_up, own_uid, peer_of};
 use lockstep_gateway::handover::{Message, Upgraded};
 use lockstep_net::Waker;
 use lockstep_node::thread_fatal;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
-use lockstep_runtime::signals;
+use lockstep_runtime::process::signals;
 use std::io;
 use std::net::SocketAddr;
 use std::os::unix::net::{UnixListener, UnixStream};
@@ -30,23 +30,31 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(5);
 /// The command waits this much longer than the gateway does for the new process.
 const RESULT_MARGIN: Duration = Duration::from_secs(30);
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
-const STOPPING: &str = "the gateway is stopping";
 
 /// The relay thread's end of the control thread.
 #[derive(Debug)]
 pub struct Control {
-    start: Sender<(UnixListener, SocketAddr, Option<UnixStream>)>,
+    start: Sender<Startup>,
     jobs: Receiver<Job>,
     has_job: Arc<AtomicBool>,
-    thread: JoinHandle<Result<Upgraded, String>>,
+    thread: JoinHandle<Result<Upgraded, ServiceLost>>,
     socket_file: SocketFile,
+}
+
+/// What the control thread needs before it can serve.
+#[derive(Debug)]
+struct Startup {
+    listener: UnixListener,
+    /// The address on which the gateway accepts clients.
+    listen: SocketAddr,
+    predecessor: Option<UnixStream>,
 }
 
 /// A gateway whose sockets another process has now. Its control thread watches that process.
 #[derive(Debug)]
 pub struct HandedOver {
     successor: u32,
-    thread: JoinHandle<Result<Upgraded, String>>,
+    thread: JoinHandle<Result<Upgraded, ServiceLost>>,
 }
 
 impl HandedOver {
@@ -64,7 +72,7 @@ impl HandedOver {
 
     /// Returns when the successor has passed. If it fails, the control thread replaces this process.
     fn outcome(self) -> Result<Upgraded, Fatal> {
-        self.thread.join().expect("a panic aborts").map_err(|why| Fatal::new(ExitCode::Setup, why))
+        self.thread.join().expect("a panic aborts").map_err(|why| Fatal::new(ExitCode::Setup, why.to_string()))
     }
 }
 
@@ -81,14 +89,16 @@ enum Job {
 impl Control {
     /// Starts the thread, which waits for its socket. Call it between [`Host::prepare`] and [`Host::begin`].
     pub fn start(host: &Host) -> Result<Self, Fatal> {
-        let (start, started) = channel::<(_, _, Option<UnixStream>)>();
+        let (start, started) = channel::<Startup>();
         let (submit, jobs) = channel();
         let has_job = Arc::<AtomicBool>::default();
         let server =
             Server { config: host.config.file.clone(), submit, has_job: Arc::clone(&has_job), waker: host.waker() };
         let serve = move || {
-            let (listener, listen, predecessor) = started.recv().map_err(|_| STOPPING.to_owned())?;
-            predecessor.into_iter().for_each(await_end_of_probation);
+            let Startup { listener, listen, predecessor } = started.recv().map_err(|_| ServiceLost::Stopping)?;
+            if let Some(predecessor) = predecessor {
+                await_end_of_probation(predecessor);
+            }
             server.run(&listener, listen)
         };
         let thread = std::thread::Builder::new().name("control".to_owned()).spawn(serve);
@@ -116,7 +126,7 @@ impl Control {
 
     /// `predecessor` is the channel to the process from which this one has taken over.
     pub(super) fn serve(&self, listener: UnixListener, listen: SocketAddr, predecessor: Option<UnixStream>) {
-        let _ = self.start.send((listener, listen, predecessor));
+        let _ = self.start.send(Startup { listener, listen, predecessor });
     }
 
     /// Runs the relay until a stop signal (`None`), or until a new process has taken over.
@@ -143,15 +153,20 @@ impl Control {
                 }
             };
             let result = successor.transfer(host);
-            let (pid, is_aborted) = (successor.id(), matches!(result, Err(Failure::Aborted(_))));
+            let pid = successor.id();
+            let is_aborted = matches!(result, Err(Failure::Aborted(_)));
             let is_lost = result.is_err();
             let _ = reply.send(result.map(|connections| (successor, connections)));
             if is_aborted {
                 continue;
             }
             let handed_over = HandedOver { successor: pid, thread: self.thread };
-            // The thread ends after it has responded to the command.
-            return if is_lost { handed_over.outcome().map(|_| None) } else { Ok(Some(handed_over)) };
+            if is_lost {
+                // The control thread ends with the error, after it has responded to the command.
+                handed_over.outcome()?;
+                return Ok(None);
+            }
+            return Ok(Some(handed_over));
         }
     }
 }
@@ -172,7 +187,7 @@ struct Server {
 
 impl Server {
     /// Serves one command at a time. Those in the backlog pass to the new process with the socket.
-    fn run(&self, listener: &UnixListener, listen: SocketAddr) -> Result<Upgraded, String> {
+    fn run(&self, listener: &UnixListener, listen: SocketAddr) -> Result<Upgraded, ServiceLost> {
         loop {
             let Ok((stream, _)) = listener.accept() else {
                 std::thread::sleep(ACCEPT_BACKOFF);
@@ -195,7 +210,7 @@ impl Server {
                     let _ = command.send(&failed(format!("{why}; the running gateway continues")));
                 }
                 Err(Failure::Lost(why)) => {
-                    let _ = command.send(&failed(why.clone()));
+                    let _ = command.send(&failed(why.to_string()));
                     return Err(why);
                 }
                 Err(Failure::RolledBack(why)) => {
@@ -203,7 +218,7 @@ impl Server {
                     let _ = command.send(&failed(format!(
                         "{why}; its clients were disconnected, and the previous binary runs again"
                     )));
-                    return Err(format!("{why}; cannot start this binary again: {}", probation::start_again()));
+                    return Err(ServiceLost::RollbackFailed { why, error: probation::start_again() });
                 }
             }
         }
@@ -218,7 +233,7 @@ impl Server {
     ) -> Result<Upgraded, Failure> {
         let mut has_detached = false;
         let mut steps = || {
-            probation::check_way_back(binary, &self.config).map_err(Failure::Aborted)?;
+            probation::check_rollback(binary, &self.config).map_err(|error| Failure::Aborted(error.to_string()))?;
             let mut successor = Successor::start(binary, &self.config, timeout)?;
             let upstream = self.on_relay_thread(Job::DescribeUpstream)?;
             successor.check(listener, listen, upstream)?;
@@ -243,7 +258,7 @@ impl Server {
             self.has_job.store(true, Ordering::Release);
             self.waker.wake();
         }
-        let stopping = |_| Failure::Lost(STOPPING.to_owned());
+        let stopping = |_| Failure::Lost(ServiceLost::Stopping);
         result.recv().map_err(stopping)?
     }
 }

@@ -30,7 +30,7 @@ pub use control::{Control, HandedOver, request_upgrade};
 pub use new_process::Predecessor;
 
 use lockstep_cluster::BuildVersion;
-use lockstep_runtime::signals;
+use lockstep_runtime::process::signals;
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;

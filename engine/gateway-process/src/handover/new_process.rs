@@ -40,7 +40,7 @@ impl Predecessor {
         Ok(Self { channel: Channel::new(stream.map_err(|_| Fatal::new(ExitCode::Usage, what))?), pid: parent_id() })
     }
 
-    /// Whether it runs another binary than this process, as far as this one can tell.
+    /// Whether the predecessor runs another binary than this process, as far as this one can tell.
     pub fn has_other_binary(&self) -> bool {
         !super::is_this_binary(format!("/proc/{}/exe", self.pid).as_ref())
     }

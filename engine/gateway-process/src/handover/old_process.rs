@@ -5,9 +5,9 @@ use super::preflight::Upstream;
 use super::{RELEASE, is_this_binary, parent, probation, reach};
 use crate::Host;
 use lockstep_gateway::handover::{DESCRIPTORS_MAX, Message, Upgraded, VERSIONS, encode_connections};
-use lockstep_net::{Handover, Sockets};
+use lockstep_net::{Handover, NetError, Sockets};
 use lockstep_runtime::health::heartbeat_clock_ns;
-use lockstep_runtime::signals;
+use lockstep_runtime::process::signals;
 use sd_notify::NotifyState;
 use std::io::{self, ErrorKind};
 use std::net::{Shutdown, SocketAddr, TcpStream};
@@ -30,9 +30,25 @@ pub(super) enum Failure {
     /// This process still has all its sockets.
     Aborted(String),
     /// This process has no sockets any more, and must exit.
-    Lost(String),
+    Lost(ServiceLost),
     /// The new process has failed after it took over, and is gone. This process must start again as a gateway.
     RolledBack(String),
+}
+
+/// Why this process must exit although no successor is known to serve.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ServiceLost {
+    #[error("the gateway is stopping")]
+    Stopping,
+    #[error("after a failed upgrade: {0}")]
+    SocketsNotAdopted(NetError),
+    #[error(
+        "process {pid} took over, but did not report that it runs ({error}); if it has ended, start the gateway again"
+    )]
+    SuccessorSilent { pid: u32, error: io::Error },
+    /// `why` is the reason for the rollback.
+    #[error("{why}; cannot start this binary again: {error}")]
+    RollbackFailed { why: String, error: io::Error },
 }
 
 /// The new process. Dropping it before its commit kills it.
@@ -45,7 +61,7 @@ pub(super) struct Successor {
     release: String,
     version: u32,
     has_committed: bool,
-    /// False if it runs this process's own binary.
+    /// False if the new process runs this process's own binary.
     needs_probation: bool,
 }
 
@@ -108,7 +124,7 @@ impl Successor {
         })?;
         super::check_release(&release)?;
         self.release = release;
-        // Otherwise a kill would miss it.
+        // A kill reaches only the direct child.
         if pid != self.child.id() {
             return Err(io::Error::other("the gateway is a child of it; a wrapper must use `exec`"));
         }
@@ -134,7 +150,8 @@ impl Successor {
         sent.and_then(|()| self.expect(&Message::Ready)).map_err(|error| self.abort("did not become ready", &error))
     }
 
-    /// Pauses the relay, and passes its sockets and state. Returns their number; [`Self::finish`] must follow.
+    /// Pauses the relay, and passes its sockets and state. Returns the number of connections; [`Self::finish`] must
+    /// follow.
     pub fn transfer(&mut self, host: &mut Host) -> Result<u32, Failure> {
         let paused_at_ns = heartbeat_clock_ns();
         host.run_cycle();
@@ -147,7 +164,7 @@ impl Successor {
             && let Some(error) = self.revoke(error)
         {
             let failure = self.abort("did not take over", &error);
-            let lost = |error| Failure::Lost(format!("after a failed upgrade: {error}"));
+            let lost = |error| Failure::Lost(ServiceLost::SocketsNotAdopted(error));
             host.driver.adopt(sockets).map_err(lost)?;
             return Err(failure);
         }
@@ -195,8 +212,8 @@ impl Successor {
         self.child.id()
     }
 
-    /// Waits until the new process runs and has passed its probation, and makes it the service's main process. It is
-    /// not waited for here, so that systemd or the first process gets its exit status.
+    /// Waits until the new process runs and has passed its probation, and makes it the service's main process. The
+    /// process is not reaped here, so that systemd or the first process gets its exit status.
     pub fn finish(&mut self, connections: u32, config: &Path) -> Result<Upgraded, Failure> {
         let pid = self.child.id();
         if !self.needs_probation {
@@ -207,10 +224,12 @@ impl Successor {
             Message::Running { pause_us } => Ok(pause_us),
             _ => Err(frame.unexpected()),
         });
-        let report = report.map_err(|error| format!("did not report that it runs ({error})"));
         if self.needs_probation {
-            let verdict = report.clone().map_err(|why| format!("it {why}"));
-            if let Err(why) = verdict.and_then(|_| probation::watch(&self.child, config))
+            let rollback_reason = match &report {
+                Ok(_) => probation::watch(&self.child, config).err().map(|error| error.to_string()),
+                Err(error) => Some(format!("it did not report that it runs ({error})")),
+            };
+            if let Some(why) = rollback_reason
                 && !signals::stop_requested()
             {
                 self.kill();
@@ -222,9 +241,7 @@ impl Successor {
             // The signal was meant for the gateway.
             let _ = signals::terminate(pid);
         }
-        let pause_us = report.map_err(|why| {
-            Failure::Lost(format!("process {pid} took over, but {why}; if it has ended, start the gateway again"))
-        })?;
+        let pause_us = report.map_err(|error| Failure::Lost(ServiceLost::SuccessorSilent { pid, error }))?;
         Ok(Upgraded { old_release: RELEASE.to_owned(), new_release: self.release.clone(), pid, connections, pause_us })
     }
 

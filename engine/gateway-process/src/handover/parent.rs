@@ -5,7 +5,8 @@
 //! of any release.
 
 use lockstep_net::WaitSet;
-use lockstep_runtime::{event_log, signals};
+use lockstep_runtime::event_log;
+use lockstep_runtime::process::signals;
 use rustix::process::{self, Pid, Signal, WaitOptions};
 use std::os::unix::process::CommandExt;
 use std::process::Command;
@@ -34,7 +35,10 @@ pub(super) fn prepare(successor: &mut Command) -> io::Result<()> {
 /// If this process must stay, forwards signals to `successor` and its descendants until the last gateway has ended, and
 /// returns its exit code.
 pub(super) fn stay(successor: u32, mut sleep: WaitSet) -> Option<i32> {
-    let group = Pid::from_raw(successor.cast_signed()).filter(|_| !is_followed())?;
+    if is_followed() {
+        return None;
+    }
+    let group = Pid::from_raw(successor.cast_signed())?;
     let _ = rustix::thread::set_name(c"gateway-parent");
     // Without it, an exit is noticed after `SLEEP_MAX`.
     let _ = signals::wake_on_child_exit();

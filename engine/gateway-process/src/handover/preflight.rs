@@ -1,8 +1,9 @@
 //! Before the new process is ready, it checks that the nodes accept a changed key, and that changed addresses lead to
 //! them.
 //!
-//! It ends each handshake after the node's challenge, which proves that the node has the key. So the old process's
-//! connections are not affected. Without a change nothing is checked, and an upgrade also works during an outage.
+//! The check ends each handshake after the node's challenge, which proves that the node has the key. So the old
+//! process's connections are not affected. Without a change nothing is checked, and an upgrade also works during an
+//! outage.
 
 use crate::Host;
 use crate::watch::Watch;
@@ -37,6 +38,22 @@ enum Response {
     Unreachable(String),
 }
 
+/// Why the new configuration would cost the gateway a node.
+#[derive(Debug, thiserror::Error)]
+enum UpstreamError {
+    #[error(
+        "gateway.key_file: key {key} is refused by {}; copy it into the directory logins.gateway_keys there, or correct \
+         gateway.key_file or gateway.nodes",
+        .nodes.join(", ")
+    )]
+    KeyRefused { key: String, nodes: Vec<String> },
+    #[error(
+        "gateway.nodes: no node there has accepted key {key}{failures}; correct the addresses, or change the key only \
+         while a node runs"
+    )]
+    NoNodeAccepts { key: String, failures: String },
+}
+
 impl Upstream {
     pub fn of(host: &Host) -> Self {
         Self {
@@ -58,10 +75,10 @@ impl Upstream {
             let threads = Vec::from_iter(nodes.into_iter().map(spawn));
             Vec::from_iter(threads.into_iter().map(|it| it.join().expect("a probe does not panic")))
         });
-        self.judge(settings, &responses).map_err(|why| Fatal::new(ExitCode::Configuration, why))
+        self.judge(settings, &responses).map_err(|why| Fatal::new(ExitCode::Configuration, why.to_string()))
     }
 
-    fn judge(&self, settings: &Settings, responses: &[(&HostPort, Response)]) -> Result<(), String> {
+    fn judge(&self, settings: &Settings, responses: &[(&HostPort, Response)]) -> Result<(), UpstreamError> {
         let key = settings.key.name();
         let is_new_key = settings.key.fingerprint() != self.key_fingerprint;
         let mut refusing = Vec::new();
@@ -73,7 +90,7 @@ impl Upstream {
                 Response::Refused if is_new_key || !self.nodes.contains(node) => {
                     refusing.push(node.to_string());
                 }
-                // It refuses the old process too.
+                // This node refuses the old process too.
                 Response::Refused => failures += &format!("; {node} refuses it"),
                 Response::Unreachable(why) => {
                     tracing::warn!(%node, %key, why, "cannot check that a node accepts the key");
@@ -82,19 +99,13 @@ impl Upstream {
             }
         }
         if !refusing.is_empty() {
-            return Err(format!(
-                "gateway.key_file: key {key} is refused by {}; copy it into the directory logins.gateway_keys there, or correct \
-                 gateway.key_file or gateway.nodes",
-                refusing.join(", ")
-            ));
+            return Err(UpstreamError::KeyRefused { key: key.to_string(), nodes: refusing });
         }
         let is_outage_with_old_key = !is_new_key && accepting.is_empty();
         if is_outage_with_old_key || accepting.iter().any(|node| settings.nodes.contains(node)) {
             return Ok(());
         }
-        Err(format!(
-            "gateway.nodes: no node there has accepted key {key}{failures}; correct the addresses, or change the key only while a node runs"
-        ))
+        Err(UpstreamError::NoNodeAccepts { key: key.to_string(), failures })
     }
 }
 
@@ -144,7 +155,7 @@ fn is_accepted(address: SocketAddr, settings: &Settings) -> io::Result<bool> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use lockstep_pipeline::gateway_keys::GatewayKey;
+    use lockstep_pipeline::secrets::gateway_keys::GatewayKey;
 
     /// The old process has key 1, and the nodes `a` and `b`. The responses of `a`, `b` and `c` are `+`, `-`, or none.
     #[test]
@@ -170,7 +181,10 @@ mod tests {
                 _ => Response::Unreachable("down".to_owned()),
             };
             let responses = Vec::from_iter(names.iter().zip(signs.chars().map(response)));
-            let found = old.judge(&settings, &responses).err().unwrap_or("ready".to_owned());
+            let found = match old.judge(&settings, &responses) {
+                Ok(()) => "ready".to_owned(),
+                Err(error) => error.to_string(),
+            };
             assert!(found.contains(expected), "{key} {configured} {signs}: {found}");
         }
     }

@@ -1,7 +1,7 @@
 //! The file of the control socket.
 //!
-//! It is only ever in a directory that an administrator controls, so no other user can take its name or pose as the
-//! gateway. An abstract address, or a name in `/dev/shm`, would belong to whoever binds it first.
+//! The file is only ever in a directory that an administrator controls, so no other user can take its name or pose as
+//! the gateway. An abstract address, or a name in `/dev/shm`, would belong to the first process that binds it.
 
 use lockstep_api::admin::client::connect_within;
 use lockstep_api::config::{GatewayConfig, GatewayName};
@@ -81,7 +81,9 @@ fn first_of<T>(paths: &[PathBuf], action: impl Fn(&Path) -> io::Result<T>) -> io
 
 /// A socket's address has at most 107 bytes, so `action` gets a path through a descriptor of the directory.
 fn with_short_path<T>(path: &Path, action: impl Fn(&Path) -> io::Result<T>) -> io::Result<T> {
-    let (directory, name) = path.parent().zip(path.file_name()).ok_or(ErrorKind::NotFound)?;
+    let (Some(directory), Some(name)) = (path.parent(), path.file_name()) else {
+        return Err(ErrorKind::NotFound.into());
+    };
     let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
     let directory = rustix::fs::open(directory, flags, Mode::empty())?;
     // In any other directory, whoever can take the name can also replace the configuration.

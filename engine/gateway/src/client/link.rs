@@ -11,12 +11,9 @@ use crate::context::{Context, Nonce, Topic};
 use lockstep_net::{Close, ConnectionId, Connections};
 use lockstep_record::ResumeRefusal;
 use lockstep_wire::link::{self, GatewayPacket, LinkError, NodePacket, Refusal, Request, kind};
-use lockstep_wire::soup::{self, Frame, ServerPacket, ServerSession};
+use lockstep_wire::soup::{self, Frame, ServerPacket, ServerSession, packet_type, reject_code};
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
-
-/// The payload of a Login Rejected that is not about the password.
-const SESSION_NOT_AVAILABLE: &[u8] = b"S";
 
 /// The least time between two links of a client to the same leader. A resume is a record in the log.
 const RETRY_NS: u64 = 50_000_000;
@@ -174,14 +171,9 @@ impl Client {
         }
         let is_overdue = link.is_overdue(cx);
         let is_requested = matches!(link.stage, Stage::Requested(_));
-        let mut may_be_silent = link.is_paused;
         match self.phase {
-            Phase::LoggingIn { received_ns, .. } => {
-                if is_overdue || !is_requested && cx.is_stale(received_ns) {
-                    return self.give_up(NO_LEADER, cx, net);
-                }
-                // The password may wait long for its hash.
-                may_be_silent = is_requested;
+            Phase::LoggingIn { received_ns, .. } if is_overdue || !is_requested && cx.is_stale(received_ns) => {
+                return self.give_up(NO_LEADER, cx, net);
             }
             // A new term starts a new grace period at the venue, so the departure must still be reported.
             _ if is_overdue && !self.has_left() => self.expire(cx, net),
@@ -191,7 +183,8 @@ impl Client {
             return self.retry_if_due(routes, cx);
         };
         // Longer than the watch connection's limit: if the node itself is silent, all links are replaced together.
-        if !may_be_silent && cx.clock.age_ns(link.heard_ns) > 2 * cx.stale_after_ns {
+        // A node also sends heartbeats while a login waits for its password's hash.
+        if !link.is_paused && cx.clock.age_ns(link.heard_ns) > 2 * cx.stale_after_ns {
             self.handle_link_lost(routes, cx, net);
         } else if (is_requested || link.is_open())
             && cx.clock.age_ns(link.sent_ns) >= cx.heartbeat_ns()
@@ -249,7 +242,7 @@ impl Client {
             ServerPacket::LoginAccepted(accepted) => accepted.number().ok(),
             _ => None,
         };
-        let next_number = number.filter(|&it| it != 0).ok_or(LinkError::Malformed(b'A'))?;
+        let next_number = number.filter(|&it| it != 0).ok_or(LinkError::Malformed(packet_type::LOGIN_ACCEPTED))?;
         self.phase = Phase::Reading;
         if let Some(session) = session {
             self.phase = Phase::Trading { session, next_number };
@@ -412,7 +405,7 @@ impl Client {
         let mut length = 0;
         let mut count = 0;
         while let Ok(Some(frame)) = link::split(&fitting[length..])
-            && frame.packet_type == b'S'
+            && frame.packet_type == packet_type::SEQUENCED_DATA
         {
             length += frame.length();
             count += 1;
@@ -452,7 +445,7 @@ impl Client {
         let is_requested = self.link.stage == Stage::Requested(id);
         match (NodePacket::parse(&frame)?, &mut self.phase) {
             (NodePacket::Ignored, _) => {}
-            (NodePacket::Soup(_), _) if frame.packet_type == b'H' => {}
+            (NodePacket::Soup(_), _) if frame.packet_type == packet_type::SERVER_HEARTBEAT => {}
             (NodePacket::Soup(_), _) => {
                 return self.take_soup_packet(id, &bytes[..frame.length()], &frame, routes, cx, net);
             }
@@ -491,19 +484,21 @@ impl Client {
             return Ok(0);
         }
         match (frame.packet_type, &self.phase) {
-            (b'A', &Phase::LoggingIn { session, .. }) => {
+            (packet_type::LOGIN_ACCEPTED, &Phase::LoggingIn { session, .. }) => {
                 self.accept_login(id, session, frame, routes, cx, net)?;
             }
-            // The list of retained sessions always ends like this.
-            (b'J', Phase::LoggingIn { packet, .. })
-                if packet.asks_for_sessions() && frame.payload == SESSION_NOT_AVAILABLE => {}
-            (b'J', Phase::LoggingIn { .. }) => self.count_rejection("the node rejected it", cx),
-            (b'A' | b'J' | b'S', _) => return Err(LinkError::Unexpected(frame.packet_type)),
-            (b'Z', _) => self.log_departure("end of session", false, cx),
+            // The list of retained sessions always ends with this rejection, which is not a failed login.
+            (packet_type::LOGIN_REJECTED, Phase::LoggingIn { packet, .. })
+                if packet.asks_for_sessions() && frame.payload == [reject_code::SESSION_NOT_AVAILABLE] => {}
+            (packet_type::LOGIN_REJECTED, Phase::LoggingIn { .. }) => self.count_rejection("the node rejected it", cx),
+            (packet_type::LOGIN_ACCEPTED | packet_type::LOGIN_REJECTED | packet_type::SEQUENCED_DATA, _) => {
+                return Err(LinkError::Unexpected(frame.packet_type));
+            }
+            (packet_type::END_OF_SESSION, _) => self.log_departure("end of session", false, cx),
             _ => {}
         }
         self.relay(packet, cx, net);
-        if matches!(frame.packet_type, b'J' | b'Z') {
+        if matches!(frame.packet_type, packet_type::LOGIN_REJECTED | packet_type::END_OF_SESSION) {
             self.end(net);
         }
         Ok(packet.len())
@@ -513,10 +508,8 @@ impl Client {
 /// Sends a whole packet, or nothing. In that case the driver reports when there is space.
 #[inline]
 fn send_all(id: ConnectionId, packet: &[u8], net: &mut Connections) -> bool {
-    let fits = net.send_capacity(id) >= packet.len();
-    if fits {
-        net.send(id, packet);
-    } else {
+    let fits = net.send_all(id, packet);
+    if !fits {
         net.notify_when_sendable(id);
     }
     fits

@@ -100,6 +100,22 @@ fn requests_behind_a_slow_login_are_marked_by_their_own_age() {
     }
 }
 
+/// Regression: a login whose link had gone silent waited for the whole grace period. If the venue had accepted that
+/// login, it cancelled the session's orders at the moment when the client was first told to retry.
+#[test]
+fn a_login_waits_for_a_slow_node_but_not_on_a_silent_link() {
+    for has_silent_links in [false, true] {
+        let mut rig = Rig::logging_in();
+        rig.venue.delays_logins = true;
+        rig.venue.has_silent_links = has_silent_links;
+        rig.run(3 * settings().stale_after.as_millis() as u64);
+        assert_eq!(rig.clients[0].received(b'J').len(), usize::from(has_silent_links));
+        rig.venue.delays_logins = false;
+        rig.run(10);
+        assert_eq!(rig.clients[0].received(b'A').len(), usize::from(!has_silent_links));
+    }
+}
+
 #[test]
 fn a_client_that_is_lost_in_an_outage_is_reported_after_its_requests() {
     let mut rig = Rig::new();

@@ -2,7 +2,7 @@
 
 use crate::{REQUEST_BUFFER_BYTES_MIN, Relay, SEND_BUFFER_BYTES_MIN, Settings};
 use lockstep_net::{Driver, Handover, MemoryDriver, MemoryListener, MemoryNetwork, MemoryStream};
-use lockstep_pipeline::gateway_keys::GatewayKey;
+use lockstep_pipeline::secrets::gateway_keys::GatewayKey;
 use lockstep_record::{CONFIRM_INTERVAL, ResumeRefusal};
 use lockstep_wire::link::{
     self, Departure, GatewayPacket, Hello, Key, NodePacket, PACKET_LENGTH_MAX, Refusal, Request, Status, Transcript,
@@ -123,6 +123,8 @@ pub struct Venue {
     pub withholds_messages: bool,
     /// While set, logins wait, as for a password's hash.
     pub delays_logins: bool,
+    /// Whether heartbeats arrive only on the watch connection.
+    pub has_silent_links: bool,
 }
 
 impl Venue {
@@ -157,7 +159,7 @@ impl Venue {
             }
             match peer.request {
                 Some(Request::Watch) if is_heartbeat_due => peer.end.send(status(self.term)),
-                Some(_) if is_heartbeat_due => peer.end.output.extend(soup::SERVER_HEARTBEAT),
+                Some(_) if is_heartbeat_due && !self.has_silent_links => peer.end.output.extend(soup::SERVER_HEARTBEAT),
                 _ => {}
             }
             peer.end.exchange();

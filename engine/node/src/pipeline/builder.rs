@@ -17,7 +17,7 @@ use lockstep_cluster::protocol::capabilities;
 use lockstep_cluster::startup::{LogEnds, SharedParts};
 use lockstep_cluster::{ClusterTime, LinkCounters};
 use lockstep_control::admin::BypassControl;
-use lockstep_control::admin::command_log::{REFUSALS_BURST, REFUSALS_PERIOD_NS};
+use lockstep_control::admin::socket::command_log::{REFUSALS_BURST, REFUSALS_PERIOD_NS};
 use lockstep_control::admin::submit::Submitter;
 use lockstep_control::admin::{AdminServer, ClusterMonitor, CommandContext, Restarts};
 use lockstep_control::disk_space::Levels;
@@ -29,12 +29,12 @@ use lockstep_order_entry::{
     Gateways, Network, OrderEntry, OrderEntryAgent, OrderEntryParts, OrderEntrySetup, Redirector,
 };
 use lockstep_pipeline::consensus_agent::ConsensusParts;
-use lockstep_pipeline::gateway_keys::GatewayKeyWatcher;
 use lockstep_pipeline::journal::storage_fatal;
-use lockstep_pipeline::logins::SharedLogins;
 use lockstep_pipeline::pages::StatePages;
 use lockstep_pipeline::queries::EngineQueries;
 use lockstep_pipeline::queries::{QuerySlot, RecordResultReceiver};
+use lockstep_pipeline::secrets::gateway_keys::GatewayKeyWatcher;
+use lockstep_pipeline::secrets::logins::SharedLogins;
 use lockstep_pipeline::status::Status;
 use lockstep_publisher::drop_copy_logins::DropCopyLogins;
 use lockstep_publisher::publisher::{Log, MulticastSocket, PublisherAgent, PublisherParts};
@@ -206,7 +206,8 @@ impl<'a> Builder<'a> {
         log: &LogAccess<S>,
         archive: S,
         hard_state: Option<SharedHardState<S>>,
-        (term, loss_term): (u64, u64),
+        term: u64,
+        loss_term: u64,
     ) {
         let handler = match hard_state {
             None => LossHandler::Cluster(Arc::clone(&self.status)),

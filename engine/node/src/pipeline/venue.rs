@@ -4,17 +4,17 @@ use super::parts::{Parts, setup_fatal};
 use lockstep_api::config::{Config, SPARE_CONNECTIONS};
 use lockstep_api::proposals::VenueDefinition;
 use lockstep_control::admin::Followed;
-use lockstep_control::admin::seed::warn_if_file_differs;
+use lockstep_control::admin::commands::seed::warn_if_file_differs;
 use lockstep_control::disk_space::SpaceMonitor;
 use lockstep_control::schedule::Schedule;
 use lockstep_core::StateMachine;
 use lockstep_journal::storage::Storage;
 use lockstep_net::Waker;
 use lockstep_order_entry::passwords::{LoginCache, Passwords, VerifierParts};
-use lockstep_pipeline::logins::SharedLogins;
+use lockstep_pipeline::secrets::logins::SharedLogins;
 use lockstep_record::{LogIndex, Sequence, Timestamp};
 use lockstep_runtime::counters::Counters;
-use lockstep_runtime::event_log::{self};
+use lockstep_runtime::event_log;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_storage::recovery::Recovered;
 use std::sync::Arc;
@@ -82,8 +82,8 @@ impl Venue {
         let platform = &parts.platform;
         let mut schedule = Schedule::new(calendar, open_date, day.date, Arc::clone(platform));
         schedule.resume(log.tail.timestamp);
-        if machine.handover().closes_at != Timestamp(0) {
-            schedule.continue_close(machine.handover().closes_at.0);
+        if machine.leader_state().closes_at != Timestamp(0) {
+            schedule.continue_close(machine.leader_state().closes_at.0);
         }
         let is_single_node = !config.cluster.is_enabled();
         // In a cluster, cancel-only mode may have been caused by another node's disks.

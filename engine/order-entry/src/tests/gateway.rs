@@ -1,7 +1,7 @@
 //! The node's side of the gateway protocol, with a scripted gateway.
 
 use super::*;
-use lockstep_pipeline::gateway_keys::GatewayKey;
+use lockstep_pipeline::secrets::gateway_keys::GatewayKey;
 use lockstep_record::command::Resume;
 use lockstep_record::{GatewayLogin, PartTag, ResumeRefusal};
 use lockstep_wire::link::{
@@ -300,6 +300,65 @@ fn requests_that_waited_for_a_frozen_node_are_not_read() {
         assert_eq!(harness.disconnect_reason(), reason::LINK_LOST);
         assert_eq!(harness.next_record(), None);
     }
+}
+
+/// Regression: one duty cycle closed all sockets of a lost gateway, which stopped matching for the other clients.
+#[test]
+fn the_links_of_a_lost_gateway_end_at_once_and_are_closed_in_slices() {
+    let mut harness = Harness::watched();
+    harness.order_entry.connections_max = 100;
+    harness.order_entry.connections.resize_with(100, || None);
+    let last = WATCH + 2 * CLOSES_MAX as u64 + 1;
+    for slot in WATCH + 1..=last {
+        harness.request(slot, &resume());
+        harness.wait_record();
+    }
+    harness.control(&resumed(last, 1));
+    harness.feed(last, QUERY);
+    assert_eq!(harness.wait_record().0, Kind::ACCOUNT_QUERY);
+    harness.accept(0);
+
+    harness.order_entry.handle_closed(id(WATCH), true);
+    assert_eq!(harness.disconnect_reason(), reason::LINK_LOST);
+    assert_eq!(harness.out.closed.len(), CLOSES_MAX);
+    assert!(!harness.out.closed.contains_key(&id(last).0));
+    assert_eq!(harness.feed(last, QUERY), QUERY.len());
+    for closed in [2 * CLOSES_MAX, 2 * CLOSES_MAX + 1, 2 * CLOSES_MAX + 1] {
+        harness.work();
+        assert_eq!(harness.out.closed.len(), closed);
+    }
+    assert_eq!(harness.next_record(), None, "a request of an ended link was sequenced");
+    assert!(!harness.out.closed.contains_key(&id(0).0), "a direct client was closed");
+}
+
+/// Regression: a link that its peer had closed stayed in the queue of sockets to close. A gateway that returned and was
+/// lost again made that queue outgrow its allocation.
+#[test]
+fn a_gateway_that_is_lost_repeatedly_queues_each_slot_once() {
+    const SLOTS: usize = 3 * CLOSES_MAX;
+    let mut harness = Harness::new();
+    harness.order_entry.connections_max = SLOTS;
+    harness.order_entry.connections.resize_with(SLOTS, || None);
+    let mut still_open = Vec::new();
+    for round in 0..2 {
+        // Each round has the same slots, in a new generation.
+        let watch = round << 33;
+        let links = watch + 1..watch + SLOTS as u64 - 1 - round;
+        harness.request(watch, &Request::Watch);
+        for link in links.clone() {
+            harness.request(link, &resume());
+        }
+        harness.order_entry.handle_closed(id(watch), true);
+        harness.work();
+        let queued = still_open.iter().copied().chain(links.clone().map(id)).skip(CLOSES_MAX);
+        assert_eq!(harness.order_entry.orphans, Vec::from_iter(queued), "round {round}");
+        // The peer closes all links but the last one, which must stay in the queue.
+        still_open.push(id(links.end - 1));
+        for link in links.start..links.end - 1 {
+            harness.order_entry.handle_closed(id(link), true);
+        }
+    }
+    assert!(harness.out.closed.contains_key(&still_open[0].0));
 }
 
 #[test]

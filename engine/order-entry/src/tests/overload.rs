@@ -242,3 +242,41 @@ fn only_the_aggressor_pauses_after_excessive_executions() {
         assert_eq!(harness.feed(0, QUERY), QUERY.len());
     }
 }
+
+/// Regression: a duty cycle sent a roll's Start of Day to 512 connections. Responses must still share packets.
+#[test]
+fn a_duty_cycle_takes_fewer_frames_of_a_broadcast_than_of_responses() {
+    use lockstep_wire::ouch::outbound::{Accepted, SessionTerms, SystemEvent};
+    for (message_type, taken) in [(SystemEvent::TYPE, 64), (SessionTerms::TYPE, 64), (Accepted::TYPE, 512)] {
+        let mut harness = Harness::new();
+        for session in 1..=taken + 10 {
+            let mut frame = vec![0; egress::MESSAGE_HEADER];
+            egress::write_message_header(&mut frame, SessionId(session), StreamNumber(1), 4);
+            frame.extend([0, 2, b'S', message_type]);
+            assert!(harness.engine.push(egress::TAG_MESSAGE, &frame));
+        }
+        let cycles = [(); 3].map(|()| harness.order_entry.take_egress(&mut harness.out) as u32);
+        assert_eq!(cycles, [taken, 10, 0]);
+    }
+}
+
+/// Regression: after a long duty cycle, the next one sent the heartbeats of all connections.
+#[test]
+fn heartbeats_that_are_due_together_are_sent_in_consecutive_duty_cycles() {
+    const COUNT: usize = 150;
+    let mut harness = Harness::new();
+    harness.order_entry.connections.resize_with(COUNT, || None);
+    harness.order_entry.connections_max = COUNT;
+    for slot in 0..COUNT as u64 {
+        harness.accept(slot);
+        let soup = &mut harness.order_entry.connection(id(slot)).unwrap().soup;
+        soup.skip_login();
+        assert!(soup.begin(0));
+    }
+    let now_ns = Timing::default().heartbeat_interval_ns;
+    let cycles = [(); 3].map(|()| {
+        let work = harness.order_entry.do_work(now_ns, &mut harness.out).unwrap();
+        (harness.out.sent.len(), work != 0)
+    });
+    assert_eq!(cycles, [(64, true), (128, true), (COUNT, false)]);
+}

@@ -54,11 +54,8 @@ impl Consensus for Scripted {
     }
 }
 
-/// The sequencer seals one more batch after its leadership was revoked. That batch must be reported
-/// before any other writer may use the log, and the next term must continue after it.
-#[test]
-fn sequencer_stops_before_another_writer_gets_the_log() {
-    let memory = tempfile::tempdir().unwrap();
+/// An empty journal with its log buffer in this directory, and its timeline.
+pub(crate) fn open_journal(directory: &std::path::Path) -> (Journal<MemoryStorage>, TimelineId) {
     let storage = MemoryStorage::new();
     let options = FormatOptions {
         cluster_id: ClusterId([1; 16]),
@@ -71,7 +68,7 @@ fn sequencer_stops_before_another_writer_gets_the_log() {
     let start = StartOptions {
         open: OpenOptions { policy: AcknowledgementPolicy::Durable, allow_volatile: true },
         host: None,
-        log_buffer_path: Some(memory.path().join("buffer")),
+        log_buffer_path: Some(directory.join("buffer")),
         ring_length: 1 << 20,
         ring_length_min: 1 << 20,
         from: JournalTail::EMPTY,
@@ -80,10 +77,18 @@ fn sequencer_stops_before_another_writer_gets_the_log() {
         has_backup: false,
         commit_mode: CommitMode::SingleNode,
     };
-    let journal = Journal::open(&storage, &start).unwrap();
+    (Journal::open(&storage, &start).unwrap(), options.timeline_id)
+}
+
+/// The sequencer seals one more batch after its leadership was revoked. That batch must be reported
+/// before any other writer may use the log, and the next term must continue after it.
+#[test]
+fn sequencer_stops_before_another_writer_gets_the_log() {
+    let memory = tempfile::tempdir().unwrap();
+    let (journal, timeline) = open_journal(memory.path());
     let buffer = Arc::clone(&journal.buffer);
     let reader = buffer.reader().unwrap();
-    let appender = buffer.appender(options.timeline_id).unwrap();
+    let appender = buffer.appender(timeline).unwrap();
     let counters = Counters::create(&memory.path().join("counters")).unwrap();
     let status = Arc::new(Status::new(AppliedDigest::default(), LogIndex(0)));
     let script = Arc::<Mutex<Script>>::default();

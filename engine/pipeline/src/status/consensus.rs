@@ -116,12 +116,13 @@ impl Status {
         self.consensus.may_defer_writes.load(Ordering::Relaxed)
     }
 
-    /// Call it before publishing a commit that is less durable, and only once everything committed is more durable.
+    /// Sets the durability of all committed batches. Lower it before a less durable commit is published, and raise it
+    /// only when every committed batch has the new level.
     pub fn set_durability(&self, durability: Durability) {
         self.consensus.durability.store(durability as u8, Ordering::Release);
     }
 
-    /// Holds for all data that the caller has read from this node before the call.
+    /// The durability of all data that the caller has read from this node before the call.
     pub fn durability(&self) -> Durability {
         let all = [Durability::Memory, Durability::Disk, Durability::Standby];
         all[usize::from(self.consensus.durability.load(Ordering::Acquire))]

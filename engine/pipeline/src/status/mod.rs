@@ -1,25 +1,35 @@
 //! Values that agents share outside the rings and the log buffer. Each has one writer, and each writer has a module.
 
+pub mod addresses;
+pub mod audit;
+pub mod batch_times;
 mod consensus;
 mod control;
+pub mod digests;
 mod engine;
+pub mod feed_status;
+pub mod leader_history;
 mod order_entry;
+pub mod repairs;
 mod sequencer;
+pub mod stream_status;
+pub mod upgrade_status;
+pub mod wakers;
 
 pub use engine::{AppliedDigest, FinalState};
 
-use crate::addresses::Addresses;
-use crate::audit::PendingAudit;
-use crate::batch_times::BatchTimes;
-use crate::digests::ServedStatus;
-use crate::feed_status::FeedStatus;
-use crate::gateway_keys::GatewayKeys;
-use crate::leader_history::LeaderHistory;
-use crate::repairs::Repairs;
-use crate::stream_status::StreamStatus;
+use crate::secrets::gateway_keys::GatewayKeys;
+use crate::status::addresses::Addresses;
+use crate::status::audit::PendingAudit;
+use crate::status::batch_times::BatchTimes;
+use crate::status::digests::ServedStatus;
+use crate::status::feed_status::FeedStatus;
+use crate::status::leader_history::LeaderHistory;
+use crate::status::repairs::Repairs;
+use crate::status::stream_status::StreamStatus;
+use crate::status::upgrade_status::{BackOutSignal, UpgradeStatus};
+use crate::status::wakers::Wakers;
 use crate::suspension::SuspensionStatus;
-use crate::upgrade_status::{BackOutSignal, UpgradeStatus};
-use crate::wakers::Wakers;
 use crossbeam_utils::CachePadded;
 use lockstep_api::config::AgentName;
 use lockstep_record::LogIndex;

@@ -6,7 +6,7 @@ use super::{PublisherParts, failure};
 use crate::shared::{Snapshot, SnapshotKind};
 use crate::store::{Resumed, StoreWriter};
 use lockstep_core::{Capacity, StateMachine};
-use lockstep_feed::{Checkpoint, Feed, FeedDay, Output, StreamId};
+use lockstep_feed::{Checkpoint, Feed, FeedDay, Mark, Output, StreamId};
 use lockstep_journal::storage::Storage;
 use lockstep_pipeline::poison::{Exclusions, read_skips};
 use lockstep_record::Sequence;
@@ -41,12 +41,12 @@ impl<S: Storage> Output for Outputs<S> {
         self.store.begin_day(day);
     }
 
-    #[inline]
-    fn message(&mut self, stream: StreamId, number: u64, message: &[u8]) {
+    #[inline(always)]
+    fn message(&mut self, stream: StreamId, mark: Mark, message: &[u8]) {
         if let (StreamId::ITCH, Some(multicast)) = (stream, &mut self.multicast) {
             multicast.push(message);
         }
-        self.store.message(stream, number, message);
+        self.store.message(stream, mark, message);
     }
 
     fn end_session(&mut self) {
@@ -76,7 +76,7 @@ impl<S: Storage> Follower<S> {
         let held = parts.status.held();
         let skips = skips(&log.journal)?;
         // Growing a table pauses the feed for some milliseconds. A venue that multicasts prefers to spend the memory.
-        let orders_reserved = multicast.is_none().then_some(ORDERS_RESERVED);
+        let orders_reserved = if multicast.is_some() { None } else { Some(ORDERS_RESERVED) };
         let resumed =
             parts.store.resume(&log.journal, &log.meta, Capacity { orders_reserved, ..parts.platform.capacity() });
         let Resumed { machine, checkpoint, tail, writer } = resumed.map_err(|e| failure(&e))?;

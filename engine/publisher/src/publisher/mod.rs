@@ -5,7 +5,7 @@
 //! log buffer or segments ─▶ state machine ─▶ Feed ─┬─▶ multicast
 //!                                                  └─▶ store ─▶ feed server
 //! ```
-//! While the feed has no receivers, it advances in steps, and no batch wakes it (decision 0136).
+//! While the feed has no receivers, the publisher advances in steps, and no batch wakes it (decision 0136).
 //!
 //! **Invariants:** it applies only what the engine has applied. Nothing waits for it. It never returns an error: after
 //! a failure it resumes from a snapshot, with backoff.
@@ -25,8 +25,8 @@ use lag::Lag;
 use lockstep_api::admin::protocol::FeedState;
 use lockstep_feed::StreamId;
 use lockstep_journal::storage::Storage;
-use lockstep_pipeline::feed_status::FeedReport;
 use lockstep_pipeline::status::Status;
+use lockstep_pipeline::status::feed_status::FeedReport;
 use lockstep_runtime::agent::{Agent, Now, WaitSet};
 use lockstep_runtime::counters::{Counter, CounterId, Counters};
 use lockstep_runtime::fatal::{ExitCode, Fatal};

@@ -90,6 +90,7 @@ impl Admission {
             || self.networks.iter().any(|it| it.contains(new.peer.ip()))
     }
 
+    /// Whether a connection may take a reserved slot: it is to the public port, from this host or a reserved network.
     fn is_own(&self, new: &Subscriber) -> bool {
         let address = new.peer.ip().to_canonical();
         new.port == Port::Public

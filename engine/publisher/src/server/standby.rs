@@ -21,8 +21,9 @@ const WAIT_NS_MAX: u64 = 2_000_000_000;
 /// Whether a subscriber's messages wait for a standby.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum StandbyWait {
-    /// It has not asked for that, or a wait has timed out.
+    /// The subscriber has not requested waiting, or a wait has timed out.
     Off,
+    /// The subscriber has requested waiting, and no message waits now.
     Requested,
     Waiting {
         until_ns: u64,
@@ -54,7 +55,9 @@ pub(super) struct StandbyProgress(BTreeMap<([u8; 10], StreamId), Samples>);
 
 #[derive(Debug, Default)]
 struct Samples {
+    /// The newest sample whose batch a standby has reported.
     reached: Option<Sample>,
+    /// The sample whose batch a standby must report next.
     awaited: Option<Sample>,
 }
 
@@ -77,10 +80,12 @@ impl StandbyProgress {
             return Ok(Extent::default());
         };
         let extent = store.extent(&cursor.session, cursor.stream)?;
-        // Read after the extent. The engine may apply a batch just before its commit index is published.
+        // The index is read after the extent, so that it covers the extent. The engine may apply a batch just before
+        // its commit index is published.
         let index = status.commit_index().max(status.applied_index());
         let key = (cursor.session, cursor.stream);
         if !self.0.contains_key(&key) {
+            // Each new entry removes those of sessions that the store no longer has, which limits the map.
             self.0.retain(|(session, stream), _| store.next_number(session, *stream).is_ok());
         }
         Ok(self.0.entry(key).or_default().advance(Sample { extent, index }, standby_index))
@@ -88,18 +93,23 @@ impl StandbyProgress {
 }
 
 impl Samples {
+    /// Takes the present sample, and returns the newest sampled extent that a standby at `standby_index` has.
     fn advance(&mut self, current: Sample, standby_index: LogIndex) -> Extent {
         if current.index <= standby_index {
-            self.awaited = Some(current);
+            self.reached = Some(current);
+            self.awaited = None;
+        } else if let Some(awaited) = self.awaited
+            && awaited.index <= standby_index
+        {
+            self.reached = Some(awaited);
+            self.awaited = None;
         }
-        if let Some(reached) = self.awaited.take_if(|it| it.index <= standby_index) {
-            self.reached = Some(reached);
-        }
-        if self.awaited.is_none() && self.reached.is_none_or(|it| it.extent != current.extent) {
+        let has_grown = self.reached.is_none_or(|reached| reached.extent != current.extent);
+        if self.awaited.is_none() && has_grown {
             self.awaited = Some(current);
         }
         match self.reached {
-            // The standby that reached it may have been replaced by one that has less.
+            // The standby that reached the sample may have been replaced by one that has less.
             Some(reached) if reached.index <= standby_index => reached.extent,
             _ => Extent::default(),
         }

@@ -112,7 +112,7 @@ fn send_chunk<S: Storage>(
     let mut budget = CHUNK_BYTES;
     let mut reads = 0;
     // Only drop copy states a durability.
-    let status = shared.status().filter(|_| subscriber.port == Port::DropCopy);
+    let status = if subscriber.port == Port::DropCopy { shared.status() } else { None };
     let (stored, reserved) = match status {
         Some(status) => (standby.poll_stored(store, status, &cursor)?, DEBUG_PACKET_LENGTH_MAX),
         None => (Extent::default(), 0),
@@ -135,7 +135,7 @@ fn send_chunk<S: Storage>(
                 // A promotion can also undo the end of a session, or the beginning of the next.
                 let next_session = store.session_after(&cursor.session);
                 let is_stored = stored.has_ended && stored.next_session == next_session;
-                if announce(status, is_stored, subscriber, now_ns, out).is_some() {
+                if announce(status, is_stored, subscriber, now_ns, out) != Announcement::AwaitStandby {
                     end_session(subscriber, next_session, now_ns, out);
                     reads += 1;
                 }
@@ -145,7 +145,7 @@ fn send_chunk<S: Storage>(
         if is_stored {
             packets.truncate(stored.next_number - cursor.number);
         }
-        let Some(announced_bytes) = announce(status, is_stored, subscriber, now_ns, out) else {
+        let Announcement::Proceed { announced_bytes } = announce(status, is_stored, subscriber, now_ns, out) else {
             subscriber.phase = Phase::Following(cursor);
             break;
         };
@@ -160,27 +160,37 @@ fn send_chunk<S: Storage>(
     Ok(reads)
 }
 
-/// States the durability of the next packets. Call it after reading them, so that it holds for them. `is_stored`: a
-/// standby has reported them. Returns the number of bytes sent, or `None` if the packets must wait for a standby.
+/// Whether the next packets may be sent.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Announcement {
+    /// The packets may follow. Stating their durability has taken this many bytes, which is 0 if it is unchanged.
+    Proceed { announced_bytes: usize },
+    /// The packets must wait until a standby has them. Nothing was sent.
+    AwaitStandby,
+}
+
+/// States the durability of the next packets, unless they must wait. Call it after reading them, so that the durability
+/// holds for them. `is_stored` is true if a standby has reported them.
 fn announce(
     status: Option<&Status>,
     is_stored: bool,
     subscriber: &mut Subscriber,
     now_ns: u64,
     out: &mut Connections,
-) -> Option<usize> {
+) -> Announcement {
     let Some(status) = status else {
-        return Some(0);
+        return Announcement::Proceed { announced_bytes: 0 };
     };
     let durability = if is_stored { Durability::Standby } else { status.durability() };
     if durability == Durability::Standby {
         subscriber.standby_wait.handle_stored();
     } else if subscriber.standby_wait.poll(now_ns) {
-        return None;
+        return Announcement::AwaitStandby;
     }
-    Some(subscriber.send_durability(durability, now_ns, out))
+    Announcement::Proceed { announced_bytes: subscriber.send_durability(durability, now_ns, out) }
 }
 
+/// Names the next session, if there is one, and sends End of Session.
 fn end_session(subscriber: &mut Subscriber, next_session: Option<[u8; 10]>, now_ns: u64, out: &mut Connections) {
     // A blank session means the newest, so a client that has missed a whole one could not find it otherwise.
     if let Some(next) = next_session {

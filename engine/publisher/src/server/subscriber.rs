@@ -92,7 +92,7 @@ pub(super) struct Subscriber {
     pub phase: Phase,
     /// False if it was refused, so that it does not count against the limits.
     pub is_admitted: bool,
-    /// Whether it has one of the slots that are reserved for the venue's own subscribers.
+    /// Whether the connection has one of the slots that are reserved for the venue's own subscribers.
     pub is_reserved: bool,
     /// Whether it has logged in for the ITCH stream. It stays set while the connection reads the end of its session.
     pub is_itch: bool,
@@ -167,9 +167,10 @@ impl Subscriber {
 
     /// Announces where the following messages are stored, unless that is unchanged. Returns the number of bytes sent.
     pub fn send_durability(&mut self, durability: Durability, now_ns: u64, out: &mut Connections) -> usize {
-        if self.durability.replace(durability) == Some(durability) {
+        if self.durability == Some(durability) {
             return 0;
         }
+        self.durability = Some(durability);
         let mut packet = [0; DEBUG_PACKET_LENGTH_MAX];
         let length = encode_debug(&format_args!("durability {}", durability.name()), &mut packet);
         self.send(&packet[..length], now_ns, out);

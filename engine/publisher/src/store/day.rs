@@ -9,6 +9,7 @@ use lockstep_journal::stream::{
     Appended, Begin, DayEnd, STREAM_PACKET_LENGTH_MAX, STREAM_SESSIONS_MAX, StreamDay, StreamError, StreamMark,
     StreamMarks, StreamOptions, StreamReader, StreamSlot, StreamWriter, index_name,
 };
+use lockstep_wire::soup::encode_sequenced_header;
 use std::sync::Arc;
 
 /// The number of streams whose files the writer keeps open.
@@ -39,7 +40,6 @@ pub(super) struct OpenDay<S: Storage> {
     itch: Mark,
     /// The ITCH count at which the next checksum is stored.
     checksum_due: u64,
-    packet: Vec<u8>,
 }
 
 impl<S: Storage> OpenDay<S> {
@@ -105,7 +105,6 @@ impl<S: Storage> OpenDay<S> {
             files,
             itch: Mark::default(),
             checksum_due: 0,
-            packet: Vec::with_capacity(STREAM_PACKET_LENGTH_MAX),
         })
     }
 
@@ -124,15 +123,16 @@ impl<S: Storage> OpenDay<S> {
         self.itch
     }
 
+    /// Appends a [framed](frame) message. `mark` is that of its stream after it.
     #[inline]
-    pub fn append(&mut self, stream: StreamId, number: u64, message: &[u8]) -> Result<(), StoreError> {
+    pub fn append(&mut self, stream: StreamId, mark: Mark, packet: &[u8]) -> Result<(), StoreError> {
         if stream != StreamId::ITCH {
             let slot = self.files.add_session(stream.0)?;
-            return self.append_packet(stream.0, slot, number, message);
+            return self.append_packet(stream.0, slot, mark.count, packet);
         }
-        self.append_packet(stream.0, self.itch_slot, number, message)?;
-        self.itch.add(message);
-        if self.itch.count == self.checksum_due {
+        self.append_packet(stream.0, self.itch_slot, mark.count, packet)?;
+        self.itch = mark;
+        if mark.count == self.checksum_due {
             self.append_checksum()?;
         }
         Ok(())
@@ -143,16 +143,14 @@ impl<S: Storage> OpenDay<S> {
         let slot = self.files.add_session(CHECKSUMS)?;
         let number = self.checksums_up_to(self.itch.count);
         self.checksum_due += CHECKSUM_INTERVAL;
-        self.append_packet(CHECKSUMS, slot, number, &self.itch.checksum.to_le_bytes())
+        let mut packet = [0; PACKET_HEADER_LENGTH + size_of::<u64>()];
+        frame(&self.itch.checksum.to_le_bytes(), &mut packet);
+        self.append_packet(CHECKSUMS, slot, number, &packet)
     }
 
-    #[inline]
-    fn append_packet(&mut self, stream: u32, slot: StreamSlot, number: u64, message: &[u8]) -> Result<(), StoreError> {
-        let [high, low] = (message.len() as u16).wrapping_add(1).to_be_bytes();
-        self.packet.clear();
-        self.packet.extend_from_slice(&[high, low, b'S']);
-        self.packet.extend_from_slice(message);
-        match self.files.append(slot, number, &self.packet)? {
+    #[inline(always)]
+    fn append_packet(&mut self, stream: u32, slot: StreamSlot, number: u64, packet: &[u8]) -> Result<(), StoreError> {
+        match self.files.append(slot, number, packet)? {
             Appended::New => Ok(()),
             Appended::Known => Err(StoreError::OutOfOrder { stream, number }),
         }
@@ -264,6 +262,14 @@ pub(super) fn open_directory<S: Storage>(root: &S, day: StreamDay) -> Result<Opt
         Err(StorageError::NotFound { .. }) => Ok(None),
         opened => opened.map(Some),
     }
+}
+
+/// Writes a message to the start of `out` as a SoupBinTCP Sequenced Data packet, and returns the packet's length.
+#[inline(always)]
+pub(super) fn frame(message: &[u8], out: &mut [u8]) -> usize {
+    let length = encode_sequenced_header(message.len(), out);
+    out[PACKET_HEADER_LENGTH..length].copy_from_slice(message);
+    length
 }
 
 /// The payloads of whole SoupBinTCP packets.

@@ -178,10 +178,7 @@ impl<S: Storage> StoreReader<S> {
         let has_ended = catalog.has_ended || last.progress.is_none();
         let end = last.numbers(stream).end;
         if number >= end {
-            let count = 0;
-            let bytes = &[][..];
-            let is_end = has_ended;
-            return Ok(Packets { count, bytes, is_end });
+            return Ok(Packets { count: 0, bytes: &[], is_end: has_ended });
         }
         let mut days = days_of(catalog, &cursor.session).rev();
         let day = days.find(|day| day.numbers(stream).contains(&number));

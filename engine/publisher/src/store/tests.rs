@@ -1,10 +1,10 @@
 //! Writer and reader with made-up messages. `tools/cli/tests/journal_tools/feed_store.rs` resumes from real journals.
 
 use super::catalog::Catalog;
-use super::day::{CHECKSUM_INTERVAL, OpenDay, stream_day};
+use super::day::{CHECKSUM_INTERVAL, OpenDay, frame, stream_day};
 use super::tail::TAIL_MESSAGES;
 use super::*;
-use lockstep_feed::{Checkpoint, FeedDay, Output, StreamId};
+use lockstep_feed::{Checkpoint, FeedDay, Mark, Output, StreamId};
 use lockstep_journal::storage::{MemoryStorage, StorageFile, WriteMode};
 
 const ITCH: StreamId = StreamId::ITCH;
@@ -53,8 +53,8 @@ impl Harness {
     fn send(&mut self, stream: StreamId, count: u64) {
         for _ in 0..count {
             let message = message(stream, self.checkpoint.mark(stream).count + 1);
-            let number = self.checkpoint.add(stream, &message);
-            self.writer.message(stream, number, &message);
+            let mark = self.checkpoint.add(stream, &message);
+            self.writer.message(stream, mark, &message);
         }
         self.writer.flush().unwrap();
     }
@@ -100,7 +100,7 @@ fn streams_continue_over_rolls_until_retention_removes_their_days() {
     assert_eq!(reader.read(&at(ITCH, 100), 100), Err(ReadError::NotRetained));
     assert_eq!(store.writer.flush(), Ok(()), "retention is not damage");
 
-    store.writer.message(late, 6, &message(late, 6));
+    store.writer.message(late, Mark { count: 6, checksum: 0 }, &message(late, 6));
     store.writer.end_session();
     assert!(reader.session().unwrap().has_ended);
     let last = reader.read(&at(late, 6), 100).unwrap();
@@ -154,8 +154,8 @@ fn nothing_is_written_after_a_gap_or_a_repeated_number() {
     for wrong in [3, 5] {
         let mut store = Harness::new();
         store.send(ITCH, 3);
-        store.writer.message(ITCH, wrong, b"wrong");
-        store.writer.message(ITCH, 4, &message(ITCH, 4));
+        store.writer.message(ITCH, Mark { count: wrong, checksum: 0 }, b"wrong");
+        store.writer.message(ITCH, Mark { count: 4, checksum: 0 }, &message(ITCH, 4));
         store.writer.end_session();
         assert!(store.writer.flush().is_err());
         assert_eq!(store.read_to_end(ITCH, 1), 4);
@@ -187,9 +187,12 @@ fn a_day_reaches_only_checkpoints_of_its_own_log() {
     }
     open.cut(&checkpoints[1]).unwrap();
     assert_eq!(open.reaches(&checkpoints[2]), Ok(false));
-    let number = checkpoints[2].mark(ITCH).count;
-    open.append(ITCH, number, &message(ITCH, number)).unwrap();
-    open.append(StreamId(7), 2, &message(StreamId(7), 2)).unwrap();
+    for stream in [ITCH, StreamId(7)] {
+        let mark = checkpoints[2].mark(stream);
+        let mut packet = [0; 32];
+        let length = frame(&message(stream, mark.count), &mut packet);
+        open.append(stream, mark, &packet[..length]).unwrap();
+    }
     open.flush().unwrap();
     assert_eq!(open.reaches(&checkpoints[2]), Ok(true));
 }

@@ -2,11 +2,11 @@
 
 use super::StoreError;
 use super::catalog::{Catalog, Shared, StoredDay};
-use super::day::{OpenDay, stream_day};
+use super::day::{OpenDay, frame, stream_day};
 use lockstep_feed::{FeedDay, Mark, Output, StreamId};
 use lockstep_journal::BootId;
 use lockstep_journal::storage::Storage;
-use lockstep_journal::stream::{StreamError, StreamMarks};
+use lockstep_journal::stream::{STREAM_PACKET_LENGTH_MAX, StreamError, StreamMarks};
 use std::sync::Arc;
 
 /// The feed's [`Output`] to the store. Messages can be read after the next [`Self::flush`], at the latest.
@@ -17,6 +17,8 @@ pub struct StoreWriter<S: Storage> {
     /// The last published catalog. Its last day is the open one.
     catalog: Catalog<S>,
     state: State<S>,
+    /// The message that is being appended, as a packet.
+    packet: Box<[u8; STREAM_PACKET_LENGTH_MAX]>,
 }
 
 #[derive(Debug)]
@@ -38,7 +40,8 @@ impl<S: Storage> StoreWriter<S> {
     ) -> Self {
         catalog.days.extend(open.as_ref().map(OpenDay::stored));
         shared.publish(Some(catalog.clone()));
-        Self { shared, boot_id, catalog, state: open.map_or(State::Empty, |open| State::Open(Box::new(open))) }
+        let state = open.map_or(State::Empty, |open| State::Open(Box::new(open)));
+        Self { shared, boot_id, catalog, state, packet: Box::new([0; STREAM_PACKET_LENGTH_MAX]) }
     }
 
     /// Writes the buffered messages to their files, without syncing. Call it in every duty cycle, also when idle.
@@ -46,7 +49,7 @@ impl<S: Storage> StoreWriter<S> {
     /// # Errors
     /// The first failure since the writer was created, or damage that a reader has found. The writer is then useless.
     pub fn flush(&mut self) -> Result<(), StoreError> {
-        self.write(OpenDay::flush);
+        self.flush_day();
         if let State::Failed(error) = &self.state {
             return Err(error.clone());
         }
@@ -61,10 +64,21 @@ impl<S: Storage> StoreWriter<S> {
         Some(self.catalog.root.space().ok()?.free)
     }
 
-    #[inline]
-    fn write(&mut self, write: impl FnOnce(&mut OpenDay<S>) -> Result<(), StoreError>) {
+    /// Appends the first `length` bytes of `self.packet`.
+    #[inline(never)]
+    fn append_packet(&mut self, stream: StreamId, mark: Mark, length: usize) {
+        if let State::Open(open) = &mut self.state {
+            if let Err(error) = open.append(stream, mark, &self.packet[..length]) {
+                self.state = State::Failed(error);
+            }
+        } else if matches!(self.state, State::Empty) {
+            self.state = State::Failed(StreamError::NoDay.into());
+        }
+    }
+
+    fn flush_day(&mut self) {
         if let State::Open(open) = &mut self.state
-            && let Err(error) = write(open)
+            && let Err(error) = open.flush()
         {
             self.state = State::Failed(error);
         }
@@ -108,17 +122,16 @@ impl<S: Storage> Output for StoreWriter<S> {
         };
     }
 
-    #[inline]
-    fn message(&mut self, stream: StreamId, number: u64, message: &[u8]) {
-        if matches!(self.state, State::Empty) {
-            self.state = State::Failed(StreamError::NoDay.into());
-        }
-        self.write(|open| open.append(stream, number, message));
+    /// Only the framing is inlined, so that it copies a constant length.
+    #[inline(always)]
+    fn message(&mut self, stream: StreamId, mark: Mark, message: &[u8]) {
+        let length = frame(message, &mut *self.packet);
+        self.append_packet(stream, mark, length);
     }
 
     fn end_session(&mut self) {
         // A reader that sees the end must also see every message before it.
-        self.write(OpenDay::flush);
+        self.flush_day();
         if matches!(self.state, State::Open(_)) {
             self.catalog.has_ended = true;
             self.shared.publish(Some(self.catalog.clone()));

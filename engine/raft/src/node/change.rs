@@ -2,6 +2,7 @@
 //! it is committed.
 
 use super::RaftNode;
+use super::states::StorageKind;
 use crate::{AcknowledgePolicy, ChangeRefused, Health, LogIndex, Membership, MembershipChange, Term};
 use raft::eraftpb::{ConfChangeSingle, ConfChangeTransition, ConfChangeType, ConfChangeV2};
 
@@ -101,7 +102,10 @@ impl RaftNode {
 
     /// `durable` if the disk permits it, because no other node would have a copy of this node's memory.
     pub fn policy_after_promotion(&self) -> AcknowledgePolicy {
-        if self.is_volatile { self.membership.policy } else { AcknowledgePolicy::Durable }
+        match self.storage {
+            StorageKind::Stable => AcknowledgePolicy::Durable,
+            StorageKind::Volatile => self.membership.policy,
+        }
     }
 
     /// The last membership in this node's log that is not known to be committed.

@@ -1,5 +1,6 @@
 //! Timers, votes and changes of role.
 
+use super::states::{Lifecycle, Sequencer, Truncation};
 use super::{Batches, Config, HardState, LogState, RaftNode, Refused};
 use crate::log::Log;
 use crate::message::{Body, Heartbeat, HeartbeatReply, Message, VoteReply, VoteRequest};
@@ -77,13 +78,14 @@ impl RaftNode {
             self.tick_once();
             self.advance();
         }
-        self.reply_due |= std::mem::take(&mut self.reply_stale);
+        self.next_reply.handle_tick();
         self.early_vote.take_if(|early_vote| now_ns > early_vote.until_ns);
         if self.is_leader() {
             self.track_progress(passed.min(enough) * TICK_NS);
             self.transfer_if_unhealthy();
             self.await_votes();
-            // A voter gets the commit with the next append or heartbeat. A standby's clients wait for it to pay out.
+            // A voter gets the commit with the next append or heartbeat. A standby gets it at each tick, because
+            // clients wait for the standby's state before they pay out.
             let standbys = self.membership.standbys;
             for standby in standbys.iter() {
                 self.send_commit_to(standby);
@@ -127,9 +129,9 @@ impl RaftNode {
             && self.takes_part_in_elections()
             && !self.health.lacks_cluster_time
             && !self.doubts.defers_to_learner
-            && !self.is_stopping
-            && !self.sequencer_runs
-            && self.truncating.is_none()
+            && self.lifecycle == Lifecycle::Running
+            && self.sequencer == Sequencer::Stopped
+            && self.truncation == Truncation::None
     }
 
     /// Whether this node's acknowledgements and votes count towards a quorum.
@@ -323,25 +325,26 @@ impl RaftNode {
 
     /// Begins or ends leadership after `raft` has changed the role or the term.
     pub(super) fn handle_role_change(&mut self) {
-        let now = (self.raft.state, self.raft.term);
-        if now == self.known {
+        let role = self.raft.state;
+        let term = self.raft.term;
+        if (role, term) == self.known {
             return;
         }
-        let before = std::mem::replace(&mut self.known, now);
-        if now.0 == StateRole::Leader {
+        let (previous_role, previous_term) = std::mem::replace(&mut self.known, (role, term));
+        if role == StateRole::Leader {
             self.handle_victory();
         }
         self.ballot.clear();
-        if before.1 != now.1 {
+        if previous_term != term {
             self.begin_term();
         }
-        if now.0 == StateRole::PreCandidate {
+        if role == StateRole::PreCandidate {
             self.quick_attempts = QUICK_ATTEMPTS;
-            self.store_vote_early(now.1 + 1, self.config.node);
+            self.store_vote_early(term + 1, self.config.node);
         }
-        if now.0 == StateRole::Leader {
+        if role == StateRole::Leader {
             self.begin_leading();
-        } else if before.0 == StateRole::Leader || before.1 != now.1 {
+        } else if previous_role == StateRole::Leader || previous_term != term {
             self.begin_following();
         }
     }

@@ -1,6 +1,7 @@
 //! The follower's side of replication: appending, truncating and acknowledging.
 
 use super::elections::raft_message;
+use super::states::{NextReply, Sequencer, Truncation};
 use super::{Batches, RaftNode, Refused, Restriction, RoleState};
 use crate::message::{Append, AppendReply, Body, Heartbeat, Message, Mismatch};
 use crate::{LogEntry, LogIndex, NodeId, Term};
@@ -127,7 +128,7 @@ impl RaftNode {
             self.report_progress(!is_mere_commit);
             return Ok(None);
         }
-        if self.sequencer_runs || self.truncating.is_some() {
+        if self.sequencer == Sequencer::Running || self.truncation != Truncation::None {
             return Ok(None);
         }
         if conflicts {
@@ -144,8 +145,7 @@ impl RaftNode {
     fn truncate_after(&mut self, after: u64) {
         assert!(self.matched <= after, "truncation below the match index");
         assert!(self.raft.raft_log.committed <= after, "truncation of committed batches after {after}");
-        self.truncating = Some(after);
-        self.truncation_requested = false;
+        self.truncation = Truncation::Due { after };
         self.log_mut().truncate(after);
         self.store_mut().memberships.retain(|(at, _)| *at <= after);
         self.memory_ack_index = self.memory_ack_index.min(after);
@@ -163,7 +163,8 @@ impl RaftNode {
     /// Reports that the batches after the index from [`Self::poll_truncation`] are removed, also from stable storage.
     /// From now on, [`Self::handle_stored`] refers to the shorter log.
     pub fn handle_truncated(&mut self) {
-        assert!(self.truncating.take().is_some(), "no truncation is in progress");
+        assert!(self.truncation != Truncation::None, "no truncation is in progress");
+        self.truncation = Truncation::None;
         self.request_retransmission();
     }
 
@@ -192,13 +193,13 @@ impl RaftNode {
         // the end of the log.
         self.step(raft_message(from, term, MessageType::MsgHeartbeat));
         self.handle_role_change();
-        self.reply_due |= self.has_unreported_progress;
+        self.next_reply.handle_heartbeat();
         let follower = self.role.follower_mut();
         follower.leader_commit = follower.leader_commit.max(heartbeat.commit.0);
         self.follow_commit();
         if let Some(recovery) = &mut self.recovery {
-            // It may have lost its vote in this term too. A restricted vote for another candidate must not become a
-            // full one.
+            // A restricted node may have lost its vote in this term too. A restricted vote for another candidate must
+            // not become a full one.
             self.raft.vote = from.0;
             if heartbeat.incarnation == self.incarnation && recovery.until.is_none() {
                 recovery.until = Some(heartbeat.last.0);
@@ -216,7 +217,7 @@ impl RaftNode {
         };
         let is_from_leader = incoming.is_some_and(|t| entry.index.0 <= t.last && entry.term.0 == t.term);
         if !is_from_leader {
-            assert!(self.sequencer_runs, "a batch from neither the leader nor the sequencer");
+            assert!(self.sequencer == Sequencer::Running, "a batch from neither the leader nor the sequencer");
             return;
         }
         self.matched = entry.index.0;
@@ -229,16 +230,20 @@ impl RaftNode {
         self.end_recovery();
     }
 
+    /// Schedules a reply for progress of the log: at once if the leader waits for it, otherwise at the next heartbeat.
     fn report_progress(&mut self, is_awaited: bool) {
-        self.reply_due |= is_awaited;
-        self.has_unreported_progress = true;
+        if is_awaited {
+            self.next_reply = NextReply::Now;
+        } else {
+            self.next_reply.schedule_at_heartbeat();
+        }
     }
 
     fn end_recovery(&mut self) {
         let until = self.recovery.and_then(|recovery| recovery.until);
         if until.is_some_and(|until| self.matched.min(self.log().stored()) >= until) {
             self.recovery = None;
-            self.reply_due = true;
+            self.next_reply = NextReply::Now;
         }
     }
 
@@ -250,11 +255,9 @@ impl RaftNode {
     }
 
     pub(super) fn send_replies(&mut self) {
-        if self.reply_due && !self.is_leader() && self.raft.leader_id != 0 {
+        if self.next_reply == NextReply::Now && !self.is_leader() && self.raft.leader_id != 0 {
             self.reply_to(NodeId(self.raft.leader_id));
-            self.reply_due = false;
-            self.reply_stale = false;
-            self.has_unreported_progress = false;
+            self.next_reply = NextReply::None;
             self.role.follower_mut().has_replied = true;
         }
     }

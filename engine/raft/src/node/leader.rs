@@ -2,6 +2,7 @@
 
 use super::elections::raft_message;
 use super::round::Rounds;
+use super::states::{Lifecycle, Sequencer, StorageKind};
 use super::{AcknowledgePolicy, RaftNode, Refused, RoleState};
 use crate::message::{APPEND_BATCHES_MAX, Append, AppendReply, Body, HeartbeatReply, Mismatch, NodeState};
 use crate::status::{PeerStatus, Role, Status};
@@ -20,9 +21,9 @@ const PROMPT_COMMIT_LAG_MAX: u64 = 64;
 const TRANSFER_RETRY_TIMEOUTS: u64 = 20;
 /// In election timeouts: how long a leader waits for the voters to store their votes for its successor. It keeps
 /// serving meanwhile, and then gives the transfer up.
-const HANDOVER_LEAD_TIMEOUTS: u64 = 8;
+const LEADERSHIP_TRANSFER_LEAD_TIMEOUTS: u64 = 8;
 /// In heartbeat intervals: the same wait for a leader that is stopping or unhealthy. It may serve nobody, so it then
-/// hands over without the votes.
+/// transfers leadership without the votes.
 const URGENT_LEAD_HEARTBEATS: u64 = 2;
 /// In election timeouts: a peer that needs longer for a catch-up round is not caught up. During a
 /// membership change, clients may have to wait that long.
@@ -385,7 +386,8 @@ impl RaftNode {
 
     /// Sends an empty append, to check whether the peer has batch `previous`.
     fn send_probe(&mut self, at: usize, previous: u64) {
-        // Retention may have removed it since it was sent. The next append then finds that the peer needs a state sync.
+        // Retention may have removed batch `previous` since it was sent. The next append then finds that the peer
+        // needs a state sync.
         if self.log().term(previous).is_some() {
             self.send_append(at, previous, previous);
         }
@@ -453,8 +455,8 @@ impl RaftNode {
             None => self.successor(false).ok_or(TransferRefused::NoSuccessor)?,
         };
         let node = self.role.peers()[at].node;
-        let is_in_progress =
-            self.raft.lead_transferee == Some(node.0) || self.role.leader().successor.is_some_and(|it| it.node == node);
+        let is_in_progress = self.raft.lead_transferee == Some(node.0)
+            || self.role.leader().successor.is_some_and(|successor| successor.node == node);
         if !is_in_progress {
             self.role.leader_mut().peers.iter_mut().for_each(|peer| peer.is_ready = false);
             self.announce(Successor { node, chosen_ns: self.now_ns, announced_ns: self.now_ns });
@@ -462,7 +464,7 @@ impl RaftNode {
         Ok(())
     }
 
-    /// Asks the voters to store their votes. They withdraw them unless this is repeated within an election timeout.
+    /// Asks the voters to store their votes. They retract them unless this is repeated within an election timeout.
     fn announce(&mut self, successor: Successor) {
         self.role.leader_mut().successor = Some(successor);
         for at in 0..self.role.peers().len() {
@@ -486,7 +488,7 @@ impl RaftNode {
         let own = self.early_vote.map(|early_vote| early_vote.state) == Some(self.hard_state_stored);
         let has_successor = ready.clone().any(|peer| peer.node == to);
         if has_successor && ready.count() + usize::from(own) > voters.len() / 2 {
-            self.begin_handover(to);
+            self.begin_leadership_transfer(to);
         }
     }
 
@@ -497,10 +499,10 @@ impl RaftNode {
             return;
         };
         let waited_ns = self.now_ns.saturating_sub(successor.chosen_ns);
-        let is_urgent = self.is_stopping || !self.health.is_healthy();
+        let is_urgent = self.lifecycle == Lifecycle::Stopping || !self.health.is_healthy();
         if is_urgent && waited_ns >= URGENT_LEAD_HEARTBEATS * self.config.heartbeat_ns {
-            self.begin_handover(successor.node);
-        } else if waited_ns >= HANDOVER_LEAD_TIMEOUTS * self.config.election_timeout_ns {
+            self.begin_leadership_transfer(successor.node);
+        } else if waited_ns >= LEADERSHIP_TRANSFER_LEAD_TIMEOUTS * self.config.election_timeout_ns {
             self.role.leader_mut().successor = None;
         } else if self.now_ns >= successor.announced_ns + self.config.heartbeat_ns {
             self.announce(Successor { announced_ns: self.now_ns, ..successor });
@@ -508,7 +510,7 @@ impl RaftNode {
     }
 
     /// Stops the sequencer. `TimeoutNow` is sent when the successor has the whole log.
-    fn begin_handover(&mut self, to: NodeId) {
+    fn begin_leadership_transfer(&mut self, to: NodeId) {
         self.role.leader_mut().successor = None;
         self.raft.lead_transferee = Some(to.0);
         self.raft.election_elapsed = 0;
@@ -526,31 +528,41 @@ impl RaftNode {
     /// appended: otherwise it would lose the election.
     pub(super) fn notify_transferee(&mut self) {
         let last = self.log().last();
-        let Some(to) = self.raft.lead_transferee.filter(|_| !self.sequencer_runs) else {
+        let Some(to) = self.raft.lead_transferee else {
             return;
         };
+        if self.sequencer == Sequencer::Running {
+            return;
+        }
         if self.role.peers().iter().any(|peer| peer.node.0 == to && peer.buffered == last) {
             self.raft.send_timeout_now(to);
         }
     }
 
+    /// The index of `node` among the peers, if it can take over the leadership now.
     fn check_successor(&self, node: NodeId) -> Result<usize, TransferRefused> {
-        let at = self.role.peers().iter().position(|peer| peer.node == node);
-        let at = at.filter(|_| self.membership.voters.contains(node));
-        let at = at.ok_or(TransferRefused::NotVoter(node))?;
+        let Some(at) = self.role.peers().iter().position(|peer| peer.node == node) else {
+            return Err(TransferRefused::NotVoter(node));
+        };
+        if !self.membership.voters.contains(node) {
+            return Err(TransferRefused::NotVoter(node));
+        }
         let peer = &self.role.peers()[at];
-        match self.may_succeed(peer) {
-            true => Ok(at),
-            false if !peer.counts() => Err(TransferRefused::Recovering(node)),
-            false if self.is_stalled(peer) => Err(TransferRefused::Stalled(node)),
-            false => Err(TransferRefused::Unresponsive(node)),
+        if self.may_succeed(peer) {
+            Ok(at)
+        } else if !peer.counts() {
+            Err(TransferRefused::Recovering(node))
+        } else if self.is_stalled(peer) {
+            Err(TransferRefused::Stalled(node))
+        } else {
+            Err(TransferRefused::Unresponsive(node))
         }
     }
 
     /// Call it before shutdown. A leader transfers leadership, and any other node stops
     /// campaigning. Returns whether the node may stop now. If not, keep running and call it again.
     pub fn stop(&mut self) -> bool {
-        self.is_stopping = true;
+        self.lifecycle = Lifecycle::Stopping;
         !self.is_leader() || !self.is_leaving() && self.transfer(None).is_err()
     }
 
@@ -580,8 +592,10 @@ impl RaftNode {
             let (before, waited_ns) = peer.progress;
             let waited_ns = if acknowledged > before || acknowledged >= last {
                 0
+            } else if self.is_in_contact(peer) {
+                waited_ns + passed_ns
             } else {
-                waited_ns + passed_ns * u64::from(self.is_in_contact(peer))
+                waited_ns
             };
             self.role.leader_mut().peers[at].progress = (acknowledged, waited_ns);
         }
@@ -606,7 +620,10 @@ impl RaftNode {
 
     /// The node that a transfer without a target would choose now.
     pub fn best_successor(&self) -> Option<NodeId> {
-        let at = self.successor(false).filter(|_| self.is_leader())?;
+        if !self.is_leader() {
+            return None;
+        }
+        let at = self.successor(false)?;
         Some(self.role.peers()[at].node)
     }
 
@@ -706,10 +723,11 @@ impl RaftNode {
 
     /// Returns a voter whose storage is volatile.
     pub(super) fn volatile_voter(&self, voters: &NodeSet) -> Option<NodeId> {
-        let others = self.role.peers().iter().filter(|peer| peer.state.is_volatile);
-        let this = self.is_volatile.then_some(self.config.node);
-        let mut all = this.into_iter().chain(others.map(|peer| peer.node));
-        all.find(|node| voters.contains(*node))
+        if self.storage == StorageKind::Volatile && voters.contains(self.config.node) {
+            return Some(self.config.node);
+        }
+        let volatile = self.role.peers().iter().filter(|peer| peer.state.is_volatile);
+        volatile.map(|peer| peer.node).find(|node| voters.contains(*node))
     }
 
     /// Whether a quorum of `voters` is responsive.

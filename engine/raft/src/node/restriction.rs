@@ -15,8 +15,16 @@ use lockstep_random::Random;
 use raft::StateRole;
 use raft::eraftpb::MessageType;
 
-/// The votes that a candidate has received in one role and term, with the restriction of each voter.
-pub type Ballot = Vec<(NodeId, Option<Restriction>)>;
+/// A vote that was granted to a candidate.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Vote {
+    pub voter: NodeId,
+    /// Why the vote counts only in a unanimous election. `None`: it counts in full.
+    pub restriction: Option<Restriction>,
+}
+
+/// The votes that a candidate has received in one role and term.
+pub type Ballot = Vec<Vote>;
 
 /// The most terms for which a commit position waits to be compared with the log.
 const COMMITS_MAX: usize = 64;
@@ -30,7 +38,8 @@ pub(super) struct Doubts {
     commits: Vec<(Term, LogIndex)>,
     /// The loss of batches of earlier terms is accepted.
     loss_term: Term,
-    /// See [`RaftNode::await_voters`]. It stays set after that time, until the node has a leader or has skipped terms.
+    /// See [`RaftNode::await_voters`]. The deadline stays set after it has passed, until the node has a leader or has
+    /// skipped terms.
     voters_until_ns: Option<u64>,
     /// The term that the disk had after the power loss.
     stored_term: u64,
@@ -78,10 +87,13 @@ impl RaftNode {
 
     /// Lets the wait expire now. Unlike [`Self::stop_awaiting_voters`], the next election still skips terms.
     pub(super) fn end_wait(&mut self) {
-        self.doubts.voters_until_ns = self.doubts.voters_until_ns.map(|_| 0);
+        if let Some(until_ns) = &mut self.doubts.voters_until_ns {
+            *until_ns = 0;
+        }
     }
 
-    /// Precedes the first election in which this node no longer waits for absent voters.
+    /// Skips the terms that a disk rollback may have lost, before the first election in which this node no longer waits
+    /// for absent voters.
     ///
     /// A disk rollback may have lost a vote, and only an absent node may know that term. A second leader in it would
     /// write batches that Raft takes for those of the first, which hides their loss. The distance is random, because
@@ -89,17 +101,20 @@ impl RaftNode {
     ///
     /// Call it only when a peer has no leader either. Otherwise an isolated node would later depose the leader.
     pub(super) fn skip_rolled_back_terms(&mut self) {
-        if self.awaits_voters() || self.doubts.voters_until_ns.take().is_none() {
+        if self.awaits_voters() || !self.doubts_its_disk() {
             return;
         }
+        self.stop_awaiting_voters();
         let unused = self.doubts.stored_term + ROLLED_BACK_TERMS_MAX;
         if self.raft.term < unused {
             self.skip_to_term(Term(unused + Random(self.incarnation).next() % ROLLED_BACK_TERMS_MAX));
         }
     }
 
-    /// Raft repeats a vote for the same candidate. But after a power loss, that candidate's disk may be rolled back
-    /// to before it led `term`. So this node ends the term, and its refusal tells the candidate.
+    /// Ends `term` if `candidate` requests a vote again that this node granted before a power loss.
+    ///
+    /// Raft would repeat the vote. But the candidate's disk may be rolled back to before it led `term`, and it would
+    /// then lead that term twice. The refusal carries the new term to the candidate.
     pub(super) fn refuse_repeated_vote(&mut self, candidate: NodeId, term: Term) {
         let is_repeated = (term.0, candidate.0) == (self.raft.term, self.raft.vote);
         if is_repeated && self.doubts_its_disk() && term.0 == self.doubts.stored_term {
@@ -107,7 +122,8 @@ impl RaftNode {
         }
     }
 
-    /// While it is set, this node does not campaign: it would give up batches that a learner has.
+    /// Keeps this node from campaigning while `defers` is true, because its victory would give up batches that a
+    /// learner has.
     pub fn set_defers_to_learner(&mut self, defers: bool) {
         self.doubts.defers_to_learner = defers;
     }
@@ -167,8 +183,13 @@ impl RaftNode {
         };
         self.doubts.commits.retain(|commit| commit.1.0 > committed || conflicts(commit));
         let (term, index) = self.doubts.commits.iter().copied().find(conflicts)?;
-        let own = log.term(index.0).filter(|_| index.0 <= committed);
-        Some((own.map_or(term, |own| term.min(Term(own))), index))
+        let lost_term = match log.term(index.0) {
+            // Two batches are committed at this index, so the later term has replaced the earlier one.
+            Some(own_term) if index.0 <= committed => term.min(Term(own_term)),
+            // This log has committed a later term before this index, so it can never get the reported batch.
+            _ => term,
+        };
+        Some((lost_term, index))
     }
 
     /// Returns the votes, with its own, once after this node has won an election in which one of them was restricted.
@@ -209,15 +230,21 @@ impl RaftNode {
     /// The restriction of this node's vote for a candidate. A doubt is sent as the mildest restriction that every
     /// release knows.
     fn vote_restriction(&self, is_candidate_behind: bool) -> Option<Restriction> {
-        let has_doubt = is_candidate_behind || self.awaits_voters();
-        self.restriction().or(has_doubt.then_some(Restriction::TruncatedTail))
+        match self.restriction() {
+            Some(restriction) => Some(restriction),
+            None if is_candidate_behind || self.awaits_voters() => Some(Restriction::TruncatedTail),
+            None => None,
+        }
     }
 
-    fn own_vote(&self) -> (NodeId, Option<Restriction>) {
-        (self.config.node, self.vote_restriction(self.missing_commit().is_some()))
+    /// This node's vote for itself.
+    fn own_vote(&self) -> Vote {
+        let is_behind = self.missing_commit().is_some();
+        Vote { voter: self.config.node, restriction: self.vote_restriction(is_behind) }
     }
 
-    /// Call it before `raft` handles `request`.
+    /// Records whether the candidate's log ends before a known commit, which restricts this node's vote for it. Call it
+    /// before `raft` handles `request`.
     pub(super) fn compare_candidate(&mut self, request: &VoteRequest) {
         let last = (request.last_term, request.last_index);
         self.doubts.is_candidate_behind = self.doubts.commits.iter().any(|commit| last < *commit);
@@ -227,15 +254,15 @@ impl RaftNode {
     pub(super) fn vote_reply(&self, candidate: NodeId, reply: VoteReply, is_pre_vote: bool) -> Body {
         let is_chosen = self.recovery.is_some_and(|recovery| recovery.chosen == Some(candidate));
         let restriction = self.vote_restriction(self.doubts.is_candidate_behind);
-        match restriction.filter(|_| reply.granted && !is_chosen) {
-            Some(restriction) => Body::RestrictedVote(RestrictedVote {
+        match restriction {
+            Some(restriction) if reply.granted && !is_chosen => Body::RestrictedVote(RestrictedVote {
                 is_pre_vote,
                 restriction,
                 commit: reply.commit,
                 commit_term: reply.commit_term,
             }),
-            None if is_pre_vote => Body::PreVoteReply(reply),
-            None => Body::VoteReply(reply),
+            _ if is_pre_vote => Body::PreVoteReply(reply),
+            _ => Body::VoteReply(reply),
         }
     }
 
@@ -253,36 +280,43 @@ impl RaftNode {
         if reply.granted {
             self.skip_rolled_back_terms();
         }
-        let (kind, election) = if is_pre_vote {
-            (MessageType::MsgRequestPreVoteResponse, (StateRole::PreCandidate, self.raft.term + 1))
+        let (kind, election_role, election_term) = if is_pre_vote {
+            (MessageType::MsgRequestPreVoteResponse, StateRole::PreCandidate, self.raft.term + 1)
         } else {
-            (MessageType::MsgRequestVoteResponse, (StateRole::Candidate, self.raft.term))
+            (MessageType::MsgRequestVoteResponse, StateRole::Candidate, self.raft.term)
         };
-        let is_current = (self.raft.state, term) == election && self.membership.is_voter(from);
-        if !reply.granted || restriction.or(self.own_vote().1).is_none() {
+        if !reply.granted {
             self.step_reply(from, term, kind, reply);
-        }
-        if !reply.granted || !is_current || self.raft.state != election.0 {
             return;
         }
-        self.ballot.retain(|(node, _)| *node != from);
-        self.ballot.push((from, restriction));
+        let is_current = self.raft.state == election_role && term == election_term && self.membership.is_voter(from);
+        let counts_in_full = restriction.is_none() && self.own_vote().restriction.is_none();
+        if counts_in_full {
+            self.step_reply(from, term, kind, reply);
+        }
+        // A full vote may just have completed a quorum, which changes the role.
+        if !is_current || self.raft.state != election_role {
+            return;
+        }
+        self.ballot.retain(|vote| vote.voter != from);
+        self.ballot.push(Vote { voter: from, restriction });
         if self.is_unanimous() {
             for at in 0..self.ballot.len() {
-                self.step_reply(self.ballot[at].0, term, kind, reply);
+                self.step_reply(self.ballot[at].voter, term, kind, reply);
             }
         }
     }
 
     fn is_unanimous(&self) -> bool {
-        let has_voted = |voter| voter == self.config.node || self.ballot.iter().any(|(node, _)| *node == voter);
+        let has_voted = |voter| voter == self.config.node || self.ballot.iter().any(|vote| vote.voter == voter);
         self.membership.voters.iter().chain(self.membership.leaving_voters.iter()).all(has_voted)
     }
 
-    /// Call it when this node has won, before the ballot is cleared.
+    /// Ends the winner's restriction, and keeps the votes for [`Self::take_unanimous_ballot`] if the election was
+    /// unanimous and one of them was restricted. Call it before the ballot is cleared.
     pub(super) fn handle_victory(&mut self) {
         let own = self.own_vote();
-        let is_restricted = self.ballot.iter().chain([&own]).any(|(_, restriction)| restriction.is_some());
+        let is_restricted = self.ballot.iter().chain([&own]).any(|vote| vote.restriction.is_some());
         if is_restricted && self.is_unanimous() {
             self.doubts.won_with = Some([&self.ballot[..], &[own]].concat());
         }

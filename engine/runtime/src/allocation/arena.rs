@@ -25,7 +25,7 @@ pub struct Span {
     pub end: usize,
 }
 
-const EMPTY: Span = Span { begin: 0, end: 0 };
+pub const EMPTY: Span = Span { begin: 0, end: 0 };
 
 impl Span {
     pub fn length(self) -> usize {

@@ -8,8 +8,9 @@
 
 mod arena;
 
-use arena::{Arena, HUGE_PAGE, PAGE, Span, block_length, mapping_length};
+use arena::{Arena, EMPTY, HUGE_PAGE, MAPPING_MIN, PAGE, Span, block_length, mapping_length};
 use std::alloc::{GlobalAlloc, Layout, System};
+use std::cell::Cell;
 use std::ptr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -20,6 +21,12 @@ pub struct CountingAllocator;
 
 static ALLOCATIONS: AtomicU64 = AtomicU64::new(0);
 static ARENA: Mutex<Arena> = Mutex::new(Arena::new());
+/// The part of the offered [`Prefaulted`] memory that the arena has not taken.
+static OFFERED: Mutex<Span> = Mutex::new(EMPTY);
+
+thread_local! {
+    static USES_PREFAULTED: Cell<bool> = const { Cell::new(false) };
+}
 
 /// Blocks of at least this size go into huge pages. Smaller ones are numerous and short-lived.
 const LARGE_MIN: usize = 128 << 10;
@@ -39,13 +46,24 @@ fn arena() -> MutexGuard<'static, Arena> {
     ARENA.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
+fn offered() -> MutexGuard<'static, Span> {
+    OFFERED.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
 fn is_large(layout: Layout) -> bool {
     layout.size() >= LARGE_MIN && layout.align() <= LINE
 }
 
-/// Applies `MADV_HUGEPAGE` to the aligned huge pages within `span`. Has no effect if the kernel has
-/// none.
-fn prefer_huge_pages(span: Span) {
+/// The values of `madvise` that leave the contents of memory unchanged.
+#[repr(i32)]
+enum Advice {
+    HugePages = libc::MADV_HUGEPAGE,
+    /// Since Linux 5.14.
+    Prefault = libc::MADV_POPULATE_WRITE,
+}
+
+/// Applies the advice to the aligned huge pages within `span`. Has no effect if the kernel does not support it.
+fn advise(span: Span, advice: Advice) {
     let begin = span.begin.next_multiple_of(HUGE_PAGE);
     if span.end < begin + HUGE_PAGE {
         return;
@@ -54,7 +72,7 @@ fn prefer_huge_pages(span: Span) {
     let begin = ptr::with_exposed_provenance_mut(begin);
     // SAFETY: the range is whole pages that this allocator owns, and the advice does not modify
     // them.
-    unsafe { libc::madvise(begin, length, libc::MADV_HUGEPAGE) };
+    unsafe { libc::madvise(begin, length, advice as i32) };
 }
 
 /// Maps `length` bytes, aligned to a huge page. Returns `None` if `mmap` fails.
@@ -73,7 +91,7 @@ fn map(length: usize) -> Option<Span> {
     let span = Span { begin, end: begin + length };
     unmap(Span { begin: first, end: begin });
     unmap(Span { begin: span.end, end: first + mapped });
-    prefer_huge_pages(span);
+    advise(span, Advice::HugePages);
     Some(span)
 }
 
@@ -96,7 +114,8 @@ fn allocate_large(size: usize) -> *mut u8 {
         if let Some(begin) = arena.allocate(length) {
             return Some(begin);
         }
-        arena.add(map(mapping_length(length)?)?);
+        let mapped = mapping_length(length)?;
+        arena.add(take_offered(mapped).or_else(|| map(mapped))?);
         arena.allocate(length)
     });
     // The factor is odd, so all lines are used before one is used again.
@@ -159,7 +178,7 @@ unsafe impl GlobalAlloc for CountingAllocator {
         let pointer = unsafe { System.alloc_zeroed(layout) };
         if layout.size() >= ZEROED_MIN && !pointer.is_null() {
             let begin = pointer.expose_provenance();
-            prefer_huge_pages(Span { begin, end: begin + layout.size() });
+            advise(Span { begin, end: begin + layout.size() }, Advice::HugePages);
         }
         pointer
     }
@@ -192,6 +211,74 @@ unsafe impl GlobalAlloc for CountingAllocator {
         }
         moved
     }
+}
+
+/// Memory whose page faults a worker takes in advance, for tables that another thread is about to allocate.
+#[derive(Debug)]
+pub struct Prefaulted {
+    span: Span,
+    resident_bytes: usize,
+}
+
+/// While this exists, the arena takes new mappings from [`Prefaulted`] memory. Dropping it frees the rest.
+#[derive(Debug)]
+#[must_use]
+pub struct Offer(());
+
+impl Prefaulted {
+    /// Reserves address space for tables of this total size. Returns `None` if `mmap` fails.
+    pub fn new(bytes: usize) -> Option<Self> {
+        // The arena rounds each of its mappings up.
+        let span = map(mapping_length(bytes.checked_add(2 * MAPPING_MIN)?)?)?;
+        Some(Self { span, resident_bytes: 0 })
+    }
+
+    pub fn resident_bytes(&self) -> usize {
+        self.resident_bytes
+    }
+
+    /// Faults in the next huge page. No other thread can map memory meanwhile, so a call does no more than that.
+    pub fn advance(&mut self) {
+        assert!(self.resident_bytes < self.span.length(), "all pages are resident");
+        let begin = self.span.begin + self.resident_bytes;
+        advise(Span { begin, end: begin + HUGE_PAGE }, Advice::Prefault);
+        self.resident_bytes += HUGE_PAGE;
+    }
+
+    /// Offers the memory to the threads that have called [`use_prefaulted`], and frees that of an earlier offer.
+    pub fn offer(mut self) -> Offer {
+        std::mem::swap(&mut self.span, &mut *offered());
+        Offer(())
+    }
+}
+
+impl Drop for Prefaulted {
+    fn drop(&mut self) {
+        unmap(self.span);
+    }
+}
+
+impl Drop for Offer {
+    fn drop(&mut self) {
+        let rest = std::mem::replace(&mut *offered(), EMPTY);
+        unmap(rest);
+    }
+}
+
+/// Lets the calling thread use every [`Offer`] from now on.
+pub fn use_prefaulted() {
+    USES_PREFAULTED.set(true);
+}
+
+/// Splits a mapping off the offered memory. From then on, it is unmapped like any other.
+fn take_offered(length: usize) -> Option<Span> {
+    let mut rest = offered();
+    if !USES_PREFAULTED.get() || rest.length() < length {
+        return None;
+    }
+    let begin = rest.begin;
+    rest.begin += length;
+    Some(Span { begin, end: rest.begin })
 }
 
 /// Number of allocations, including reallocations, since the process started.
@@ -253,6 +340,29 @@ mod tests {
             tables.iter().map(|table| table.as_ptr().addr() % PAGE).collect();
         assert!(begins.len() > 4, "{begins:?}");
         assert!(begins.iter().all(|begin| begin.is_multiple_of(LINE)));
+    }
+
+    #[test]
+    fn only_the_chosen_thread_gets_prefaulted_memory_and_keeps_it_after_the_offer() {
+        // No gap of the arena is this long.
+        const BYTES: usize = 64 << 20;
+        let mut memory = Prefaulted::new(2 * BYTES).unwrap();
+        memory.advance();
+        let span = memory.span;
+        let is_offered = |table: &Vec<u8>| (span.begin..span.end).contains(&table.as_ptr().addr());
+        let offer = memory.offer();
+        assert!(!is_offered(&Vec::with_capacity(BYTES)));
+        use_prefaulted();
+        assert!(!is_offered(&Vec::with_capacity(span.length())));
+        let [mut first, mut second] = [BYTES; 2].map(Vec::with_capacity);
+        assert!(is_offered(&first) && is_offered(&second));
+        assert!(first.as_ptr().addr() + BYTES <= second.as_ptr().addr());
+        drop(offer);
+        assert_eq!(*offered(), EMPTY);
+        first.push(1);
+        drop(first);
+        second.push(2);
+        assert!(is_in_arena(&second));
     }
 
     /// A growing buffer moves from the system allocator to the arena, and then within the arena.

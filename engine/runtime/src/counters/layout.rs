@@ -12,7 +12,8 @@
 //! then        rings of checksums (`checksums.rs`)
 //! ```
 //! A counter or gauge is one word, and `u64::MAX` means that the series does not exist now. If a metric has a label and
-//! a value of it is empty, the next word is that value, as a number. A histogram has the cells of `crate::histogram`.
+//! a value of it is empty, the next word is that value, as a number. A histogram has the cells of
+//! `crate::counters::histogram`.
 
 use super::checksums::{CHECKSUM_SLOTS, ChecksumKind, RING_WORDS};
 use super::table::{COUNTERS, CounterId, Definition, MetricType};
@@ -30,7 +31,7 @@ pub(super) const WARNINGS_AT: usize = DIRECTORY_AT + 512;
 pub(super) const WARNING_WORDS: usize = 64;
 pub(super) const WARNING_SLOTS: usize = 64;
 pub(super) const SERIES_AT: usize = WARNINGS_AT + WARNING_SLOTS * WARNING_WORDS;
-pub(super) const HISTOGRAM_WORDS: usize = crate::histogram::CELLS;
+pub(super) const HISTOGRAM_WORDS: usize = crate::counters::histogram::CELLS;
 pub(super) const ABSENT: u64 = u64::MAX;
 /// Limits what a damaged file can make a reader allocate.
 pub(super) const FILE_BYTES_MAX: u64 = 4 << 20;

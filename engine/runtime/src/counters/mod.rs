@@ -4,6 +4,7 @@
 //! (decision 0092). `table.rs` lists the metrics, and `layout.rs` defines the format.
 
 mod checksums;
+pub mod histogram;
 mod layout;
 mod location;
 mod mapping;

@@ -3,7 +3,7 @@
 use super::layout::{ABSENT, Descriptor, HISTOGRAM_WORDS, parse_schema};
 use super::table::{CounterId, MetricType};
 use super::warnings::{self, Warning};
-use crate::histogram::Distribution;
+use crate::counters::histogram::Distribution;
 use std::io;
 
 /// The percentiles in a flat listing.
@@ -121,7 +121,7 @@ impl Metric {
             let label_value = if is_numbered { words[at + 1].to_string() } else { label_value.to_owned() };
             let (value, cells) = if descriptor.metric_type == MetricType::Histogram {
                 let cells = &words[at..at + HISTOGRAM_WORDS];
-                let buckets = cells[..crate::histogram::BUCKETS].iter().copied();
+                let buckets = cells[..crate::counters::histogram::BUCKETS].iter().copied();
                 (buckets.fold(0, u64::saturating_add), cells.to_vec())
             } else {
                 (words[at], Vec::new())

@@ -2,8 +2,8 @@
 
 use super::layout::{LAYOUT, WARNING_WORDS, WARNINGS_AT};
 use super::*;
+use crate::counters::histogram::record;
 use crate::health::{HEARTBEAT_AGE_MAX, Health, heartbeat_clock_ns};
-use crate::histogram::record;
 use std::fmt::Write;
 use std::io::ErrorKind;
 use std::os::unix::fs::PermissionsExt;

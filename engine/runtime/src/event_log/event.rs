@@ -4,7 +4,9 @@
 use super::line::{Level, Line};
 use crate::notation::{Decimal, feature_value};
 use lockstep_core::Feature;
+use lockstep_record::codes::trading_state;
 use lockstep_record::event::{Control, FeatureChange, LoginRejectReason};
+use lockstep_record::ouch::cross;
 use lockstep_record::{InstrumentId, Locate};
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -276,21 +278,21 @@ fn market(control: &Control, time: SystemTime, names: &Names) -> Option<Line> {
 
 fn state_name(letter: u8) -> &'static str {
     match letter {
-        b'C' => "closed",
-        b'P' => "pre-open",
-        b'O' => "opening-auction",
-        b'T' => "trading",
-        b'H' => "halted",
-        b'V' => "volatility-auction",
-        b'L' => "closing-auction",
+        trading_state::CLOSED => "closed",
+        trading_state::PRE_OPEN => "pre-open",
+        trading_state::OPENING_AUCTION => "opening-auction",
+        trading_state::TRADING => "trading",
+        trading_state::HALTED => "halted",
+        trading_state::VOLATILITY_AUCTION => "volatility-auction",
+        trading_state::CLOSING_AUCTION => "closing-auction",
         _ => "unknown",
     }
 }
 
 fn cross_name(letter: u8) -> &'static str {
     match letter {
-        b'O' => "opening",
-        b'C' => "closing",
+        cross::OPENING => "opening",
+        cross::CLOSING => "closing",
         _ => "halt-or-volatility",
     }
 }

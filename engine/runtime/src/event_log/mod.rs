@@ -21,9 +21,9 @@ pub use event::{DisconnectCause, LogEvent, LoginRefusal};
 pub use line::{Level, Line, Value};
 pub use warnings::Warnings;
 
-use crate::capabilities::{self, Retain};
 use crate::counters::WarningWriter;
 use crate::fatal::{ExitCode, Fatal};
+use crate::process::capabilities::{self, Retain};
 use lockstep_record::{InstrumentId, Locate};
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;

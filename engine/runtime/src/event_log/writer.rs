@@ -6,7 +6,7 @@ use super::line::{Level, Line};
 use super::recent::Recent;
 use super::target::Target;
 use super::{Entry, LogConfig, LogFormat, Shared};
-use crate::affinity;
+use crate::process::affinity;
 use std::fs::{File, OpenOptions};
 use std::io;
 use std::os::fd::AsFd;

@@ -21,7 +21,7 @@ pub use feature::{feature_value, parse_feature_value};
 pub use scaled::Decimal;
 pub use table::Table;
 use thiserror::Error;
-pub use time_of_day::TimeOfDay;
+pub use time_of_day::{TimeOfDay, TimeOfDayError};
 
 /// Why a text cannot be parsed. Each message shows the expected form.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]

@@ -29,16 +29,21 @@ impl TimeOfDay {
     }
 }
 
-impl FromStr for TimeOfDay {
-    type Err = String;
+/// Why text is not a [`TimeOfDay`].
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum TimeOfDayError {
+    #[error(
+        "{text:?} is not a time of day: write hours and minutes as \"17:30\", with seconds as \"17:30:05\" or \
+         \"17:30:05.250\", from 00:00 to 23:59:59.999"
+    )]
+    Malformed { text: String },
+}
 
-    fn from_str(text: &str) -> Result<Self, String> {
-        parse(text).ok_or_else(|| {
-            format!(
-                "{text:?} is not a time of day: write hours and minutes as \"17:30\", with seconds as \
-                 \"17:30:05\" or \"17:30:05.250\", from 00:00 to 23:59:59.999"
-            )
-        })
+impl FromStr for TimeOfDay {
+    type Err = TimeOfDayError;
+
+    fn from_str(text: &str) -> Result<Self, TimeOfDayError> {
+        parse(text).ok_or_else(|| TimeOfDayError::Malformed { text: text.to_owned() })
     }
 }
 
@@ -82,9 +87,9 @@ impl fmt::Display for TimeOfDay {
 }
 
 impl TryFrom<String> for TimeOfDay {
-    type Error = String;
+    type Error = TimeOfDayError;
 
-    fn try_from(text: String) -> Result<Self, String> {
+    fn try_from(text: String) -> Result<Self, TimeOfDayError> {
         text.parse()
     }
 }
@@ -136,7 +141,7 @@ mod tests {
             "1020",
         ];
         for text in cases {
-            let problem = text.parse::<TimeOfDay>().unwrap_err();
+            let problem = text.parse::<TimeOfDay>().unwrap_err().to_string();
             assert!(problem.contains("17:30"), "{text}: {problem}");
         }
         assert_eq!(TimeOfDay::from_ms(86_400_000), None);

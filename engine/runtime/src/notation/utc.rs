@@ -15,10 +15,16 @@ impl fmt::Display for Utc {
     }
 }
 
-/// ns since the Unix epoch, as digits, or `YYYY-MM-DD[THH:MM[:SS[.fraction]]][Z]` in UTC.
-pub fn parse(text: &str) -> Result<Utc, String> {
-    let wrong =
-        || format!("`{text}` is not a timestamp: specify ns since the Unix epoch or UTC as 2026-01-02T09:30:00.5Z");
+/// Why text is not a timestamp.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum TimestampError {
+    #[error("`{text}` is not a timestamp: specify ns since the Unix epoch or UTC as 2026-01-02T09:30:00.5Z")]
+    Malformed { text: String },
+}
+
+/// Parses ns since the Unix epoch, as digits, or `YYYY-MM-DD[THH:MM[:SS[.fraction]]][Z]` in UTC.
+pub fn parse(text: &str) -> Result<Utc, TimestampError> {
+    let wrong = || TimestampError::Malformed { text: text.to_owned() };
     if !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit()) {
         return text.parse().map(Utc).map_err(|_| wrong());
     }

@@ -41,7 +41,7 @@ impl Tail {
     }
 
     /// Claims `needed` bytes (a multiple of 8, at most a quarter of the capacity). `None` if the ring is full.
-    #[inline]
+    #[inline(always)]
     pub fn claim(&mut self, cursors: &impl Cursors, needed: u64) -> Option<Claim> {
         let to_end = self.capacity - (self.tail & (self.capacity - 1));
         let padding = if to_end < needed { to_end } else { 0 };
@@ -79,10 +79,13 @@ impl Tail {
         heads.min().unwrap_or(self.tail)
     }
 
+    #[inline(always)]
     fn has_space(&mut self, cursors: &impl Cursors, needed: u64) -> bool {
-        if self.tail + needed - self.head_seen <= self.capacity {
-            return true;
-        }
+        self.tail + needed - self.head_seen <= self.capacity || self.has_space_after_reload(cursors, needed)
+    }
+
+    #[cold]
+    fn has_space_after_reload(&mut self, cursors: &impl Cursors, needed: u64) -> bool {
         self.head_seen = self.slowest(cursors);
         self.tail + needed - self.head_seen <= self.capacity
     }

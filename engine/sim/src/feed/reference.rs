@@ -5,7 +5,7 @@ use crate::invariant::{Invariant, Violation};
 use crate::summaries::fingerprint;
 use lockstep_client::feed::Book;
 use lockstep_core::StateMachine;
-use lockstep_feed::{Checkpoint, Feed, FeedDay, Output, StreamId};
+use lockstep_feed::{Checkpoint, Feed, FeedDay, Mark, Output, StreamId};
 use lockstep_journal::{BatchHeader, BatchView};
 use lockstep_record::event::{BookEvent, Control, Delivery, Event, EventSink};
 use lockstep_record::{Locate, Record, Sequence, Side};
@@ -22,7 +22,7 @@ const SIDES: [Side; 2] = [Side::Buy, Side::Sell];
 pub fn book_rows(book: &Book) -> Vec<Row> {
     let sides = book.instruments().flat_map(|it| SIDES.map(|side| it.orders(side)));
     let orders = sides.flatten();
-    orders.map(|it| (it.locate.into(), it.side, it.reference.0, it.price.0, it.quantity)).collect()
+    orders.map(|it| (it.locate.into(), it.side, it.reference.0, it.price.0, it.quantity.0)).collect()
 }
 
 /// The same for the engine's displayed orders.
@@ -32,7 +32,7 @@ fn engine_rows(machine: &StateMachine) -> Vec<Row> {
         for side in SIDES {
             let locate = view.locate.0;
             let orders = machine.displayed_orders(view.instrument, side);
-            rows.extend(orders.map(|it| (locate, side, it.reference.0, it.price.0, it.quantity)));
+            rows.extend(orders.map(|it| (locate, side, it.reference.0, it.price.0, it.quantity.0)));
         }
     }
     rows.sort_by_key(|row| row.0);
@@ -67,7 +67,8 @@ impl Output for Recorder {
         }
     }
 
-    fn message(&mut self, stream: StreamId, number: u64, message: &[u8]) {
+    fn message(&mut self, stream: StreamId, mark: Mark, message: &[u8]) {
+        let number = mark.count;
         let last = self.counts.insert(stream, number).unwrap_or(0);
         if number != last + 1 {
             let what = format!("in stream {}, message {number} follows {last}", stream.0);

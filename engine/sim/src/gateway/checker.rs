@@ -40,6 +40,7 @@ pub struct Connection {
     pub applied: usize,
     /// Whether a log has its login. One that only replays a past day has none.
     is_logged: bool,
+    /// Whether the venue itself has ended the connection; [`Entry::Voided`] lists the causes.
     is_voided: bool,
     /// When its grace period ended in the log, and the length of that.
     expired: Option<(u64, u64)>,
@@ -191,7 +192,7 @@ impl Checker {
         Ok(())
     }
 
-    /// Checks that a request is marked if it was too old when its gateway sent it, and not without a cause.
+    /// Checks that a request is marked as stale if it was too old when its gateway sent it, and not without a cause.
     fn check_mark(
         &self,
         connection: &Connection,
@@ -231,7 +232,10 @@ impl Checker {
         gateways: &[GatewayHost],
     ) -> Result<(), Violation> {
         let now_ns = self.time_of(connection_model.now_ns);
-        for address in connection_model.linked().filter(|_| self.has_true_clocks) {
+        if !self.has_true_clocks {
+            return Ok(());
+        }
+        for address in connection_model.linked() {
             let connection = &self.connections[&address];
             let since_ns = now_ns - RESUMES_WITHIN_NS;
             let gateway = &gateways[connection.gateway];

@@ -215,10 +215,13 @@ impl PlainClient {
         if socket.is_leaving || !socket.is_accepted {
             return Ok(());
         }
-        // A close waits only for a limited time, so the explanation may not reach a stalled reader. It still needs a
-        // cause.
+        // A close waits only for a limited time, so the explanation may not reach a stalled reader. The disconnect
+        // still needs a cause.
         let was_stalled = cx.now_ns < self.stalled_until_ns + SLACK_NS;
-        let explanation = socket.explanation.or(was_stalled.then(|| "while stalled".to_owned()));
+        let explanation = match socket.explanation {
+            None if was_stalled => Some("while stalled".to_owned()),
+            received => received,
+        };
         cx.checker.handle_disconnect(address, cx.now_ns, explanation, cx.gateways)
     }
 

@@ -1,7 +1,7 @@
 //! What a log says about the connections through gateways: a model of their tokens, links and grace periods.
 //!
-//! It counts requests and computes deadlines by itself, and checks the state machine's resumes, rejects and cancels
-//! against that.
+//! The model counts requests and computes deadlines by itself, and checks the state machine's resumes, rejects and
+//! cancels against that.
 
 use super::MS;
 use super::requests::record_fingerprint;

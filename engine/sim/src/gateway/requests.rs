@@ -7,8 +7,9 @@ use lockstep_client::request::{
     LimitOrder, TimeInForce, encode_account_query, encode_cancel, encode_enter, encode_open_orders_query,
     encode_replace, symbol,
 };
+use lockstep_record::ouch::side;
 use lockstep_record::{
-    PartTag, Price, RECORD_HEADER_LENGTH, RECORD_LENGTH_MAX, Record, STALE_PART_LENGTH, Side, Source,
+    PartTag, Price, Quantity, RECORD_HEADER_LENGTH, RECORD_LENGTH_MAX, Record, STALE_PART_LENGTH, Side, Source,
 };
 use lockstep_wire::ouch::inbound::{DisableEntry, EnableEntry, MassCancel, ModifyOrder};
 use lockstep_wire::ouch::{Appendage, write_command};
@@ -33,7 +34,7 @@ impl Requests {
         let order = |user_ref, random: &mut Random| LimitOrder {
             user_ref,
             side: *random.pick(&[Side::Buy, Side::Sell]),
-            quantity,
+            quantity: Quantity(quantity),
             symbol: symbol(random.pick::<&str>(&venue::SYMBOLS)).expect("a constant"),
             price,
             time_in_force: TimeInForce::ioc_if(random.happens(15)),
@@ -41,11 +42,11 @@ impl Requests {
         match random.below(100) {
             0..50 => encode_enter(&order(user_ref_num, random), out),
             50..52 => encode_enter(&order(recent, random), out),
-            52..67 => encode_cancel(recent, 0, out),
+            52..67 => encode_cancel(recent, Quantity::ZERO, out),
             // If this were applied again, it would cancel the next order.
-            67..71 => encode_cancel(user_ref_num + 1, 0, out),
-            71..80 => encode_replace(recent, user_ref_num, quantity, price, TimeInForce::Day, out),
-            80..84 => ModifyOrder { user_ref_num: recent, side: b'S', quantity }.encode(Appendage::ABSENT, out),
+            67..71 => encode_cancel(user_ref_num + 1, Quantity::ZERO, out),
+            71..80 => encode_replace(recent, user_ref_num, Quantity(quantity), price, TimeInForce::Day, out),
+            80..84 => ModifyOrder { user_ref_num: recent, side: side::SELL, quantity }.encode(Appendage::ABSENT, out),
             84..90 => encode_account_query(out),
             90..92 => encode_open_orders_query(out),
             92..94 => MassCancel { user_ref_num, firm, symbol: [b' '; 8] }.encode(Appendage::EMPTY, out),

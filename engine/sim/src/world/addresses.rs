@@ -1,9 +1,9 @@
 //! Nodes move, name servers fail, and interfaces for clients go down.
 
 use super::{SECOND_NS, World};
-use crate::fault::FaultKind;
 use crate::invariant::{Invariant, Violation};
 use crate::machine::Machine;
+use crate::plan::fault::FaultKind;
 use crate::random::Random;
 use lockstep_runtime::platform::Interface;
 use std::net::{IpAddr, SocketAddr};
@@ -12,7 +12,7 @@ use std::time::Duration;
 /// A follower is healthy again this long after its interface came up: the hold-down time, and a margin.
 const HEALTHY_AFTER_NS: u64 = 13 * SECOND_NS;
 /// How long a leader without an interface may stay while such a follower exists.
-const HANDOVER_NS_MAX: u64 = 6 * SECOND_NS;
+const LEADERSHIP_TRANSFER_NS_MAX: u64 = 6 * SECOND_NS;
 
 /// The DNS records, and the faults in effect.
 #[derive(Debug, Default)]
@@ -23,7 +23,7 @@ pub struct Addresses {
     name_failures: Vec<(usize, u64)>,
     /// The hosts whose interface for clients is down or was recently, and until when it is down.
     interface_failures: Vec<(usize, u64)>,
-    /// The leader that should hand over, and since when.
+    /// The leader that should transfer leadership, and since when.
     overdue: Option<(usize, u64)>,
 }
 
@@ -123,7 +123,8 @@ impl World {
         }
     }
 
-    /// Ends the failures whose time is over, and checks that a leader without an interface hands over if it can.
+    /// Ends the failures whose time is over, and checks that a leader without an interface transfers leadership if it
+    /// can.
     pub(super) fn check_addresses(&mut self) -> Result<(), Violation> {
         let now_ns = self.now_ns;
         let faults = &mut self.addresses;
@@ -138,9 +139,10 @@ impl World {
         let before = self.addresses.overdue.filter(|(at, _)| Some(*at) == leader);
         self.addresses.overdue = before.or(leader.map(|at| (at, now_ns)));
         match before {
-            Some((at, since_ns)) if now_ns - since_ns > HANDOVER_NS_MAX => {
-                let what =
-                    format!("node {at} has no interface for clients, and does not hand over to a healthy follower");
+            Some((at, since_ns)) if now_ns - since_ns > LEADERSHIP_TRANSFER_NS_MAX => {
+                let what = format!(
+                    "node {at} has no interface for clients, and does not transfer leadership to a healthy follower"
+                );
                 Err(Violation::new(Invariant::Liveness, what))
             }
             _ => Ok(()),
@@ -152,7 +154,7 @@ impl World {
         self.machines.iter().enumerate().any(|(at, machine)| {
             let mut failures = self.addresses.interface_failures.iter();
             machine.node.as_ref().is_some_and(|node| node.status.leader() == id)
-                && self.now_ns > machine.since_ns + HANDOVER_NS_MAX / 2
+                && self.now_ns > machine.since_ns + LEADERSHIP_TRANSFER_NS_MAX / 2
                 && failures.all(|(failed, _)| *failed != at)
         })
     }

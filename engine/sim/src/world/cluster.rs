@@ -1,7 +1,7 @@
 //! Cluster-wide state: the leader, election safety, and convergence.
 
 use super::World;
-use crate::client::SimClient;
+use crate::actors::client::SimClient;
 use crate::invariant::{Invariant, Violation};
 use crate::machine::{Machine, Role};
 use lockstep_pipeline::status::Status;

@@ -7,10 +7,10 @@
 mod injection;
 
 use super::World;
-use crate::aim::ClusterCommand;
-use crate::fault::FaultKind;
 use crate::invariant::{Invariant, Violation};
 use crate::machine::{Machine, Role};
+use crate::plan::aim::ClusterCommand;
+use crate::plan::fault::FaultKind;
 use crate::random::Random;
 use injection::Injection;
 use lockstep_api::admin::protocol::{

@@ -2,11 +2,11 @@
 
 use super::World;
 use super::{links, releases};
-use crate::fault::FaultKind;
+use crate::actors::operator::Operator;
 use crate::invariant::{Invariant, Violation};
-use crate::operator::Operator;
+use crate::plan::fault::FaultKind;
+use crate::plan::scenario::Scenario;
 use crate::random::Random;
-use crate::scenario::Scenario;
 use lockstep_api::admin::protocol::{ApplyDefinition, Command, OpenDay, TransferLeadership};
 use lockstep_api::config::{FEED_DIRECTORY, JOURNAL_DIRECTORY, STREAM_DIRECTORY};
 use lockstep_journal::storage::{Fault, FaultChance, FaultPlan, MemoryStorage};

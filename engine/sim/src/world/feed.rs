@@ -3,12 +3,12 @@
 mod faults;
 
 use super::{SECOND_NS, SERVES_WITHIN, World};
-use crate::auditor::Auditor;
-use crate::fault::FaultKind;
+use crate::actors::subscriber::{Kind, SimSubscriber};
+use crate::checks::auditor::Auditor;
 use crate::feed::{Fact, Facts, Subject};
 use crate::invariant::{Invariant, Violation};
 use crate::machine::{Machine, Role};
-use crate::subscriber::{Kind, SimSubscriber};
+use crate::plan::fault::FaultKind;
 use crate::venue;
 use faults::Isolation;
 use lockstep_client::feed::Start;

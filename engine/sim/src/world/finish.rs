@@ -3,7 +3,7 @@
 
 use super::World;
 use super::faults;
-use crate::client::SimClient;
+use crate::actors::client::SimClient;
 use crate::invariant::{Invariant, Violation};
 use crate::machine::{Machine, Role};
 use std::time::Duration;
@@ -126,7 +126,7 @@ impl World {
             let session = lockstep_record::SessionId(client.session);
             let state = self.auditor.machine().open_orders(session);
             let mut state: Vec<_> = state.map(|o| (o.user_ref.number, o.reference.0, o.open)).collect();
-            let open = client.trader.orders().iter().filter(|(_, order)| order.open > 0);
+            let open = client.trader.orders().iter().filter(|(_, order)| !order.open.is_zero());
             let mut open: Vec<_> = open.map(|(id, o)| (id.user_ref, o.order_reference.0, o.open)).collect();
             state.sort_unstable();
             open.sort_unstable();
@@ -145,7 +145,7 @@ impl World {
 mod tests {
     use super::*;
     use crate::message::StreamMessage;
-    use crate::scenario::Scenario;
+    use crate::plan::scenario::Scenario;
     use crate::trace::Trace;
     use lockstep_api::admin::protocol::{Command, OpenDay};
 

@@ -5,15 +5,15 @@
 
 use super::World;
 use super::faults::command_node;
-use crate::fault::FaultKind;
 use crate::invariant::Violation;
+use crate::plan::fault::FaultKind;
 use crate::random::Random;
 use lockstep_api::admin::protocol::{BatchTransfer, Command, TransferBatch, TransferFunds};
 use std::time::Duration;
 
 #[derive(Debug, Default)]
 pub(super) struct Transfers {
-    /// A manual one has its position, from 1, as its id.
+    /// The commands sent so far. The id of a manual transfer is its place in this list, from 1.
     sent: Vec<Command>,
     /// The number of transfers that were sent in batches.
     numbered: u64,
@@ -29,7 +29,7 @@ impl World {
         };
         let sent = &mut self.transfers.sent;
         if let Some(command) = self.transfers.in_doubt.take() {
-            // It counts only in a venue that has settled a market buy by amount.
+            // The fault counts only in a venue that has settled a market buy by amount.
             let has_traded = self.auditor.has_traded_by_amount();
             command_node(self, leader, command, has_traded.then_some(FaultKind::Funds));
         } else if !sent.is_empty() && random.happens(25) {
@@ -54,7 +54,8 @@ impl World {
     }
 }
 
-/// It is worth a few orders, so that clients exhaust their balances, and some withdrawals exceed what is available.
+/// A transfer worth a few orders, so that clients exhaust their balances, and some withdrawals exceed what is
+/// available.
 fn some_transfer(id: u64, firm_count: u64, random: &mut Random) -> Command {
     let (asset, whole_max) = *random.pick(&[("BTC", 5_000), ("USD", 500_000)]);
     let transfer = TransferFunds {
@@ -68,6 +69,7 @@ fn some_transfer(id: u64, firm_count: u64, random: &mut Random) -> Command {
 
 /// Transfers of all three kinds, from an earlier or the next number on.
 fn some_batch(numbered: &mut u64, random: &mut Random) -> Command {
+    // The batch repeats up to two transfers, if there are that many.
     let first = 1 + random.below(*numbered + 1).max(numbered.saturating_sub(2));
     let transfer = |_| {
         let (from, to) = *random.pick(&[(None, Some(1)), (Some(2), None), (Some(1), Some(2))]);

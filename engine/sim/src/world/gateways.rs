@@ -3,10 +3,10 @@
 mod faults;
 
 use super::{SERVES_WITHIN, World};
-use crate::fault::FaultKind;
 use crate::gateway::{Checker, Context, Departure, GatewayHost, PlainClient};
 use crate::invariant::{Invariant, Violation};
 use crate::machine::{Machine, Role};
+use crate::plan::fault::FaultKind;
 use crate::random::Random;
 use crate::summaries::text;
 use crate::venue;

@@ -1,7 +1,7 @@
 //! Faults of the connections between nodes: an attacker on the path, and key rotation.
 
 use super::World;
-use crate::fault::FaultKind;
+use crate::plan::fault::FaultKind;
 use crate::random::Random;
 use crate::venue;
 

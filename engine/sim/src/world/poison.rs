@@ -45,7 +45,7 @@ impl World {
 mod tests {
     use super::*;
     use crate::machine::Machine;
-    use crate::scenario::Scenario;
+    use crate::plan::scenario::Scenario;
     use crate::trace::Trace;
 
     /// Regression: a node was stopped while it was held at a poison record. Such a node reports no

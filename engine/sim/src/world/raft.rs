@@ -6,7 +6,7 @@
 
 use super::World;
 use crate::invariant::{Invariant, Violation};
-use crate::log_observer::LogObserver;
+use crate::machine::log_observer::LogObserver;
 use lockstep_journal::{BatchHeader, Checksum, LogTail};
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 pub(super) struct RaftChecker {
     /// Every batch that any node has had, by timeline, term and index.
     appended: BTreeMap<([u8; 16], u64, u64), Checksum>,
-    /// The same batches by their checksum, with that of their predecessor.
+    /// Every appended batch by its checksum, with the checksum of its predecessor.
     chain: BTreeMap<[u8; 16], (LogTail, Checksum)>,
     /// By history and index.
     committed: BTreeMap<(u32, u64), LogTail>,
@@ -122,7 +122,9 @@ impl World {
             for batch in batches {
                 self.raft.check_committed(who, batch, leader_term)?;
             }
-            if let Some((term, log)) = leading.zip(self.machines[at].log.as_ref()) {
+            if let Some(term) = leading
+                && let Some(log) = &self.machines[at].log
+            {
                 self.raft.check_leader(who, term.0, log)?;
             }
         }
@@ -133,7 +135,7 @@ impl World {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::scenario::Scenario;
+    use crate::plan::scenario::Scenario;
     use crate::trace::Trace;
 
     /// Runs a cluster without faults until it has committed batches, falsifies what the checker has

@@ -1,8 +1,8 @@
 //! Upgrades, downgrades and feature changes, and the exits that they justify.
 
 use super::World;
-use crate::fault::FaultKind;
 use crate::invariant::{Invariant, Violation};
+use crate::plan::fault::FaultKind;
 use crate::random::Random;
 use crate::release::{CURRENT, some_release};
 use crate::venue;

@@ -8,8 +8,8 @@ mod state_sync;
 mod usage;
 
 use super::World;
-use crate::fault::FaultKind::{self, *};
 use crate::invariant::{Invariant, Violation};
+use crate::plan::fault::FaultKind::{self, *};
 use crate::random::Random;
 use lockstep_api::day::{VenueDay, day_at};
 use state_sync::{StateSync, Swap};
@@ -241,7 +241,7 @@ impl World {
         };
         let lifetimes = self.auditor.lifetimes();
         for client in &self.clients {
-            let mut open = client.trader.orders().iter().filter(|(_, order)| order.open > 0);
+            let mut open = client.trader.orders().iter().filter(|(_, order)| !order.open.is_zero());
             if let Some((id, _)) = open.find(|(id, _)| lifetimes.has_expired(client.session, id.user_ref)) {
                 let session = client.session;
                 let number = id.user_ref;
@@ -270,7 +270,7 @@ impl World {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::scenario::Scenario;
+    use crate::plan::scenario::Scenario;
     use crate::trace::Trace;
     use lockstep_testkit_base::thread_bytes;
 

@@ -4,8 +4,8 @@
 
 use super::World;
 use super::faults::command_node;
-use crate::fault::FaultKind;
 use crate::invariant::Violation;
+use crate::plan::fault::FaultKind;
 use crate::random::Random;
 use lockstep_api::admin::protocol::{
     Command, DefineRule, FeatureEvent, FeatureGuard, FeatureTime, FeatureValue, RevertFeature,

@@ -7,10 +7,10 @@
 //! finds it.
 
 use super::World;
-use crate::auditor::Auditor;
-use crate::fault::FaultKind;
+use crate::checks::auditor::Auditor;
 use crate::invariant::{Invariant, Violation};
 use crate::machine::{Machine, Role};
+use crate::plan::fault::FaultKind;
 use crate::random::Random;
 use crate::venue;
 use lockstep_api::admin::protocol::{
@@ -157,7 +157,7 @@ impl World {
         self.trace.note(format_args!("the operator cuts the log of host {at} at the damage"));
         self.kill(at);
         self.note_lost_writes(at);
-        let cut = crate::forks::cut_at_damage(self.machines[at].disk.inner());
+        let cut = crate::checks::forks::cut_at_damage(self.machines[at].disk.inner());
         cut.map_err(|e| Violation::new(Invariant::ExpectedExit, format!("no cut: {e}")))
     }
 
@@ -229,7 +229,7 @@ impl World {
         self.sites.lost_ns = self.now_ns;
         // Half of the operators act before the nodes have exchanged their log positions.
         let notices = random.happens(50);
-        self.sites.noticed_ns = self.now_ns + u64::from(notices) * 2 * STABLE_NS;
+        self.sites.noticed_ns = if notices { self.now_ns + 2 * STABLE_NS } else { self.now_ns };
         self.network.heal_all();
         self.partition_lost_site();
         let left = self.left();

@@ -12,7 +12,8 @@ mod start_point;
 mod stream_pipe;
 
 use crate::repair::Missing;
-use crate::streams::{DayReaders, DayStreams, StreamOwner};
+use crate::replay::Replayer;
+use crate::streams::{DayReaders, DayStreams, StreamExtent, StreamOwner};
 use apply::{MembersRecord, Replay, Replayed};
 use lockstep_api::config::{Config, JOURNAL_DIRECTORY, STREAM_DIRECTORY};
 use lockstep_core::StateMachine;
@@ -30,11 +31,11 @@ use lockstep_journal::writer::JournalWriter;
 use lockstep_journal::{Appender, Follower, LogBuffer, LogBufferId, LogBufferReader, LogTail, TimelineId};
 use lockstep_journal::{LogPosition, repair};
 use lockstep_pipeline::consensus::LogEnd;
-use lockstep_pipeline::digests::{BatchDigest, DigestCheck};
 use lockstep_pipeline::journal::{
     deleted_segment_fatal, directory_fatal, log_buffer_fatal, open_fatal, read_fatal, storage_fatal,
 };
 use lockstep_pipeline::poison::Hold;
+use lockstep_pipeline::status::digests::{BatchDigest, DigestCheck};
 use lockstep_record::LogIndex;
 use lockstep_record::batch::BatchKind;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
@@ -110,8 +111,10 @@ impl<S: Storage> OpenLog<S> {
     /// See [`DigestCheck::expect`]. A batch beyond the end of the log is lost, and another one may get its term and
     /// index.
     pub fn expect_digest(&mut self, answered: Option<BatchDigest>) {
-        let answered = answered.filter(|answered| answered.index <= self.tail.index);
-        if let Some((digests, answered)) = self.digests.as_mut().zip(answered) {
+        if let Some(digests) = &mut self.digests
+            && let Some(answered) = answered
+            && answered.index <= self.tail.index
+        {
             digests.expect(answered);
         }
     }
@@ -255,7 +258,6 @@ pub fn recover_in<S: Storage>(
 }
 
 /// Like [`recover_in`], for a caller that repairs what is missing.
-#[expect(clippy::disallowed_methods, reason = "spawns no thread if `uses_one_thread`")]
 pub fn try_recover<S: Storage>(
     data: &S,
     config: &Config,
@@ -264,17 +266,7 @@ pub fn try_recover<S: Storage>(
     let host = context.host.clone();
     let report = context.report;
     let begun = Stopwatch::start(&context.platform);
-    let storage = data.open_directory(JOURNAL_DIRECTORY).map_err(|e| {
-        let fatal = storage_fatal(&e);
-        let hint = if config.cluster.is_enabled() {
-            "restore the old journal, or run `lockstep cluster replace NODE` on a running node: a node that has lost its journal \
-             cannot rejoin under its old id. Only a node that has never run may use `lockstep format --config FILE`"
-        } else {
-            "if this venue has run before, mount its disk or restore its backup. `lockstep format --config FILE` creates a new, empty \
-             journal"
-        };
-        Fatal::new(fatal.code, format!("{}; {hint}", fatal.message))
-    })?;
+    let storage = open_journal_directory(data, config)?;
     refuse_unfinished(&storage).map_err(|e| directory_fatal(&e))?;
     let open = OpenOptions { policy: policy(config, &storage), allow_volatile: config.acknowledge.allow_volatile };
     // The lock is taken before anything is changed, including the stream files.
@@ -299,9 +291,9 @@ pub fn try_recover<S: Storage>(
         streams.continue_files();
     }
     // With several voters, the streams may be ahead of this node's log, because its peers commit without it.
+    let commits_alone = context.commit_mode == CommitMode::SingleNode || is_sole_voter;
     let extent =
-        (context.commit_mode == CommitMode::SingleNode || is_sole_voter).then(|| owner.keep_extent(streams.root()));
-    let extent = extent.transpose().map_err(|e| storage_fatal(&e))?;
+        if commits_alone { Some(owner.keep_extent(streams.root()).map_err(|e| storage_fatal(&e))?) } else { None };
     let capacity = context.platform.capacity();
     let begin = start_point::choose(&storage, directory.meta(), &mut streams, capacity, &report);
     let mut begin = begin.map_err(|fatal| RecoveryFailure {
@@ -325,7 +317,13 @@ pub fn try_recover<S: Storage>(
         snapshot_ms,
         "recovery: replaying the log"
     );
-    let committed_alone = (is_sole_voter && has_lost_power).then(|| committed_alone(&directory, &stored)).flatten();
+    let mut witness_index = begin.witness_index;
+    if is_sole_voter
+        && has_lost_power
+        && let Some(last) = committed_alone(&directory, &stored)
+    {
+        witness_index = witness_index.max(last);
+    }
     let options = StartOptions {
         open,
         host: Some(host),
@@ -333,58 +331,35 @@ pub fn try_recover<S: Storage>(
         ring_length: config.journal.log_buffer_bytes,
         ring_length_min: config.journal.log_buffer_bytes_min(),
         from: begin.from,
-        witness_index: begin.witness_index.max(committed_alone.unwrap_or(0)),
+        witness_index,
         commit_mode: context.commit_mode,
         held_sequence: exclusions.poison.as_ref().map_or(u64::MAX, |poison| poison.sequence),
         has_backup: config.archive.continuous,
     };
     // A start that ends by asking other copies would discard a concurrent replay.
     let has_copies = options.has_backup || stored.membership.learners[0] != 0;
-    let replayed = if context.uses_one_thread || has_lost_power && has_copies && !stored.has_asked_copies {
+    let may_ask_copies = has_lost_power && has_copies && !stored.has_asked_copies;
+    let replayed = if context.uses_one_thread || may_ask_copies {
         let replay = Replay::new(begin.replayer, &mut streams, report, begun);
         replay.run_sequential(directory, &options, snapshot_ms)?
     } else if streams.is_continuing() {
         let replay = Replay::new(begin.replayer, &mut streams, report, begun);
         replay.run(directory, &options, snapshot_ms)?
     } else {
-        let (mut sender, writer) = stream_pipe::pair();
-        std::thread::scope(|scope| {
-            let writing = scope.spawn(|| writer.run(&mut streams));
-            let replay = Replay::new(begin.replayer, &mut sender, report, begun);
-            let replayed = replay.run(directory, &options, snapshot_ms);
-            drop(sender);
-            match writing.join() {
-                Ok(written) => written.map_err(RecoveryFailure::from).and(replayed),
-                Err(panic) => std::panic::resume_unwind(panic),
-            }
-        })?
+        replay_with_stream_thread(begin.replayer, &mut streams, directory, &options, report, begun, snapshot_ms)?
     };
     let Replayed { mut journal, machine, digests, terms, members } = replayed;
     let sent = |session: SessionView| (session.session.0, session.next_outbound.0 - 1);
     streams.finish_recovery(machine.sessions().map(sent))?;
-    let replayed = extent.is_some().then(|| streams.extent());
-    let replayed = replayed.transpose().map_err(|e| storage_fatal(&e))?;
-    // Only committed batches reach the stream files, so no crash leaves them ahead of a log that has lost nothing.
-    let is_ahead = journal.recovery.committed == journal.recovery.tail && extent > replayed;
-    streams.remove_later_days(is_ahead)?;
-    streams.clear_damage();
-    if is_ahead {
-        report(ROLLED_BACK);
-        journal.record_lost_writes(context.commit_mode).map_err(|e| storage_fatal(&e))?;
-    }
-    if extent.is_some() {
-        owner.clear_extent();
-    }
-    if is_ahead {
-        // A power loss could restore the removed days and their extent, which would then suspend trading a second time.
-        streams.root().sync_directory().and_then(|()| data.sync_directory()).map_err(|e| storage_fatal(&e))?;
-    }
+    reconcile_streams(data, &mut journal, &streams, &owner, extent.as_ref(), context)?;
     // If this fails, the next start takes longer.
     let _ = owner.begin(journal.buffer.identity().log_buffer_id);
     let reader = streams.readers();
     let mut log = open_log(&mut journal, context.commit_mode, terms, members)?;
     log.hold = poison::hold(&storage, &exclusions);
-    log.digests = log.member.is_some().then_some(digests);
+    if log.member.is_some() {
+        log.digests = Some(digests);
+    }
     tracing::debug!(
         last_index = log.tail.index,
         commit_index = log.committed.index,
@@ -405,6 +380,79 @@ pub fn try_recover<S: Storage>(
     })
 }
 
+/// Opens the journal's directory. The error names the remedy if that fails.
+fn open_journal_directory<S: Storage>(data: &S, config: &Config) -> Result<S, Fatal> {
+    data.open_directory(JOURNAL_DIRECTORY).map_err(|e| {
+        let fatal = storage_fatal(&e);
+        let hint = if config.cluster.is_enabled() {
+            "restore the old journal, or run `lockstep cluster replace NODE` on a running node: a node that has lost its journal \
+             cannot rejoin under its old id. Only a node that has never run may use `lockstep format --config FILE`"
+        } else {
+            "if this venue has run before, mount its disk or restore its backup. `lockstep format --config FILE` creates a new, empty \
+             journal"
+        };
+        Fatal::new(fatal.code, format!("{}; {hint}", fatal.message))
+    })
+}
+
+/// Replays the log, while another thread writes the stream files.
+#[expect(clippy::disallowed_methods, reason = "not called if `uses_one_thread`")]
+fn replay_with_stream_thread<S: Storage>(
+    replayer: Replayer,
+    streams: &mut DayStreams<S>,
+    directory: JournalDirectory<S>,
+    options: &StartOptions,
+    report: fn(&str),
+    begun: Stopwatch,
+    snapshot_ms: u64,
+) -> Result<Replayed<S>, RecoveryFailure> {
+    let (mut sender, writer) = stream_pipe::pair();
+    std::thread::scope(|scope| {
+        let writing = scope.spawn(|| writer.run(streams));
+        let replay = Replay::new(replayer, &mut sender, report, begun);
+        let replayed = replay.run(directory, options, snapshot_ms);
+        drop(sender);
+        match writing.join() {
+            Ok(written) => written.map_err(RecoveryFailure::from).and(replayed),
+            Err(panic) => std::panic::resume_unwind(panic),
+        }
+    })
+}
+
+/// Removes the stream files of days that the log does not have. If the files reached further than the replay, the log
+/// has lost writes, and the hard state records that. `extent_before` is how far they reached; `None` on a node whose
+/// peers commit without it.
+fn reconcile_streams<S: Storage>(
+    data: &S,
+    journal: &mut Journal<S>,
+    streams: &DayStreams<S>,
+    owner: &StreamOwner<S>,
+    extent_before: Option<&StreamExtent>,
+    context: &RecoveryContext<'_>,
+) -> Result<(), Fatal> {
+    // Only committed batches reach the stream files, so no crash leaves them ahead of a log that has lost nothing.
+    let were_ahead = match extent_before {
+        Some(before) => {
+            let replayed = streams.extent().map_err(|e| storage_fatal(&e))?;
+            let is_whole_log_replayed = journal.recovery.committed == journal.recovery.tail;
+            is_whole_log_replayed && *before > replayed
+        }
+        None => false,
+    };
+    streams.remove_later_days(were_ahead)?;
+    streams.clear_damage();
+    if were_ahead {
+        (context.report)(ROLLED_BACK);
+        journal.record_lost_writes(context.commit_mode).map_err(|e| storage_fatal(&e))?;
+        owner.clear_extent();
+        // A power loss could restore the removed days and their extent, which would then suspend trading a second time.
+        streams.root().sync_directory().and_then(|()| data.sync_directory()).map_err(|e| storage_fatal(&e))?;
+    } else if extent_before.is_some() {
+        owner.clear_extent();
+    }
+    Ok(())
+}
+
 /// The last batch on the disk of a sole voter. No other node can replace it, so it is as good as committed, and the
 /// replay includes it. `None` if an uncommitted batch changes the membership, or the log cannot be read.
 fn committed_alone<S: Storage>(directory: &JournalDirectory<S>, stored: &HardState) -> Option<u64> {
@@ -413,8 +461,10 @@ fn committed_alone<S: Storage>(directory: &JournalDirectory<S>, stored: &HardSta
         reader.seek_index(index).ok()
     };
     let last = from(u64::MAX)?.tail().index;
-    let commit_index = from(last)?.peek().ok()??.commit_index;
-    let mut uncommitted = from(commit_index.max(stored.membership.index) + 1)?;
+    let Ok(Some(last_header)) = from(last)?.peek() else {
+        return None;
+    };
+    let mut uncommitted = from(last_header.commit_index.max(stored.membership.index) + 1)?;
     while let Some(batch) = uncommitted.next_batch().ok()? {
         if batch.header.kind == BatchKind::Membership as u8 {
             return None;

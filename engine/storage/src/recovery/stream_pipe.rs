@@ -48,7 +48,7 @@ impl StreamsSender {
     }
 
     #[cold]
-    fn hand_over(&mut self) -> Result<(), Fatal> {
+    fn pass_on(&mut self) -> Result<(), Fatal> {
         let fresh = || Vec::with_capacity(CHUNK_LENGTH);
         let next = self.emptied.try_recv().unwrap_or_else(|_| fresh());
         let chunk = std::mem::replace(&mut self.chunk, next);
@@ -58,14 +58,14 @@ impl StreamsSender {
 
 impl StreamStore for StreamsSender {
     fn begin_day(&mut self, day: StreamDay) -> Result<(), Fatal> {
-        self.hand_over()?;
+        self.pass_on()?;
         self.send(Work::BeginDay(day))
     }
 
     #[inline]
     fn append(&mut self, session: SessionId, number: u64, packet: &[u8]) -> Result<(), Fatal> {
         if self.chunk.len() + HEAD_LENGTH + packet.len() > CHUNK_LENGTH {
-            self.hand_over()?;
+            self.pass_on()?;
         }
         let mut head = [0; HEAD_LENGTH];
         head[..4].copy_from_slice(&session.0.to_le_bytes());
@@ -81,7 +81,7 @@ impl StreamStore for StreamsSender {
     }
 
     fn flush(&mut self) -> Result<(), Fatal> {
-        self.hand_over()
+        self.pass_on()
     }
 
     fn unwritten_count(&self) -> usize {

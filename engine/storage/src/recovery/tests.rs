@@ -11,7 +11,7 @@ mod rolls;
 mod streams;
 
 use super::*;
-use crate::snapshot::{Shadow, SnapshotAgent, SnapshotRequest, take};
+use crate::snapshot::{SnapshotAgent, SnapshotRequest, StateCopy, take};
 use crate::stream_agent::{StreamSink, StreamStore};
 use crate::streams::StreamSource;
 use lockstep_api::config::{Config, SnapshotConfig, definition, journal_directory, stream_directory};
@@ -119,9 +119,9 @@ impl Venue {
         let storage = self.storage();
         let meta = read_meta(&storage).unwrap();
         let mut on_report = |line: &str| report(line);
-        let mut shadow = Shadow::start(&storage, &meta, Capacity::default(), &mut on_report).unwrap();
-        while shadow.follow(u64::MAX, 1000).unwrap() > 0 {}
-        shadow.save().unwrap().info.tail.index
+        let mut state_copy = StateCopy::start(&storage, &meta, Capacity::default(), &mut on_report).unwrap();
+        while state_copy.follow(u64::MAX, 1000).unwrap() > 0 {}
+        state_copy.save().unwrap().info.tail.index
     }
 
     fn stream_files(&self) -> BTreeMap<PathBuf, Vec<u8>> {
@@ -734,7 +734,7 @@ fn snapshot_between_days_keeps_closed_day_streams() {
     assert_eq!(fixture.venue.stream_files(), streams);
 }
 
-/// Two snapshots of the same batch are byte-identical, whether the shadow replayed the whole log or
+/// Two snapshots of the same batch are byte-identical, whether the state copy replayed the whole log or
 /// started from an older snapshot.
 #[test]
 fn the_same_batch_gives_the_same_bytes() {

@@ -2,12 +2,12 @@
 //! log.
 
 use super::RepairParts;
-use super::rebuild::Rebuild;
+use super::rebuild::{Rebuild, RebuildError};
 use lockstep_journal::LogPosition;
 use lockstep_journal::repair::{Check, FileName, FileServer, Remote, RepairError, Step, Window};
 use lockstep_journal::state_sync::{Chunk, ChunkPosition};
 use lockstep_journal::storage::Storage;
-use lockstep_pipeline::repairs::{FetchRequest, FetchResponse};
+use lockstep_pipeline::status::repairs::{FetchRequest, FetchResponse};
 use std::fmt;
 
 #[derive(Debug)]
@@ -206,16 +206,16 @@ impl<S: Storage> Job<S> {
             _ => {}
         }
         match Rebuild::begin(parts, self.file, progress, self.commit_index) {
-            None => self.fail(window),
-            Some(Err(why)) => self.fail_replay(&why, window),
-            Some(Ok(rebuild)) => {
+            Ok(None) => self.fail(window),
+            Err(why) => self.fail_replay(&why, window),
+            Ok(Some(rebuild)) => {
                 self.source = Source::Replay(Box::new(rebuild));
                 Outcome::Busy
             }
         }
     }
 
-    fn fail_replay(&mut self, why: &str, window: &mut Window<S::File>) -> Outcome {
+    fn fail_replay(&mut self, why: &RebuildError, window: &mut Window<S::File>) -> Outcome {
         self.failures.push(format!("a replay fails: {why}"));
         self.fail(window)
     }

@@ -23,7 +23,7 @@ use lockstep_journal::directory::JournalMeta;
 use lockstep_journal::segment::segment_number;
 use lockstep_journal::snapshot::{SnapshotFile, SnapshotInfo};
 use lockstep_journal::storage::{Storage, StorageError};
-use lockstep_pipeline::repairs::Repairs;
+use lockstep_pipeline::status::repairs::Repairs;
 use std::sync::Arc;
 
 /// The files of a node, and where it can get them from.

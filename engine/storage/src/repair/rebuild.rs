@@ -7,19 +7,46 @@ use crate::snapshot::{LoadedSnapshot, STREAMS_TAG, SnapshotSink, StreamMarkSink,
 use lockstep_core::StateMachine;
 use lockstep_feed::Checkpoint;
 use lockstep_journal::archive::LayeredStorage;
-use lockstep_journal::reader::{JournalReader, ReadOptions};
+use lockstep_journal::reader::{JournalReader, ReadError, ReadOptions};
 use lockstep_journal::repair::{Check, FileName};
-use lockstep_journal::snapshot::{self, SnapshotFile, read_back};
-use lockstep_journal::storage::Storage;
+use lockstep_journal::snapshot::{self, SnapshotError, SnapshotFile, read_back};
+use lockstep_journal::storage::{Storage, StorageError};
 use lockstep_journal::stream::{StreamDay, StreamMarks};
 use lockstep_journal::{ClusterId, LogTail, TimelineId};
 use lockstep_pipeline::poison::Exclusions;
+use lockstep_pipeline::status::digests::DigestMismatch;
 use lockstep_record::event::{Control, Delivery, Event, EventSink};
 use lockstep_record::{Record, Sequence};
+use lockstep_runtime::fatal::Fatal;
 use lockstep_wire::ouch::{SEQUENCED_LENGTH_MAX, encode_sequenced};
+use thiserror::Error;
 
 /// A step ends with the batch that reaches this number of records or batches.
 const STEP_RECORDS: u64 = 16_384;
+
+/// Why a file cannot be derived from the log.
+#[derive(Debug, Error)]
+pub(super) enum RebuildError {
+    #[error("the release that applied the log up to batch {floor} was backed out")]
+    BeforeFloor { floor: u64 },
+    /// The list of poison and skipped records cannot be read.
+    #[error("{}", .0.message)]
+    Exclusions(Fatal),
+    #[error(transparent)]
+    Read(#[from] ReadError),
+    #[error("batch {index} cannot be read")]
+    MissingBatch { index: u64 },
+    #[error("{}", .0.message)]
+    Apply(Fatal),
+    #[error("the log does not have these messages")]
+    MissingMessages,
+    #[error(transparent)]
+    Diverged(DigestMismatch),
+    #[error(transparent)]
+    Storage(#[from] StorageError),
+    #[error(transparent)]
+    ReadBack(#[from] SnapshotError),
+}
 
 #[derive(Debug)]
 pub(super) struct Rebuild<S: Storage> {
@@ -41,9 +68,9 @@ impl<S: Storage> Rebuild<S> {
         file: FileName,
         offset: u64,
         commit_index: u64,
-    ) -> Option<Result<Self, String>> {
+    ) -> Result<Option<Self>, RebuildError> {
         let last_index = match file {
-            FileName::Segment(_) => return None,
+            FileName::Segment(_) => return Ok(None),
             FileName::Snapshot(index) => index,
             FileName::Stream { .. } => commit_index,
         };
@@ -62,16 +89,13 @@ impl<S: Storage> Rebuild<S> {
                 (replayer, sink, LogTail::EMPTY, meta.timeline_id)
             }
         };
-        match snapshot::floor(&parts.journal) {
-            Ok(floor) if from.index >= floor => {}
-            Ok(floor) => {
-                return Some(Err(format!("the release that applied the log up to batch {floor} was backed out")));
-            }
-            Err(error) => return Some(Err(error.to_string())),
+        let floor = snapshot::floor(&parts.journal)?;
+        if from.index < floor {
+            return Err(RebuildError::BeforeFloor { floor });
         }
         let options = ReadOptions { from, ..ReadOptions::ALL };
-        let exclusions = Exclusions::read(&parts.journal).map_err(|fatal| fatal.message);
-        Some(exclusions.map(|exclusions| Self {
+        let exclusions = Exclusions::read(&parts.journal).map_err(RebuildError::Exclusions)?;
+        Ok(Some(Self {
             file,
             journal: parts.journal.clone(),
             reader: JournalReader::concurrent(storage, meta, options),
@@ -83,11 +107,10 @@ impl<S: Storage> Rebuild<S> {
     }
 
     /// Applies some batches, and offers a stream's messages to `check`. Returns true when a snapshot has been written.
-    pub fn step(&mut self, check: &mut dyn Check<S>) -> Result<bool, String> {
+    pub fn step(&mut self, check: &mut dyn Check<S>) -> Result<bool, RebuildError> {
         let mut records = 0;
         while records < STEP_RECORDS {
-            let next = self.reader.next_committed(self.last_index);
-            let Some(batch) = next.map_err(|e| e.to_string())? else {
+            let Some(batch) = self.reader.next_committed(self.last_index)? else {
                 return if records == 0 { self.finish() } else { Ok(false) };
             };
             self.ids.1 = batch.header.timeline_id;
@@ -99,27 +122,27 @@ impl<S: Storage> Rebuild<S> {
                 }
                 _ => self.sink.apply(&mut self.replayer, &batch),
             };
-            applied.map_err(|fatal| fatal.message)?;
+            applied.map_err(RebuildError::Apply)?;
         }
         Ok(false)
     }
 
-    /// There is no further batch. A stream that was complete would have ended the job.
-    fn finish(&self) -> Result<bool, String> {
+    /// Writes the snapshot after the last batch. For a stream this fails, because a complete stream would have ended
+    /// the job earlier.
+    fn finish(&self) -> Result<bool, RebuildError> {
         let tail = self.reader.tail();
         if tail.index < self.last_index {
-            return Err(format!("batch {} cannot be read", tail.index + 1));
+            return Err(RebuildError::MissingBatch { index: tail.index + 1 });
         }
         if !matches!(self.file, FileName::Snapshot(_)) {
-            return Err("the log does not have these messages".to_owned());
+            return Err(RebuildError::MissingMessages);
         }
         if let Some(difference) = self.replayer.difference() {
-            return Err(difference.to_string());
+            return Err(RebuildError::Diverged(*difference));
         }
         let machine = &self.replayer.machine;
-        let saved = save(&self.journal, machine, &self.sink.streams, self.sink.checkpoint(), tail, self.ids);
-        let header = saved.map_err(|e| e.to_string())?;
-        read_back(&self.journal, &header).map_err(|e| e.to_string())?;
+        let header = save(&self.journal, machine, &self.sink.streams, self.sink.checkpoint(), tail, self.ids)?;
+        read_back(&self.journal, &header)?;
         Ok(true)
     }
 }

@@ -159,7 +159,10 @@ impl<S: Storage> StartupRepair<S> {
     fn is_dispensable(&self, file: FileName) -> Result<bool, StorageError> {
         let FileName::Snapshot(index) = file else { return Ok(false) };
         let floor = snapshot::floor(&self.parts.journal)?;
-        let has_older = matches!(&self.plan, Some(Plan::Snapshots(older)) if older.last() >= Some(&floor));
+        let has_older = match &self.plan {
+            Some(Plan::Snapshots(older)) => older.last().is_some_and(|next| *next >= floor),
+            _ => false,
+        };
         Ok(floor == 0 || index < floor || has_older)
     }
 
@@ -193,7 +196,11 @@ impl<S: Storage> StartupRepair<S> {
             self.is_last_resort = true;
             return Ok(Some(RepairProgress::Busy));
         }
-        self.ambiguous_tail().map(|_| self.stop_asking()).transpose()
+        if self.ambiguous_tail().is_none() {
+            // A batch that is known to be committed is missing, and only an operator may give it up.
+            return Ok(None);
+        }
+        Ok(Some(self.stop_asking()?))
     }
 
     /// Moves an ambiguous tail to the end of what was fetched, so that the sources are asked for more without another

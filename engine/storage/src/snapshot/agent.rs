@@ -1,4 +1,4 @@
-//! The snapshot agent: runs a shadow on a thread of its own, inside the node's process.
+//! The snapshot agent: runs a state copy on a thread of its own, inside the node's process.
 //!
 //! It may block on the disk, so it shares its thread with no other agent. A failed snapshot is
 //! logged and retried: trading does not need it, but without it the next start takes longer.
@@ -6,7 +6,7 @@
 use super::backoff::Backoff;
 use super::gauges::NewestSnapshot;
 use super::scrub::Scrub;
-use super::shadow::Shadow;
+use super::state_copy::StateCopy;
 use super::trial::{Trial, TrialRequest};
 use lockstep_api::config::SnapshotConfig;
 use lockstep_core::Capacity;
@@ -83,8 +83,8 @@ pub struct SnapshotAgent<S: Storage> {
     scrub: Scrub,
     capacity: Capacity,
     /// `None` before the first duty cycle, and after an error in following the log, until the next attempt.
-    shadow: Option<Shadow<S>>,
-    /// While a dry run is in progress, the shadow applies no batches.
+    state_copy: Option<StateCopy<S>>,
+    /// While a dry run is in progress, the state copy applies no batches.
     trial: Option<Trial>,
     backoff: Backoff,
     next_poll_ns: u64,
@@ -119,7 +119,7 @@ impl<S: Storage> SnapshotAgent<S> {
             is_clustered: false,
             scrub: Scrub::new(counters.counter(CounterId::ScrubPasses)),
             capacity: Capacity::default(),
-            shadow: None,
+            state_copy: None,
             trial: None,
             backoff: Backoff::default(),
             next_poll_ns: 0,
@@ -129,19 +129,19 @@ impl<S: Storage> SnapshotAgent<S> {
         }
     }
 
-    /// Enables the scrub, which compares the engine's state with the shadow's.
+    /// Enables the scrub, which compares the engine's state with the state copy's.
     pub fn scrubbing(mut self, pages: Arc<StatePages>) -> Self {
         self.scrub.begin(pages);
         self
     }
 
-    /// See [`Shadow::clustered`].
+    /// See [`StateCopy::clustered`].
     pub fn clustered(mut self, is_clustered: bool) -> Self {
         self.is_clustered = is_clustered;
         self
     }
 
-    /// Sets the capacity of the shadow's state machine.
+    /// Sets the capacity of the state copy's state machine.
     pub fn with_capacity(mut self, capacity: Capacity) -> Self {
         self.capacity = capacity;
         self
@@ -149,21 +149,21 @@ impl<S: Storage> SnapshotAgent<S> {
 
     fn begin(&mut self) -> Result<(), Fatal> {
         let mut report = |line: &str| tracing::warn!("{line}");
-        let shadow = Shadow::start(&self.storage, &self.meta, self.capacity, &mut report)?;
-        let shadow = shadow.clustered(self.is_clustered);
-        self.records_at_last = shadow.tail().next_sequence;
-        self.newest.set(&self.storage, shadow.last_saved());
-        tracing::debug!(index = shadow.tail().index, "snapshot worker started");
-        self.shadow = Some(shadow);
+        let state_copy = StateCopy::start(&self.storage, &self.meta, self.capacity, &mut report)?;
+        let state_copy = state_copy.clustered(self.is_clustered);
+        self.records_at_last = state_copy.tail().next_sequence;
+        self.newest.set(&self.storage, state_copy.last_saved());
+        tracing::debug!(index = state_copy.tail().index, "snapshot worker started");
+        self.state_copy = Some(state_copy);
         Ok(())
     }
 
     fn work(&mut self, now: Now) -> Result<usize, Fatal> {
-        let Some(shadow) = &mut self.shadow else {
+        let Some(state_copy) = &mut self.state_copy else {
             return self.begin().map(|()| 1);
         };
         if let Some(mut trial) = self.trial.take() {
-            if trial.step(shadow.machine()) {
+            if trial.step(state_copy.machine()) {
                 trial.complete(&self.request.trials)
             } else {
                 self.trial = Some(trial)
@@ -179,22 +179,22 @@ impl<S: Storage> SnapshotAgent<S> {
         let tried = self.request.trials.requested();
         let committed = self.buffer.commit_index();
         let stop = self.scrub.stop().unwrap_or(u64::MAX);
-        let applied = shadow.follow(committed.min(stop), BATCHES_MAX)?;
-        self.scrub.compare(shadow)?;
+        let applied = state_copy.follow(committed.min(stop), BATCHES_MAX)?;
+        self.scrub.compare(state_copy)?;
         // After pausing for the scrub, continue at once instead of at the next poll.
-        let has_stopped = stop < committed && shadow.tail().index == stop;
+        let has_stopped = stop < committed && state_copy.tail().index == stop;
         let caught_up = applied < BATCHES_MAX && !has_stopped;
         if caught_up {
             self.next_poll_ns = now.monotonic_ns + POLL_NS;
             self.trial = tried.map(Trial::new);
         }
-        let index = shadow.tail().index;
-        let records = shadow.tail().next_sequence;
+        let index = state_copy.tail().index;
+        let records = state_copy.tail().next_sequence;
         let by_records = self.config.every_records != 0 && records - self.records_at_last >= self.config.every_records;
         let by_time = self.config.every_seconds != 0 && now.monotonic_ns >= self.next_time_ns;
         let requested = wanted.filter(|_| caught_up);
         let again = self.backoff.is_due(now.monotonic_ns);
-        let by_roll = shadow.has_rolled() && !self.backoff.is_pending();
+        let by_roll = state_copy.has_rolled() && !self.backoff.is_pending();
         if !(by_records || by_time || by_roll || again || requested.is_some()) {
             return Ok(applied + usize::from(has_stopped || self.trial.is_some()));
         }
@@ -210,7 +210,7 @@ impl<S: Storage> SnapshotAgent<S> {
         self.records_at_last = records;
         let period = self.config.every_seconds.saturating_mul(1_000_000_000);
         self.next_time_ns = now.monotonic_ns.saturating_add(period);
-        let saved = index == shadow.last_saved() || self.save(now);
+        let saved = index == state_copy.last_saved() || self.save(now);
         if saved {
             self.backoff.on_success();
         }
@@ -222,10 +222,10 @@ impl<S: Storage> SnapshotAgent<S> {
 
     /// Writes a snapshot. Returns whether it succeeded.
     fn save(&mut self, now: Now) -> bool {
-        let Some(shadow) = &mut self.shadow else {
+        let Some(state_copy) = &mut self.state_copy else {
             return false;
         };
-        match shadow.save() {
+        match state_copy.save() {
             Ok(header) => {
                 let index = header.info.tail.index;
                 self.newest.set(&self.storage, index);
@@ -254,7 +254,7 @@ impl<S: Storage> Agent for SnapshotAgent<S> {
     }
 
     fn do_work(&mut self, now: Now) -> Result<usize, Fatal> {
-        if self.shadow.is_none() && self.backoff.is_pending() && !self.backoff.is_due(now.monotonic_ns) {
+        if self.state_copy.is_none() && self.backoff.is_pending() && !self.backoff.is_due(now.monotonic_ns) {
             if let Some(wanted) = self.request.waiting() {
                 self.request.complete(wanted, None);
             }
@@ -270,7 +270,7 @@ impl<S: Storage> Agent for SnapshotAgent<S> {
                 self.failures.add(1);
                 let seconds = self.backoff.on_failure(now.monotonic_ns);
                 tracing::error!(again_in_seconds = seconds, "no snapshots: {fatal}");
-                self.shadow = None;
+                self.state_copy = None;
                 self.trial = None;
                 Ok(0)
             }

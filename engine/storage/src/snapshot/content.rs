@@ -216,7 +216,9 @@ pub fn load(file: &SnapshotFile, capacity: Capacity) -> Result<LoadedSnapshot, U
 pub fn read_checkpoint(file: &SnapshotFile) -> Option<Checkpoint> {
     // The copy is made first, because a mapped block can become unreadable after its verification.
     let copy = file.section(FEED_TAG)?.to_vec();
-    Checkpoint::decode(&copy).ok().filter(|_| file.verified_section(FEED_TAG) == Some(&copy))
+    let checkpoint = Checkpoint::decode(&copy).ok()?;
+    let is_intact = file.verified_section(FEED_TAG) == Some(&copy);
+    if is_intact { Some(checkpoint) } else { None }
 }
 
 fn is_of_day(checkpoint: &Checkpoint, machine: &StateMachine) -> bool {

@@ -1,6 +1,6 @@
 //! What a replay has encoded, so that `lockstep shadow` can compare past days and report what it has not seen.
 
-use lockstep_feed::{FeedDay, Output, StreamId};
+use lockstep_feed::{FeedDay, Mark, Output, StreamId};
 use lockstep_journal::stream::StreamMarks;
 use std::ops::BitOrAssign;
 
@@ -46,7 +46,7 @@ impl Output for ItchTypes {
     }
 
     #[inline]
-    fn message(&mut self, stream: StreamId, _: u64, message: &[u8]) {
+    fn message(&mut self, stream: StreamId, _: Mark, message: &[u8]) {
         if let (StreamId::ITCH, [message_type, ..]) = (stream, message) {
             self.0.insert(*message_type);
         }

@@ -1,6 +1,6 @@
 //! Snapshots: the stored state, so that a start need not replay the whole log.
 //!
-//! A [`Shadow`] of the state machine follows the committed log in the segments and writes snapshots of itself, in an
+//! A [`StateCopy`] follows the committed log in the segments and writes snapshots of itself, in an
 //! agent or in a separate process. The engine's thread is never involved, so trading does not pause.
 
 mod agent;
@@ -11,8 +11,8 @@ mod gauges;
 mod process;
 mod roll;
 mod scrub;
-mod shadow;
 mod sink;
+mod state_copy;
 mod trial;
 
 pub use agent::{SnapshotAgent, SnapshotRequest};
@@ -24,6 +24,6 @@ pub use content::{
 pub use coverage::{EndedDay, MessageTypes};
 pub use process::{FollowOptions, follow, take, take_floor};
 pub(super) use roll::RollSnapshots;
-pub use shadow::Shadow;
 pub use sink::SnapshotSink;
+pub use state_copy::StateCopy;
 pub use trial::{FoundOrders, TriedOrders, try_feature};

@@ -5,7 +5,7 @@
 #![expect(clippy::disallowed_methods, reason = "runs as a separate process beside the node")]
 
 use super::backoff::Backoff;
-use super::shadow::Shadow;
+use super::state_copy::StateCopy;
 use lockstep_core::Capacity;
 use lockstep_journal::directory::{HardStateLoad, JournalMeta, read_meta};
 use lockstep_journal::journal::own_log_buffer;
@@ -82,10 +82,15 @@ impl<S: Storage> CommitWatch<S> {
     }
 }
 
-/// A cluster's log may have the digests of an outvoted leader.
-fn start_shadow<S: Storage>(storage: &S, meta: &JournalMeta, report: &mut dyn FnMut(&str)) -> Result<Shadow<S>, Fatal> {
+/// Starts at the newest usable snapshot. In a cluster, a digest mismatch is not fatal, because the log may have the
+/// digests of an outvoted leader.
+fn start_state_copy<S: Storage>(
+    storage: &S,
+    meta: &JournalMeta,
+    report: &mut dyn FnMut(&str),
+) -> Result<StateCopy<S>, Fatal> {
     let is_clustered = HardStateLoad::read(storage, meta).is_ok_and(|load| load.state.membership.is_cluster());
-    Ok(Shadow::start(storage, meta, Capacity::default(), report)?.clustered(is_clustered))
+    Ok(StateCopy::start(storage, meta, Capacity::default(), report)?.clustered(is_clustered))
 }
 
 /// Takes one snapshot of everything that is known to be committed. `None` if the newest snapshot already has it.
@@ -95,29 +100,31 @@ pub fn take<S: Storage>(
     report: &mut dyn FnMut(&str),
 ) -> Result<Option<SnapshotHeader>, Fatal> {
     let meta = read_meta(storage).map_err(|e| directory_fatal(&e))?;
-    let mut shadow = start_shadow(storage, &meta, report)?;
-    let mut watch = CommitWatch::new(storage, &meta, log_buffer, *shadow.tail());
+    let mut state_copy = start_state_copy(storage, &meta, report)?;
+    let mut watch = CommitWatch::new(storage, &meta, log_buffer, *state_copy.tail());
     let commit_index = watch.poll()?;
-    while shadow.follow(commit_index, BATCHES_MAX)? > 0 {}
-    if shadow.tail().index <= shadow.last_saved() {
+    while state_copy.follow(commit_index, BATCHES_MAX)? > 0 {}
+    if state_copy.tail().index <= state_copy.last_saved() {
         return Ok(None);
     }
-    shadow.save().map(Some)
+    state_copy.save().map(Some)
 }
 
 /// Takes the snapshot after exactly batch `index`, the last one that a backed-out release applies. Removes its later
 /// snapshots, which the snapshot agent may have written because it runs ahead of the engine. The node must be stopped.
 pub fn take_floor<S: Storage>(storage: &S, index: u64, report: &mut dyn FnMut(&str)) -> Result<(), Fatal> {
     let meta = read_meta(storage).map_err(|e| directory_fatal(&e))?;
-    let later = snapshot::list(storage).map_err(|e| storage_fatal(&e))?.into_iter().filter(|it| *it > index);
-    later.rev().try_for_each(|it| storage.delete(&snapshot::snapshot_name(it))).map_err(|e| storage_fatal(&e))?;
-    let mut shadow = start_shadow(storage, &meta, report)?;
-    while shadow.follow(index, BATCHES_MAX)? > 0 {}
-    if shadow.tail().index != index {
-        let what = format!("the log ends after batch {}, before batch {index}", shadow.tail().index);
+    let snapshots = snapshot::list(storage).map_err(|e| storage_fatal(&e))?;
+    for later in snapshots.into_iter().rev().filter(|other| *other > index) {
+        storage.delete(&snapshot::snapshot_name(later)).map_err(|e| storage_fatal(&e))?;
+    }
+    let mut state_copy = start_state_copy(storage, &meta, report)?;
+    while state_copy.follow(index, BATCHES_MAX)? > 0 {}
+    if state_copy.tail().index != index {
+        let what = format!("the log ends after batch {}, before batch {index}", state_copy.tail().index);
         return Err(Fatal::new(ExitCode::Incomplete, what));
     }
-    if shadow.last_saved() == index { Ok(()) } else { shadow.save().map(drop) }
+    if state_copy.last_saved() == index { Ok(()) } else { state_copy.save().map(drop) }
 }
 
 /// Follows the log and takes snapshots until `stop` returns true. A failed snapshot is reported and
@@ -129,30 +136,30 @@ pub fn follow<S: Storage>(
     stop: &dyn Fn() -> bool,
 ) -> Result<(), Fatal> {
     let meta = read_meta(storage).map_err(|e| directory_fatal(&e))?;
-    let mut shadow = start_shadow(storage, &meta, report)?;
+    let mut state_copy = start_state_copy(storage, &meta, report)?;
     let log_buffer = options.log_buffer.clone();
-    let mut watch = CommitWatch::new(storage, &meta, log_buffer, *shadow.tail());
+    let mut watch = CommitWatch::new(storage, &meta, log_buffer, *state_copy.tail());
     let begun = Instant::now();
     let mut backoff = Backoff::default();
     let mut due = begun + options.every;
-    let mut records = shadow.tail().next_sequence;
+    let mut records = state_copy.tail().next_sequence;
     let mut commit_index = 0;
     while !stop() {
-        if shadow.tail().index >= commit_index {
+        if state_copy.tail().index >= commit_index {
             commit_index = watch.poll()?;
         }
-        let applied = shadow.follow(commit_index, BATCHES_MAX)?;
+        let applied = state_copy.follow(commit_index, BATCHES_MAX)?;
         // A snapshot that is due is taken even if many batches still have to be applied.
-        let tail = *shadow.tail();
+        let tail = *state_copy.tail();
         let by_time = !options.every.is_zero() && Instant::now() >= due;
         let by_records = options.every_records != 0 && tail.next_sequence - records >= options.every_records;
         let now_ns = begun.elapsed().as_nanos() as u64;
-        let by_roll = shadow.has_rolled() && !backoff.is_pending();
+        let by_roll = state_copy.has_rolled() && !backoff.is_pending();
         let is_due = by_time || by_records || by_roll || backoff.is_due(now_ns);
-        if is_due && tail.index > shadow.last_saved() {
+        if is_due && tail.index > state_copy.last_saved() {
             due = Instant::now() + options.every;
             records = tail.next_sequence;
-            let result = shadow.save();
+            let result = state_copy.save();
             match result {
                 Ok(_) => backoff.on_success(),
                 Err(_) => {

@@ -1,9 +1,10 @@
 //! Takes the snapshot after a day roll on a node that has no snapshot agent. Without it the log could never be trimmed.
 //!
-//! Its shadow exists only until that snapshot is written, so the node holds no second state for the rest of the day.
+//! Its state copy exists only until that snapshot is written, so the node holds no second state for the rest of the
+//! day.
 
 use super::gauges::NewestSnapshot;
-use super::{Backoff, STREAMS_TAG, Shadow};
+use super::{Backoff, STREAMS_TAG, StateCopy};
 use lockstep_core::Capacity;
 use lockstep_journal::directory::JournalMeta;
 use lockstep_journal::snapshot::{self, SnapshotFile};
@@ -21,8 +22,8 @@ pub(crate) struct RollSnapshots<S: Storage> {
     meta: JournalMeta,
     capacity: Capacity,
     is_clustered: bool,
-    /// The shadow, and the day for whose snapshot it follows the log.
-    shadow: Option<(Shadow<S>, StreamDay)>,
+    /// The state copy, and the day for whose snapshot it follows the log.
+    state_copy: Option<(StateCopy<S>, StreamDay)>,
     backoff: Backoff,
     newest: NewestSnapshot,
     failures: Counter,
@@ -38,7 +39,7 @@ impl<S: Storage> RollSnapshots<S> {
             meta: *meta,
             capacity,
             is_clustered,
-            shadow: None,
+            state_copy: None,
             backoff: Backoff::default(),
             newest,
             failures: counters.counter(CounterId::SnapshotFailures),
@@ -48,12 +49,12 @@ impl<S: Storage> RollSnapshots<S> {
     /// Begins a snapshot unless `day`, which a roll began, has one.
     pub fn request(&mut self, day: StreamDay, now_ns: u64) {
         let may_try = !self.backoff.is_pending() || self.backoff.is_due(now_ns);
-        if self.shadow.is_some() || !may_try || self.newest_day() >= Some(day) {
+        if self.state_copy.is_some() || !may_try || self.newest_day() >= Some(day) {
             return;
         }
         let mut report = |line: &str| tracing::warn!("{line}");
-        match Shadow::start(&self.storage, &self.meta, self.capacity, &mut report) {
-            Ok(shadow) => self.shadow = Some((shadow.clustered(self.is_clustered), day)),
+        match StateCopy::start(&self.storage, &self.meta, self.capacity, &mut report) {
+            Ok(state_copy) => self.state_copy = Some((state_copy.clustered(self.is_clustered), day)),
             Err(fatal) => self.fail(&fatal, now_ns),
         }
     }
@@ -67,26 +68,26 @@ impl<S: Storage> RollSnapshots<S> {
     }
 
     fn step(&mut self, commit_index: u64) -> Result<bool, Fatal> {
-        let Some((shadow, day)) = &mut self.shadow else {
+        let Some((state_copy, day)) = &mut self.state_copy else {
             return Ok(false);
         };
-        let applied = shadow.follow(commit_index, BATCHES_MAX)?;
-        if shadow.day() < *day {
+        let applied = state_copy.follow(commit_index, BATCHES_MAX)?;
+        if state_copy.day() < *day {
             // The roll may not be in the segments yet.
             return Ok(applied != 0);
         }
-        let header = shadow.save()?;
+        let header = state_copy.save()?;
         let index = header.info.tail.index;
         let bytes = header.file_length;
         self.newest.set(&self.storage, index);
         tracing::info!(index, bytes, "snapshot taken");
-        self.shadow = None;
+        self.state_copy = None;
         self.backoff.on_success();
         Ok(true)
     }
 
     fn fail(&mut self, fatal: &Fatal, now_ns: u64) {
-        self.shadow = None;
+        self.state_copy = None;
         self.failures.add(1);
         let again_in_seconds = self.backoff.on_failure(now_ns);
         tracing::error!(again_in_seconds, "snapshot failed, the log is not trimmed: {fatal}");

@@ -1,11 +1,11 @@
 //! The scrub: continuously compares the engine's memory with the state derived from the log, at a
 //! low rate.
 //!
-//! The shadow holds a second copy of the state. The engine checksums some pages; the shadow then
+//! The snapshot agent has a state copy. The engine checksums some pages; the state copy then
 //! follows the log to the same batches and checksums the same pages. A mismatch indicates faulty
 //! memory on this machine: a bit has flipped in one of the copies.
 
-use super::shadow::Shadow;
+use super::state_copy::StateCopy;
 use lockstep_core::image::PageCursor;
 use lockstep_journal::storage::Storage;
 use lockstep_pipeline::pages::{PageChecksum, StatePages};
@@ -14,7 +14,7 @@ use lockstep_runtime::fatal::{ExitCode, Fatal};
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-/// Pages that are compared in one poll of the shadow.
+/// Pages that are compared in one poll of the state copy.
 const PAGES: usize = 16;
 
 /// The progress of the scrub.
@@ -23,7 +23,7 @@ pub struct Scrub {
     /// `None`: there is no engine.
     pages: Option<Arc<StatePages>>,
     is_requested: bool,
-    /// Engine checksums for batches that the shadow has not reached yet.
+    /// Engine checksums for batches that the state copy has not reached yet.
     waiting: VecDeque<PageChecksum>,
     next: PageCursor,
     passes: Counter,
@@ -38,7 +38,7 @@ impl Scrub {
         self.pages = Some(pages);
     }
 
-    /// The batch after which the shadow must pause to compare a page. Call this before the shadow
+    /// The batch after which the state copy must pause to compare a page. Call this before the state copy
     /// follows the log, or it may overshoot.
     pub fn stop(&mut self) -> Option<u64> {
         if self.is_requested
@@ -51,13 +51,13 @@ impl Scrub {
         self.waiting.front().map(|page| page.index)
     }
 
-    /// Compares the pages whose batch the shadow has reached, and requests more from the engine.
-    pub fn compare<S: Storage>(&mut self, shadow: &Shadow<S>) -> Result<(), Fatal> {
-        let at = shadow.tail().index;
+    /// Compares the pages whose batch the state copy has reached, and requests more from the engine.
+    pub fn compare<S: Storage>(&mut self, state_copy: &StateCopy<S>) -> Result<(), Fatal> {
+        let at = state_copy.tail().index;
         while let Some(checksum) = self.waiting.front().copied().filter(|page| page.index <= at) {
             self.waiting.pop_front();
-            // If the shadow was ahead, the next pass covers this page.
-            if checksum.index == at && shadow.machine().page(checksum.place) != checksum.page {
+            // If the state copy was ahead, the next pass covers this page.
+            if checksum.index == at && state_copy.machine().page(checksum.place) != checksum.page {
                 return Err(differs(&checksum));
             }
             if checksum.page.next == PageCursor::default() {

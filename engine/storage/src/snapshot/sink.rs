@@ -67,6 +67,10 @@ impl EventSink for SnapshotSink {
         self.feed.listed(instrument, locate);
     }
 
+    fn wants_final_positions(&self) -> bool {
+        self.feed.wants_final_positions()
+    }
+
     fn final_position(&mut self, instrument: InstrumentId, firm: FirmId, net: i128) {
         self.feed.final_position(instrument, firm, net);
     }
@@ -94,4 +98,6 @@ impl EventSink for SnapshotSink {
     }
 
     fn progress(&mut self) {}
+
+    fn cancel_pending(&mut self) {}
 }

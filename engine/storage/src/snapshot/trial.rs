@@ -1,7 +1,7 @@
-//! Dry run of a feature on every live order of a shadow, which shows an operator the effect of a
+//! Dry run of a feature on every live order of a state copy, which shows an operator the effect of a
 //! change in advance.
 //!
-//! The shadow is paused meanwhile, so all orders are from the same state. The engine and its thread
+//! The state copy is paused meanwhile, so all orders are from the same state. The engine and its thread
 //! are not involved.
 
 use lockstep_core::inspect::DryRunResult;

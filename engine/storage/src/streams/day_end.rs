@@ -4,33 +4,31 @@ use super::retention::{date_of, days, prune};
 use super::{DayStreams, stream_fatal};
 use crate::stream_agent::StreamStore;
 use lockstep_journal::storage::Storage;
-use lockstep_journal::stream::{DayEnd, StreamDay, StreamMarks};
+use lockstep_journal::stream::{DayEnd, StreamDay};
 use lockstep_pipeline::journal::storage_fatal;
 use lockstep_runtime::fatal::Fatal;
 
 impl<S: Storage> DayStreams<S> {
-    /// Ends a day when the next begins: records what was sent, for clients that request it. Returns the day's marks.
-    pub(super) fn end_day(&mut self, next: StreamDay) -> Result<StreamMarks, Fatal> {
-        if let Some(marks) = &self.abandoned {
-            return Ok(marks.clone());
-        }
-        if self.directory.is_none() || self.day == next {
-            assert!(!next.is_rolled(), "a roll follows an earlier day");
-            return Ok(StreamMarks::default());
-        }
+    /// Whether the day's end is yet to be recorded before `next` begins.
+    pub(super) fn must_end_before(&self, next: StreamDay) -> bool {
+        self.directory.is_some() && self.day != next && !self.has_ended
+    }
+
+    /// Closes at most `streams_max` streams of the day before `next`. After the last one it records what was sent, for
+    /// clients that request it.
+    pub(super) fn end_day(&mut self, next: StreamDay, streams_max: usize) -> Result<(), Fatal> {
         StreamStore::flush(self)?;
         let directory = self.open_directory()?;
-        let marks = self.writer.marks();
-        let end = DayEnd::unsealed(self.boot_id, marks.clone());
-        let known = DayEnd::read(&directory).map_err(|e| storage_fatal(&e))?;
-        if !known.is_some_and(|known| known.is_sealed() && known.has_same_counts(&end)) {
-            end.write(&directory).map_err(|e| stream_fatal(&e.into()))?;
-        }
+        let Some(marks) = self.writer.end_streams(streams_max).map_err(|e| stream_fatal(&e))? else {
+            return Ok(());
+        };
+        DayEnd::record(&directory, self.boot_id, marks).map_err(|e| stream_fatal(&e.into()))?;
+        self.has_ended = true;
         if let Some(keep) = &self.keep {
             // A failure only wastes space. A disk fault soon surfaces elsewhere.
             let _ = prune(&self.root, keep, &next.directory());
         }
-        Ok(marks)
+        Ok(())
     }
 
     /// Ends a replay. Removes the directories of trading days after the current one, which are not in

@@ -71,7 +71,10 @@ impl std::fmt::Display for Sequel {
         if self.has_data_loss {
             f.write_str(if self.next_session.is_some() { "data loss, " } else { "data loss" })?;
         }
-        self.next_session.map_or(Ok(()), |next| write!(f, "next session {}", next.trim_ascii().escape_ascii()))
+        if let Some(next) = self.next_session {
+            write!(f, "next session {}", next.trim_ascii().escape_ascii())?;
+        }
+        Ok(())
     }
 }
 
@@ -287,6 +290,7 @@ impl<S: Storage> HistoryWorker<S> {
     /// Connects the worker to its node: it follows the open day, reports damaged files, and wakes order entry.
     pub fn in_node(mut self, live: &LiveStreams<S>, status: Arc<Status>) -> Self {
         (self.past.open, self.status) = (live.day.clone(), Some(status));
+        self.past.progress = Some(Arc::clone(&live.progress));
         self.rolled = Arc::clone(&live.rolled);
         self
     }
@@ -389,7 +393,10 @@ impl<S: Storage> HistoryWorker<S> {
         let own = &search.cursor.session_name;
         let next_session = self.past.session_after(own)?;
         let timeline = |name: &[u8; 10]| SessionName::parse(name).map(|name| name.timeline);
-        let has_data_loss = next_session.map_or(search.is_forked, |next| timeline(&next) != timeline(own));
+        let has_data_loss = match next_session {
+            Some(next) => timeline(&next) != timeline(own),
+            None => search.is_forked,
+        };
         Ok(Sequel { next_session, has_data_loss })
     }
 

@@ -1,17 +1,17 @@
 //! The streams of the open trading day, as workers see them.
 
 use lockstep_journal::storage::{Storage, StorageError, exists};
-use lockstep_journal::stream::{StreamDay, StreamMarks, StreamProgress, Written};
+use lockstep_journal::stream::{StreamDay, StreamProgress, Written};
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// The day that is being written: its [`StreamProgress::day`], and its first numbers.
+/// The day that is being written, with its [`StreamProgress::day`]. No day begins while it is locked.
 #[derive(Clone, Debug, Default)]
-pub(super) struct OpenDay(Arc<Mutex<(u64, StreamMarks)>>);
+pub(super) struct OpenDay(Arc<Mutex<(u64, StreamDay)>>);
 
 impl OpenDay {
-    pub fn lock(&self) -> MutexGuard<'_, (u64, StreamMarks)> {
+    pub fn lock(&self) -> MutexGuard<'_, (u64, StreamDay)> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -87,10 +87,7 @@ impl<S: Storage> LiveStreams<S> {
 
     /// Checks the directory of the open day. Returns the days whose directory was found deleted since the last call.
     pub fn take_deleted_days(&self) -> BTreeSet<StreamDay> {
-        let (count, day) = {
-            let open = self.day.lock();
-            (open.0, open.1.day())
-        };
+        let (count, day) = *self.day.lock();
         if count != 0 && exists(&self.root, &day.directory()) == Ok(false) {
             // The next call tries again.
             let _ = self.directory(day);
@@ -103,7 +100,7 @@ impl<S> LiveStreams<S> {
     /// What is in a session's file; `None` unless `day` is being written.
     pub fn written(&self, day: &StreamDay, session: u32) -> Option<Written> {
         let open = self.day.lock();
-        if open.1.day() != *day {
+        if open.1 != *day {
             return None;
         }
         self.progress.written(session, open.0)

@@ -23,7 +23,11 @@ const EXTENT_NAME: &str = "streams.extent";
 
 /// How far the stream files reach: a trading session, and the total length of its streams. It grows with the log.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
-pub struct StreamExtent(String, u64);
+pub struct StreamExtent {
+    /// The directory of the latest day. Extents are ordered by this field first.
+    day: String,
+    bytes: u64,
+}
 
 impl StreamExtent {
     /// How far intact packets prove that the trading session `day` had come. Damage proves nothing.
@@ -34,8 +38,8 @@ impl StreamExtent {
     /// How far a replay has come. `written_bytes` is what it has written in the trading session `day`; it writes
     /// nothing if it begins after that session's end.
     pub fn replayed<S: Storage>(root: &S, day: String, written_bytes: u64) -> Result<Self, StorageError> {
-        let Self(day, bytes) = Self::sum(root, day, |files, session| Ok(files.stat(&stream_name(session))?.length))?;
-        Ok(Self(day, bytes.max(written_bytes)))
+        let Self { day, bytes } = Self::sum(root, day, |files, session| Ok(files.stat(&stream_name(session))?.length))?;
+        Ok(Self { day, bytes: bytes.max(written_bytes) })
     }
 
     fn sum<S: Storage>(
@@ -44,24 +48,24 @@ impl StreamExtent {
         length: impl Fn(&S, u32) -> Result<u64, StorageError>,
     ) -> Result<Self, StorageError> {
         let directory = match root.open_directory(&day) {
-            Err(StorageError::NotFound { .. }) => return Ok(Self(day, 0)),
+            Err(StorageError::NotFound { .. }) => return Ok(Self { day, bytes: 0 }),
             opened => opened?,
         };
         let names = directory.list()?;
         let sessions = names.iter().filter_map(|name| name.strip_suffix(".stream")?.parse().ok());
         let bytes = sessions.map(|session| length(&directory, session)).sum::<Result<_, _>>()?;
-        Ok(Self(day, bytes))
+        Ok(Self { day, bytes })
     }
 
     /// The content of the file. The checksum keeps damage from looking like a longer log.
     fn to_text(&self) -> String {
-        let text = format!("{} {}", self.0, self.1);
+        let text = format!("{} {}", self.day, self.bytes);
         format!("{text} {}", Checksum::of(text.as_bytes()))
     }
 
     fn parse(text: &str) -> Option<Self> {
         let mut words = text.split(' ');
-        let extent = Self(words.next()?.to_owned(), words.next()?.parse().ok()?);
+        let extent = Self { day: words.next()?.to_owned(), bytes: words.next()?.parse().ok()? };
         (extent.to_text() == text).then_some(extent)
     }
 }
@@ -107,9 +111,12 @@ impl<S: Storage> StreamOwner<S> {
             let mut words = str::from_utf8(&text).ok()?.strip_prefix("format ")?.split_whitespace();
             Some((words.next()?.parse::<u32>().ok()?, words.next() == Some("boot")))
         };
-        let Some((version, is_damaged)) = parse().filter(|(version, _)| *version > u32::from(FORMAT_VERSION)) else {
+        let Some((version, is_damaged)) = parse() else {
             return Ok(());
         };
+        if version <= u32::from(FORMAT_VERSION) {
+            return Ok(());
+        }
         let path = format!("{}/{NAME}", self.directory.describe());
         if !is_damaged {
             return Err(StorageError::OtherFormat { path, version });
@@ -151,9 +158,14 @@ impl<S: Storage> StreamOwner<S> {
     /// [`Self::clear_extent`], so that it survives an interrupted start.
     pub fn keep_extent(&self, root: &S) -> Result<StreamExtent, StorageError> {
         let stored = || StreamExtent::parse(str::from_utf8(&self.directory.map(EXTENT_NAME).ok()?).ok()?);
-        let latest = days(root)?.into_iter().next();
-        let found = latest.map(|day| StreamExtent::proven(root, day)).transpose()?;
-        let extent = found.max(stored()).unwrap_or_default();
+        let mut extent = match days(root)?.into_iter().next() {
+            Some(latest) => StreamExtent::proven(root, latest)?,
+            None => StreamExtent::default(),
+        };
+        // An interrupted start may already have truncated the files.
+        if let Some(stored) = stored() {
+            extent = extent.max(stored);
+        }
         // A full disk must not prevent the start.
         let _ = self.write(EXTENT_NAME, &extent.to_text());
         Ok(extent)

@@ -4,7 +4,7 @@ use lockstep_journal::repair::FileName;
 use lockstep_journal::storage::{DirectStorage, Storage, StorageError};
 use lockstep_journal::stream::{STREAM_PACKET_LENGTH_MAX, StreamDay, StreamError, StreamProgress, StreamReader};
 use lockstep_pipeline::journal::storage_fatal;
-use lockstep_pipeline::repairs::Repairs;
+use lockstep_pipeline::status::repairs::Repairs;
 use lockstep_record::SessionId;
 use lockstep_runtime::fatal::Fatal;
 use std::sync::Arc;

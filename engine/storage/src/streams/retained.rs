@@ -3,9 +3,10 @@
 use super::live::OpenDay;
 use super::retention::{date_of, days};
 use lockstep_journal::storage::{Storage, StorageError};
-use lockstep_journal::stream::{DayEnd, StreamDay, StreamMark};
+use lockstep_journal::stream::{DayEnd, StreamDay, StreamMark, StreamProgress};
 use lockstep_record::SessionName;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 /// The position of a reader in a session's stream.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -54,12 +55,14 @@ impl Retained {
 pub(super) struct PastDays<S> {
     pub root: S,
     pub open: OpenDay,
+    /// Has the first numbers of the open day. `None` without a writer.
+    pub progress: Option<Arc<StreamProgress>>,
     ends: BTreeMap<String, DayEnd>,
 }
 
 impl<S: Storage> PastDays<S> {
     pub fn new(root: S) -> Self {
-        Self { root, open: OpenDay::default(), ends: BTreeMap::new() }
+        Self { root, open: OpenDay::default(), progress: None, ends: BTreeMap::new() }
     }
 
     /// Drops the cached end markers.
@@ -69,12 +72,12 @@ impl<S: Storage> PastDays<S> {
 
     /// What the cursor's reader can get. `None`: the trading session is unknown, or its last day is incomplete.
     pub fn retained(&mut self, cursor: &StreamCursor) -> Result<Option<Retained>, StorageError> {
-        let (open, open_mark) = {
+        let (open, before) = {
             let open = self.open.lock();
-            (open.1.day(), open.1.get(cursor.session))
+            (open.1, self.progress.as_ref().map_or(0, |progress| progress.before(cursor.session)))
         };
         let is_open = open.is_of(&cursor.session_name);
-        let mut end = is_open.then_some(open_mark.before + 1);
+        let mut end = is_open.then_some(before + 1);
         let mut first = end;
         let mut files = Vec::new();
         let names = days(&self.root)?;
@@ -103,7 +106,7 @@ impl<S: Storage> PastDays<S> {
     }
 
     /// The latest `count_max` trading sessions that the cursor's reader can get, oldest first. The cursor's name is
-    /// ignored.
+    /// ignored. Clients take a shorter list for complete, so an unreadable session must not count towards the limit.
     pub fn sessions(&mut self, cursor: &StreamCursor, count_max: usize) -> Result<Vec<[u8; 10]>, StorageError> {
         let mut sessions = self.session_names()?;
         // Before the first day, the open one has no name.
@@ -111,9 +114,13 @@ impl<S: Storage> PastDays<S> {
         sessions.sort_by(|one, other| other.trim_ascii().cmp(one.trim_ascii()));
         sessions.dedup();
         let mut readable = Vec::new();
-        for session_name in sessions.into_iter().take(count_max) {
+        for session_name in sessions {
             if self.retained(&StreamCursor { session_name, ..*cursor })?.is_some() {
                 readable.push(session_name);
+            }
+            let are_earlier_private = SessionName::parse(&session_name).is_some_and(|it| it.date < cursor.date_min);
+            if readable.len() >= count_max || are_earlier_private {
+                break;
             }
         }
         readable.reverse();
@@ -130,7 +137,7 @@ impl<S: Storage> PastDays<S> {
 
     /// The trading session of each directory and of the open day, in no order.
     fn session_names(&self) -> Result<Vec<[u8; 10]>, StorageError> {
-        let open = self.open.lock().1.day();
+        let open = self.open.lock().1;
         let names = days(&self.root)?;
         Ok(names.iter().filter_map(|name| StreamDay::parse(name)).chain([open]).map(|day| day.session_name).collect())
     }
@@ -144,5 +151,26 @@ impl<S: Storage> PastDays<S> {
             self.ends.extend(end.map(|end| (name.to_owned(), end)));
         }
         Ok(self.ends.get(name))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use lockstep_journal::BootId;
+    use lockstep_journal::storage::MemoryStorage;
+    use lockstep_journal::stream::StreamMarks;
+
+    /// Regression: an unreadable session shortened a truncated list. A FIX translator took that list for complete, and
+    /// omitted older fills without a warning.
+    #[test]
+    fn a_truncated_list_of_sessions_has_the_maximum_length() {
+        let root = MemoryStorage::new();
+        for day in ["20261101", "20261102", "20261104"] {
+            DayEnd::record(&root.create_directory(day).unwrap(), BootId([1; 16]), &StreamMarks::default()).unwrap();
+        }
+        root.create_directory("20261103").unwrap();
+        let cursor = StreamCursor { session_name: [b' '; 10], session: 1, date_min: 0, number: 1, end: None };
+        assert_eq!(PastDays::new(root).sessions(&cursor, 2).unwrap(), [*b"  20261102", *b"  20261104"]);
     }
 }

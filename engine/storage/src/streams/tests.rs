@@ -129,6 +129,42 @@ fn a_roll_of_many_sessions_does_little_file_work_per_duty_cycle() {
     }
 }
 
+/// The day stays readable until the next one begins, and its end is never recorded with only a part of the streams.
+#[test]
+fn a_day_ends_in_slices_with_the_same_result_as_at_once() {
+    let first = StreamDay::first(b"  20261121");
+    let next = first.rolled(20_261_122);
+    let mut out = vec![0; 4096];
+    for slices in 0..=4 {
+        let mut streams = DayStreams::new(MemoryStorage::new(), BootId([1; 16])).unwrap();
+        streams.begin_day(first).unwrap();
+        let mut readers = streams.readers();
+        let directory = streams.root().open_directory(&first.directory()).unwrap();
+        let sessions = [4, 1, 5, 3, 2];
+        for id in sessions {
+            (1..=id.into()).for_each(|number| streams.append(SessionId(id), number, &packet(number)).unwrap());
+        }
+        let checksum = streams.checksum();
+        for slice in 1..=slices {
+            assert_eq!(streams.end_day_slice(next, 2).unwrap(), slice <= 3);
+            assert_eq!(streams.writer.written().count(), sessions.len().saturating_sub(2 * slice));
+            assert_eq!(DayEnd::read(&directory).unwrap().is_some(), slice >= 3);
+            assert_eq!(streams.checksum(), checksum);
+            assert_eq!(readers.read(SessionId(2), 1, &mut out).unwrap(), (126, 2));
+        }
+        streams.begin_day(next).unwrap();
+        readers.begin_day(next);
+        let end = DayEnd::read(&directory).unwrap().unwrap();
+        for id in sessions {
+            let sent = u64::from(id);
+            assert_eq!(end.of(id).packets, sent);
+            streams.append(SessionId(id), sent + 1, &packet(0)).unwrap();
+            streams.flush().unwrap();
+            assert_eq!(readers.read(SessionId(id), sent + 1, &mut out).unwrap(), (63, 1));
+        }
+    }
+}
+
 /// Regression: each roll synced the streams directory on the thread of the order path.
 #[test]
 fn a_roll_leaves_the_sync_of_its_directory_to_the_worker() {

@@ -6,9 +6,9 @@
 //! alone.
 
 use super::{Archive, ArchiveError, ArchiveKind};
-use crate::aligned::AlignedBuffer;
-use crate::directory::{ADDRESSES_NAME, JournalMeta, SKIPPED_NAME};
-use crate::position::BLOCK_LENGTH;
+use crate::directory::{ADDRESSES_NAME, FENCED_NODES_NAME, JournalMeta, SKIPPED_NAME};
+use crate::primitives::aligned::AlignedBuffer;
+use crate::primitives::position::BLOCK_LENGTH;
 use crate::reader::{JournalReader, ReadOptions};
 use crate::seal::Hash;
 use crate::segment::{SegmentHeader, segment_file_length, segment_name, segment_number};
@@ -19,9 +19,9 @@ use sha2::{Digest, Sha256};
 
 /// Suffix of the backup of the open segment.
 const OPEN: &str = ".open";
-/// What a restore needs besides the log: every replay the skipped records, and a promotion the addresses of the
-/// members.
-const SMALL_FILES: [&str; 2] = [SKIPPED_NAME, ADDRESSES_NAME];
+/// What a restore needs besides the log. Every replay needs the skipped records. Fencing needs the nodes' addresses,
+/// and the nodes that earlier promotions have fenced.
+const SMALL_FILES: [&str; 3] = [SKIPPED_NAME, ADDRESSES_NAME, FENCED_NODES_NAME];
 /// Maximum number of batches read per step.
 const BATCHES_MAX: usize = 1 << 14;
 /// Bytes copied per read and write.
@@ -260,7 +260,7 @@ impl<J: Storage, A: Storage> ContinuousBackup<J, A> {
 }
 
 impl<A: Storage> Archive<A> {
-    /// Copies the list of skipped records and the address table, if they have changed.
+    /// Copies the skipped records, the address table and the fenced nodes, if they have changed.
     pub fn add_small_files<J: Storage>(&self, journal: &J) -> Result<(), StorageError> {
         SMALL_FILES.iter().try_for_each(|name| copy_small(journal, self.storage(), name))
     }
@@ -294,7 +294,7 @@ fn copy_small<A: Storage, B: Storage>(from: &A, to: &B, name: &str) -> Result<()
     replace_file(to, name, &copy)
 }
 
-/// Restores the open segment, the list of skipped records and the address table, if the journal directory does not
+/// Restores the open segment and the files of [`Archive::add_small_files`], if the journal directory does not
 /// have them. Returns the names of the restored segments.
 pub fn restore_open_segment<A: Storage, J: Storage>(
     archive: &Archive<A>,
@@ -387,6 +387,27 @@ mod tests {
         let last = copied.last().unwrap();
         assert!(matches!(last, Err(ArchiveError::OtherLog { .. })), "{copied:?}");
         assert_eq!(archive.list().unwrap(), before, "nothing was added");
+    }
+
+    /// Regression: a promoted node was restored without its list of fenced nodes. It never notified them, so they
+    /// elected a leader when they returned, and both sites paid out the same money.
+    #[test]
+    fn a_restore_has_the_fenced_nodes_and_their_addresses() {
+        let mut harness = Harness::new(MemoryStorage::new(), AcknowledgementPolicy::Durable);
+        harness.append(1, &[800], 0);
+        harness.drain().unwrap();
+        let names = [FENCED_NODES_NAME, ADDRESSES_NAME];
+        for name in names {
+            replace_file(&harness.storage, name, name.as_bytes()).unwrap();
+        }
+        let storage = MemoryStorage::new();
+        let archive = || Archive::open(storage.clone()).unwrap();
+        ContinuousBackup::new(&harness.storage, &harness.meta, archive()).step(1).unwrap();
+        let journal = MemoryStorage::new();
+        restore_open_segment(&archive(), &journal).unwrap();
+        for name in names {
+            assert_eq!(journal.get(name).as_deref(), Some(name.as_bytes()));
+        }
     }
 
     /// Regression: only finished segments were archived. When the journal's disk failed, all trades

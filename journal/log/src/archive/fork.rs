@@ -5,9 +5,9 @@
 
 use super::backup::{ends, open_segment_name};
 use super::{Archive, ArchiveError, ArchiveKind};
-use crate::aligned::AlignedBuffer;
 use crate::directory::JournalMeta;
-use crate::position::BLOCK_LENGTH;
+use crate::primitives::aligned::AlignedBuffer;
+use crate::primitives::position::BLOCK_LENGTH;
 use crate::reader::{JournalReader, ReadOptions};
 use crate::segment::{SegmentHeader, segment_name};
 use crate::storage::{Storage, StorageError, StorageFile};
@@ -73,7 +73,8 @@ impl<S: Storage> Copies<'_, S> {
         Ok(end > BLOCK_LENGTH && read(&own)? == read(&backup)?)
     }
 
-    /// Searches the last segment of the backup, up to `last`, before which both copies are equal.
+    /// Goes back from the backup's segment `last` to the newest one whose first batch still continues the log, and
+    /// searches that segment for the fork.
     fn find_fork_up_to(&self, last: u64) -> Result<Option<Fork>, ArchiveError> {
         let end = self.reader_at(self.commit_index + 1)?.tail().position;
         for number in (0..=last.min(end.segment(self.meta.segment_data_length) + 1)).rev() {
@@ -107,6 +108,7 @@ impl<S: Storage> Copies<'_, S> {
             match log.peek()?.filter(|own| own.index == first.index) {
                 // Retention has removed this part of the log.
                 None => break,
+                // The copies already differ before this segment.
                 Some(own) if own.previous_checksum != first.previous_checksum => continue,
                 Some(_) => {}
             }
@@ -122,12 +124,17 @@ impl<S: Storage> Copies<'_, S> {
 
     fn fork_at(&self, batch: &BatchView<'_>) -> Result<Fork, ArchiveError> {
         let header = batch.header;
-        let common = self.reader_at(header.index.saturating_sub(1))?.peek()?.filter(|own| own.index < header.index);
+        let previous = self.reader_at(header.index.saturating_sub(1))?.peek()?;
+        let common_term = match previous {
+            Some(previous) if previous.index < header.index => previous.term,
+            // The fork is at the oldest batch of the log.
+            _ => 0,
+        };
         let last = self.reader_at(self.commit_index)?.peek()?;
         Ok(Fork {
             header,
             body: batch.body().to_vec(),
-            common_term: common.map_or(0, |common| common.term),
+            common_term,
             is_other_timeline: last.is_some_and(|last| last.timeline_id != header.timeline_id),
         })
     }

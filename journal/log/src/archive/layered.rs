@@ -41,9 +41,11 @@ pub fn set_archive_location<S: Storage>(journal: &S, archive: &S) -> Result<(), 
 
 /// Whether the journal is known to have an archive in this directory, but its disk is not mounted or cannot be read.
 pub fn is_archive_absent<S: Storage>(journal: &S, archive: &S) -> bool {
-    let is_here = |known| archive.location().ok().is_none_or(|path| path == known);
-    archive_location(journal).is_ok_and(|known| known.is_some_and(is_here))
-        && exists(archive, ARCHIVE_MARK_NAME) != Ok(true)
+    let Ok(Some(recorded)) = archive_location(journal) else {
+        return false;
+    };
+    let is_other_directory = archive.location().is_ok_and(|path| path != recorded);
+    !is_other_directory && exists(archive, ARCHIVE_MARK_NAME) != Ok(true)
 }
 
 /// Returns the archive's path, if the journal directory records one.

@@ -38,16 +38,16 @@ pub fn plan(
     let opened = newest.stream_index;
     let before_day = |info: &&SnapshotInfo| info.tail.index < opened;
     let before_day = snapshots.iter().rev().find(before_day);
-    // If no replay may start there, it starts at the floor, whose stream files are on the disk.
+    // If no replay may start before the day, one starts at the floor, whose stream files are on the disk.
     let needs_floor = before_day.is_none_or(|info| info.tail.index < floor);
     let keep = (retention.keep.max(1) as usize).min(snapshots.len());
     let first_by_count = snapshots.len() - keep;
     let is_kept = |(at, info): &(usize, &SnapshotInfo)| {
         let age_ns = now_ns.saturating_sub(info.tail.timestamp);
-        *at >= first_by_count
-            || age_ns < retention.keep_ns
-            || before_day.is_some_and(|needed| needed.tail.index == info.tail.index)
-            || needs_floor && info.tail.index == floor
+        let is_recent = *at >= first_by_count || age_ns < retention.keep_ns;
+        let precedes_day = before_day.is_some_and(|needed| needed.tail.index == info.tail.index);
+        let is_needed_floor = needs_floor && info.tail.index == floor;
+        is_recent || precedes_day || is_needed_floor
     };
     let (kept, gone): (Vec<_>, Vec<_>) = snapshots.iter().enumerate().partition(is_kept);
     let needs_begin = opened != 0 && before_day.is_none();

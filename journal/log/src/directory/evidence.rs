@@ -8,8 +8,8 @@
 use super::{Acknowledged, HardState, LOSS_TERM_NEXT, OWED_UNKNOWN};
 use crate::{LogPosition, LogTail};
 
-/// What suggests that one copy of the log lacks batches that its node has acknowledged. The default value: nothing
-/// does.
+/// What suggests that one copy of the log lacks batches that its node has acknowledged. The default value means no
+/// evidence.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Evidence {
     /// The copy has lost writes that left no trace, so nothing limits how many: it was copied, rolled back or truncated
@@ -49,8 +49,14 @@ impl HardState {
         // Nothing is acknowledged before the first term. After a restore, however, the term itself may be lost.
         let may_have_traded = term != 0 || self.loss_term == LOSS_TERM_NEXT;
         let is_lost = may_have_traded && is_possible_data_loss(&[self.evidence()], tail.position);
-        let earlier = if self.loss_term == LOSS_TERM_NEXT { 0 } else { self.loss_term };
-        let loss_term = if is_lost { earlier.max(term + 1) } else { self.loss_term };
+        let loss_term = if !is_lost {
+            self.loss_term
+        } else if self.loss_term == LOSS_TERM_NEXT {
+            // The placeholder stands for the next term, which is known only now.
+            term + 1
+        } else {
+            self.loss_term.max(term + 1)
+        };
         let judged = Self { loss_term, owed_index: 0, has_truncated_tail: false, truncated_end: 0, ..self };
         assert_eq!(judged.evidence(), Evidence::default(), "the next start would judge the same evidence again");
         assert!(!is_lost || loss_term > tail.term, "the next term would continue the timeline that has lost data");

@@ -13,9 +13,9 @@ use super::membership::{
     RawStart, StoredMembership,
 };
 use super::{AcknowledgementPolicy, HARD_STATE_NAME, JournalMeta};
-use crate::file_id::{FileId, RawFileId};
-use crate::header_block::{self, HeaderBlockError, Prefix};
-use crate::position::BLOCK_LENGTH;
+use crate::host::file_id::{FileId, RawFileId};
+use crate::primitives::header_block::{self, HeaderBlockError, Prefix};
+use crate::primitives::position::BLOCK_LENGTH;
 use crate::storage::{Storage, StorageError, StorageFile, WriteMode, exists, remove_file};
 use crate::{BootId, Checksum, LogBufferId, TERM_MAX};
 use std::ffi::OsStr;
@@ -465,8 +465,9 @@ fn decode(bytes: &[u8], meta: &JournalMeta) -> Result<Slot, HeaderBlockError> {
         membership: StoredMembership::decode(&raw.node_sets, &raw.cluster_flags, &raw.history),
         members: PeerJournals::decode(&raw.peers, &raw.starts, &raw.acknowledged),
     };
-    // Later terms are calculated from these.
-    if state.term > TERM_MAX || state.loss_term > TERM_MAX && state.loss_term != LOSS_TERM_NEXT {
+    // Later terms are calculated from the term and the loss term, and must not overflow.
+    let is_loss_term_valid = state.loss_term <= TERM_MAX || state.loss_term == LOSS_TERM_NEXT;
+    if state.term > TERM_MAX || !is_loss_term_valid {
         return Err(HeaderBlockError::Malformed);
     }
     let path = raw.path.get(..usize::from(raw.path_length.get()));

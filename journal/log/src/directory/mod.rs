@@ -15,11 +15,11 @@ pub use hard_state::{
 pub use membership::{Acknowledged, MEMBERS_MAX, NodeIds, NodeStart, PeerJournals, StoredMembership};
 pub(crate) use membership::{RawClusterFlags, RawHistory, RawNodeSets};
 
-use crate::file_id::FileId;
-use crate::header_block::HeaderBlockError;
+use crate::host::file_id::FileId;
 use crate::log_buffer::Owner;
-use crate::position::BLOCK_LENGTH;
-use crate::position::{SEGMENT_DATA_LENGTH_MAX, SEGMENT_DATA_LENGTH_MIN};
+use crate::primitives::header_block::HeaderBlockError;
+use crate::primitives::position::BLOCK_LENGTH;
+use crate::primitives::position::{SEGMENT_DATA_LENGTH_MAX, SEGMENT_DATA_LENGTH_MIN};
 use crate::segment::{SegmentHeader, is_preparing_name, segment_number};
 use crate::storage::{Storage, StorageError, StorageFile, Volatility, WriteMode, exists, remove_file, replace_file};
 use thiserror::Error;
@@ -36,6 +36,8 @@ pub const HARD_STATE_NAME: &str = "hard.state";
 pub const SKIPPED_NAME: &str = "skipped.records";
 /// The addresses of a cluster's nodes, which the log does not have.
 pub const ADDRESSES_NAME: &str = "addresses";
+/// The nodes that forced promotions have fenced, which the log does not have either.
+pub const FENCED_NODES_NAME: &str = "cut.off";
 
 /// Segments that an earlier process may have been writing to: the last used one, the next one, and
 /// one as a margin.

@@ -80,7 +80,7 @@ fn a_damaged_or_newer_meta_file_is_refused() {
 
 fn header_block_finish(bytes: &mut [u8]) {
     bytes[112..128].fill(0);
-    crate::header_block::finish(bytes);
+    crate::primitives::header_block::finish(bytes);
 }
 
 #[test]

@@ -131,7 +131,7 @@ fn the_replay_verifies_batches_that_recovery_has_written() {
     assert_eq!(journal.recovery.pending_batches, 1);
     let segment = directory.join(crate::segment::segment_name(0));
     let segment = std::fs::File::options().write(true).open(segment).unwrap();
-    let body = crate::position::BLOCK_LENGTH + crate::BATCH_HEADER_LENGTH as u64;
+    let body = crate::primitives::position::BLOCK_LENGTH + crate::BATCH_HEADER_LENGTH as u64;
     segment.write_all_at(&[6], body).unwrap();
     let read = journal.reader(LogTail::EMPTY).next_batch().map(drop);
     assert!(matches!(read, Err(crate::reader::ReadError::Damaged { .. })), "{read:?}");

@@ -8,7 +8,7 @@
 use super::LogBuffer;
 use super::head::{Head, ResumeError};
 use crate::batch::{BATCH_HEADER_LENGTH, BatchHeader, HEADER_CHECKSUM, LogTail};
-use crate::position::{batch_length, batch_start};
+use crate::primitives::position::{batch_length, batch_start};
 use crate::{Checksum, LogPosition};
 use std::sync::Arc;
 use thiserror::Error;
@@ -155,7 +155,7 @@ impl Appender {
     #[inline]
     pub fn push(&mut self, record: &[u8]) -> Result<(), BatchFull> {
         debug_assert!(record.len().is_multiple_of(8), "records are 8-aligned");
-        let Some(mut open) = self.open else {
+        let Some(open) = &mut self.open else {
             return Err(BatchFull);
         };
         let end = open.end.plus(record.len() as u64);
@@ -164,7 +164,6 @@ impl Appender {
         }
         open.end = self.head.store(open.end, record);
         open.record_count += 1;
-        self.open = Some(open);
         Ok(())
     }
 
@@ -188,7 +187,7 @@ impl Appender {
         }
         assert!(fields.commit_index < fields.index, "a batch cannot be committed before it exists");
         let bytes = header.encode();
-        header.header_checksum = Checksum(crate::bytes::get_array(&bytes, HEADER_CHECKSUM));
+        header.header_checksum = Checksum(crate::primitives::bytes::get_array(&bytes, HEADER_CHECKSUM));
         let index = header.index;
         let position = open.start;
         let length = header.length();

@@ -1,7 +1,7 @@
 //! Errors of a log buffer's file.
 
-use crate::header_block::HeaderBlockError;
-use crate::position::{RING_LENGTH_MAX, RING_LENGTH_MIN};
+use crate::primitives::header_block::HeaderBlockError;
+use crate::primitives::position::{RING_LENGTH_MAX, RING_LENGTH_MIN};
 use std::io;
 use std::path::{Path, PathBuf};
 use thiserror::Error;

@@ -188,7 +188,8 @@ impl Follower {
             return Err(FollowError::Full);
         }
         self.head.zero_up_to(position.plus(BATCH_HEADER_LENGTH as u64));
-        self.incoming = Some(Incoming { header, header_bytes: crate::bytes::get_array(header_bytes, 0), received: 0 });
+        self.incoming =
+            Some(Incoming { header, header_bytes: crate::primitives::bytes::get_array(header_bytes, 0), received: 0 });
         Ok(header.length() - BATCH_HEADER_LENGTH as u64)
     }
 

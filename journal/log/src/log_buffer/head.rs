@@ -6,7 +6,7 @@
 
 use super::LogBuffer;
 use super::mapping::RingWriter;
-use crate::position::{RING_LENGTH_MIN, body_length_max};
+use crate::primitives::position::{RING_LENGTH_MIN, body_length_max};
 use crate::{LogPosition, LogTail, TimelineId};
 use std::sync::{Arc, PoisonError};
 use thiserror::Error;

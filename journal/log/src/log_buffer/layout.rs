@@ -1,9 +1,9 @@
 //! The header block of a log buffer: its identity, and the offsets of its counters (docs/reference/journal-format.md,
 //! "Log buffer").
 
-use crate::file_id::{FileId, RawFileId};
-use crate::header_block::{self, HeaderBlockError, Prefix};
-use crate::position::BLOCK_LENGTH;
+use crate::host::file_id::{FileId, RawFileId};
+use crate::primitives::header_block::{self, HeaderBlockError, Prefix};
+use crate::primitives::position::BLOCK_LENGTH;
 use crate::{BootId, Checksum, ClusterId, JournalId, LogBufferId, LogPosition};
 use std::ffi::OsStr;
 use std::mem::offset_of;
@@ -34,7 +34,7 @@ pub const DIRECTORY: usize = 2048;
 /// Two cache lines: the processor fetches them in pairs.
 const COUNTER_STRIDE: usize = 128;
 
-pub use crate::os::HUGE_PAGE_LENGTH;
+pub use crate::host::os::HUGE_PAGE_LENGTH;
 
 /// The offset of the ring in the file, in bytes. A ring of at least a huge page is aligned to one,
 /// so that a long write consists of few contiguous ranges. The file has a hole between the header

@@ -4,8 +4,8 @@
 //! in an open segment: only if both checksums match and it continues the log.
 
 use super::LogBuffer;
-use crate::aligned::AlignedBuffer;
-use crate::position::BATCH_LENGTH_MAX;
+use crate::primitives::aligned::AlignedBuffer;
+use crate::primitives::position::BATCH_LENGTH_MAX;
 use crate::{BatchError, BatchHeader, BatchView, LogPosition, LogTail};
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;

@@ -11,7 +11,7 @@ use super::layout::{
     IDENTITY_LENGTH, Identity, NO_CONSUMER, PUBLISHED_INDEX, PUBLISHED_POSITION, SEES_NO_TRUNCATION, TRUNCATION_COUNT,
 };
 use crate::batch::BATCH_HEADER_LENGTH;
-use crate::position::BLOCK_LENGTH;
+use crate::primitives::position::BLOCK_LENGTH;
 use crate::{LogPosition, LogTail};
 use rustix::mm::{self, MapFlags, ProtFlags};
 use std::ffi::c_void;
@@ -105,7 +105,7 @@ impl Mapping {
         unsafe {
             ptr::copy_nonoverlapping(identity[8..].as_ptr(), self.header.as_ptr().add(8), rest);
         }
-        let magic = u64::from_le_bytes(crate::bytes::get_array(identity, 0));
+        let magic = u64::from_le_bytes(crate::primitives::bytes::get_array(identity, 0));
         self.magic().store(magic, Ordering::SeqCst);
     }
 
@@ -386,7 +386,7 @@ impl RingWriter {
         assert!(end.0 >= position.0 + BATCH_HEADER_LENGTH as u64, "a batch is longer than its header");
         self.copy(position.plus(8), &header[8..]);
         let at = self.check(position, 8);
-        let magic = u64::from_le_bytes(crate::bytes::get_array(header, 0));
+        let magic = u64::from_le_bytes(crate::primitives::bytes::get_array(header, 0));
         // SAFETY: in bounds (`check`) and 8-aligned, since batches are 64-aligned; see `copy`.
         let field = unsafe { AtomicU64::from_ptr(self.mapping.ring.as_ptr().add(at).cast()) };
         field.store(magic, Ordering::Release);

@@ -31,8 +31,8 @@ pub use previous::{LogBufferImage, PreviousLogBuffer};
 pub use reader::LogBufferReader;
 pub(crate) use truncation::{Step, Truncation};
 
-use crate::position::{BLOCK_LENGTH, RING_LENGTH_MAX, RING_LENGTH_MIN};
-use crate::position::{SEGMENT_DATA_LENGTH_MAX, SEGMENT_DATA_LENGTH_MIN};
+use crate::primitives::position::{BLOCK_LENGTH, RING_LENGTH_MAX, RING_LENGTH_MIN};
+use crate::primitives::position::{SEGMENT_DATA_LENGTH_MAX, SEGMENT_DATA_LENGTH_MIN};
 use crate::{BootId, ClusterId, JournalId, LogBufferId, LogPosition, LogTail};
 use head::{End, Head};
 use layout::{COMMIT_INDEX, COMMIT_POSITION, DURABLE_POSITION, FREED_POSITION};

@@ -3,7 +3,7 @@
 //! A copy of a directory has the same ids and continues the same log. Each directory must still use only its own log
 //! buffer.
 
-use crate::file_id::FileId;
+use crate::host::file_id::FileId;
 use std::path::PathBuf;
 
 /// The journal directory that a log buffer belongs to.

@@ -6,8 +6,8 @@
 //! fails, the start continues, and only long writes are slower.
 
 use super::layout::HUGE_PAGE_LENGTH;
-use crate::os;
-use crate::position::BLOCK_LENGTH;
+use crate::host::os;
+use crate::primitives::position::BLOCK_LENGTH;
 use std::fmt;
 use std::fs::File;
 use std::io;

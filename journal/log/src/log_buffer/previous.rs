@@ -5,9 +5,9 @@ use super::layout::{decode_directory, encode_directory};
 use super::mapping::Mapping;
 use super::owner::Owner;
 use super::{COMMIT_INDEX, DURABLE_POSITION, LogBufferError, PUBLISHED_POSITION};
-use crate::bytes::get_u64;
-use crate::header_block::HeaderBlockError;
-use crate::position::{BLOCK_LENGTH, RING_LENGTH_MAX, RING_LENGTH_MIN};
+use crate::primitives::bytes::get_u64;
+use crate::primitives::header_block::HeaderBlockError;
+use crate::primitives::position::{BLOCK_LENGTH, RING_LENGTH_MAX, RING_LENGTH_MIN};
 use crate::{BootId, JournalId, LogPosition, LogTail};
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -203,12 +203,12 @@ impl PreviousLogBuffer {
 /// for an instant.
 fn lock_with_retry(file: &File) -> io::Result<bool> {
     for _ in 0..20 {
-        if crate::os::try_lock(file)? {
+        if crate::host::os::try_lock(file)? {
             return Ok(true);
         }
         std::thread::sleep(Duration::from_millis(5));
     }
-    crate::os::try_lock(file)
+    crate::host::os::try_lock(file)
 }
 
 pub(super) fn check(identity: Identity, file_length: u64) -> Result<Identity, HeaderBlockError> {

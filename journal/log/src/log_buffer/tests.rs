@@ -1,6 +1,6 @@
 use super::*;
 use crate::batch::BatchView;
-use crate::position::batch_length;
+use crate::primitives::position::batch_length;
 use crate::{BatchError, TimelineId};
 use proptest::prelude::*;
 use tempfile::TempDir;
@@ -78,7 +78,7 @@ fn erase_zeroes_open_batch() {
     assert_eq!(appender.tail().index, 1);
     let file = std::fs::read(directory.path().join("buffer")).unwrap();
     let tail_offset = 4096 + first.end().0 as usize;
-    assert!(crate::bytes::all_zero(&file[tail_offset..]));
+    assert!(crate::primitives::bytes::all_zero(&file[tail_offset..]));
     append(&mut appender, &[2; 8]);
     assert_eq!(reader.next_published().unwrap().body(), [1; 8]);
     assert_eq!(reader.next_published().unwrap().body(), [2; 8]);
@@ -383,7 +383,7 @@ proptest! {
             let mut rest = vec![0xee; (end.block_ceil().0 - end.0) as usize];
             let at = 4096 + end.0 % RING_LENGTH_MIN;
             ring.read_exact_at(&mut rest, at).unwrap();
-            prop_assert!(crate::bytes::all_zero(&rest));
+            prop_assert!(crate::primitives::bytes::all_zero(&rest));
         }
     }
 }

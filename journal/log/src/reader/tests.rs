@@ -1,7 +1,7 @@
 use super::*;
 use crate::Published;
 use crate::directory::AcknowledgementPolicy;
-use crate::position::BATCH_LENGTH_MAX;
+use crate::primitives::position::BATCH_LENGTH_MAX;
 use crate::storage::{DirectStorage, MemoryStorage, StorageFile, WriteMode};
 use crate::testing::{DATA_LENGTH, Harness, disk_directory};
 

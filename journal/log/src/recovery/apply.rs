@@ -5,10 +5,10 @@ use super::Recovery;
 use super::remains::SEARCH_LENGTH;
 use super::ring::Ring;
 use crate::LogPosition;
-use crate::aligned::AlignedBuffer;
 use crate::directory::JournalMeta;
 use crate::log_buffer::LogBufferImage;
-use crate::position::BLOCK_LENGTH;
+use crate::primitives::aligned::AlignedBuffer;
+use crate::primitives::position::BLOCK_LENGTH;
 use crate::segment::segment_number;
 use crate::segment::{SegmentHeader, prepare_now, segment_file_length, segment_name};
 use crate::storage::{Storage, StorageError, StorageFile, WriteMode, read_tolerant, write_tolerant};
@@ -50,7 +50,9 @@ impl Recovery {
             Some(cut) => {
                 let name = keep(storage, meta, cut.position, cut.length)?;
                 // The next start may search only near the tail. So that part is zeroed last, when the rest is synced.
-                let near = self.tail.position.plus(SEARCH_LENGTH).0.saturating_sub(cut.position.0).min(cut.length);
+                let search_end = self.tail.position.plus(SEARCH_LENGTH);
+                // The near part is empty if the cut begins beyond the search.
+                let near = search_end.0.saturating_sub(cut.position.0).min(cut.length);
                 for_each_segment(storage, meta, cut.position.plus(near), cut.length - near, zero)?;
                 for_each_segment(storage, meta, cut.position, near, zero)?;
                 name
@@ -184,8 +186,10 @@ pub(super) fn for_each_segment<S: Storage>(
                     let offset = BLOCK_LENGTH + at.offset_in_segment(data_length);
                     work(&file, Piece { position: at, offset, length })?;
                     at = at.plus(length);
-                    // After a power loss, more unsynced bytes than the writer has would not look like a torn write.
-                    if (at.0 - position.0) % WRITE_LENGTH_MAX < length {
+                    // A sync follows every `WRITE_LENGTH_MAX` bytes. After a power loss, a longer unsynced range would
+                    // not look like a torn write.
+                    let has_crossed_write_limit = (at.0 - position.0) % WRITE_LENGTH_MAX < length;
+                    if has_crossed_write_limit {
                         file.sync()?;
                     }
                 }

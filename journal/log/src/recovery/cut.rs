@@ -20,23 +20,26 @@ pub struct AmbiguousTail {
     pub directory: String,
     /// The end of the intact log.
     pub tail: LogTail,
-    /// The invalid bytes after it.
+    /// The invalid bytes after `tail`.
     pub cut: Option<Cut>,
     /// See [`HardState::truncated_end`]. It also covers bytes that an earlier start has truncated.
     pub truncated_end: u64,
     /// See [`super::Recovery::is_torn`].
     pub is_torn: bool,
-    /// Whether they include an intact batch that may belong to the log. This disk may have its only copy.
+    /// Whether `cut` includes an intact batch that may belong to the log. This disk may have its only copy.
     pub has_later_batch: bool,
 }
 
 impl AmbiguousTail {
     fn describe(&self) -> String {
         let sequence = self.tail.next_sequence;
-        let Some(cut) = self.cut.filter(|_| !self.is_torn) else {
-            return format!(
-                "the backup or a standby may have records from {sequence} on; a start of the node asks them"
-            );
+        let cut = match self.cut {
+            Some(cut) if !self.is_torn => cut,
+            _ => {
+                return format!(
+                    "the backup or a standby may have records from {sequence} on; a start of the node asks them"
+                );
+            }
         };
         format!(
             "the log has invalid bytes at segment {} offset {} ({}): acknowledged batches may be damaged. If the nodes that may \
@@ -53,8 +56,8 @@ impl AmbiguousTail {
         !stored.has_asked_copies && (has_backup || has_standby || self.has_later_batch && !stored.is_only_copy())
     }
 
-    /// Where this disk's bytes ended, valid or not. A batch from here on that it is known to have had was dropped
-    /// without a trace.
+    /// Where this disk's bytes ended, valid or not. If the disk is known to have had a batch at or after this position,
+    /// it has dropped that write without a trace.
     pub fn written_end(&self) -> LogPosition {
         self.tail.position.max(LogPosition(self.truncated_end))
     }

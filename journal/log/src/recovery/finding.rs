@@ -3,9 +3,9 @@
 use super::{LogEnd, RecoveryOptions};
 use crate::batch::OrderError;
 use crate::directory::{HardState, HardStateError};
-use crate::header_block::HeaderBlockError;
-use crate::header_block::remedy;
 use crate::log_buffer::LogBufferImage;
+use crate::primitives::header_block::HeaderBlockError;
+use crate::primitives::header_block::remedy;
 use crate::reader::EndReason;
 use crate::segment::segment_name;
 use crate::storage::StorageError;

@@ -26,9 +26,9 @@ pub use verified::VerifiedPosition;
 use crate::directory::{
     Acknowledged, HARD_STATE_NAME, HardState, HardStateError, HardStateLoad, JournalMeta, OWED_UNKNOWN,
 };
-use crate::header_block::HeaderBlockError;
 use crate::log_buffer::LogBufferImage;
-use crate::position::{BATCH_LENGTH_MAX, BLOCK_LENGTH};
+use crate::primitives::header_block::HeaderBlockError;
+use crate::primitives::position::{BATCH_LENGTH_MAX, BLOCK_LENGTH};
 use crate::reader::EndReason;
 use crate::segment::{SegmentHeader, SegmentSource, is_full, segment_file_length};
 use crate::storage::{Storage, StorageError};
@@ -179,16 +179,7 @@ pub(crate) fn recover_with_progress<S: Storage>(
         }
     }
     let (stop, mut recovery) = walk.finish(findings);
-    // Without a proof that the log ends here, any later byte may be evidence of damage, so all unused space is read.
-    let is_at_proven_end = match &ring {
-        Some(ring) => ring.image.published_position == recovery.tail.position,
-        None => hard_state.is_some_and(|state| state.stopped_index != 0 && state.stopped_index == recovery.tail.index),
-    };
-    let remains = if is_at_proven_end && Remains::are_absent(&mut source, recovery.tail.position)? {
-        Remains::default()
-    } else {
-        Remains::scan(&mut source, meta, &recovery.tail, &numbers)?
-    };
+    let remains = find_remains(&mut source, meta, &numbers, &recovery.tail, ring.as_ref(), hard_state.as_ref())?;
     let hard_state = hard_state_or_default(hard_state, &recovery, &remains)?;
     recovery.hard_state = hard_state;
     recovery.has_lost_log_buffer = had_log_buffer && ring.is_none();
@@ -234,25 +225,63 @@ pub(crate) fn recover_with_progress<S: Storage>(
     Ok(recovery)
 }
 
+/// Finds what the segments `numbers` hold after `tail`, the end of the intact log.
+fn find_remains<S: Storage>(
+    source: &mut SegmentSource<S>,
+    meta: &JournalMeta,
+    numbers: &[u64],
+    tail: &LogTail,
+    ring: Option<&Ring<'_>>,
+    hard_state: Option<&HardState>,
+) -> Result<Remains, StorageError> {
+    // Without a proof that the log ends here, any later byte may be evidence of damage, so all unused space is read.
+    let is_at_proven_end = match ring {
+        Some(ring) => ring.image.published_position == tail.position,
+        None => hard_state.is_some_and(|state| state.stopped_index != 0 && state.stopped_index == tail.index),
+    };
+    if is_at_proven_end && Remains::are_absent(source, tail.position)? {
+        Ok(Remains::default())
+    } else {
+        Remains::scan(source, meta, tail, numbers)
+    }
+}
+
 /// Adds to the stored evidence what the end of the log shows.
 fn collect_evidence(recovery: &mut Recovery, remains: &Remains, stop: Stop, commit_mode: CommitMode) {
     let stored = recovery.hard_state;
     let tail = recovery.tail;
-    let unproven = recovery.cut.filter(|_| !recovery.is_end_proven);
-    let is_damaged = unproven.is_some() && !recovery.is_torn;
-    recovery.has_truncated_tail = stored.has_truncated_tail || commit_mode == CommitMode::Cluster && is_damaged;
-    // No damage yields a valid batch. If a stale one is at the tail, the next batch was never written.
-    let is_unwritten = stop.position == tail.position && matches!(stop.reason, EndReason::DoesNotFollow(_));
-    let ambiguous = unproven.filter(|_| !is_unwritten);
-    let damaged_end = ambiguous.filter(|_| is_damaged).map_or(0, |cut| cut.position.0 + cut.length);
-    recovery.truncated_end = stored.truncated_end.max(damaged_end);
-    recovery.has_later_batch = ambiguous.is_some() && remains.has_later_batch;
-    // No damaged bytes explain the missing batch, so nothing limits how many the disk has dropped.
-    if !recovery.is_end_proven && stored.has_acknowledged_after(&tail) && recovery.truncated_end <= tail.position.0 {
+    recovery.has_truncated_tail = stored.has_truncated_tail;
+    recovery.truncated_end = stored.truncated_end;
+
+    // Truncated bytes matter only if nothing proves that the log ended before them.
+    let mut may_hide_batch = false;
+    if let Some(cut) = recovery.cut
+        && !recovery.is_end_proven
+    {
+        // No damage yields a valid batch. If a stale one is at the tail, the next batch was never written.
+        let is_unwritten = stop.position == tail.position && matches!(stop.reason, EndReason::DoesNotFollow(_));
+        may_hide_batch = !is_unwritten;
+        // A torn write was never acknowledged, so only damage is evidence.
+        let is_damage = !recovery.is_torn;
+        if is_damage && commit_mode == CommitMode::Cluster {
+            recovery.has_truncated_tail = true;
+        }
+        if is_damage && may_hide_batch {
+            recovery.truncated_end = stored.truncated_end.max(cut.position.0 + cut.length);
+        }
+    }
+    recovery.has_later_batch = may_hide_batch && remains.has_later_batch;
+
+    // If a synced batch is missing and no damaged bytes explain that, nothing limits how many the disk has dropped.
+    let has_damage_after_tail = recovery.truncated_end > tail.position.0;
+    if !recovery.is_end_proven && stored.has_acknowledged_after(&tail) && !has_damage_after_tail {
         recovery.owed_index = OWED_UNKNOWN;
         recovery.findings.push(Finding::SyncedWritesLost { index: stored.acknowledged.index });
     }
-    recovery.is_end_proven |= stored.policy.is_none() && ambiguous.is_none();
+    let has_never_run = stored.policy.is_none();
+    if has_never_run && !may_hide_batch {
+        recovery.is_end_proven = true;
+    }
     if recovery.is_torn {
         recovery.findings.push(Finding::TornWrite);
     }
@@ -278,7 +307,8 @@ fn is_end_missing<S: Storage>(
             None => offset != BLOCK_LENGTH || segment == 0,
         })
     };
-    Ok(is_short(tail)? || next.0 - tail.0 <= BATCH_LENGTH_MAX && is_short(next)?)
+    let may_begin_in_next_segment = next.0 - tail.0 <= BATCH_LENGTH_MAX;
+    Ok(is_short(tail)? || (may_begin_in_next_segment && is_short(next)?))
 }
 
 /// Returns evidence that the batch after the tail was complete, if there is any. On a replica, it
@@ -293,13 +323,15 @@ fn witness(
     let membership = &recovery.hard_state.membership;
     let is_stored = membership.is_cluster() && !membership.is_replicated;
     let (later, owed_index) = match (options.commit_mode, remains.witness) {
-        // Otherwise the batch may never have been complete on any disk.
+        // Unless the cluster is `durable`, a committed batch may never have been complete on any disk.
         (CommitMode::Cluster, Some(_)) if !is_stored && !remains.is_beyond_last_write(&recovery.tail) => {
             (None, remains.last_index)
         }
-        // Its peers can commit a batch that this node is still writing. An election must find that batch.
+        // Peers can commit a batch that this node is still writing. An election must find that batch.
         (CommitMode::Cluster, Some(_)) if recovery.is_torn && !recovery.hard_state.is_only_copy() => {
-            recovery.torn_commit = recovery.torn_commit.max(remains.last_committed(&recovery.tail).unwrap_or_default());
+            if let Some(committed) = remains.last_committed(&recovery.tail) {
+                recovery.torn_commit = recovery.torn_commit.max(committed);
+            }
             (None, 0)
         }
         (_, later) => (later, 0),

@@ -3,9 +3,9 @@
 
 use super::Witness;
 use crate::batch::BATCH_MAGIC;
-use crate::bytes::all_zero;
 use crate::directory::{Acknowledged, JournalMeta};
-use crate::position::{BATCH_ALIGNMENT, BATCH_LENGTH_MAX, BLOCK_LENGTH};
+use crate::primitives::bytes::all_zero;
+use crate::primitives::position::{BATCH_ALIGNMENT, BATCH_LENGTH_MAX, BLOCK_LENGTH};
 use crate::segment::SegmentSource;
 use crate::storage::{LANE_DEPTH_MAX, Storage, StorageError, UNREADABLE_BLOCK};
 use crate::writer::WRITE_LENGTH_MAX;
@@ -41,7 +41,7 @@ pub(super) struct Remains {
     pub(super) has_later_segment: bool,
     /// A valid batch would continue the log if the missing ones before it were restored.
     pub(super) has_later_batch: bool,
-    /// The term and the indices of the last batch of the log and of those later batches, for each term in order.
+    /// The indices known to belong to each term, in order: from the log's last batch and the valid batches after it.
     terms: Vec<(u64, RangeInclusive<u64>)>,
 }
 
@@ -99,7 +99,8 @@ impl Remains {
         let next = tail.position.next_segment(meta.segment_data_length);
         let may_be_gap = tail.position.offset_in_segment(meta.segment_data_length) != 0
             && next.0 - tail.position.0 < BATCH_LENGTH_MAX;
-        if self.range.is_some() || first == tail.position || may_be_gap && self.unreadable.contains(&next) {
+        let may_hide_next_batch = first == tail.position || (may_be_gap && self.unreadable.contains(&next));
+        if self.range.is_some() || may_hide_next_batch {
             let (begin, end) = self.range.unwrap_or((first, last));
             self.range = Some((begin.min(first), end.max(last.plus(BLOCK_LENGTH))));
             self.unreadable.clear();
@@ -113,9 +114,14 @@ impl Remains {
             return None;
         };
         let (term, indices) = self.terms.iter().rfind(|(_, indices)| *indices.start() <= commit_index)?;
-        Some(Acknowledged { term: *term, index: commit_index.min(*indices.end()) }).filter(|it| it.index > tail.index)
+        let index = commit_index.min(*indices.end());
+        if index <= tail.index {
+            return None;
+        }
+        Some(Acknowledged { term: *term, index })
     }
 
+    /// Adds a valid batch to `terms`, unless it is stale: of an earlier term, or not after the last known index.
     fn note_term(&mut self, term: u64, index: u64) {
         match self.terms.last_mut() {
             Some((last, indices)) if term < *last || index <= *indices.end() => {}
@@ -127,7 +133,10 @@ impl Remains {
     /// Whether the bytes at `tail` were written completely before the later ones, so that they cannot be a torn write.
     /// The writer has a limited number of bytes in flight, and all in one segment.
     pub(super) fn is_beyond_last_write(&self, tail: &LogTail) -> bool {
-        let is_far = matches!(self.witness, Some(Witness::LaterBatch { position, .. }) if position > tail.position.plus(IN_FLIGHT_LENGTH_MAX));
+        let is_far = match self.witness {
+            Some(Witness::LaterBatch { position, .. }) => position > tail.position.plus(IN_FLIGHT_LENGTH_MAX),
+            _ => false,
+        };
         is_far || self.has_later_segment
     }
 

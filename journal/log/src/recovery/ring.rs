@@ -77,7 +77,7 @@ impl<'a> Ring<'a> {
     fn batch_length_max(&self, position: LogPosition) -> u64 {
         let segment_end = position.next_segment(self.image.identity.segment_data_length);
         let end = self.image.published_position.min(segment_end);
-        (end.0 - position.0).min(crate::position::BATCH_LENGTH_MAX)
+        (end.0 - position.0).min(crate::primitives::position::BATCH_LENGTH_MAX)
     }
 }
 

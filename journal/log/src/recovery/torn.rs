@@ -5,9 +5,9 @@
 
 use super::remains::{IN_FLIGHT_LENGTH_MAX, Remains};
 use crate::batch::BATCH_MAGIC;
-use crate::bytes::all_zero;
 use crate::directory::HardState;
-use crate::position::BATCH_LENGTH_MAX;
+use crate::primitives::bytes::all_zero;
+use crate::primitives::position::BATCH_LENGTH_MAX;
 use crate::segment::SegmentSource;
 use crate::storage::{Storage, StorageError};
 use crate::{BATCH_HEADER_LENGTH, BatchHeader, LogPosition, LogTail};
@@ -16,6 +16,8 @@ use crate::{BATCH_HEADER_LENGTH, BatchHeader, LogPosition, LogTail};
 const SECTOR_LENGTH: usize = 512;
 
 /// Returns whether `remains` are what a power loss leaves of the writes that were in progress after `tail`.
+///
+/// Bytes within [`HardState::torn`] count as torn whatever they look like, because a repair may have changed them.
 pub(super) fn is_torn_write<S: Storage>(
     source: &mut SegmentSource<S>,
     tail: &LogTail,

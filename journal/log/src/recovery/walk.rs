@@ -7,7 +7,7 @@ use super::ring::Ring;
 use super::{Finding, Recovery, Rewrite, VerifiedPosition};
 use crate::batch::BATCH_HEADER_LENGTH;
 use crate::directory::{Acknowledged, HardState, JournalMeta};
-use crate::position::BLOCK_LENGTH;
+use crate::primitives::position::BLOCK_LENGTH;
 use crate::reader::{EndReason, check};
 use crate::segment::SegmentSource;
 use crate::storage::{Storage, StorageError};
@@ -136,7 +136,7 @@ impl<'a, S: Storage> Walk<'a, S> {
     /// crash may leave removed batches or a part of a batch there; these bytes will be zeroed.
     fn check_gap(&mut self, begin: LogPosition) -> Result<(), StorageError> {
         let bytes = self.source.log(begin)?;
-        if !crate::bytes::all_zero(bytes) {
+        if !crate::primitives::bytes::all_zero(bytes) {
             let length = bytes.len() as u64;
             self.gaps.push(Rewrite { position: begin, length });
         }
@@ -221,7 +221,8 @@ impl<'a, S: Storage> Walk<'a, S> {
         Ok(found)
     }
 
-    /// Row R19. The padding is zeroed like a gap. Returns the length of the batch without it.
+    /// Schedules a batch's damaged padding to be zeroed like a gap (row R19). Returns the batch's length without
+    /// padding.
     #[cold]
     fn zero_padding(&mut self, header: &BatchHeader) -> u64 {
         let content = BATCH_HEADER_LENGTH as u64 + u64::from(header.body_length);

@@ -1,7 +1,7 @@
 //! The bytes of another copy of a file, as far as they have been fetched. Nothing here is verified.
 
 use super::FileName;
-use crate::position::BLOCK_LENGTH;
+use crate::primitives::position::BLOCK_LENGTH;
 use crate::state_sync::{CHUNK_LENGTH, Chunk, ChunkPosition};
 
 /// Consecutive chunks of one file from one source. The default value holds nothing.

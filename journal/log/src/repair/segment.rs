@@ -9,11 +9,11 @@ mod patch;
 mod search;
 
 use super::{Check, FileName, NO_COPY, Remote, RepairError, Step, Window, if_exists};
-use crate::aligned::AlignedBuffer;
 use crate::batch::{BATCH_HEADER_LENGTH, BatchHeader};
-use crate::bytes::all_zero;
 use crate::directory::{HardState, HardStateFile, JournalMeta};
-use crate::position::{BATCH_LENGTH_MAX, BLOCK_LENGTH};
+use crate::primitives::aligned::AlignedBuffer;
+use crate::primitives::bytes::all_zero;
+use crate::primitives::position::{BATCH_LENGTH_MAX, BLOCK_LENGTH};
 use crate::recovery::{AmbiguousTail, LogEnd};
 use crate::segment::{SegmentHeader, segment_file_length, segment_name, segment_number};
 use crate::state_sync::ChunkPosition;
@@ -259,11 +259,13 @@ impl<S: Storage> SegmentCheck<S> {
                         self.proven = self.cursor();
                     }
                     if let Some(continuation) = &mut self.continuation {
-                        // The backup is copied from this disk. Peers can commit without it, unless it is the sole
-                        // voter's.
-                        let was_here =
-                            remote.is_archive() || continuation.is_sole_voter && header.index <= remote.commit_index();
-                        continuation.has_lost_writes |= was_here && header.position >= continuation.written_end;
+                        // This disk once had the batch if the backup has it, because the backup is copied from here. A
+                        // peer's commit shows the same only for a sole voter: otherwise peers commit without this disk.
+                        let is_own_commit = continuation.is_sole_voter && header.index <= remote.commit_index();
+                        let was_here = remote.is_archive() || is_own_commit;
+                        if was_here && header.position >= continuation.written_end {
+                            continuation.has_lost_writes = true;
+                        }
                     }
                     return Ok(None);
                 }
@@ -345,13 +347,13 @@ impl<S: Storage> SegmentCheck<S> {
             _ => length,
         };
         let has_lost_writes = self.continuation.is_some_and(|continuation| continuation.has_lost_writes);
-        if has_lost_writes || self.may_be_short() && !self.has_later_segment()? {
+        if has_lost_writes || (self.may_be_short() && !self.has_later_segment()?) {
             HardStateFile::update(&self.journal, &self.meta, HardState::with_lost_writes)?;
         } else if self.accepts_uncommitted && self.continuation.is_none() {
             HardStateFile::update(&self.journal, &self.meta, |state| HardState { has_truncated_tail: true, ..state })?;
         }
-        // Nothing of this write is acknowledged, and it is longer than the writer's, or lies on other bytes. So a power
-        // loss leaves more than recovery would take for torn by itself.
+        // A power loss during this repair leaves bytes that recovery would take for damage: the write may be longer
+        // than the journal writer's, and need not replace zeros. So its range is first recorded as torn.
         if let Some(Continuation { begin, .. }) = self.continuation {
             let end = self.position().0;
             let tear = |state: HardState| HardState { torn: [begin.0, state.torn[1].max(end)], ..state };

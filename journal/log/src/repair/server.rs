@@ -3,9 +3,9 @@
 
 use super::{FileName, if_exists};
 use crate::LogPosition;
-use crate::aligned::AlignedBuffer;
 use crate::archive::{Archive, ArchiveError, ArchiveKind, open_segment_name};
-use crate::position::BLOCK_LENGTH;
+use crate::primitives::aligned::AlignedBuffer;
+use crate::primitives::position::BLOCK_LENGTH;
 use crate::state_sync::{CHUNK_LENGTH, Chunk, ChunkPosition};
 use crate::storage::{Storage, StorageBytes, StorageError, StorageFile, read_tolerant};
 

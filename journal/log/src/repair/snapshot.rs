@@ -4,7 +4,7 @@
 
 use super::{Check, FileName, NO_COPY, Remote, RepairError, Step, Window, if_exists};
 use crate::directory::JournalMeta;
-use crate::position::BLOCK_LENGTH;
+use crate::primitives::position::BLOCK_LENGTH;
 use crate::reader::{EndReason, JournalReader, ReadOptions};
 use crate::seal::{Hash, SealKind, read_seals};
 use crate::snapshot::{SnapshotHeader, snapshot_name};
@@ -55,7 +55,7 @@ impl Verifier {
         let (content, padding) = block.split_at(left.min(BLOCK_LENGTH) as usize);
         self.crc = crc32c::crc32c_append(self.crc, content);
         let is_intact = left > BLOCK_LENGTH || Checksum::of_crc(std::mem::take(&mut self.crc)) == section.checksum;
-        (is_intact && crate::bytes::all_zero(padding)).then_some(())
+        (is_intact && crate::primitives::bytes::all_zero(padding)).then_some(())
     }
 }
 

@@ -1,7 +1,7 @@
 //! Reads one file through a buffer, in whole blocks, so that it works with direct I/O.
 
-use crate::aligned::AlignedBuffer;
-use crate::position::{BATCH_LENGTH_MAX, BLOCK_LENGTH};
+use crate::primitives::aligned::AlignedBuffer;
+use crate::primitives::position::{BATCH_LENGTH_MAX, BLOCK_LENGTH};
 use crate::storage::{StorageError, StorageFile, read_blocks};
 use std::collections::BTreeSet;
 

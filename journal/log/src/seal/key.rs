@@ -1,7 +1,7 @@
 //! The secret key of a seal, and its HMAC-SHA-256 (RFC 2104).
 
 use super::{Hash, SealError};
-use crate::bytes::get_u64;
+use crate::primitives::bytes::get_u64;
 use hmac::{Hmac, KeyInit, Mac};
 use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;

@@ -23,23 +23,37 @@ pub(super) struct ChainState {
 }
 
 impl ChainState {
-    /// Fails for a chain of another format version, which must not be replaced.
+    /// Reads a chain, and finds its defect, if any. Fails for a chain of another format version, which must not be
+    /// replaced.
     pub fn read<S: Storage>(storage: &S, meta: &JournalMeta, kind: SealKind) -> Result<Self, SealError> {
         let file = kind.file_name();
         // The copy is written after the entry, so it is read first. A damaged copy proves nothing.
-        let mut lacking = Seal::decode(&content(storage, &last_name(kind))?, kind).and_then(Result::ok);
+        let mut unseen_newest = Seal::decode(&content(storage, &last_name(kind))?, kind).and_then(Result::ok);
         let mut last = None;
         let scanned = scan(storage, kind, |seal| {
-            lacking.take_if(|newest| newest.chain == seal.chain);
+            if unseen_newest.is_some_and(|newest| newest.chain == seal.chain) {
+                unseen_newest = None;
+            }
             last = Some(seal);
         });
-        let is_foreign = last.take_if(|last| last.cluster_id != meta.cluster_id).is_some();
-        let defect = match (scanned, lacking) {
-            (Err(error @ SealError::Damaged { .. }), _) => Some(error),
-            (Err(error), _) => return Err(error),
-            _ if is_foreign => Some(SealError::OtherCluster { file }),
-            (_, Some(newest)) => Some(SealError::Truncated { file, last: newest.to_string() }),
-            _ => is_deleted(storage, kind)?.then_some(SealError::Deleted { file }),
+        let is_foreign = last.is_some_and(|last| last.cluster_id != meta.cluster_id);
+        if is_foreign {
+            last = None;
+        }
+        let defect = match scanned {
+            Err(error @ SealError::Damaged { .. }) => Some(error),
+            Err(error) => return Err(error),
+            Ok(()) => {
+                if is_foreign {
+                    Some(SealError::OtherCluster { file })
+                } else if let Some(newest) = unseen_newest {
+                    Some(SealError::Truncated { file, last: newest.to_string() })
+                } else if is_deleted(storage, kind)? {
+                    Some(SealError::Deleted { file })
+                } else {
+                    None
+                }
+            }
         };
         Ok(Self { kind, last, defect })
     }
@@ -54,7 +68,8 @@ impl ChainState {
             let checksum = hex::encode(&Checksum::of(&bytes).0[..4]);
             replace_file(storage, &format!("{file}.{checksum}{KEPT_SUFFIX}"), &bytes)?;
             // A chain leaves out no segment, so it begins anew if the next one has been archived.
-            if let Some(seal) = last.filter(|_| self.kind == SealKind::Segment)
+            if let Some(seal) = last
+                && self.kind == SealKind::Segment
                 && !exists(storage, &segment_name(seal.number + 1))?
             {
                 last = None;
@@ -93,7 +108,8 @@ fn last_name(kind: SealKind) -> String {
     format!("{}.last", kind.file_name())
 }
 
-/// The sealer creates the chain of segments, then that of snapshots, and only then appends to either.
+/// Whether a chain's file is missing although the other chain shows that it existed. The sealer creates the chain of
+/// segments, then that of snapshots, and only then appends to either.
 fn is_deleted<S: Storage>(storage: &S, kind: SealKind) -> Result<bool, StorageError> {
     let has_existed = match kind {
         SealKind::Segment => exists(storage, SealKind::Snapshot.file_name())?,
@@ -102,7 +118,7 @@ fn is_deleted<S: Storage>(storage: &S, kind: SealKind) -> Result<bool, StorageEr
     Ok(has_existed && !exists(storage, kind.file_name())?)
 }
 
-/// A missing file is empty.
+/// The bytes of a file. A missing file counts as empty.
 fn content<S: Storage>(storage: &S, name: &str) -> Result<Vec<u8>, StorageError> {
     match storage.map(name) {
         Err(StorageError::NotFound { .. }) => Ok(Vec::new()),

@@ -17,7 +17,7 @@ pub use read::read_seals;
 pub use sealer::Sealer;
 pub use verify::{SealFault, SealFinding, SealReport, verify_seals};
 
-use crate::header_block::{FORMAT_VERSION, remedy};
+use crate::primitives::header_block::{FORMAT_VERSION, remedy};
 use crate::storage::StorageError;
 use crate::{Checksum, ClusterId};
 use sha2::{Digest, Sha256};

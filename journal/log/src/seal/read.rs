@@ -25,7 +25,7 @@ pub(super) fn scan<S: Storage>(storage: &S, kind: SealKind, mut visit: impl FnMu
                 return Err(SealError::OtherFormat { file, ordinal, version });
             }
             // Zeros after a torn entry are not an entry; the file was only extended.
-            None if crate::bytes::all_zero(entry) || torn.is_none() => {
+            None if crate::primitives::bytes::all_zero(entry) || torn.is_none() => {
                 torn = torn.or(Some(ordinal));
             }
             _ => {

@@ -5,7 +5,7 @@ use super::loss::{ChainState, earlier_losses};
 use super::{SealError, SealKey, SealKind};
 use crate::LogPosition;
 use crate::directory::JournalMeta;
-use crate::position::BLOCK_LENGTH;
+use crate::primitives::position::BLOCK_LENGTH;
 use crate::segment::{segment_name, segment_number};
 use crate::snapshot::{self, snapshot_name};
 use crate::storage::{Storage, StorageFile, WriteMode};
@@ -101,10 +101,14 @@ impl<S: Storage> Sealer<S> {
     fn next(&self, committed: LogPosition) -> Result<Option<Hashing<S::File>>, SealError> {
         let names = self.storage.list()?;
         let finished = committed.segment(self.meta.segment_data_length);
-        let wanted = Some(self.sealed_segments()).filter(|number| *number != 0);
-        let first = names.iter().filter_map(|name| segment_number(name)).min();
         // A new chain starts with the first segment that exists. After that, no segment may be left out.
-        if let Some(number) = wanted.or(first).filter(|number| *number < finished) {
+        let next_segment = match self.sealed_segments() {
+            0 => names.iter().filter_map(|name| segment_number(name)).min(),
+            number => Some(number),
+        };
+        if let Some(number) = next_segment
+            && number < finished
+        {
             let end = BLOCK_LENGTH + self.meta.segment_data_length;
             let kind = SealKind::Segment;
             let name = segment_name(number);

@@ -2,7 +2,7 @@
 
 use super::{Hash, Seal, SealError, SealKey, SealKind, read_seals};
 use crate::directory::JournalMeta;
-use crate::position::BLOCK_LENGTH;
+use crate::primitives::position::BLOCK_LENGTH;
 use crate::segment::segment_name;
 use crate::snapshot::snapshot_name;
 use crate::storage::{Storage, StorageError};

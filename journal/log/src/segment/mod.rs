@@ -7,9 +7,9 @@ mod source;
 pub use prepare::{SegmentPreparer, SegmentSupply, prepare_now};
 pub use source::SegmentSource;
 
-use crate::header_block::{self, HeaderBlockError, Prefix};
 use crate::meta::JournalMeta;
-use crate::position::BLOCK_LENGTH;
+use crate::primitives::header_block::{self, HeaderBlockError, Prefix};
+use crate::primitives::position::BLOCK_LENGTH;
 use crate::storage::{Storage, StorageBytes, StorageError};
 use crate::{BatchHeader, BatchView, Checksum, ClusterId, JournalId, LogPosition, TimelineId};
 use std::mem::offset_of;
@@ -92,7 +92,7 @@ pub(crate) fn is_damaged_copy(copy: &[u8], intact: &[u8]) -> bool {
                 position = position.plus(own.length());
             }
             None => {
-                return position != header.first_position() && crate::bytes::all_zero(&intact[offset..]);
+                return position != header.first_position() && crate::primitives::bytes::all_zero(&intact[offset..]);
             }
         }
     }
@@ -156,8 +156,8 @@ impl SegmentHeader {
         LogPosition(self.number * self.data_length)
     }
 
-    /// Whether this header block alone was misdirected to `file`, which should have `expected`. Otherwise the whole
-    /// file may be a copy of another segment, and hide the loss of its batches.
+    /// Whether only this header block was misdirected to `file`, which should have `expected`. False if the whole file
+    /// may be a copy of another segment, which would hide the loss of its batches.
     pub(crate) fn is_misdirected(&self, expected: &Self, file: &[u8]) -> bool {
         let is_own = match BatchHeader::decode(&file[BLOCK_LENGTH as usize..]) {
             Ok(first) => first.position == expected.first_position(),

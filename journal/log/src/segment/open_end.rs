@@ -6,9 +6,9 @@
 //! checksum then fails, and the reader retries.
 
 use super::segment_name;
-use crate::aligned::AlignedBuffer;
 use crate::batch::{BATCH_HEADER_LENGTH, BATCH_MAGIC, BatchHeader};
-use crate::position::{BATCH_LENGTH_MAX, BLOCK_LENGTH};
+use crate::primitives::aligned::AlignedBuffer;
+use crate::primitives::position::{BATCH_LENGTH_MAX, BLOCK_LENGTH};
 use crate::storage::{Storage, StorageError, read_tolerant};
 
 /// Length of the first read after the log's end. It doubles with each read as long as there is more.

@@ -6,8 +6,8 @@
 
 use super::{SegmentHeader, preparing_name, segment_file_length, segment_name};
 use crate::LogPosition;
-use crate::aligned::AlignedBuffer;
 use crate::meta::JournalMeta;
+use crate::primitives::aligned::AlignedBuffer;
 use crate::storage::{Storage, StorageError, StorageFile, WriteMode, remove_file};
 use std::sync::atomic::{AtomicU64, Ordering, fence};
 use std::sync::{Arc, Mutex, OnceLock};
@@ -310,7 +310,7 @@ mod tests {
             let bytes = storage.get(name).unwrap();
             assert_eq!(bytes.len() as u64, segment_file_length(meta.segment_data_length));
             assert_eq!(SegmentHeader::decode(&bytes), Ok(SegmentHeader::new(meta, number)));
-            assert!(crate::bytes::all_zero(&bytes[4096..]));
+            assert!(crate::primitives::bytes::all_zero(&bytes[4096..]));
         }
     }
 

@@ -3,7 +3,7 @@
 use super::open_end::OpenEnd;
 use super::{is_full, map_segment, segment_number};
 use crate::LogPosition;
-use crate::position::BLOCK_LENGTH;
+use crate::primitives::position::BLOCK_LENGTH;
 use crate::storage::{Storage, StorageBytes, StorageError};
 
 /// Reads the bytes of one segment after another. At most one segment is mapped at a time, which limits the memory for a

@@ -1,7 +1,7 @@
 //! Reads a snapshot from a mapping. The header is checked at once, each section when it is used.
 
 use super::{SnapshotHeader, snapshot_name};
-use crate::header_block::HeaderBlockError;
+use crate::primitives::header_block::HeaderBlockError;
 use crate::storage::{Storage, StorageBytes, StorageError};
 use crate::{Checksum, ClusterId};
 use thiserror::Error;
@@ -173,7 +173,7 @@ impl SnapshotFile {
             }
             let next = section.end().map_or(end, |next| next as usize);
             let padding = self.bytes.get(end..next);
-            if !padding.is_some_and(crate::bytes::all_zero) {
+            if !padding.is_some_and(crate::primitives::bytes::all_zero) {
                 return Err(SnapshotError::Padding { name: self.name.clone(), offset: end as u64 });
             }
         }

@@ -16,8 +16,8 @@ pub use floor::{floor, floor_name, list_from_floor, raise_floor};
 pub use read_back::read_back;
 pub use writer::SnapshotWriter;
 
-use crate::header_block::{self, HeaderBlockError, Prefix};
-use crate::position::BLOCK_LENGTH;
+use crate::primitives::header_block::{self, HeaderBlockError, Prefix};
+use crate::primitives::position::BLOCK_LENGTH;
 use crate::storage::{Storage, StorageError};
 use crate::{Checksum, ClusterId, JournalId, LogPosition, LogTail, TimelineId};
 use std::mem::offset_of;

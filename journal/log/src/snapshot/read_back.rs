@@ -3,9 +3,9 @@
 
 use super::{SnapshotError, SnapshotHeader, snapshot_name};
 use crate::Checksum;
-use crate::aligned::AlignedBuffer;
 use crate::pace::CHUNK_LENGTH;
-use crate::position::BLOCK_LENGTH;
+use crate::primitives::aligned::AlignedBuffer;
+use crate::primitives::position::BLOCK_LENGTH;
 use crate::storage::{Storage, StorageFile, read_tolerant};
 
 /// Checks that the snapshot with this header is on disk as it was written.
@@ -33,7 +33,7 @@ pub fn read_back<S: Storage>(storage: &S, written: &SnapshotHeader) -> Result<()
                 _ => read_tolerant(&file, at, chunk)?,
             };
             let (content, padding) = chunk[..length].split_at(length.min((end - at) as usize));
-            if !crate::bytes::all_zero(padding) {
+            if !crate::primitives::bytes::all_zero(padding) {
                 let name = name();
                 let offset = end;
                 return Err(SnapshotError::Padding { name, offset });

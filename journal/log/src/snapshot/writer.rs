@@ -3,9 +3,9 @@
 use super::{SECTIONS_MAX, SNAPSHOT_LOCK_NAME, SnapshotHeader, SnapshotInfo, SnapshotSection};
 use super::{preparing_name, snapshot_name};
 use crate::Checksum;
-use crate::aligned::AlignedBuffer;
 use crate::pace::CHUNK_LENGTH;
-use crate::position::BLOCK_LENGTH;
+use crate::primitives::aligned::AlignedBuffer;
+use crate::primitives::position::BLOCK_LENGTH;
 use crate::storage::{Storage, StorageError, StorageFile, WriteMode};
 
 /// Writes one snapshot. If it is dropped before [`SnapshotWriter::finish`], its temporary file

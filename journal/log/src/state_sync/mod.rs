@@ -18,7 +18,7 @@ pub use receiver::{StateSyncError, StateSyncReceiver, TransferProgress, is_unfin
 pub use sender::{Chunk, StateSyncSender};
 
 use crate::directory::{RawClusterFlags, RawHistory, RawNodeSets, SKIPPED_NAME, StoredMembership};
-use crate::position::BLOCK_LENGTH;
+use crate::primitives::position::BLOCK_LENGTH;
 use crate::segment::segment_name;
 use crate::snapshot::{floor_name, snapshot_name};
 use crate::stream::StreamDay;
@@ -178,8 +178,10 @@ impl FileEntry {
 /// The files of a list, up to its optional part. `None` if an entry is invalid.
 fn decode_entries(list: &[u8]) -> Option<Vec<FileEntry>> {
     let is_optional = |entry: &[u8]| {
-        let kind = entry.first_chunk().copied().map(u64::from_le_bytes);
-        kind >= Some(FIRST_IGNORABLE_KIND) && kind != Some(Kind::Floor as u64)
+        let Some(kind) = entry.first_chunk().copied().map(u64::from_le_bytes) else {
+            return false;
+        };
+        kind >= FIRST_IGNORABLE_KIND && kind != Kind::Floor as u64
     };
     let entries = list.get(HEAD_LENGTH..).unwrap_or_default().chunks(ENTRY_LENGTH);
     entries.take_while(|entry| !is_optional(entry)).map(FileEntry::decode).collect()

@@ -9,7 +9,7 @@
 use super::{CHUNK_LENGTH, Chunk, ChunkPosition, FileEntry, Kind, ListHead};
 use crate::LogBufferId;
 use crate::directory::{HardState, HardStateError, HardStateFile, HardStateLoad, JournalMeta, SKIPPED_NAME};
-use crate::position::BLOCK_LENGTH;
+use crate::primitives::position::BLOCK_LENGTH;
 use crate::reader::{ReadError, oldest_index};
 use crate::segment::{SegmentHeader, is_preparing_name, prepare_now, segment_file_length, segment_number};
 use crate::snapshot::{SnapshotError, SnapshotFile, floor_index, snapshot_index};

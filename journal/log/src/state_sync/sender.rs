@@ -1,10 +1,10 @@
 //! The sender of a state sync: lists the files that a new node needs, and reads chunks of them.
 
 use super::{CHUNK_LENGTH, ChunkPosition, FileEntry, Kind, ListHead};
-use crate::aligned::AlignedBuffer;
 use crate::archive::retention::{Retention, plan};
 use crate::directory::{HardStateError, HardStateLoad, JournalMeta, SKIPPED_NAME};
-use crate::position::BLOCK_LENGTH;
+use crate::primitives::aligned::AlignedBuffer;
+use crate::primitives::position::BLOCK_LENGTH;
 use crate::segment::{segment_file_length, segment_number};
 use crate::snapshot::{self, SnapshotFile};
 use crate::storage::{Storage, StorageError, read_tolerant};

@@ -32,7 +32,7 @@ struct Pages {
 impl Drop for Pages {
     fn drop(&mut self) {
         if !self.keep_cached {
-            crate::os::drop_pages(&self.file);
+            crate::host::os::drop_pages(&self.file);
         }
     }
 }

@@ -110,7 +110,7 @@ pub struct DirectLock {
 
 impl Drop for DirectLock {
     fn drop(&mut self) {
-        crate::os::unlock(&self.file);
+        crate::host::os::unlock(&self.file);
     }
 }
 
@@ -232,7 +232,7 @@ impl Storage for DirectStorage {
         let mut options = OpenOptions::new();
         options.read(true).write(true).create(true).truncate(false).mode(0o640);
         let file = options.open(&path).map_err(failed)?;
-        if !crate::os::try_lock(&file).map_err(failed)? {
+        if !crate::host::os::try_lock(&file).map_err(failed)? {
             let text = fs::read_to_string(&path).unwrap_or_default();
             let process = text.trim().parse().ok();
             return Err(StorageError::Locked { path: path.display().to_string(), process });
@@ -250,7 +250,7 @@ impl Storage for DirectStorage {
         let failed = |error| StorageError::from_io("settle", &path, &error);
         let file = File::open(&path).map_err(failed)?;
         let deadline = Instant::now() + WRITE_WAIT_MAX;
-        while !crate::os::try_lock(&file).map_err(failed)? {
+        while !crate::host::os::try_lock(&file).map_err(failed)? {
             if Instant::now() > deadline {
                 return Err(StorageError::from_code("settle", &path, libc::ETIMEDOUT));
             }

@@ -3,7 +3,7 @@
 use super::lane::LogBytes;
 use super::{StorageError, StorageFile, WriteMode, write_back};
 use crate::BLOCK_LENGTH;
-use crate::aligned::AlignedBuffer;
+use crate::primitives::aligned::AlignedBuffer;
 use std::fs::File;
 use std::io;
 use std::os::fd::{AsRawFd, RawFd};
@@ -36,9 +36,10 @@ impl DirectFile {
         result.map_err(|error| StorageError::from_io(operation, &self.path, &error))
     }
 
-    /// Locks this open file as the one through which the journal's writer writes; see `DirectStorage::settle`.
+    /// Locks this open file as the one through which the journal's writer writes. The next process waits for
+    /// that lock in `DirectStorage::wait_for_writes`.
     pub(super) fn lock_for_writes(&self) -> Result<(), StorageError> {
-        if self.check("lock", crate::os::try_lock(&self.file))? {
+        if self.check("lock", crate::host::os::try_lock(&self.file))? {
             return Ok(());
         }
         Err(StorageError::Locked { path: self.path.display().to_string(), process: None })
@@ -80,7 +81,7 @@ impl StorageFile for DirectFile {
     fn write_log(&self, offset: u64, bytes: LogBytes<'_>) -> Result<(), StorageError> {
         let mut last_block = AlignedBuffer::new(BLOCK_LENGTH as usize);
         let (parts, count) = bytes.gather(&mut last_block);
-        let result = crate::os::write_memory(&self.file, &parts[..count], offset);
+        let result = crate::host::os::write_memory(&self.file, &parts[..count], offset);
         let written = self.check("write", result)?;
         self.whole(offset, bytes.length() as usize, written)
     }
@@ -90,7 +91,7 @@ impl StorageFile for DirectFile {
     }
 
     fn reserve(&self, length: u64) -> Result<(), StorageError> {
-        self.check("reserve space for", crate::os::reserve(&self.file, 0, length))
+        self.check("reserve space for", crate::host::os::reserve(&self.file, 0, length))
     }
 
     fn sync(&self) -> Result<(), StorageError> {

@@ -67,7 +67,7 @@ pub enum StorageError {
         what: String,
     },
     /// The file is intact, but has another format version.
-    #[error("{path}: format version {version} {}", crate::header_block::remedy(*version))]
+    #[error("{path}: format version {version} {}", crate::primitives::header_block::remedy(*version))]
     OtherFormat {
         /// Path of the file.
         path: String,

@@ -2,7 +2,7 @@
 #![allow(unsafe_code)]
 
 use super::{StorageError, StorageFile};
-use crate::aligned::AlignedBuffer;
+use crate::primitives::aligned::AlignedBuffer;
 use crate::{BLOCK_LENGTH, LogBuffer, LogPosition};
 use std::collections::VecDeque;
 use std::os::fd::BorrowedFd;

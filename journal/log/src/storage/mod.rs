@@ -26,7 +26,7 @@ mod uring;
 mod volatility;
 mod write_back;
 
-pub use crate::file_id::FileId;
+pub use crate::host::file_id::FileId;
 pub use bytes::StorageBytes;
 pub use deferred::{DeferredLane, MemoryLane, SharedFile};
 pub use direct::{DirectLane, DirectStorage};

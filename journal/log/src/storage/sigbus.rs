@@ -7,7 +7,7 @@
 #![allow(unsafe_code)]
 
 use super::UNREADABLE_BLOCK;
-use crate::os::HUGE_PAGE_LENGTH;
+use crate::host::os::HUGE_PAGE_LENGTH;
 use libc::{c_int, c_void};
 use std::fs::File;
 use std::os::fd::{AsRawFd, RawFd};
@@ -146,7 +146,7 @@ fn read_with_retries(target: &mut [u8], pauses: &[Duration], mut read: impl FnMu
                 is_readable = false;
                 break;
             };
-            // It is a loop around `nanosleep`, which is async-signal-safe.
+            // `sleep` is a loop around `nanosleep`, which is async-signal-safe.
             std::thread::sleep(*pause);
         }
     }
@@ -175,15 +175,14 @@ extern "C" fn handle(_: c_int, info: *mut libc::siginfo_t, _: *mut c_void) {
     // SAFETY: that address is valid for the life of the thread.
     let saved = unsafe { *errno };
     let slot = SLOTS.iter().find(|slot| info.si_code == libc::BUS_ADRERR && slot.contains(address));
-    if !slot.is_some_and(|slot| slot.replace(address))
-        && let Some(previous) = PREVIOUS_ACTION.get()
-    {
+    let is_handled = slot.is_some_and(|slot| slot.replace(address));
+    if !is_handled && let Some(previous) = PREVIOUS_ACTION.get() {
         // SAFETY: `previous` came from the kernel. The repeated access reaches that action, which ends the process.
         unsafe { libc::sigaction(libc::SIGBUS, previous, ptr::null_mut()) };
         // SAFETY: no memory is touched. A signal that another process sent would not recur by itself.
         unsafe { libc::raise(libc::SIGBUS) };
     }
-    // SAFETY: as above.
+    // SAFETY: the address of this thread's `errno` is valid for the life of the thread.
     unsafe { *errno = saved };
 }
 

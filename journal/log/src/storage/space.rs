@@ -25,7 +25,7 @@ impl DiskSpaceProbe {
 
     /// Reads the current values with `fstatvfs`.
     pub fn read(&self) -> io::Result<DiskSpace> {
-        let (free, size) = crate::os::file_system_space(&self.0)?;
+        let (free, size) = crate::host::os::file_system_space(&self.0)?;
         Ok(DiskSpace { free, size })
     }
 }

@@ -3,7 +3,7 @@
 //! The pattern must not be zeros, which would look like a clean end of the log.
 
 use super::{StorageError, StorageFile};
-use crate::position::BLOCK_LENGTH;
+use crate::primitives::position::BLOCK_LENGTH;
 
 const BLOCK: usize = BLOCK_LENGTH as usize;
 const PATTERN: [u8; 16] = *b"UNREADABLE BLOCK";
@@ -72,7 +72,9 @@ pub(crate) fn write_tolerant(file: &impl StorageFile, offset: u64, bytes: &[u8])
     };
     let end = offset + bytes.len() as u64;
     let is_unreadable = |at| file.read_at(at, &mut [0]).is_err_and(|error| error.is_media_error());
-    if bytes.is_empty() || !is_unreadable(offset) && !is_unreadable(end - 1) {
+    // Only the first and the last block can be written in part, so any other failure is a real write error.
+    let has_unreadable_edge = !bytes.is_empty() && (is_unreadable(offset) || is_unreadable(end - 1));
+    if !has_unreadable_edge {
         return Err(error);
     }
     let length = file.length()?.max(end);

@@ -7,7 +7,7 @@
 use super::direct_file::DirectFile;
 use super::lane::{Completion, LogBytes, WriteLane};
 use super::{LANE_DEPTH_MAX, StorageError};
-use crate::aligned::AlignedBuffer;
+use crate::primitives::aligned::AlignedBuffer;
 use crate::{BLOCK_LENGTH, LogBuffer};
 use io_uring::{IoUring, opcode, squeue, types};
 use std::fmt;

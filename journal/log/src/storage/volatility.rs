@@ -21,7 +21,7 @@ pub enum Volatility {
 impl Volatility {
     /// Checks the file system of `directory`. For an overlay, it checks the upper layer, if that is visible.
     pub fn of(directory: &Path) -> io::Result<Self> {
-        match crate::os::file_system_magic(&File::open(directory)?)? {
+        match crate::host::os::file_system_magic(&File::open(directory)?)? {
             TMPFS => Ok(Self::Volatile("tmpfs")),
             RAMFS => Ok(Self::Volatile("ramfs")),
             OVERLAY => Ok(upper_layer(directory).map_or(Self::Durable, |upper| of_layer(&upper))),
@@ -31,7 +31,7 @@ impl Volatility {
 }
 
 fn of_layer(upper: &Path) -> Volatility {
-    let magic = File::open(upper).and_then(|file| crate::os::file_system_magic(&file));
+    let magic = File::open(upper).and_then(|file| crate::host::os::file_system_magic(&file));
     match magic {
         Ok(TMPFS) => Volatility::Volatile("overlay on tmpfs"),
         Ok(RAMFS) => Volatility::Volatile("overlay on ramfs"),

@@ -45,7 +45,7 @@ impl WriteBack {
         };
         // The file may have been renamed or deleted since.
         if let Ok(file) = File::open(path) {
-            crate::os::start_write_back(&file, range);
+            crate::host::os::start_write_back(&file, range);
         }
         true
     }

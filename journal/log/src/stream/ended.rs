@@ -7,7 +7,7 @@
 
 use super::{StreamError, StreamMark, StreamMarks, StreamScan, index_name, stream_name, truncate_to_mark};
 use crate::BootId;
-use crate::header_block::FORMAT_VERSION;
+use crate::primitives::header_block::FORMAT_VERSION;
 use crate::storage::{Storage, StorageError, StorageFile, WriteMode, read_tolerant, remove_file};
 use zerocopy::little_endian::U32;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
@@ -94,13 +94,18 @@ impl DayEnd {
         self.marks.iter().map(|(session, _)| session)
     }
 
-    /// Whether both have the same counts. Checksums are not compared.
-    pub fn has_same_counts(&self, other: &Self) -> bool {
-        let counts = |end: &Self| -> Vec<_> {
-            let all = end.marks.all();
-            all.map(|(id, mark)| (id, mark.before, mark.packets, mark.bytes)).collect()
-        };
-        counts(self) == counts(other)
+    /// Whether `marks` has the same counts. Checksums are not compared.
+    fn has_same_counts(&self, marks: &StreamMarks) -> bool {
+        let counts = |(id, mark): (u32, &StreamMark)| (id, mark.before, mark.packets, mark.bytes);
+        self.marks.all().map(counts).eq(marks.all().map(counts))
+    }
+
+    /// Writes the file for stream files that were just completed. If a replay has found them sealed, the seal stays.
+    pub fn record<S: Storage>(directory: &S, boot_id: BootId, marks: &StreamMarks) -> Result<(), StorageError> {
+        if Self::read(directory)?.is_some_and(|known| known.is_sealed() && known.has_same_counts(marks)) {
+            return Ok(());
+        }
+        Self::write_file(directory, NAME, Some(boot_id), marks)
     }
 
     /// `None` if the file does not exist or is damaged. Another format version is an error.
@@ -146,20 +151,30 @@ impl DayEnd {
 
     /// Like [`Self::write`], for a file of another name.
     pub fn write_to<S: Storage>(&self, directory: &S, name: &str) -> Result<(), StorageError> {
+        Self::write_file(directory, name, self.boot_id, &self.marks)
+    }
+
+    fn write_file<S: Storage>(
+        directory: &S,
+        name: &str,
+        boot_id: Option<BootId>,
+        marks: &StreamMarks,
+    ) -> Result<(), StorageError> {
         let preparing = format!("{name}.preparing");
-        let boot_id = self.boot_id.unwrap_or_default();
-        let marks = self.marks.encode();
+        let is_sealed = boot_id.is_none();
+        let boot_id = boot_id.unwrap_or_default();
+        let marks = marks.encode();
         let mut head = RawHead { magic: *MAGIC, version: u32::from(FORMAT_VERSION).into(), crc: U32::ZERO, boot_id };
         head.crc = head.computed_crc(&marks).into();
-        let bytes = [head.as_bytes(), &marks].concat();
         remove_file(directory, &preparing)?;
         let file = directory.create(&preparing, WriteMode::Buffered)?;
-        file.write_at(0, &bytes)?;
-        if self.is_sealed() {
+        file.write_at(0, head.as_bytes())?;
+        file.write_at(HEAD_LENGTH as u64, &marks)?;
+        if is_sealed {
             file.sync()?;
         }
         directory.rename(&preparing, name)?;
-        if self.is_sealed() {
+        if is_sealed {
             directory.sync_directory()?;
         }
         Ok(())
@@ -280,7 +295,7 @@ mod tests {
         assert!(end.is_valid_in(BOOT) && !end.is_valid_in(BootId([6; 16])));
         let (directory, sealed, _) = sealed();
         assert_eq!(DayEnd::read(&directory).unwrap().as_ref(), Some(&sealed));
-        assert!(sealed.is_valid_in(BootId([6; 16])) && sealed.has_same_counts(&end));
+        assert!(sealed.is_valid_in(BootId([6; 16])) && sealed.has_same_counts(end.marks()));
         let bytes = directory.map(NAME).unwrap().to_vec();
         for at in 0..bytes.len() {
             let mut wrong = bytes.clone();

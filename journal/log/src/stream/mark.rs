@@ -111,9 +111,12 @@ impl StreamMarks {
     /// Begins a new day. After a roll the numbers continue; otherwise they begin at 1.
     pub fn begin_day(&mut self, day: StreamDay) {
         self.day = day;
+        if !day.is_rolled() {
+            self.marks.clear();
+        }
         self.marks.retain(|_, mark| {
             *mark = StreamMark::of_file(mark.last(), Written::default());
-            day.is_rolled() && mark.before != 0
+            mark.before != 0
         });
     }
 
@@ -143,7 +146,8 @@ impl StreamMarks {
     pub fn encode(&self) -> Vec<u8> {
         let head =
             RawHead { session_name: self.day.session_name, reserved: [0; 2], roll_date: self.day.roll_date.into() };
-        let mut bytes = head.as_bytes().to_vec();
+        let mut bytes = Vec::with_capacity(HEAD_LENGTH + self.marks.len() * ENTRY_LENGTH);
+        bytes.extend_from_slice(head.as_bytes());
         for (session, mark) in self.all() {
             let entry = RawMark {
                 session: session.into(),

@@ -4,7 +4,7 @@
 //! pass over the bytes, and the checksums of several streams can be added.
 
 use super::{CHECKSUM_LENGTH, INDEX_ENTRY_LENGTH, STREAM_INDEX_INTERVAL, checksum, packet_length};
-use crate::bytes::{get_array, get_u64};
+use crate::primitives::bytes::{get_array, get_u64};
 
 pub(crate) type IndexEntry = [u8; INDEX_ENTRY_LENGTH as usize];
 

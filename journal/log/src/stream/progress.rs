@@ -8,7 +8,7 @@ use std::sync::{Arc, OnceLock};
 const PAGE_SLOTS: usize = 4096;
 
 #[derive(Debug, Default)]
-struct Slot {
+pub(super) struct Slot {
     count: AtomicU64,
     bytes: AtomicU64,
     /// See [`super::StreamMark::before`].
@@ -31,21 +31,23 @@ impl StreamProgress {
         Arc::new(Self { day: AtomicU64::new(0), files_version: AtomicU64::new(0), pages: pages.collect() })
     }
 
+    /// Each session in `marks` must have a slot.
     pub(super) fn begin_day(&self, marks: &StreamMarks) {
         self.day.fetch_add(1, Ordering::SeqCst);
-        for (session, _) in marks.all() {
-            self.allocate(session);
-        }
+        // Slots and marks are both in the order of the session ids. A reader that acquires one of the new values also
+        // sees that the day has changed.
+        let mut marks = marks.all().peekable();
         for (session, slot) in self.slots() {
-            slot.count.store(0, Ordering::SeqCst);
-            slot.bytes.store(0, Ordering::SeqCst);
-            let before = marks.get(session).before;
-            slot.before.store(before, Ordering::SeqCst);
+            slot.count.store(0, Ordering::Release);
+            slot.bytes.store(0, Ordering::Release);
+            let before = marks.next_if(|(marked, _)| *marked == session).map_or(0, |(_, mark)| mark.before);
+            slot.before.store(before, Ordering::Release);
         }
+        assert!(marks.next().is_none(), "a session has no slot");
         self.day.fetch_add(1, Ordering::SeqCst);
     }
 
-    fn allocate(&self, session: u32) -> &Slot {
+    pub(super) fn allocate(&self, session: u32) -> &Slot {
         let page = self.pages[session as usize / PAGE_SLOTS]
             .get_or_init(|| (0..PAGE_SLOTS).map(|_| Slot::default()).collect());
         &page[session as usize % PAGE_SLOTS]

@@ -73,6 +73,9 @@ impl<S: Storage> StreamReader<S> {
     /// so damage is an error and is never returned.
     ///
     /// If there is no such packet yet, `count` is 0. `target` must have at least [`STREAM_PACKET_LENGTH_MAX`] bytes.
+    ///
+    /// A reader from [`Self::of_files`] cannot tell damage on the way to packet `number` from the end of the stream,
+    /// and returns a `count` of 0 for both.
     pub fn read(&mut self, number: u64, target: &mut [u8]) -> Result<StreamRead, StreamError> {
         if target.len() < STREAM_PACKET_LENGTH_MAX {
             return Err(StreamError::TargetTooSmall);

@@ -101,6 +101,6 @@ pub fn truncate_to_mark<S: Storage>(directory: &S, session: u32, mark: &StreamMa
 /// The offset at which the last intact packet of a session's stream ends. Unlike the file's length, no damage raises
 /// it. It reads only the end of the stream, unless its index is missing or wrong.
 pub fn intact_length<S: Storage>(directory: &S, session: u32) -> Result<u64, StreamError> {
-    let (_, verified, _) = verify_end(&create_files(directory, session)?, session)?;
-    Ok(verified.bytes)
+    let end = verify_end(&create_files(directory, session)?, session)?;
+    Ok(end.verified.bytes)
 }

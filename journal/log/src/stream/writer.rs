@@ -4,10 +4,11 @@
 use super::prefix::{Prefix, summand};
 use super::{
     CHECKSUM_LENGTH, INDEX_ENTRY_LENGTH, STREAM_INDEX_INTERVAL, STREAM_PACKET_LENGTH_MAX, STREAM_SESSIONS_MAX,
-    StreamError, StreamFiles, StreamMark, StreamMarks, StreamProgress, Written, checksum, index_name, packet_length,
-    stream_name,
+    StreamDay, StreamError, StreamFiles, StreamMark, StreamMarks, StreamProgress, Written, checksum, index_name,
+    packet_length, stream_name,
 };
 use crate::storage::{Storage, StorageError, StorageFile, WriteMode, write_tolerant};
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
@@ -69,6 +70,11 @@ impl Chunk {
         Self { packets: Vec::with_capacity(length), entries: Vec::with_capacity(entries * INDEX_ENTRY_LENGTH as usize) }
     }
 
+    #[inline]
+    fn fits(&self, packet: &[u8]) -> bool {
+        self.packets.len() + packet.len() + CHECKSUM_LENGTH <= self.packets.capacity()
+    }
+
     fn clear(&mut self) {
         self.packets.clear();
         self.entries.clear();
@@ -94,14 +100,26 @@ struct Stream<F> {
     is_queued: bool,
 }
 
+impl<F> Stream<F> {
+    #[inline]
+    fn is_index_entry_due(&self) -> bool {
+        self.count.is_multiple_of(STREAM_INDEX_INTERVAL)
+    }
+
+    fn update_mark(&self, marks: &mut StreamMarks) {
+        let mark = marks.of(self.session).expect("the id was checked when the session was added");
+        *mark = StreamMark::of_file(self.before, self.written);
+    }
+}
+
 /// Buffers the outbound packets of all sessions and writes them to their stream files.
 #[derive(Debug)]
 pub struct StreamWriter<S: Storage> {
     options: StreamOptions,
     day: Option<S>,
     begin: Begin,
-    /// The marks with which the day was begun.
-    begun: StreamMarks,
+    /// The marks with which the day was begun, and the final ones of the streams that have ended.
+    marks: StreamMarks,
     streams: Vec<Stream<S::File>>,
     slots: BTreeMap<u32, StreamSlot>,
     progress: Arc<StreamProgress>,
@@ -116,6 +134,8 @@ pub struct StreamWriter<S: Storage> {
     unwritten: VecDeque<usize>,
     /// The long chunks that no stream has borrowed.
     long_chunks: Vec<Chunk>,
+    /// The empty chunks of earlier days' streams. Freeing them all, and faulting new ones in, would pause each roll.
+    spare_chunks: Vec<Chunk>,
 }
 
 impl<S: Storage> StreamWriter<S> {
@@ -132,7 +152,7 @@ impl<S: Storage> StreamWriter<S> {
             options,
             day: None,
             begin: Begin::Fresh,
-            begun: StreamMarks::default(),
+            marks: StreamMarks::default(),
             streams: Vec::new(),
             slots: BTreeMap::new(),
             progress: StreamProgress::new(),
@@ -142,12 +162,32 @@ impl<S: Storage> StreamWriter<S> {
             close_hand: 0,
             unwritten: VecDeque::new(),
             long_chunks: (0..options.long_chunks).map(|_| Chunk::new(long_length)).collect(),
+            spare_chunks: Vec::new(),
         }
     }
 
     /// Changes [`StreamOptions::open_sessions_max`].
     pub fn keep_open(&mut self, sessions_max: usize) {
         self.options.open_sessions_max = sessions_max.max(1);
+    }
+
+    /// Flushes all streams, and closes at most `count_max` of them. Returns the day's marks once all are closed. It
+    /// lets a caller spread the end of a day over several calls. Append nothing until the next day has begun. Readers
+    /// and the checksum are not affected.
+    pub fn end_streams(&mut self, count_max: usize) -> Result<Option<&StreamMarks>, StreamError> {
+        self.flush_all()?;
+        self.day = None;
+        let first = self.streams.len().saturating_sub(count_max);
+        // Unlike `drain`, this allocates a large block, at which glibc merges the small ones that the previous call has
+        // freed. Merging those of 10,000 streams at once takes a millisecond.
+        for stream in self.streams.split_off(first) {
+            assert!(stream.chunk.packets.is_empty(), "all streams were flushed");
+            stream.update_mark(&mut self.marks);
+            self.slots.remove(&stream.session);
+            self.open_count -= usize::from(stream.files.is_some());
+            self.spare_chunks.push(stream.chunk);
+        }
+        Ok(self.streams.is_empty().then_some(&self.marks))
     }
 
     /// The written extents, to share with live readers.
@@ -163,17 +203,25 @@ impl<S: Storage> StreamWriter<S> {
     /// Begins a trading day in its own directory, with the first numbers of `marks`. The streams of the previous day
     /// are flushed and closed.
     pub fn begin_day_at(&mut self, directory: S, begin: Begin, marks: &StreamMarks) -> Result<(), StreamError> {
-        if self.day.is_some() {
-            self.flush_all()?;
+        for (session, _) in marks.all() {
+            self.progress.allocate(session);
         }
-        self.progress.begin_day(marks);
-        (self.begin, self.begun) = (begin, marks.clone());
-        self.streams.clear();
-        self.unwritten.clear();
-        self.slots.clear();
-        self.sum = 0;
-        self.open_count = 0;
-        self.day = None;
+        self.change_day(directory, begin, |own| own.clone_from(marks))
+    }
+
+    /// Like [`Self::begin_day_at`], for the day that follows this writer's last one. After a roll the numbers continue.
+    pub fn begin_next_day(&mut self, directory: S, begin: Begin, day: StreamDay) -> Result<(), StreamError> {
+        self.change_day(directory, begin, |own| own.begin_day(day))
+    }
+
+    /// The marks change only after the last step that can fail, so a failed call can be repeated.
+    fn change_day(
+        &mut self,
+        directory: S,
+        begin: Begin,
+        change_marks: impl FnOnce(&mut StreamMarks),
+    ) -> Result<(), StreamError> {
+        self.end_streams(usize::MAX)?;
         if begin == Begin::Fresh {
             for name in directory.list()? {
                 if name.ends_with(".stream") || name.ends_with(".index") {
@@ -181,6 +229,10 @@ impl<S: Storage> StreamWriter<S> {
                 }
             }
         }
+        change_marks(&mut self.marks);
+        self.progress.begin_day(&self.marks);
+        self.begin = begin;
+        self.sum = 0;
         self.day = Some(directory);
         Ok(())
     }
@@ -188,9 +240,10 @@ impl<S: Storage> StreamWriter<S> {
     /// Returns the stream of `session`, and creates it if necessary. This allocates memory: call it once per
     /// session and day. In a fresh directory, the files are created by the first flush.
     pub fn add_session(&mut self, session: u32) -> Result<StreamSlot, StreamError> {
-        if let Some(slot) = self.slots.get(&session) {
-            return Ok(*slot);
-        }
+        let entry = match self.slots.entry(session) {
+            Entry::Occupied(slot) => return Ok(*slot.get()),
+            Entry::Vacant(entry) => entry,
+        };
         if session as usize >= STREAM_SESSIONS_MAX {
             return Err(StreamError::UnknownSession { session });
         }
@@ -204,18 +257,18 @@ impl<S: Storage> StreamWriter<S> {
         self.sum = self.sum.wrapping_add(stored.sum);
         self.streams.push(Stream {
             session,
-            before: self.begun.get(session).before,
+            before: self.progress.before(session),
             written,
             count: stored.count,
             sum: stored.sum,
-            chunk: Chunk::new(self.options.chunk_length),
+            chunk: self.spare_chunks.pop().unwrap_or_else(|| Chunk::new(self.options.chunk_length)),
             own_chunk: None,
             files: None,
             is_queued: false,
         });
         self.unwritten.reserve(self.streams.len() - self.unwritten.len());
         self.progress.publish(session, written);
-        self.slots.insert(session, slot);
+        entry.insert(slot);
         Ok(slot)
     }
 
@@ -237,11 +290,9 @@ impl<S: Storage> StreamWriter<S> {
 
     /// The day's marks, for what is in the files. They have no checksums.
     pub fn marks(&self) -> StreamMarks {
-        let mut marks = self.begun.clone();
+        let mut marks = self.marks.clone();
         for stream in &self.streams {
-            if let Some(mark) = marks.of(stream.session) {
-                *mark = StreamMark::of_file(stream.before, stream.written);
-            }
+            stream.update_mark(&mut marks);
         }
         marks
     }
@@ -278,50 +329,54 @@ impl<S: Storage> StreamWriter<S> {
 
     /// Appends message `number` in the form in which it is sent: length, `S`, payload. It writes to the file only if
     /// the chunk is full.
-    #[inline]
+    #[inline(always)]
     pub fn append(&mut self, slot: StreamSlot, number: u64, packet: &[u8]) -> Result<Appended, StreamError> {
-        let stream = self.streams.get_mut(slot.0).ok_or(StreamError::NoDay)?;
-        let session = stream.session;
-        if packet_length(packet) != Ok(Some(packet.len())) {
-            return Err(StreamError::Packet { session });
-        }
-        // From here on, the number within the file.
-        let number = number.saturating_sub(stream.before);
-        if number <= stream.count {
-            return Ok(Appended::Known);
-        }
-        if number != stream.count + 1 {
-            return Err(StreamError::Gap {
-                session,
-                last: stream.before + stream.count,
-                number: stream.before + number,
-            });
-        }
-        if stream.chunk.packets.len() + packet.len() + CHECKSUM_LENGTH > stream.chunk.packets.capacity() {
-            self.handle_full_chunk(slot)?;
-        }
-        let Some(stream) = self.streams.get_mut(slot.0) else {
+        let Some(mut stream) = self.streams.get_mut(slot.0) else {
             return Err(StreamError::NoDay);
         };
-        if stream.count.is_multiple_of(STREAM_INDEX_INTERVAL) {
+        if packet_length(packet) != Ok(Some(packet.len())) {
+            return Err(StreamError::Packet { session: stream.session });
+        }
+        let last = stream.before + stream.count;
+        if number != last + 1 {
+            if number <= last {
+                return Ok(Appended::Known);
+            }
+            return Err(StreamError::Gap { session: stream.session, last, number });
+        }
+        if !stream.is_queued || stream.is_index_entry_due() || !stream.chunk.fits(packet) {
+            self.prepare_append(slot, packet)?;
+            stream = &mut self.streams[slot.0];
+        }
+        stream.count += 1;
+        stream.chunk.packets.extend_from_slice(packet);
+        let checksum = checksum(stream.session, stream.count, packet);
+        stream.chunk.packets.extend_from_slice(&checksum);
+        stream.sum = stream.sum.wrapping_add(summand(checksum));
+        self.sum = self.sum.wrapping_add(summand(checksum));
+        Ok(Appended::New)
+    }
+
+    /// The steps of [`Self::append`] that few packets of a busy stream need.
+    #[cold]
+    fn prepare_append(&mut self, slot: StreamSlot, packet: &[u8]) -> Result<(), StreamError> {
+        if !self.streams[slot.0].chunk.fits(packet) {
+            self.handle_full_chunk(slot)?;
+        }
+        let stream = &mut self.streams[slot.0];
+        if stream.is_index_entry_due() {
             let before = Prefix {
                 count: stream.count,
                 bytes: stream.written.bytes + stream.chunk.packets.len() as u64,
                 sum: stream.sum,
             };
-            stream.chunk.entries.extend(before.index_entry(session));
+            stream.chunk.entries.extend(before.index_entry(stream.session));
         }
-        stream.chunk.packets.extend_from_slice(packet);
-        let checksum = checksum(session, number, packet);
-        stream.chunk.packets.extend_from_slice(&checksum);
-        stream.count = number;
-        stream.sum = stream.sum.wrapping_add(summand(checksum));
-        self.sum = self.sum.wrapping_add(summand(checksum));
         if !stream.is_queued {
             stream.is_queued = true;
             self.unwritten.push_back(slot.0);
         }
-        Ok(Appended::New)
+        Ok(())
     }
 
     /// Makes space for a packet: moves the buffered ones to a long chunk if possible, and otherwise writes them.
@@ -487,7 +542,7 @@ pub(crate) fn create_files<S: Storage>(directory: &S, session: u32) -> Result<St
 /// last index entry, truncates the stream where they end, and makes the index match. The stream is
 /// written first, so the index may be missing any number of entries.
 pub(super) fn repair<F: StorageFile>(files: &StreamFiles<F>, session: u32) -> Result<Prefix, StreamError> {
-    let (start, verified, entries) = verify_end(files, session)?;
+    let VerifiedEnd { start, verified, entries } = verify_end(files, session)?;
     files.stream.set_length(verified.bytes)?;
     let kept = start.count / STREAM_INDEX_INTERVAL * INDEX_ENTRY_LENGTH;
     if !entries.is_empty() {
@@ -497,12 +552,18 @@ pub(super) fn repair<F: StorageFile>(files: &StreamFiles<F>, session: u32) -> Re
     Ok(verified)
 }
 
-/// Returns the prefix of the last confirmed index entry, the prefix up to the last intact packet after it, and the
-/// index entries from the first to the second.
-pub(super) fn verify_end<F: StorageFile>(
-    files: &StreamFiles<F>,
-    session: u32,
-) -> Result<(Prefix, Prefix, Vec<u8>), StreamError> {
+/// The intact end of a stream file.
+pub(super) struct VerifiedEnd {
+    /// The packets before the last confirmed index entry.
+    start: Prefix,
+    /// The packets up to and including the last intact one after `start`.
+    pub verified: Prefix,
+    /// The encoded index entries from `start` to `verified`.
+    entries: Vec<u8>,
+}
+
+/// Verifies the packets after the last confirmed index entry, and changes nothing.
+pub(super) fn verify_end<F: StorageFile>(files: &StreamFiles<F>, session: u32) -> Result<VerifiedEnd, StreamError> {
     let end = files.stream.length()?;
     let mut start = last_indexed(files, session, end)?;
     let mut verified = start;
@@ -523,7 +584,7 @@ pub(super) fn verify_end<F: StorageFile>(
             Err(error) => return Err(error),
         }
     }
-    Ok((start, verified, entries))
+    Ok(VerifiedEnd { start, verified, entries })
 }
 
 /// What lies before the last intact index entry that points into the first `end` bytes of the stream.

@@ -94,7 +94,10 @@ fn an_open_batch_never_reaches_the_disk() {
             harness.appender.push(&[7; 512]).unwrap();
             harness.drain().unwrap();
             let segment = harness.storage.map(&segment_name(0)).unwrap();
-            assert!(crate::bytes::all_zero(&segment[(BLOCK_LENGTH + end.0) as usize..]), "after {length} bytes");
+            assert!(
+                crate::primitives::bytes::all_zero(&segment[(BLOCK_LENGTH + end.0) as usize..]),
+                "after {length} bytes"
+            );
             harness.appender.erase();
         }
         assert_eq!(harness.writer.counts().writes, 4, "one write for each batch");

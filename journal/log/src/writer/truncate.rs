@@ -6,7 +6,7 @@
 use super::{JournalError, JournalWriter, WRITE_LENGTH_MAX, ZEROS_SYNC_TOKEN, ZEROS_TOKEN};
 use crate::LogPosition;
 use crate::log_buffer::Step;
-use crate::position::BLOCK_LENGTH;
+use crate::primitives::position::BLOCK_LENGTH;
 use crate::segment::segment_name;
 use crate::storage::{LogBytes, Storage, WriteLane};
 
@@ -28,7 +28,10 @@ enum Zeros {
 impl<F> Dropped<F> {
     /// Handles the completion of a write of zeros, or of its sync.
     pub(super) fn handle_completion(&mut self, needs_sync: bool) {
-        self.write = self.write.take().filter(|_| needs_sync).map(|(file, _)| (file, Zeros::Unsynced));
+        match &mut self.write {
+            Some((_, zeros)) if needs_sync => *zeros = Zeros::Unsynced,
+            _ => self.write = None,
+        }
     }
 }
 
@@ -65,7 +68,8 @@ impl<S: Storage> JournalWriter<S> {
         }
     }
 
-    /// `first` is the block of the first dropped batch.
+    /// Takes the next step in zeroing the dropped batches, backwards to `first`, the block of the first one. Each write
+    /// is on disk before the next begins. Returns the work count.
     fn write_zeros(&mut self, first: LogPosition) -> Result<usize, JournalError> {
         let Some(lane) = &mut self.lane else {
             return Ok(0);
@@ -78,8 +82,8 @@ impl<S: Storage> JournalWriter<S> {
             }
             Some(Dropped { end, write }) if *end > first => {
                 let number = LogPosition(end.0 - 1).segment(self.data_length);
-                let begin =
-                    LogPosition(end.0.saturating_sub(WRITE_LENGTH_MAX).max(number * self.data_length)).max(first);
+                let earliest = LogPosition(number * self.data_length).max(first);
+                let begin = LogPosition(end.0 - (end.0 - earliest.0).min(WRITE_LENGTH_MAX));
                 // A segment has one writer. If this one has it open, it is opened again after the zeros.
                 let open = [&mut self.current, &mut self.next].into_iter();
                 let mut open = open.filter_map(|s| s.take_if(|s| s.number == number));

@@ -203,8 +203,8 @@ fn read_ahead_never_returns_truncated_batches() {
     replica.drain();
     let meta = *replica.process().journal.directory.meta();
     let storage = replica.storage.clone();
-    let mut shadow = JournalReader::concurrent(storage, &meta, ReadOptions::ALL);
-    while shadow.next_committed(5).unwrap().is_some() {}
+    let mut state_copy = JournalReader::concurrent(storage, &meta, ReadOptions::ALL);
+    while state_copy.next_committed(5).unwrap().is_some() {}
     // Another leader has other batches after 5.
     let (mut new, _, _) = pair(0);
     new.follow();
@@ -217,13 +217,13 @@ fn read_ahead_never_returns_truncated_batches() {
     replica.process().follower.truncate(&end).unwrap();
     replica.drain();
     assert!(replica.process().follower.poll_truncated());
-    assert!(shadow.next_committed(8).unwrap().is_none(), "not on disk yet");
+    assert!(state_copy.next_committed(8).unwrap().is_none(), "not on disk yet");
     for entry in &new.log[5..] {
         replica.process().follower.append(&entry.bytes).unwrap();
     }
     replica.drain();
     for entry in &new.log[5..] {
-        let batch = shadow.next_committed(8).unwrap().unwrap();
+        let batch = state_copy.next_committed(8).unwrap().unwrap();
         assert_eq!(batch.bytes(), entry.bytes);
     }
 }

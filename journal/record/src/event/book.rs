@@ -3,7 +3,7 @@
 //! They must never show a hidden order or a reserve. They are not part of the digest, and only a sink that asks for
 //! them receives them ([`EventSink::wants_book`](super::EventSink::wants_book)).
 
-use crate::{Locate, MatchNumber, OrderReference, Price, Scale, Side};
+use crate::{Locate, MatchNumber, OrderReference, Price, Quantity, Scale, Side};
 
 /// An order as the market sees it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -15,7 +15,7 @@ pub struct DisplayedOrder {
     /// The limit price.
     pub price: Price,
     /// The displayed quantity; never 0.
-    pub quantity: u32,
+    pub quantity: Quantity,
 }
 
 /// What a subscriber needs in order to read an instrument's messages.
@@ -24,7 +24,7 @@ pub struct Listing {
     /// Padded right with spaces.
     pub symbol: [u8; 8],
     /// Quantities are multiples of it.
-    pub lot_size: u32,
+    pub lot_size: Quantity,
     /// The units of prices and quantities.
     pub scale: Scale,
     /// True if prices can be negative.
@@ -45,7 +45,7 @@ pub enum BookEvent {
         /// The resting order.
         reference: OrderReference,
         /// At most the displayed quantity.
-        quantity: u32,
+        quantity: Quantity,
         /// The trade.
         match_number: MatchNumber,
     },
@@ -54,7 +54,7 @@ pub enum BookEvent {
         /// The order.
         reference: OrderReference,
         /// At most the displayed quantity.
-        quantity: u32,
+        quantity: Quantity,
         /// The auction price.
         price: Price,
         /// The auction's first trade.
@@ -65,7 +65,7 @@ pub enum BookEvent {
         /// The order.
         reference: OrderReference,
         /// The quantity removed.
-        quantity: u32,
+        quantity: Quantity,
     },
     /// An order is removed.
     Deleted(OrderReference),
@@ -79,7 +79,7 @@ pub enum BookEvent {
     /// A resting order that is not displayed trades.
     HiddenTrade {
         /// The traded quantity.
-        quantity: u32,
+        quantity: Quantity,
         /// The trade's price.
         price: Price,
         /// The trade.

@@ -3,35 +3,39 @@
 use super::{Refusal, Settlement, Transferred};
 use crate::{
     ConnectionEpoch, Gateway, InstrumentId, Price, ResumeRefusal, Sequence, SessionId, StreamNumber, Timestamp,
+    letter_enum,
 };
 
-/// Why a login was rejected. Only `A` and `S` exist in SoupBinTCP; see [`Self::letter`].
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[repr(u8)]
-pub enum LoginRejectReason {
-    /// `A`: a wrong password (detected by the order entry agent) or an unknown session id (by the state
-    /// machine).
-    NotAuthorized = b'A',
-    /// `S`: the client requested another trading session or a sequence number above the next one,
-    /// or no day is open.
-    SessionNotAvailable = b'S',
-    /// The client requested an earlier trading session. An order entry agent that has the stream replays it;
-    /// any other gateway responds with `S`.
-    EarlierSession = b'E',
-    /// Like `EarlierSession`, for a session from before a recovery with possible data loss. The client may have
-    /// received more messages than its stream has now.
-    EarlierTimeline = b'T',
-    /// The client requested a session that began after the fork, in the lost part of the log. None
-    /// of its messages remain.
-    LostSession = b'L',
+letter_enum! {
+    /// Why a login was rejected. Only `A` and `S` exist in SoupBinTCP; see [`Self::letter`].
+    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    pub enum LoginRejectReason {
+        /// `A`: a wrong password (detected by the order entry agent) or an unknown session id (by the state
+        /// machine).
+        NotAuthorized = b'A',
+        /// `S`: the client requested another trading session or a sequence number above the next one,
+        /// or no day is open.
+        SessionNotAvailable = b'S',
+        /// The client requested an earlier trading session. An order entry agent that has the stream replays it;
+        /// any other gateway responds with `S`.
+        EarlierSession = b'E',
+        /// Like `EarlierSession`, for a session from before a recovery with possible data loss. The client may have
+        /// received more messages than its stream has now.
+        EarlierTimeline = b'T',
+        /// The client requested a session that began after the fork, in the lost part of the log. None
+        /// of its messages remain.
+        LostSession = b'L',
+    }
 }
 
 impl LoginRejectReason {
     /// The reject code sent to the client.
     pub const fn letter(self) -> u8 {
         match self {
-            Self::NotAuthorized => b'A',
-            Self::SessionNotAvailable | Self::EarlierSession | Self::EarlierTimeline | Self::LostSession => b'S',
+            Self::NotAuthorized => Self::NotAuthorized as u8,
+            Self::SessionNotAvailable | Self::EarlierSession | Self::EarlierTimeline | Self::LostSession => {
+                Self::SessionNotAvailable as u8
+            }
         }
     }
 }
@@ -49,43 +53,28 @@ pub enum ConnectionEnd {
     Resumed,
 }
 
-/// What happened to a matching feature.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[repr(u8)]
-pub enum FeatureChange {
-    /// An operator activated it, or changed its value.
-    Activated = b'A',
-    /// An operator reverted it: it has its default value again, or the one before the last change.
-    Reverted = b'R',
-    /// A change was scheduled.
-    Planned = b'P',
-    /// A scheduled change was cancelled: a command dropped or replaced it, or it was refused when
-    /// due.
-    Dropped = b'D',
-    /// One of its guards reverted it.
-    Guarded = b'G',
-    /// A guard was exceeded, and the value stays: the guard is warn-only, or the previous value is no longer possible.
-    Warned = b'W',
-    /// An operator made it permanent. Its value stays the same.
-    Finalised = b'F',
-    /// A per-instrument value was removed because the instrument was retired.
-    Retired = b'E',
-}
-
-impl FeatureChange {
-    /// Decodes the letter; `None` if this build does not know it.
-    pub const fn from_u8(letter: u8) -> Option<Self> {
-        match letter {
-            b'A' => Some(Self::Activated),
-            b'R' => Some(Self::Reverted),
-            b'P' => Some(Self::Planned),
-            b'D' => Some(Self::Dropped),
-            b'G' => Some(Self::Guarded),
-            b'W' => Some(Self::Warned),
-            b'F' => Some(Self::Finalised),
-            b'E' => Some(Self::Retired),
-            _ => None,
-        }
+letter_enum! {
+    /// What happened to a matching feature.
+    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    pub enum FeatureChange {
+        /// An operator activated it, or changed its value.
+        Activated = b'A',
+        /// An operator reverted it: it has its default value again, or the one before the last change.
+        Reverted = b'R',
+        /// A change was scheduled.
+        Planned = b'P',
+        /// A scheduled change was cancelled: a command dropped or replaced it, or it was refused when
+        /// due.
+        Dropped = b'D',
+        /// One of its guards reverted it.
+        Guarded = b'G',
+        /// A guard was exceeded, and the value stays: the guard is warn-only, or the previous value is no longer
+        /// possible.
+        Warned = b'W',
+        /// An operator made it permanent. Its value stays the same.
+        Finalised = b'F',
+        /// A per-instrument value was removed because the instrument was retired.
+        Retired = b'E',
     }
 }
 

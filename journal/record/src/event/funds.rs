@@ -76,7 +76,7 @@ pub struct Transferred {
     pub refusal: Option<Refusal>,
     /// The account's balance afterwards; 0 after a refusal.
     pub total: Amount,
-    /// The same for the payee; 0 without one.
+    /// The payee's balance afterwards; 0 without a payee, or after a refusal.
     pub payee_total: Amount,
 }
 
@@ -170,7 +170,7 @@ impl Transferred {
         };
         let own = Posting { firm, asset, kind, change, total: self.total };
         let other = payee.map(|firm| Posting { firm, asset, kind, change: amount, total: self.payee_total });
-        let is_applied = self.refusal.is_none();
-        [Some(own), other].into_iter().flatten().filter(move |_| is_applied)
+        let postings = if self.refusal.is_none() { [Some(own), other] } else { [None, None] };
+        postings.into_iter().flatten()
     }
 }

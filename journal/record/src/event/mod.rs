@@ -16,9 +16,10 @@ pub use funds::{Balance, ExecutedWithFee, Payment, Posting, PostingKind, Settlem
 pub use refusal::Refusal;
 pub use reject::RejectReason;
 
+use crate::ouch::restated;
 use crate::{
-    FirmId, InstrumentId, Locate, MatchNumber, OrderReference, Parts, Price, Record, Scale, Sequence, SessionId, Side,
-    StreamNumber,
+    FirmId, InstrumentId, Locate, MatchNumber, OrderReference, Parts, Price, Quantity, Record, Scale, Sequence,
+    SessionId, Side, StreamNumber, letter_enum,
 };
 
 /// The destination, sequence number and time of an event.
@@ -65,7 +66,7 @@ pub struct OrderTerms<'a> {
     /// The letter in OUCH: `B`, `S`, `T` or `E`.
     pub side: u8,
     /// In the instrument's units, 1 to 2^31 - 1.
-    pub quantity: u32,
+    pub quantity: Quantity,
     /// Padded right with spaces.
     pub symbol: [u8; 8],
     /// The limit price, or a market price ([`Price::is_market`]).
@@ -119,48 +120,49 @@ pub struct OpenOrder<'a> {
     /// `quantity` is the open quantity. The options are those that a replacement would inherit.
     pub terms: OrderTerms<'a>,
     /// The executed quantity, cumulative over the replace chain.
-    pub executed: u32,
+    pub executed: Quantity,
 }
 
-/// Reasons of a Canceled message (OUCH 5.0). The value is the letter on the wire.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[repr(u8)]
-pub enum CancelReason {
-    /// Venue extension: what is left of a market buy's budget does not pay for one lot at the next offer.
-    BudgetSpent = b'B',
-    /// A regulatory restriction. Not sent by this venue.
-    Regulatory = b'D',
-    /// The trading day closed, or the order's auction ended without an uncrossing.
-    Closed = b'E',
-    /// A post-only order would have been repriced for Regulation NMS. Not sent by this venue.
-    PostOnlyNms = b'F',
-    /// A post-only order would have traded.
-    PostOnlyContra = b'G',
-    /// Cancelled because of a halt. Not sent by this venue, where orders survive a halt.
-    Halted = b'H',
-    /// The remainder of an IOC, market or auction-only order, or an order whose MinQty cannot be
-    /// filled.
-    ImmediateOrCancel = b'I',
-    /// The remainder would have traded beyond a price collar.
-    MarketCollar = b'K',
-    /// Venue extension: the order needs more executions than the feature `work_max` allows.
-    WorkLimit = b'L',
-    /// Venue extension: executing the order would exceed a notional limit of its session or firm.
-    NotionalLimit = b'N',
-    /// Self-trade prevention; reported in [`SelfMatchCanceled`].
-    SelfMatch = b'Q',
-    /// Cancelled by an operator, or because the instrument was retired.
-    Supervisory = b'S',
-    /// The order's expiry time has passed.
-    Timeout = b'T',
-    /// Requested by the client, or the result of an invalid replace.
-    User = b'U',
-    /// Venue extension: the feature that this order type depends on was reverted.
-    Withdrawn = b'W',
-    /// Nasdaq's opening price protection. Not sent by this venue.
-    OpenProtection = b'X',
-    /// Cancel-on-disconnect, market-maker protection, or no free price level for a triggered stop.
-    System = b'Z',
+letter_enum! {
+    /// Reasons of a Canceled message (OUCH 5.0). The value is the letter on the wire.
+    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    pub enum CancelReason {
+        /// Venue extension: what is left of a market buy's budget does not pay for one lot at the next offer.
+        BudgetSpent = b'B',
+        /// A regulatory restriction. Not sent by this venue.
+        Regulatory = b'D',
+        /// The trading day closed, or the order's auction ended without an uncrossing.
+        Closed = b'E',
+        /// A post-only order would have been repriced for Regulation NMS. Not sent by this venue.
+        PostOnlyNms = b'F',
+        /// A post-only order would have traded.
+        PostOnlyContra = b'G',
+        /// Cancelled because of a halt. Not sent by this venue, where orders survive a halt.
+        Halted = b'H',
+        /// The remainder of an IOC, market or auction-only order, or an order whose MinQty cannot be
+        /// filled.
+        ImmediateOrCancel = b'I',
+        /// The remainder would have traded beyond a price collar.
+        MarketCollar = b'K',
+        /// Venue extension: the order needs more executions than the feature `work_max` allows.
+        WorkLimit = b'L',
+        /// Venue extension: executing the order would exceed a notional limit of its session or firm.
+        NotionalLimit = b'N',
+        /// Self-trade prevention; reported in [`SelfMatchCanceled`].
+        SelfMatch = b'Q',
+        /// Cancelled by an operator, or because the instrument was retired.
+        Supervisory = b'S',
+        /// The order's expiry time has passed.
+        Timeout = b'T',
+        /// Requested by the client, or the result of an invalid replace.
+        User = b'U',
+        /// Venue extension: the feature that this order type depends on was reverted.
+        Withdrawn = b'W',
+        /// Nasdaq's opening price protection. Not sent by this venue.
+        OpenProtection = b'X',
+        /// Cancel-on-disconnect, market-maker protection, or no free price level for a triggered stop.
+        System = b'Z',
+    }
 }
 
 /// An order's open quantity was reduced. The order stays live if any is left.
@@ -169,7 +171,7 @@ pub struct Canceled {
     /// The affected order.
     pub user_ref: UserRef,
     /// The quantity that this cancel removed, not the remainder.
-    pub quantity: u32,
+    pub quantity: Quantity,
     /// Who or what caused the cancel.
     pub reason: CancelReason,
 }
@@ -181,9 +183,9 @@ pub struct SelfMatchCanceled {
     /// The affected order.
     pub user_ref: UserRef,
     /// The quantity that the order lost.
-    pub decrement: u32,
+    pub decrement: Quantity,
     /// The quantity that would have traded.
-    pub quantity_prevented: u32,
+    pub quantity_prevented: Quantity,
     /// The price of the prevented trade: that of the resting order.
     pub price: Price,
     /// `A` for the resting order, `R` for the aggressor.
@@ -198,7 +200,7 @@ pub struct Executed {
     /// The order that traded.
     pub user_ref: UserRef,
     /// The quantity of this execution, not the cumulative one.
-    pub quantity: u32,
+    pub quantity: Quantity,
     /// The resting order's price, or the auction price.
     pub price: Price,
     /// `A` added, `R` removed liquidity; auctions and hidden orders have other letters.
@@ -234,7 +236,7 @@ pub struct Broken {
     /// The order's side.
     pub side: Side,
     /// The trade's quantity.
-    pub quantity: u32,
+    pub quantity: Quantity,
 }
 
 /// A request was rejected. Its UserRefNum is consumed.
@@ -269,7 +271,7 @@ pub struct Modified {
     /// `B`, `S`, `T` or `E`.
     pub side: u8,
     /// The open quantity after the change.
-    pub quantity: u32,
+    pub quantity: Quantity,
 }
 
 /// An iceberg order was replenished, or an order was carried into a new trading session. Each field
@@ -281,22 +283,22 @@ pub struct Restated {
     /// `R`: refresh of the display.
     pub reason: u8,
     /// 0 for an order that displays nothing.
-    pub display_quantity: Option<u32>,
+    pub display_quantity: Option<Quantity>,
     /// Set when the order is carried into a new trading session.
     pub display_price: Option<Price>,
     /// With `display_price`: the order's reference. Without: the new reference under which the market data feed shows
     /// a refreshed iceberg order.
     pub secondary_reference: Option<OrderReference>,
     /// The whole open quantity, if it is not the displayed one and a recovery may have lost messages about the order.
-    pub open_quantity: Option<u32>,
+    pub open_quantity: Option<Quantity>,
 }
 
 impl Restated {
     /// States what an iceberg order displays, and its reference on the market data feed if it has drawn one.
-    pub const fn display(user_ref: UserRef, quantity: u32, drawn: Option<OrderReference>) -> Self {
+    pub const fn display(user_ref: UserRef, quantity: Quantity, drawn: Option<OrderReference>) -> Self {
         Self {
             user_ref,
-            reason: b'R',
+            reason: restated::REFRESH,
             display_quantity: Some(quantity),
             display_price: None,
             secondary_reference: drawn,
@@ -351,18 +353,19 @@ pub enum WithheldBalances {
     UnknownFirm = b'F',
 }
 
-/// The option OpenOrders of an Account Query Response. The value is the letter on the wire.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[repr(u8)]
-pub enum RestatementMark {
-    /// One [`OpenOrder`] for each live order follows, possibly mixed with other messages.
-    Begin = b'B',
-    /// Every order that is live now was restated, accepted or replaced since `Begin`.
-    End = b'E',
-    /// Nothing is restated, because of a limit. The client may ask again later.
-    Limited = b'L',
-    /// Nothing is restated, because a broker session named a firm that is not defined.
-    UnknownFirm = b'F',
+letter_enum! {
+    /// The option OpenOrders of an Account Query Response. The value is the letter on the wire.
+    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    pub enum RestatementMark {
+        /// One [`OpenOrder`] for each live order follows, possibly mixed with other messages.
+        Begin = b'B',
+        /// Every order that is live now was restated, accepted or replaced since `Begin`.
+        End = b'E',
+        /// Nothing is restated, because of a limit. The client may ask again later.
+        Limited = b'L',
+        /// Nothing is restated, because a broker session named a firm that is not defined.
+        UnknownFirm = b'F',
+    }
 }
 
 /// The units and limits in which a session trades an instrument. Sent at the client's request.
@@ -375,13 +378,13 @@ pub struct TradingTerms {
     /// The smallest price step. A tick table may require larger ones.
     pub tick_size: u32,
     /// Quantities are multiples of it.
-    pub lot_size: u32,
+    pub lot_size: Quantity,
     /// The lowest limit price.
     pub price_min: Price,
     /// The highest limit price.
     pub price_max: Price,
     /// The largest quantity of an order.
-    pub quantity_max: u32,
+    pub quantity_max: Quantity,
     /// The session's orders are cancelled when its connection ends.
     pub cancel_on_disconnect: bool,
 }
@@ -494,6 +497,11 @@ pub trait EventSink {
     /// Called when a new instrument gets its locate, before [`Self::defined`] and before any event about it.
     #[inline(always)]
     fn listed(&mut self, _instrument: InstrumentId, _locate: Locate) {}
+    /// Returns whether the sink receives [`Self::final_position`], which costs a lookup for every firm of the venue.
+    #[inline(always)]
+    fn wants_final_positions(&self) -> bool {
+        false
+    }
     /// Called after [`Control::InstrumentSettled`] for each firm that is not flat, by firm id. `net` is in the
     /// instrument's quantity units; a negative value is a short position.
     #[inline(always)]
@@ -516,6 +524,9 @@ pub trait EventSink {
     /// slow work from a hang.
     #[inline(always)]
     fn progress(&mut self) {}
+    /// Called when a cancel has taken effect, but some of its Canceled events may follow after its record.
+    #[inline(always)]
+    fn cancel_pending(&mut self) {}
 }
 
 /// Allows choosing the sink at run time.
@@ -530,6 +541,10 @@ impl EventSink for &mut dyn EventSink {
 
     fn listed(&mut self, instrument: InstrumentId, locate: Locate) {
         (**self).listed(instrument, locate);
+    }
+
+    fn wants_final_positions(&self) -> bool {
+        (**self).wants_final_positions()
     }
 
     fn final_position(&mut self, instrument: InstrumentId, firm: FirmId, net: i128) {
@@ -554,6 +569,10 @@ impl EventSink for &mut dyn EventSink {
 
     fn progress(&mut self) {
         (**self).progress();
+    }
+
+    fn cancel_pending(&mut self) {
+        (**self).cancel_pending();
     }
 }
 

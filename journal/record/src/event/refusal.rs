@@ -212,7 +212,8 @@ refusals! {
     ReferencePriceNeeded = 133: "the instrument's price band needs a reference price: set another one, or remove its collars",
     /// The feature `corrections_0_4` would be reverted while the definition needs it.
     KeysInUse = 134: "the definition uses this feature: first reset [firm_defaults], broker, drop_copy = \"funds\", initial_reference_price, reference_notional_min, reference_drift_max and collar_action = \"reprice\"",
-    /// That feature would be reverted while the state has a suspension, or an outcome that only it knows.
+    /// The feature `corrections_0_4` would be reverted while the state has a suspension, or an outcome that only it
+    /// knows.
     Suspended = 135: "trading is suspended after possible data loss, or frozen transfers await the next trading day: repeat this once the venue trades",
     /// A transfer of a series would take money out of a firm that is stopped.
     TransferFrozen = 136: "the payer's funds are frozen, because it or the venue is killed, or trading is suspended after possible data loss",
@@ -228,6 +229,6 @@ refusals! {
     CancelsInUse = 173: "a transfer has been cancelled, so the feature corrections_0_4 can no longer be reverted",
     /// A session would become a broker, or stop being one, while it has orders or is listing or cancelling them.
     BrokerBusy = 180: "broker changes only while the session has no open orders: cancel them first, as with `lockstep admin kill --session`",
-    /// It renames a firm that has live orders in a broker session.
+    /// The record renames a firm that has live orders in a broker session.
     CustomerBusy = 181: "a firm's code changes only while it has no open orders in a broker session: cancel them first with `lockstep admin mass-cancel --firm`",
 }

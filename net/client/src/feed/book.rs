@@ -3,8 +3,9 @@
 //! It never matches orders and never guesses. A message that contradicts it is an error, and changes nothing.
 
 use super::event::FeedEvent;
-use super::instrument::{InstrumentBook, Level, Position, RestingOrder};
-use lockstep_record::{MatchNumber, OrderReference, Price, Side};
+use super::instrument::{InstrumentBook, Level, QueuePosition, RestingOrder};
+use lockstep_record::ouch::{flag, side};
+use lockstep_record::{MatchNumber, OrderReference, Price, Quantity, Side};
 use lockstep_wire::itch::{
     Header, InstrumentReference, ItchError, Message, StockDirectory, TradingAction, parse_scale_field,
 };
@@ -89,9 +90,9 @@ pub enum BookError {
         /// The order's reference.
         order: OrderReference,
         /// The quantity in the message.
-        by: u32,
+        by: Quantity,
         /// The quantity in the book.
-        displayed: u32,
+        displayed: Quantity,
     },
 }
 
@@ -101,7 +102,7 @@ pub struct Book {
     instruments: BTreeMap<u16, InstrumentBook>,
     locates: BTreeMap<[u8; 8], u16>,
     reference_data: BTreeMap<[u8; 8], InstrumentReference>,
-    orders: HashMap<OrderReference, Position>,
+    orders: HashMap<OrderReference, QueuePosition>,
     arrival_count: u64,
 }
 
@@ -191,27 +192,29 @@ impl Book {
                 self.listed(locate, it.stock())?;
                 let reference = it.order_reference();
                 let side = side(it.side())?;
-                self.add(self.new_order(locate, reference, side, it.price(), it.shares())?)
+                self.add(self.new_order(locate, reference, side, it.price(), Quantity(it.shares()))?)
             }
             Message::AddAttributedOrder(it) => {
                 self.listed(locate, it.stock())?;
                 let reference = it.order_reference();
                 let side = side(it.side())?;
-                self.add(self.new_order(locate, reference, side, it.price(), it.shares())?)
+                self.add(self.new_order(locate, reference, side, it.price(), Quantity(it.shares()))?)
             }
             Message::OrderExecuted(it) => {
                 let order = self.resting(locate, it.order_reference())?;
-                update.trade = Some(execution(&order, order.price, it.shares(), it.match_number()));
-                self.reduce(&order, it.shares())?
+                update.trade = Some(execution(&order, order.price, Quantity(it.shares()), it.match_number()));
+                self.reduce(&order, Quantity(it.shares()))?
             }
             Message::OrderExecutedWithPrice(it) => {
                 let order = self.resting(locate, it.order_reference())?;
                 let price = self.price(locate, it.price())?;
-                let trade = execution(&order, price, it.shares(), it.match_number());
-                update.trade = (it.printable() != b'N').then_some(trade);
-                self.reduce(&order, it.shares())?
+                let trade = execution(&order, price, Quantity(it.shares()), it.match_number());
+                update.trade = (it.printable() != flag::NO).then_some(trade);
+                self.reduce(&order, Quantity(it.shares()))?
             }
-            Message::OrderCancel(it) => self.reduce(&self.resting(locate, it.order_reference())?, it.shares())?,
+            Message::OrderCancel(it) => {
+                self.reduce(&self.resting(locate, it.order_reference())?, Quantity(it.shares()))?
+            }
             Message::OrderDelete(it) => {
                 let order = self.resting(locate, it.order_reference())?;
                 self.reduce(&order, order.quantity)?
@@ -219,7 +222,7 @@ impl Book {
             Message::OrderReplace(it) => {
                 let old = self.resting(locate, it.original_reference())?;
                 let reference = it.order_reference();
-                let new = self.new_order(locate, reference, old.side, it.price(), it.shares())?;
+                let new = self.new_order(locate, reference, old.side, it.price(), Quantity(it.shares()))?;
                 let removal = self.reduce(&old, old.quantity)?;
                 update.levels[0] = (old.price != new.price).then_some(removal);
                 let added = self.add(new);
@@ -269,7 +272,7 @@ impl Book {
         let listed = self.instruments.entry(locate).or_insert_with(|| InstrumentBook::new(locate, symbol));
         listed.scale = scale;
         listed.is_signed = is_signed;
-        listed.lot_size = entry.round_lot_size;
+        listed.lot_size = Quantity(entry.round_lot_size);
         Ok(())
     }
 
@@ -302,9 +305,9 @@ impl Book {
         reference: OrderReference,
         side: Side,
         price: i32,
-        quantity: u32,
+        quantity: Quantity,
     ) -> Result<RestingOrder, BookError> {
-        if quantity == 0 {
+        if quantity.is_zero() {
             return Err(invalid("quantity", 0));
         }
         if self.orders.contains_key(&reference) {
@@ -315,14 +318,15 @@ impl Book {
 
     fn add(&mut self, order: RestingOrder) -> LevelChange {
         self.arrival_count += 1;
-        let at = Position { locate: order.locate, side: order.side, price: order.price, arrival: self.arrival_count };
+        let at =
+            QueuePosition { locate: order.locate, side: order.side, price: order.price, arrival: self.arrival_count };
         self.orders.insert(order.reference, at);
         let level = self.instrument_of(&order).push(order, at.arrival);
         LevelChange { side: order.side, level, is_new: level.order_count == 1 }
     }
 
-    fn reduce(&mut self, order: &RestingOrder, by: u32) -> Result<LevelChange, BookError> {
-        if by == 0 {
+    fn reduce(&mut self, order: &RestingOrder, by: Quantity) -> Result<LevelChange, BookError> {
+        if by.is_zero() {
             return Err(invalid("quantity", 0));
         }
         if by > order.quantity {
@@ -342,13 +346,13 @@ impl Book {
 
 fn side(letter: u8) -> Result<Side, BookError> {
     match letter {
-        b'B' => Ok(Side::Buy),
-        b'S' => Ok(Side::Sell),
+        side::BUY => Ok(Side::Buy),
+        side::SELL => Ok(Side::Sell),
         other => Err(invalid("side", other)),
     }
 }
 
-fn execution(order: &RestingOrder, price: Price, quantity: u32, number: MatchNumber) -> Trade {
+fn execution(order: &RestingOrder, price: Price, quantity: Quantity, number: MatchNumber) -> Trade {
     Trade { match_number: number, price, quantity: quantity.into(), maker: Some((order.reference, order.side)) }
 }
 

@@ -1,6 +1,7 @@
 //! The displayed orders of one instrument, in price-time priority.
 
-use lockstep_record::{MatchNumber, OrderReference, Price, Scale, Side};
+use lockstep_record::{MatchNumber, OrderReference, Price, Quantity, Scale, Side};
+use lockstep_wire::itch::action_state;
 use std::collections::BTreeMap;
 
 /// A displayed order.
@@ -15,7 +16,7 @@ pub struct RestingOrder {
     /// In the instrument's units.
     pub price: Price,
     /// The displayed quantity that is left, in the instrument's units; never 0.
-    pub quantity: u32,
+    pub quantity: Quantity,
 }
 
 /// The total of the displayed orders at one price.
@@ -44,7 +45,7 @@ impl Queue {
 
 /// Where an order is in its instrument's book.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Position {
+pub(super) struct QueuePosition {
     pub locate: u16,
     pub side: Side,
     pub price: Price,
@@ -64,7 +65,7 @@ pub struct InstrumentBook {
     /// Whether prices can be negative.
     pub is_signed: bool,
     /// Quantities are multiples of it.
-    pub lot_size: u32,
+    pub lot_size: Quantity,
     /// From Trading Action: `T` trading, `Q` quotation only, `P` paused, `H` halted; `H` before the first.
     pub state: u8,
     /// From Trading Action: whether the venue rejects all new orders. Only a venue with the feature `market_status`
@@ -93,8 +94,8 @@ impl InstrumentBook {
             symbol,
             scale: Scale::DEFAULT,
             is_signed: false,
-            lot_size: 1,
-            state: b'H',
+            lot_size: Quantity(1),
+            state: action_state::HALTED,
             is_cancel_only: false,
             last_price: None,
             last_match: None,
@@ -127,7 +128,7 @@ impl InstrumentBook {
         self.sides[side as usize].values().flat_map(|queue| queue.orders.values())
     }
 
-    pub(super) fn order(&self, at: Position) -> Option<&RestingOrder> {
+    pub(super) fn order(&self, at: QueuePosition) -> Option<&RestingOrder> {
         let queue = self.sides[at.side as usize].get(&rank(at.side, at.price.0))?;
         queue.orders.get(&at.arrival)
     }
@@ -142,14 +143,14 @@ impl InstrumentBook {
     }
 
     /// Reduces the order at `at` by at most its quantity. Returns the level's new total.
-    pub(super) fn reduce(&mut self, at: Position, quantity: u32) -> Level {
+    pub(super) fn reduce(&mut self, at: QueuePosition, quantity: Quantity) -> Level {
         let levels = &mut self.sides[at.side as usize];
         let key = rank(at.side, at.price.0);
         let queue = levels.get_mut(&key).expect("the level of an indexed order");
         let order = queue.orders.get_mut(&at.arrival).expect("an indexed order");
         order.quantity -= quantity;
         queue.quantity -= u64::from(quantity);
-        if order.quantity == 0 {
+        if order.quantity.is_zero() {
             queue.orders.remove(&at.arrival);
         }
         let level = queue.level(at.price);

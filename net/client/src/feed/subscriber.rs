@@ -233,6 +233,7 @@ impl<D: Driver, C: TimeSource> Subscriber<D, C> {
         work
     }
 
+    /// Executes an action of the handler. A login or heartbeat that does not fit into the send buffer is dropped.
     fn perform(&mut self, action: Action, now_ns: u64) {
         match action {
             Action::Connect(link, node) => match self.driver.connect(node) {

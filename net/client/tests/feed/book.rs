@@ -2,7 +2,7 @@
 
 use lockstep_client::feed::{Book, BookError, FeedEvent, Trade, Update};
 use lockstep_client::{Price, Side};
-use lockstep_record::{MatchNumber, OrderReference, Scale};
+use lockstep_record::{MatchNumber, OrderReference, Quantity, Scale};
 use lockstep_wire::itch::{ItchError, scale_field};
 
 const AAPL: (u16, &[u8; 8]) = (1, b"AAPL    ");
@@ -60,7 +60,7 @@ fn book() -> Book {
 
 fn queue(book: &Book, symbol: &str, side: Side) -> Vec<(u64, u32)> {
     let orders = book.find(symbol).unwrap().orders(side);
-    orders.map(|it| (it.reference.0, it.quantity)).collect()
+    orders.map(|it| (it.reference.0, it.quantity.0)).collect()
 }
 
 fn levels(update: Update) -> Vec<(i64, u64, usize)> {
@@ -143,7 +143,7 @@ fn locates_and_symbols_are_reused() {
 fn inconsistent_message_is_an_error_and_changes_nothing() {
     use BookError::{DuplicateOrder, InUse, Malformed, UnknownLocate, UnknownOrder, WrongInstrument};
     let field = |field, value| BookError::Field { field, value };
-    let overdrawn = BookError::Overdrawn { order: OrderReference(1), by: 11, displayed: 10 };
+    let overdrawn = BookError::Overdrawn { order: OrderReference(1), by: Quantity(11), displayed: Quantity(10) };
     let mut book = book();
     let before = format!("{book:?}");
     for (message, error) in [

@@ -3,10 +3,10 @@
 use std::net::SocketAddr;
 
 use super::Connections;
-use crate::close_reason::CloseReason;
-use crate::id::ListenerId;
-use crate::released::{Released, Stage};
-use crate::slot::{Due, Phase};
+use crate::connection::close_reason::CloseReason;
+use crate::connection::id::ListenerId;
+use crate::connection::released::{Released, Stage};
+use crate::connection::slot::{Due, Phase};
 
 impl Connections {
     /// Takes a slot for a connection that was accepted outside of a poll. The next delivery announces it.

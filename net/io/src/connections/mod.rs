@@ -10,16 +10,16 @@ use std::io;
 use std::net::SocketAddr;
 use std::ops::Range;
 
-use crate::accepts::Accepts;
 use crate::clock::Clock;
-use crate::close_reason::CloseReason;
-use crate::closing::ClosingList;
+use crate::connection::close_reason::CloseReason;
+use crate::connection::closing::ClosingList;
+use crate::connection::id::{ConnectionId, ListenerId};
+use crate::connection::pool::Pool;
+use crate::connection::slot::{Due, Phase, Slot};
 use crate::error::NetError;
-use crate::id::{ConnectionId, ListenerId};
 use crate::limits::Limits;
-use crate::pool::Pool;
-use crate::slot::{Due, Phase, Slot};
 use crate::stats::DriverStats;
+use crate::throttle::accepts::Accepts;
 
 /// Sends up to this length go before longer ones in the same flush. This is the length of about five responses.
 const SHORT_SEND_BYTES_MAX: usize = 512;
@@ -140,6 +140,24 @@ impl Connections {
         taken
     }
 
+    /// Like [`Self::send`], but copies nothing and returns false unless all bytes fit. It requests no `sendable`.
+    #[inline(always)]
+    pub fn send_all(&mut self, connection: ConnectionId, bytes: &[u8]) -> bool {
+        if let Some(index) = self.find_open(connection)
+            && let Some(range) = self.slots[index as usize].out.append_before_wrap(self.out.piece_bytes(), bytes.len())
+        {
+            self.mark_dirty(index);
+            self.out.bytes_mut(index, range).copy_from_slice(bytes);
+            return true;
+        }
+        self.send_all_across_wrap(connection, bytes)
+    }
+
+    #[cold]
+    fn send_all_across_wrap(&mut self, connection: ConnectionId, bytes: &[u8]) -> bool {
+        self.send_capacity(connection) >= bytes.len() && self.send(connection, bytes) == bytes.len()
+    }
+
     /// Number of bytes that `send` accepted and the kernel has not taken yet.
     #[must_use]
     pub fn send_pending(&self, connection: ConnectionId) -> usize {
@@ -247,6 +265,7 @@ impl Connections {
 /// For drivers and for delivery. The public methods belong to [`crate::lending`].
 #[doc(hidden)]
 impl Connections {
+    #[inline]
     pub(crate) fn slot(&self, index: u32) -> &Slot {
         &self.slots[index as usize]
     }
@@ -269,8 +288,11 @@ impl Connections {
         live.then_some(connection.slot())
     }
 
+    #[inline]
     fn find_open(&self, connection: ConnectionId) -> Option<u32> {
-        self.find(connection).filter(|&index| self.slot(index).phase == Phase::Open)
+        let slot = self.slots.get(connection.slot() as usize)?;
+        let is_open = slot.phase == Phase::Open && slot.generation == connection.generation();
+        is_open.then_some(connection.slot())
     }
 
     /// Takes a slot for a new connection. `None` if all are in use.
@@ -507,5 +529,33 @@ impl Connections {
     pub fn out_bytes(&self, index: u32, offset: usize, length: usize) -> [&[u8]; 2] {
         let (first, second) = self.slot(index).out.part(self.out.piece_bytes(), offset, length);
         [self.out.bytes(index, first), self.out.bytes(index, second)]
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn send_all_queues_a_whole_message_or_nothing() {
+        let limits = Limits { connections_max: 1, send_buffer_bytes: 8, ..Limits::default() };
+        let mut connections = Connections::new(&limits, Clock::Simulated(Default::default())).unwrap();
+        let index = connections.admit(Phase::Open).unwrap();
+        let id = connections.id(index);
+        connections.take_dirty(&mut Vec::with_capacity(1));
+        assert!(!connections.send_all(ConnectionId::new(index, id.generation() + 1), b"x"), "another connection");
+        assert!(!connections.send_all(id, b"123456789") && !connections.needs_flush());
+        assert!(connections.send_all(id, b"abcdef") && connections.needs_flush());
+
+        connections.slot_mut(index).out.consume(8, 4);
+        assert!(!connections.send_all(id, b"1234567"), "one byte too many");
+        assert!(connections.send_all(id, b"ghi"), "across the wrap");
+        assert!(connections.send_all(id, b"jkl"), "after the wrap");
+        assert_eq!(connections.out.bytes(index, 0..8), b"ijklefgh");
+        assert!(!connections.slot(index).wants_sendable);
+
+        connections.slot_mut(index).out.consume(8, 8);
+        connections.close(id, Close::AfterFlush);
+        assert!(!connections.send_all(id, b"x"));
     }
 }

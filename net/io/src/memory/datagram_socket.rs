@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use super::MemoryNetwork;
 use super::world::datagram::DatagramStats;
-use crate::endpoint::Endpoint;
+use crate::kernel::endpoint::Endpoint;
 
 /// The largest UDP payload over IPv4.
 const DATAGRAM_BYTES_MAX: usize = 65_507;

@@ -4,9 +4,10 @@ use std::io::{self, Read, Write};
 use std::net::{IpAddr, Ipv4Addr, Shutdown, SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
+use lockstep_net::probe;
 use lockstep_net::{
     ConnectionId, Connections, Driver, DriverKind, DriverStats, Handler, Limits, ListenerId, MemoryDriver,
-    MemoryNetwork, MemoryStream, NetError, WaitSet, probe,
+    MemoryNetwork, MemoryStream, NetError, WaitSet,
 };
 use lockstep_xdp::{BypassRequests, BypassSetup, HostDriver};
 

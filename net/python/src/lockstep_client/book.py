@@ -41,7 +41,7 @@ class Book:
 
     @property
     def state(self) -> str:
-        """As in ITCH: `T` trading, `H` halted or closed, `P` paused, `Q` quotation only."""
+        """The trading state, as in ITCH: `T` trading, `H` halted or closed, `P` paused, `Q` quotation only."""
         self._check()
         return self._state
 
@@ -51,7 +51,7 @@ class Book:
 
     @property
     def orders(self) -> dict[int, RestingOrder]:
-        """By order reference. Orders of one price are in priority order."""
+        """The resting orders, by order reference. Orders of one price are in priority order."""
         self._check()
         return self._orders
 

@@ -23,7 +23,7 @@ POLL_SECONDS = 0.05
 
 
 class BySymbol(dict[str, T]):
-    """Its keys are symbols. A lookup also takes an instrument's name."""
+    """A dictionary by symbol. A lookup also takes an instrument's name."""
 
     def __init__(self) -> None:
         super().__init__()

@@ -93,7 +93,7 @@ class _Request:
         return int.from_bytes(self.message[1:5]) if self.message[:1] in b"XU" else 0
 
     def is_answered_by(self, kind: str, message: bytes) -> bool:
-        """Whether a response with its number also has its ClOrdID and its terms."""
+        """Whether a response with this request's number also has its ClOrdID and its terms."""
         if kind == "J" and not text(message[15:29]):    # the venue has not read the request: an operator may have skipped it
             return True
         is_order = self.message[:1] == b"O"
@@ -431,7 +431,7 @@ class Orders:
             return
 
     def _look_up_again(self, rejected: _Request) -> None:
-        """Requests the terms of an order's instrument. The channel tells the response from that to a query of balances."""
+        """Requests the terms of an order's instrument. The channel distinguishes this from a query of balances."""
         original = self.open.get(rejected.target)
         if original or not rejected.target:
             symbol = original.symbol.encode() if original else rejected.message[10:18]
@@ -449,7 +449,7 @@ class Orders:
 
         async def response() -> bytes:
             """Reads up to the next Account Query Response, and returns its option OpenOrders."""
-            # With the option Firm, it ends an earlier connection's listing of one customer's orders.
+            # With the option Firm, the response ends an earlier connection's listing of one customer's orders.
             while (message := await connection.receive())[:1] != b"Q" or FIRM in _decode_options(message):
                 messages.append(message)
             self._next_ref = int.from_bytes(message[9:13]) or 1
@@ -500,7 +500,7 @@ class Orders:
         if kind not in OPTIONS_AT or kind == "Q" or CHANNEL in _decode_options(message):
             return
         ref = int.from_bytes(message[13:17] if kind == "U" else message[9:13])
-        # A reject does not state the firm, so it is read before the request is settled.
+        # A reject does not state the firm, so the firm is read before the request is settled.
         firm = self._firm_of(ref) if kind in "JB" else ""
         if ref not in self._taken:
             self._settle(kind, ref, message)

@@ -241,7 +241,7 @@ class Stream:
 
     @property
     def is_current(self) -> bool:
-        """Whether it has a connection, and has recently read from it."""
+        """Whether the stream has a connection, and has recently read from it."""
         return self._connection is not None and time.monotonic() - self._connection.received_at < CURRENT_SECONDS_MAX
 
     async def connect(self) -> Connection:

@@ -91,7 +91,7 @@ class Change:
 
 
 def balance_changes(message: Report | Transfer | Settlement) -> list[Change]:
-    """All effects of a drop copy message on balances. That of a restated balance has the amount 0."""
+    """All effects of a drop copy message on balances. A restated balance's effect has the amount 0."""
     if isinstance(message, Transfer) and message.kind != "refusal":
         return [Change(_account(message), message.asset, message.amount, message.total)]
     if not isinstance(message, Report) or not message.fee:
@@ -262,7 +262,7 @@ class Wallet:
         """Returns the next message that is durable enough, from any node and in any session."""
         clock = asyncio.get_running_loop().time
         while True:
-            # It always yields to the event loop, or a backlog would delay the heartbeats and `send`.
+            # This sleep always yields to the event loop. Without it, a backlog would delay the heartbeats and `send`.
             await asyncio.sleep(max(self._login_at - clock(), 0))
             try:
                 received: bytes | SessionEnded = await self._stream.receive()

@@ -19,11 +19,13 @@
 //!
 //! A view guarantees a known type and the correct length, but does not validate field values.
 
+mod codes;
 mod header;
 mod message;
 mod messages;
 mod snapshot;
 
+pub use codes::{SystemCode, action_state, authenticity};
 pub use header::Header;
 pub use messages::*;
 pub use snapshot::{
@@ -32,6 +34,10 @@ pub use snapshot::{
 
 use lockstep_record::Scale;
 use thiserror::Error;
+
+// The first byte of a scale field.
+const SIGNED: u8 = b'S';
+const UNSIGNED: u8 = b'U';
 
 /// The value of [`StockDirectory::etp_leverage`], which this venue uses for an instrument's scale. It is 1 for the
 /// default scale without negative prices. Otherwise it has these bytes:
@@ -44,7 +50,7 @@ pub fn scale_field(scale: Scale, is_signed: bool) -> u32 {
         return 1;
     }
     let [price_decimals, quantity_exponent] = scale.to_bytes();
-    let sign = if is_signed { b'S' } else { b'U' };
+    let sign = if is_signed { SIGNED } else { UNSIGNED };
     u32::from_be_bytes([sign, price_decimals, quantity_exponent, 0])
 }
 
@@ -53,8 +59,8 @@ pub fn scale_field(scale: Scale, is_signed: bool) -> u32 {
 pub fn parse_scale_field(field: u32) -> Option<(Scale, bool)> {
     match field.to_be_bytes() {
         [0, ..] => Some((Scale::DEFAULT, false)),
-        [sign @ (b'S' | b'U'), price_decimals, quantity_exponent, 0] => {
-            Scale::from_bytes([price_decimals, quantity_exponent]).zip(Some(sign == b'S'))
+        [sign @ (SIGNED | UNSIGNED), price_decimals, quantity_exponent, 0] => {
+            Scale::from_bytes([price_decimals, quantity_exponent]).zip(Some(sign == SIGNED))
         }
         _ => None,
     }

@@ -7,6 +7,8 @@ use super::{Header, ItchError};
 use crate::Field;
 use crate::soup::{NUMBER_WIDTH, parse_number, write_number};
 use crate::table::layout;
+use lockstep_record::codes::collar_action;
+use lockstep_record::ouch::flag;
 use lockstep_record::{Funding, Price};
 
 /// `G`: the last message of a snapshot (GLIMPSE 5.0).
@@ -104,15 +106,15 @@ impl Field for ExtendedTerms {
             quote_fee_max: Field::read(&bytes[34..]),
         };
         Self {
-            funding: (bytes[0] == b'Y').then_some(funding),
-            settlement_price: (bytes[9] == b'Y').then(|| Field::read(&bytes[10..18])),
+            funding: (bytes[0] == flag::YES).then_some(funding),
+            settlement_price: (bytes[9] == flag::YES).then(|| Field::read(&bytes[10..18])),
             position_max: Field::read(&bytes[18..26]),
             order_notional_min: Field::read(&bytes[26..34]),
         }
     }
 
     fn write(self, out: &mut [u8]) {
-        let letter = |is_set| if is_set { b'Y' } else { b'N' };
+        let letter = |is_set| if is_set { flag::YES } else { flag::NO };
         let Funding { maker_fee, taker_fee, quote_fee_max } = self.funding.unwrap_or_default();
         out[0] = letter(self.funding.is_some());
         maker_fee.write(&mut out[1..5]);
@@ -152,8 +154,14 @@ impl Field for Option<Collars> {
 
     fn read(bytes: &[u8]) -> Self {
         let word = |n: usize| u32::read(&bytes[1 + 4 * n..][..4]);
-        let price = |n| Some(word(n).cast_signed()).filter(|price| *price != i32::MIN);
-        matches!(bytes[0], b'R' | b'V' | b'P').then(|| Collars {
+        let price = |n| match word(n).cast_signed() {
+            i32::MIN => None,
+            price => Some(price),
+        };
+        if !matches!(bytes[0], collar_action::REJECT | collar_action::AUCTION | collar_action::REPRICE) {
+            return None;
+        }
+        Some(Collars {
             action: bytes[0],
             reference_price: price(0),
             static_band: price(1).zip(price(2)),

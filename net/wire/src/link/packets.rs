@@ -47,11 +47,11 @@ pub struct Status {
 /// How far a node is with the upgrade to a binary.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Upgrade {
-    /// The first 8 bytes of the SHA-256 of the binary that it runs.
+    /// The first 8 bytes of the SHA-256 of the binary that the node runs.
     pub binary: u64,
-    /// It may still be rolled back from that binary.
+    /// The node may still be rolled back from `binary`.
     pub is_on_probation: bool,
-    /// The time since it has learned, as the leader, that an upgrade to the queried binary has failed.
+    /// The time since the node has learned, as the leader, that an upgrade to the queried binary has failed.
     pub failed_ms_ago: Option<u32>,
 }
 
@@ -132,7 +132,10 @@ impl<'a> NodePacket<'a> {
             kind::UPGRADE => Self::Upgrade(Upgrade {
                 binary: fields.u64()?,
                 is_on_probation: fields.u8()? != 0,
-                failed_ms_ago: Some(fields.u32()?).filter(|ms| *ms != u32::MAX),
+                failed_ms_ago: match fields.u32()? {
+                    u32::MAX => None,
+                    ms => Some(ms),
+                },
             }),
             IGNORABLE_MIN.. => Self::Ignored,
             other => return Err(LinkError::Unexpected(other)),

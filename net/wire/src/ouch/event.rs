@@ -7,7 +7,8 @@ use super::option::{Encoding, OPTIONS, OptionTag};
 use super::outbound;
 use crate::Field;
 use crate::soup::{FRAME_HEADER_LENGTH, SERVER_FRAME_LENGTH_MAX, encode_sequenced_header};
-use lockstep_record::event::{self, Delivery, Event, OrderTerms, UserRef};
+use lockstep_record::event::{self, CancelReason, Delivery, Event, OrderTerms, UserRef};
+use lockstep_record::ouch::flag;
 use lockstep_record::{Part, Parts};
 
 /// Length of the longest message to a client: Replaced, with every option that a client can send.
@@ -72,7 +73,7 @@ pub fn encode_event(to: &Delivery, event: &Event<'_>, out: &mut [u8]) -> usize {
             let length = outbound::Canceled {
                 timestamp,
                 user_ref_num: canceled.user_ref.number,
-                quantity: canceled.quantity,
+                quantity: canceled.quantity.0,
                 reason: canceled.reason as u8,
             }
             .write_fields(out);
@@ -99,7 +100,7 @@ fn executed_fields(timestamp: u64, executed: &event::Executed) -> outbound::Exec
     outbound::Executed {
         timestamp,
         user_ref_num: executed.user_ref.number,
-        quantity: executed.quantity,
+        quantity: executed.quantity.0,
         price: executed.price,
         liquidity: executed.liquidity,
         match_number: executed.match_number,
@@ -125,7 +126,7 @@ fn encode_accepted(timestamp: u64, terms: &OrderTerms<'_>, out: &mut [u8]) -> us
         timestamp,
         user_ref_num: terms.user_ref.number,
         side: terms.side,
-        quantity: terms.quantity,
+        quantity: terms.quantity.0,
         symbol: terms.symbol,
         price: terms.price,
         time_in_force: terms.time_in_force,
@@ -147,7 +148,7 @@ fn encode_replaced(timestamp: u64, original: u32, terms: &OrderTerms<'_>, out: &
         original_user_ref_num: original,
         user_ref_num: terms.user_ref.number,
         side: terms.side,
-        quantity: terms.quantity,
+        quantity: terms.quantity.0,
         symbol: terms.symbol,
         price: terms.price,
         time_in_force: terms.time_in_force,
@@ -218,7 +219,7 @@ fn encode_rare(timestamp: u64, event: &Event<'_>, out: &mut [u8]) -> usize {
                 timestamp,
                 user_ref_num: modified.user_ref.number,
                 side: modified.side,
-                quantity: modified.quantity,
+                quantity: modified.quantity.0,
             }
             .write_fields(out);
             finish(length, outbound::Modified::BLOCK, modified.user_ref, out)
@@ -280,11 +281,11 @@ fn encode_rare(timestamp: u64, event: &Event<'_>, out: &mut [u8]) -> usize {
                 symbol: terms.symbol,
                 scale: terms.scale.to_bytes(),
                 tick_size: terms.tick_size,
-                lot_size: terms.lot_size,
+                lot_size: terms.lot_size.0,
                 price_min: terms.price_min,
                 price_max: terms.price_max,
-                quantity_max: terms.quantity_max,
-                cancel_on_disconnect: if terms.cancel_on_disconnect { b'Y' } else { b'N' },
+                quantity_max: terms.quantity_max.0,
+                cancel_on_disconnect: if terms.cancel_on_disconnect { flag::YES } else { flag::NO },
             };
             Options::after(message.write_fields(out), out).finish()
         }
@@ -313,7 +314,7 @@ fn encode_open_order(timestamp: u64, open: &event::OpenOrder<'_>, out: &mut [u8]
         timestamp,
         user_ref_num: terms.user_ref.number,
         side: terms.side,
-        quantity: terms.quantity,
+        quantity: terms.quantity.0,
         symbol: terms.symbol,
         price: terms.price,
         time_in_force: terms.time_in_force,
@@ -321,7 +322,7 @@ fn encode_open_order(timestamp: u64, open: &event::OpenOrder<'_>, out: &mut [u8]
         order_reference: terms.order_reference,
         capacity: terms.capacity,
         cross_type: terms.cross_type,
-        executed: open.executed,
+        executed: open.executed.0,
         client_order_id: terms.client_order_id,
     }
     .write_fields(out);
@@ -332,9 +333,9 @@ fn encode_self_match(timestamp: u64, canceled: &event::SelfMatchCanceled, out: &
     let length = outbound::SelfMatchCanceled {
         timestamp,
         user_ref_num: canceled.user_ref.number,
-        decrement: canceled.decrement,
-        reason: b'Q',
-        quantity_prevented: canceled.quantity_prevented,
+        decrement: canceled.decrement.0,
+        reason: CancelReason::SelfMatch as u8,
+        quantity_prevented: canceled.quantity_prevented.0,
         price: canceled.price,
         liquidity: canceled.liquidity,
         strategy: canceled.strategy,
@@ -348,7 +349,7 @@ fn encode_restated(timestamp: u64, restated: &event::Restated, out: &mut [u8]) -
         .write_fields(out);
     let mut options = Options::after(fields, out);
     if let Some(quantity) = restated.display_quantity {
-        options.push(OptionTag::DISPLAY_QUANTITY, quantity);
+        options.push(OptionTag::DISPLAY_QUANTITY, quantity.0);
     }
     if let Some(price) = restated.display_price {
         options.push(OptionTag::DISPLAY_PRICE, price);
@@ -357,7 +358,7 @@ fn encode_restated(timestamp: u64, restated: &event::Restated, out: &mut [u8]) -
         options.push(OptionTag::SECONDARY_ORDER_REFERENCE, reference);
     }
     if let Some(quantity) = restated.open_quantity {
-        options.push(OptionTag::OPEN_QUANTITY, quantity);
+        options.push(OptionTag::OPEN_QUANTITY, quantity.0);
     }
     options.push_user_ref_idx(restated.user_ref);
     options.finish()

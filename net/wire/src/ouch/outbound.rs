@@ -8,6 +8,7 @@ use crate::Fee;
 use crate::soup::FRAME_HEADER_LENGTH;
 use crate::table::layout;
 use core::fmt;
+use lockstep_record::ouch::liquidity;
 use lockstep_record::{Amount, MatchNumber, OrderReference, Price};
 
 /// Whether a sequenced packet reports an execution, or a prevented self-trade, to its aggressor.
@@ -18,7 +19,12 @@ pub fn removes_liquidity(packet: &[u8]) -> bool {
         Some(&SelfMatchCanceled::TYPE) => 30,
         _ => return false,
     };
-    packet.get(FRAME_HEADER_LENGTH + liquidity_at) == Some(&b'R')
+    packet.get(FRAME_HEADER_LENGTH + liquidity_at) == Some(&liquidity::REMOVED)
+}
+
+/// Whether a sequenced packet is of a type that one record can send to all sessions.
+pub fn is_broadcast(packet: &[u8]) -> bool {
+    matches!(packet.get(FRAME_HEADER_LENGTH), Some(&SystemEvent::TYPE | &SessionTerms::TYPE))
 }
 
 messages! {

@@ -2,6 +2,7 @@
 //!
 //! A buffer that is too short is a bug of the caller and panics. All lengths are constants or have a constant limit.
 
+use super::codes::packet_type;
 use super::frame::{
     CLIENT_FRAME_LENGTH_MAX, FRAME_HEADER_LENGTH, LOGIN_ACCEPTED_FRAME_LENGTH, LOGIN_ACCEPTED_PAYLOAD,
     LOGIN_REJECTED_FRAME_LENGTH, LOGIN_REQUEST_FRAME_LENGTH, SERVER_FRAME_LENGTH_MAX,
@@ -12,13 +13,13 @@ use core::fmt;
 use lockstep_record::event::LoginRejectReason;
 
 /// The complete Server Heartbeat packet.
-pub const SERVER_HEARTBEAT: [u8; 3] = [0, 1, b'H'];
+pub const SERVER_HEARTBEAT: [u8; 3] = [0, 1, packet_type::SERVER_HEARTBEAT];
 /// The complete Client Heartbeat packet.
-pub const CLIENT_HEARTBEAT: [u8; 3] = [0, 1, b'R'];
+pub const CLIENT_HEARTBEAT: [u8; 3] = [0, 1, packet_type::CLIENT_HEARTBEAT];
 /// The complete End of Session packet.
-pub const END_OF_SESSION: [u8; 3] = [0, 1, b'Z'];
+pub const END_OF_SESSION: [u8; 3] = [0, 1, packet_type::END_OF_SESSION];
 /// The complete Logout Request packet.
-pub const LOGOUT_REQUEST: [u8; 3] = [0, 1, b'O'];
+pub const LOGOUT_REQUEST: [u8; 3] = [0, 1, packet_type::LOGOUT_REQUEST];
 
 /// Maximum length of a debug packet's text. Longer text is truncated. A redirect with the longest host name fits.
 pub const DEBUG_TEXT_LENGTH_MAX: usize = 320;
@@ -35,7 +36,7 @@ fn write_header(out: &mut [u8], packet_type: u8, payload_length: usize) {
 
 /// Writes `L`. Returns [`LOGIN_REQUEST_FRAME_LENGTH`].
 pub(super) fn encode_login(login: &Login, out: &mut [u8]) -> usize {
-    write_header(out, b'L', LOGIN_REQUEST_PAYLOAD);
+    write_header(out, packet_type::LOGIN_REQUEST, LOGIN_REQUEST_PAYLOAD);
     let mut payload = [0; LOGIN_REQUEST_PAYLOAD];
     login.write_payload(&mut payload);
     out[FRAME_HEADER_LENGTH..LOGIN_REQUEST_FRAME_LENGTH].copy_from_slice(&payload);
@@ -45,7 +46,7 @@ pub(super) fn encode_login(login: &Login, out: &mut [u8]) -> usize {
 /// Writes `A`: the trading session, padded left, and the number of the next sequenced message on this connection.
 /// Returns [`LOGIN_ACCEPTED_FRAME_LENGTH`].
 pub fn encode_login_accepted(session: &[u8; 10], number: u64, out: &mut [u8]) -> usize {
-    write_header(out, b'A', LOGIN_ACCEPTED_PAYLOAD);
+    write_header(out, packet_type::LOGIN_ACCEPTED, LOGIN_ACCEPTED_PAYLOAD);
     out[3..13].copy_from_slice(&pad_left(session));
     let mut digits = [0; NUMBER_WIDTH];
     write_number(number, &mut digits);
@@ -55,7 +56,7 @@ pub fn encode_login_accepted(session: &[u8; 10], number: u64, out: &mut [u8]) ->
 
 /// Writes `J`. Returns [`LOGIN_REJECTED_FRAME_LENGTH`].
 pub fn encode_login_rejected(reason: LoginRejectReason, out: &mut [u8]) -> usize {
-    write_header(out, b'J', 1);
+    write_header(out, packet_type::LOGIN_REJECTED, 1);
     out[3] = reason.letter();
     LOGIN_REJECTED_FRAME_LENGTH
 }
@@ -65,7 +66,7 @@ pub fn encode_login_rejected(reason: LoginRejectReason, out: &mut [u8]) -> usize
 #[inline(always)]
 pub fn encode_sequenced_header(payload_length: usize, out: &mut [u8]) -> usize {
     debug_assert!(FRAME_HEADER_LENGTH + payload_length <= SERVER_FRAME_LENGTH_MAX);
-    write_header(out, b'S', payload_length);
+    write_header(out, packet_type::SEQUENCED_DATA, payload_length);
     FRAME_HEADER_LENGTH + payload_length
 }
 
@@ -76,7 +77,7 @@ pub fn encode_sequenced_header(payload_length: usize, out: &mut [u8]) -> usize {
 pub fn encode_unsequenced(payload: &[u8], out: &mut [u8]) -> usize {
     let length = FRAME_HEADER_LENGTH + payload.len();
     assert!(length <= CLIENT_FRAME_LENGTH_MAX);
-    write_header(out, b'U', payload.len());
+    write_header(out, packet_type::UNSEQUENCED_DATA, payload.len());
     out[FRAME_HEADER_LENGTH..length].copy_from_slice(payload);
     length
 }
@@ -89,7 +90,7 @@ pub fn encode_debug(reason: &dyn fmt::Display, out: &mut [u8]) -> usize {
     // The only possible error is a full buffer, which truncates the text.
     let _ = fmt::write(&mut text, format_args!("{reason}"));
     let length = text.length;
-    write_header(out, b'+', length);
+    write_header(out, packet_type::DEBUG, length);
     FRAME_HEADER_LENGTH + length
 }
 

@@ -3,6 +3,7 @@
 //! An invalid packet is rejected as soon as its first invalid byte has arrived. The error therefore
 //! does not depend on TCP segmentation, and a packet that cannot become valid is never buffered.
 
+use super::codes::packet_type;
 use super::login::{LOGIN_REQUEST_PAYLOAD, LoginRequest, pad_left};
 use super::number::{NUMBER_WIDTH, parse_number};
 use thiserror::Error;
@@ -83,24 +84,32 @@ enum PacketLength {
     Unknown,
 }
 
+#[inline(always)]
 fn client_packet_length(packet_type: u8) -> PacketLength {
     match packet_type {
-        b'U' | b'+' => PacketLength::AtLeastOne,
-        b'R' | b'O' => PacketLength::Exactly(1),
-        b'L' => PacketLength::Exactly(1 + LOGIN_REQUEST_PAYLOAD),
-        b'A' | b'J' | b'S' | b'H' | b'Z' => PacketLength::OtherEnd,
+        packet_type::UNSEQUENCED_DATA | packet_type::DEBUG => PacketLength::AtLeastOne,
+        packet_type::CLIENT_HEARTBEAT | packet_type::LOGOUT_REQUEST => PacketLength::Exactly(1),
+        packet_type::LOGIN_REQUEST => PacketLength::Exactly(1 + LOGIN_REQUEST_PAYLOAD),
+        packet_type::LOGIN_ACCEPTED
+        | packet_type::LOGIN_REJECTED
+        | packet_type::SEQUENCED_DATA
+        | packet_type::SERVER_HEARTBEAT
+        | packet_type::END_OF_SESSION => PacketLength::OtherEnd,
         _ => PacketLength::Unknown,
     }
 }
 
+#[inline(always)]
 fn server_packet_length(packet_type: u8) -> PacketLength {
     match packet_type {
         // `U` from the server was added in version 4.00 of the protocol. It has no number.
-        b'S' | b'U' | b'+' => PacketLength::AtLeastOne,
-        b'H' | b'Z' => PacketLength::Exactly(1),
-        b'A' => PacketLength::Exactly(1 + LOGIN_ACCEPTED_PAYLOAD),
-        b'J' => PacketLength::Exactly(2),
-        b'L' | b'R' | b'O' => PacketLength::OtherEnd,
+        packet_type::SEQUENCED_DATA | packet_type::UNSEQUENCED_DATA | packet_type::DEBUG => PacketLength::AtLeastOne,
+        packet_type::SERVER_HEARTBEAT | packet_type::END_OF_SESSION => PacketLength::Exactly(1),
+        packet_type::LOGIN_ACCEPTED => PacketLength::Exactly(1 + LOGIN_ACCEPTED_PAYLOAD),
+        packet_type::LOGIN_REJECTED => PacketLength::Exactly(2),
+        packet_type::LOGIN_REQUEST | packet_type::CLIENT_HEARTBEAT | packet_type::LOGOUT_REQUEST => {
+            PacketLength::OtherEnd
+        }
         _ => PacketLength::Unknown,
     }
 }
@@ -111,6 +120,17 @@ pub fn split_client(bytes: &[u8]) -> Result<Option<Frame<'_>>, FrameError> {
     split(bytes, CLIENT_FRAME_LENGTH_MAX, client_packet_length)
 }
 
+/// Like [`split_client`], but `None` for anything other than a complete and valid packet of Unsequenced Data.
+#[inline(always)]
+pub(super) fn split_client_data(bytes: &[u8]) -> Option<Frame<'_>> {
+    match bytes {
+        [_, _, packet_type::UNSEQUENCED_DATA, ..] => {
+            split(bytes, CLIENT_FRAME_LENGTH_MAX, client_packet_length).ok()?
+        }
+        _ => None,
+    }
+}
+
 /// The packet at the start of bytes from a server. `None`: more bytes are needed.
 #[inline]
 pub fn split_server(bytes: &[u8]) -> Result<Option<Frame<'_>>, FrameError> {
@@ -118,11 +138,7 @@ pub fn split_server(bytes: &[u8]) -> Result<Option<Frame<'_>>, FrameError> {
 }
 
 #[inline(always)]
-fn split(
-    bytes: &[u8],
-    length_max: usize,
-    length_of: impl Fn(u8) -> PacketLength,
-) -> Result<Option<Frame<'_>>, FrameError> {
+fn split(bytes: &[u8], length_max: usize, length_of: fn(u8) -> PacketLength) -> Result<Option<Frame<'_>>, FrameError> {
     let Some(&field) = bytes.first_chunk::<2>() else {
         return Ok(None);
     };
@@ -169,11 +185,13 @@ impl<'a> ClientPacket<'a> {
     pub fn from_frame(frame: &Frame<'a>) -> Result<Self, FrameError> {
         let payload = frame.payload;
         Ok(match frame.packet_type {
-            b'U' => Self::Unsequenced(payload),
-            b'R' => Self::Heartbeat,
-            b'L' => Self::Login(LoginRequest::new(payload).ok_or(wrong_length(frame, LOGIN_REQUEST_PAYLOAD))?),
-            b'O' => Self::Logout,
-            b'+' => Self::Debug(payload),
+            packet_type::UNSEQUENCED_DATA => Self::Unsequenced(payload),
+            packet_type::CLIENT_HEARTBEAT => Self::Heartbeat,
+            packet_type::LOGIN_REQUEST => {
+                Self::Login(LoginRequest::new(payload).ok_or(wrong_length(frame, LOGIN_REQUEST_PAYLOAD))?)
+            }
+            packet_type::LOGOUT_REQUEST => Self::Logout,
+            packet_type::DEBUG => Self::Debug(payload),
             other => return Err(FrameError::UnknownType(other)),
         })
     }
@@ -228,15 +246,15 @@ impl<'a> ServerPacket<'a> {
     pub fn from_frame(frame: &Frame<'a>) -> Result<Self, FrameError> {
         let payload = frame.payload;
         Ok(match frame.packet_type {
-            b'S' => Self::Sequenced(payload),
-            b'U' => Self::Unsequenced(payload),
-            b'H' => Self::Heartbeat,
-            b'Z' => Self::EndOfSession,
-            b'+' => Self::Debug(payload),
-            b'A' => Self::LoginAccepted(LoginAccepted(
+            packet_type::SEQUENCED_DATA => Self::Sequenced(payload),
+            packet_type::UNSEQUENCED_DATA => Self::Unsequenced(payload),
+            packet_type::SERVER_HEARTBEAT => Self::Heartbeat,
+            packet_type::END_OF_SESSION => Self::EndOfSession,
+            packet_type::DEBUG => Self::Debug(payload),
+            packet_type::LOGIN_ACCEPTED => Self::LoginAccepted(LoginAccepted(
                 payload.try_into().map_err(|_| wrong_length(frame, LOGIN_ACCEPTED_PAYLOAD))?,
             )),
-            b'J' => match payload {
+            packet_type::LOGIN_REJECTED => match payload {
                 &[reason] => Self::LoginRejected(reason),
                 _ => return Err(wrong_length(frame, 1)),
             },

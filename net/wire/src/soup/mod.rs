@@ -15,6 +15,7 @@
 //! ```
 
 mod client;
+mod codes;
 mod encode;
 mod frame;
 mod login;
@@ -25,6 +26,7 @@ mod server;
 pub use client::{
     ClientDecoded, ClientSession, ClientState, ClientTimerAction, ClientTiming, ClientViolation, ServerInput,
 };
+pub use codes::{packet_type, reject_code};
 pub use encode::{
     CLIENT_HEARTBEAT, DEBUG_PACKET_LENGTH_MAX, DEBUG_TEXT_LENGTH_MAX, END_OF_SESSION, LOGOUT_REQUEST, SERVER_HEARTBEAT,
     encode_debug, encode_login_accepted, encode_login_rejected, encode_sequenced_header, encode_unsequenced,

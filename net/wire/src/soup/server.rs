@@ -12,7 +12,7 @@
 //! ```
 
 use super::encode::{END_OF_SESSION, encode_debug, encode_login_accepted, encode_login_rejected};
-use super::frame::{ClientPacket, FrameError, split_client};
+use super::frame::{ClientPacket, FrameError, split_client, split_client_data};
 use super::login::LoginRequest;
 use lockstep_record::StreamNumber;
 use lockstep_record::event::LoginRejectReason;
@@ -165,8 +165,19 @@ impl ServerSession {
     /// [`CLIENT_FRAME_LENGTH_MAX`](super::CLIENT_FRAME_LENGTH_MAX) bytes.
     ///
     /// After a violation the session has ended: send [`Violation::encode_response`] and close.
-    #[inline]
+    #[inline(always)]
     pub fn handle_bytes<'a>(&mut self, bytes: &'a [u8], now_ns: u64) -> Result<Decoded<'a>, Violation> {
+        // Nearly all packets are requests, and only that case is small enough to be inlined.
+        if self.state == State::LoggedIn
+            && let Some(frame) = split_client_data(bytes)
+        {
+            self.received_ns = now_ns;
+            return Ok(Decoded { consumed: frame.length(), input: Some(Input::Data(frame.payload)) });
+        }
+        self.handle_any(bytes, now_ns)
+    }
+
+    fn handle_any<'a>(&mut self, bytes: &'a [u8], now_ns: u64) -> Result<Decoded<'a>, Violation> {
         match self.state {
             State::LoggedIn => {}
             State::AwaitingLogin => return self.handle_first(bytes),

@@ -3,7 +3,7 @@
 use crate::{RecordBuffer, concat, source};
 use lockstep_record::event::*;
 use lockstep_record::{
-    Amount, Currency, InstrumentId, MatchNumber, OrderReference, PartTag, Parts, Policy, Price, RecordWriter,
+    Amount, Currency, InstrumentId, MatchNumber, OrderReference, PartTag, Parts, Policy, Price, Quantity, RecordWriter,
     SessionId, StreamNumber, command,
 };
 use lockstep_wire::Fee;
@@ -57,7 +57,7 @@ fn terms(user_ref: UserRef, options: Parts<'_>) -> OrderTerms<'_> {
     OrderTerms {
         user_ref,
         side: b'T',
-        quantity: 100,
+        quantity: Quantity(100),
         symbol: *b"AMZN    ",
         price: Price(10_000),
         time_in_force: b'3',
@@ -120,15 +120,19 @@ fn accepted_and_replaced() {
 #[test]
 fn canceled_by_user_and_by_self_match() {
     check(&[b"C", &TIME, &NUMBER, &[0, 0, 0, 50], b"I"], true, |user_ref| {
-        encoded(&Event::Canceled(&Canceled { user_ref, quantity: 50, reason: CancelReason::ImmediateOrCancel }))
+        encoded(&Event::Canceled(&Canceled {
+            user_ref,
+            quantity: Quantity(50),
+            reason: CancelReason::ImmediateOrCancel,
+        }))
     });
     let fields: [&[u8]; 8] =
         [b"D", &TIME, &NUMBER, &[0, 0, 0, 50], b"Q", &[0, 0, 0, 60], &[0, 0, 0, 0, 0, 0, 0x27, 0x10], b"RN"];
     check(&fields, true, |user_ref| {
         encoded(&Event::SelfMatchCanceled(&SelfMatchCanceled {
             user_ref,
-            decrement: 50,
-            quantity_prevented: 60,
+            decrement: Quantity(50),
+            quantity_prevented: Quantity(60),
             price: Price(10_000),
             liquidity: b'R',
             strategy: b'N',
@@ -143,7 +147,7 @@ fn executed_and_broken() {
     check(&fields, false, |user_ref| {
         encoded(&Event::Executed(&Executed {
             user_ref,
-            quantity: 50,
+            quantity: Quantity(50),
             price: Price(10_000),
             liquidity: b'A',
             match_number: MatchNumber(258),
@@ -153,7 +157,7 @@ fn executed_and_broken() {
     let with = ExecutedWith {
         executed: Executed {
             user_ref: UserRef { number: 5, index: 9 },
-            quantity: 50,
+            quantity: Quantity(50),
             price: Price(10_000),
             liquidity: b'A',
             match_number: MatchNumber(258),
@@ -174,7 +178,7 @@ fn executed_and_broken() {
             instrument: InstrumentId(1),
             firm: lockstep_record::FirmId(1),
             side: lockstep_record::Side::Buy,
-            quantity: 1,
+            quantity: Quantity(1),
         }))
     });
 }
@@ -205,7 +209,9 @@ fn priority_update_and_modified() {
         }))
     });
     let fields: [&[u8]; 5] = [b"M", &TIME, &NUMBER, b"E", &[0, 0, 0, 50]];
-    check(&fields, true, |user_ref| encoded(&Event::Modified(&Modified { user_ref, side: b'E', quantity: 50 })));
+    check(&fields, true, |user_ref| {
+        encoded(&Event::Modified(&Modified { user_ref, side: b'E', quantity: Quantity(50) }))
+    });
 }
 
 #[test]
@@ -230,7 +236,7 @@ fn restated_carries_what_changed() {
         &[9, 1, 0, 0, 0, 0, 0, 0, 1, 2],
         &[2, 28, INDEX],
     ]);
-    assert_eq!(restated(user_ref(INDEX), Some(50), Some(Price(10_000)), Some(OrderReference(258))), all);
+    assert_eq!(restated(user_ref(INDEX), Some(Quantity(50)), Some(Price(10_000)), Some(OrderReference(258))), all);
 }
 
 #[test]
@@ -300,7 +306,7 @@ fn open_orders_and_their_marks() {
     let terms = OrderTerms {
         user_ref: next,
         side: b'T',
-        quantity: 5,
+        quantity: Quantity(5),
         symbol: *b"POWER   ",
         price: Price(-2),
         time_in_force: b'1',
@@ -324,7 +330,7 @@ fn open_orders_and_their_marks() {
         b"\0\0\0\x03client-order-1",
         b"\0\0",
     ];
-    let open = OpenOrder { instrument, terms, executed };
+    let open = OpenOrder { instrument, terms, executed: Quantity(executed) };
     assert_eq!(encoded(&Event::OpenOrder(&open)), expected.concat());
 }
 
@@ -447,7 +453,7 @@ fn the_fee_is_between_the_counterparty_and_the_channel() {
     };
     let price = Price(10_000);
     let match_number = MatchNumber(258);
-    let executed = Executed { user_ref: user_ref(INDEX), quantity: 50, price, liquidity: b'A', match_number };
+    let executed = Executed { user_ref: user_ref(INDEX), quantity: Quantity(50), price, liquidity: b'A', match_number };
     let fee = Amount(1 << 120 | 3);
     let asset = Currency::new(b"BTC").unwrap();
     let funded = ExecutedWithFee { executed, counterparty: Some(*b"ACME"), fee, asset };

@@ -2,7 +2,7 @@
 
 use crate::RecordBuffer;
 use lockstep_record::event::{Accepted, Delivery, Event, OrderState, OrderTerms, UserRef};
-use lockstep_record::{InstrumentId, OrderReference, Record, RecordHeader, SessionId, StreamNumber};
+use lockstep_record::{InstrumentId, OrderReference, Quantity, Record, RecordHeader, SessionId, StreamNumber};
 use lockstep_wire::ouch::{
     APPENDAGE_LENGTH_MAX, Appendage, AppendageBuffer, COMMAND_RECORD_LENGTH_MAX, Encoding, INBOUND_LENGTH_MAX, Inbound,
     OPTIONS, OUTBOUND_LENGTH_MAX, OptionTag, Outbound, encode_event,
@@ -95,7 +95,7 @@ fn check_record(message: &Inbound<'_>) {
     let (buffer, length) = RecordBuffer::written(message);
     assert!(length <= COMMAND_RECORD_LENGTH_MAX);
     let record: Record<'_> = buffer.record(length);
-    let RecordHeader { kind, version, .. } = *record.header();
+    let RecordHeader { kind, version, .. } = record.header();
     assert!(kind.name().is_some() && version == 1);
     let parts: Vec<_> = record.parts().map(|part| (part.tag, part.policy, part.value.to_vec())).collect();
     let expected: Vec<_> = message
@@ -121,7 +121,7 @@ fn check_echo(message: &Inbound<'_>) {
         terms: OrderTerms {
             user_ref: UserRef { number: order.user_ref_num(), index },
             side: order.side(),
-            quantity: order.quantity(),
+            quantity: Quantity(order.quantity()),
             symbol: order.symbol(),
             price: order.price(),
             time_in_force: order.time_in_force(),

@@ -1,13 +1,13 @@
 //! Handles the frames that arrive from the NIC: accepts those of connections in user space, and passes all others
 //! to the kernel.
 //!
-//! It must never lose a frame that it has read, except damaged and forged ones, and must keep those of one connection
-//! in order. So a frame that has to wait makes the later ones of its connection wait, too, but not those of other
-//! connections.
+//! This module must never lose a frame that it has read, except damaged and forged ones, and must keep those of one
+//! connection in order. So a frame that has to wait makes the later ones of its connection wait, too, but not those of
+//! other connections.
 
 use super::{DataPath, Entry, State};
 use crate::frame::{self, FallbackReason, Tuple, Unusual};
-use crate::queue::Received;
+use crate::kernel::queue::Received;
 use lockstep_net::Handler;
 use lockstep_net::lending::{self, Delivery, Lender};
 
@@ -148,10 +148,10 @@ impl DataPath {
             return self.inject(held.queue, held.received);
         }
         let is_before_deadline = self.now <= entry.release_by;
-        if self.handovers_left == 0 || !driver.try_release(index) && is_before_deadline {
+        if self.path_switches_left == 0 || !driver.try_release(index) && is_before_deadline {
             return self.hold(driver, held);
         }
-        self.handovers_left -= 1;
+        self.path_switches_left -= 1;
         match self.take_over(driver, &held) {
             Ok(()) => self.take_frame(driver, held),
             Err(reason) => {
@@ -198,8 +198,8 @@ impl DataPath {
             }
             Err(Refused::Forged) => {}
             Err(Refused::Later) => return self.hold(driver, held),
-            // A later duty cycle has budget for the handover.
-            Err(Refused::ForKernel(_)) if self.handovers_left == 0 => {
+            // A later duty cycle has budget for the path switch.
+            Err(Refused::ForKernel(_)) if self.path_switches_left == 0 => {
                 return self.hold(driver, held);
             }
             Err(Refused::ForKernel(reason)) => {

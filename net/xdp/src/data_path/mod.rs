@@ -13,24 +13,24 @@
 //! Either the kernel or user space must serve a connection at all times.
 
 mod arrivals;
-mod handover;
+mod path_switch;
 
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
 use std::time::{Duration, Instant};
 
-use crate::backoff::{Backoff, HandoverLimiter};
-use crate::bpf::{Map, MapKind, Program, ProgramKind, XdpMode};
+use crate::backoff::{Backoff, PathSwitchLimiter};
 use crate::capture::Capture;
 use crate::error::BypassError;
 use crate::flow::{Flow, QUEUED_BYTES_MAX};
 use crate::frame::{self, FallbackReason, Tuple};
-use crate::injector::Injector;
-use crate::netlink::Routes;
-use crate::nic::{Nic, NicSettings};
+use crate::kernel::bpf::{Map, MapKind, Program, ProgramKind, XdpMode};
+use crate::kernel::injector::Injector;
+use crate::kernel::netlink::Routes;
+use crate::kernel::nic::{Nic, NicSettings};
+use crate::kernel::program;
+use crate::kernel::queue::{self, Queue, Sizes};
 use crate::preflight;
-use crate::program;
-use crate::queue::{self, Queue, Sizes};
 use crate::requests::BypassRequests;
 use crate::setup::BypassSetup;
 use crate::status::{BypassReport, BypassStats};
@@ -42,7 +42,7 @@ use lockstep_net::{CloseReason, Handler};
 
 use arrivals::{Held, PeerEnd};
 
-/// The handover state of a connection.
+/// The path switch state of a connection.
 #[derive(Copy, Clone, Eq, PartialEq, Debug, Default)]
 pub(crate) enum State {
     #[default]
@@ -145,8 +145,8 @@ const CLOCK_TICKS: u64 = 50_000;
 /// Time between two scans of the logged-in connections. Each scan covers only some of them.
 const SCAN_INTERVAL_US: u64 = 1_000;
 pub(crate) const SCAN_BATCH: usize = 16;
-/// Highest number of handovers in one duty cycle. Each blocks the thread for about 50 µs.
-const HANDOVERS_PER_POLL_MAX: u32 = 4;
+/// Highest number of path switches in one duty cycle. Each blocks the thread for about 50 µs.
+const PATH_SWITCHES_PER_POLL_MAX: u32 = 4;
 /// With a longer round trip, the bypass is not worth the effort.
 pub(crate) const ROUND_TRIP_US_MAX: u32 = 2_000;
 
@@ -188,7 +188,7 @@ pub(crate) struct DataPath {
     dirty: Vec<u32>,
     scanned_at: u64,
     pub(crate) scan_next: usize,
-    pub(crate) limiter: HandoverLimiter,
+    pub(crate) limiter: PathSwitchLimiter,
     started: Instant,
     /// The cached clock, at most about 20 µs old.
     pub(crate) now: u64,
@@ -196,8 +196,8 @@ pub(crate) struct DataPath {
     is_now_stale: bool,
     /// The TSC at that time.
     now_ticks: u64,
-    /// Number of handovers or route lookups that this duty cycle may still make.
-    pub(crate) handovers_left: u32,
+    /// Number of path switches or route lookups that this duty cycle may still make.
+    pub(crate) path_switches_left: u32,
     /// True if any peer has acknowledged bytes that user space sent, so that the NIC sends our frames.
     pub(crate) has_seen_ack: bool,
     /// True during shutdown, when nothing can be retried.
@@ -277,12 +277,12 @@ impl DataPath {
             dirty: Vec::with_capacity(count),
             scanned_at: 0,
             scan_next: 0,
-            limiter: HandoverLimiter::new(),
+            limiter: PathSwitchLimiter::new(),
             started: Instant::now(),
             now: 0,
             is_now_stale: false,
             now_ticks: 0,
-            handovers_left: 0,
+            path_switches_left: 0,
             has_seen_ack: false,
             is_ending: false,
             stats: BypassStats::default(),
@@ -319,7 +319,7 @@ impl DataPath {
 
     /// Runs one duty cycle, with at most one `received` for each connection.
     pub(crate) fn poll<D: Lender, H: Handler>(&mut self, driver: &mut D, handler: &mut H) -> usize {
-        self.handovers_left = HANDOVERS_PER_POLL_MAX;
+        self.path_switches_left = PATH_SWITCHES_PER_POLL_MAX;
         let ticks = queue::ticks();
         let has_time = ticks.wrapping_sub(self.now_ticks) >= CLOCK_TICKS;
         if has_time {
@@ -395,8 +395,8 @@ impl DataPath {
         driver.parts().0.mark_dirty(index);
         if let Some(reason) = silent.or(entry.pending_fallback.filter(|_| is_due)) {
             self.fall_back_soon(driver, index, reason);
-        } else if is_route_suspect && self.handovers_left > 0 {
-            self.handovers_left -= 1;
+        } else if is_route_suspect && self.path_switches_left > 0 {
+            self.path_switches_left -= 1;
             self.refresh_route(driver, index);
         }
     }
@@ -462,7 +462,7 @@ impl DataPath {
         let connections = driver.parts().0;
         let entry = &mut self.entries[index as usize];
         match connections.phase(index) {
-            // This duty cycle's budget of handovers is spent.
+            // This duty cycle's budget of path switches is spent.
             Phase::Aborting => return connections.mark_dirty(index),
             // The kernel cannot close it gracefully. The peer has acknowledged every byte, so an RST loses nothing.
             Phase::Draining if queued == 0 && entry.fallback_at > self.now => {

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use lockstep_net::sockopt;
+use lockstep_net::kernel::sockopt;
 use lockstep_xdp::VirtualWire;
 use rustix::net::{AddressFamily, SocketFlags, SocketType, eth, netdevice};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};

@@ -311,7 +311,7 @@ fn a_successor_attaches_and_bypasses_the_adopted_connections(kind: Kind) {
     assert_eq!(wire::counter("Tcp", "OutRsts"), 0);
 }
 
-/// A socket in repair mode would be silent for ever in another process.
+/// A socket in `TCP_REPAIR` mode would be silent for ever in another process.
 fn nothing_is_released_while_the_fallback_fails(kind: Kind) {
     let (mut world, mut peer, _) = without_fallback(kind);
     let error = driver(&mut world).release().unwrap_err().to_string();

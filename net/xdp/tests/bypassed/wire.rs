@@ -3,7 +3,7 @@
 #![allow(dead_code, reason = "each test binary uses its part")]
 
 pub use crate::common::wire::*;
-use lockstep_net::sockopt;
+use lockstep_net::kernel::sockopt;
 use lockstep_xdp::VirtualWire;
 use rustix::io::Errno;
 use rustix::net::sockopt::{set_socket_linger, set_socket_reuseaddr, set_tcp_quickack};

@@ -7,7 +7,7 @@ pub mod admin_request {
     use lockstep_api::admin::frame::{FrameReader, REQUEST_LENGTH_MAX, write_frame};
     use lockstep_api::admin::protocol::{Command, Request};
     use lockstep_api::config::definition::signed;
-    use lockstep_control::admin::translate;
+    use lockstep_control::admin::commands::translate;
     use lockstep_core::StateMachine;
     use lockstep_record::batch::BatchKind;
     use lockstep_record::event::NullSink;
@@ -66,10 +66,16 @@ pub mod admin_request {
         let mut reader = FrameReader::new(REQUEST_LENGTH_MAX);
         reader.push(data);
         while let Ok(Some(_)) = reader.next_frame() {}
-        let mut machine = StateMachine::new(crate::machine::CAPACITY);
         let contents: Vec<_> = data.split(|byte| *byte == b'\n').collect();
         check_frames(&contents, 1 + data.len() % 7);
-        apply(&mut machine, &crate::machine::prelude_records());
+        execute_all(&contents, &[]);
+        execute_all(&contents, &crate::machine::corrections_records());
+    }
+
+    /// Executes the requests in a venue that has applied the prelude and then `records`.
+    fn execute_all(contents: &[&[u8]], records: &[Vec<u8>]) {
+        let mut machine = StateMachine::new(crate::machine::CAPACITY);
+        apply(&mut machine, &[&crate::machine::prelude_records(), records].concat());
         for content in contents {
             match Request::parse(content) {
                 Ok(request) => {
@@ -120,6 +126,12 @@ pub mod admin_request {
             r#"{"set_grace":{"grace_ns":5}}"#,
             r#"{"deposit":{"firm":1,"amount":"25000.50","asset":"USD","id":"900"}}"#,
             r#"{"withdraw":{"firm":"fee-account","amount":"0.25","asset":"USD","id":901}}"#,
+            r#"{"cancel_transfer":{"firm":"ALFA","id":"2"}}"#,
+            r#"{"define_session":{"id":3,"broker":true}}"#,
+            r#"{"define_session":{"id":3,"password_argon2id":"$argon2id$v=19$m=64,t=1,p=1,keyid=TEthYmNkZWY$c29tZXNhbHQ$aGFzaGhhc2hoYXNo"}}"#,
+            r#"{"define_session":{"id":3,"password_argon2id":"revoked"}}"#,
+            r#"{"define_instrument":{"id":1,"static_collar":"5%","collar_action":"reprice","initial_reference_price":"1.00","reference_notional_min":"5","reference_drift_max":"20%"}}"#,
+            r#"{"set_capacity":{"assets_max":257}}"#,
             r#"{"set_capacity":{"sessions_max":70000}}"#,
             r#"{"activate_feature":{"name":"quantity_max","value":"50"}}"#,
             r#"{"revert_feature":{"name":"quantity_max"}}"#,

@@ -137,7 +137,7 @@ pub mod peer_link {
     /// The input as a line of the address file, and as a series of control messages.
     fn check_addresses(data: &[u8]) {
         use lockstep_cluster::protocol::address::{Reassembly, fragments};
-        use lockstep_pipeline::addresses::NodeAddress;
+        use lockstep_pipeline::status::addresses::NodeAddress;
         let mut reassembly = Reassembly::default();
         let received = data.as_chunks().0.iter().filter_map(|bytes| match ControlMessage::decode(bytes, &[]) {
             Ok(Some(ControlMessage::Address(fragment))) => reassembly.push(&fragment),

@@ -3,7 +3,7 @@
 use crate::bytes::Script;
 use lockstep_api::config::FeedConfig;
 use lockstep_core::Capacity;
-use lockstep_feed::{FeedDay, Output, StreamId};
+use lockstep_feed::{FeedDay, Mark, Output, StreamId};
 use lockstep_journal::directory::JournalMeta;
 use lockstep_journal::storage::MemoryStorage;
 use lockstep_journal::{BootId, ClusterId, JournalId, TimelineId};
@@ -62,7 +62,8 @@ pub mod feed_server {
                 _ => {
                     for _ in 0..length {
                         published += 1;
-                        writer.message(StreamId::ITCH, published, &u64::to_be_bytes(published));
+                        let mark = Mark { count: published, checksum: 0 };
+                        writer.message(StreamId::ITCH, mark, &u64::to_be_bytes(published));
                     }
                     writer.flush().unwrap();
                 }

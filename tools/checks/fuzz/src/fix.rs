@@ -44,6 +44,7 @@ pub mod fix_session {
     use lockstep_fix::session::{Application, Logon, Sender, Session, SessionState, Settings};
     use lockstep_fix::testing::{COMP_ID, Harness, Received, decode, encode_from, frame, settings};
     use lockstep_fix::time::{Now, SECOND_NS};
+    use lockstep_fix::values::msg_type;
 
     struct Echo {
         is_ready: bool,
@@ -59,7 +60,7 @@ pub mod fix_session {
             assert!(self.is_ready && message.seq_num() > self.last);
             self.last = message.seq_num();
             let id = message.required(11)?;
-            client.send_application("8", now, |fields| _ = fields.bytes(11, id));
+            client.send_application(msg_type::EXECUTION_REPORT, now, |fields| _ = fields.bytes(11, id));
             Ok(())
         }
     }

@@ -1,10 +1,13 @@
 //! Fuzz targets for the gateway's relay and its handover state.
 
 use crate::bytes::Script;
+use crate::wire::packet;
 use lockstep_gateway::{REQUEST_BUFFER_BYTES_MIN, Relay, SEND_BUFFER_BYTES_MIN, Settings, State};
 use lockstep_net::{Driver, MemoryNetwork, MemoryStream};
-use lockstep_pipeline::gateway_keys::GatewayKey;
+use lockstep_pipeline::secrets::gateway_keys::GatewayKey;
 use lockstep_wire::link::{self, FRAME_LENGTH_MAX, NodePacket, Refusal, Status, Transcript};
+use lockstep_wire::ouch::{inbound, outbound};
+use lockstep_wire::soup::packet_type;
 use std::io::{Read, Write};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
@@ -156,13 +159,32 @@ pub mod gateway_relay {
             step(CLIENT_SENDS, login.as_bytes()),
             step(LINK_SENDS, &opened),
             step(LINK_SENDS, accepted.as_bytes()),
-            step(CLIENT_SENDS, b"\0\x02UQ\0\x02UQ\0\x01R"),
-            step(LINK_SENDS, b"\0\x02SQ\0\x01H"),
+            step(
+                CLIENT_SENDS,
+                &[
+                    packet(packet_type::UNSEQUENCED_DATA, &[inbound::AccountQuery::TYPE]),
+                    packet(packet_type::UNSEQUENCED_DATA, &[inbound::AccountQuery::TYPE]),
+                    packet(packet_type::CLIENT_HEARTBEAT, &[]),
+                ]
+                .concat(),
+            ),
+            step(
+                LINK_SENDS,
+                &[
+                    packet(packet_type::SEQUENCED_DATA, &[outbound::AccountQueryResponse::TYPE]),
+                    packet(packet_type::SERVER_HEARTBEAT, &[]),
+                ]
+                .concat(),
+            ),
         ]
         .concat();
         let mut endings = vec![
             [vec![WAIT, 8, LINK_ENDS], step(LINK_SENDS, &resumed)].concat(),
-            [step(CLIENT_SENDS, b"\0\x01O"), step(LINK_SENDS, b"\0\x01Z")].concat(),
+            [
+                step(CLIENT_SENDS, &packet(packet_type::LOGOUT_REQUEST, &[])),
+                step(LINK_SENDS, &packet(packet_type::END_OF_SESSION, &[])),
+            ]
+            .concat(),
             vec![WAIT, 40, CLIENT_ENDS, WAIT, 110],
         ];
         for packet in node_packets() {

@@ -15,6 +15,7 @@ use lockstep_journal::{
     BATCH_HEADER_LENGTH, BatchHeader, BatchView, BootId, Checksum, ClusterId, JournalId, LogBuffer, LogBufferId,
     LogBufferOptions, LogPosition, LogTail, RING_LENGTH_MIN, SealFields, TimelineId,
 };
+use lockstep_wire::soup::packet_type;
 use std::sync::{Arc, OnceLock};
 
 const DATA_LENGTH: u64 = 8192;
@@ -413,7 +414,7 @@ pub mod stream {
         let packet = |number: u64| {
             let payload = vec![number as u8; usize::from(script.u8() % 80)];
             let length = (payload.len() as u16 + 1).to_be_bytes();
-            [&length[..], b"S", &payload].concat()
+            [&length[..], &[packet_type::SEQUENCED_DATA], &payload].concat()
         };
         let packets: Vec<_> = (1..=count).map(packet).collect();
         for (number, packet) in (1..).zip(&packets) {

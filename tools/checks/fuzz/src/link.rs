@@ -3,8 +3,9 @@
 pub mod gateway_link {
     use lockstep_wire::link::{
         self, Departure, FRAME_LENGTH_MAX, GatewayPacket, Hello, Key, Mac, NodePacket, PACKET_LENGTH_MAX, Refusal,
-        Request, Status, Transcript,
+        Request, Status, Transcript, Upgrade,
     };
+    use lockstep_wire::ouch::inbound;
 
     /// Accepts every MAC, so that the fields after it are reached.
     struct AnyKey;
@@ -79,7 +80,12 @@ pub mod gateway_link {
             Request::Open { token, grace_ns: 7, client },
             Request::Resume { token, session: 7, next_number: 8, client },
         ];
-        let from_gateway = [GatewayPacket::StaleRequest(b"Q"), GatewayPacket::ClientGone(Departure::Lost)];
+        let from_gateway = [
+            GatewayPacket::StaleRequest(&[inbound::AccountQuery::TYPE]),
+            GatewayPacket::ClientGone(Departure::Lost),
+            GatewayPacket::Release([0, 4, 0]),
+            GatewayPacket::UpgradeQuery(1),
+        ];
         let from_node = [
             NodePacket::Refused { reason: Refusal::Session(7), text: "why" },
             NodePacket::Opened { session: 1 },
@@ -87,6 +93,7 @@ pub mod gateway_link {
             NodePacket::Status(Status::default()),
             NodePacket::Address { index: 0, count: 1, node: 1, address: "host:9001" },
             NodePacket::Confirmed { token, applied: 32 },
+            NodePacket::Upgrade(Upgrade::default()),
         ];
         let mut seeds = vec![hello, challenge];
         seeds.extend(requests.map(|it| encoded(|out| transcript.encode_request(&AnyKey, &it, out))));

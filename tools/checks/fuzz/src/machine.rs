@@ -9,6 +9,7 @@ use lockstep_api::config::date_of;
 use lockstep_api::config::{DayConfig, definition};
 use lockstep_core::{ApplyError, Bounds, Capacity, Feature, StateMachine};
 use lockstep_record::batch::BatchKind;
+use lockstep_record::codes::allocation_method;
 use lockstep_record::command::*;
 use lockstep_record::event::{Control, Delivery, Event, EventSink, Posting, UserRef};
 use lockstep_record::*;
@@ -39,7 +40,9 @@ fn source(session: u32, epoch: u32) -> Source {
 }
 
 fn user(session: u32) -> [u8; 6] {
-    [b'U', b'0' + session as u8, b' ', b' ', b' ', b' ']
+    let mut user = *b"U0    ";
+    user[1] += session as u8;
+    user
 }
 
 fn login(session: u32) -> Vec<u8> {
@@ -61,14 +64,30 @@ fn day_open(date: u32) -> Vec<u8> {
 }
 
 fn with_parts<B: Body>(body: &B, parts: &[(PartTag, &[u8])]) -> Vec<u8> {
+    record_with(body, Source::default(), parts)
+}
+
+fn record_with<B: Body>(body: &B, source: Source, parts: &[(PartTag, &[u8])]) -> Vec<u8> {
     let mut out = vec![0; RECORD_LENGTH_MAX];
-    let mut writer = RecordWriter::new(&mut out, Source::default(), body);
+    let mut writer = RecordWriter::new(&mut out, source, body);
     for (tag, value) in parts {
         writer.part(*tag, Policy::Reject, value);
     }
     let length = writer.finish();
     out.truncate(length);
     out
+}
+
+fn session_definition(session: u32, more: &[(PartTag, &[u8])]) -> Vec<u8> {
+    let body = DefineSession {
+        session,
+        firm: 1 + session % 2,
+        user: user(session),
+        cancel_on_disconnect: u8::from(session == 3),
+        order_entry: 1,
+        _reserved: [0; 8],
+    };
+    with_parts(&body, &[&[(PartTag::PASSWORD_HASH, &b"$hash"[..])], more].concat())
 }
 
 fn activation(name: &str) -> Vec<u8> {
@@ -95,8 +114,8 @@ fn funds() -> Vec<Vec<u8>> {
     // A price times a quantity is an amount in units of 10^-18.
     let mut all = vec![activation("funds"), funded_instrument(9, &[])];
     for firm in [1, 2] {
-        all.push(transfer(firm, 1, b"BTC     ", b'D', 200_000_000_000));
-        all.push(transfer(firm, 2, b"USD     ", b'D', 200_000_000));
+        all.push(transfer(firm, 1, b"BTC     ", Direction::Deposit as u8, 200_000_000_000));
+        all.push(transfer(firm, 2, b"USD     ", Direction::Deposit as u8, 200_000_000));
     }
     all
 }
@@ -123,18 +142,7 @@ pub fn prelude_records() -> Vec<Vec<u8>> {
     for (firm, code) in [(1, *b"ALFA"), (2, *b"BRVO")] {
         all.push(record(&DefineFirm { firm, code }, operator));
     }
-    for session in 1..=SESSIONS {
-        let body = DefineSession {
-            session,
-            firm: 1 + session % 2,
-            user: user(session),
-            cancel_on_disconnect: u8::from(session == 3),
-            order_entry: 1,
-            _reserved: [0; 8],
-        };
-        let password = (PartTag::PASSWORD_HASH, b"$hash".to_vec());
-        all.push(definition::record(&body, &[password], ""));
-    }
+    all.extend((1..=SESSIONS).map(|session| session_definition(session, &[])));
     for (instrument, symbol) in (1..).zip(SYMBOLS) {
         let body = DefineInstrument {
             symbol,
@@ -148,7 +156,7 @@ pub fn prelude_records() -> Vec<Vec<u8>> {
         if instrument == 2 {
             // This instrument has a quantity decimal, so it takes the largest quantities, and uses pro-rata allocation.
             writer.part(PartTag::SCALE, Policy::Halt, &[4, 0xFF]);
-            writer.part(PartTag::ALLOCATION, Policy::Halt, b"P");
+            writer.part(PartTag::ALLOCATION, Policy::Halt, &[allocation_method::PRO_RATA]);
             writer.part(PartTag::ALLOCATION_MINIMUM, Policy::Halt, &20u32.to_le_bytes());
         }
         let length = writer.finish();
@@ -165,6 +173,21 @@ pub fn prelude_records() -> Vec<Vec<u8>> {
     all
 }
 
+/// Records that follow the prelude: the corrections of a new venue, a price band, defaults for firms and a broker.
+pub fn corrections_records() -> Vec<Vec<u8>> {
+    let band: [(PartTag, &[u8]); 2] = [
+        (PartTag::STATIC_COLLAR, &500u32.to_le_bytes()),
+        (PartTag::INITIAL_REFERENCE_PRICE, &1_000_000i32.to_le_bytes()),
+    ];
+    vec![
+        activation("corrections_0_3"),
+        activation("corrections_0_4"),
+        funded_instrument(9, &band),
+        with_parts(&SetFirmDefaults { open_orders_max: 20, self_trade_mode: 0, _reserved: [0; 3] }, &[]),
+        session_definition(2, &[(PartTag::BROKER, &[1])]),
+    ]
+}
+
 /// Checks all events: message numbers have no gaps, messages decode, trades have two sides, postings add up
 /// to the balances that they report, and no order spends more than its amount.
 #[derive(Default)]
@@ -174,24 +197,38 @@ struct Checker {
     trades: BTreeMap<u64, (u32, u32, i64)>,
     epochs: [u32; SESSIONS as usize + 1],
     balances: BTreeMap<(u32, Currency), u128>,
-    /// The latest order if it has an amount, and what is left of that.
-    budget: Option<((SessionId, UserRef), u128)>,
+    /// The budget of the latest order, if that has an amount.
+    budget: Option<Budget>,
     /// What the buyer of the latest trade has paid in the quote currency.
     paid: u128,
     executions_by_amount: u32,
 }
 
+struct Budget {
+    session: SessionId,
+    order: UserRef,
+    /// What the order may still spend.
+    left: u128,
+}
+
 impl Checker {
     fn check_budget(&mut self, session: SessionId, event: Event<'_>) {
-        match (event, &mut self.budget) {
-            (Event::Accepted(accepted), budget) => {
+        match event {
+            Event::Accepted(accepted) => {
                 let amount = accepted.terms.options.find(PartTag::CASH_ORDER_QUANTITY).and_then(|part| part.alpha());
-                *budget = amount.map(|bytes| ((session, accepted.terms.user_ref), u128::from_le_bytes(bytes)));
+                let order = accepted.terms.user_ref;
+                self.budget = amount.map(|bytes| Budget { session, order, left: u128::from_le_bytes(bytes) });
             }
-            (Event::Replaced(_), budget) => *budget = None,
-            (Event::ExecutedWithFee(it), Some((order, left))) if *order == (session, it.executed.user_ref) => {
-                *left = left.checked_sub(self.paid).expect("a market buy has spent more than its amount");
-                self.executions_by_amount += 1;
+            Event::Replaced(_) => self.budget = None,
+            Event::ExecutedWithFee(execution) => {
+                if let Some(budget) = &mut self.budget
+                    && budget.session == session
+                    && budget.order == execution.executed.user_ref
+                {
+                    budget.left =
+                        budget.left.checked_sub(self.paid).expect("a market buy has spent more than its amount");
+                    self.executions_by_amount += 1;
+                }
             }
             _ => {}
         }
@@ -211,7 +248,7 @@ impl EventSink for Checker {
         *last = to.number.0;
         self.check_budget(to.session, event);
         if let Event::Executed(trade) = event.plain() {
-            let seen = (trade.quantity, trade.price.0);
+            let seen = (trade.quantity.0, trade.price.0);
             let entry = self.trades.entry(trade.match_number.0);
             let (sides, quantity, price) = entry.or_insert((0, seen.0, seen.1));
             *sides += 1;

@@ -39,7 +39,8 @@ pub mod config {
              \"$argon2id$v=19$m=64,t=1,p=1$YWFhYWFhYWE$bWFhYWFhYWFhYWFhYWFhYWFhYWFhYWFhYWFhYWFhYWE\"\n\
              [[instrument]]\nid = 1\nsymbol = \"X\"\ntick_size = 0.0001\nlot_size = 1\n"
         );
-        vec![small.into(), whole.into()]
+        let broker = include_str!("../../../../engine/api/tests/golden/0.4.0/broker.toml");
+        vec![small.into(), whole.into(), broker.into()]
     }
 }
 
@@ -50,6 +51,7 @@ pub mod egress {
     };
     use lockstep_record::event::{ConnectionEnd, Control};
     use lockstep_record::{ConnectionEpoch, Gateway, SessionId, StreamNumber};
+    use lockstep_wire::soup::packet_type;
 
     pub fn run(data: &[u8]) {
         if let Some(message) = read_message(data) {
@@ -69,7 +71,7 @@ pub mod egress {
     pub fn seeds() -> Vec<Vec<u8>> {
         let mut message = vec![0; MESSAGE_HEADER];
         write_message_header(&mut message, SessionId(1), StreamNumber(2), 4);
-        message.extend_from_slice(&[0, 2, b'S', b'x']);
+        message.extend_from_slice(&[0, 2, packet_type::SEQUENCED_DATA, b'x']);
         let ended = Control::ConnectionEnded {
             gateway: Gateway(1),
             connection: 2,

@@ -48,6 +48,7 @@ pub mod record {
         ActivateFeature RevertFeature FinaliseFeature SetMembers ReportMember ClusterCommand
         ConfirmFeature SetFeatureOperators SkipRecord SetProtocolLevel OperatorDisconnect
         StartTimeline CommitDefinition DefineRule SetPrecision SetFirmDefaults CancelTransfer
+        Resume StartCancelOnly Transfer
     }
 
     pub fn run(data: &[u8]) {
@@ -55,7 +56,7 @@ pub mod record {
         let mut rest = aligned.bytes();
         while let Ok((record, after)) = Record::parse(rest) {
             let header = record.header();
-            let mut again = header_bytes(header).to_vec();
+            let mut again = header_bytes(&header).to_vec();
             let parts_at = RECORD_HEADER_LENGTH + usize::from(header.body_length);
             again.extend_from_slice(&record.bytes()[RECORD_HEADER_LENGTH..parts_at]);
             let mut out = [0; RECORD_LENGTH_MAX];

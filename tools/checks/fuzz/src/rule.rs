@@ -13,7 +13,7 @@ pub mod rule_source {
     pub fn run(data: &[u8]) {
         let olds = [OLD.to_owned(), format!("version 2 {OLD} {OLD_FIRM}")]
             .map(|it| Rule::check(it.as_bytes(), |_| None).unwrap());
-        let upgraded = |number| &olds[usize::from(number != 1)];
+        let upgraded = |number| if number == 1 { &olds[0] } else { &olds[1] };
         let mut rule = match Rule::check(data, |number| Some(*upgraded(number).schemas())) {
             Ok(rule) => rule,
             Err(error) => {

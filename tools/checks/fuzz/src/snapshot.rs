@@ -2,7 +2,7 @@
 //! field values.
 
 use crate::bytes::{Aligned, Script};
-use crate::machine::{CAPACITY, prelude_records};
+use crate::machine::{CAPACITY, corrections_records, prelude_records};
 use lockstep_core::StateMachine;
 use lockstep_core::image::{ImageSink, Section};
 use lockstep_feed::{Checkpoint, FeedDay, StreamId};
@@ -12,7 +12,9 @@ use lockstep_journal::storage::MemoryStorage;
 use lockstep_record::batch::BatchKind;
 use lockstep_record::command::*;
 use lockstep_record::event::NullSink;
+use lockstep_record::ouch::{capacity, cross, display, flag, side, tif};
 use lockstep_record::*;
+use std::sync::LazyLock;
 
 /// An image in memory.
 #[derive(Default, Clone, PartialEq)]
@@ -68,11 +70,11 @@ fn order(number: u32, side: u8, price: i64, options: &[(PartTag, &[u8])]) -> Vec
         user_ref_num: number,
         quantity: 10,
         side,
-        time_in_force: if timed { b'6' } else { b'0' },
-        display: b'Y',
-        capacity: b'A',
-        intermarket_sweep: b'N',
-        cross_type: b'N',
+        time_in_force: if timed { tif::GTD } else { tif::DAY },
+        display: display::VISIBLE,
+        capacity: capacity::AGENCY,
+        intermarket_sweep: flag::NO,
+        cross_type: cross::CONTINUOUS,
         client_order_id: [b' '; 14],
         _reserved: [0; 4],
     };
@@ -96,15 +98,30 @@ fn base() -> StateMachine {
     let reserve: &[(PartTag, &[u8])] = &[(PartTag::MAX_FLOOR, &[4, 0, 0, 0])];
     let timed: &[(PartTag, &[u8])] = &[(PartTag::EXPIRE_TIME, &[9, 0, 0, 0])];
     for (number, side, price, options) in [
-        (1, b'B', 10_000, &[][..]),
-        (2, b'B', 10_000, reserve),
-        (3, b'B', 9_000, timed),
-        (4, b'S', 11_000, &[][..]),
-        (5, b'S', 12_000, reserve),
+        (1, side::BUY, 10_000, &[][..]),
+        (2, side::BUY, 10_000, reserve),
+        (3, side::BUY, 9_000, timed),
+        (4, side::SELL, 11_000, &[][..]),
+        (5, side::SELL, 12_000, reserve),
     ] {
         assert!(apply(&mut machine, &order(number, side, price, options)));
     }
     assert_eq!(machine.open_order_count(), 5);
+    machine
+}
+
+/// That state with the parts of the image that the corrections add.
+fn corrected_base() -> StateMachine {
+    let mut machine = base();
+    for record in corrections_records() {
+        assert!(apply(&mut machine, &record));
+    }
+    assert!(apply(
+        &mut machine,
+        &order(6, side::BUY, 10_000, &[(PartTag::LONG_CLIENT_ORDER_ID, b"a-client-order-id")])
+    ));
+    assert_eq!(machine.open_order_count(), 6);
+    assert!(machine.collars(InstrumentId(3)).is_some_and(|it| it.reference_price.is_some()), "there is no price band");
     machine
 }
 
@@ -114,8 +131,13 @@ pub mod snapshot_image {
     use super::*;
 
     pub fn run(data: &[u8]) {
-        let mut script = Script(data);
-        let mut image = Image::of(&base());
+        static IMAGES: LazyLock<[Image; 2]> = LazyLock::new(|| [Image::of(&base()), Image::of(&corrected_base())]);
+        for image in &*IMAGES {
+            mutate_and_load(image.clone(), Script(data));
+        }
+    }
+
+    fn mutate_and_load(mut image: Image, mut script: Script<'_>) {
         while !script.is_empty() {
             let which = usize::from(script.u8());
             let at = usize::from(script.u16());
@@ -147,8 +169,8 @@ pub mod snapshot_image {
         };
         machine.check_invariants().expect("the invariants after loading");
         assert!(Image::of(&machine) == image, "the image fails the round trip");
-        let sweep = order(900, b'S', 8_000, &[]);
-        let lift = order(901, b'B', 20_000, &[]);
+        let sweep = order(900, side::SELL, 8_000, &[]);
+        let lift = order(901, side::BUY, 20_000, &[]);
         for record in [&sweep, &lift] {
             if apply(&mut machine, record) {
                 machine.check_invariants().expect("the invariants after an order");

@@ -4,7 +4,12 @@ use crate::bytes::Script;
 use lockstep_client::feed::{Action, Book, FeedEvent, FeedHandler, LinkId, Start, Subscription};
 use lockstep_client::{Login, Side};
 use lockstep_random::Random;
-use lockstep_wire::itch::{EndOfSnapshot, InstrumentReference, Message};
+use lockstep_record::ouch::side;
+use lockstep_wire::itch::{
+    AddAttributedOrder, AddOrder, CrossTrade, EndOfSnapshot, InstrumentReference, Message, OrderCancel, OrderDelete,
+    OrderExecuted, OrderExecutedWithPrice, OrderReplace, StockDirectory, SystemEvent, Trade, TradingAction,
+};
+use lockstep_wire::soup::{packet_type, reject_code};
 use lockstep_wire::{mold, soup};
 
 /// Scripts of random bytes.
@@ -89,11 +94,30 @@ pub mod feed_handler {
                 let next_number = number.max(1);
                 EndOfSnapshot { next_number }.encode(&mut end);
                 let body = vec![InstrumentReference::TYPE; script.pick(&[1, 300, 300])];
-                [accepted(script, 1), frame(b'S', &body), frame(b'S', &end)].concat()
+                [
+                    accepted(script, 1),
+                    frame(packet_type::SEQUENCED_DATA, &body),
+                    frame(packet_type::SEQUENCED_DATA, &end),
+                ]
+                .concat()
             }
-            5..=8 => frame(b'S', &[script.pick(b"ARSG")]),
-            9 => frame(script.pick(b"HHZ"), b""),
-            10 => [frame(b'+', script.pick(&REFUSALS)), frame(b'J', b"S")].concat(),
+            5..=8 => frame(
+                packet_type::SEQUENCED_DATA,
+                &[script.pick(&[AddOrder::TYPE, StockDirectory::TYPE, SystemEvent::TYPE, EndOfSnapshot::TYPE])],
+            ),
+            9 => frame(
+                script.pick(&[
+                    packet_type::SERVER_HEARTBEAT,
+                    packet_type::SERVER_HEARTBEAT,
+                    packet_type::END_OF_SESSION,
+                ]),
+                b"",
+            ),
+            10 => [
+                frame(packet_type::DEBUG, script.pick(&REFUSALS)),
+                frame(packet_type::LOGIN_REJECTED, &[reject_code::SESSION_NOT_AVAILABLE]),
+            ]
+            .concat(),
             _ => {
                 let length = script.u8() % 64;
                 script.take(length.into()).to_vec()
@@ -109,7 +133,8 @@ pub mod feed_handler {
             length @ 4..=40 => script.take(length.into()).to_vec(),
             count => {
                 let mut packet = mold::PacketBuilder::new(&session, number);
-                (0..count % 5).for_each(|_| assert!(packet.push(&[script.pick(b"AR")])));
+                (0..count % 5)
+                    .for_each(|_| assert!(packet.push(&[script.pick(&[AddOrder::TYPE, StockDirectory::TYPE])])));
                 packet.as_bytes().to_vec()
             }
         }
@@ -175,21 +200,36 @@ pub mod itch_book {
 
     /// A message of the right length. Most of its numbers are small, so that messages refer to each other.
     fn message(script: &mut Script<'_>) -> Vec<u8> {
-        let message_type = script.pick(b"RAAAFECXDUUPQH");
+        let message_type = script.pick(&[
+            StockDirectory::TYPE,
+            AddOrder::TYPE,
+            AddOrder::TYPE,
+            AddOrder::TYPE,
+            AddAttributedOrder::TYPE,
+            OrderExecuted::TYPE,
+            OrderExecutedWithPrice::TYPE,
+            OrderCancel::TYPE,
+            OrderDelete::TYPE,
+            OrderReplace::TYPE,
+            OrderReplace::TYPE,
+            Trade::TYPE,
+            CrossTrade::TYPE,
+            TradingAction::TYPE,
+        ]);
         let layout = Message::MESSAGES.iter().find(|it| it.0 == message_type);
         let mut message = vec![0; layout.expect("an ITCH message").1];
         (message[0], message[2]) = (message_type, script.u8() % 2);
         // The last bytes of its references, quantity and price.
         let fields: &[usize] = match message_type {
-            b'A' | b'F' | b'P' => &[18, 23, 35],
-            b'E' | b'C' | b'X' => &[18, 22],
-            b'U' => &[18, 26, 30, 34],
-            b'D' | b'Q' => &[18],
+            AddOrder::TYPE | AddAttributedOrder::TYPE | Trade::TYPE => &[18, 23, 35],
+            OrderExecuted::TYPE | OrderExecutedWithPrice::TYPE | OrderCancel::TYPE => &[18, 22],
+            OrderReplace::TYPE => &[18, 26, 30, 34],
+            OrderDelete::TYPE | CrossTrade::TYPE => &[18],
             _ => &[],
         };
         fields.iter().for_each(|at| message[*at] = script.u8() % 8);
-        if b"AF".contains(&message_type) {
-            message[19] = script.pick(b"BS");
+        if [AddOrder::TYPE, AddAttributedOrder::TYPE].contains(&message_type) {
+            message[19] = script.pick(&[side::BUY, side::SELL]);
         }
         if script.u8() < 32 {
             let at = usize::from(script.u8()) % message.len();
@@ -207,7 +247,7 @@ pub mod itch_book {
                     let mut quantity = 0;
                     for order in orders.by_ref().take(level.order_count) {
                         assert_eq!(book.order(order.reference), Some(order));
-                        assert!(order.price == level.price && order.quantity > 0);
+                        assert!(order.price == level.price && !order.quantity.is_zero());
                         quantity += u64::from(order.quantity);
                     }
                     assert!(quantity == level.quantity && quantity > 0);

@@ -1,8 +1,13 @@
 //! The fuzz targets for the requests of `lockstep feed`'s clients.
 
-/// An order of the trading API is refused or taken exactly, never rounded.
+/// An order of the trading API is refused or taken exactly, never rounded. A list's page is bounded.
 pub mod trading_request {
-    pub use lockstep_web::trading::fuzz_request as run;
+    use lockstep_web::trading::{fuzz_list_parameters, fuzz_request};
+
+    pub fn run(data: &[u8]) {
+        fuzz_request(data);
+        fuzz_list_parameters(data);
+    }
 
     pub fn seeds() -> Vec<Vec<u8>> {
         [
@@ -10,6 +15,8 @@ pub mod trading_request {
             r#"{"product_id":"BTC-USD","side":"sell","type":"market","funds":"50.5","time_in_force":"IOC"}"#,
             r#"{"product_id":"BTC-USD","side":"sell","type":"market","size":"2000000000","stop":"loss","stop_price":"5"}"#,
             r#"{"type":"subscribe","channels":[{"name":"user","product_ids":["A-B"]},"ticker"],"timestamp":1.5}"#,
+            r#"{"product_id":"BTC-USD","side":"buy","price":100.05,"size":2e-5,"stp":"co"}"#,
+            "status=done&status=open&limit=5&after=7&start_date=2026-01-05T12:00:00.123Z&end_date=1767614400.5",
         ]
         .map(Vec::from)
         .to_vec()

@@ -3,10 +3,10 @@
 use crate::bytes::{Aligned, Script};
 use lockstep_record::{ConnectionEpoch, Gateway, RECORD_LENGTH_MAX, Record, SessionId, Source};
 use lockstep_record::{StreamNumber, event::LoginRejectReason};
-use lockstep_wire::ouch::{self, Inbound, Outbound};
-use lockstep_wire::soup::{self, ClientSession, ServerSession};
+use lockstep_wire::ouch::{self, Inbound, Outbound, inbound};
+use lockstep_wire::soup::{self, ClientSession, ServerSession, packet_type, reject_code};
 
-fn packet(kind: u8, payload: &[u8]) -> Vec<u8> {
+pub(crate) fn packet(kind: u8, payload: &[u8]) -> Vec<u8> {
     let mut packet = ((payload.len() + 1) as u16).to_be_bytes().to_vec();
     packet.push(kind);
     packet.extend_from_slice(payload);
@@ -27,20 +27,25 @@ fn login_accepted(number: u64) -> Vec<u8> {
     out.to_vec()
 }
 
+/// An OUCH System Event: its type, a timestamp and the event code.
+const END_OF_DAY: &[u8] = b"S12345678E";
+/// The value of every byte in the fields of a seed message.
+const FILLER: u8 = b'A';
+
 /// Valid messages of a client, one of each type, some with options.
 fn inbound_messages() -> Vec<Vec<u8>> {
     let mut all = Vec::new();
     for &(kind, fixed) in Inbound::MESSAGES {
-        let mut message = vec![b'A'; fixed];
+        let mut message = vec![FILLER; fixed];
         message[0] = kind;
-        if !b"XMQ".contains(&kind) {
+        if ![inbound::CancelOrder::TYPE, inbound::ModifyOrder::TYPE, inbound::AccountQuery::TYPE].contains(&kind) {
             message[fixed - 2..].fill(0);
         } else {
             all.push(message.clone());
             message.extend_from_slice(&[0, 0]);
         }
         all.push(message.clone());
-        let options = [5, 3, 0, 0, 0, 9, 2, 28, 7, 5, 2, b'L', b'I', b'M', b'E', 9, 200, 0, 0, 0, 0, 0, 0, 0, 1];
+        let options = [&[5, 3, 0, 0, 0, 9, 2, 28, 7, 5, 2][..], b"LIME", &[9, 200, 0, 0, 0, 0, 0, 0, 0, 1]].concat();
         let length = message.len();
         message[length - 2..].copy_from_slice(&(options.len() as u16).to_be_bytes());
         message.extend_from_slice(&options);
@@ -87,6 +92,8 @@ pub mod soup_split {
         while let Ok(Some(frame)) = soup::split_server(rest) {
             check(&frame, rest);
             assert!(frame.length() <= soup::SERVER_FRAME_LENGTH_MAX);
+            let text = String::from_utf8_lossy(frame.payload);
+            assert!(soup::PermanentRefusal::parse(&text).is_none() || soup::RetainedSession::parse(&text).is_none());
             if let Ok(soup::ServerPacket::LoginAccepted(accepted)) = soup::ServerPacket::from_frame(&frame)
                 && let Ok(number) = accepted.number()
             {
@@ -102,10 +109,20 @@ pub mod soup_split {
     }
 
     pub fn seeds() -> Vec<Vec<u8>> {
-        let mut all = vec![login(1), login_accepted(7), packet(b'+', b"text"), packet(b'R', b"")];
-        all.extend([packet(b'Z', b""), packet(b'J', b"A"), packet(b'O', b"")]);
-        all.push([login(0), packet(b'U', b"Q")].concat());
-        all.push([login_accepted(1), packet(b'S', b"S12345678E")].concat());
+        let mut all = vec![
+            login(1),
+            login_accepted(7),
+            packet(packet_type::DEBUG, b"retained session 20261217"),
+            packet(packet_type::DEBUG, b"unknown session 20261217B at sequence number 9: it ended before 7"),
+            packet(packet_type::CLIENT_HEARTBEAT, b""),
+        ];
+        all.extend([
+            packet(packet_type::END_OF_SESSION, b""),
+            packet(packet_type::LOGIN_REJECTED, &[reject_code::NOT_AUTHORIZED]),
+            packet(packet_type::LOGOUT_REQUEST, b""),
+        ]);
+        all.push([login(0), packet(packet_type::UNSEQUENCED_DATA, &[inbound::AccountQuery::TYPE])].concat());
+        all.push([login_accepted(1), packet(packet_type::SEQUENCED_DATA, END_OF_DAY)].concat());
         all
     }
 }
@@ -208,8 +225,19 @@ pub mod soup_server {
     }
 
     pub fn seeds() -> Vec<Vec<u8>> {
-        let data = [login(1), packet(b'U', b"Q"), packet(b'R', b""), packet(b'O', b"")].concat();
-        let wrong = [packet(b'U', b"Q"), login(1), [login(1), login(2)].concat(), vec![0, 0, 0]];
+        let data = [
+            login(1),
+            packet(packet_type::UNSEQUENCED_DATA, &[inbound::AccountQuery::TYPE]),
+            packet(packet_type::CLIENT_HEARTBEAT, b""),
+            packet(packet_type::LOGOUT_REQUEST, b""),
+        ]
+        .concat();
+        let wrong = [
+            packet(packet_type::UNSEQUENCED_DATA, &[inbound::AccountQuery::TYPE]),
+            login(1),
+            [login(1), login(2)].concat(),
+            vec![0, 0, 0],
+        ];
         with_cuts(&[vec![data], wrong.to_vec()].concat())
     }
 }
@@ -264,9 +292,24 @@ pub mod soup_client {
     }
 
     pub fn seeds() -> Vec<Vec<u8>> {
-        let day = [login_accepted(u64::MAX), packet(b'S', b"x"), packet(b'Z', b"")].concat();
-        let usual = [login_accepted(3), packet(b'H', b""), packet(b'S', b"S12345678E")].concat();
-        with_cuts(&[day, usual, packet(b'J', b"S"), packet(b'S', b"early")])
+        let day = [
+            login_accepted(u64::MAX),
+            packet(packet_type::SEQUENCED_DATA, b"x"),
+            packet(packet_type::END_OF_SESSION, b""),
+        ]
+        .concat();
+        let usual = [
+            login_accepted(3),
+            packet(packet_type::SERVER_HEARTBEAT, b""),
+            packet(packet_type::SEQUENCED_DATA, END_OF_DAY),
+        ]
+        .concat();
+        with_cuts(&[
+            day,
+            usual,
+            packet(packet_type::LOGIN_REJECTED, &[reject_code::SESSION_NOT_AVAILABLE]),
+            packet(packet_type::SEQUENCED_DATA, b"early"),
+        ])
     }
 }
 

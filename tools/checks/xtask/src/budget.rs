@@ -41,7 +41,8 @@ impl Budget {
         let result = loop {
             let in_time = units.iter().take_while(|_| runs.get() < count || !left().is_zero());
             let result = check_each(in_time, |unit| {
-                let remaining = count - runs.replace(runs.get() + 1) % count;
+                let remaining = count - runs.get() % count;
+                runs.set(runs.get() + 1);
                 run(unit, left() / remaining as u32)
             });
             if result.is_err() || !self.repeats || left().is_zero() {

@@ -4,13 +4,13 @@
 //! build belongs in the nightly task.
 
 use crate::cargo::{dev_binary, dev_tests, release_binary, target_dir};
+use crate::interop::{interop_python, run_interop};
 use crate::step::{Outcome, Selection, Step, check_each, run_all, summarise};
 use crate::transcript::{Transcript, expected_skips};
 use crate::{dist, lines, mutants, ratchet, sim, upgrade};
 use anyhow::{Context, Result, ensure};
 use std::collections::BTreeSet;
 use std::fs::File;
-use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Instant;
 use xshell::{Shell, cmd};
@@ -188,27 +188,6 @@ fn demos(sh: &Shell) -> Result<()> {
     let processes = processes.context("no test executable is named `processes`")?;
     let _binary = sh.push_env("LOCKSTEP_TEST_BINARY", &lockstep);
     processes.test(sh, &[&["--ignored"][..], &nightly].concat())?.check_tests(&expected_skips(sh)?)
-}
-
-/// Installs the third-party clients and our package in a virtual environment, and returns its interpreter.
-pub fn interop_python(sh: &Shell) -> Result<PathBuf> {
-    let environment = target_dir(sh).join("interop-python");
-    let python = environment.join("bin/python");
-    cmd!(sh, "python3 -m venv {environment}").run()?;
-    cmd!(sh, "{python} -m pip install --quiet --requirement tools/checks/interop/requirements.txt ./net/python")
-        .run()?;
-    // cryptofeed has no wheel, and compiles faster without optimisation.
-    let install = cmd!(sh, "{python} -m pip install --quiet --no-deps --no-build-isolation").env("CFLAGS", "-O0");
-    install.args(["--requirement", "tools/checks/interop/requirements-no-deps.txt"]).run()?;
-    Ok(python)
-}
-
-/// Runs `tools/checks/interop/{script}.py` against the release binary.
-pub fn run_interop(sh: &Shell, python: &Path, script: &str, more: &[&str]) -> Result<()> {
-    let lockstep = release_binary(sh)?;
-    let output = target_dir(sh).join(script);
-    let command = cmd!(sh, "timeout 20m {python} tools/checks/interop/{script}.py {lockstep} {output} {more...}");
-    Transcript::of(command)?.check_skips(&[])
 }
 
 fn interop(sh: &Shell) -> Result<()> {

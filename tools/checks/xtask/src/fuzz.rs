@@ -16,7 +16,8 @@ const RUSTFLAGS: &str = "--cfg fuzzing -Cpasses=sancov-module \
     -Cllvm-args=-sanitizer-coverage-level=4 -Cllvm-args=-sanitizer-coverage-inline-8bit-counters \
     -Cllvm-args=-sanitizer-coverage-pc-table -Cllvm-args=-sanitizer-coverage-trace-compares";
 const LIMITS: [&str; 3] = ["-max_len=4096", "-timeout=20", "-rss_limit_mb=2048"];
-/// Has a file `TARGET.hex` for each target. A line is one input in hexadecimal, and optionally `#` and a comment.
+/// The committed corpus has a file `TARGET.hex` for each target. A line is one input in hexadecimal, and optionally `#`
+/// and a comment.
 const COMMITTED: &str = "tools/checks/fuzz/corpus";
 /// Limits the inputs without a comment in one committed file, because every run of the tests replays them.
 const COMMITTED_BYTES_MAX: usize = 6 << 10;
@@ -53,7 +54,7 @@ pub fn run(sh: &Shell, arguments: &Arguments) -> Result<()> {
 
 pub struct Fuzzer {
     executable: PathBuf,
-    /// Has the build, the accumulated corpus and the failing inputs.
+    /// The directory of the build, the accumulated corpus and the failing inputs.
     directory: PathBuf,
 }
 
@@ -162,7 +163,7 @@ fn refreshed(old: &str, mut inputs: Vec<Vec<u8>>) -> String {
     text
 }
 
-/// Prints the input itself, because a hosted run keeps only its log.
+/// Explains how to keep a failing input. The text includes the input, because a hosted run keeps only its log.
 fn regression_advice(target: &str, log: &str) -> String {
     let path = log.lines().find_map(|line| line.split_once("Test unit written to "));
     let Some(input) = path.and_then(|(_, path)| std::fs::read(path).ok()) else {

@@ -13,7 +13,8 @@ pub fn passed_at<'a>(table: &'a str, part: &str) -> Option<&'a str> {
     let [commit, _length, result] = Vec::from_iter(rows.next()?.split(" | "))[..] else {
         return None;
     };
-    (result == "passed" || result.starts_with("passed; ran ")).then_some(commit)
+    let has_passed_fully = result == "passed" || result.starts_with("passed; ran ");
+    if has_passed_fully { Some(commit) } else { None }
 }
 
 /// What a conditional part tests that no other check does.
@@ -55,7 +56,7 @@ impl Covered {
     }
 }
 
-/// In a lock file, the version is on the line after the name.
+/// The version lines of crate `name` in a lock file, where the version is on the line after the name.
 pub fn versions<'a>(lock: &'a str, name: &str) -> Vec<&'a str> {
     lock.split(&format!("\nname = \"{name}\"\n")).skip(1).filter_map(|rest| rest.lines().next()).collect()
 }

@@ -24,7 +24,7 @@ pub fn differential(sh: &Shell, budget: &mut Budget) -> Result<()> {
     ensure!(all.iter().any(is_core), "the oracle's tests were not found");
     budget.run_units("executables", &all, |tests, _| {
         // The tests of other crates read this variable too, and would take hours.
-        let _operations = is_core(tests).then(|| sh.push_env("LOCKSTEP_OPERATIONS", "1000000"));
+        let _operations = if is_core(tests) { Some(sh.push_env("LOCKSTEP_OPERATIONS", "1000000")) } else { None };
         run(sh, tests, &[])
     })
 }
@@ -58,6 +58,7 @@ fn is_of_engine(tests: &Executable) -> bool {
     tests.package.parent().is_some_and(|directory| directory.ends_with("engine"))
 }
 
+/// The test executables that have a source file which uses `sized`.
 fn find(sh: &Shell) -> Result<Vec<Executable>> {
     let users = cmd!(sh, "cargo tree --locked --workspace --edges normal --invert lockstep-testkit-base").read()?;
     ensure!(

@@ -7,6 +7,7 @@ mod cargo;
 mod ci;
 mod dist;
 mod fuzz;
+mod interop;
 mod last_runs;
 mod lines;
 mod long_tests;

@@ -3,9 +3,10 @@
 //! Parts share the release binary, the build of the README's test command, and one build with the profile `sim`.
 
 use crate::budget::Budget;
-use crate::cargo::{release_binary, target_dir};
-use crate::ci::{CLIENT_TRIAL, FIX_TRIAL, interop_python, run_interop, run_trial};
+use crate::cargo::{dev_binary, release_binary, target_dir};
+use crate::ci::{CLIENT_TRIAL, FIX_TRIAL, run_trial};
 use crate::fuzz::Fuzzer;
+use crate::interop::{interop_python, run_interop};
 use crate::last_runs::{Covered, PAGE, passed_at};
 use crate::seed::fresh_seed;
 use crate::sim::Group;
@@ -42,14 +43,21 @@ enum Run {
     Once(fn(&Shell, &mut Budget) -> Result<()>),
     /// Has no units, and its time includes its builds.
     Plain(fn(&Shell) -> Result<()>),
-    /// The same, but it runs only if it is named or what it covers has changed.
+    /// Like `Plain`, but the part runs only if it is named or what it covers has changed.
     Conditional(&'static Covered, fn(&Shell) -> Result<()>),
 }
 
-type Part = Step<(Queue, Run)>;
+/// Where and how a part runs.
+#[derive(Clone, Copy)]
+struct Plan {
+    queue: Queue,
+    mode: Run,
+}
+
+type Part = Step<Plan>;
 
 const fn part(name: &'static str, about: &'static str, queue: Queue, run: Run) -> Part {
-    Step { name, about, run: (queue, run) }
+    Step { name, about, run: Plan { queue, mode: run } }
 }
 
 /// In `TwoCores`, the parts with a fixed time come first, so that the others get the cores that `Processes` frees.
@@ -82,6 +90,7 @@ const PARTS: &[Part] = &[
     part("trading-attack", "measures the latency of orders while clients without a key flood the trading API",
         Alone, Plain(|sh| run_interop(sh, &interop_python(sh)?, "trading_attack", &["latency"]))),
     part("scale", "a cluster with 1,500 pairs and 60,000 customers trades through faults", Alone, Plain(scale)),
+    part("pauses", "in a large venue, only atomic operations stop matching for more than 2 ms", Alone, Plain(pauses)),
     part("doc", "rustdoc, warnings denied", Alone, Plain(doc)),
     part("systemd", "the packaged services under systemd: restarts, the watchdog, upgrades, a cluster",
         Processes, Conditional(&SYSTEMD, dist::check_systemd)),
@@ -107,9 +116,9 @@ const SYSTEMD: Covered = Covered {
         "docs/how-to/bypass.md",
         "engine/node/src/health",
         "engine/gateway-process/src/handover",
-        "engine/runtime/src/capabilities.rs",
-        "tools/cli/src/drain",
-        "tools/cli/src/restart",
+        "engine/runtime/src/process/capabilities.rs",
+        "tools/cli/src/upgrade/drain",
+        "tools/cli/src/upgrade/restart",
         "tools/cli/src/monitor.rs",
         "tools/cli/src/setup/system.rs",
         "tools/checks/packaging/check_systemd.py",
@@ -118,7 +127,7 @@ const SYSTEMD: Covered = Covered {
     crates: &["sd-notify"],
 };
 
-/// Not the binary: `cargo xtask ci containers` runs the Compose file's commands for every change.
+/// The binary is not covered, because `cargo xtask ci containers` runs the Compose file's commands for every change.
 const PODMAN: Covered = Covered {
     paths: &[
         "tools/dist/container",
@@ -136,12 +145,12 @@ const KERNEL: Covered = Covered {
         "net/xdp",
         "net/io/src",
         ":(exclude)net/io/src/memory",
-        "engine/runtime/src/capabilities.rs",
-        "engine/runtime/src/quick_close.rs",
+        "engine/runtime/src/process/capabilities.rs",
+        "engine/runtime/src/process/quick_close.rs",
         "tools/cli/src/doctor/bypass.rs",
-        "tools/cli/tests/processes/bypass.rs",
-        "tools/cli/tests/processes/bypass_preflight.rs",
-        "tools/cli/tests/processes/reset_watcher.rs",
+        "tools/cli/tests/processes/host/bypass.rs",
+        "tools/cli/tests/processes/host/bypass_preflight.rs",
+        "tools/cli/tests/processes/host/reset_watcher.rs",
         "tools/checks/xtask/src/qemu.rs",
     ],
     crates: &["io-uring"],
@@ -166,7 +175,7 @@ pub fn run(sh: &Shell, arguments: &Arguments) -> Result<()> {
     let commit = cmd!(sh, "git describe --always --dirty --abbrev=8 --exclude=*").read()?;
     sh.create_dir(directory(sh))?;
     let parts = choose(sh, arguments, &commit)?;
-    let queue = |queue: Queue| Vec::from_iter(parts.iter().filter(|part| part.run.0 == queue));
+    let queue = |queue: Queue| Vec::from_iter(parts.iter().filter(|part| part.run.queue == queue));
     let queues = Vec::from_iter([Processes, TwoCores, OneCore].map(queue).into_iter().filter(|it| !it.is_empty()));
     let start = Instant::now();
     let mut outcomes = Vec::new();
@@ -186,10 +195,10 @@ pub fn run(sh: &Shell, arguments: &Arguments) -> Result<()> {
     summarise(&outcomes, start)
 }
 
-/// The hosted workflow has a job for each line that does not say `not due`.
+/// Prints one line per part. The hosted workflow has a job for each line that does not say `not due`.
 fn list(sh: &Shell) -> Result<()> {
-    for Step { name, about, run: (_, run) } in PARTS {
-        let length = match run {
+    for Step { name, about, run } in PARTS {
+        let length = match run.mode {
             Repeated(minutes, _) => format!("{minutes} minutes"),
             Conditional(covered, _) if !covered.status(sh, name)?.is_due() => "not due".to_owned(),
             Once(_) | Plain(_) | Conditional(..) => "once".to_owned(),
@@ -199,7 +208,7 @@ fn list(sh: &Shell) -> Result<()> {
     Ok(())
 }
 
-/// Prints why a part is left out, and why a conditional one runs.
+/// Returns the parts to run. Prints why a part is left out, and why a conditional one runs.
 fn choose(sh: &Shell, Arguments { selection, resume, .. }: &Arguments, commit: &str) -> Result<Vec<Part>> {
     // Two dirty trees of one commit may differ.
     let can_resume = *resume && !commit.ends_with("-dirty") && sh.path_exists(rows_file(sh));
@@ -211,7 +220,7 @@ fn choose(sh: &Shell, Arguments { selection, resume, .. }: &Arguments, commit: &
             println!("{name} does NOT run: it has passed at {commit}");
             continue;
         }
-        if let Conditional(covered, _) = part.run.1
+        if let Conditional(covered, _) = part.run.mode
             && selection.names.is_empty()
         {
             let status = covered.status(sh, name)?;
@@ -246,7 +255,7 @@ fn run_at_once(sh: &Shell, queues: &[Vec<&Part>], minutes: Option<u32>) -> Resul
     let mut children = Vec::new();
     for parts in queues {
         let names = Vec::from_iter(parts.iter().map(|part| part.name));
-        let niceness = if parts[0].run.0 == Processes { "0" } else { "15" };
+        let niceness = if parts[0].run.queue == Processes { "0" } else { "15" };
         let log_path = directory(sh).join(format!("{}.log", names[0]));
         println!("{} has the output of: {}", log_path.display(), names.join(" "));
         let log = File::create(&log_path)?;
@@ -263,13 +272,13 @@ fn run_at_once(sh: &Shell, queues: &[Vec<&Part>], minutes: Option<u32>) -> Resul
     Ok(outcomes)
 }
 
-/// Ends by printing and saving the part's row for the table of last runs.
+/// Runs a part, and then prints and saves its row for the table of last runs.
 fn run_part(sh: &Shell, part: &Part, minutes: Option<u32>, commit: &str) -> Result<Outcome> {
-    let mut budget = match part.run.1 {
+    let mut budget = match part.run.mode {
         Repeated(default, _) => Budget::new(Duration::from_secs(60) * minutes.unwrap_or(default), true),
         Once(_) | Plain(_) | Conditional(..) => Budget::new(Duration::MAX, false),
     };
-    let outcome = Outcome::of(part, || match part.run.1 {
+    let outcome = Outcome::of(part, || match part.run.mode {
         Repeated(_, run) | Once(run) => run(sh, &mut budget),
         Plain(run) | Conditional(_, run) => run(sh),
     });
@@ -280,7 +289,7 @@ fn run_part(sh: &Shell, part: &Part, minutes: Option<u32>, commit: &str) -> Resu
         format!("| `{name}` | {commit} | {} s | {result}; ran {} |\n", budget.used.as_secs(), budget.coverage)
     };
     print!("{row}");
-    // In one write, because other queues append too.
+    // The row is appended in one write, because other queues append too.
     File::options().create(true).append(true).open(rows_file(sh))?.write_all(row.as_bytes())?;
     Ok(outcome)
 }
@@ -314,6 +323,11 @@ fn scale(sh: &Shell) -> Result<()> {
     let seed = fresh_seed()?.to_string();
     let command = cmd!(sh, "timeout 1800 python3 tools/checks/trials/scale_trial.py {lockstep} {output} --seed {seed}");
     Transcript::of(command)?.check_skips(&[])
+}
+
+fn pauses(sh: &Shell) -> Result<()> {
+    let dev = dev_binary(sh)?;
+    Ok(cmd!(sh, "{dev} bench pauses --rounds 5").run()?)
 }
 
 fn gateway(sh: &Shell, budget: &mut Budget) -> Result<()> {

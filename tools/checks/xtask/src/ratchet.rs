@@ -1,7 +1,10 @@
 //! The instruction ratchet: counts instructions per operation, which do not depend on the load of the machine.
 //!
-//! Each bench runs under callgrind with one round and with three. The difference is the cost of two rounds without the
-//! preparation. Counts of different compilers cannot be compared, so a record of another compiler fails the check.
+//! Each of [`BENCHES`] runs under callgrind with one round and with three. The difference is the cost of two rounds
+//! without the preparation. Counts of different compilers cannot be compared, so a record of another compiler fails the
+//! check.
+
+mod path;
 
 use crate::cargo::{dev_binary, release_binary, target_dir};
 use anyhow::{Context, Result, bail, ensure};
@@ -45,8 +48,17 @@ const BENCHES: &[Bench] = &[
         options: &["--protections"],
         functions: &["lockstep_dev::engine::timed*"],
     },
-    Bench { binary: release_binary, name: "replay", size: ("--records", 50_000), options: &[], functions: &[] },
 ];
+
+/// The cost of a record in both recoveries of a round, with their sinks. Every recovery initialises its tables, so this
+/// bench runs with more records instead of more rounds.
+const REPLAY: Bench = Bench {
+    binary: release_binary,
+    name: "replay",
+    size: ("--records", 50_000),
+    options: &[],
+    functions: &["lockstep_storage::replay::Replayer::apply"],
+};
 
 /// Instructions per operation, by the name of the bench.
 type Counts = BTreeMap<String, f64>;
@@ -80,21 +92,29 @@ pub fn run(sh: &Shell, arguments: &Arguments) -> Result<()> {
 }
 
 fn measure(sh: &Shell) -> Result<Counts> {
-    let per_operation = |bench: &Bench| {
-        let binary = (bench.binary)(sh)?;
-        let two_rounds = instructions(sh, &binary, bench, "3")? - instructions(sh, &binary, bench, "1")?;
-        ensure!(two_rounds > 0.0, "callgrind counted nothing in `bench {}`", bench.name);
-        Ok((bench.name.to_owned(), two_rounds / f64::from(2 * bench.size.1)))
-    };
-    BENCHES.iter().map(per_operation).collect()
+    let mut counts = Counts::new();
+    for bench in BENCHES {
+        counts.insert(bench.name.to_owned(), per_operation(sh, bench, 3, bench.size.1)?);
+    }
+    counts.insert(REPLAY.name.to_owned(), per_operation(sh, &REPLAY, 1, 3 * REPLAY.size.1)?);
+    counts.extend(path::measure(sh)?);
+    Ok(counts)
 }
 
-fn instructions(sh: &Shell, binary: &Path, bench: &Bench, rounds: &str) -> Result<f64> {
+/// The cost of each operation that a longer run adds to one round of the bench's own size.
+fn per_operation(sh: &Shell, bench: &Bench, rounds: u32, size: u32) -> Result<f64> {
+    let binary = (bench.binary)(sh)?;
+    let added = instructions(sh, &binary, bench, rounds, size)? - instructions(sh, &binary, bench, 1, bench.size.1)?;
+    ensure!(added > 0.0, "callgrind counted nothing in `bench {}`", bench.name);
+    Ok(added / f64::from(rounds * size - bench.size.1))
+}
+
+fn instructions(sh: &Shell, binary: &Path, bench: &Bench, rounds: u32, size: u32) -> Result<f64> {
     let output = cmd!(sh, "valgrind --tool=callgrind --callgrind-out-file=/dev/null")
         .args(bench.functions.iter().map(|name| format!("--toggle-collect={name}")))
         .arg(binary)
-        .args(["bench", bench.name, "--rounds", rounds])
-        .args([bench.size.0, &bench.size.1.to_string()])
+        .args(["bench", bench.name, "--rounds", &rounds.to_string()])
+        .args([bench.size.0, &size.to_string()])
         .args(bench.options)
         .ignore_status()
         .output()?;
@@ -125,7 +145,7 @@ fn compare(baseline: &Counts, counts: &Counts, tolerance_percent: f64) -> Result
         let before =
             before.with_context(|| format!("`{name}` is not in {RECORD}: run `cargo xtask ratchet --write`"))?;
         let change_percent = (now / before - 1.0) * 100.0;
-        println!("{name:<8} {now:>9.2} instructions per operation, {change_percent:+.2} % against {before:.2}");
+        println!("{name:<9} {now:>9.2} instructions per operation, {change_percent:+.2} % against {before:.2}");
         if change_percent > tolerance_percent {
             worse.push(name.as_str());
         } else if change_percent < -GAIN_PERCENT_MAX {

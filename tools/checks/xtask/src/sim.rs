@@ -16,7 +16,7 @@ const ALL_AIMS_SEEDS_MIN: u64 = 400;
 /// The planned length of a batch, well below its timeout.
 const BATCH_LENGTH_MAX: Duration = Duration::from_secs(25 * 60);
 const BATCH_TIMEOUT: &str = "45m";
-/// That batch cannot be shortened, and has half a core for much of its time.
+/// The batch with all aimed faults cannot be shortened, and has half a core for much of its time.
 const ALL_AIMS_TIMEOUT: &str = "3h";
 
 /// The nightly part that runs a scenario.
@@ -42,6 +42,8 @@ const SCENARIOS: &[(&str, u64, Group)] = &[
     ("local-power", 5, Group::Node),
     ("steady", 2, Group::Node),
     ("poison-alone", 5, Group::Node),
+    ("power-alone", 3, Group::Node),
+    ("loss-alone", 4, Group::Node),
     ("journals", 8, Group::Node),
     ("thirty-days", 1, Group::Node),
     ("rolls", 2, Group::Cluster),
@@ -54,12 +56,10 @@ const SCENARIOS: &[(&str, u64, Group)] = &[
     ("upgrades", 2, Group::Cluster),
     ("addresses", 2, Group::Cluster),
     ("bit-rot", 2, Group::Cluster),
-    ("power-alone", 3, Group::Cluster),
     ("power-cluster", 1, Group::Cluster),
     ("power-quorum", 1, Group::Cluster),
     ("blackout", 2, Group::Cluster),
     ("loss-cluster", 2, Group::Cluster),
-    ("loss-alone", 4, Group::Cluster),
     ("feed", 2, Group::Cluster),
     ("sites", 3, Group::Sites),
     ("loss-sole", 3, Group::Sites),

@@ -1,7 +1,8 @@
 //! Builds other versions of the binary, and upgrades a cluster between each of them and this one
-//! (tools/cli/tests/processes/releases.rs, tools/checks/trials/upgrade_trial.py).
+//! (tools/cli/tests/processes/upgrades/releases.rs, tools/checks/trials/upgrade_trial.py).
 
 use crate::cargo::{host, release_binary, target_dir};
+use crate::interop::interop_python;
 use crate::seed::fresh_seed;
 use crate::transcript::{Transcript, expected_skips};
 use anyhow::{Context, Result, ensure};
@@ -27,19 +28,26 @@ pub fn nightly(sh: &Shell) -> Result<()> {
         "commit {commit} is not release {version}: it prints {printed}"
     );
     test(sh, &binary, "a_release")?;
-    trial(sh, &binary)
+    trial(sh, &binary, commit)
 }
 
-fn trial(sh: &Shell, earlier: &Path) -> Result<()> {
+/// Runs the trial with the binary of an earlier commit, and with its Python package for the example wallet.
+fn trial(sh: &Shell, earlier: &Path, commit: &str) -> Result<()> {
+    let temporary = sh.create_temp_dir()?;
+    let package = temporary.path();
+    let archive = package.join("tar");
+    cmd!(sh, "git archive --output {archive} {commit}:net/python").run()?;
+    cmd!(sh, "tar --extract --file {archive} --directory {package}").run()?;
+    let python = interop_python(sh)?;
     let lockstep = release_binary(sh)?;
     let output = target_dir(sh).join("trials/upgrade");
     let seed = fresh_seed()?.to_string();
     let script = "tools/checks/trials/upgrade_trial.py";
-    let command = cmd!(sh, "timeout 1800 python3 {script} {lockstep} {output} --earlier {earlier} --seed {seed}");
-    Transcript::of(command)?.check_skips(&[])
+    let command = cmd!(sh, "timeout 1800 {python} {script} {lockstep} {output} --earlier {earlier} --seed {seed}");
+    Transcript::of(command.arg("--earlier-python").arg(package))?.check_skips(&[])
 }
 
-/// Its version and its commit.
+/// The version and the commit of the last release in the list.
 pub fn last_release() -> Result<Option<(&'static str, &'static str)>> {
     Ok(releases(RELEASES)?.pop())
 }
@@ -54,10 +62,11 @@ fn previous_minor_release<'a>(text: &'a str, this_version: &str) -> Result<(&'a 
             earlier.push((version, release));
         }
     }
-    let latest = earlier.into_iter().max();
-    let previous = latest.filter(|(version, _)| minor == 0 || version[..2] == [major, minor - 1]);
-    let previous = previous.map(|(_, release)| release);
-    previous.with_context(|| format!("tools/checks/xtask/releases.txt lacks the minor release before {this_version}"))
+    match earlier.into_iter().max() {
+        // The first release of a major version follows whichever release was the latest.
+        Some((version, release)) if minor == 0 || version[..2] == [major, minor - 1] => Ok(release),
+        _ => anyhow::bail!("tools/checks/xtask/releases.txt lacks the minor release before {this_version}"),
+    }
 }
 
 fn numbers(version: &str) -> Result<[u16; 3]> {

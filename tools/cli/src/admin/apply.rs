@@ -53,13 +53,21 @@ impl ApplyArguments {
             connection.disconnect();
             confirm::confirm_changes()?;
         }
-        // A leader of release 0.3.0 has no digest.
-        let revision = self.revision.or(difference.digest.is_none().then_some(difference.revision));
+        let revision = match self.revision {
+            Some(revision) => Some(revision),
+            // A leader of release 0.3.0 sends no digest, so the dry run's revision detects concurrent changes.
+            None if difference.digest.is_none() => Some(difference.revision),
+            None => None,
+        };
         let command = Command::ApplyDefinition(ApplyDefinition { revision, digest: difference.digest, ..request });
         let hint = with_verification_hint(&command);
         let result: CommandResult = connection.view(command).map_err(&hint)?;
-        let applied = result.difference.as_ref().filter(|_| result.count(RecordOutcome::Applied) != 0);
-        if let Some(applied) = applied.filter(|applied| applied.changes != difference.changes && !options.json) {
+        let is_applied = result.count(RecordOutcome::Applied) != 0;
+        if is_applied
+            && !options.json
+            && let Some(applied) = &result.difference
+            && applied.changes != difference.changes
+        {
             output::print(&format!("some of these ids were taken meanwhile, so instead:\n{}", describe(applied, &[])))?;
         }
         // Some warnings depend on the state after the change, so the preview did not have them.

@@ -1,10 +1,15 @@
 //! `lockstep cluster …`: status, leadership, membership and disaster recovery of a cluster.
 
-use super::change_deadline::ChangeDeadline;
+mod change_deadline;
+mod membership;
+mod site;
+
 use super::connection::NodeConnection;
-use super::membership::{Membership, RejoinArguments};
-use super::{ClientOptions, append, confirm, execute, outcome, print, site, socket, table};
-use crate::journal::{self, loss::LossArguments};
+use super::connection::socket;
+use super::connection::startup::Purpose;
+use super::{ClientOptions, append, confirm, execute, outcome, print, table};
+use crate::journal::{self, commands::loss::LossArguments};
+use change_deadline::ChangeDeadline;
 use clap::{Args, Subcommand};
 use lockstep_api::admin::client::AdminClient;
 use lockstep_api::admin::protocol::{
@@ -17,6 +22,7 @@ use lockstep_journal::storage::DirectStorage;
 use lockstep_pipeline::journal::storage_code;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_storage::recovery::skip_while_stopped;
+use membership::{Membership, RejoinArguments};
 use serde::Serialize;
 use std::time::Duration;
 
@@ -94,7 +100,7 @@ struct Status {
 const LEADER_VIEW_TIMEOUT: Duration = Duration::from_secs(2);
 
 fn status(options: &ClientOptions, connection: &mut NodeConnection<'_>) -> Result<(), Fatal> {
-    connection.connect(true)?;
+    connection.connect(Purpose::Status)?;
     let view = connection.view(Command::ShowCluster)?;
     let status = Status { leader_view: leader_view(options, &view), view };
     print(options, &status, || table::cluster::status(&status.view, status.leader_view.as_ref()))?;
@@ -153,7 +159,7 @@ fn skip(options: &ClientOptions, connection: &mut NodeConnection<'_>, sequence: 
     let journal = DirectStorage::open(&directory);
     let journal = journal.map_err(|e| Fatal::new(storage_code(&e), e.to_string()))?;
     let by = identity(&config, own_uid(), std::process::id().cast_signed(), options.note.as_deref());
-    let by = by.map_err(|what| Fatal::new(ExitCode::Usage, what))?;
+    let by = by.map_err(|what| Fatal::new(ExitCode::Usage, what.to_string()))?;
     match skip_while_stopped(&journal, sequence, &by) {
         Err(fatal) if fatal.code == ExitCode::JournalLocked => send(),
         Err(fatal) => Err(fatal),

@@ -16,18 +16,24 @@ use lockstep_runtime::notation::{Decimal, escaped};
 
 /// Prompts before an irreversible command. Returns an error if it must not be sent.
 pub fn confirm(options: &ClientOptions, command: &Command, connection: &mut NodeConnection<'_>) -> Result<(), Fatal> {
-    // A program that feeds an index price runs this without a terminal, and without `--yes` since release 0.1.0.
+    // `set-reference-price` prompts only on a terminal: programs that feed an index price have run it without `--yes`
+    // since release 0.1.0.
     if let Command::SetReferencePrice(set) = command
         && !options.yes
         && is_terminal()
         && let Ok(detail) =
             connection.view::<InstrumentDetail>(Command::ShowInstrument(ShowInstrument { symbol: set.symbol.clone() }))
-        && let Some(preview) = set.price.0.zip(detail.band).and_then(|(price, band)| describe_jump(price, &band))
+        && let Some(price) = set.price.0
+        && let Some(band) = &detail.band
+        && let Some(preview) = describe_jump(price, band)
     {
         connection.disconnect();
         return confirm_effect(&preview);
     }
-    let Some(effect) = command.attributes().confirmation.filter(|_| !options.yes) else {
+    if options.yes {
+        return Ok(());
+    }
+    let Some(effect) = command.attributes().confirmation else {
         return Ok(());
     };
     let preview = match describe(command, effect, connection) {
@@ -136,12 +142,13 @@ fn describe(command: &Command, effect: &str, connection: &mut NodeConnection<'_>
 
 /// The effect of a reference price outside the present band, which may be a typing error. `None` for one inside it.
 fn describe_jump(price: Decimal, BandView { low, high, .. }: &BandView) -> Option<String> {
-    (price < *low || price > *high).then(|| {
-        format!(
-            "{price} is outside the price band of {low} to {high}. Bids above the new band and offers below it are \
-             cancelled, and the next trades are near {price}"
-        )
-    })
+    if (*low..=*high).contains(&price) {
+        return None;
+    }
+    Some(format!(
+        "{price} is outside the price band of {low} to {high}. Bids above the new band and offers below it are \
+         cancelled, and the next trades are near {price}"
+    ))
 }
 
 /// Whether the node is listed as fenced.

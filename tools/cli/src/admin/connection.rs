@@ -1,11 +1,14 @@
 //! The connection to a node, which is opened when it is first needed.
 
-use super::startup::Startup;
-use super::{ClientOptions, LONG_TIMEOUT, TIMEOUT, client_fatal, socket};
+pub(crate) mod socket;
+pub mod startup;
+
+use super::{ClientOptions, LONG_TIMEOUT, TIMEOUT, client_fatal};
 use lockstep_api::admin::client::{AdminClient, ClientError};
 use lockstep_api::admin::protocol::{Command, IdempotencyKey, ProblemCode, Reply, Request, UnexpectedReply};
-use lockstep_control::admin::os::peer_of;
+use lockstep_control::admin::socket::os::peer_of;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
+use startup::{Purpose, Startup};
 
 use std::time::{Duration, Instant};
 
@@ -27,13 +30,15 @@ impl<'a> NodeConnection<'a> {
         Self { timeout: options.timeout.unwrap_or(LONG_TIMEOUT), ..Self::new(options) }
     }
 
-    /// Connects, unless it is connected. `is_status`: see [`Startup::into_error`].
-    pub fn connect(&mut self, is_status: bool) -> Result<&mut AdminClient, Fatal> {
+    /// Connects to the node, unless the connection is open already.
+    pub fn connect(&mut self, purpose: Purpose) -> Result<&mut AdminClient, Fatal> {
         let options = self.options;
         let failed = |error: ClientError| {
             let is_absent = matches!(error, ClientError::NoSocket(_) | ClientError::NotRunning(_));
-            let startup = is_absent.then(|| Startup::of(options)).flatten();
-            startup.map_or_else(|| client_fatal(&error), |startup| startup.into_error(options, is_status))
+            if is_absent && let Some(startup) = Startup::of(options) {
+                return startup.into_error(options, purpose);
+            }
+            client_fatal(&error)
         };
         let client = match self.client.take() {
             Some(client) => client,
@@ -44,7 +49,7 @@ impl<'a> NodeConnection<'a> {
 
     /// Sends a command with the operator's note, and returns the reply. Retries while the outcome is unknown.
     pub fn execute(&mut self, command: Command) -> Result<Reply, Fatal> {
-        self.connect(false)?;
+        self.connect(Purpose::Command)?;
         let has_acted = &self.options.has_acted;
         let has_effect = command.has_effect();
         let mut request = Request::new(command);
@@ -61,7 +66,7 @@ impl<'a> NodeConnection<'a> {
             self.options.sent_key.set(Some(key));
         }
         let deadline = Instant::now() + self.timeout;
-        let client = self.connect(false)?;
+        let client = self.connect(Purpose::Command)?;
         let mut result = client.request_with_retries(&request);
         // A change of several steps is not abandoned during a long election. The node waits before each refusal.
         while has_acted.get() && result.as_ref().is_err_and(has_no_leader) && Instant::now() < deadline {

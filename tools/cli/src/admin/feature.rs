@@ -177,6 +177,12 @@ pub fn feature(arguments: &FeatureArguments) -> Result<(), Fatal> {
     if let Subcommands::Rehearse(wanted) = &arguments.command {
         return journal::feature_rehearse(&data_directory(options, arguments.dir.as_ref())?, wanted, options.json);
     }
+    run_on_state(arguments)
+}
+
+/// Runs a subcommand that needs only the current state, from a node or replayed from `--dir`.
+fn run_on_state(arguments: &FeatureArguments) -> Result<(), Fatal> {
+    let options = &arguments.options;
     let mut source = Source::new(options, arguments.dir.as_deref())?;
     if let Source::Node(node) = &mut source
         && arguments.command.is_query()
@@ -239,7 +245,7 @@ pub fn feature(arguments: &FeatureArguments) -> Result<(), Fatal> {
             let command = Command::SetFeatureOperators(SetFeatureOperators { operators });
             change(options, command, source.node()?)
         }
-        Subcommands::History { .. } | Subcommands::Rehearse(_) => unreachable!("handled above"),
+        Subcommands::History { .. } | Subcommands::Rehearse(_) => unreachable!("handled by `feature`"),
     }
 }
 
@@ -320,6 +326,6 @@ mod tests {
     fn a_setting_has_a_name_and_a_value() {
         let read = parse_setting("price_max=199.99").unwrap();
         assert_eq!((&*read.0, &*read.1), ("price_max", "199.99"));
-        assert!(parse_setting("price_max").unwrap_err().contains("NAME=VALUE"));
+        assert!(parse_setting("price_max").unwrap_err().to_string().contains("NAME=VALUE"));
     }
 }

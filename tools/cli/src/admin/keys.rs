@@ -12,8 +12,8 @@ use lockstep_api::admin::protocol::{
     Command, CommandResult, DefineSession, FirmDetail, IdOrName, SessionDetail, SessionView, SetLimits, ShowFirm,
     ShowSession,
 };
-use lockstep_api::config::api_key;
 use lockstep_api::config::definition::{SelfTradeMode, SessionFields};
+use lockstep_api::config::values::api_key;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_web::trading::{Config, KeyKind, MasterKey, MasterKeys};
 use serde_json::json;
@@ -98,7 +98,8 @@ impl IssueKey {
         Config::load(&path).map(Some).map_err(|why| refused(format!("{}: {why}", path.display())))
     }
 
-    /// The API must have the master key now, and after its next start. One of the two may be unknown.
+    /// Loads the master key, and checks that both the running API and its configuration have it. One of the two checks
+    /// may be impossible, but not both.
     fn master_key(&self, config: Option<&Config>, options: &ClientOptions) -> Result<MasterKey, Fatal> {
         let no_config = || {
             refused(format!(
@@ -106,7 +107,11 @@ impl IssueKey {
                  file with --trading-api"
             ))
         };
-        let path = self.key_file.as_ref().or(config.map(|it| &it.key_file)).ok_or_else(no_config)?;
+        let path = match (&self.key_file, config) {
+            (Some(path), _) => path,
+            (None, Some(config)) => &config.key_file,
+            (None, None) => return Err(no_config()),
+        };
         let master = MasterKey::load(path).map_err(refused)?;
         let fingerprint = hex::encode(master.fingerprint());
         if let Some(config) = config
@@ -150,15 +155,15 @@ impl IssueKey {
         if let Some(session) = existing {
             self.check_reuse(session, firm)?;
         }
+        let keeps_group = existing.is_some_and(|session| session.self_trade_group != 0);
+        let keeps_mode = existing.is_some_and(|session| session.self_trade_mode != "none");
         Ok(SessionFields {
             // Orders must outlast a crash or an upgrade of the API.
             cancel_on_disconnect: Some(false),
             order_entry: Some(!self.read_only),
             broker: None,
-            self_trade_group: existing
-                .is_none_or(|it| it.self_trade_group == 0)
-                .then_some(SELF_TRADE_GROUP_BASE + firm),
-            self_trade_mode: existing.is_none_or(|it| it.self_trade_mode == "none").then_some(SelfTradeMode::Decrement),
+            self_trade_group: if keeps_group { None } else { Some(SELF_TRADE_GROUP_BASE + firm) },
+            self_trade_mode: if keeps_mode { None } else { Some(SelfTradeMode::Decrement) },
             drop_copy: None,
         })
     }

@@ -8,43 +8,36 @@
 mod ambiguity;
 mod apply;
 mod capture;
-mod change_deadline;
+mod release;
 
 mod cluster;
 
 mod confirm;
-mod connection;
+pub(crate) mod connection;
 mod counters;
 mod define;
 mod feature;
 mod keys;
-mod membership;
 mod outcome;
 mod pages;
-mod restart;
-mod rollback;
 mod rule;
 mod rule_state;
-mod site;
-mod socket;
-pub mod startup;
-mod upgrade;
-mod upgrade_peers;
 
 pub mod table;
 
 pub use cluster::ClusterArguments;
 pub use counters::{CountersArguments, counters};
 pub use feature::FeatureArguments;
-pub use rollback::RollbackArguments;
+pub use release::rollback::RollbackArguments;
+pub use release::upgrade::UpgradeArguments;
 pub use rule::RuleArguments;
-pub use upgrade::UpgradeArguments;
 
 use crate::password;
 use crate::timeout::parse_timeout;
 use clap::{Args, Subcommand};
 
 use connection::NodeConnection;
+use connection::startup::Purpose;
 use define::Define;
 use lockstep_api::admin::client::ClientError;
 use lockstep_api::admin::protocol::{
@@ -172,11 +165,11 @@ pub fn rule(arguments: &RuleArguments) -> Result<(), Fatal> {
 }
 
 pub fn upgrade(arguments: &UpgradeArguments) -> Result<(), Fatal> {
-    upgrade::upgrade(arguments).map_err(|why| with_prefix("upgrade", why))
+    release::upgrade::upgrade(arguments).map_err(|why| with_prefix("upgrade", why))
 }
 
 pub fn rollback(arguments: &RollbackArguments) -> Result<(), Fatal> {
-    rollback::rollback(arguments).map_err(|why| with_prefix("rollback", why))
+    release::rollback::rollback(arguments).map_err(|why| with_prefix("rollback", why))
 }
 
 /// Names `command` in an error from the code that it shares with `lockstep admin`.
@@ -208,7 +201,11 @@ fn admin(arguments: &AdminArguments) -> Result<(), Fatal> {
 }
 
 fn show_view(options: &ClientOptions, command: Command, connection: &mut NodeConnection<'_>) -> Result<(), Fatal> {
-    connection.connect(matches!(command, Command::ShowStatus | Command::ShowCluster))?;
+    let purpose = match command {
+        Command::ShowStatus | Command::ShowCluster => Purpose::Status,
+        _ => Purpose::Command,
+    };
+    connection.connect(purpose)?;
     ambiguity::check_firm(&command, connection)?;
     execute(options, command, connection)
 }
@@ -258,7 +255,7 @@ impl outcome::Names for NodeConnection<'_> {
 fn execute(options: &ClientOptions, command: Command, connection: &mut NodeConnection<'_>) -> Result<(), Fatal> {
     let hint = with_verification_hint(&command);
     let reply = match command {
-        Command::RestartNode(request) => return restart::restart(options, connection, request),
+        Command::RestartNode(request) => return release::restart::restart(options, connection, request),
         Command::ShowOrders(query) => pages::orders(query, connection)?.into(),
         Command::ShowBook(query) => pages::book(query, connection)?.into(),
         command => connection.execute(command).map_err(hint)?,

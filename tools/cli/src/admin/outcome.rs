@@ -4,7 +4,7 @@
 //! described as done unless the node has applied it.
 
 use super::table::{self, detail::labelled};
-use crate::journal::fields;
+use crate::journal::print::fields;
 use crate::output::counted;
 use clap::ValueEnum;
 use lockstep_api::admin::protocol::{
@@ -98,8 +98,14 @@ impl<N: Names> Effect<'_, N> {
     /// `None` for a command that has another reply than a list of records, or its own output.
     fn of(&mut self, command: &AdminCommand) -> Option<String> {
         use AdminCommand as C;
-        let cancelled = self.last.orders_canceled.map(|count| format!("; {} cancelled", counted(count, "order")));
-        let cancelled = cancelled.unwrap_or_default();
+        let cancelled = match self.last.orders_canceled {
+            Some(count) => format!("; {} cancelled", counted(count, "order")),
+            None if matches!(command, C::Kill(_) | C::MassCancel(_)) && !self.is_repeated => {
+                "; the orders can no longer trade, but stay listed and keep their holds until they are removed"
+                    .to_owned()
+            }
+            None => String::new(),
+        };
         Some(match command {
             C::OpenDay(_) if self.last.kind == "day_roll" => {
                 format!("the venue has rolled to {}, and the day orders have expired", self.day())

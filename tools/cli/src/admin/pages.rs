@@ -25,15 +25,17 @@ pub fn book(mut query: ShowBook, connection: &mut NodeConnection<'_>) -> Result<
     let mut bids = Vec::new();
     let mut asks = Vec::new();
     let mut remaining = query.levels;
+    let mut removing_orders = false;
     loop {
         query.levels = remaining.min(LEVELS_MAX);
         let mut page: BookView = connection.view(Command::ShowBook(query.clone()))?;
         let depth = page.bids.len().max(page.asks.len()) as u32;
         remaining = remaining.saturating_sub(depth);
+        removing_orders |= page.removing_orders;
         bids.append(&mut page.bids);
         asks.append(&mut page.asks);
         if depth < LEVELS_MAX || remaining == 0 {
-            return Ok(BookView { bids, asks, ..page });
+            return Ok(BookView { bids, asks, removing_orders, ..page });
         }
         query.bids_below = bids.last().map(|level| level.price);
         query.asks_above = asks.last().map(|level| level.price);

@@ -138,6 +138,26 @@ fn print_checked(options: &ClientOptions, file: &Path, rule: &Rule, warnings: &[
     })
 }
 
+/// Rewrites `rule`, which has no `upgrades`, so that it takes over the state of `in_force`. Fails if state would be
+/// lost.
+fn inheriting_state(
+    options: &ClientOptions,
+    rule: &Rule,
+    in_force: &RuleView,
+    stored: &[RuleView],
+) -> Result<Rule, Fatal> {
+    if options.idempotency_key.is_some() {
+        // An earlier attempt may have put this rule in force. The repetition must then send the same source.
+        let predecessor = stored.iter().find(|other| Some(other.number) == in_force.upgrades);
+        let rewritten = predecessor.and_then(|predecessor| carrying_state(rule, predecessor));
+        let as_first_sent = rewritten.unwrap_or_else(|| rule.clone());
+        if as_first_sent.source() == in_force.source {
+            return Ok(as_first_sent);
+        }
+    }
+    carrying_state(rule, in_force).ok_or_else(|| would_discard(in_force))
+}
+
 fn deploy(options: &ClientOptions, deployment: &Deployment, source: &mut Source<'_>) -> Result<(), Fatal> {
     let Deployment { file, activation, discard_state } = deployment;
     if activation.symbol.is_some() {
@@ -147,17 +167,11 @@ fn deploy(options: &ClientOptions, deployment: &Deployment, source: &mut Source<
     let node = source.node()?;
     let rules: Vec<RuleView> = node.view(Command::ShowRules)?;
     let mut rule = check(file, || Ok(rules.clone()))?;
-    let at_stake = in_force_with_state(&rules).filter(|_| !discard_state && rule.upgrades().is_none());
-    if let Some(in_force) = at_stake {
-        // A repeated command must send the same source as the attempt that has put this rule in force.
-        let as_first_sent =
-            rules.iter().find(|it| Some(it.number) == in_force.upgrades).and_then(|it| carrying_state(&rule, it));
-        let as_first_sent = as_first_sent.unwrap_or_else(|| rule.clone());
-        rule = if options.idempotency_key.is_some() && as_first_sent.source() == in_force.source {
-            as_first_sent
-        } else {
-            carrying_state(&rule, in_force).ok_or_else(|| would_discard(in_force))?
-        };
+    if !discard_state
+        && rule.upgrades().is_none()
+        && let Some(in_force) = in_force_with_state(&rules)
+    {
+        rule = inheriting_state(options, &rule, in_force, &rules)?;
     }
     warn_of_unknown_names(&rule, source);
     let node = source.node()?;

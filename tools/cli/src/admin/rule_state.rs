@@ -11,9 +11,15 @@ pub(super) fn in_force_with_state(rules: &[RuleView]) -> Option<&RuleView> {
 
 /// Fails if the activation would discard the state of the rule in force.
 pub(super) fn check_state_is_kept(wanted: &FeatureValue, node: &mut NodeConnection<'_>) -> Result<(), Fatal> {
-    let Some(number) = wanted.value.parse::<u32>().ok().filter(|_| wanted.name == "order_rule") else { return Ok(()) };
+    if wanted.name != "order_rule" {
+        return Ok(());
+    }
+    let Ok(number) = wanted.value.parse::<u32>() else { return Ok(()) };
     let rules: Vec<RuleView> = node.view(Command::ShowRules)?;
-    let Some(in_force) = in_force_with_state(&rules).filter(|it| it.number != number) else { return Ok(()) };
+    let Some(in_force) = in_force_with_state(&rules) else { return Ok(()) };
+    if in_force.number == number {
+        return Ok(());
+    }
     match rules.iter().find(|it| it.number == number) {
         None if number == 0 => Err(would_discard(in_force)),
         Some(rule) if rule.upgrades.is_none() => Err(would_discard(in_force)),

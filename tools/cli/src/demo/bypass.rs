@@ -11,7 +11,7 @@ use lockstep_api::admin::protocol::{BypassStatus, Command, SetBypass};
 use lockstep_bench::measure::latency::{Summary, us};
 use lockstep_bench::measure::stats::median;
 use lockstep_runtime::notation::Table;
-use lockstep_runtime::signals;
+use lockstep_runtime::process::signals;
 use lockstep_testkit::flow::Flow;
 use lockstep_testkit::venue::{self, VenueDir, VenueOptions, VenueProcess};
 use lockstep_xdp::{PacketLoss, VirtualWire};

@@ -7,7 +7,7 @@ use super::{
 use lockstep_journal::log_buffer;
 use lockstep_journal::storage::Volatility;
 use lockstep_runtime::counters::CounterId;
-use lockstep_runtime::signals;
+use lockstep_runtime::process::signals;
 use lockstep_testkit::audit;
 use lockstep_testkit::cluster::{Cluster, ClusterNode, LAYOUT};
 use lockstep_testkit::flow::Flow;

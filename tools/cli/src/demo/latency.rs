@@ -13,6 +13,7 @@ use lockstep_bench::measure::latency::Summary;
 use lockstep_bench::measure::pauses::{Pauses, Spoiled};
 use lockstep_bench::measure::thread::Idle;
 use lockstep_net::DriverKind;
+use lockstep_record::Quantity;
 use lockstep_testkit::venue::{VenueDir, VenueError, VenueOptions, VenueProcess, format};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -150,7 +151,7 @@ pub fn load(
             symbol: *b"DEMO    ", // SYMBOL
             price: 1_000_000,
             tick: 100,
-            quantity: 100,
+            quantity: Quantity(100),
         }],
         pace: Pace::Window { requests: 1 },
         profile: Profile::Even,

@@ -22,7 +22,7 @@ const SETTINGS: [&str; 6] = [
     "cluster.heartbeat=20ms",
     "cluster.election_timeout=300ms",
 ];
-/// The gateway has port 9002.
+/// The nodes' ports for clients. The gateway has port 9002.
 const CLIENT_PORTS: [u16; 3] = [9001, 9003, 9004];
 
 pub struct Node {
@@ -40,7 +40,7 @@ pub struct Layout {
     pub fix: SocketAddr,
     pub json_feed: SocketAddr,
     pub trading: SocketAddr,
-    /// Of ALFA01 and BETA01.
+    /// The passwords of ALFA01 and BETA01.
     pub passwords: [String; 2],
     pub market_password: String,
 }
@@ -99,12 +99,13 @@ impl Layout {
                 file["data"]["log_buffer"] = value(&*node.log_buffer.0.to_string_lossy());
             })?;
         }
-        [("fix.toml", self.fix), ("trading.toml", self.trading)].iter().try_for_each(|(name, address)| {
+        for (name, address) in [("fix.toml", self.fix), ("trading.toml", self.trading)] {
             edit(&self.path.join("gateway-1").join(name), "", &|file| {
                 file["listen"] = value(address.to_string());
                 file.remove("metrics_listen");
-            })
-        })
+            })?;
+        }
+        Ok(())
     }
 
     /// The addresses of the services in front of the nodes.
@@ -133,7 +134,8 @@ impl Layout {
 
 impl Drop for Layout {
     fn drop(&mut self) {
-        // A gateway leaves it for its monitor. It does not exist if the gateway has never started.
+        // A gateway leaves its metrics file behind for its monitor. The file does not exist if the gateway has never
+        // started.
         let _ = fs::remove_file(GatewayConfig::metrics_file_of(&self.path.join("gateway-1/gateway.toml")));
     }
 }

@@ -5,6 +5,7 @@
 use lockstep_client::request::{TimeInForce, symbol};
 use lockstep_client::{NewOrder, Price, RequestError, SendError, Side, TraderLimits, Traders};
 use lockstep_net::{EpollDriver, Limits};
+use lockstep_record::Quantity;
 use lockstep_testkit::flow::FlowError;
 use lockstep_testkit::random::Random;
 use lockstep_wire::soup::Login;
@@ -23,12 +24,13 @@ const LEVELS: i64 = 12;
 /// In each instrument's units of quantity.
 const LOT: u32 = 100;
 /// No instrument allows a larger order.
-const ORDER_QUANTITY_MAX: u32 = 1_000_000_000;
+const ORDER_QUANTITY_MAX: Quantity = Quantity(1_000_000_000);
 /// About 200 requests a second.
 const STEP: Duration = Duration::from_millis(40);
 
 fn firm(session: u64) -> &'static str {
-    FIRMS[usize::from(session >= MAKERS)]
+    let [maker, taker] = FIRMS;
+    if session < MAKERS { maker } else { taker }
 }
 
 fn user(session: u64) -> String {
@@ -122,7 +124,7 @@ impl Market {
             for (side, price) in [(Side::Buy, price - level * ticks), (Side::Sell, price + level * ticks)] {
                 if self.random.chance(900) {
                     let lots = 1 + self.random.below(10 + 4 * level as u64) as u32;
-                    quotes.push(NewOrder::day(side, lots * LOT, symbol, Price(price)));
+                    quotes.push(NewOrder::day(side, Quantity(lots * LOT), symbol, Price(price)));
                 }
             }
         }
@@ -133,7 +135,7 @@ impl Market {
         let takers = self.traders.traders().len() as u64 - MAKERS;
         let taker = MAKERS + self.random.below(takers);
         let side = if is_buy { Side::Buy } else { Side::Sell };
-        let quantity = (1 + self.random.below(20) as u32) * LOT;
+        let quantity = Quantity((1 + self.random.below(20) as u32) * LOT);
         let mut order =
             NewOrder { time_in_force: TimeInForce::Ioc, ..NewOrder::day(side, quantity, symbol, Price(price)) };
         // A few mistakes, so that the console has rejects to show.

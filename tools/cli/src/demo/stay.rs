@@ -6,7 +6,7 @@ use super::layout::{Layout, Node};
 use super::market::{self, Market};
 use super::{DemoError, SEED, TIMEOUT, print_line};
 use lockstep_runtime::counters::{CounterId, read_counter};
-use lockstep_runtime::signals;
+use lockstep_runtime::process::signals;
 use lockstep_testkit::venue::{VenueError, VenueProcess};
 use serde::Deserialize;
 use std::net::{SocketAddr, TcpStream};
@@ -46,7 +46,7 @@ pub fn run(binary: &Path, path: &Path, node_count: usize) -> Result<(), DemoErro
     let layout = Layout::create(binary, &path.join("live"), node_count)?;
     let mut services = start_nodes(&layout)?;
     let key = fund_and_issue_key(&layout)?;
-    // Only now, so that the consoles' charts do not mark the seeding of the venue.
+    // The front ends start after the funding, so that the consoles' charts do not mark the seeding of the venue.
     services.extend(start_front_ends(&layout)?);
     let mut market = Market::new(&layout.market_password, layout.gateway, SEED)?;
     let mut leader = None;
@@ -58,7 +58,10 @@ pub fn run(binary: &Path, path: &Path, node_count: usize) -> Result<(), DemoErro
         };
         // The known leader comes first: while a killed one starts again, its metrics file still says that it serves.
         let found = leader.into_iter().chain(0..node_count).find(|at| has(*at, CounterId::Serving));
-        let Some(at) = found.filter(|_| market.has_depth() && found != leader) else { continue };
+        let Some(at) = found else { continue };
+        if leader == Some(at) || !market.has_depth() {
+            continue;
+        }
         if leader.is_some() {
             print_line(&format!("node {} is the new leader", at + 1));
         } else if (0..node_count).all(|at| has(at, CounterId::FeedLive)) && layout.services().all(is_listening) {

@@ -13,7 +13,8 @@ use std::time::Duration;
 const TIMEOUT: Duration = Duration::from_secs(3);
 const REMEDY: &str = "replace each with `lockstep admin revoke-key` and `issue-key` (docs/how-to/api-keys.md)";
 
-/// Uses what this host has: a running node, the API's files, and its process.
+/// Finds the keys that should be replaced, from whichever sources this host has: a running node, the API's files, and
+/// its process.
 pub fn check(node: Option<&Config>) -> Vec<Finding> {
     let config = find_config(None).and_then(|path| trading::Config::load(&path).ok());
     let mut legacy = RunningApi::query(config.as_ref()).map(|api| api.legacy_keys).unwrap_or_default();

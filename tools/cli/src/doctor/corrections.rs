@@ -12,7 +12,8 @@ const NAME: &str = "corrections";
 /// A healthy node responds immediately.
 const TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Asks the running node. Before `format` there is no log, so the file's `[seed]` decides.
+/// Warns of the corrections that are off on the running node. Before `format` there is no log, so the file's `[seed]`
+/// decides.
 pub fn check(config: &Config) -> Finding {
     let data = &config.data.directory;
     let client = AdminClient::connect_within(&config.admin.socket_path(data), TIMEOUT);
@@ -39,8 +40,11 @@ pub fn check_funds(config: &Config) -> Option<Finding> {
         Ok(features) => features.iter().any(|it| it.name == "funds" && it.value == "on"),
         Err(_) => config.seed_features().iter().any(|it| it.feature_name() == "funds"),
     };
+    if !has_funds {
+        return None;
+    }
     let what = "under the policy local, a power loss can undo deposits, trades and withdrawals that were paid out";
-    has_funds.then(|| Finding::warn("funds", what, "set acknowledge.policy = \"durable\""))
+    Some(Finding::warn("funds", what, "set acknowledge.policy = \"durable\""))
 }
 
 fn finding(off: &[&str], remedy: &str) -> Finding {

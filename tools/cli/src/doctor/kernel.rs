@@ -111,19 +111,27 @@ fn cpu_quota(host: &Host) -> Finding {
 /// The file and the value of a quota of this process's cgroup (version 1 or 2), or of an ancestor.
 fn find_cpu_quota(host: &Host) -> Option<(String, String)> {
     let cgroups = host.text("/proc/self/cgroup").unwrap_or_else(|| "0::/\n1:cpu:/".to_owned());
-    cgroups.lines().find_map(|line| {
-        let (controllers, group) = line.split_once(':')?.1.split_once(':')?;
-        let (mount, file) = match controllers {
-            "" => ("/sys/fs/cgroup", "cpu.max"),
-            _ if controllers.split(',').any(|name| name == "cpu") => ("/sys/fs/cgroup/cpu", "cpu.cfs_quota_us"),
-            _ => return None,
+    for line in cgroups.lines() {
+        // A line has the form `hierarchy:controllers:path`. Version 2 lists no controllers.
+        let Some((_, rest)) = line.split_once(':') else { continue };
+        let Some((controllers, group)) = rest.split_once(':') else { continue };
+        let (mount, file) = if controllers.is_empty() {
+            ("/sys/fs/cgroup", "cpu.max")
+        } else if controllers.split(',').any(|name| name == "cpu") {
+            ("/sys/fs/cgroup/cpu", "cpu.cfs_quota_us")
+        } else {
+            continue;
         };
-        Path::new(group.trim_start_matches('/')).ancestors().find_map(|group| {
+        for group in Path::new(group.trim_start_matches('/')).ancestors() {
             let file = Path::new(mount).join(group).join(file).display().to_string();
-            let quota = host.text(&file).filter(|quota| !quota.starts_with("max") && !quota.starts_with('-'))?;
-            Some((file, quota))
-        })
-    })
+            let Some(quota) = host.text(&file) else { continue };
+            let is_unlimited = quota.starts_with("max") || quota.starts_with('-');
+            if !is_unlimited {
+                return Some((file, quota));
+            }
+        }
+    }
+    None
 }
 
 fn watchdog(host: &Host) -> Finding {

@@ -4,7 +4,7 @@ use super::finding::Finding;
 use super::host::{Host, chosen};
 use super::{Plan, kernel};
 use lockstep_node::descriptors;
-use lockstep_runtime::mlock::may_lock_everything;
+use lockstep_runtime::process::mlock::may_lock_everything;
 
 pub fn check(host: &Host, plan: &Plan, findings: &mut Vec<Finding>) {
     findings.push(lock_limit(host, plan));

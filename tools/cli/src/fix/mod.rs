@@ -3,7 +3,7 @@
 mod operator;
 
 use crate::config_file::ConfigFile;
-use crate::drain::{self, Directory, Handler, Listeners, Service};
+use crate::upgrade::drain::{self, Directory, Handler, Listeners, Service};
 use clap::Args;
 use lockstep_fix::{Config, Server, ServerError};
 use lockstep_runtime::address_list::AddressList;
@@ -11,14 +11,15 @@ use lockstep_runtime::event_log::{self, LogConfig};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::host_port::HostPort;
 use lockstep_runtime::platform::ThisMachine;
-use lockstep_runtime::signals;
+use lockstep_runtime::process::signals;
 use lockstep_service::tls::TlsError;
 use operator::FixCommand;
 use std::io;
 use std::net::TcpListener;
 use std::sync::Arc;
 
-/// The client's, the journal, and two to the venue during a login.
+/// The descriptors of one session: the client's connection, the journal, and two connections to the venue during a
+/// login.
 const DESCRIPTORS_PER_SESSION: u64 = 4;
 /// The other descriptors: standard streams, listeners, the runtime's, those of upgrades and commands.
 const DESCRIPTORS_RESERVED: u64 = 64;

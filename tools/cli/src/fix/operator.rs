@@ -1,8 +1,8 @@
 //! The operator's commands, and the requests by which they reach every process of the translator.
 
-use crate::drain::command::{self, StatusArguments, UpgradeArguments};
-use crate::drain::{Directory, Response, State};
 use crate::output::print;
+use crate::upgrade::drain::command::{self, StatusArguments, UpgradeArguments};
+use crate::upgrade::drain::{Directory, Response, State};
 use clap::{ArgGroup, Args, Subcommand, value_parser};
 use lockstep_fix::Operator;
 use lockstep_runtime::event_log;
@@ -15,9 +15,9 @@ use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::time::Duration;
 
-/// Shorter than the command waits for a response.
+/// How long a process waits for a client's logout. This is shorter than the command waits for a response.
 const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(8);
-/// Shorter than a scrape may take.
+/// How long to wait for another process's metrics. This is shorter than a scrape may take.
 const METRICS_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Subcommand)]
@@ -62,6 +62,7 @@ pub struct SetNumbers {
     next_outbound: Option<u32>,
 }
 
+/// Validates a SoupBinTCP user name, and returns its canonical form: upper case, without padding.
 fn parse_user(text: &str) -> Result<String, String> {
     let login = lockstep_wire::soup::Login::new(text, "x", 0).map_err(|error| error.to_string())?;
     Ok(String::from_utf8_lossy(login.user.as_bytes().trim_ascii()).into_owned())
@@ -85,7 +86,7 @@ enum Request {
 struct Outcome {
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     connected: BTreeMap<String, Connection>,
-    /// Those that have ever logged on.
+    /// The users that have ever logged on.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     users: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -104,7 +105,7 @@ struct Connection {
     since: String,
 }
 
-/// `None` if the client must reset.
+/// A session's sequence numbers. They are `None` if the client must reset them.
 #[derive(Serialize, Deserialize)]
 struct Numbers {
     next_inbound: Option<u64>,
@@ -152,9 +153,9 @@ fn status(directory: &Directory, options: &StatusArguments, user: Option<String>
             rows.insert(user, [user.clone(), pid.to_string(), address.clone(), since.clone()]);
         }
         if let Some(Numbers { next_inbound, next_outbound }) = result.numbers {
-            numbers = match next_inbound.zip(next_outbound) {
-                Some((inbound, outbound)) => format!("\nnext inbound {inbound}, next outbound {outbound}\n"),
-                None => "\nthe client must reset its sequence numbers\n".to_owned(),
+            numbers = match (next_inbound, next_outbound) {
+                (Some(inbound), Some(outbound)) => format!("\nnext inbound {inbound}, next outbound {outbound}\n"),
+                _ => "\nthe client must reset its sequence numbers\n".to_owned(),
             };
         }
     }
@@ -162,10 +163,13 @@ fn status(directory: &Directory, options: &StatusArguments, user: Option<String>
     table.extend(rows.values());
     command::print_status(&responses, options, &format!("\n{table}{numbers}"))?;
     let error = responses.received.into_iter().find_map(|it| it.result.error);
-    error.map_or(Ok(()), |error| Err(Fatal::new(ExitCode::CheckFailed, error)))
+    match error {
+        Some(error) => Err(Fatal::new(ExitCode::CheckFailed, error)),
+        None => Ok(()),
+    }
 }
 
-/// The metrics of the other processes, by process id. One that does not respond is left out.
+/// The metrics of the other processes that are draining, by process id. One that does not respond is left out.
 pub fn draining_metrics(directory: &Directory) -> Vec<(u32, String)> {
     let responses = directory.query::<Outcome>(&Request::Metrics, METRICS_TIMEOUT).received.into_iter();
     let others = responses.filter(|it| it.pid != std::process::id() && it.state == State::Draining);
@@ -185,10 +189,10 @@ pub fn handle(operator: &Operator, request: Value, state: State) -> Value {
             Ok(was_logged_on) => outcome.is_done = was_logged_on,
             Err(error) => outcome.error = Some(error.to_string()),
         },
-        Ok(Request::SetNumbers(numbers)) if is_serving => {
-            outcome.error = set_numbers(operator, &numbers).err();
-            outcome.is_done = outcome.error.is_none();
-        }
+        Ok(Request::SetNumbers(numbers)) if is_serving => match set_numbers(operator, &numbers) {
+            Ok(()) => outcome.is_done = true,
+            Err(error) => outcome.error = Some(error),
+        },
         Ok(Request::SetNumbers(_)) => {}
         Ok(Request::Status { user }) => {
             for session in operator.connected().iter().filter(|it| user.as_ref().is_none_or(|user| *user == it.user)) {
@@ -197,9 +201,8 @@ pub fn handle(operator: &Operator, request: Value, state: State) -> Value {
                     .connected
                     .insert(session.user.clone(), Connection { address: session.address.to_string(), since });
             }
-            if is_serving {
-                let result = read_users(operator, user, &mut outcome);
-                outcome.error = result.err().map(|error| format!("cannot read the state: {error}"));
+            if is_serving && let Err(error) = read_users(operator, user, &mut outcome) {
+                outcome.error = Some(format!("cannot read the state: {error}"));
             }
         }
     }

@@ -7,9 +7,10 @@ use clap::{Args, Subcommand};
 use lockstep_api::config::GatewayConfig;
 use lockstep_gateway_process::{self as gateway, Control, Host, Predecessor, Start};
 use lockstep_net::Driver;
+use lockstep_runtime::event_log;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::notation::escaped;
-use lockstep_runtime::{event_log, signals};
+use lockstep_runtime::process::signals;
 use std::net::SocketAddr;
 
 #[derive(Args)]
@@ -65,7 +66,7 @@ fn serve(arguments: &GatewayArguments, predecessor: Option<&Predecessor>) -> Res
     }
     match predecessor {
         None => gateway::refuse_second_start(&config)?,
-        Some(predecessor) if predecessor.has_other_binary() => drop(crate::self_test::run()?),
+        Some(predecessor) if predecessor.has_other_binary() => drop(crate::upgrade::self_test::run()?),
         Some(_) => {}
     }
     // After a rollback, the kernel has named the process after /proc/self/exe.

@@ -1,8 +1,9 @@
 //! `lockstep order balances`: the balances of a firm, from an Account Query.
 
 use super::link::{Link, Origin};
-use super::{UNKNOWN_FIRM, firm_query, is_response_on, reply::asset_text, unknown_firm};
+use super::{firm_query, is_response_on, reply::asset_text, unknown_firm};
 use lockstep_record::Amount;
+use lockstep_record::event::WithheldBalances;
 use lockstep_runtime::fatal::Fatal;
 use lockstep_wire::ouch::outbound::Balance;
 use lockstep_wire::ouch::{OptionTag, Outbound};
@@ -50,7 +51,7 @@ pub fn show(link: &mut Link, firm: Option<[u8; 4]>, as_json: bool) -> Result<(),
         })?;
         match refusal {
             None => break,
-            Some(UNKNOWN_FIRM) => return Err(unknown_firm(firm)),
+            Some(reason) if reason == WithheldBalances::UnknownFirm as u8 => return Err(unknown_firm(firm)),
             Some(_) => std::thread::sleep(BACKOFF),
         }
     }

@@ -9,7 +9,7 @@ use lockstep_record::StreamNumber;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_wire::ouch::Outbound;
 use lockstep_wire::ouch::inbound::EnterOrder;
-use lockstep_wire::soup::Login;
+use lockstep_wire::soup::{Login, reject_code};
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -29,7 +29,7 @@ pub struct Link {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Origin {
     This,
-    /// Any earlier one of the user. The requests are sent again after such messages.
+    /// Any earlier connection of the user. The requests are sent again after such messages.
     Replay,
 }
 
@@ -37,23 +37,27 @@ pub enum Origin {
 struct Inbox {
     messages: VecDeque<(Vec<u8>, Origin)>,
     logins: u32,
-    /// Of the current connection, unless that is the first.
+    /// Finds the end of the replay on the current connection. `None` on the first one, which has no replay.
     marker: Option<Marker>,
     end: Option<SessionEnd>,
 }
 
 impl Listener for Inbox {
     fn logged_in(&mut self, _: usize, _: StreamNumber) {
-        self.marker = (self.logins != 0).then(|| Marker::new(random_seed()));
+        self.marker = if self.logins == 0 { None } else { Some(Marker::new(random_seed())) };
         self.logins += 1;
     }
 
     fn response(&mut self, _: usize, _: StreamNumber, payload: &[u8], _: u64) {
-        let marker = self.marker.as_mut().filter(|marker| !marker.is_passed());
-        let origin = if marker.is_some() { Origin::Replay } else { Origin::This };
-        if let (Some(marker), Ok(message)) = (marker, Outbound::parse(payload)) {
-            marker.handle_response(&message);
-        }
+        let origin = match &mut self.marker {
+            Some(marker) if !marker.is_passed() => {
+                if let Ok(message) = Outbound::parse(payload) {
+                    marker.handle_response(&message);
+                }
+                Origin::Replay
+            }
+            _ => Origin::This,
+        };
         self.messages.push_back((payload.to_vec(), origin));
     }
 
@@ -97,10 +101,15 @@ impl Link {
             }
             if self.client.is_logged_in(SESSION) {
                 self.send_marker()?;
-                if sent_after != self.inbox.logins && self.inbox.marker.is_none_or(|marker| marker.is_passed()) {
+                let is_replay_over = self.inbox.marker.is_none_or(|marker| marker.is_passed());
+                if sent_after != self.inbox.logins && is_replay_over {
                     sent_after = self.inbox.logins;
-                    let is_wanted = |request: &&Vec<u8>| request[0] != EnterOrder::TYPE || Instant::now() < stale_at;
-                    requests.iter().filter(is_wanted).try_for_each(|request| self.send(request))?;
+                    for request in requests {
+                        let is_stale_order = request[0] == EnterOrder::TYPE && Instant::now() >= stale_at;
+                        if !is_stale_order {
+                            self.send(request)?;
+                        }
+                    }
                 }
             }
             self.step();
@@ -137,7 +146,7 @@ impl Link {
 
     fn failure(&self) -> Fatal {
         let (code, what) = match self.inbox.end {
-            Some(SessionEnd::LoginRejected(b'A')) => {
+            Some(SessionEnd::LoginRejected(reject_code::NOT_AUTHORIZED)) => {
                 (ExitCode::NotPermitted, "wrong user or password, or too many logins".into())
             }
             Some(SessionEnd::LoginRejected(_)) => {

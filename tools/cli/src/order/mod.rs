@@ -17,7 +17,8 @@ use clap::{Args, Subcommand};
 use link::{Link, Origin};
 use lockstep_client::request::{TimeInForce, encode_cancel, firm_code, push_firm, push_id_and_scale, spend_order};
 use lockstep_client::{CURRENT_SESSION, random_seed};
-use lockstep_record::{Amount, ClientOrderId, Price};
+use lockstep_record::ouch::{capacity, cross, display, flag, side, tif};
+use lockstep_record::{Amount, ClientOrderId, Price, Quantity};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::notation::{Decimal, utc};
 use lockstep_wire::ouch::inbound::{AccountQuery, EnterOrder};
@@ -31,8 +32,6 @@ use terms::Terms;
 const PASSWORD_VARIABLE: &str = "LOCKSTEP_PASSWORD";
 /// The query after the request uses this channel, so that its response differs from all earlier ones.
 const BARRIER_CHANNEL: u8 = 1;
-/// The option Balances or OpenOrders in the response to a broker's query that names no defined firm.
-const UNKNOWN_FIRM: u8 = b'F';
 
 #[derive(Args)]
 pub struct OrderArguments {
@@ -177,8 +176,8 @@ pub fn run(arguments: &OrderArguments) -> Result<(), Fatal> {
 fn execute(arguments: &OrderArguments, link: &mut Link) -> Result<(), Fatal> {
     let firm = arguments.firm;
     let prepared = match &arguments.request {
-        Request::Buy(order) => prepare_order(b'B', order, firm, link),
-        Request::Sell(order) => prepare_order(b'S', order, firm, link),
+        Request::Buy(order) => prepare_order(side::BUY, order, firm, link),
+        Request::Sell(order) => prepare_order(side::SELL, order, firm, link),
         Request::Spend { amount, symbol } => prepare_spend(*amount, symbol, firm, link),
         Request::Cancel { number } => prepare_cancel(*number, firm, link),
         Request::List => return open::show(link, firm, arguments.json),
@@ -239,11 +238,11 @@ fn prepare_order(side: u8, order: &NewOrder, firm: Option<[u8; 4]>, link: &mut L
         quantity: terms.quantity_units(order.quantity)?,
         symbol: terms.symbol(),
         price: order.price.map_or(Ok(Price::MARKET), |price| terms.price_units(price))?,
-        time_in_force: order.good_till.map_or(order.time_in_force as u8, |_| b'6'),
-        display: b'Y',
-        capacity: b'P',
-        intermarket_sweep: b'N',
-        cross_type: b'N',
+        time_in_force: order.good_till.map_or(order.time_in_force as u8, |_| tif::GTD),
+        display: display::VISIBLE,
+        capacity: capacity::PRINCIPAL,
+        intermarket_sweep: flag::NO,
+        cross_type: cross::CONTINUOUS,
         client_order_id: [b' '; 14],
     };
     Ok(Prepared::order(terms, message, options))
@@ -255,7 +254,7 @@ fn prepare_cancel(user_ref: u32, firm: Option<[u8; 4]>, link: &mut Link) -> Resu
     let order =
         found.ok_or_else(|| failed(format!("the session has no open order {user_ref}{}", of_firm(firm))))?.order;
     let (terms, _) = ask_terms(String::from_utf8_lossy(&order.symbol).trim_end(), link)?;
-    let message = encoded(|out| encode_cancel(user_ref, 0, out));
+    let message = encoded(|out| encode_cancel(user_ref, Quantity::ZERO, out));
     Ok(Prepared { terms, user_ref, name: None, message })
 }
 
@@ -310,12 +309,12 @@ fn query(tag: OptionTag, value: &[u8]) -> Vec<u8> {
 /// An Account Query for the balances or the open orders of a firm.
 fn firm_query(tag: OptionTag, firm: Option<[u8; 4]>) -> Vec<u8> {
     let mut options = AppendageBuffer::new();
-    options.push(tag, b'Y').expect("one option fits");
+    options.push(tag, flag::YES).expect("one option fits");
     push_firm(&mut options, firm);
     encoded(|out| AccountQuery {}.encode(options.appendage(), out))
 }
 
-/// The error for a response with [`UNKNOWN_FIRM`].
+/// The error for a broker's query that names no defined firm.
 fn unknown_firm(firm: Option<[u8; 4]>) -> Fatal {
     match firm {
         Some(firm) => usage(format!("--firm: no firm has the code {}", firm_text(firm))),

@@ -2,7 +2,9 @@
 
 use super::link::{Link, Origin};
 use super::reply::time_in_force;
-use super::{UNKNOWN_FIRM, ask_terms, failed, firm_query, firm_text, of_firm, unknown_firm};
+use super::{ask_terms, failed, firm_query, firm_text, of_firm, unknown_firm};
+use lockstep_record::event::RestatementMark;
+use lockstep_record::ouch::side;
 use lockstep_runtime::fatal::Fatal;
 use lockstep_wire::ouch::outbound::OpenOrder;
 use lockstep_wire::ouch::{OptionTag, Outbound};
@@ -15,7 +17,7 @@ const BACKOFF: Duration = Duration::from_millis(100);
 
 pub struct Listed {
     pub channel: u8,
-    /// Its client order id.
+    /// The order's client order id.
     name: String,
     firm: Option<[u8; 4]>,
     pub order: OpenOrder,
@@ -41,15 +43,16 @@ pub fn fetch(link: &mut Link, firm: Option<[u8; 4]>) -> Result<Vec<Listed>, Fata
                 let name = options.long_client_order_id().or(&order.client_order_id()).escape_ascii().to_string();
                 Vec::push(orders, Listed { channel: options.user_ref_idx(), name, firm: named, order: order.values() });
             }
-            match options.value::<u8>(OptionTag::OPEN_ORDERS) {
-                Some(b'B') => {
+            match options.value::<u8>(OptionTag::OPEN_ORDERS).and_then(RestatementMark::from_u8) {
+                Some(RestatementMark::Begin) => {
                     orders = Some(Vec::new());
                     listed_firm = named;
                 }
-                Some(b'L') => return orders.is_none(),
-                // Before its beginning, or with another firm, it is the end of an earlier connection's restatement.
-                Some(b'E') => return orders.is_some() && named == listed_firm,
-                Some(UNKNOWN_FIRM) => {
+                Some(RestatementMark::Limited) => return orders.is_none(),
+                // An end mark that precedes the beginning, or names another firm, belongs to an earlier connection's
+                // restatement.
+                Some(RestatementMark::End) => return orders.is_some() && named == listed_firm,
+                Some(RestatementMark::UnknownFirm) => {
                     is_unknown_firm = true;
                     return true;
                 }
@@ -82,7 +85,7 @@ pub fn show(link: &mut Link, firm: Option<[u8; 4]>, as_json: bool) -> Result<(),
             }
         };
         let number = order.user_ref_num;
-        let side = if order.side == b'B' { "buy" } else { "sell" };
+        let side = if order.side == side::BUY { "buy" } else { "sell" };
         let symbol = terms.symbol_text();
         let [open, executed] = [order.quantity, order.executed].map(|units| terms.quantity(units).to_string());
         let price = (!order.price.is_market()).then(|| terms.price(order.price).to_string());

@@ -2,6 +2,7 @@
 
 use super::terms::Terms;
 use lockstep_command::reasons::{cancel_reason, reject_reason};
+use lockstep_record::ouch::{side, tif};
 use lockstep_runtime::fatal::Fatal;
 use lockstep_wire::ouch::Outbound;
 use serde::Serialize;
@@ -64,7 +65,7 @@ impl Reply {
         let (number, reply) = match response {
             Outbound::Accepted(it) => {
                 let accepted = Self::Accepted {
-                    side: if it.side() == b'B' { "buy" } else { "sell" },
+                    side: if it.side() == side::BUY { "buy" } else { "sell" },
                     quantity: quantity(it.quantity()),
                     price: (!it.price().is_market()).then(|| price(it.price())),
                     time_in_force: time_in_force(it.time_in_force()),
@@ -144,10 +145,10 @@ pub fn asset_text(asset: [u8; 8]) -> String {
 
 pub fn time_in_force(letter: u8) -> &'static str {
     match letter {
-        b'0' => "day",
-        b'1' => "gtc",
-        b'3' => "ioc",
-        b'6' => "gtd",
+        tif::DAY => "day",
+        tif::GTC => "gtc",
+        tif::IOC => "ioc",
+        tif::GTD => "gtd",
         _ => "unknown",
     }
 }

@@ -1,5 +1,6 @@
 //! Converts an order's decimals into an instrument's units, or refuses them. Nothing is rounded.
 
+use lockstep_record::ouch::flag;
 use lockstep_record::{Price, Scale};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::notation::{Decimal, escaped};
@@ -32,7 +33,7 @@ impl Terms {
     }
 
     pub fn cancels_on_disconnect(&self) -> bool {
-        self.message.cancel_on_disconnect == b'Y'
+        self.message.cancel_on_disconnect == flag::YES
     }
 
     pub fn price(&self, price: Price) -> Decimal {

@@ -3,7 +3,8 @@
 use super::gateways::{self, KEYS_DIRECTORY};
 use super::host::{Endpoint, Host, bound};
 use super::node_file::{KEY_NAME, NodeFile, Setting, integer};
-use super::{exists, first_start, io_fatal, random_key, refused, system, trading, write_private};
+use super::written::{Content, Written};
+use super::{exists, first_start, io_fatal, random_key, refused, system, trading};
 use clap::Args;
 use lockstep_api::config::{ClusterConfig, ClusterNode, Config};
 use lockstep_runtime::fatal::Fatal;
@@ -52,6 +53,7 @@ pub fn write(
     template: &NodeFile,
     has_trading_api: bool,
     parent: &Path,
+    written: &mut Written,
 ) -> Result<String, Fatal> {
     let nodes = plan(arguments, template, parent)?;
     let is_service = nodes.iter().all(|node| system::is_service(&node.config));
@@ -60,14 +62,15 @@ pub fn write(
     let mut table = Table::new(["directory", "role", "peers connect to", "clients connect to"]);
     for Planned { directory, file, config } in &nodes {
         fs::create_dir(directory).map_err(io_fatal("create", directory))?;
-        write_private(&directory.join("venue.toml"), file.to_string().as_bytes())?;
-        write_private(&directory.join(KEY_NAME), key.as_flattened())?;
+        written.write(&directory.join("venue.toml"), Content::PasswordHashes, file.to_string().as_bytes())?;
+        written.write(&directory.join(KEY_NAME), Content::Key, key.as_flattened())?;
         for gateway in &gateways {
-            gateway.authorize(&directory.join(KEYS_DIRECTORY))?;
+            gateway.authorize(&directory.join(KEYS_DIRECTORY), written)?;
         }
         let cluster = &config.cluster;
         if has_own_data(config) {
-            first_start::permit(&directory.join(&config.data.directory), cluster.node)?;
+            let permission = first_start::permit(&directory.join(&config.data.directory), cluster.node)?;
+            written.add(&permission, Content::Plain);
         }
         let is_standby = cluster.standbys.contains(&cluster.node);
         table.extend(cluster.this_node().map(|this| {
@@ -80,7 +83,7 @@ pub fn write(
         }));
     }
     for gateway in &gateways {
-        gateway.write(&parent.join(&gateway.name))?;
+        gateway.write(&parent.join(&gateway.name), written)?;
         table.row([&*gateway.name, "gateway", "", &gateway.listen.to_string()]);
     }
     let commands: &[&str] = if is_service {
@@ -97,7 +100,7 @@ pub fn write(
     );
     if has_trading_api {
         let first = &gateways[0];
-        trading::write(&parent.join(&first.name), bound(&first.listen))?;
+        trading::write(&parent.join(&first.name), bound(&first.listen), written)?;
         let upstream = "--upstream with the `feed.listen` of the nodes";
         next += &format!("and in {}, for ccxt (docs/how-to/trading-api.md):\n", first.name);
         next += &if is_service {
@@ -192,7 +195,7 @@ mod tests {
     fn init(line: &str, parent: &Path) -> Result<String, Fatal> {
         let template = "[data]\ndirectory = \"data\"\n[network]\nlisten = \"127.0.0.1:7000\"\n[feed]\nlisten = \"127.0.0.1:9100\"\n";
         let line = Line::parse_from(line.split(' '));
-        write(&line.cluster, &NodeFile::parse(template).unwrap(), false, parent)
+        write(&line.cluster, &NodeFile::parse(template).unwrap(), false, parent, &mut Written::default())
     }
 
     #[test]

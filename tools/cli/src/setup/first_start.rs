@@ -10,7 +10,7 @@ use lockstep_journal::directory::META_NAME;
 use lockstep_runtime::fatal::Fatal;
 use std::fs;
 use std::io::ErrorKind;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 const NAME: &str = "first-start";
 
@@ -18,10 +18,12 @@ fn content(node: u64) -> String {
     format!("Node {node} has never run. `lockstep serve` creates its journal and removes this file.\n")
 }
 
-/// Creates the data directory, with the permission for `node`.
-pub fn permit(data: &Path, node: u64) -> Result<(), Fatal> {
+/// Creates the data directory, with the permission for `node`. Returns the file's path.
+pub fn permit(data: &Path, node: u64) -> Result<PathBuf, Fatal> {
     fs::create_dir_all(data).map_err(io_fatal("create", data))?;
-    write_private(&data.join(NAME), content(node).as_bytes()).map(drop)
+    let path = data.join(NAME);
+    write_private(&path, content(node).as_bytes())?;
+    Ok(path)
 }
 
 /// Creates the journal if this node has the permission, and uses the permission up.

@@ -2,7 +2,8 @@
 //! nodes' copies of those keys.
 
 use super::host::{Endpoint, GATEWAY_MONITOR_PORT, bound, local};
-use super::{exists, fix, io_fatal, random_key, refused, system, trading, write_private};
+use super::written::{Content, Written};
+use super::{exists, fix, io_fatal, random_key, refused, system, trading};
 use lockstep_api::config::{Config, GATEWAY_PORT, GatewayConfig, HostPort};
 use lockstep_runtime::fatal::Fatal;
 use lockstep_runtime::notation::Table;
@@ -82,26 +83,26 @@ listen = \"127.0.0.1:{monitor_port}\"
 
 impl Planned {
     /// Writes the gateway's own files into a directory, which is created if necessary.
-    pub fn write(&self, directory: &Path) -> Result<(), Fatal> {
-        self.write_split(directory, &directory.join(fix::CONFIG_NAME))
+    pub fn write(&self, directory: &Path, written: &mut Written) -> Result<(), Fatal> {
+        self.write_split(directory, &directory.join(fix::CONFIG_NAME), written)
     }
 
     /// As [`Self::write`], with the translator's configuration elsewhere. An existing one is kept.
-    fn write_split(&self, directory: &Path, fix_file: &Path) -> Result<(), Fatal> {
+    fn write_split(&self, directory: &Path, fix_file: &Path, written: &mut Written) -> Result<(), Fatal> {
         fs::create_dir_all(directory).map_err(io_fatal("create", directory))?;
         if !exists(fix_file) {
-            write_private(fix_file, self.fix_text.as_bytes())?;
+            written.write(fix_file, Content::Plain, self.fix_text.as_bytes())?;
         }
-        write_private(&directory.join(KEY_NAME), self.key.as_flattened())?;
-        write_private(&directory.join(CONFIG_NAME), self.text.as_bytes()).map(drop)
+        written.write(&directory.join(KEY_NAME), Content::Key, self.key.as_flattened())?;
+        written.write(&directory.join(CONFIG_NAME), Content::Plain, self.text.as_bytes())
     }
 
     /// Writes a node's copy of the key into its `logins.gateway_keys`, and returns its path.
-    pub fn authorize(&self, keys: &Path) -> Result<PathBuf, Fatal> {
+    pub fn authorize(&self, keys: &Path, written: &mut Written) -> Result<PathBuf, Fatal> {
         let created = DirBuilder::new().recursive(true).mode(0o700).create(keys);
         created.map_err(io_fatal("create", keys))?;
         let path = key_path(keys, &self.name);
-        write_private(&path, self.key.as_flattened())?;
+        written.write(&path, Content::Key, self.key.as_flattened())?;
         Ok(path)
     }
 }
@@ -131,7 +132,7 @@ pub fn keys_of(config: &Config) -> PathBuf {
 
 /// Writes the gateway of a new single node, whose configuration is `node_file`: beside that file, or for the packaged
 /// service. Returns the path of its configuration; `None` if a gateway's file is already there, which is kept.
-pub fn write_first(node_file: &Path, has_trading_api: bool) -> Result<Option<PathBuf>, Fatal> {
+pub fn write_first(node_file: &Path, has_trading_api: bool, written: &mut Written) -> Result<Option<PathBuf>, Fatal> {
     let config = Config::load(node_file)?;
     let is_service = node_file == Path::new(system::CONFIG);
     let directory = if is_service { Path::new(system::GATEWAY_CONFIG).parent() } else { node_file.parent() };
@@ -143,12 +144,16 @@ pub fn write_first(node_file: &Path, has_trading_api: bool) -> Result<Option<Pat
     let fix_file = if is_service { system::FIX_CONFIG.into() } else { directory.join(fix::CONFIG_NAME) };
     let host = Endpoint::of(&nodes_of(&config)[0]);
     for gateway in plan_for(&config, &[host], directory)? {
-        gateway.authorize(&keys_of(&config))?;
-        gateway.write_split(directory, &fix_file)?;
+        gateway.authorize(&keys_of(&config), written)?;
+        gateway.write_split(directory, &fix_file, written)?;
         if has_trading_api {
             let feed_directory = if is_service { Path::new(system::FEED_DIRECTORY) } else { directory };
-            let written = trading::write(feed_directory, bound(&gateway.listen))?;
-            written.iter().filter(|_| is_service).try_for_each(|file| system::share(file))?;
+            let trading_files = trading::write(feed_directory, bound(&gateway.listen), written)?;
+            if is_service {
+                for file in &trading_files {
+                    system::share(file)?;
+                }
+            }
         }
     }
     if is_service {
@@ -157,17 +162,18 @@ pub fn write_first(node_file: &Path, has_trading_api: bool) -> Result<Option<Pat
     Ok(files.into_iter().next())
 }
 
-/// Adds gateways to the venue of an existing node, as directories in `parent`. Returns the operator's next steps.
+/// Adds gateways to the venue of an existing node, as directories in `parent`. Returns the files and the next steps.
 pub fn add(config: &Config, hosts: &[Endpoint], parent: &Path) -> Result<String, Fatal> {
     let mut table = Table::new(["directory", "clients connect to", "this node's copy of the key"]);
+    let mut written = Written::default();
     for gateway in plan_for(config, hosts, parent)? {
-        gateway.write(&parent.join(&gateway.name))?;
-        let copy = gateway.authorize(&keys_of(config))?;
+        gateway.write(&parent.join(&gateway.name), &mut written)?;
+        let copy = gateway.authorize(&keys_of(config), &mut written)?;
         let listen = gateway.listen.to_string();
         let copy = copy.display().to_string();
         table.row([gateway.name, listen, copy]);
     }
-    let mut next = format!("{table}\nnext: ");
+    let mut next = format!("{written}\n{table}\nnext: ");
     if config.cluster.is_enabled() {
         next +=
             "copy these keys into the same directory of every other node, standbys too; no restart is needed.\nThen ";
@@ -220,7 +226,7 @@ mod tests {
         let config = Config::load(&at("venue.toml")).unwrap();
         assert!(missing_keys(&config).is_some());
 
-        let first = write_first(&at("venue.toml"), true).unwrap().unwrap();
+        let first = write_first(&at("venue.toml"), true, &mut Written::default()).unwrap().unwrap();
         let trading = lockstep_web::trading::Config::load(&at("trading.toml")).unwrap();
         assert_eq!(trading.gateways, ["127.0.0.1:9002"]);
         lockstep_web::trading::MasterKey::load(&trading.key_file).unwrap();
@@ -228,7 +234,7 @@ mod tests {
         assert_eq!(first.gateway.nodes[0].to_string(), "127.0.0.1:9001");
         assert_eq!(first.network.listen.to_string(), "127.0.0.1:9002");
         assert_eq!(missing_keys(&config), None);
-        assert_eq!(write_first(&at("venue.toml"), true).unwrap(), None);
+        assert_eq!(write_first(&at("venue.toml"), true, &mut Written::default()).unwrap(), None);
 
         let hosts = ["10.0.0.8", "10.0.0.8"].map(|host| host.parse().unwrap());
         add(&config, &hosts, directory.path()).unwrap();

@@ -12,6 +12,7 @@ pub mod set_aside;
 pub mod system;
 pub mod trading;
 pub mod tuned;
+pub mod written;
 
 use lockstep_journal::random_id;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
@@ -44,7 +45,7 @@ fn write_private(path: &Path, content: &[u8]) -> Result<File, Fatal> {
     write().map_err(io_fatal("write", path))
 }
 
-/// Unlike [`Path::exists`], it counts a dangling symbolic link.
+/// Whether the path exists. Unlike [`Path::exists`], this counts a dangling symbolic link.
 fn exists(path: &Path) -> bool {
     std::fs::symlink_metadata(path).is_ok()
 }

@@ -1,7 +1,8 @@
 //! The files of the trading API that `init --preset continuous` writes for the first gateway's host.
 
 use super::host::{TRADING_METRICS_PORT, local};
-use super::{exists, fix, random_key, write_private};
+use super::written::{Content, Written};
+use super::{exists, fix, random_key};
 
 use lockstep_runtime::fatal::Fatal;
 use std::net::SocketAddr;
@@ -12,10 +13,10 @@ const KEY_NAME: &str = "trading.key";
 
 /// Writes the configuration for a gateway that listens on `gateway`, and a master key. An existing file is kept,
 /// because the issued secrets depend on the key. Returns both paths.
-pub fn write(directory: &Path, gateway: SocketAddr) -> Result<[PathBuf; 2], Fatal> {
+pub fn write(directory: &Path, gateway: SocketAddr, written: &mut Written) -> Result<[PathBuf; 2], Fatal> {
     let key_file = directory.join(KEY_NAME);
     if !exists(&key_file) {
-        write_private(&key_file, random_key()?.as_flattened())?;
+        written.write(&key_file, Content::Key, random_key()?.as_flattened())?;
     }
     let gateway = local(gateway);
     let proxy = fix::proxy_setting(gateway);
@@ -33,7 +34,7 @@ metrics_listen = \"127.0.0.1:{TRADING_METRICS_PORT}\"
     );
     let config = directory.join(CONFIG_NAME);
     if !exists(&config) {
-        write_private(&config, text.as_bytes())?;
+        written.write(&config, Content::Plain, text.as_bytes())?;
     }
     Ok([config, key_file])
 }

@@ -1,6 +1,6 @@
 //! Reads `/proc` and `/sys` below a root directory, so that tests can use a fake host.
 
-use lockstep_runtime::affinity::parse_cores;
+use lockstep_runtime::process::affinity::parse_cores;
 use std::path::PathBuf;
 
 #[derive(Debug)]

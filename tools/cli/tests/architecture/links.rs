@@ -2,6 +2,7 @@
 //! fetched.
 
 use super::root;
+use lockstep_core::{Feature, REGISTRY};
 use pulldown_cmark::{Event, Options, Parser, Tag, TagEnd};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -197,4 +198,50 @@ fn guides_are_short() {
         total += words;
     }
     assert!((1..=TOTAL_WORDS_MAX).contains(&total), "the guides have {total} words; the limit is {TOTAL_WORDS_MAX}");
+}
+
+/// Returns the corrections and the releases that a page names. Sample output does not count.
+fn corrections_and_releases(text: &str) -> BTreeSet<&str> {
+    let is_correction = |word: &str| Feature::corrections().any(|feature| feature.name == word);
+    let is_release = |word: &str| REGISTRY.iter().any(|feature| feature.release == word);
+    text.split("```")
+        .filter(|part| !part.starts_with("text\n") && !part.starts_with("console\n"))
+        .flat_map(|part| part.split(|c: char| !c.is_alphanumeric() && !"_.".contains(c)))
+        .map(|word| word.trim_end_matches('.'))
+        .filter(|word| is_correction(word) || is_release(word))
+        .collect()
+}
+
+/// The documents describe one behaviour, that of a new venue. What differs in any other venue is on one page.
+#[test]
+fn only_the_listed_pages_name_a_correction_or_a_release() {
+    const ALLOWED: &[&str] = &[
+        "docs/reference/corrections.md",
+        // These pages are history.
+        "CHANGELOG.md",
+        "docs/decisions",
+        // These pages specify what one release reads from another.
+        "docs/reference/admin-protocol.md",
+        "docs/reference/compatibility.md",
+        "docs/reference/journal-format.md",
+        // These pages list names from the code: the values of a label, and the cases of a bench.
+        "docs/reference/metrics.md",
+        "docs/reference/pauses.md",
+    ];
+    let top = root().canonicalize().unwrap();
+    let mut unused = BTreeSet::from_iter(ALLOWED);
+    let mut misplaced = Vec::new();
+    for (path, text) in files().iter().filter(|(path, _)| path.extension().is_some_and(|it| it == "md")) {
+        let names = corrections_and_releases(text);
+        if names.is_empty() {
+            continue;
+        }
+        if let Some(allowed) = ALLOWED.iter().find(|allowed| path.starts_with(top.join(allowed))) {
+            unused.remove(allowed);
+        } else {
+            misplaced.push(format!("{}: {names:?}", path.display()));
+        }
+    }
+    assert!(misplaced.is_empty(), "move these differences to docs/reference/corrections.md: {misplaced:#?}");
+    assert!(unused.is_empty(), "these pages need no exception: {unused:?}");
 }

@@ -3,9 +3,12 @@
 //!
 //! Bans of functions and types are in `engine/core/clippy.toml` and `engine/clippy.toml`.
 
+mod folders;
 mod imports;
+mod letters;
 mod links;
 mod monitoring;
+mod readme;
 mod rejects;
 mod test_helpers;
 
@@ -251,6 +254,10 @@ fn every_test_file_belongs_to_a_test_binary() {
         let texts: String = texts.map(|text| text.unwrap()).collect();
         for entry in std::fs::read_dir(&tests).unwrap() {
             let name = entry.unwrap().file_name().into_string().unwrap();
+            if name != "common" && tests.join(&name).join("mod.rs").exists() {
+                assert!(texts.contains(&format!("mod {name};")), "{directory}/tests/{name} is in no test binary");
+                files += 1;
+            }
             let Some(module) = name.strip_suffix(".rs") else {
                 continue;
             };
@@ -461,25 +468,25 @@ const UNSAFE_MODULES: &[&str] = &[
     "engine/prefetch/src/lib.rs",
     "engine/runtime/src/allocation/mod.rs",
     "engine/runtime/src/counters/mapping.rs",
-    "engine/runtime/src/mlock.rs",
-    "engine/runtime/src/quick_close.rs",
+    "engine/runtime/src/process/mlock.rs",
+    "engine/runtime/src/process/quick_close.rs",
+    "engine/runtime/src/process/signals.rs",
     "engine/runtime/src/ring.rs",
-    "engine/runtime/src/signals.rs",
+    "journal/log/src/host/os.rs",
     "journal/log/src/log_buffer/mapping.rs",
-    "journal/log/src/os.rs",
     "journal/log/src/storage/bytes.rs",
     "journal/log/src/storage/lane.rs",
     "journal/log/src/storage/sigbus.rs",
     "journal/log/src/storage/uring.rs",
     "journal/testkit-base/src/lib.rs",
-    "net/io/src/interests.rs",
-    "net/io/src/pool.rs",
-    "net/io/src/sockopt.rs",
-    "net/io/src/uring/mod.rs",
-    "net/io/src/uring/ring.rs",
-    "net/xdp/src/bpf.rs",
-    "net/xdp/src/nic.rs",
-    "net/xdp/src/queue.rs",
+    "net/io/src/connection/pool.rs",
+    "net/io/src/drivers/uring/mod.rs",
+    "net/io/src/drivers/uring/ring.rs",
+    "net/io/src/kernel/sockopt.rs",
+    "net/io/src/wait/interests.rs",
+    "net/xdp/src/kernel/bpf.rs",
+    "net/xdp/src/kernel/nic.rs",
+    "net/xdp/src/kernel/queue.rs",
     "net/xdp/src/watcher.rs",
     "net/xdp/src/wire.rs",
 ];

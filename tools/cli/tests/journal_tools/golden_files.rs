@@ -24,7 +24,7 @@ use lockstep_pipeline::journal::{log_buffer_fatal, storage_fatal};
 use lockstep_pipeline::poison::{read_poison, read_skips};
 use lockstep_publisher::store::FeedStore;
 use lockstep_runtime::fatal::ExitCode;
-use lockstep_storage::snapshot::Shadow;
+use lockstep_storage::snapshot::StateCopy;
 use lockstep_storage::streams::StreamOwner;
 use std::collections::BTreeMap;
 use std::fs;
@@ -105,10 +105,10 @@ fn this_build_writes_the_golden_snapshot() {
         bytes
     };
     let golden = take();
-    let shadow = Shadow::start(&source.journal, &source.meta, Capacity::default(), &mut |_| ());
-    let mut shadow = shadow.unwrap();
-    shadow.follow(source.snapshot, usize::MAX).unwrap();
-    shadow.save().unwrap();
+    let state_copy = StateCopy::start(&source.journal, &source.meta, Capacity::default(), &mut |_| ());
+    let mut state_copy = state_copy.unwrap();
+    state_copy.follow(source.snapshot, usize::MAX).unwrap();
+    state_copy.save().unwrap();
     assert!(take() == golden, "a new format needs a feature");
 }
 

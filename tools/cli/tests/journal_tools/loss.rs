@@ -1,11 +1,15 @@
 //! `cluster loss` lists the records that only a node's `.cut` files or its backup have.
 
+use crate::common::{USERS, activate, command, define_broker, define_firm, enter, login, risk_bounds, small_venue};
 use crate::support::fixture::{BatchLocation, ClosedJournal, copy, killed, run_tool};
+use crate::support::trades::{break_trade, journal};
 use lockstep_journal::archive::{Archive, ContinuousBackup, set_archive_location};
 use lockstep_journal::directory::{HardState, HardStateFile};
 use lockstep_journal::storage::DirectStorage;
+use lockstep_record::PartTag;
 use serde_json::Value;
 use std::fs;
+use std::path::PathBuf;
 
 /// The listed records, and the totals.
 #[track_caller]
@@ -83,15 +87,76 @@ fn a_node_that_has_lost_data_says_so_even_without_a_copy() {
     assert!(warns());
 }
 
-#[test]
-fn lists_the_records_of_a_backup_that_the_log_lacks() {
-    let fixture = copy(&killed());
-    let (batches, _) = last_batches(&fixture);
+/// Makes a continuous backup of the whole log, and returns its path.
+fn back_up(fixture: &ClosedJournal) -> PathBuf {
+    let batches = fixture.batches();
     let path = fixture.directory.path().join("backup");
     let (journal, archive) = (DirectStorage::open(&fixture.journal()).unwrap(), DirectStorage::create(&path).unwrap());
     set_archive_location(&journal, &archive).unwrap();
     let mut backup = ContinuousBackup::new(&journal, &fixture.meta(), Archive::open(archive).unwrap());
     while backup.step(batches.last().unwrap().header.index).unwrap().has_more {}
+    path
+}
+
+/// Regression: a refused withdrawal was listed like an applied one, and the operator who repeated it moved money.
+#[test]
+fn a_command_that_was_not_replayed_has_an_unknown_outcome() {
+    let fixture = journal(&[small_venue(), vec![command(1, 1, enter(1, b'B', 10, 100_000)), break_trade(77)]]);
+    back_up(&fixture);
+    remove(&fixture, &[*fixture.batches().last().unwrap()]);
+    let text = run_tool(fixture.directory.path(), &["cluster", "loss", "{dir}"]).out;
+    let is_marked = |kind| text.lines().find(|line| line.contains(kind)).map(|it| it.ends_with("[outcome unknown]"));
+    assert_eq!([is_marked("enter order"), is_marked("break trade")], [Some(false), Some(true)], "{text}");
+    assert!(text.contains("MAY HAVE BEEN REFUSED"), "{text}");
+}
+
+/// Regression: the lost fills of all customers were listed under their broker, and each customer got an all-clear.
+#[test]
+fn a_customer_gets_its_own_part_of_what_a_broker_has_lost() {
+    let order = |number, side, firm| command(1, 2, enter(number, side, 1, 10_000)).option(PartTag::FIRM, firm);
+    let mut begin = small_venue();
+    begin.insert(1, risk_bounds(16, 16, 0));
+    let fixture = journal(&[
+        begin,
+        vec![activate("corrections_0_3", 1), activate("corrections_0_4", 1)],
+        vec![define_firm(3, b"CORP"), define_broker(1), login(1, &USERS[0], 0)],
+        vec![order(1, b'B', "CORP"), order(2, b'S', "BEST"), break_trade(1)],
+    ]);
+    let last = *fixture.batches().last().unwrap();
+    let after = (last.header.first_sequence - 1).to_string();
+    let firms = |arguments: &[&str]| Vec::from_iter(loss(&fixture, arguments).0.iter().map(|it| it["firm"].clone()));
+    assert_eq!(firms(&["{dir}", "--after", &after, "--firm", "CORP"]), ["CORP"; 3]);
+    assert_eq!(firms(&["{dir}", "--after", &after, "--firm", "ACME"]).len(), 6, "the broker gets all");
+    let text = run_tool(fixture.directory.path(), &["cluster", "loss", "{dir}", "--after", &after]).out;
+    assert!(text.contains("match number 1, for firm BEST"), "{text}");
+
+    back_up(&fixture);
+    remove(&fixture, &[last]);
+    assert_eq!(firms(&["{dir}", "--firm", "CORP"]), ["CORP"]);
+    assert_eq!(firms(&["{dir}", "--firm", "ACME"]), ["CORP", "BEST"]);
+}
+
+/// Regression: restoring the latest backup over a stale restore kept the stale segment, and reported success.
+#[test]
+fn a_restore_that_leaves_the_log_behind_its_backup_fails() {
+    let fixture = copy(&killed());
+    let path = back_up(&fixture);
+    let restore = || fixture.run(&["restore", "{dir}", "--archive", path.to_str().unwrap(), "--rebuild"]);
+    let complete = restore();
+    assert_eq!(complete.code, 0, "{}", complete.err);
+    // Regression: the suspension was announced only if the hard state had to be rebuilt.
+    assert!(complete.out.contains("CANCEL-ONLY"), "{}", complete.out);
+
+    let removed = remove(&fixture, &last_batches(&fixture).0[1..]);
+    let stale = restore();
+    assert!(stale.code == 1 && stale.err.contains(&format!("lacks {} records", removed.len())), "{}", stale.err);
+}
+
+#[test]
+fn lists_the_records_of_a_backup_that_the_log_lacks() {
+    let fixture = copy(&killed());
+    let (batches, _) = last_batches(&fixture);
+    let path = back_up(&fixture);
     assert_eq!(loss(&fixture, &["{dir}"]).1["records"], 0);
 
     let removed = remove(&fixture, &batches);

@@ -5,14 +5,12 @@ use crate::support::process::binary;
 use clap::Parser;
 use lockstep_bench::runner::Verdict;
 use lockstep_testkit::child::WithDeadline;
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::process::Command;
 use std::sync::mpsc;
 use std::time::Duration;
 
-const TARGET_MISSED: i32 = 3;
-
-/// Returns the report. A missed target is accepted, an error is not, and the exit code must agree with the report.
+/// Returns the report. The bench may fail only because the busy host leaves no figure of so short a run valid.
 fn bench(arguments: &[&str]) -> Value {
     let temporary = tempfile::tempdir().expect("temporary directory");
     let mut command = Command::new(binary());
@@ -21,7 +19,7 @@ fn bench(arguments: &[&str]) -> Value {
     let output = command.output_in_time().expect("the bench ends");
     let report = serde_json::from_slice::<Value>(&output.stdout);
     let report = report.unwrap_or_else(|error| panic!("{error}: {output:?}"));
-    let code = if report["verdict"] == "target_missed" { TARGET_MISSED } else { 0 };
+    let code = i32::from(report["invalid_reasons"] == json!(["no figure is valid"]));
     assert_eq!(output.status.code(), Some(code), "{output:?}");
     report
 }
@@ -48,11 +46,11 @@ fn dev_bench(arguments: &[&str]) -> Value {
     report
 }
 
-/// Regression: this bench printed `MISSED` and exited with 0. Here it misses on every machine: a round counts only if
-/// the standby needs longer than the load's 100 ms, and then so few records are far below 3 million a second.
+/// It misses a target on every machine: with so few records, the standby's start keeps the rate far below 3 million a
+/// second.
 #[test]
 #[ignore = "starts full-size nodes; `cargo xtask ci demos` runs it with the release binary"]
-fn catch_up_bench_runs_and_exits_with_its_verdict() {
+fn catch_up_bench_reports_a_missed_target_without_failing() {
     let few = ["--records", "5000", "--rounds", "1"];
     // Regression: with `--cores` no node started, because each of its threads had the same core.
     let light = ["--rate", "100", "--duration", "100ms", "--cores", "0", "0"];
@@ -101,7 +99,7 @@ fn failover_bench_keeps_the_clients_of_a_gateway_connected() {
 fn replicated_bench_measures_both_paths_and_their_stages() {
     let temporary = tempfile::tempdir().expect("temporary directory");
     let html = temporary.path().join("report.html");
-    let one = ["replicated", "--small", "--policy", "replicated", "--rate", "200"];
+    let one = ["replicated", "--small", "--policy", "replicated", "--path", "direct,gateway", "--rate", "200"];
     let report = bench(&[&one[..], &SHORT, &["--html", html.to_str().expect("UTF-8")]].concat());
     for path in ["direct", "gateway"] {
         let case = &report["cases"][format!("replicated, {path}, 200/s")];

@@ -53,7 +53,7 @@ fn demo_with_stay_shows_a_book_and_stops_cleanly() {
     client.send("35=H|11=a|55=BTC-USD|54=1");
     client.receive().assert_has("35=8|11=a|150=I");
     drop(client);
-    lockstep_runtime::signals::terminate(demo.id()).expect("signal");
+    lockstep_runtime::process::signals::terminate(demo.id()).expect("signal");
     assert_eq!(demo.finish().expect("an exit").status.code(), Some(0));
     assert!(demo.stdout().contains("stopped cleanly"), "{}", demo.stdout());
     // Regression: three demos left 319 MB in the user's directory.
@@ -71,7 +71,7 @@ fn interrupted_demo_stops_venue_and_removes_log_buffer() {
         .expect("the binary runs");
     let id = demo.id();
     wait_until("the venue runs", || counters_path(&directory.join("data"), None).exists());
-    lockstep_runtime::signals::terminate(id).expect("signal");
+    lockstep_runtime::process::signals::terminate(id).expect("signal");
     let output = demo.finish().expect("an exit");
     let errors = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(1), "{errors}");

@@ -7,7 +7,7 @@ mod tests;
 mod translation;
 
 pub use login::{Accepted, LoginOutcome, LoginTarget, Venue};
-pub use translation::{Position, UserState};
+pub use translation::{StreamPosition, UserState};
 
 use crate::orders::Replay;
 use crate::session::{Logon, Session, Settings};
@@ -22,7 +22,8 @@ use translation::{Delay, Event, Translation};
 const VENUE_TIMEOUT_NS: u64 = 15 * SECOND_NS;
 /// How often a closed venue is asked whether a day has opened. Each attempt is a rejected login in its log.
 const OPENING_POLL_NS: u64 = 5 * SECOND_NS;
-/// The same while a request waits. It is the rate of logins that the venue allows by default.
+/// How often a closed venue is polled while a request waits. This is the rate of logins that the venue allows by
+/// default.
 const OPENING_POLL_URGENT_NS: u64 = SECOND_NS / 2;
 
 /// The OUCH connection.
@@ -31,9 +32,9 @@ enum Link {
     /// The next message needs the scale of `symbol`. A replay cannot ask for it, but a login can.
     LoggingIn { symbol: Option<[u8; 8]> },
     /// No trading day was open at this monotonic time. The FIX session continues, so that the client can request the
-    /// reports that it has missed.
+    /// reports that it has missed. `is_complete`: the stream was read up to the end of the last day.
     Closed { since_ns: u64, is_complete: bool },
-    /// A login asks whether that is still so.
+    /// A login checks whether a trading day has opened. `is_complete` is kept from `Closed`.
     Polling { is_complete: bool },
     Up {
         soup: ClientSession,
@@ -64,7 +65,7 @@ impl Bridge {
         Self { session, translation, link: Link::LoggingIn { symbol: None }, has_skipped_numbers }
     }
 
-    /// A copy for a checkpoint.
+    /// A copy of the user's state, for a checkpoint.
     pub fn state(&self) -> UserState {
         self.translation.state(self.session.state())
     }
@@ -88,6 +89,7 @@ impl Bridge {
         matches!(self.link, Link::Up { .. })
     }
 
+    /// Continues with the result of the login that [`Self::wanted_login`] asked for. A failure logs the client out.
     pub fn handle_login(&mut self, outcome: LoginOutcome, now: Now) {
         if self.session.sender.ending().is_some() {
             return;
@@ -126,10 +128,15 @@ impl Bridge {
             *received_ns = now.monotonic_ns;
             match decoded.input {
                 Some(ServerInput::Sequenced { number, payload }) => self.handle_response(number.0, payload, now),
-                Some(ServerInput::Debug(text)) => *next = parse_next_session(text).or(*next),
+                Some(ServerInput::Debug(text)) => {
+                    if let Some(announced) = parse_next_session(text) {
+                        *next = Some(announced);
+                    }
+                }
                 Some(ServerInput::EndOfSession) => {
-                    let sessions = [*current, *next];
-                    self.handle_end_of_session(sessions, now);
+                    let current = *current;
+                    let next = *next;
+                    self.handle_end_of_session(current, next, now);
                 }
                 _ => {}
             }
@@ -137,8 +144,8 @@ impl Bridge {
         consumed
     }
 
-    /// Returns how many bytes it has consumed. Call it in every round, also without new bytes. The oldest of them may
-    /// have waited for `backlog_ns`.
+    /// Handles the client's messages, and returns how many bytes it has consumed. Call it in every round, also without
+    /// new bytes. The oldest of them may have waited for `backlog_ns`.
     pub fn handle_client_bytes(&mut self, bytes: &[u8], backlog_ns: u64, now: Now) -> usize {
         let client = &self.session.sender;
         if self.translation.orders.is_due(now) && !client.is_congested() && client.ending().is_none() {
@@ -190,13 +197,14 @@ impl Bridge {
         self.translation.handle_event(event, &mut self.session.sender, now);
     }
 
+    /// Begins to read the stream of an accepted login. Logs the client out if the state may be another session's.
     fn follow(&mut self, accepted: Accepted, now: Now) {
-        let Some(stream) = accepted.stream(self.translation.position, self.translation.session_id) else {
+        let Ok(stream) = accepted.stream(self.translation.position, self.translation.session_id) else {
             // The next logon replaces the state.
             return self.session.sender.log_out("the venue no longer has this session's stream; log on again", now);
         };
         let Accepted { soup, venue, open_orders, .. } = accepted;
-        if !matches!(self.translation.position, Position::At { .. }) {
+        if !self.translation.position.is_known() {
             let end = venue.map(|venue| (venue.session, venue.next_number));
             self.handle_event(Event::Replay(Replay::new(end, open_orders)), now);
         }
@@ -209,44 +217,58 @@ impl Bridge {
         self.link = Link::Up { soup, received_ns: now.monotonic_ns, current, next: None };
     }
 
+    /// Translates one message of the stream, unless the FIX session must end or a scale must be fetched first. In those
+    /// cases the position does not advance, so the next login reads the message again.
     fn handle_response(&mut self, number: u64, payload: &[u8], now: Now) {
         let message = Outbound::parse(payload).ok();
-        let message = message.as_ref();
-        if let Some(found) = message.and_then(partition_of).filter(|it| *it != self.translation.settings.partition) {
-            self.refuse_partition(found, now);
-        } else if self.has_skipped_numbers && message.is_some_and(|it| self.translation.orders.is_foreign(it)) {
-            // The client has probably continued at another translator, or this state is from a backup.
-            self.session.require_reset(now);
-        } else if let Some(symbol) = message.and_then(|message| self.translation.orders.missing_scale(message)) {
-            self.handle_link_lost(now);
-            self.link = Link::LoggingIn { symbol: Some(symbol) };
-        } else {
-            self.translation.handle_response(number, message, payload, &mut self.session.sender, now);
+        if let Some(message) = &message {
+            if let Some(found) = partition_of(message)
+                && found != self.translation.settings.partition
+            {
+                return self.refuse_partition(found, now);
+            }
+            if self.has_skipped_numbers && self.translation.orders.is_foreign(message) {
+                // The client has probably continued at another translator, or this state is from a backup.
+                return self.session.require_reset(now);
+            }
+            if let Some(symbol) = self.translation.orders.missing_scale(message) {
+                self.handle_link_lost(now);
+                self.link = Link::LoggingIn { symbol: Some(symbol) };
+                return;
+            }
         }
+        self.translation.handle_response(number, message.as_ref(), payload, &mut self.session.sender, now);
     }
 
-    fn handle_end_of_session(&mut self, [current, next]: [Option<[u8; 10]>; 2], now: Now) {
+    /// Decides where the stream continues after End of Session. `current` and `next` are those of [`Link::Up`].
+    fn handle_end_of_session(&mut self, current: Option<[u8; 10]>, next: Option<[u8; 10]>, now: Now) {
         self.handle_link_lost(now);
-        let Position::At { session, is_closed, .. } = self.translation.position else { return };
+        let StreamPosition::At { session, is_closed, .. } = self.translation.position else { return };
         if current == Some(session) {
-            // Otherwise the next login reads this end again, and learns what follows it and whether messages were lost.
-            if !is_closed && next.is_none() {
+            let is_superseded = !is_closed && next.is_none();
+            if is_superseded {
                 self.session.sender.log_out("another connection has logged in to the venue as this user", now);
             }
-        } else if let Some(next) = next.or(current) {
-            // A node announces none after a session that it has lost. If that skips a trading session, the
-            // restatement reveals its fills.
-            self.handle_event(Event::NextSession(next), now);
-        } else {
-            self.await_opening(is_closed, now);
+            // The position stays. The next login reads this end again, and learns what follows it and whether messages
+            // were lost.
+            return;
+        }
+        match (next, current) {
+            (Some(next), _) => self.handle_event(Event::NextSession(next), now),
+            // A node announces no successor of a trading session that it has lost. If continuing with the current one
+            // skips a trading session, the restatement reveals its fills.
+            (None, Some(current)) => self.handle_event(Event::NextSession(current), now),
+            (None, None) => self.await_opening(is_closed, now),
         }
     }
 
+    /// Waits for the opening after a login that cannot continue the stream. A client with a position is told that
+    /// reports may follow, but not again after each poll.
     fn handle_no_stream(&mut self, now: Now) {
         if let Link::Polling { is_complete } = self.link {
             return self.await_opening(is_complete, now);
         }
-        if matches!(self.translation.position, Position::At { .. }) {
+        if self.translation.position.is_known() {
             self.handle_event(Event::Postponed, now);
         }
         self.await_opening(false, now);
@@ -272,5 +294,5 @@ fn partition_of(message: &Outbound) -> Option<u8> {
         Outbound::Executed(it) => it.match_number().0,
         _ => return None,
     };
-    (id != 0).then_some((id >> PARTITION_SHIFT) as u8)
+    if id == 0 { None } else { Some((id >> PARTITION_SHIFT) as u8) }
 }

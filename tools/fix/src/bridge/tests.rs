@@ -44,7 +44,7 @@ fn after(current: Option<[u8; 10]>, packets: &[&[u8]]) -> Bridge {
 fn next_step(bridge: &Bridge) -> String {
     match (bridge.session.sender.ending(), bridge.wanted_login()) {
         (Some(text), _) => text.to_owned(),
-        (_, Some(LoginTarget::Stream { position: Position::At { session, number, .. }, .. })) => {
+        (_, Some(LoginTarget::Stream { position: StreamPosition::At { session, number, .. }, .. })) => {
             format!("{}-{number}", session.trim_ascii().escape_ascii())
         }
         other => format!("{other:?}"),
@@ -66,7 +66,7 @@ fn silent_venue_gets_heartbeats_and_then_a_login_at_the_next_number() {
 #[test]
 fn state_is_used_only_for_the_session_that_it_was_built_from() {
     use Continuity::*;
-    let at = Position::At { session: DAY, number: 8, is_closed: false, checksum: None };
+    let at = StreamPosition::At { session: DAY, number: 8, is_closed: false, checksum: None };
     let recovered = *b"BZX01K7Q2X";
     for (position, session_id, login, expected) in [
         (at, None, accepted(DAY, 8, Some(DAY)), Some(Resumed)),
@@ -77,13 +77,18 @@ fn state_is_used_only_for_the_session_that_it_was_built_from() {
         (at, Some(1), accepted(DAY, 9, Some(DAY)), Some(Gap)),
         (at, Some(1), accepted(NEXT_DAY, 1, Some(NEXT_DAY)), Some(Gap)),
         (at, None, accepted(NEXT_DAY, 1, Some(NEXT_DAY)), None),
-        (Position::Unknown, None, accepted(DAY, 1, Some(DAY)), Some(Resumed)),
-        (Position::Unknown, None, accepted(DAY, 9, Some(DAY)), Some(Gap)),
-        (Position::Unknown, None, accepted(recovered, 1, Some(recovered)), Some(Gap)),
-        (Position::Unknown, None, Accepted { is_oldest_retained: false, ..accepted(DAY, 1, Some(DAY)) }, Some(Gap)),
-        (Position::Lost, None, accepted(DAY, 1, Some(DAY)), Some(Gap)),
+        (StreamPosition::Unknown, None, accepted(DAY, 1, Some(DAY)), Some(Resumed)),
+        (StreamPosition::Unknown, None, accepted(DAY, 9, Some(DAY)), Some(Gap)),
+        (StreamPosition::Unknown, None, accepted(recovered, 1, Some(recovered)), Some(Gap)),
+        (
+            StreamPosition::Unknown,
+            None,
+            Accepted { is_oldest_retained: false, ..accepted(DAY, 1, Some(DAY)) },
+            Some(Gap),
+        ),
+        (StreamPosition::Lost, None, accepted(DAY, 1, Some(DAY)), Some(Gap)),
     ] {
-        let continuity = login.stream(position, session_id).map(|stream| stream.continuity);
+        let continuity = login.stream(position, session_id).ok().map(|stream| stream.continuity);
         assert_eq!(continuity, expected, "{position:?} {session_id:?} {login:?}");
     }
 }

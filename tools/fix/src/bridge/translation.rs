@@ -21,20 +21,22 @@ const REQUESTS_BYTES_MAX: usize = 64 << 10;
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct UserState {
     pub session: SessionState,
-    pub position: Position,
+    pub position: StreamPosition,
     pub orders: Orders,
-    /// From the Session Terms. A user name can move to another session.
+    /// The session id from the Session Terms. It identifies the state's owner, because a user name can move to another
+    /// session.
     #[serde(default)]
     pub session_id: Option<u32>,
 }
 
 /// Where the OUCH stream resumes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub enum Position {
-    /// At the oldest retained message.
+pub enum StreamPosition {
+    /// A new user: the stream begins at the oldest retained message.
     #[default]
     Unknown,
-    /// The same, after a state was discarded. Unlike a new user, the client must be told.
+    /// The user's state was discarded. The stream begins at the oldest retained message, and the client is told of a
+    /// gap.
     Lost,
     At {
         session: [u8; 10],
@@ -72,7 +74,7 @@ pub enum Event {
 #[derive(Debug)]
 pub struct Translation {
     pub orders: Orders,
-    pub position: Position,
+    pub position: StreamPosition,
     pub session_id: Option<u32>,
     /// SoupBinTCP packets for the venue.
     pub requests: Vec<u8>,
@@ -95,6 +97,7 @@ impl Delay {
         Self { backlog_ns: 0, offset_ns: i128::from(logon.received_ns) - i128::from(logon.sending_ns) }
     }
 
+    /// The estimated waiting time of a request in ns: the smaller of the two bounds.
     fn of(&mut self, message: &Message, now: Now) -> u64 {
         let sending_ns = message.required_timestamp(tag::SENDING_TIME).unwrap_or(0);
         let offset_ns = i128::from(now.monotonic_ns) - i128::from(sending_ns);
@@ -105,7 +108,7 @@ impl Delay {
 
 impl UserState {
     pub fn lost() -> Self {
-        Self { position: Position::Lost, ..Self::default() }
+        Self { position: StreamPosition::Lost, ..Self::default() }
     }
 
     /// Applies the blocks of a journal that was written with these settings. Also returns whether they were undamaged.
@@ -155,6 +158,7 @@ impl Translation {
         UserState { session, position: self.position, orders: self.orders.clone(), session_id: self.session_id }
     }
 
+    /// Journals an event, and applies it.
     pub fn handle_event(&mut self, event: Event, client: &mut Sender, now: Now) {
         client.record(Kind::Event, now, 0, &serde_json::to_vec(&event).expect("it has no map"));
         match event {
@@ -169,14 +173,16 @@ impl Translation {
                 self.call(client, now, |orders, out| orders.handle_closed_day(is_complete, out));
             }
             Event::Login { stream, session_id } => {
-                if stream.continuity != Continuity::Resumed || !matches!(self.position, Position::At { .. }) {
-                    self.position = Position::first(stream.session, stream.number);
+                if stream.continuity != Continuity::Resumed || !self.position.is_known() {
+                    self.position = StreamPosition::first(stream.session, stream.number);
                 }
-                self.session_id = session_id.or(self.session_id);
+                if session_id.is_some() {
+                    self.session_id = session_id;
+                }
                 self.call(client, now, |orders, out| orders.handle_login(stream, out));
             }
             Event::Scale(symbol, scale) => self.orders.handle_scale(symbol, scale),
-            Event::NextSession(session) => self.position = Position::first(session, 1),
+            Event::NextSession(session) => self.position = StreamPosition::first(session, 1),
             Event::Disconnect => {
                 self.requests.clear();
                 self.orders.handle_disconnect();
@@ -185,7 +191,8 @@ impl Translation {
         }
     }
 
-    /// `message` is `None` for a type of a later release. Those are sent only on request.
+    /// Journals and applies a message of the stream, and advances the position. `message` is `None` for a type of a
+    /// later release. Those are sent only on request.
     pub fn handle_response(
         &mut self,
         number: u64,
@@ -195,11 +202,13 @@ impl Translation {
         now: Now,
     ) {
         client.record(Kind::Response, now, number, payload);
-        if let Position::At { number: next, is_closed, checksum, .. } = &mut self.position {
+        if let StreamPosition::At { number: next, is_closed, checksum, .. } = &mut self.position {
             *next = number.wrapping_add(1);
             *checksum = Some(crc32c::crc32c(payload));
-            if let Some(Outbound::SystemEvent(event)) = message {
-                *is_closed |= event.code() == SystemEventCode::EndOfDay as u8;
+            if let Some(Outbound::SystemEvent(event)) = message
+                && event.code() == SystemEventCode::EndOfDay as u8
+            {
+                *is_closed = true;
             }
         }
         if let Some(message) = message {
@@ -235,7 +244,13 @@ impl Translation {
     }
 }
 
-impl Position {
+impl StreamPosition {
+    /// Whether there is a message at which to resume. Without one, all retained streams are replayed.
+    pub fn is_known(self) -> bool {
+        matches!(self, Self::At { .. })
+    }
+
+    /// The position before any message of a newly opened stream has been read.
     fn first(session: [u8; 10], number: u64) -> Self {
         Self::At { session, number, is_closed: false, checksum: None }
     }

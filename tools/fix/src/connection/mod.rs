@@ -25,9 +25,9 @@ use tokio::net::TcpStream;
 use tokio::task::block_in_place;
 use tokio::time::{Instant, sleep, timeout};
 
-/// For the TLS handshake, and again for the Logon.
+/// The time allowed for the TLS handshake, and again for the Logon.
 const LOGON_TIMEOUT: Duration = Duration::from_secs(10);
-/// For the last bytes, and for the peer's own close.
+/// The time allowed for writing the last bytes, and for the peer's own close.
 pub const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long a Logon waits for the user's previous connection: for its TestRequest, and then for its checkpoint.
@@ -55,6 +55,10 @@ impl Refusal {
         Self { reason, text: text.into(), is_sent: false }
     }
 
+    fn not_authorized() -> Self {
+        Self::sent("credentials", LoginOutcome::NOT_AUTHORIZED)
+    }
+
     fn of_disk(error: &std::io::Error) -> Self {
         tracing::error!("cannot use the directory of `state_file`: {error}");
         Self::sent("unavailable", "the FIX service cannot store the session's state; log on again later")
@@ -74,6 +78,7 @@ struct Authenticated {
     upstream: Option<Upstream>,
 }
 
+/// Serves one accepted socket until it is closed.
 pub async fn serve(socket: TcpStream, address: SocketAddr, shared: Arc<Shared>, admission: Admission) {
     let Some(Some((socket, mut input))) = admission.unless_evicted(read_logon(socket, address, &shared)).await else {
         return;
@@ -141,6 +146,8 @@ async fn read_logon(socket: TcpStream, address: SocketAddr, shared: &Shared) -> 
     Some((socket, input))
 }
 
+/// Turns a Logon into a session: has the venue check the password, locks the user's state, opens the stream and starts
+/// the journal. If the Logon's sequence numbers are wrong, the returned session has already logged the client out.
 async fn authenticate(
     message: &Message<'_>,
     address: SocketAddr,
@@ -150,21 +157,11 @@ async fn authenticate(
         is_sent: error != LogonError::Misdirected,
         ..Refusal::sent("invalid", error.to_string())
     })?;
-    let text = |tag| std::str::from_utf8(message.get(tag)?).ok();
-    let login = text(tag::SENDER_COMP_ID).zip(text(tag::PASSWORD));
-    let not_authorized = || Refusal::sent("credentials", LoginOutcome::NOT_AUTHORIZED);
-    let login = login.and_then(|(user, password)| Login::new(user, password, 0).ok()).ok_or_else(not_authorized)?;
-    let client = Principal { login, address };
-
-    let log_in = async |target| match upstream::log_in(Arc::clone(shared), client, target).await {
-        (LoginOutcome::NotAuthorized, _) => Err(not_authorized()),
-        (LoginOutcome::Unreachable, _) => Err(Refusal::sent("unavailable", LoginOutcome::UNREACHABLE)),
-        (LoginOutcome::WrongPartition(found), _) => {
-            Err(Refusal::sent("unavailable", LoginOutcome::wrong_partition(found, shared.config.partition)))
-        }
-        answer => Ok(answer),
+    let Some(login) = credentials(message) else {
+        return Err(Refusal::not_authorized());
     };
-    log_in(LoginTarget::PasswordCheck).await?;
+    let client = Principal { login, address };
+    log_in(shared, client, LoginTarget::PasswordCheck).await?;
     let (mut store, mut state) = attach(shared, login.user).await?;
     let (outcome, upstream) = loop {
         // In OUCH the newest login wins, so a Logon that will be refused must not become one.
@@ -172,20 +169,49 @@ async fn authenticate(
             shared.metrics.count_refusal("sequence");
             break (LoginOutcome::NotAvailable, None);
         }
-        match log_in(LoginTarget::Stream { position: state.position, symbol: None }).await? {
-            (LoginOutcome::Accepted(it), _) if it.stream(state.position, state.session_id).is_none() => {
-                shared.metrics.states_discarded.inc();
-                state = UserState::lost();
-                block_in_place(|| store.save(&state)).map_err(|error| Refusal::of_disk(&error))?;
-            }
-            answer => break answer,
+        let target = LoginTarget::Stream { position: state.position, symbol: None };
+        let (outcome, upstream) = log_in(shared, client, target).await?;
+        let is_state_foreign = match &outcome {
+            LoginOutcome::Accepted(accepted) => accepted.stream(state.position, state.session_id).is_err(),
+            _ => false,
+        };
+        if !is_state_foreign {
+            break (outcome, upstream);
         }
+        // The replacement has no position and no session id, so the second pass cannot find it foreign.
+        shared.metrics.states_discarded.inc();
+        state = UserState::lost();
+        block_in_place(|| store.save(&state)).map_err(|error| Refusal::of_disk(&error))?;
     };
     let began = block_in_place(|| store.begin(&state, &logon.sender_comp_id, &shared.settings));
     began.map_err(|error| Refusal::of_disk(&error))?;
     let mut bridge = Bridge::new(state, &logon, &shared.settings, Now::read());
     bridge.handle_login(outcome, Now::read());
     Ok(Authenticated { client, bridge, store, upstream })
+}
+
+/// The user and password of a Logon. `None` if one is missing, or is not valid in SoupBinTCP.
+fn credentials(logon: &Message<'_>) -> Option<Login> {
+    let user = std::str::from_utf8(logon.get(tag::SENDER_COMP_ID)?).ok()?;
+    let password = std::str::from_utf8(logon.get(tag::PASSWORD)?).ok()?;
+    Login::new(user, password, 0).ok()
+}
+
+/// Logs in to the venue. Succeeds only if the leader has accepted the password.
+async fn log_in(
+    shared: &Arc<Shared>,
+    client: Principal,
+    target: LoginTarget,
+) -> Result<(LoginOutcome, Option<Upstream>), Refusal> {
+    let (outcome, upstream) = upstream::log_in(Arc::clone(shared), client, target).await;
+    match outcome {
+        LoginOutcome::Accepted(_) | LoginOutcome::NotAvailable => Ok((outcome, upstream)),
+        LoginOutcome::NotAuthorized => Err(Refusal::not_authorized()),
+        LoginOutcome::Unreachable => Err(Refusal::sent("unavailable", LoginOutcome::UNREACHABLE)),
+        LoginOutcome::WrongPartition(found) => {
+            Err(Refusal::sent("unavailable", LoginOutcome::wrong_partition(found, shared.config.partition)))
+        }
+    }
 }
 
 /// Takes the user's state. If another connection has it, that one must show that its client is alive.

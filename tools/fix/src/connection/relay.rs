@@ -96,11 +96,16 @@ impl Relay {
     pub async fn run(&mut self) {
         while !self.has_ended() {
             poll_fn(|cx| {
-                if (0..ROUNDS_MAX).all(|_| self.has_ended() || self.round(cx)) {
-                    Poll::Ready(())
-                } else {
-                    Poll::Pending
+                for _ in 0..ROUNDS_MAX {
+                    if self.has_ended() {
+                        break;
+                    }
+                    let is_busy = self.round(cx);
+                    if !is_busy {
+                        return Poll::Pending;
+                    }
                 }
+                Poll::Ready(())
             })
             .await;
             tokio::task::yield_now().await;
@@ -165,6 +170,7 @@ impl Relay {
         is_busy || self.has_ended()
     }
 
+    /// Appends the pending records to the journal, and starts a checkpoint if one is due.
     fn commit(&mut self, now: Now) {
         self.bridge.session.commit(now, |block| self.store.append(block));
         self.store.poll_checkpoint(|| self.bridge.state());
@@ -208,7 +214,9 @@ impl Relay {
 
     fn read_client(&mut self, cx: &mut Context, now: Now) -> bool {
         let read = self.input.poll_read(&mut self.socket, cx);
-        let backlog_ns = Some(now.monotonic_ns - self.drained_ns).filter(|ns| *ns > STALL_NS).unwrap_or(0);
+        // Even an idle input is seen empty only once per tick, so a short time is no sign of a backlog.
+        let since_drained_ns = now.monotonic_ns - self.drained_ns;
+        let backlog_ns = if since_drained_ns > STALL_NS { since_drained_ns } else { 0 };
         let consumed = self.bridge.handle_client_bytes(self.input.bytes(), backlog_ns, now);
         self.input.consume(consumed);
         let has_unhandled = !matches!(Frame::split(self.input.bytes()), Frame::Incomplete);
@@ -293,9 +301,13 @@ impl Relay {
         true
     }
 
+    /// Starts or continues the login that the bridge wants. Returns whether one has started or finished.
     fn poll_login(&mut self, cx: &mut Context, now: Now) -> bool {
-        let Some(target) = self.bridge.wanted_login().filter(|_| !self.has_ended()) else {
-            if !self.bridge.is_linked() && !self.has_ended() {
+        if self.has_ended() {
+            return false;
+        }
+        let Some(target) = self.bridge.wanted_login() else {
+            if !self.bridge.is_linked() {
                 // The day is closed.
                 self.venue = Venue::Absent;
             }

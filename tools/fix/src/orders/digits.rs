@@ -1,6 +1,6 @@
 //! Prints decimals without allocating. A report has five or more, so this is much of its cost.
 
-use lockstep_record::Scale;
+use lockstep_record::{Quantity, Scale};
 
 /// A sign, 19 digits, and up to nine zeros after them or a point among them.
 const LENGTH_MAX: usize = 32;
@@ -16,7 +16,7 @@ impl Digits {
         Self::new(units, scale.price_exponent())
     }
 
-    pub fn quantity(units: u32, scale: Scale) -> Self {
+    pub fn quantity(units: Quantity, scale: Scale) -> Self {
         Self::new(units.into(), scale.quantity_exponent())
     }
 

@@ -57,7 +57,7 @@ impl Echo {
         Ok(this)
     }
 
-    /// For a broker's order that was learned from the venue.
+    /// The Account of a broker's order that was learned from the venue.
     pub fn of_firm(firm: [u8; 4]) -> Self {
         Self(vec![(tag::ACCOUNT, firm.trim_ascii_end().to_vec())])
     }
@@ -70,6 +70,7 @@ impl Echo {
         self.0.is_empty()
     }
 
+    /// Copies from `earlier` each part that this request omits.
     pub fn inherit(&mut self, earlier: &Self) {
         for part in [Part::Routing, Part::Account, Part::Parties] {
             if self.fields(part).next().is_none() {

@@ -2,14 +2,16 @@
 
 use super::echo::Echo;
 use super::refusal::{Reason, Refusal};
-use super::report::{self, Absent, Change, ExecType, Stamp};
+use super::report::{self, Absent, Change, Stamp};
 use super::request::{ClientId, MassRequest, OrderRequest, Request};
 use super::table::{Key, Order, RETIRED_MAX, Status};
 use super::terms::{self, check_combination};
 use super::{Held, Orders, send, tag};
 use crate::Output;
+use crate::values::{ExecType, boolean};
 use lockstep_client::request::{BLANK_FIRM, encode_cancel, push_firm, push_id_and_scale, user_ref_after};
-use lockstep_record::{ClientOrderId, Scale};
+use lockstep_record::ouch::{cross, display, flag};
+use lockstep_record::{ClientOrderId, Quantity, Scale};
 use lockstep_translator::terms::{Instructions, NAME_LENGTH_MAX, Terms, push};
 use lockstep_wire::ouch::inbound::{CancelOrder, EnterOrder, MassCancel, ReplaceOrder};
 use lockstep_wire::ouch::{AppendageBuffer, OptionTag};
@@ -73,26 +75,28 @@ impl Orders {
     fn enter(&mut self, held: &Held, request: &OrderRequest, out: &mut Output) -> Result<(), Stop> {
         if held.may_be_repeated {
             // The table never proves that an order is new: its first attempt may be older than the retained streams.
-            self.table.find_today(&request.id).ok_or_else(|| unknown_order(&request.id))?;
+            if self.table.find_today(&request.id).is_none() {
+                return Err(unknown_order(&request.id).into());
+            }
             return self.report_status(&request.id, "", out);
         }
         self.check_id(&request.id)?;
         let firm = self.required_firm(&request.id.echo)?;
         check_age(held, out)?;
         check_combination(request, out.now.unix_ns)?;
-        let convert = |terms: &Terms| Ok((terms::convert(terms, request, 0)?, terms.symbol, terms.scale));
+        let convert = |terms: &Terms| Ok((terms::convert(terms, request, Quantity::ZERO)?, terms.symbol, terms.scale));
         let ((quantity, instructions), symbol, scale) = self.with_terms(held, &request.symbol, convert)?;
         let message = EnterOrder {
             user_ref_num: self.unused_number()?,
             side: request.side,
-            quantity,
+            quantity: quantity.0,
             symbol,
             price: instructions.wire_price(),
             time_in_force: instructions.wire_time_in_force(),
-            display: b'Y',
+            display: display::VISIBLE,
             capacity: request.capacity,
-            intermarket_sweep: b'N',
-            cross_type: b'N',
+            intermarket_sweep: flag::NO,
+            cross_type: cross::CONTINUOUS,
             client_order_id: request.id.wire,
         };
         let mut options = instructions.options(false);
@@ -111,7 +115,7 @@ impl Orders {
             instructions,
             status: Status::PendingNew,
             quantity,
-            executed: 0,
+            executed: Quantity::ZERO,
             open: quantity,
             notional: Some(0),
             replace: None,
@@ -153,8 +157,9 @@ impl Orders {
             Ok((terms::convert(terms, request, order.executed)?, terms.scale()))
         })?;
         if quantity <= order.executed {
-            // It means "trade no more". A cancel has that effect also during a halt, and however late it is.
-            send(out, |bytes| encode_cancel(original_number, 0, bytes));
+            // Such a replace means "trade no more". A cancel has that effect also during a halt, and however late it
+            // is.
+            send(out, |bytes| encode_cancel(original_number, Quantity::ZERO, bytes));
             self.table.begin_replace(key, 0, quantity, request.id.clone());
             return Ok(());
         }
@@ -162,11 +167,11 @@ impl Orders {
         let message = ReplaceOrder {
             original_user_ref_num: original_number,
             user_ref_num: self.unused_number()?,
-            quantity,
+            quantity: quantity.0,
             price: instructions.wire_price(),
             time_in_force: instructions.wire_time_in_force(),
-            display: b'Y',
-            intermarket_sweep: b'N',
+            display: display::VISIBLE,
+            intermarket_sweep: flag::NO,
             client_order_id: request.id.wire,
         };
         let prices = |it: &Instructions| (it.price, it.stop_price, it.time_in_force);
@@ -191,7 +196,7 @@ impl Orders {
         send_cancel(order.user_ref, out);
         // The outcome of the replace decides which of the two numbers is live. The venue ignores the other.
         if let Some((replacement @ 1.., _)) = order.replace {
-            send(out, |bytes| encode_cancel(replacement, 0, bytes));
+            send(out, |bytes| encode_cancel(replacement, Quantity::ZERO, bytes));
         }
         self.table.begin_cancel(key, id.clone());
         Ok(())
@@ -202,8 +207,8 @@ impl Orders {
         if !request.was_lost {
             self.check_id(&id)?;
         }
-        // It names no order, so it must not be moved behind orders that were entered after it. Its age alone is no
-        // obstacle, because the queue keeps the order of this client's requests.
+        // A mass cancel names no order, so it must not be moved behind orders that were entered after it. Its age alone
+        // is no obstacle, because the queue keeps the order of this client's requests.
         check_first_attempt(held)?;
         if request.is_from_earlier_logon && self.has_foreign_orders {
             return refuse(Reason::Stale, "the user has entered orders elsewhere since this request; send it again");
@@ -259,7 +264,7 @@ impl Orders {
             if let Some(order) = order {
                 report::execution(out, order, ExecType::OrderStatus, Stamp::STATUS, |fields, _| {
                     fields.bytes(tag::MASS_STATUS_REQ_ID, &*request_id);
-                    fields.char(tag::LAST_RPT_REQUESTED, if is_last { b'Y' } else { b'N' });
+                    fields.char(tag::LAST_RPT_REQUESTED, if is_last { boolean::YES } else { boolean::NO });
                 });
             } else if is_last {
                 end_listing(
@@ -288,14 +293,15 @@ impl Orders {
 
     /// Sends the negative answer that fits the type of the request.
     fn reject(&mut self, request: &Request, refusal: &Refusal, out: &mut Output) {
-        let find = |id| self.table.find(id).map(|key| &self.table[key]);
         match request {
             Request::New(request) => {
                 let stamp = self.stamps.next_local(out);
                 // A duplicate's reject has the state of the first order, so that the client does not take that for
                 // rejected.
-                let is_first = |first: &&Order| refusal.is_duplicate() && first.id.wire == request.id.wire;
-                if let Some(first) = find(&request.id).filter(is_first) {
+                if refusal.is_duplicate()
+                    && let Some(first) = self.find_visible(&request.id, &request.id.echo)
+                    && first.id.wire == request.id.wire
+                {
                     return report::execution(out, first, ExecType::Rejected, stamp, |fields, _| refusal.write(fields));
                 }
                 let order = Absent::of(&request.id, &request.symbol, request.side);
@@ -309,10 +315,12 @@ impl Orders {
                 });
             }
             Request::Replace { original, order } => {
-                report::cancel_reject(out, Change::Replace, [&order.id, original], find(original), refusal);
+                let found = self.find_visible(original, &order.id.echo);
+                report::cancel_reject(out, Change::Replace, [&order.id, original], found, refusal);
             }
             Request::Cancel { original, id } => {
-                report::cancel_reject(out, Change::Cancel, [id, original], find(original), refusal);
+                let found = self.find_visible(original, &id.echo);
+                report::cancel_reject(out, Change::Cancel, [id, original], found, refusal);
             }
             Request::Status { id, symbol, side, request_id } => {
                 let order = Absent::of(id, symbol, *side);
@@ -358,6 +366,12 @@ impl Orders {
         self.table.find(id).ok_or_else(|| unknown_order(id))
     }
 
+    /// The order `id`, if the reject of `request` may describe it.
+    fn find_visible(&self, id: &ClientId, request: &Echo) -> Option<&Order> {
+        let order = &self.table[self.table.find(id)?];
+        if self.names_other_firm(request, order) { None } else { Some(order) }
+    }
+
     /// The order that the cancel or replace `id` may change.
     fn find_changeable(&mut self, original: &ClientId, id: &ClientId) -> Result<Key, Stop> {
         self.check_id(id)?;
@@ -368,8 +382,10 @@ impl Orders {
             self.table[key].id.text.clone_from(&original.text);
         }
         let order = &self.table[key];
+        if !order.is_live() {
+            return refuse(Reason::TooLate, "the order has ended");
+        }
         match &order.cancel {
-            _ if !order.is_live() => refuse(Reason::TooLate, "the order has ended"),
             Some(pending) => refuse(Reason::Pending, format!("the cancel {} is still pending", pending.text)),
             None => Ok(key),
         }
@@ -406,7 +422,7 @@ pub fn send_cancel(user_ref: u64, out: &mut Output) {
     let channel = (user_ref >> 32) as u8;
     let number = user_ref as u32;
     if channel == 0 {
-        send(out, |bytes| encode_cancel(number, 0, bytes));
+        send(out, |bytes| encode_cancel(number, Quantity::ZERO, bytes));
     } else {
         let mut options = AppendageBuffer::new();
         push(&mut options, OptionTag::USER_REF_IDX, channel);
@@ -433,6 +449,7 @@ fn check_first_attempt(held: &Held) -> Result<(), Stop> {
 /// The gateway rejects an order that it has held for too long. It cannot know how long one waited here, or at the
 /// client.
 fn check_age(held: &Held, out: &Output) -> Result<(), Stop> {
+    // The wall clock can step backwards.
     let age_ns = out.now.unix_ns.saturating_sub(held.since_ns);
     if age_ns <= out.stale_after_ns {
         return Ok(());
@@ -448,6 +465,6 @@ fn check_age(held: &Held, out: &Output) -> Result<(), Stop> {
 fn end_listing(out: &mut Output, request_id: &str, echo: &Echo, refusal: &Refusal) {
     let order = Absent { echo: Some(echo), ..Absent::default() };
     report::without_order(out, &order, ExecType::OrderStatus, Stamp::STATUS, |fields| {
-        refusal.write(fields.bytes(tag::MASS_STATUS_REQ_ID, request_id).char(tag::LAST_RPT_REQUESTED, b'Y'));
+        refusal.write(fields.bytes(tag::MASS_STATUS_REQ_ID, request_id).char(tag::LAST_RPT_REQUESTED, boolean::YES));
     });
 }

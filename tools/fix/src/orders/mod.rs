@@ -82,10 +82,11 @@ pub struct Stream {
 /// How a stream relates to the messages before it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Continuity {
+    /// No message is missing.
     Resumed,
     /// Some messages are no longer available.
     Gap,
-    /// It begins below the expected number. The messages that were received from there on are void.
+    /// The stream begins below the expected number. The messages that were received from there on are void.
     DataLoss,
 }
 
@@ -104,8 +105,8 @@ pub struct Orders {
     mass_cancels: VecDeque<(u32, MassRequest)>,
     listing: Option<Listing>,
     stamps: Stamps,
-    /// By symbol, from the day's Trading Terms, for orders that were not entered here. `None`: there is no such
-    /// instrument.
+    /// The scales by symbol, from the day's Trading Terms, for orders that were not entered here. `None`: there is no
+    /// such instrument.
     scales: HashMap<u64, Option<[u8; 2]>>,
     /// The table may have missed messages.
     needs_restatement: bool,
@@ -113,7 +114,7 @@ pub struct Orders {
     is_rewound: bool,
     /// The stream is replayed from before the FIX logon. Another translator may have reported those messages.
     is_catching_up: bool,
-    /// Until the first barrier of a user without state.
+    /// The replay for a user without state. It ends at the first barrier.
     replay: Option<Replay>,
     /// Until the next barrier: the client may have had answers that this state lacks.
     is_stale: bool,
@@ -127,7 +128,7 @@ pub struct Orders {
     live_from: u64,
     /// The venue sends Session Terms, so it also reserves each symbol and name for the day (decision 0131).
     has_session_terms: bool,
-    /// From the last login's [`Stream`].
+    /// [`Stream::is_broker`] of the last login.
     is_broker: Option<bool>,
     /// The session is or was a broker. If it no longer is, the venue rejects a customer's order, which would otherwise
     /// spend the money of the session's own firm.
@@ -136,8 +137,8 @@ pub struct Orders {
     barrier: u8,
     /// The number of Trading Terms received for requests.
     terms_count: u64,
-    /// By the client's name of the instrument. Emptied at each login and day roll, after which a name may mean another
-    /// one.
+    /// The Trading Terms, by the client's name of the instrument. Emptied at each login and day roll, after which a
+    /// name may mean another one.
     terms: HashMap<String, Terms>,
     /// The next UserRefNum; 0 if the day has none left.
     next_number: u32,
@@ -169,17 +170,17 @@ enum Phase {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct Held {
     request: Request,
-    /// When it arrived, minus the time for which the client had held it.
+    /// When the request arrived, minus the time for which the client had held it.
     since_ns: u64,
     /// `Orders::terms_count` when it arrived. Later terms are current for it.
     terms_count: u64,
     /// The venue has no instrument of the name that it uses.
     has_unknown_symbol: bool,
     may_be_repeated: bool,
-    /// It is a cancel that was sent during a [`Replay`].
+    /// The request is a cancel that was sent during a [`Replay`].
     #[serde(default)]
     is_sent_early: bool,
-    /// It is from a stale state.
+    /// The request is from a stale state, so the client may already have its answer.
     #[serde(default)]
     may_be_answered: bool,
 }
@@ -209,9 +210,15 @@ impl Orders {
         });
         let mut has_waited_before = false;
         for request in queued.chain(self.mass_cancels.iter_mut().map(|(_, request)| request)) {
-            has_waited_before |= std::mem::replace(&mut request.is_from_earlier_logon, true);
+            if request.is_from_earlier_logon {
+                has_waited_before = true;
+            }
+            request.is_from_earlier_logon = true;
         }
-        self.has_foreign_orders &= has_waited_before;
+        // Foreign orders count from the end of the FIX connection of the oldest unanswered mass cancel.
+        if !has_waited_before {
+            self.has_foreign_orders = false;
+        }
     }
 
     /// Call this if the state may be older than what the client and the venue have seen.
@@ -219,7 +226,8 @@ impl Orders {
         self.needs_restatement = true;
         self.is_stale = true;
         for held in &mut self.held {
-            (held.may_be_repeated, held.may_be_answered) = (true, true);
+            held.may_be_repeated = true;
+            held.may_be_answered = true;
         }
         self.listing = None;
         self.phase = Phase::Login;
@@ -244,7 +252,9 @@ impl Orders {
         }
         self.live_from = stream.live_from;
         self.is_broker = stream.is_broker;
-        self.account_is_firm |= stream.is_broker == Some(true);
+        if stream.is_broker == Some(true) {
+            self.account_is_firm = true;
+        }
         self.has_session_terms = false;
         self.terms.clear();
         self.barrier = self.barrier % 127 + 1;
@@ -282,7 +292,9 @@ impl Orders {
             return Ok(());
         };
         out.client.record(Kind::Request, out.now, out.waited_ns, message.frame());
-        let since_ns = out.now.unix_ns.saturating_sub(out.waited_ns.saturating_add(request::resend_delay_ns(message)));
+        // The client's timestamps determine the resend delay, so it can have any value.
+        let age_ns = out.waited_ns.saturating_add(request::resend_delay_ns(message));
+        let since_ns = out.now.unix_ns.saturating_sub(age_ns);
         let may_be_repeated = out.client.may_be_repeated(message);
         let mut held = Held { may_be_repeated, ..Held::new(request, since_ns, self.terms_count) };
         if let (Some(replay), Phase::Barrier { .. }) = (&mut self.replay, &self.phase) {
@@ -303,7 +315,7 @@ impl Orders {
         !self.held.is_empty()
     }
 
-    /// Visits every order, so it is not for the order path.
+    /// Whether any request still awaits its answer. Visits every order, so it is not for the order path.
     pub fn has_unanswered(&self) -> bool {
         let is_queued = !self.held.is_empty() || !self.mass_cancels.is_empty() || self.listing.is_some();
         is_queued || self.table.iter().any(|(_, order)| order.has_unanswered())
@@ -337,6 +349,7 @@ impl Orders {
         }
     }
 
+    /// Handles the queued requests in order, until one must wait.
     fn forward_held(&mut self, out: &mut Output) {
         while matches!(self.phase, Phase::Ready)
             && let Some(held) = self.held.pop_front()
@@ -396,11 +409,13 @@ impl Orders {
     fn handle_session_terms(&mut self, midnight_ns: u64, is_live: bool) {
         self.stamps.set_midnight(Some(midnight_ns));
         // The feature may have been reverted since a replayed message.
-        if is_live && !std::mem::replace(&mut self.has_session_terms, true) {
+        if is_live && !self.has_session_terms {
+            self.has_session_terms = true;
             self.terms.clear();
         }
     }
 
+    /// Advances the [`Phase`] on the response to an Account Query, and forwards the requests that need wait no longer.
     fn handle_query_response(&mut self, message: &AccountQueryResponseView, out: &mut Output) {
         // An earlier connection's listing of one customer's orders may end at any time.
         if message.appendage().find(OptionTag::FIRM).is_some() {
@@ -412,11 +427,7 @@ impl Orders {
         let [first, second] = self.barrier_channels();
         self.phase = match std::mem::take(&mut self.phase) {
             Phase::Restatement if is(RestatementMark::End) => {
-                for key in self.table.select(|order| order.is_unconfirmed) {
-                    self.abandon(key, out);
-                }
-                self.is_rewound = false;
-                self.needs_restatement = false;
+                self.finish_restatement(out);
                 self.query_scales(out)
             }
             // The restatement of an earlier connection may end at any time.
@@ -442,11 +453,7 @@ impl Orders {
                 }
             }
             Phase::Scales { queries: 1 } => {
-                for key in self.table.select(|order| order.scale.is_none()) {
-                    self.table[key].scale = self.scale_of(self.table[key].symbol);
-                    let stamp = self.stamps.next_local(out);
-                    responses::renew(out, &self.table[key], stamp);
-                }
+                self.report_orders_awaiting_scale(out);
                 Phase::Ready
             }
             Phase::Scales { queries } => Phase::Scales { queries: queries - 1 },
@@ -464,7 +471,25 @@ impl Orders {
         self.forward_held(out);
     }
 
-    /// Returns the phase that follows.
+    /// Ends the orders that the venue's restatement has not listed.
+    fn finish_restatement(&mut self, out: &mut Output) {
+        for key in self.table.select(|order| order.is_unconfirmed) {
+            self.abandon(key, out);
+        }
+        self.is_rewound = false;
+        self.needs_restatement = false;
+    }
+
+    /// Reports the orders for which [`Self::query_scales`] has requested a scale.
+    fn report_orders_awaiting_scale(&mut self, out: &mut Output) {
+        for key in self.table.select(|order| order.scale.is_none()) {
+            self.table[key].scale = self.scale_of(self.table[key].symbol);
+            let stamp = self.stamps.next_local(out);
+            responses::renew(out, &self.table[key], stamp);
+        }
+    }
+
+    /// Requests the Trading Terms of the live orders whose scale is unknown. Returns the phase that follows.
     fn query_scales(&self, out: &mut Output) -> Phase {
         let keys = self.table.select(|order| order.scale.is_none());
         let symbols = BTreeSet::from_iter(keys.into_iter().map(|key| self.table[key].symbol));
@@ -474,7 +499,7 @@ impl Orders {
         if symbols.is_empty() { Phase::Ready } else { Phase::Scales { queries: symbols.len() } }
     }
 
-    /// The venue repeats the Session Terms next.
+    /// Drops all that is valid for one trading day. The venue repeats the Session Terms next.
     fn handle_start_of_day(&mut self) {
         self.terms.clear();
         self.scales.clear();

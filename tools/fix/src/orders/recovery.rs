@@ -3,19 +3,27 @@
 //! **Invariant:** a fill that cannot be reported, or that was reported and is void, causes a News message.
 
 use super::exec_id::{ExecId, ExecIdText};
-use super::report::{self, ExecType};
+use super::report;
 use super::responses::Replacement;
 use super::table::{Key, Status};
 use super::{Continuity, Orders, Stream, tag};
 use crate::Output;
-use lockstep_record::SessionName;
+use crate::values::ExecType;
+use lockstep_record::{Quantity, SessionName};
 
 impl Orders {
+    /// The stream has moved to another trading session. Warns the client if that is on a new timeline, and it may have
+    /// received void reports from another translator.
     pub(super) fn handle_next_session(&mut self, previous: [u8; 10], next: &Stream, out: &mut Output) {
         self.needs_restatement = true;
-        let names = SessionName::parse(&previous).zip(SessionName::parse(&next.session));
-        // The position is before the loss, but the client may have seen more than this state has.
-        if !self.is_catching_up || self.is_rewound || names.is_none_or(|(old, new)| old.timeline == new.timeline) {
+        let is_new_timeline = match (SessionName::parse(&previous), SessionName::parse(&next.session)) {
+            (Some(old), Some(new)) => old.timeline != new.timeline,
+            _ => false,
+        };
+        // A rewound state has reported the loss already. Any other state ends before the loss, but while it catches up,
+        // the client may have seen more than the state has.
+        let may_have_void_reports = is_new_timeline && self.is_catching_up && !self.is_rewound;
+        if !may_have_void_reports {
             return;
         }
         let next_session = next.session.trim_ascii().escape_ascii();
@@ -51,7 +59,8 @@ impl Orders {
         ));
     }
 
-    /// The venue has lost the messages of `session` from the number `first` on.
+    /// The venue has lost the messages of `session` from the number `first` on. Tells the client, and undoes their
+    /// cancels, fills and replaces as far as they are still stored.
     pub(super) fn handle_data_loss(&mut self, session: [u8; 10], first: u64, out: &mut Output) {
         const TEXT: &str = "the venue has lost the trade in a recovery";
         self.needs_restatement = true;
@@ -62,8 +71,15 @@ impl Orders {
              those just before it are in doubt. Trade cancels for the latest fills and the state of your orders follow"
         ));
         let is_void = |id: ExecId| matches!(id, ExecId::Stream(name, number) if name == session && number >= first);
-        let canceled = self.table.iter().filter(|(_, order)| order.canceled.as_ref().is_some_and(|it| is_void(it.0)));
-        for key in Vec::from_iter(canceled.map(|(key, _)| key)) {
+        let mut canceled = Vec::new();
+        for (key, order) in self.table.iter() {
+            if let Some((cancel, _)) = &order.canceled
+                && is_void(*cancel)
+            {
+                canceled.push(key);
+            }
+        }
+        for key in canceled {
             self.table.revive(key);
         }
         while self.trades.back().is_some_and(|trade| is_void(trade.exec_id))
@@ -72,6 +88,7 @@ impl Orders {
             let stamp = self.stamps.next_local(out);
             if self.table.get(trade.key).is_some() {
                 let order = &mut self.table[trade.key];
+                // A restatement by the venue may have lowered the executed quantity since the trade.
                 order.executed = order.executed.saturating_sub(trade.quantity);
                 order.notional = order.notional.map(|sum| sum - trade.price * i64::from(trade.quantity));
                 self.table.revive(trade.key);
@@ -104,7 +121,7 @@ impl Orders {
     pub(super) fn abandon(&mut self, key: Key, out: &mut Output) {
         let stamp = self.stamps.next_local(out);
         let order = &mut self.table[key];
-        order.open = 0;
+        order.open = Quantity::ZERO;
         order.status = Status::Canceled;
         if self.is_rewound {
             report::execution(out, order, ExecType::Canceled, stamp, |fields, _| {

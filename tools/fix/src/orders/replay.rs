@@ -69,10 +69,13 @@ impl Replay {
 
     /// Whether this message precedes the logon. Names sort in the order in which their sessions began.
     pub(super) fn covers(&self, session: &[u8; 10], number: u64) -> bool {
-        self.end.is_none_or(|(last, end)| (session.trim_ascii(), number) < (last.trim_ascii(), end))
+        match self.end {
+            Some((end_session, end_number)) => (session.trim_ascii(), number) < (end_session.trim_ascii(), end_number),
+            None => true,
+        }
     }
 
-    /// Of several orders with one name, the table finds the newest, and so does this.
+    /// The open order with this ClOrdID. Of several it is the newest, as in the table.
     fn find(&self, id: &ClientId) -> Option<&OpenOrder> {
         let up_to = self.open_orders.partition_point(|order| order.id <= id.wire);
         self.open_orders[..up_to].last().filter(|order| order.id == id.wire)
@@ -125,7 +128,7 @@ impl Orders {
     /// Call this at each login, which may have ended a connection with unhandled cancels.
     pub(super) fn continue_replay(&mut self, current: Option<[u8; 10]>, out: &mut Output) {
         let Some(replay) = &mut self.replay else { return };
-        if replay.end.map(|end| end.0) != current {
+        if replay.end.map(|(session, _)| session) != current {
             replay.open_orders.clear();
         }
         self.held.iter_mut().for_each(|held| replay.cancel_early(held, self.account_is_firm, out));

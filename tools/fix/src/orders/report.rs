@@ -11,6 +11,7 @@ use super::tag;
 use crate::Output;
 use crate::fields::Fields;
 use crate::message::Message;
+use crate::values::{ExecType, exec_inst, mass_cancel_reject_reason, mass_cancel_response, msg_type};
 
 use lockstep_record::{Amount, Scale};
 use serde::{Deserialize, Serialize};
@@ -23,21 +24,6 @@ const ALL_PARTS: [Part; 3] = [Part::Routing, Part::Account, Part::Parties];
 const NO_ORDER_ID: &str = "NONE";
 const NO_SYMBOL: &str = "[N/A]";
 const NO_SIDE: u8 = b'7';
-
-/// The values of ExecType (150).
-#[derive(Clone, Copy, Debug)]
-#[repr(u8)]
-pub enum ExecType {
-    New = b'0',
-    Canceled = b'4',
-    Replaced = b'5',
-    Rejected = b'8',
-    Expired = b'C',
-    Restated = b'D',
-    Trade = b'F',
-    TradeCancel = b'H',
-    OrderStatus = b'I',
-}
 
 /// The values of CxlRejResponseTo (434).
 #[derive(Clone, Copy, Debug)]
@@ -99,18 +85,21 @@ impl Stamps {
 /// Sends an ExecutionReport with the state of an order, unless its scale is unknown. `more` adds the fields of the
 /// event.
 pub fn execution(out: &mut Output, order: &Order, kind: ExecType, stamp: Stamp, more: impl FnOnce(&mut Fields, Scale)) {
-    let is_wanted = !out.sends_only_fills || matches!(kind, ExecType::Trade | ExecType::TradeCancel);
-    let Some(scale) = order.scale.and_then(Scale::from_bytes).filter(|_| is_wanted) else { return };
+    let concerns_a_fill = matches!(kind, ExecType::Trade | ExecType::TradeCancel);
+    if out.sends_only_fills && !concerns_a_fill {
+        return;
+    }
+    let Some(scale) = order.scale.and_then(Scale::from_bytes) else { return };
     let instructions = &order.instructions;
     let partition = out.partition;
-    out.send_fix("8", |fields| {
+    out.send_fix(msg_type::EXECUTION_REPORT, |fields| {
         order.id.echo.write(fields, &ALL_PARTS);
         order_id(fields, Some(order));
         event(fields, &order.id.text, kind, stamp, order.status, partition);
         fields.bytes(tag::SYMBOL, &order.name).char(tag::SIDE, side(Some(order.side)));
         fields.char(tag::ORD_TYPE, instructions.order_type()).char(tag::TIME_IN_FORCE, instructions.time_in_force);
         // An order for an amount of money may have no quantity until the venue has accepted it.
-        if order.quantity != 0 {
+        if !order.quantity.is_zero() {
             fields.bytes(tag::ORDER_QTY, Digits::quantity(order.quantity, scale));
         }
         if let Some(units) = instructions.cash {
@@ -124,11 +113,11 @@ pub fn execution(out: &mut Output, order: &Order, kind: ExecType, stamp: Stamp, 
         if let Some(at) = instructions.expire_ns {
             fields.timestamp(tag::EXPIRE_TIME, at);
         }
-        if instructions.max_floor != 0 {
+        if !instructions.max_floor.is_zero() {
             fields.bytes(tag::MAX_FLOOR, Digits::quantity(instructions.max_floor, scale));
         }
         if instructions.is_post_only {
-            fields.char(tag::EXEC_INST, b'6');
+            fields.char(tag::EXEC_INST, exec_inst::POST_ONLY);
         }
         fields.bytes(tag::LEAVES_QTY, Digits::quantity(order.open, scale));
         fields.bytes(tag::CUM_QTY, Digits::quantity(order.executed, scale));
@@ -156,7 +145,7 @@ impl<'a> Absent<'a> {
 pub fn without_order(out: &mut Output, order: &Absent, kind: ExecType, stamp: Stamp, more: impl FnOnce(&mut Fields)) {
     let status = if matches!(kind, ExecType::TradeCancel) { Status::Canceled } else { Status::Rejected };
     let partition = out.partition;
-    out.send_fix("8", |fields| {
+    out.send_fix(msg_type::EXECUTION_REPORT, |fields| {
         if let Some(echo) = order.echo {
             echo.write(fields, &ALL_PARTS);
         }
@@ -188,7 +177,7 @@ pub fn cancel_reject(
     if let Some(order) = order {
         echo.inherit(&order.id.echo);
     }
-    out.send_fix("9", |fields| {
+    out.send_fix(msg_type::ORDER_CANCEL_REJECT, |fields| {
         echo.write(fields, &[Part::Routing, Part::Account]);
         order_id(fields, order);
         fields.bytes(tag::CL_ORD_ID, &id.text).bytes(tag::ORIG_CL_ORD_ID, &original.text);
@@ -201,18 +190,24 @@ pub fn cancel_reject(
 /// Sends an OrderMassCancelReport. An accepted request has an ExecID, which serves as its OrderID.
 pub fn mass_cancel(out: &mut Output, request: &MassRequest, result: Result<ExecId, &Refusal>) {
     let result = result.map(|id| ExecIdText(id, out.partition));
-    out.send_fix("r", |fields| {
+    out.send_fix(msg_type::ORDER_MASS_CANCEL_REPORT, |fields| {
         request.echo.write(fields, &[Part::Routing]);
         fields.bytes(tag::CL_ORD_ID, &request.id).char(tag::MASS_CANCEL_REQUEST_TYPE, request.scope);
         fields.bytes(tag::SYMBOL, request.symbol.as_deref().unwrap_or_default());
         match result {
             Ok(id) => fields.display(tag::ORDER_ID, id).char(tag::MASS_CANCEL_RESPONSE, request.scope),
             Err(refusal) => {
-                fields.bytes(tag::ORDER_ID, NO_ORDER_ID).char(tag::MASS_CANCEL_RESPONSE, b'0');
+                fields
+                    .bytes(tag::ORDER_ID, NO_ORDER_ID)
+                    .char(tag::MASS_CANCEL_RESPONSE, mass_cancel_response::REJECTED);
                 // The field is one character in FIX 4.4, so some dictionaries refuse its own value for "other", 99.
                 match refusal.reason {
-                    Reason::Unsupported => _ = fields.char(tag::MASS_CANCEL_REJECT_REASON, b'0'),
-                    Reason::UnknownSymbol => _ = fields.char(tag::MASS_CANCEL_REJECT_REASON, b'1'),
+                    Reason::Unsupported => {
+                        _ = fields.char(tag::MASS_CANCEL_REJECT_REASON, mass_cancel_reject_reason::NOT_SUPPORTED)
+                    }
+                    Reason::UnknownSymbol => {
+                        _ = fields.char(tag::MASS_CANCEL_REJECT_REASON, mass_cancel_reject_reason::UNKNOWN_SECURITY)
+                    }
                     _ => {}
                 }
                 fields.bytes(tag::TEXT, &refusal.text)
@@ -224,8 +219,8 @@ pub fn mass_cancel(out: &mut Output, request: &MassRequest, result: Result<ExecI
 /// Sends a BusinessMessageReject, except in response to one: two engines would exchange them for ever.
 pub fn unsupported_message(out: &mut Output, message: &Message) {
     const UNSUPPORTED_MESSAGE_TYPE: u8 = 3;
-    if message.msg_type() != b"j" {
-        out.client.send_response("j", message, out.now, |fields| {
+    if message.msg_type() != msg_type::BUSINESS_MESSAGE_REJECT {
+        out.client.send_response(msg_type::BUSINESS_MESSAGE_REJECT, message, out.now, |fields| {
             fields.uint(tag::REF_SEQ_NUM, message.seq_num()).bytes(tag::REF_MSG_TYPE, message.msg_type());
             fields.uint(tag::BUSINESS_REJECT_REASON, UNSUPPORTED_MESSAGE_TYPE);
             fields.bytes(tag::TEXT, "the supported application messages are D, F, G, H, q and AF");
@@ -235,7 +230,7 @@ pub fn unsupported_message(out: &mut Output, message: &Message) {
 
 /// Rounds half away from zero. 0 if it is not known.
 fn average_price(order: &Order, scale: Scale) -> Digits {
-    let Some(notional) = order.notional.filter(|_| order.executed != 0) else { return Digits::new(0, 0) };
+    let Some(notional) = order.notional.filter(|_| !order.executed.is_zero()) else { return Digits::new(0, 0) };
     let scaled = i128::from(notional) * 10_i128.pow(AVERAGE_DECIMALS.into());
     let executed = i128::from(order.executed);
     let units = (2 * scaled + scaled.signum() * executed) / (2 * executed);

@@ -4,7 +4,9 @@ use super::echo::Echo;
 use super::tag;
 use crate::message::{Message, Reject};
 use crate::time::parse_timestamp;
+use crate::values::{exec_inst, fix_side, msg_type, self_match};
 use lockstep_record::ClientOrderId;
+use lockstep_record::ouch::{capacity, self_trade, side, tif};
 use lockstep_runtime::notation::Decimal;
 use lockstep_wire::ouch::Appendage;
 use serde::{Deserialize, Serialize};
@@ -27,17 +29,22 @@ const UNSUPPORTED: [(u32, &str); 11] = [
 /// The values of SelfMatchPreventionInstruction (2964) and of SelfTradePrevention (7928), with their letters in OUCH.
 /// Venues disagree about the meaning of digits in the second tag, so it takes none.
 const SELF_TRADE_MODES: [(u32, &[u8], u8); 7] = [
-    (tag::SELF_MATCH_PREVENTION_INSTRUCTION, b"1", b'N'),
-    (tag::SELF_MATCH_PREVENTION_INSTRUCTION, b"2", b'O'),
-    (tag::SELF_MATCH_PREVENTION_INSTRUCTION, b"3", b'B'),
-    (tag::SELF_TRADE_PREVENTION, b"N", b'N'),
-    (tag::SELF_TRADE_PREVENTION, b"O", b'O'),
-    (tag::SELF_TRADE_PREVENTION, b"B", b'B'),
-    (tag::SELF_TRADE_PREVENTION, b"D", b'D'),
+    (tag::SELF_MATCH_PREVENTION_INSTRUCTION, &[self_match::CANCEL_AGGRESSIVE], self_trade::CANCEL_NEWEST),
+    (tag::SELF_MATCH_PREVENTION_INSTRUCTION, &[self_match::CANCEL_PASSIVE], self_trade::CANCEL_OLDEST),
+    (tag::SELF_MATCH_PREVENTION_INSTRUCTION, &[self_match::CANCEL_BOTH], self_trade::CANCEL_BOTH),
+    (tag::SELF_TRADE_PREVENTION, &[self_trade::CANCEL_NEWEST], self_trade::CANCEL_NEWEST),
+    (tag::SELF_TRADE_PREVENTION, &[self_trade::CANCEL_OLDEST], self_trade::CANCEL_OLDEST),
+    (tag::SELF_TRADE_PREVENTION, &[self_trade::CANCEL_BOTH], self_trade::CANCEL_BOTH),
+    (tag::SELF_TRADE_PREVENTION, &[self_trade::DECREMENT], self_trade::DECREMENT),
 ];
 
 /// The values of Side (54), and their letters in OUCH.
-pub const SIDES: [(u8, u8); 4] = [(b'1', b'B'), (b'2', b'S'), (b'5', b'T'), (b'6', b'E')];
+pub const SIDES: [(u8, u8); 4] = [
+    (fix_side::BUY, side::BUY),
+    (fix_side::SELL, side::SELL),
+    (fix_side::SELL_SHORT, side::SELL_SHORT),
+    (fix_side::SELL_SHORT_EXEMPT, side::SELL_SHORT_EXEMPT),
+];
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Request {
@@ -54,9 +61,9 @@ pub enum Request {
 pub struct OrderRequest {
     pub id: ClientId,
     pub symbol: String,
-    /// The OUCH letter.
+    /// The OUCH letter of the side.
     pub side: u8,
-    /// With `cash`, it is an upper bound and may be absent.
+    /// OrderQty. With `cash`, it is an upper bound and may be absent.
     pub quantity: Option<Decimal>,
     /// The most that a market buy may spend, in the quote currency.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -69,9 +76,9 @@ pub struct OrderRequest {
     pub max_floor: Option<Decimal>,
     pub min_quantity: Option<Decimal>,
     pub is_post_only: bool,
-    /// The OUCH letter.
+    /// The OUCH letter of the capacity.
     pub capacity: u8,
-    /// The OUCH letter.
+    /// The OUCH letter of the self-trade prevention mode.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub self_trade: Option<u8>,
     /// The name of a field that the venue cannot honour.
@@ -87,14 +94,14 @@ pub struct MassRequest {
     pub scope: u8,
     /// Present exactly if the scope is [`Self::SECURITY`].
     pub symbol: Option<String>,
-    /// The OUCH letter.
+    /// The OUCH letter of the side.
     pub side: Option<u8>,
     #[serde(default, skip_serializing_if = "Echo::is_empty")]
     pub echo: Echo,
-    /// The FIX connection on which it was first sent has ended.
+    /// The FIX connection on which the request was first sent has ended.
     #[serde(default)]
     pub is_from_earlier_logon: bool,
-    /// It was sent to the venue, and lost with a connection.
+    /// The request was sent to the venue, and lost with a connection.
     #[serde(default)]
     pub was_lost: bool,
 }
@@ -103,7 +110,7 @@ pub struct MassRequest {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ClientId {
     pub text: String,
-    /// Its form in OUCH, and its identity: the text itself if that fits, else `#` and 78 bits of its hash. Without
+    /// The id's form in OUCH, and its identity: the text itself if that fits, else `#` and 78 bits of its hash. Without
     /// the feature `corrections_0_4` the venue keeps only this form, so a request finds its order by either.
     pub wire: [u8; 14],
     #[serde(default, skip_serializing_if = "Echo::is_empty")]
@@ -115,17 +122,23 @@ impl Request {
     pub fn parse(message: &Message) -> Result<Option<Self>, Reject> {
         let original = || text(message, tag::ORIG_CL_ORD_ID).map(ClientId::new);
         Ok(Some(match message.msg_type() {
-            b"D" => Self::New(OrderRequest::parse(message)?),
-            b"G" => Self::Replace { original: original()?, order: OrderRequest::parse(message)? },
-            b"F" => Self::Cancel { original: original()?, id: ClientId::parse(message)? },
-            b"H" => Self::Status {
+            msg_type::NEW_ORDER_SINGLE => Self::New(OrderRequest::parse(message)?),
+            msg_type::ORDER_CANCEL_REPLACE_REQUEST => {
+                Self::Replace { original: original()?, order: OrderRequest::parse(message)? }
+            }
+            msg_type::ORDER_CANCEL_REQUEST => Self::Cancel { original: original()?, id: ClientId::parse(message)? },
+            msg_type::ORDER_STATUS_REQUEST => Self::Status {
                 id: ClientId::parse(message)?,
                 symbol: text(message, tag::SYMBOL)?,
                 side: side(message)?.ok_or(Reject::missing(tag::SIDE))?,
                 request_id: message.parse(tag::ORD_STATUS_REQ_ID, utf8)?.unwrap_or_default(),
             },
-            b"AF" => Self::MassStatus(MassRequest::parse(message, tag::MASS_STATUS_REQ_ID, tag::MASS_STATUS_REQ_TYPE)?),
-            b"q" => Self::MassCancel(MassRequest::parse(message, tag::CL_ORD_ID, tag::MASS_CANCEL_REQUEST_TYPE)?),
+            msg_type::ORDER_MASS_STATUS_REQUEST => {
+                Self::MassStatus(MassRequest::parse(message, tag::MASS_STATUS_REQ_ID, tag::MASS_STATUS_REQ_TYPE)?)
+            }
+            msg_type::ORDER_MASS_CANCEL_REQUEST => {
+                Self::MassCancel(MassRequest::parse(message, tag::CL_ORD_ID, tag::MASS_CANCEL_REQUEST_TYPE)?)
+            }
             _ => return Ok(None),
         }))
     }
@@ -133,7 +146,7 @@ impl Request {
 
 impl OrderRequest {
     fn parse(message: &Message) -> Result<Self, Reject> {
-        let is_post_only = message.get(tag::EXEC_INST) == Some(b"6");
+        let is_post_only = message.get(tag::EXEC_INST) == Some(&[exec_inst::POST_ONLY]);
         let instruction = message.get(tag::EXEC_INST).filter(|_| !is_post_only).map(|_| "ExecInst (18) other than 6");
         let field = message.fields().iter().find_map(|field| UNSUPPORTED.iter().find(|it| it.0 == field.0));
         let self_trade = self_trade_mode(message);
@@ -150,15 +163,15 @@ impl OrderRequest {
             order_type: message.parse(tag::ORD_TYPE, letter)?.ok_or(Reject::missing(tag::ORD_TYPE))?,
             price: message.parse(tag::PRICE, decimal)?,
             stop_price: message.parse(tag::STOP_PX, decimal)?,
-            time_in_force: message.parse(tag::TIME_IN_FORCE, letter)?.unwrap_or(b'0'),
+            time_in_force: message.parse(tag::TIME_IN_FORCE, letter)?.unwrap_or(tif::DAY),
             expire_ns: message.parse(tag::EXPIRE_TIME, parse_timestamp)?,
             max_floor: message.parse(tag::MAX_FLOOR, decimal)?,
             min_quantity: message.parse(tag::MIN_QTY, decimal)?,
             is_post_only,
             capacity: match message.parse(tag::ORDER_CAPACITY, letter)? {
-                Some(capacity @ (b'A' | b'P' | b'R')) => capacity,
-                Some(_) => b'O',
-                None => b'P',
+                Some(capacity @ (capacity::AGENCY | capacity::PRINCIPAL | capacity::RISKLESS)) => capacity,
+                Some(_) => capacity::OTHER,
+                None => capacity::PRINCIPAL,
             },
             self_trade: self_trade.unwrap_or(None),
             unsupported: field.map(|it| it.1).or(instruction).or(self_trade.err()).map(str::to_owned),
@@ -200,16 +213,18 @@ impl ClientId {
         self.text.len() <= ClientOrderId::LENGTH_MAX
     }
 
-    /// Its form as the OUCH option LongClOrdID, if it needs that.
+    /// The id as the OUCH option LongClOrdID, if it needs that.
     pub fn long(&self) -> ClientOrderId {
         lockstep_translator::long_client_id(&self.text, &self.wire)
     }
 
     /// The id in a message of the venue that has an order's options.
     pub fn of_order(wire: [u8; 14], options: Appendage<'_>, user_ref: u64) -> Self {
-        let long = utf8(options.long_client_order_id().as_bytes());
-        let long = long.filter(|text| !text.is_empty() && !text.as_bytes().contains(&ironfix_tagvalue::SOH));
-        long.map_or_else(|| Self::from_wire(wire, user_ref), Self::new)
+        match utf8(options.long_client_order_id().as_bytes()) {
+            // An OUCH client can choose an id that a FIX field cannot hold.
+            Some(long) if !long.is_empty() && !long.as_bytes().contains(&ironfix_tagvalue::SOH) => Self::new(long),
+            _ => Self::from_wire(wire, user_ref),
+        }
     }
 
     /// The id in a message of the venue. Another OUCH client may have left it blank; it is then named after its number.
@@ -227,17 +242,20 @@ pub fn resend_delay_ns(message: &Message) -> u64 {
     first.and_then(|first| time(tag::SENDING_TIME)?.checked_sub(first)).unwrap_or(0)
 }
 
-/// The OUCH letter. An error is the name of what the venue cannot honour.
+/// The OUCH letter of the request's self-trade prevention mode. An error is the name of what the venue cannot honour.
 fn self_trade_mode(message: &Message) -> Result<Option<u8>, &'static str> {
     let is_mode = |tag| matches!(tag, tag::SELF_MATCH_PREVENTION_INSTRUCTION | tag::SELF_TRADE_PREVENTION);
     let mut mode = None;
     for &(tag, value) in message.fields().iter().filter(|field| is_mode(field.0)) {
-        let known = SELF_TRADE_MODES.iter().find(|it| (it.0, it.1) == (tag, value));
-        let letter =
-            known.ok_or("self-trade prevention other than 1, 2 or 3 in tag 2964, or N, O, B or D in tag 7928")?.2;
-        if mode.replace(letter).is_some_and(|other| other != letter) {
+        let known =
+            SELF_TRADE_MODES.iter().find(|(known_tag, known_value, _)| *known_tag == tag && *known_value == value);
+        let Some(&(_, _, letter)) = known else {
+            return Err("self-trade prevention other than 1, 2 or 3 in tag 2964, or N, O, B or D in tag 7928");
+        };
+        if mode.is_some_and(|earlier| earlier != letter) {
             return Err("a second self-trade prevention mode (2964, 7928)");
         }
+        mode = Some(letter);
     }
     Ok(mode)
 }

@@ -8,14 +8,17 @@ use super::echo::Echo;
 use super::exec_id::{ExecId, ExecIdText};
 use super::forward::send_cancel;
 use super::refusal::{Reason, Refusal};
-use super::report::{self, Absent, Change, ExecType, Stamp};
+use super::report::{self, Absent, Change, Stamp};
 use super::request::{ClientId, MassRequest, Request};
 use super::table::{Key, Order, Status};
 use super::{Held, Orders, Phase, tag};
 use crate::Output;
 use crate::fields::Fields;
-use lockstep_record::Scale;
+use crate::values::{ExecType, last_liquidity};
 use lockstep_record::event::{CancelReason, RejectReason, SystemEventCode};
+use lockstep_record::ouch::liquidity;
+use lockstep_record::{Quantity, Scale};
+use lockstep_translator::stored_quantity;
 use lockstep_translator::terms::Instructions;
 use lockstep_wire::ouch::outbound::{
     AcceptedView, BrokenTradeView, ExecutedView, OpenOrderView, PriorityUpdateView, RejectedView, ReplacedView,
@@ -63,7 +66,8 @@ pub struct Trade {
     user_ref: u64,
     match_number: u64,
     pub exec_id: ExecId,
-    pub quantity: u32,
+    #[serde(with = "stored_quantity")]
+    pub quantity: Quantity,
     pub price: i64,
 }
 
@@ -76,7 +80,8 @@ pub struct Replacement {
     pub user_ref: u64,
     pub side: u8,
     pub instructions: Instructions,
-    pub quantity: u32,
+    #[serde(with = "stored_quantity")]
+    pub quantity: Quantity,
 }
 
 /// The common fields of Accepted and Open Order.
@@ -88,8 +93,8 @@ struct OrderFields {
     symbol: [u8; 8],
     side: u8,
     instructions: Instructions,
-    executed: u32,
-    open: u32,
+    executed: Quantity,
+    open: Quantity,
 }
 
 macro_rules! order_fields {
@@ -104,9 +109,14 @@ macro_rules! order_fields {
             reference: fields.order_reference.0,
             symbol: fields.symbol,
             side: fields.side,
-            instructions: Instructions::from_wire(fields.quantity, fields.price, fields.time_in_force, options),
+            instructions: Instructions::from_wire(
+                Quantity(fields.quantity),
+                fields.price,
+                fields.time_in_force,
+                options,
+            ),
             executed: $executed,
-            open: fields.quantity,
+            open: Quantity(fields.quantity),
         }
     }};
 }
@@ -146,7 +156,7 @@ impl Orders {
         let is_known = it.appendage().find(OptionTag::SCALE).is_some()
             || self.find_pending(it).is_some()
             || self.scales.contains_key(&u64::from_be_bytes(it.symbol()));
-        (!is_known).then(|| it.symbol())
+        if is_known { None } else { Some(it.symbol()) }
     }
 
     fn apply(&mut self, message: &Outbound, stamp: Stamp, out: &mut Output) {
@@ -156,15 +166,17 @@ impl Orders {
             Outbound::Replaced(it) => self.handle_replaced(it, stamp, out),
             Outbound::Executed(it) => self.handle_executed(it, stamp, out),
             Outbound::Rejected(it) => self.handle_rejected(it, stamp, out),
-            Outbound::Canceled(it) => self.reduce(id(it.user_ref_num()), it.quantity(), it.reason(), stamp, out),
+            Outbound::Canceled(it) => {
+                self.reduce(id(it.user_ref_num()), Quantity(it.quantity()), it.reason(), stamp, out)
+            }
             Outbound::SelfMatchCanceled(it) => {
-                self.reduce(id(it.user_ref_num()), it.decrement(), it.reason(), stamp, out)
+                self.reduce(id(it.user_ref_num()), Quantity(it.decrement()), it.reason(), stamp, out)
             }
             Outbound::Modified(it) => {
                 if let Some(key) = self.table.find_live(id(it.user_ref_num())) {
                     let order = &mut self.table[key];
                     order.side = it.side();
-                    order.set_open(order.executed, it.quantity());
+                    order.set_open(order.executed, Quantity(it.quantity()));
                     restate(out, order, stamp, Restatement::PartialDecline, "modified through OUCH");
                 }
             }
@@ -184,11 +196,12 @@ impl Orders {
         }
     }
 
-    /// `None` if another OUCH client has entered the order.
+    /// The pending order that the message accepts. `None` if another OUCH client has entered the order.
     fn find_pending(&self, message: &AcceptedView) -> Option<Key> {
         let key = self.table.find_live(user_ref(message.appendage(), message.user_ref_num()))?;
         let order = &self.table[key];
-        (order.status == Status::PendingNew && order.id.wire == message.client_order_id()).then_some(key)
+        let is_awaited = order.status == Status::PendingNew && order.id.wire == message.client_order_id();
+        if is_awaited { Some(key) } else { None }
     }
 
     fn handle_accepted(&mut self, message: &AcceptedView, stamp: Stamp, out: &mut Output) {
@@ -196,14 +209,17 @@ impl Orders {
             if let Some(scale) = message.appendage().value(OptionTag::SCALE) {
                 self.handle_scale(message.symbol(), Some(scale));
             }
-            self.has_foreign_orders |= !out.sends_only_fills;
-            let key = self.adopt(order_fields!(message, 0), out);
+            // Only fills are sent for the messages that precede the logon of a user without state.
+            if !out.sends_only_fills {
+                self.has_foreign_orders = true;
+            }
+            let key = self.adopt(order_fields!(message, Quantity::ZERO), out);
             return report::execution(out, &self.table[key], ExecType::New, stamp, |_, _| {});
         };
         let order = &mut self.table[key];
         order.reference = message.order_reference().0;
         // The venue cuts the quantity of an order with CashOrderQty.
-        order.set_open(0, message.quantity());
+        order.set_open(Quantity::ZERO, Quantity(message.quantity()));
         report::execution(out, order, ExecType::New, stamp, |_, _| {});
         self.fix_scale(key);
     }
@@ -215,21 +231,34 @@ impl Orders {
         }
     }
 
+    /// Finds a restated order by its ClOrdID alone. The table has it under another UserRefNum if the venue has lost a
+    /// replace.
+    fn find_after_lost_replace(&self, id: &ClientId) -> Option<Key> {
+        let key = self.table.find(id)?;
+        if self.is_rewound && self.table[key].is_unconfirmed { Some(key) } else { None }
+    }
+
+    /// Makes the table agree with one order of a restatement, and reports it. Sends News if the fills differ.
     fn handle_open_order(&mut self, message: &OpenOrderView, stamp: Stamp, out: &mut Output) {
-        let order_fields = order_fields!(message, message.executed());
+        let order_fields = order_fields!(message, Quantity(message.executed()));
         let same =
             self.table.find_live(order_fields.user_ref).filter(|key| self.table[*key].id.wire == order_fields.id.wire);
-        let is_replace_lost = |key: &Key| self.is_rewound && self.table[*key].is_unconfirmed;
-        let known = same.or_else(|| self.table.find(&order_fields.id).filter(is_replace_lost));
-        if known.map_or(0, |key| self.table[key].executed) != order_fields.executed {
-            let id = known.map_or(&order_fields.id, |key| &self.table[key].id);
+        let known = match same {
+            Some(key) => Some(key),
+            None => self.find_after_lost_replace(&order_fields.id),
+        };
+        let (id, reported_quantity) = match known {
+            Some(key) => (&self.table[key].id, self.table[key].executed),
+            None => (&order_fields.id, Quantity::ZERO),
+        };
+        if reported_quantity != order_fields.executed {
             out.send_news(format_args!(
                 "the fills that were reported for the order {} do not add up to its CumQty",
                 id.text
             ));
         }
         let Some(key) = known else {
-            // Without its scale it is reported when that has arrived.
+            // An order whose scale is unknown is reported later, when the scale has arrived.
             let key = self.adopt(order_fields, out);
             return renew(out, &self.table[key], stamp);
         };
@@ -265,9 +294,9 @@ impl Orders {
             side,
             instructions,
             status: Status::New,
-            quantity: 0,
-            executed: 0,
-            open: 0,
+            quantity: Quantity::ZERO,
+            executed: Quantity::ZERO,
+            open: Quantity::ZERO,
             notional: Some(0),
             replace: None,
             replace_quantity: None,
@@ -293,8 +322,9 @@ impl Orders {
         self.table.renumber(key, user_ref);
         let order = &mut self.table[key];
         order.side = fields.side;
-        order.instructions = Instructions::from_wire(fields.quantity, fields.price, fields.time_in_force, options);
-        order.set_open(order.executed, fields.quantity);
+        order.instructions =
+            Instructions::from_wire(Quantity(fields.quantity), fields.price, fields.time_in_force, options);
+        order.set_open(order.executed, Quantity(fields.quantity));
         report::execution(out, order, ExecType::Replaced, stamp, |fields, _| {
             fields.bytes(tag::ORIG_CL_ORD_ID, &previous.text);
         });
@@ -315,7 +345,7 @@ impl Orders {
 
     fn handle_executed(&mut self, message: &ExecutedView, stamp: Stamp, out: &mut Output) {
         let user_ref = user_ref(message.appendage(), message.user_ref_num());
-        let quantity = message.quantity();
+        let quantity = Quantity(message.quantity());
         let price = message.price().0;
         let match_number = message.match_number().0;
         let key = self.table.find_live(user_ref);
@@ -329,14 +359,18 @@ impl Orders {
         let Some(key) = key else { return };
         let trade = Trade { key, user_ref, match_number, exec_id: stamp.id, quantity, price };
         let order = &mut self.table[key];
-        (order.executed, order.open) = (order.executed.saturating_add(quantity), order.open.saturating_sub(quantity));
+        // The quantity comes from the stream, and after a gap it need not fit the table.
+        order.executed = order.executed.saturating_add(quantity);
+        order.open = order.open.saturating_sub(quantity);
         order.notional = order.notional.and_then(|sum| sum.checked_add(price.checked_mul(quantity.into())?));
-        order.status = if order.open == 0 { Status::Filled } else { Status::PartiallyFilled };
+        order.status = if order.open.is_zero() { Status::Filled } else { Status::PartiallyFilled };
         report::execution(out, order, ExecType::Trade, stamp, |fields, scale| {
             trade.write(fields, scale);
             match message.liquidity() {
-                b'A' | b'J' => _ = fields.char(tag::LAST_LIQUIDITY_IND, b'1'),
-                b'R' => _ = fields.char(tag::LAST_LIQUIDITY_IND, b'2'),
+                liquidity::ADDED | liquidity::ADDED_HIDDEN => {
+                    _ = fields.char(tag::LAST_LIQUIDITY_IND, last_liquidity::ADDED)
+                }
+                liquidity::REMOVED => _ = fields.char(tag::LAST_LIQUIDITY_IND, last_liquidity::REMOVED),
                 _ => {}
             }
             if let Some(fee) = message.fee() {
@@ -344,7 +378,7 @@ impl Orders {
                 fields.bytes(tag::MISC_FEE_CURR, fee.asset.trim_ascii_end()).char(tag::MISC_FEE_TYPE, EXCHANGE_FEE);
             }
         });
-        if order.open == 0 {
+        if order.open.is_zero() {
             self.end(key, "the order was filled", out);
         }
         if self.trades.len() == TRADES_MAX {
@@ -369,7 +403,7 @@ impl Orders {
     }
 
     /// Handles Canceled and AIQ Canceled. `reason` is a [`CancelReason`] letter.
-    fn reduce(&mut self, user_ref: u64, quantity: u32, reason: u8, stamp: Stamp, out: &mut Output) {
+    fn reduce(&mut self, user_ref: u64, quantity: Quantity, reason: u8, stamp: Stamp, out: &mut Output) {
         let Some(key) = self.table.find_live(user_ref) else { return };
         let is = |expected: CancelReason| reason == expected as u8;
         let text = CANCEL_TEXTS.iter().find(|it| is(it.0)).map_or("cancelled by the venue", |it| it.1);
@@ -383,16 +417,17 @@ impl Orders {
             self.take_early_cancel(key);
         }
         let order = &mut self.table[key];
-        let is_reached = order.replace.is_some() && order.replace_quantity.is_some_and(|it| it <= order.executed);
-        if is(CancelReason::User) && is_reached {
+        let replace_leaves_nothing_open =
+            order.replace.is_some() && order.replace_quantity.is_some_and(|it| it <= order.executed);
+        if is(CancelReason::User) && replace_leaves_nothing_open {
             return self.end_by_replace(key, stamp, out);
         }
         let has_expired = is(CancelReason::Closed) || is(CancelReason::Timeout);
         let (kind, status) =
             if has_expired { (ExecType::Expired, Status::Expired) } else { (ExecType::Canceled, Status::Canceled) };
-        order.open = 0;
+        order.open = Quantity::ZERO;
         order.status = status;
-        let requested = order.cancel.take_if(|_| is(CancelReason::User));
+        let requested = if is(CancelReason::User) { order.cancel.take() } else { None };
         let original = requested.map(|id| self.table.rename(key, id));
         report::execution(out, &self.table[key], kind, stamp, |fields, _| {
             match &original {
@@ -409,7 +444,7 @@ impl Orders {
         let id = self.table.take_replace(key).expect("the caller has checked it");
         let previous = self.table.rename(key, id);
         let order = &mut self.table[key];
-        order.set_open(order.executed, 0);
+        order.set_open(order.executed, Quantity::ZERO);
         order.status = Status::Filled;
         report::execution(out, order, ExecType::Replaced, stamp, |fields, _| {
             fields.bytes(tag::ORIG_CL_ORD_ID, &previous.text);
@@ -435,13 +470,15 @@ impl Orders {
         }
     }
 
-    /// As at the venue, the order's quantities do not change.
+    /// Reports a broken trade. As at the venue, the order's quantities do not change.
     fn handle_broken(&mut self, message: &BrokenTradeView, stamp: Stamp, out: &mut Output) {
         const TEXT: &str = "the operator has broken the trade";
         let user_ref = user_ref(message.appendage(), message.user_ref_num());
         let match_number = message.match_number().0;
         let trade = self.trades.iter().find(|it| (it.match_number, it.user_ref) == (match_number, user_ref));
-        if let Some(trade) = trade.filter(|trade| self.table.get(trade.key).is_some()) {
+        if let Some(trade) = trade
+            && self.table.get(trade.key).is_some()
+        {
             return self.cancel_trade(trade, stamp, TEXT, out);
         }
         let id = ClientId::from_wire(message.client_order_id(), user_ref);
@@ -467,7 +504,7 @@ impl Orders {
     /// Sends the unanswered cancels and mass cancels again, and rejects the other unanswered requests. The venue has
     /// handled all that it received on earlier connections.
     pub(super) fn resolve_lost(&mut self, out: &mut Output) {
-        // After a power loss they may have been rejected already, and a mass cancel may have been sent again.
+        // After a power loss these requests may have been rejected already, and a mass cancel may have been sent again.
         out.is_possible_resend = self.is_stale;
         for key in self.reject_lost_orders(out) {
             send_cancel(self.table[key].user_ref, out);
@@ -475,7 +512,7 @@ impl Orders {
         if self.is_stale || self.has_gap {
             return self.reject_lost_mass_cancels(out);
         }
-        // The requests in the queue arrived after them.
+        // The requests in the queue arrived after the lost mass cancels.
         for (_, request) in std::mem::take(&mut self.mass_cancels).into_iter().rev() {
             let request = Request::MassCancel(MassRequest { was_lost: true, ..request });
             self.held.push_front(Held::new(request, out.now.unix_ns, self.terms_count));
@@ -512,7 +549,8 @@ impl Orders {
         Refusal::new(Reason::UnknownOrder, "the outcome is unknown, because its answer cannot be recovered; reconcile")
     }
 
-    /// It is the last step for a stale state and after a gap.
+    /// Rejects the unanswered mass cancels. No lost request is left to reject then, so it also clears `is_stale` and
+    /// `has_gap`.
     fn reject_lost_mass_cancels(&mut self, out: &mut Output) {
         let refusal = self.lost_or_unknown();
         self.mass_cancels.drain(..).for_each(|(_, request)| report::mass_cancel(out, &request, Err(&refusal)));
@@ -535,7 +573,7 @@ impl Orders {
 
     fn reject_order(&mut self, key: Key, refusal: &Refusal, stamp: Stamp, out: &mut Output) {
         let order = &mut self.table[key];
-        order.open = 0;
+        order.open = Quantity::ZERO;
         order.status = Status::Rejected;
         report::execution(out, order, ExecType::Rejected, stamp, |fields, _| refusal.write(fields));
         self.end(key, "the order was rejected", out);

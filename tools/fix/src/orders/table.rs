@@ -6,6 +6,8 @@
 use super::exec_id::ExecId;
 use super::request::ClientId;
 use super::used_ids::UsedIds;
+use lockstep_record::Quantity;
+use lockstep_translator::stored_quantity;
 use lockstep_translator::terms::Instructions;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, HashMap, VecDeque};
@@ -49,17 +51,21 @@ pub struct Order {
     pub instructions: Instructions,
     pub status: Status,
     /// `executed + open` while the order is live.
-    pub quantity: u32,
-    pub executed: u32,
-    pub open: u32,
+    #[serde(with = "stored_quantity")]
+    pub quantity: Quantity,
+    #[serde(with = "stored_quantity")]
+    pub executed: Quantity,
+    #[serde(with = "stored_quantity")]
+    pub open: Quantity,
     /// The sum of price × quantity over the executions; `None` if some were missed.
     pub notional: Option<i64>,
     /// The unanswered replace, with its UserRefNum. That is 0 if it was sent as a cancel.
     pub replace: Option<(u32, ClientId)>,
-    /// The total quantity of that replace.
-    #[serde(default)]
-    pub replace_quantity: Option<u32>,
-    /// The message that cancelled it, and the ClOrdID before a requested cancel. Data loss at the venue can undo both.
+    /// The total quantity of the unanswered replace.
+    #[serde(default, with = "stored_quantity::optional")]
+    pub replace_quantity: Option<Quantity>,
+    /// The message that cancelled the order, and the ClOrdID before a requested cancel. Data loss at the venue can undo
+    /// both.
     #[serde(default)]
     pub canceled: Option<(ExecId, Option<ClientId>)>,
     /// The unanswered cancel.
@@ -107,12 +113,12 @@ impl Order {
     }
 
     /// Takes the quantities of an order that is open at the venue.
-    pub fn set_open(&mut self, executed: u32, open: u32) {
+    pub fn set_open(&mut self, executed: Quantity, open: Quantity) {
         if executed != self.executed {
             self.notional = None;
         }
         (self.executed, self.open, self.quantity) = (executed, open, executed.saturating_add(open));
-        self.status = if executed == 0 { Status::New } else { Status::PartiallyFilled };
+        self.status = if executed.is_zero() { Status::New } else { Status::PartiallyFilled };
     }
 }
 
@@ -139,14 +145,19 @@ impl Table {
     /// As [`Self::find`], but without the ClOrdIDs of earlier trading days that are free again.
     pub fn find_today(&self, id: &ClientId) -> Option<Key> {
         let index = index_of(id);
-        self.find(id).filter(|key| self.used_ids.contains(index) || (self[*key].is_live() && self[*key].has_id(index)))
+        let key = self.find(id)?;
+        if self.used_ids.contains(index) {
+            return Some(key);
+        }
+        let order = &self[key];
+        if order.is_live() && order.has_id(index) { Some(key) } else { None }
     }
 
     pub fn is_used(&self, id: &ClientId) -> bool {
         self.used_ids.contains(index_of(id)) || self.find_today(id).is_some()
     }
 
-    /// For the ClOrdID of a request that names no order.
+    /// Reserves the ClOrdID of a request that names no order.
     pub fn mark_used(&mut self, id: &ClientId) {
         self.by_id.remove(&index_of(id));
         self.used_ids.insert(index_of(id));
@@ -188,7 +199,7 @@ impl Table {
         self[key].cancel = Some(id);
     }
 
-    pub fn begin_replace(&mut self, key: Key, number: u32, quantity: u32, mut id: ClientId) {
+    pub fn begin_replace(&mut self, key: Key, number: u32, quantity: Quantity, mut id: ClientId) {
         id.echo.inherit(&self[key].id.echo);
         self.add_id(&id, key);
         self[key].replace_quantity = Some(quantity);
@@ -255,7 +266,9 @@ impl Table {
         {
             // The order may have been revived, and the id may have been used again.
             let live = self.orders.get(&oldest.key).filter(|order| order.is_live() || retired.key == oldest.key);
-            if self.by_id.get(&oldest.id) == Some(&oldest.key) && !live.is_some_and(|order| order.has_id(oldest.id)) {
+            let is_still_in_use = live.is_some_and(|order| order.has_id(oldest.id));
+            let names_same_order = self.by_id.get(&oldest.id) == Some(&oldest.key);
+            if names_same_order && !is_still_in_use {
                 self.by_id.remove(&oldest.id);
             }
             if oldest.is_last && live.is_none() {

@@ -5,8 +5,9 @@
 
 use super::refusal::{Reason, Refusal};
 use super::request::OrderRequest;
+use lockstep_record::ouch::side;
 
-use lockstep_record::Amount;
+use lockstep_record::{Amount, Quantity};
 use lockstep_runtime::notation::Decimal;
 use lockstep_translator::terms::{Instructions, Terms, order_type, tif};
 
@@ -43,7 +44,7 @@ pub fn check_combination(order: &OrderRequest, now_ns: u64) -> Result<(), Refusa
         (may_rest || order.max_floor.is_none(), "an iceberg order needs a limit price, and cannot be IOC or FOK"),
         (lifetime == tif::IOC || order.min_quantity.is_none(), "MinQty (110) is allowed only with TimeInForce 3"),
         (
-            order.cash.is_none() || (order.side, kind) == (b'B', MARKET),
+            order.cash.is_none() || (order.side, kind) == (side::BUY, MARKET),
             "CashOrderQty (152) is allowed only with Side 1 and OrdType 1",
         ),
         (
@@ -56,15 +57,16 @@ pub fn check_combination(order: &OrderRequest, now_ns: u64) -> Result<(), Refusa
 
 /// Returns the total quantity and the instructions of an order whose chain has `executed` so far. The quantity is 0
 /// if only CashOrderQty limits it.
-pub fn convert(terms: &Terms, order: &OrderRequest, executed: u32) -> Result<(u32, Instructions), Refusal> {
+pub fn convert(terms: &Terms, order: &OrderRequest, executed: Quantity) -> Result<(Quantity, Instructions), Refusal> {
     let quantity = |field: &str, value, max| {
         terms.quantity(value, max).map_err(|why| Refusal::new(Reason::Quantity, format!("{field} {why}")))
     };
     let price =
         |field: &str, value| terms.price(value).map_err(|why| Refusal::new(Reason::Other, format!("{field} {why}")));
-    let real = |units: u32| Decimal::quantity(units, terms.scale()).trimmed();
+    let real = |units: Quantity| Decimal::quantity(units, terms.scale()).trimmed();
     let total = order.quantity.map(|it| quantity("OrderQty", it, terms.quantity_max)).transpose()?;
-    let total = total.unwrap_or(0);
+    let total = total.unwrap_or(Quantity::ZERO);
+    // A client may replace an order to less than it has executed.
     let open = total.saturating_sub(executed);
     let max_floor = order.max_floor.map(|it| quantity("MaxFloor", it, terms.quantity_max)).transpose()?;
     if let Some(floor) = max_floor.filter(|floor| u64::from(*floor) * 100 < u64::from(total)) {
@@ -77,8 +79,8 @@ pub fn convert(terms: &Terms, order: &OrderRequest, executed: u32) -> Result<(u3
         stop_price: order.stop_price.map(|it| price("StopPx", it)).transpose()?,
         time_in_force: order.time_in_force,
         expire_ns: order.expire_ns,
-        max_floor: max_floor.unwrap_or(0),
-        min_quantity: if order.time_in_force == tif::FOK { open } else { min_quantity.unwrap_or(0) },
+        max_floor: max_floor.unwrap_or(Quantity::ZERO),
+        min_quantity: if order.time_in_force == tif::FOK { open } else { min_quantity.unwrap_or(Quantity::ZERO) },
         is_post_only: order.is_post_only,
         cash: order.cash.map(cash_units).transpose()?,
         self_trade: order.self_trade,
@@ -87,10 +89,11 @@ pub fn convert(terms: &Terms, order: &OrderRequest, executed: u32) -> Result<(u3
 }
 
 fn cash_units(value: Decimal) -> Result<u128, Refusal> {
-    let units = value.to_units(-(Amount::DECIMALS as i8)).ok();
-    units.filter(|units| (1..=Amount::MAX.0).contains(units)).ok_or_else(|| {
-        let text =
-            format!("CashOrderQty {value} must be above 0, with at most 20 digits before the point and 18 after it");
-        Refusal::new(Reason::Quantity, text)
-    })
+    if let Ok(units) = value.to_units(-(Amount::DECIMALS as i8))
+        && (1..=Amount::MAX.0).contains(&units)
+    {
+        return Ok(units);
+    }
+    let text = format!("CashOrderQty {value} must be above 0, with at most 20 digits before the point and 18 after it");
+    Err(Refusal::new(Reason::Quantity, text))
 }

@@ -30,6 +30,7 @@ pub fn write(path: &Path, mark: Mark, state: &UserState) -> io::Result<u64> {
     Ok(body.len() as u64)
 }
 
+/// Reads a checkpoint. `None` if it is damaged or has another version.
 pub fn decode(text: &[u8]) -> Option<(Mark, UserState)> {
     let (json, messages) = split_line(body(2, text)?)?;
     let (mark, mut state): (Mark, UserState) = serde_json::from_slice(json).ok()?;
@@ -37,6 +38,7 @@ pub fn decode(text: &[u8]) -> Option<(Mark, UserState)> {
     Some((mark, state))
 }
 
+/// Reads the single state file of release 0.2.0, and returns each user's name and state.
 pub fn decode_version_1(text: &[u8]) -> Option<Vec<(String, UserState)>> {
     #[derive(Deserialize)]
     struct State {
@@ -50,16 +52,24 @@ pub fn decode_version_1(text: &[u8]) -> Option<Vec<(String, UserState)>> {
     let json = body(1, text)?;
     let states: BTreeMap<String, (IgnoredAny, UserState)> = serde_json::from_slice(json).ok()?;
     let probes: BTreeMap<String, (IgnoredAny, State)> = serde_json::from_slice(json).ok()?;
-    let states = states.into_iter().zip(probes.into_values()).map(|((user, (_, mut state)), (_, probe))| {
-        state.orders.handle_import();
-        (user, if probe.orders.deferred.is_empty() { state } else { UserState::lost() })
-    });
-    Some(states.collect())
+    let mut imported = Vec::new();
+    for (user, (_password_hash, mut state)) in states {
+        let (_, probe) = probes.get(&user)?;
+        if probe.orders.deferred.is_empty() {
+            state.orders.handle_import();
+        } else {
+            // This release cannot report those messages, so the client must be told of a gap.
+            state = UserState::lost();
+        }
+        imported.push((user, state));
+    }
+    Some(imported)
 }
 
+/// The bytes after the first line, if that line has this version and their checksum.
 fn body(version: u8, text: &[u8]) -> Option<&[u8]> {
     let (line, body) = split_line(text)?;
-    (line == first_line(version, body).as_bytes()).then_some(body)
+    if line == first_line(version, body).as_bytes() { Some(body) } else { None }
 }
 
 fn split_line(text: &[u8]) -> Option<(&[u8], &[u8])> {

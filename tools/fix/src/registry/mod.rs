@@ -64,7 +64,7 @@ impl Registry {
 
     pub(crate) fn open_counting(state_file: &Path, write_failures: Counter) -> io::Result<Self> {
         let path = state_file.with_added_extension("d");
-        // It has every participant's orders.
+        // The directory is private, because it has every participant's orders.
         match DirBuilder::new().mode(0o700).create(&path) {
             Err(error) if error.kind() != ErrorKind::AlreadyExists => return Err(error),
             _ => File::open(path.join(".."))?.sync_all()?,
@@ -103,7 +103,7 @@ impl Registry {
         Ok(users)
     }
 
-    /// `None` if the user has never logged on. It replays the journal, which can take a second.
+    /// Reads a user's state; `None` if the user has never logged on. Replays the journal, which can take a second.
     pub fn summary(&self, user: &str) -> io::Result<Option<Summary>> {
         let user = parse_user(user)?;
         let journal = match File::open(self.0.file(user, JOURNAL)) {
@@ -158,15 +158,17 @@ impl Directory {
 
     /// Runs a write. If the disk is full, it releases the reserve and runs it again.
     fn write<T>(&self, mut write: impl FnMut() -> io::Result<T>) -> io::Result<T> {
-        write().or_else(|error| {
-            self.write_failures.inc();
-            tracing::error!("cannot write to {} (`state_file`): {error}", self.path.display());
-            if !matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) {
-                return Err(error);
-            }
-            create(&self.path.join("reserve"))?.set_len(0)?;
-            write()
-        })
+        let error = match write() {
+            Ok(result) => return Ok(result),
+            Err(error) => error,
+        };
+        self.write_failures.inc();
+        tracing::error!("cannot write to {} (`state_file`): {error}", self.path.display());
+        if !matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) {
+            return Err(error);
+        }
+        create(&self.path.join("reserve"))?.set_len(0)?;
+        write()
     }
 }
 

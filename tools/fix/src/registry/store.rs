@@ -41,6 +41,16 @@ struct Header {
     settings: Settings,
 }
 
+/// What a journal file has in the place of its header.
+enum JournalStart {
+    Header(Header),
+    /// Zeros: no header has been written.
+    Unused,
+    /// The header is truncated or damaged, so blocks may be missing.
+    Unreadable,
+}
+
+/// The result of an attempt to lock a user's files.
 #[derive(Debug)]
 pub enum Attach {
     Attached(Box<(Store, UserState)>),
@@ -50,7 +60,7 @@ pub enum Attach {
     Closed,
 }
 
-/// Dropping it releases the lock. Without [`Self::save`] before, that is like a crash.
+/// A user's locked files. Dropping the store releases the lock. Without [`Self::save`] before, that is like a crash.
 #[derive(Debug)]
 pub struct Store {
     directory: Arc<Directory>,
@@ -136,7 +146,8 @@ impl Store {
         Ok(())
     }
 
-    /// After a failure the session continues without a journal, so a crash would make its client reset.
+    /// Appends a block to the journal. After a failure the session continues without a journal, so a crash would make
+    /// its client reset.
     pub fn append(&mut self, block: &[u8]) {
         if self.header.is_none() {
             return;
@@ -146,7 +157,7 @@ impl Store {
         } else if let Some(header) = self.header.take()
             && self.write_header(&Header { origin: String::new(), ..header }).is_err()
         {
-            // It needs no space, and a header that cannot be read has the same meaning.
+            // Truncation needs no disk space, and an unreadable header also marks the journal as incomplete.
             let _ = self.journal.set_len(HEADER_OFFSET + 1);
         }
     }
@@ -177,7 +188,9 @@ impl Store {
     /// Whether another Logon has asked for the user since the last call.
     pub fn is_wanted(&mut self) -> bool {
         let requests = takeover_requests(&self.journal);
-        std::mem::replace(&mut self.takeover_requests, requests) != requests
+        let has_new_request = requests != self.takeover_requests;
+        self.takeover_requests = requests;
+        has_new_request
     }
 
     pub(super) fn start_checkpoint(&mut self, state: UserState) {
@@ -221,6 +234,7 @@ impl Drop for Store {
 }
 
 /// Reads the checkpoint, and replays the journal after it.
+/// The state is marked as stale unless the two files are known to have everything that was sent.
 pub fn load(directory: &Directory, user: User, mut journal: &File) -> io::Result<Loaded> {
     let path = directory.file(user, STATE);
     let first = Mark { generation: 0, offset: BLOCKS_OFFSET };
@@ -234,30 +248,50 @@ pub fn load(directory: &Directory, user: User, mut journal: &File) -> io::Result
             (first, UserState::lost())
         }),
     };
-    let mut bytes = Vec::new();
-    journal.seek(SeekFrom::Start(HEADER_OFFSET))?;
-    journal.take(BLOCKS_OFFSET - HEADER_OFFSET).read_to_end(&mut bytes)?;
-    let header = serde_json::from_slice::<Header>(&bytes).ok();
-    let is_unused = bytes.len() as u64 == BLOCKS_OFFSET - HEADER_OFFSET && bytes.iter().all(|byte| *byte == 0);
-    let generation = header.as_ref().map_or(0, |header| header.generation).max(mark.generation);
-    let is_saved =
-        mark.offset == BLOCKS_OFFSET && header.as_ref().map_or(is_unused, |it| it.generation < mark.generation);
-    let mut is_current = is_saved;
-    if let Some(header) = header.filter(|header| header.generation == mark.generation) {
-        bytes.clear();
-        journal.seek(SeekFrom::Start(mark.offset))?;
-        journal.read_to_end(&mut bytes)?;
-        (state, is_current) = state.replay(&bytes, &header.client, &header.settings);
-        is_current &= header.origin == origin(directory, journal)?;
-    }
+    let start = read_journal_start(journal)?;
+    let (generation, is_journal_obsolete) = match &start {
+        JournalStart::Unused => (mark.generation, true),
+        JournalStart::Unreadable => (mark.generation, false),
+        JournalStart::Header(header) => (header.generation.max(mark.generation), header.generation < mark.generation),
+    };
+    // `Store::save` has written the checkpoint, and no journal has begun since.
+    let is_saved = mark.offset == BLOCKS_OFFSET && is_journal_obsolete;
+    let is_current = match start {
+        JournalStart::Header(header) if header.generation == mark.generation => {
+            let mut blocks = Vec::new();
+            journal.seek(SeekFrom::Start(mark.offset))?;
+            journal.read_to_end(&mut blocks)?;
+            let (replayed, is_intact) = state.replay(&blocks, &header.client, &header.settings);
+            state = replayed;
+            let has_same_origin = header.origin == origin(directory, journal)?;
+            is_intact && has_same_origin
+        }
+        _ => is_saved,
+    };
     if !is_current {
         state.mark_stale();
     }
+    // Generation 0 stands for a damaged checkpoint, which must be replaced before a journal begins.
     Ok(Loaded { state, generation, is_saved: is_saved && mark.generation != 0 })
 }
 
-/// A journal is complete only in the boot that wrote it, and not in a copy. Another release may replay it to other
-/// reports.
+fn read_journal_start(mut journal: &File) -> io::Result<JournalStart> {
+    let mut bytes = Vec::new();
+    journal.seek(SeekFrom::Start(HEADER_OFFSET))?;
+    journal.take(BLOCKS_OFFSET - HEADER_OFFSET).read_to_end(&mut bytes)?;
+    if let Ok(header) = serde_json::from_slice(&bytes) {
+        return Ok(JournalStart::Header(header));
+    }
+    let is_complete = bytes.len() as u64 == BLOCKS_OFFSET - HEADER_OFFSET;
+    if is_complete && bytes.iter().all(|byte| *byte == 0) {
+        Ok(JournalStart::Unused)
+    } else {
+        Ok(JournalStart::Unreadable)
+    }
+}
+
+/// Identifies the boot, the file and the release. A journal is complete only in the boot that wrote it, and not in a
+/// copy. Another release may replay it to other reports.
 fn origin(directory: &Directory, journal: &File) -> io::Result<String> {
     Ok(format!("{} {} {}", directory.boot_id.trim(), journal.metadata()?.ino(), env!("CARGO_PKG_VERSION")))
 }
@@ -267,7 +301,8 @@ fn takeover_requests(journal: &File) -> u64 {
     journal.read_exact_at(&mut bytes, 0).map_or(0, |()| u64::from_le_bytes(bytes))
 }
 
-/// On a file system without holes, the space is freed when the connection ends.
+/// Frees the disk space of the blocks before `end`. On a file system without holes, the space is freed when the
+/// connection ends.
 fn free_until(journal: &File, end: u64) {
     let flags = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
     let first = rustix::fs::seek(journal, rustix::fs::SeekFrom::Data(BLOCKS_OFFSET)).unwrap_or(end);

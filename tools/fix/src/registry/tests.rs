@@ -1,7 +1,7 @@
 //! What a crash, a power loss and an upgrade leave of a user's state. Dropping a store is a crash.
 
 use super::*;
-use crate::bridge::{Bridge, Position, UserState};
+use crate::bridge::{Bridge, StreamPosition, UserState};
 use crate::session::Logon;
 use crate::testing::{Harness, Received, decode, encode_from, settings};
 use std::os::unix::fs::FileExt;
@@ -154,5 +154,5 @@ fn state_file_of_0_2_0_is_imported_once() {
     assert!(!path.exists());
     let (_, state) = registry.attach(User::new("A1").unwrap()).unwrap().or_busy().unwrap();
     assert_eq!((state.session.next_numbers(), state.orders.open_count()), (Some((4, 4)), 1));
-    assert!(state.session.sent.first_from(2).is_some() && matches!(state.position, Position::At { .. }));
+    assert!(state.session.sent.first_from(2).is_some() && matches!(state.position, StreamPosition::At { .. }));
 }

@@ -4,6 +4,7 @@ use super::{BEGIN_STRING, SEQ_NUM_MAX, validate};
 use crate::integer::parse_uint;
 use crate::message::{Message, Reject, tag};
 use crate::time::Now;
+use crate::values::msg_type;
 
 const HEARTBEAT_S_MAX: u64 = 300;
 /// Tags with which other venues' clients choose a protection at Logon. A client must not believe that it has one.
@@ -22,7 +23,7 @@ pub struct Logon {
     pub sender_comp_id: Vec<u8>,
     pub seq_num: u64,
     pub sending_ns: u64,
-    /// The monotonic time at which it was read.
+    /// The monotonic time at which the Logon was read.
     pub received_ns: u64,
     pub heartbeat_s: u64,
     pub has_reset_flag: bool,
@@ -69,7 +70,7 @@ impl From<Reject> for LogonError {
 impl Logon {
     pub fn parse(message: &Message, comp_id: &[u8], now: Now) -> Result<Self, LogonError> {
         let addressed = (message.get(tag::BEGIN_STRING), message.msg_type(), message.get(tag::TARGET_COMP_ID));
-        if addressed != (Some(BEGIN_STRING), b"A", Some(comp_id)) {
+        if addressed != (Some(BEGIN_STRING), msg_type::LOGON, Some(comp_id)) {
             return Err(LogonError::Misdirected);
         }
         validate::structure(message)?;

@@ -18,6 +18,7 @@ pub use state::{Numbers, SessionState};
 use crate::integer::parse_uint;
 use crate::message::{BODY_LENGTH_MAX, Frame, Message, Reject, RejectReason, tag};
 use crate::time::{Now, SECOND_NS};
+use crate::values::{boolean, encrypt_method, end_seq_no, msg_type};
 
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -40,7 +41,7 @@ const CONFIRM_LOGOUT_NS: u64 = SECOND_NS;
 pub trait Application {
     fn is_ready(&self) -> bool;
 
-    /// Whether it is sending old reports, for which new requests must not wait.
+    /// Whether the application is sending old reports, for which new requests must not wait.
     fn is_replaying(&self) -> bool {
         false
     }
@@ -95,7 +96,7 @@ pub struct Session {
     test_request_ns: Option<u64>,
     /// When the client's unconfirmed Logout arrived.
     logout_ns: Option<u64>,
-    /// What the journal has.
+    /// The numbers that were last written to the journal.
     recorded: Numbers,
 }
 
@@ -137,7 +138,7 @@ impl Session {
     pub fn send_test_request(&mut self, now: Now) {
         // Nothing may be sent in the middle of a resend.
         if self.sender.ending().is_none() && !self.sender.is_congested() {
-            self.sender.send_admin("1", now, |fields| _ = fields.bytes(tag::TEST_REQ_ID, "TEST"));
+            self.sender.send_admin(msg_type::TEST_REQUEST, now, |fields| _ = fields.bytes(tag::TEST_REQ_ID, "TEST"));
         }
     }
 
@@ -156,10 +157,11 @@ impl Session {
                 Frame::TooLong => bytes.len() - consumed,
                 Frame::Garbled(length) => length,
                 Frame::Message(message) => {
-                    if matches!(message.msg_type(), b"0" | b"5") && self.first_day.is_some() {
+                    if matches!(message.msg_type(), msg_type::HEARTBEAT | msg_type::LOGOUT) && self.first_day.is_some()
+                    {
                         self.consume_if_next(message.seq_num(), now);
                     }
-                    self.sender.awaits_logout = message.msg_type() != b"5";
+                    self.sender.awaits_logout = message.msg_type() != msg_type::LOGOUT;
                     message.frame().len()
                 }
             };
@@ -223,7 +225,7 @@ impl Session {
             self.test_request_ns = Some(now.monotonic_ns);
             self.send_test_request(now);
         } else if since(self.sender.sent_ns()) >= self.heartbeat_ns {
-            self.sender.send_admin("0", now, |_| {});
+            self.sender.send_admin(msg_type::HEARTBEAT, now, |_| {});
         }
     }
 
@@ -249,17 +251,19 @@ impl Session {
             self.sender.restart(logon.sending_ns, now);
         }
         self.heartbeat_ns = logon.heartbeat_s * SECOND_NS;
-        self.sender.send_admin("A", now, |fields| {
-            fields.char(tag::ENCRYPT_METHOD, b'0').uint(tag::HEART_BT_INT, logon.heartbeat_s);
+        self.sender.send_admin(msg_type::LOGON, now, |fields| {
+            fields.char(tag::ENCRYPT_METHOD, encrypt_method::NONE).uint(tag::HEART_BT_INT, logon.heartbeat_s);
             if logon.has_reset_flag {
-                fields.char(tag::RESET_SEQ_NUM_FLAG, b'Y');
+                fields.char(tag::RESET_SEQ_NUM_FLAG, boolean::YES);
             }
         });
         let own_seq_num = self.sender.sent.last;
         self.consume_handled(logon.seq_num, now);
         self.sender.repeat_fills(now);
-        // Such a client sends no ResendRequest. It expects a gap fill for the Logon too.
-        if let Some(first) = logon.next_expected.filter(|first| *first < own_seq_num) {
+        // A client that states NextExpectedMsgSeqNum sends no ResendRequest. It expects a gap fill for the Logon too.
+        if let Some(first) = logon.next_expected
+            && first < own_seq_num
+        {
             self.sender.resend(first, own_seq_num, now).expect("the range is not empty");
         }
     }
@@ -296,7 +300,7 @@ impl Session {
         self.sender.confirm(CONFIRM_HEARTBEATS * self.heartbeat_ns, now);
         let outcome = match message.msg_type() {
             // These four are handled whatever their number. Otherwise a gap on each side would block both.
-            b"5" => {
+            msg_type::LOGOUT => {
                 self.consume_if_next(seq_num, now);
                 if message.get(tag::TEXT).is_none() {
                     self.sender.confirm(CONFIRM_LOGOUT_NS, now);
@@ -304,15 +308,15 @@ impl Session {
                 self.logout_ns.get_or_insert(now.monotonic_ns);
                 Ok(())
             }
-            b"4" if !message.flag(tag::GAP_FILL_FLAG) => self.handle_sequence_reset(message, now),
-            b"A" if message.flag(tag::RESET_SEQ_NUM_FLAG) => {
+            msg_type::SEQUENCE_RESET if !message.flag(tag::GAP_FILL_FLAG) => self.handle_sequence_reset(message, now),
+            msg_type::LOGON if message.flag(tag::RESET_SEQ_NUM_FLAG) => {
                 match Logon::parse(message, self.sender.comp_ids().0, now) {
                     Ok(logon) => self.log_on(&logon, true, now),
                     Err(error) => return self.log_out(&error.to_string(), now),
                 }
                 Ok(())
             }
-            b"2" if seq_num >= self.next_inbound || !message.flag(tag::POSS_DUP_FLAG) => {
+            msg_type::RESEND_REQUEST if seq_num >= self.next_inbound || !message.flag(tag::POSS_DUP_FLAG) => {
                 // Our own request must come first: nothing may be sent in the middle of a resend.
                 self.consume_handled(seq_num, now);
                 self.handle_resend_request(message, now)
@@ -338,12 +342,12 @@ impl Session {
     fn handle_next(&mut self, message: &Message, application: &mut impl Application, now: Now) -> Step {
         let outcome = match (validate::structure(message), message.msg_type()) {
             (Err(reject), _) => Err(reject),
-            (_, b"0" | b"3") => Ok(()),
-            (_, b"1") => message.required(tag::TEST_REQ_ID).map(|id| {
-                self.sender.send_admin("0", now, |fields| _ = fields.bytes(tag::TEST_REQ_ID, id));
+            (_, msg_type::HEARTBEAT | msg_type::REJECT) => Ok(()),
+            (_, msg_type::TEST_REQUEST) => message.required(tag::TEST_REQ_ID).map(|id| {
+                self.sender.send_admin(msg_type::HEARTBEAT, now, |fields| _ = fields.bytes(tag::TEST_REQ_ID, id));
             }),
-            (_, b"4") => self.handle_sequence_reset(message, now),
-            (_, b"A") => Err(Reject::new(RejectReason::InvalidMsgType, tag::MSG_TYPE)),
+            (_, msg_type::SEQUENCE_RESET) => self.handle_sequence_reset(message, now),
+            (_, msg_type::LOGON) => Err(Reject::new(RejectReason::InvalidMsgType, tag::MSG_TYPE)),
             _ if !application.is_ready() => return Step::Held,
             _ => application.handle_message(message, &mut self.sender, now),
         };
@@ -397,8 +401,8 @@ impl Session {
             }
             gap => {
                 *gap = Some(Gap { last: seq_num, progress_ns: now.monotonic_ns });
-                self.sender.send_admin("2", now, |fields| {
-                    fields.uint(tag::BEGIN_SEQ_NO, self.next_inbound).char(tag::END_SEQ_NO, b'0');
+                self.sender.send_admin(msg_type::RESEND_REQUEST, now, |fields| {
+                    fields.uint(tag::BEGIN_SEQ_NO, self.next_inbound).char(tag::END_SEQ_NO, end_seq_no::INFINITY);
                 });
             }
         }

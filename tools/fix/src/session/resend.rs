@@ -2,6 +2,7 @@
 
 use crate::journal::take;
 use crate::message::tag;
+use crate::values::{ExecType, msg_type};
 use ironfix_tagvalue::Decoder;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::collections::VecDeque;
@@ -21,7 +22,7 @@ pub struct ResendBuffer {
     pub confirmed: u64,
     /// Unconfirmed fills whose numbers are no longer valid. They are sent again after the next Logon.
     pub repeats: Vec<StoredFrame>,
-    /// Some of those may have been evicted.
+    /// Unconfirmed messages were evicted, so `repeats` may lack fills.
     pub lacks_repeats: bool,
     /// In the order of their numbers. Release 0.2.0 stored them as JSON; see [`Self::write_messages`].
     #[serde(skip_serializing)]
@@ -39,7 +40,9 @@ impl ResendBuffer {
                 self.repeats.push(frame);
             }
         }
-        self.lacks_repeats |= self.evicted > self.confirmed.max(last);
+        if self.evicted > self.confirmed.max(last) {
+            self.lacks_repeats = true;
+        }
         self.last = last;
         self.evicted = self.evicted.min(last);
         self.confirmed = self.confirmed.min(last);
@@ -47,9 +50,15 @@ impl ResendBuffer {
 
     /// Makes the client get the unconfirmed fills up to the number `last` again, because it may never ask for them.
     pub fn repeat_unconfirmed(&mut self, last: u64) {
-        let unconfirmed = self.messages.iter().filter(|it| (self.confirmed + 1..=last).contains(&it.0));
-        self.repeats.extend(unconfirmed.map(|it| &it.1).filter(|frame| frame.concerns_a_fill()).cloned());
-        self.lacks_repeats |= self.evicted > self.confirmed;
+        let unconfirmed = self.confirmed + 1..=last;
+        for (seq_num, frame) in &self.messages {
+            if unconfirmed.contains(seq_num) && frame.concerns_a_fill() {
+                self.repeats.push(frame.clone());
+            }
+        }
+        if self.evicted > self.confirmed {
+            self.lacks_repeats = true;
+        }
         self.confirmed = self.confirmed.max(last);
     }
 
@@ -95,11 +104,16 @@ impl ResendBuffer {
 pub struct StoredFrame(pub Arc<[u8]>);
 
 impl StoredFrame {
-    /// Whether it is a trade, a trade cancel or News. A status request can replace every other report.
+    /// Whether the message is a trade, a trade cancel or News. A status request can replace every other report.
     fn concerns_a_fill(&self) -> bool {
         let mut decoder = Decoder::new(&self.0);
-        std::iter::from_fn(|| decoder.next_field().ok().flatten())
-            .any(|field| matches!((field.tag, field.value), (tag::MSG_TYPE, b"B") | (tag::EXEC_TYPE, b"F" | b"H")))
+        std::iter::from_fn(|| decoder.next_field().ok().flatten()).any(|field| match (field.tag, field.value) {
+            (tag::MSG_TYPE, msg_type::NEWS) => true,
+            (tag::EXEC_TYPE, &[exec_type]) => {
+                exec_type == ExecType::Trade as u8 || exec_type == ExecType::TradeCancel as u8
+            }
+            _ => false,
+        })
     }
 }
 

@@ -8,6 +8,7 @@ use crate::fields::Fields;
 use crate::journal::{Block, Kind, Record};
 use crate::message::{Message, Reject, tag};
 use crate::time::{Now, format_timestamp};
+use crate::values::{boolean, msg_type};
 use ironfix_tagvalue::Decoder;
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -101,14 +102,14 @@ impl Sender {
     }
 
     /// After a Logout the message is only stored. The client requests it when it sees the gap at its next Logon.
-    pub fn send_application(&mut self, msg_type: &str, now: Now, body: impl FnOnce(&mut Fields)) {
+    pub fn send_application(&mut self, msg_type: &[u8], now: Now, body: impl FnOnce(&mut Fields)) {
         self.send_admin(msg_type, now, body);
         self.sent.push(self.fields.finish(), self.resend_buffer_bytes);
     }
 
     /// Refuses a message that is not in the journal. The response is stored like a report: it may be the only answer to
     /// an order.
-    pub fn send_response(&mut self, msg_type: &str, to: &Message, now: Now, body: impl FnOnce(&mut Fields)) {
+    pub fn send_response(&mut self, msg_type: &[u8], to: &Message, now: Now, body: impl FnOnce(&mut Fields)) {
         let last_outbound = self.sent.last;
         self.send_application(msg_type, now, |fields| {
             for (received, returned) in ROUTING_TAGS {
@@ -123,7 +124,7 @@ impl Sender {
     /// Tells the client about reports that are missing or void.
     pub fn send_news(&mut self, text: std::fmt::Arguments, now: Now) {
         self.counts.notices += 1;
-        self.send_application("B", now, |fields| {
+        self.send_application(msg_type::NEWS, now, |fields| {
             fields.bytes(tag::HEADLINE, "Reconcile your orders and fills with drop copy");
             fields.char(tag::LINES_OF_TEXT, b'1').display(tag::TEXT, text);
         });
@@ -137,7 +138,7 @@ impl Sender {
     /// Sends a Logout with this Text, and ends the connection.
     pub fn log_out(&mut self, text: &str, now: Now) {
         if self.ending.is_none() {
-            self.send_admin("5", now, |fields| _ = fields.bytes(tag::TEXT, text));
+            self.send_admin(msg_type::LOGOUT, now, |fields| _ = fields.bytes(tag::TEXT, text));
             self.awaits_logout = true;
             self.end(text);
         }
@@ -196,9 +197,9 @@ impl Sender {
     }
 
     /// Sends a message that a resend replaces with a gap fill.
-    pub(super) fn send_admin(&mut self, msg_type: &str, now: Now, body: impl FnOnce(&mut Fields)) {
+    pub(super) fn send_admin(&mut self, msg_type: &[u8], now: Now, body: impl FnOnce(&mut Fields)) {
         self.sent.last += 1;
-        body(self.header.begin(&mut self.fields, msg_type.as_bytes(), self.sent.last, now));
+        body(self.header.begin(&mut self.fields, msg_type, self.sent.last, now));
         if self.ending.is_none() {
             self.unwritten.extend(self.fields.finish());
             self.sent_ns = now.monotonic_ns;
@@ -207,13 +208,13 @@ impl Sender {
     }
 
     pub(super) fn confirm_logout(&mut self, text: &str, now: Now) {
-        self.send_admin("5", now, |fields| _ = fields.bytes(tag::TEXT, text));
+        self.send_admin(msg_type::LOGOUT, now, |fields| _ = fields.bytes(tag::TEXT, text));
         self.end("the client logged out");
     }
 
     pub(super) fn reject(&mut self, message: &Message, reject: Reject, now: Now) {
         self.counts.rejected += 1;
-        self.send_response("3", message, now, |fields| {
+        self.send_response(msg_type::REJECT, message, now, |fields| {
             fields.uint(tag::REF_SEQ_NUM, message.seq_num()).display(tag::TEXT, reject.reason);
             if let Some(tag) = reject.tag {
                 fields.uint(tag::REF_TAG_ID, tag);
@@ -256,9 +257,9 @@ impl Sender {
                 }
                 next => {
                     self.resend.start = next.map_or(self.resend.end, |(stored, _)| stored.min(self.resend.end));
-                    let fields = self.header.begin(&mut self.fields, b"4", seq_num, now);
-                    fields.char(tag::POSS_DUP_FLAG, b'Y').timestamp(tag::ORIG_SENDING_TIME, now.unix_ns);
-                    fields.uint(tag::NEW_SEQ_NO, self.resend.start).char(tag::GAP_FILL_FLAG, b'Y');
+                    let fields = self.header.begin(&mut self.fields, msg_type::SEQUENCE_RESET, seq_num, now);
+                    fields.char(tag::POSS_DUP_FLAG, boolean::YES).timestamp(tag::ORIG_SENDING_TIME, now.unix_ns);
+                    fields.uint(tag::NEW_SEQ_NO, self.resend.start).char(tag::GAP_FILL_FLAG, boolean::YES);
                 }
             }
             self.unwritten.extend(self.fields.finish());
@@ -285,9 +286,13 @@ impl Sender {
         for frame in std::mem::take(&mut self.sent.repeats) {
             let mut decoder = Decoder::new(&frame.0);
             let old = Vec::from_iter(std::iter::from_fn(|| decoder.next_field().ok().flatten()));
-            let msg_type = if old.iter().any(|field| field.tag == tag::HEADLINE) { "B" } else { "8" };
+            let msg_type = if old.iter().any(|field| field.tag == tag::HEADLINE) {
+                msg_type::NEWS
+            } else {
+                msg_type::EXECUTION_REPORT
+            };
             self.send_application(msg_type, now, |fields| {
-                fields.char(tag::POSS_RESEND, b'Y');
+                fields.char(tag::POSS_RESEND, boolean::YES);
                 // Without the framing, and the header fields that are written again.
                 for field in old.iter().filter(|field| !matches!(field.tag, 8..=10 | 34 | 35 | 49 | 52 | 56 | 97)) {
                     fields.bytes(field.tag, field.value);
@@ -301,10 +306,14 @@ impl Sender {
         self.sent.push(frame, self.resend_buffer_bytes);
     }
 
-    /// Call this periodically.
+    /// Records the time if the socket has accepted all messages, for [`Self::confirm`]. Call it periodically.
     pub(super) fn note_written(&mut self, now: Now) {
-        let noted = self.written.back().map_or(self.sent.confirmed, |it| it.1);
-        if self.unwritten.is_empty() && self.resend.is_empty() && self.ending.is_none() && self.sent.last > noted {
+        let last_noted = match self.written.back() {
+            Some(&(_, seq_num)) => seq_num,
+            None => self.sent.confirmed,
+        };
+        let is_all_written = self.unwritten.is_empty() && self.resend.is_empty() && self.ending.is_none();
+        if is_all_written && self.sent.last > last_noted {
             self.written.push_back((now.monotonic_ns, self.sent.last));
         }
     }
@@ -340,7 +349,7 @@ fn encode_duplicate(fields: &mut Fields, frame: &[u8], now: Now) {
             tag::SENDING_TIME => {
                 // After a backward clock step, an original time in the future would make the client log out.
                 let time = format_timestamp(now.unix_ns);
-                fields.bytes(tag::SENDING_TIME, time).char(tag::POSS_DUP_FLAG, b'Y');
+                fields.bytes(tag::SENDING_TIME, time).char(tag::POSS_DUP_FLAG, boolean::YES);
                 fields.bytes(tag::ORIG_SENDING_TIME, field.value.min(&time[..]));
             }
             tag => _ = fields.bytes(tag, field.value),

@@ -36,21 +36,27 @@ impl SessionState {
             Err(LogonError::UnknownNumbers)
         } else if logon.seq_num < self.next_inbound {
             Err(LogonError::LogonTooLow { expected: self.next_inbound, received: logon.seq_num })
-        } else if let Some(received) = logon.next_expected.filter(|it| *it > self.sent.last + 1) {
+        } else if let Some(received) = logon.next_expected
+            && received > self.sent.last + 1
+        {
             Err(LogonError::ExpectsUnsent { next: self.sent.last + 1, received })
         } else {
             Ok(())
         }
     }
 
-    /// Engines with a daily schedule restart without the flag, so that is accepted once per date. The date is the
-    /// client's, because its clock decides when it resets.
+    /// Whether the Logon restarts the sequence numbers. Engines with a daily schedule restart without the flag, so that
+    /// is accepted once per date. The date is the client's, because its clock decides when it resets.
     pub(super) fn restarts(&self, logon: &Logon) -> bool {
-        let is_low = logon.seq_num == 1 || (logon.seq_num < self.next_inbound && logon.seq_num <= DAILY_FIRST_MAX);
-        match self.first_day {
-            Some(first_day) => logon.has_reset_flag || (is_low && first_day != day(logon.sending_ns)),
-            None => logon.seq_num == 1,
+        let Some(first_day) = self.first_day else {
+            return logon.seq_num == 1;
+        };
+        if logon.has_reset_flag {
+            return true;
         }
+        let is_low = logon.seq_num == 1 || (logon.seq_num < self.next_inbound && logon.seq_num <= DAILY_FIRST_MAX);
+        let is_other_date = first_day != day(logon.sending_ns);
+        is_low && is_other_date
     }
 
     /// The next inbound and outbound number. `None` if the client must reset.
@@ -58,12 +64,12 @@ impl SessionState {
         self.first_day.map(|_| (self.next_inbound, self.sent.last + 1))
     }
 
-    /// A number that is neither given nor known becomes 1.
+    /// Sets the next sequence numbers for an operator. A number that is neither given nor known becomes 1.
     pub fn set_numbers(&mut self, next_inbound: Option<u64>, next_outbound: Option<u64>, now: Now) {
-        let known = self.next_numbers().unwrap_or((1, 1));
+        let (known_inbound, known_outbound) = self.next_numbers().unwrap_or((1, 1));
         self.first_day = Some(day(now.unix_ns));
-        self.next_inbound = next_inbound.unwrap_or(known.0);
-        let last = next_outbound.unwrap_or(known.1) - 1;
+        self.next_inbound = next_inbound.unwrap_or(known_inbound);
+        let last = next_outbound.unwrap_or(known_outbound) - 1;
         if next_outbound.is_some() {
             self.sent.repeat_unconfirmed(last);
         }
@@ -108,7 +114,8 @@ impl Session {
     /// Passes the changes since the last call to `write`, if there are any. Call it before writing to either socket.
     pub fn commit(&mut self, now: Now, write: impl FnOnce(&[u8])) {
         let numbers = self.numbers();
-        if std::mem::replace(&mut self.recorded, numbers) != numbers {
+        if numbers != self.recorded {
+            self.recorded = numbers;
             let payload = [numbers.confirmed, numbers.first_day.unwrap_or(u64::MAX)].map(u64::to_le_bytes);
             self.sender.record(Kind::Numbers, now, numbers.next_inbound, payload.as_flattened());
         }

@@ -25,7 +25,7 @@ impl Application for Echo {
     fn handle_message(&mut self, message: &Message, client: &mut Sender, now: Now) -> Result<(), Reject> {
         let id = message.required(11)?;
         self.handled.push(message.seq_num());
-        client.send_application("8", now, |fields| _ = fields.bytes(11, id));
+        client.send_application(b"8", now, |fields| _ = fields.bytes(11, id));
         Ok(())
     }
 }
@@ -185,7 +185,7 @@ fn daily_reset_may_begin_above_1() {
 fn reset_repeats_the_fills_that_the_client_may_not_have() {
     const RESET: &str = "35=A|98=0|108=30|141=Y";
     let fill = |rig: &mut Rig, id| {
-        rig.session.sender.send_application("8", rig.now, |fields| _ = fields.bytes(17, id).char(150, b'F'));
+        rig.session.sender.send_application(b"8", rig.now, |fields| _ = fields.bytes(17, id).char(150, b'F'));
         rig.output();
         rig.wait(0);
     };
@@ -210,7 +210,7 @@ fn reset_repeats_the_fills_that_the_client_may_not_have() {
 #[test]
 fn setting_the_outbound_number_repeats_unconfirmed_fills() {
     let mut rig = Rig::new();
-    rig.session.sender.send_application("8", rig.now, |fields| _ = fields.bytes(17, "a").char(150, b'F'));
+    rig.session.sender.send_application(b"8", rig.now, |fields| _ = fields.bytes(17, "a").char(150, b'F'));
     let mut state = rig.session.state();
     state.set_numbers(None, Some(9), rig.now);
     assert_eq!(Rig::accept(state, 2, LOGON, rig.now).output()[1..], ["10: 35=8|97=Y|17=a|150=F"]);
@@ -389,7 +389,7 @@ fn held_request_keeps_its_number_and_the_client_does_not_time_out() {
 fn report_after_the_logout_is_kept_for_the_next_connection() {
     let mut rig = Rig::new();
     rig.session.sender.log_out("a\x01b", rig.now);
-    rig.session.sender.send_application("8", rig.now, |_| {});
+    rig.session.sender.send_application(b"8", rig.now, |_| {});
     assert_eq!(rig.output(), ["2: 35=5|58=a?b"]);
     assert_eq!(rig.reconnect(2, LOGON).send(3, "35=2|7=3|16=3"), ["4: 35=A|98=0|108=30", "3: 35=8|43=Y"]);
 }

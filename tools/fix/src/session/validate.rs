@@ -2,6 +2,7 @@
 
 use crate::message::{Message, Reject, RejectReason, tag};
 use crate::time::{Now, SECOND_NS, parse_timestamp};
+use crate::values::msg_type;
 
 pub const CLOCK_SKEW_S_MAX: u64 = 120;
 /// Every tag of FIX 4.4 is below this. Higher ones belong to later versions or are user-defined.
@@ -58,7 +59,7 @@ pub fn structure(message: &Message) -> Result<(), Reject> {
 
 /// A resent message must have its original time. Engines differ on whether a gap fill has one.
 pub fn possible_duplicate(message: &Message) -> Result<(), Reject> {
-    if message.flag(tag::POSS_DUP_FLAG) && message.msg_type() != b"4" {
+    if message.flag(tag::POSS_DUP_FLAG) && message.msg_type() != msg_type::SEQUENCE_RESET {
         message.required_timestamp(tag::ORIG_SENDING_TIME)?;
     }
     Ok(())

@@ -33,7 +33,7 @@ pub struct Timeouts {
     pub first_header: Duration,
     /// From a request's header until its response is written, so that a client that never reads cannot hold it.
     pub request: Duration,
-    /// From then until the next request's header is complete.
+    /// From a written response until the next request's header is complete.
     pub idle: Duration,
     pub idle_authenticated: Duration,
     /// The first response after this time has `Connection: close`.
@@ -47,7 +47,8 @@ impl Timeouts {
     }
 }
 
-/// Each request has it as an extension, in an `Arc`. A WebSocket keeps it, but has no timeouts and does not move.
+/// The state of one HTTP connection. Each request has it as an extension, in an `Arc`. A WebSocket keeps it, but has no
+/// timeouts and does not move.
 #[derive(Debug)]
 pub struct Connection {
     pub peer: SocketAddr,
@@ -93,7 +94,8 @@ impl Connection {
 
     /// The request is signed by `key`, whose rate the application limits. The connection will move to `runtime`.
     ///
-    /// Returns false if it has been evicted. The request must then not be executed, because it would get no response.
+    /// Returns false if the connection has been evicted. The request must then not be executed, because it would get no
+    /// response.
     #[must_use]
     pub fn authenticate(&self, key: u64, runtime: &Handle) -> bool {
         let mut state = self.state();
@@ -186,7 +188,7 @@ impl Connection {
                 biased;
                 () = self.admission.evicted() => None,
                 destination = self.drive(&mut work) => destination,
-                // It is polled last, because `drive` changes the deadline.
+                // The timer is polled last, because `drive` changes the deadline.
                 () = self.expired() => None,
             };
             if let Some(runtime) = destination {
@@ -256,7 +258,7 @@ impl Connection {
             (None, Some((_, runtime))) => runtime,
             (None, None) => &self.accepted_on,
         };
-        (runtime.id() != Handle::current().id()).then(|| runtime.clone())
+        if runtime.id() == Handle::current().id() { None } else { Some(runtime.clone()) }
     }
 
     fn idle_timeout(&self, state: &State) -> Duration {

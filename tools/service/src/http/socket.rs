@@ -54,7 +54,7 @@ impl AsyncWrite for Socket {
         self.stream()?.poll_write_vectored(cx, parts)
     }
 
-    /// Otherwise hyper would copy each response.
+    /// Without vectored writes, hyper would copy each response.
     fn is_write_vectored(&self) -> bool {
         true
     }

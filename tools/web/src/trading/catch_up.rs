@@ -4,8 +4,8 @@
 //! 2. After possible data loss, it is rolled back to the newest checkpoint that the venue confirms.
 //! 3. Earlier trading sessions are read to their ends. What the venue no longer retains is skipped.
 
-use super::account::Account;
-use super::history::{DAY_NS, History, Owner, Position, Progress, Resumption, is_start_of_day, utc_midnight};
+use super::active_key::ActiveKey;
+use super::history::{DAY_NS, History, Owner, Progress, Resumption, StreamPosition, is_start_of_day, utc_midnight};
 use super::metrics::Metrics;
 use super::products::Products;
 use super::store::Store;
@@ -19,24 +19,26 @@ use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 use tokio::time::{Instant, timeout};
 
-/// For each login, and for each read of a stream.
+/// The timeout for each login, and for each read of a stream.
 const STEP_TIMEOUT: Duration = Duration::from_secs(10);
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 const DATA_LOSS: &str =
     "the venue has recovered from possible data loss, and recent orders and fills may be void: fetch them again";
 
+/// One attempt to bring a key's history up to date.
 pub struct CatchUp<'a> {
-    pub account: &'a Account,
+    pub active_key: &'a ActiveKey,
     pub store: &'a Store,
     pub metrics: &'a Metrics,
     pub products: &'a Products,
     pub route: Route,
     pub owner: Owner,
-    /// The venue's, at the login.
+    /// The Session Terms that the venue has sent at the login.
     pub terms: SessionTerms,
     /// The end of the stream at the login.
-    pub end: Position,
-    /// Skip a session that the venue lists, but cannot serve. A node can need some seconds to finish or repair one.
+    pub end: StreamPosition,
+    /// Whether to skip a session that the venue lists, but cannot serve. A node can need some seconds to finish or
+    /// repair one.
     pub is_last_attempt: bool,
 }
 
@@ -49,25 +51,30 @@ enum Verdict {
     Unknown,
 }
 
+/// What a stream has from some position up to its next Session Terms.
+#[derive(Default)]
+struct LookAhead {
+    /// `None` if the trading session ends first.
+    terms: Option<SessionTerms>,
+    /// The number of Start of Day messages.
+    days_begun: u64,
+    /// The timestamp of the last Start of Day.
+    day_began_at: Option<u64>,
+}
+
 impl CatchUp<'_> {
     /// Returns the connection on which the history continues in the current trading session.
     pub async fn run(&self) -> io::Result<Connection> {
         self.load().await;
         let progress = self.progress();
-        let mut retained = Vec::new();
-        if progress.position.is_none_or(|it| it.session_name != self.end.session_name) {
-            retained = timeout(STEP_TIMEOUT, self.route.retained_sessions()).await??;
-        }
-        retained.retain(|name| precedes(name, &self.end.session_name));
-        retained.push(self.end.session_name);
+        let retained = self.retained_sessions(&progress).await?;
         let mut verdict = self.compare(&progress).await?;
         if verdict == Verdict::Different {
-            let message_count;
-            (message_count, verdict) = self.find_checkpoint(&progress).await?;
-            self.roll_back(message_count).await;
+            verdict = self.roll_back_to_checkpoint(&progress).await?;
         }
         let position = self.progress().position;
-        let mut next = position.unwrap_or(Position { session_name: retained[0], number: 1 });
+        let mut next = position.unwrap_or(StreamPosition { session_name: retained[0], number: 1 });
+        // Whether trading sessions before `next` may be unread, wholly or in part.
         let mut lacks_sessions = position.is_none();
         while next.session_name != self.end.session_name {
             let mut named = None;
@@ -83,34 +90,56 @@ impl CatchUp<'_> {
                 }
                 None => lacks_sessions = true,
             }
-            // The list omits a session whose files are damaged, and a node of release 0.3.0 has no list.
-            let later = retained.iter().copied().chain(named).filter(|name| precedes(&next.session_name, name));
-            let session_name = later.min_by(|one, other| one.trim_ascii().cmp(other.trim_ascii()));
-            next = Position { session_name: session_name.unwrap_or(self.end.session_name), number: 1 };
+            let session_name = self.session_after(&next.session_name, &retained, named);
+            next = StreamPosition { session_name, number: 1 };
         }
         self.resume(next, lacks_sessions).await?.ok_or_else(|| io::Error::other("the trading session has just ended"))
     }
 
-    fn progress(&self) -> Progress {
-        self.account.lock().session.history.progress.clone()
+    /// The trading sessions that may have to be read, oldest first. The last one is always the current session.
+    async fn retained_sessions(&self, progress: &Progress) -> io::Result<Vec<[u8; 10]>> {
+        let current = self.end.session_name;
+        if progress.position.is_some_and(|position| position.session_name == current) {
+            return Ok(vec![current]);
+        }
+        let mut retained = timeout(STEP_TIMEOUT, self.route.retained_sessions()).await??;
+        retained.retain(|name| precedes(name, &current));
+        retained.push(current);
+        Ok(retained)
     }
 
+    /// The earliest known trading session after `ended`, or else the current one.
+    ///
+    /// `named` is the successor that the end of the stream has named. It is needed because `retained` omits a session
+    /// whose files are damaged, and a node of release 0.3.0 lists none.
+    fn session_after(&self, ended: &[u8; 10], retained: &[[u8; 10]], named: Option<[u8; 10]>) -> [u8; 10] {
+        let later = retained.iter().copied().chain(named).filter(|name| precedes(ended, name));
+        let earliest = later.min_by(|one, other| one.trim_ascii().cmp(other.trim_ascii()));
+        earliest.unwrap_or(self.end.session_name)
+    }
+
+    fn progress(&self) -> Progress {
+        self.active_key.lock().session.history.progress.clone()
+    }
+
+    /// Ensures that memory has a history of `owner`, with a lease if the database is available.
     async fn load(&self) {
         let is_own = self.owner == self.progress().owner;
         if self.is_before_fork(&self.progress()) {
-            self.account.lock().session.subscribers.interrupt(DATA_LOSS);
+            self.active_key.lock().session.subscribers.interrupt(DATA_LOSS);
         }
-        let is_current = is_own && self.account.lock().has_lease();
+        let is_current = is_own && self.active_key.lock().has_lease();
         if !is_current {
             match self.store.attach(self.owner).await {
                 Some((lease, history)) => {
                     if let Some(cuts) = lease.take_cuts().await {
-                        self.account.lock().cuts = cuts;
+                        self.active_key.lock().cuts = cuts;
                     }
-                    self.account.lock().restart(history, Some(lease));
+                    self.active_key.lock().restart(history, Some(lease));
                 }
+                // Without the database, the history continues in memory.
                 None if is_own => {}
-                None => self.account.lock().restart(History::new(self.owner), None),
+                None => self.active_key.lock().restart(History::new(self.owner), None),
             }
         }
         if self.is_before_fork(&self.progress()) {
@@ -118,37 +147,51 @@ impl CatchUp<'_> {
         }
     }
 
+    /// Whether `progress` is on another timeline than the venue, so that its last messages may be void.
     fn is_before_fork(&self, progress: &Progress) -> bool {
         progress.position.is_some_and(|it| parse(&it.session_name).timeline != self.terms.timeline)
     }
 
+    /// Checks whether the venue still has the messages up to `progress`. An error means that the login must be
+    /// repeated.
     async fn compare(&self, progress: &Progress) -> io::Result<Verdict> {
-        let Some(position @ Position { session_name, number }) = progress.position else { return Ok(Verdict::Same) };
-        if !self.is_before_fork(progress) {
-            if !is_beyond(position, self.end) {
-                return Ok(Verdict::Same);
-            }
-            // A predecessor may have logged in, and stored that, while this process waited for the database.
-            return match self.open_at_end().await? {
-                Some(end) if is_beyond(position, end) => Ok(Verdict::Different),
-                _ => Err(io::Error::other("another process has just logged in")),
-            };
+        let Some(position) = progress.position else { return Ok(Verdict::Same) };
+        if self.is_before_fork(progress) {
+            self.compare_last_message(position, progress.checksum).await
+        } else {
+            self.compare_with_end(position).await
         }
-        // If the last message is identical, so are all earlier ones (docs/reference/wire-protocol.md).
-        let last = number - 1;
-        match timeout(STEP_TIMEOUT, self.route.open_again(session_name, last)).await?? {
+    }
+
+    /// Compares a position on the venue's timeline. There a stream only grows, so it differs only if it is too short.
+    async fn compare_with_end(&self, position: StreamPosition) -> io::Result<Verdict> {
+        if !is_beyond(position, self.end) {
+            return Ok(Verdict::Same);
+        }
+        // A predecessor may have logged in, and stored that, while this process waited for the database.
+        match self.open_at_end().await? {
+            Some(end) if is_beyond(position, end) => Ok(Verdict::Different),
+            _ => Err(io::Error::other("another process has just logged in")),
+        }
+    }
+
+    /// Compares the venue's message before `position` with `checksum`. If that message is identical, so are all earlier
+    /// ones (docs/reference/wire-protocol.md).
+    async fn compare_last_message(&self, position: StreamPosition, checksum: u32) -> io::Result<Verdict> {
+        let last = position.number - 1;
+        match timeout(STEP_TIMEOUT, self.route.open_again(position.session_name, last)).await?? {
             Ok(mut connection) => {
                 let compare = |input: ServerInput<'_>| match input {
                     ServerInput::Sequenced { number, payload } => {
-                        Some(number.0 == last && crc32c::crc32c(payload) == progress.checksum)
+                        let is_same = number.0 == last && crc32c::crc32c(payload) == checksum;
+                        Some(if is_same { Verdict::Same } else { Verdict::Different })
                     }
-                    ServerInput::EndOfSession => Some(false),
+                    ServerInput::EndOfSession => Some(Verdict::Different),
                     _ => None,
                 };
-                let is_same = self.read_until(&mut connection, compare).await?;
-                Ok(if is_same { Verdict::Same } else { Verdict::Different })
+                self.read_until(&mut connection, compare).await
             }
-            // The venue's session has continued beyond it.
+            // The venue's session has continued beyond the message.
             Err(Rejection::Trimmed { .. }) => Ok(Verdict::Same),
             Err(Rejection::NotAuthorized) => Err(io::Error::other("the password has just changed")),
             Err(_) => Ok(Verdict::Unknown),
@@ -156,14 +199,15 @@ impl CatchUp<'_> {
     }
 
     /// Where the stream ends now.
-    async fn open_at_end(&self) -> io::Result<Option<Position>> {
+    async fn open_at_end(&self) -> io::Result<Option<StreamPosition>> {
         let connection = timeout(STEP_TIMEOUT, self.route.open_retained(CURRENT_SESSION, 0)).await??;
-        Ok(connection.map(|it| Position { session_name: it.session, number: it.soup.next_number().0 }))
+        Ok(connection.map(|it| StreamPosition { session_name: it.session, number: it.soup.next_number().0 }))
     }
 
-    /// The `message_count` of the newest checkpoint that the venue does not contradict, or 0.
-    async fn find_checkpoint(&self, progress: &Progress) -> io::Result<(u64, Verdict)> {
-        let lease = self.account.lock().lease.clone();
+    /// Rolls the history back to the newest checkpoint that the venue does not contradict, or else to its beginning.
+    /// Returns the verdict on what is left, which is never `Different`.
+    async fn roll_back_to_checkpoint(&self, progress: &Progress) -> io::Result<Verdict> {
+        let lease = self.active_key.lock().lease.clone();
         // A history that is ahead of its own timeline is that of another venue, and so are its checkpoints.
         if let Some(lease) = lease
             && self.is_before_fork(progress)
@@ -171,100 +215,125 @@ impl CatchUp<'_> {
             for checkpoint in lease.checkpoints().await.unwrap_or_default() {
                 let verdict = self.compare(&checkpoint).await?;
                 if verdict != Verdict::Different {
-                    return Ok((checkpoint.message_count, verdict));
+                    self.roll_back(checkpoint.message_count).await;
+                    return Ok(verdict);
                 }
             }
         }
-        Ok((0, Verdict::Same))
+        self.roll_back(0).await;
+        Ok(Verdict::Same)
     }
 
+    /// Restarts the history from the checkpoint at `message_count`. With 0, or without the database, it restarts empty.
     async fn roll_back(&self, message_count: u64) {
-        let lease = self.account.lock().lease.clone();
+        let lease = self.active_key.lock().lease.clone();
         let history = match &lease {
             Some(lease) => lease.roll_back(message_count).await,
             None => None,
         };
         match history {
-            Some(history) => self.account.lock().restart(history, lease),
-            None => self.account.lock().restart(History::new(self.owner), None),
+            Some(history) => self.active_key.lock().restart(history, lease),
+            None => self.active_key.lock().restart(History::new(self.owner), None),
         }
     }
 
-    /// Opens a session at `wanted`, or at its first retained message. `None` if the venue does not have the session.
-    async fn resume(&self, wanted: Position, lacks_sessions: bool) -> io::Result<Option<Connection>> {
+    /// Opens a session at `wanted`, or at its first retained message, and records a skip if earlier messages may be
+    /// unread. `None` if the venue does not have the session.
+    async fn resume(&self, wanted: StreamPosition, lacks_sessions: bool) -> io::Result<Option<Connection>> {
         let Some(mut connection) = self.open(wanted).await? else { return Ok(None) };
-        let position = Position { number: connection.soup.next_number().0, ..wanted };
+        let position = StreamPosition { number: connection.soup.next_number().0, ..wanted };
         if position == wanted && !lacks_sessions {
             return Ok(Some(connection));
         }
-        let resumption = self.look_ahead(&mut connection, position, lacks_sessions).await?;
+        let ahead = self.look_ahead(&mut connection).await?;
+        let resumption = self.prepare_skip(position, &ahead, lacks_sessions).await;
+        // Looking ahead has consumed messages that the history needs.
         match self.open(position).await? {
             Some(again) if again.soup.next_number().0 == position.number => {
-                self.account.lock().session.skip_to(&resumption);
+                self.active_key.lock().session.skip_to(&resumption);
                 Ok(Some(again))
             }
             _ => Err(io::Error::other("the stream has just been trimmed")),
         }
     }
 
-    async fn open(&self, position: Position) -> io::Result<Option<Connection>> {
+    /// Logs in at `position`, or at the first retained message after it. `None` if the venue does not have the session.
+    async fn open(&self, position: StreamPosition) -> io::Result<Option<Connection>> {
         // A login would displace the process that has taken over.
-        if self.account.lock().is_closed {
+        if self.active_key.lock().is_closed {
             return Err(io::Error::other("this process is stopping"));
         }
         let connection =
             timeout(STEP_TIMEOUT, self.route.open_retained(position.session_name, position.number)).await??;
-        Ok(connection.filter(|it| it.session == position.session_name))
+        match connection {
+            Some(connection) if connection.session == position.session_name => Ok(Some(connection)),
+            _ => Ok(None),
+        }
     }
 
     /// Reads up to the first Session Terms, which give the earlier messages their times.
-    async fn look_ahead(
-        &self,
-        connection: &mut Connection,
-        position: Position,
-        lacks_sessions: bool,
-    ) -> io::Result<Resumption> {
-        let mut days = 0;
-        let mut day_began_at = None;
-        let find = |input: ServerInput<'_>| match input {
-            ServerInput::Sequenced { payload, .. } => match Outbound::parse(payload).ok()? {
-                Outbound::SessionTerms(terms) => Some(Some(terms.values())),
-                message @ Outbound::SystemEvent(event) if is_start_of_day(&message) => {
-                    days += 1;
-                    day_began_at = Some(event.timestamp());
-                    None
-                }
-                _ => None,
-            },
-            ServerInput::EndOfSession => Some(None),
-            _ => None,
+    async fn look_ahead(&self, connection: &mut Connection) -> io::Result<LookAhead> {
+        let mut ahead = LookAhead::default();
+        let handle = |input: ServerInput<'_>| {
+            match input {
+                ServerInput::Sequenced { payload, .. } => match Outbound::parse(payload) {
+                    Ok(Outbound::SessionTerms(terms)) => {
+                        ahead.terms = Some(terms.values());
+                        return Some(());
+                    }
+                    Ok(message @ Outbound::SystemEvent(event)) if is_start_of_day(&message) => {
+                        ahead.days_begun += 1;
+                        ahead.day_began_at = Some(event.timestamp());
+                    }
+                    _ => {}
+                },
+                ServerInput::EndOfSession => return Some(()),
+                _ => {}
+            }
+            None
         };
-        let found = self.read_until(connection, find).await?;
+        self.read_until(connection, handle).await?;
+        Ok(ahead)
+    }
+
+    /// Decides how the history continues at `position`, and discards it if it belongs to another venue. The dates come
+    /// from the venue, so their differences saturate.
+    async fn prepare_skip(&self, position: StreamPosition, ahead: &LookAhead, lacks_sessions: bool) -> Resumption {
         let name = parse(&position.session_name);
         let Progress { position: last, order_id_max, .. } = self.progress();
-        let has_forked = last.is_some_and(|it| parse(&it.session_name).timeline != name.timeline);
-        let fork_date = (lacks_sessions && has_forked).then_some(name.date);
-        let Some(terms) = found else {
-            let age_ns = utc_midnight(self.terms.date).saturating_sub(utc_midnight(name.date));
-            let midnight = self.terms.midnight.saturating_sub(age_ns + days.min(1) * DAY_NS);
-            return Ok(Resumption { position, midnight, date: name.date, may_be_renumbered: false, fork_date });
+        let has_forked = last.is_some_and(|last| parse(&last.session_name).timeline != name.timeline);
+        let fork_date = if lacks_sessions && has_forked { Some(name.date) } else { None };
+        let Some(terms) = &ahead.terms else {
+            // Without Session Terms, the midnight is estimated from the date in the session's name.
+            let mut age_ns = utc_midnight(self.terms.date).saturating_sub(utc_midnight(name.date));
+            if ahead.days_begun != 0 {
+                // The history advances to that date when it reads the first Start of Day.
+                age_ns += DAY_NS;
+            }
+            let midnight = self.terms.midnight.saturating_sub(age_ns);
+            return Resumption { position, midnight, date: name.date, may_be_renumbered: false, fork_date };
         };
         // The API's first login makes Session Terms follow every later Start of Day.
-        let was_in_use = day_began_at == Some(terms.timestamp);
-        // The stream denies the history's orders, so those are probably from an earlier venue, whose ids would collide.
-        let is_foreign = order_id_max != 0 && !was_in_use && position.number == 1 && name.timeline == 0;
+        let was_in_use = ahead.day_began_at == Some(terms.timestamp);
+        let has_orders = order_id_max != 0;
+        let is_session_start = position.number == 1;
+        // Orders of a key that the venue has never seen in use are probably from an earlier venue. Their ids would
+        // collide with new ones.
+        let is_foreign = has_orders && !was_in_use && is_session_start && name.timeline == 0;
         if is_foreign {
             self.roll_back(0).await;
         }
         // A session that opens a day resets the UserRefNums, and one that begins a timeline continues them.
-        let follows_opening = position.number == 1 || last.is_some() && !has_forked;
-        Ok(Resumption {
+        let is_same_timeline = last.is_some() && !has_forked;
+        let follows_opening = is_session_start || is_same_timeline;
+        let may_have_missed_reset = lacks_sessions && was_in_use && follows_opening;
+        Resumption {
             position,
-            midnight: terms.midnight.saturating_sub(days * DAY_NS),
+            midnight: terms.midnight.saturating_sub(ahead.days_begun * DAY_NS),
             date: terms.date,
-            may_be_renumbered: is_foreign || lacks_sessions && was_in_use && follows_opening,
+            may_be_renumbered: is_foreign || may_have_missed_reset,
             fork_date,
-        })
+        }
     }
 
     /// Adds the rest of an earlier trading session to the history. Returns the next session, if the venue names it.
@@ -274,8 +343,12 @@ impl CatchUp<'_> {
         let handle = |input: ServerInput<'_>| {
             match input {
                 ServerInput::Sequenced { number, payload } => {
-                    let mut state = self.account.lock();
-                    state.session.handle_message(Position { session_name, number: number.0 }, payload, self.products);
+                    let mut state = self.active_key.lock();
+                    state.session.handle_message(
+                        StreamPosition { session_name, number: number.0 },
+                        payload,
+                        self.products,
+                    );
                     state.save_if_due();
                 }
                 ServerInput::Debug(text) => next_session = parse_next_session(text),
@@ -299,7 +372,7 @@ impl CatchUp<'_> {
             if let Some(result) = connection.handle_received(&mut handle)? {
                 return Ok(result);
             }
-            self.account.pace().await;
+            self.active_key.pace().await;
             if Instant::now() >= heartbeat_at {
                 heartbeat_at = Instant::now() + HEARTBEAT_INTERVAL;
                 // The venue may have sent everything, and closed the connection.
@@ -310,15 +383,16 @@ impl CatchUp<'_> {
     }
 }
 
-/// Within one log, names sort in the order in which their sessions began.
+/// Whether session `one` began before `other`. Within one log, names sort in the order in which their sessions began.
 fn precedes(one: &[u8; 10], other: &[u8; 10]) -> bool {
     one.trim_ascii() < other.trim_ascii()
 }
 
-fn is_beyond(position: Position, end: Position) -> bool {
+fn is_beyond(position: StreamPosition, end: StreamPosition) -> bool {
     (position.session_name.trim_ascii(), position.number) > (end.session_name.trim_ascii(), end.number)
 }
 
+/// Reads the name of a trading session. An invalid name has date 0 and timeline 0.
 fn parse(name: &[u8; 10]) -> SessionName {
     SessionName::parse(name).unwrap_or(SessionName { date: 0, ordinal: 0, timeline: 0 })
 }

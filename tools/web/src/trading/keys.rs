@@ -70,7 +70,7 @@ impl MasterKeys {
         paths.map(|path| MasterKey::load(path)).collect::<Result<_, _>>().map(Self)
     }
 
-    /// In hexadecimal.
+    /// The fingerprint of each master key, in hexadecimal.
     pub fn fingerprints(&self) -> Vec<String> {
         self.0.iter().map(|master| HEXLOWER.encode(&master.fingerprint())).collect()
     }
@@ -159,7 +159,7 @@ impl MasterKey {
 }
 
 impl Key {
-    /// In Base64, as clients take it.
+    /// The secret in Base64, as clients take it.
     pub fn secret(&self) -> String {
         BASE64.encode(&self.secret)
     }

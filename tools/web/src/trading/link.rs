@@ -1,14 +1,14 @@
 //! The task of one key: logs in while the key is in use, and relays between its session and the venue.
 
-use super::account::{Account, IDLE_TIMEOUT};
+use super::active_key::{ActiveKey, IDLE_TIMEOUT};
 use super::catch_up::CatchUp;
 use super::errors;
-use super::history::{History, Owner, Position};
+use super::history::{History, Owner, StreamPosition};
 use super::metrics::Metrics;
 use super::products::{ProductCache, Products};
 use super::session::Phase;
 use super::store::Store;
-use super::subscribers::AUTHENTICATION_FAILED;
+use super::subscribers::{AUTHENTICATION_FAILED, Affected};
 use crate::rest::Failure;
 use axum::http::StatusCode;
 use lockstep_translator::login::{CURRENT_SESSION, Connection, Gateways, LoginError, Rejection, Route, WrongPartition};
@@ -41,13 +41,16 @@ pub struct Venue {
 }
 
 pub struct Link<'a> {
-    pub account: &'a Account,
+    pub active_key: &'a ActiveKey,
     pub venue: &'a Venue,
     pub metrics: &'a Metrics,
 }
 
+/// The first connection of a login with the catch-up that must follow, or a refusal that every gateway would repeat.
+type FirstLogin<'a> = Result<(Connection, CatchUp<'a>), Failure>;
+
 impl Link<'_> {
-    /// Returns when the key has been idle.
+    /// Keeps the key logged in while it is in use. Returns when the key has been idle.
     pub async fn run(&self) {
         let mut backoff = BACKOFF_MIN;
         while self.await_demand().await {
@@ -55,10 +58,10 @@ impl Link<'_> {
                 Ok(connection) => {
                     self.metrics.logins.inc();
                     self.metrics.sessions.inc();
-                    // Whatever has ended it, the next login tells whether that lasts.
+                    // The cause of a disconnect is ignored: if it persists, the next login fails and reports it.
                     let _ = self.relay(connection).await;
                     self.metrics.sessions.dec();
-                    self.account.update(|state| {
+                    self.active_key.update(|state| {
                         state.session.handle_disconnect();
                         state.save();
                     });
@@ -68,12 +71,15 @@ impl Link<'_> {
                 Err(why) => {
                     self.metrics.login_failures.inc();
                     let is_revoked = why.0 == StatusCode::UNAUTHORIZED;
-                    self.account.update(|state| {
-                        let message = if is_revoked { AUTHENTICATION_FAILED } else { "Failed to subscribe" };
-                        state.session.subscribers.fail(!is_revoked, message, &why.1);
+                    self.active_key.update(|state| {
+                        if is_revoked {
+                            state.session.subscribers.fail(Affected::All, AUTHENTICATION_FAILED, &why.1);
+                        } else {
+                            state.session.subscribers.fail(Affected::Waiting, "Failed to subscribe", &why.1);
+                        }
                         state.session.phase = Phase::Refused(why);
                         state.save();
-                        // Its open orders must not keep a revoked key logging in.
+                        // Open orders must not keep a revoked key logging in.
                         if is_revoked {
                             state.restart(History::default(), None);
                         }
@@ -83,35 +89,41 @@ impl Link<'_> {
                 }
             };
             sleep(pause).await;
-            self.account.update(|state| state.session.phase = Phase::Down);
+            self.active_key.update(|state| state.session.phase = Phase::Down);
         }
     }
 
-    /// Waits for a request or a subscriber. Returns false if there has been none for too long.
+    /// Waits until a login is due: for a request, for a subscriber, or after [`UNATTENDED_PAUSE`] for open orders.
+    /// Returns false if the key becomes idle first.
     async fn await_demand(&self) -> bool {
         let unattended_at = Instant::now() + UNATTENDED_PAUSE;
         loop {
             let (deadline, has_orders) = {
-                let mut state = self.account.lock();
-                if !state.is_closed && (std::mem::take(&mut state.is_wanted) || !state.session.subscribers.is_empty()) {
-                    return true;
+                let mut state = self.active_key.lock();
+                if !state.is_closed {
+                    let is_wanted = std::mem::take(&mut state.is_wanted);
+                    if is_wanted || !state.session.subscribers.is_empty() {
+                        return true;
+                    }
                 }
                 let has_orders = !state.is_closed && state.session.history.live_count() != 0;
-                (if has_orders { unattended_at } else { state.last_request + IDLE_TIMEOUT }, has_orders)
+                let deadline = if has_orders { unattended_at } else { state.last_request + IDLE_TIMEOUT };
+                (deadline, has_orders)
             };
             if Instant::now() >= deadline {
                 return has_orders;
             }
-            let _ = tokio::time::timeout_at(deadline, self.account.wake.notified()).await;
+            let _ = tokio::time::timeout_at(deadline, self.active_key.wake.notified()).await;
         }
     }
 
+    /// Logs in, and brings the history to the current trading session. The error is what waiting requests get.
     async fn log_in(&self) -> Result<Connection, Failure> {
         let products = self.venue.products.current();
         if products.revision == 0 {
             return Err(errors::never_live());
         }
-        let client = self.account.lock().client;
+        let client = self.active_key.lock().client;
         let attempt = |route| self.attempt(route, &products);
         let warn = |error: &LoginError| self.metrics.warn(error);
         for number in 1..=CATCH_UP_ATTEMPTS {
@@ -128,8 +140,9 @@ impl Link<'_> {
             // The future is boxed so that a key does not keep its memory after the login.
             match Box::pin(catch_up.run()).await {
                 Ok(connection) => {
+                    // The marker is a random channel from 1 to 255.
                     let marker = (RandomState::new().hash_one(()) % 255) as u8 + 1;
-                    self.account.update(|state| state.session.handle_login(catch_up.end.number, marker));
+                    self.active_key.update(|state| state.session.handle_login(catch_up.end.number, marker));
                     return Ok(connection);
                 }
                 Err(error) => self.metrics.warn(&format_args!("key {} cannot catch up: {error}", self.key_name())),
@@ -140,17 +153,18 @@ impl Link<'_> {
     }
 
     fn key_name(&self) -> String {
-        self.account.lock().client.login.user.as_bytes().escape_ascii().to_string()
+        self.active_key.lock().client.login.user.as_bytes().escape_ascii().to_string()
     }
 
-    /// The first login, which learns where the stream ends.
+    /// Logs in through one gateway, to find where the stream ends. An I/O error or a wrong partition concerns only that
+    /// gateway.
     async fn attempt<'a>(
         &'a self,
         route: Route,
         products: &'a Products,
-    ) -> io::Result<Result<Result<(Connection, CatchUp<'a>), Failure>, WrongPartition>> {
+    ) -> io::Result<Result<FirstLogin<'a>, WrongPartition>> {
         let refused = |why| Ok(Ok(Err(why)));
-        if self.account.lock().is_closed {
+        if self.active_key.lock().is_closed {
             return refused(errors::closed());
         }
         let mut first = match route.open_again(CURRENT_SESSION, 0).await? {
@@ -169,36 +183,27 @@ impl Link<'_> {
         if terms.firm.trim_ascii().is_empty() {
             return refused(errors::not_sent("a broker session cannot be an API key"));
         }
-        let Self { account, venue, metrics } = *self;
+        let Self { active_key, venue, metrics } = *self;
         let user = *route.client.login.user.padded();
         let owner = Owner { session_id: terms.session_id, user };
-        let end = Position { session_name: first.session, number: response.next_number };
-        Ok(Ok(Ok((
-            first,
-            CatchUp {
-                account,
-                store: &venue.store,
-                metrics,
-                products,
-                route,
-                owner,
-                terms,
-                end,
-                is_last_attempt: false,
-            },
-        ))))
+        let end = StreamPosition { session_name: first.session, number: response.next_number };
+        let store = &venue.store;
+        let catch_up =
+            CatchUp { active_key, store, metrics, products, route, owner, terms, end, is_last_attempt: false };
+        Ok(Ok(Ok((first, catch_up))))
     }
 
-    /// Returns when the connection has ended, or the key is idle and has no open order.
+    /// Passes bytes between the session and the venue. Returns when the connection has ended, or the key is idle and
+    /// has no open order.
     async fn relay(&self, mut connection: Connection) -> io::Result<()> {
         let mut ticks = interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut output = Vec::new();
         while self.handle_input(&mut connection)? {
-            self.account.pace().await;
+            self.active_key.pace().await;
             let received_at = Instant::now();
             loop {
-                output.append(&mut self.account.lock().session.output);
+                output.append(&mut self.active_key.lock().session.output);
                 timeout(SILENCE_TIMEOUT, connection.socket.write_all(&output)).await??;
                 output.clear();
                 tokio::select! {
@@ -206,9 +211,9 @@ impl Link<'_> {
                         0 => return Ok(()),
                         _ => break,
                     },
-                    () = self.account.wake.notified() => {}
+                    () = self.active_key.wake.notified() => {}
                     now = ticks.tick() => {
-                        let mut state = self.account.lock();
+                        let mut state = self.active_key.lock();
                         let is_unused = state.is_idle(now) && state.session.history.live_count() == 0;
                         if is_unused || now > received_at + SILENCE_TIMEOUT {
                             return Ok(());
@@ -231,24 +236,29 @@ impl Link<'_> {
     fn handle_input(&self, connection: &mut Connection) -> io::Result<bool> {
         let products = self.venue.products.current();
         let session_name = connection.session;
-        let (continues, gap) = self.account.update(|state| {
+        let (continues, gap) = self.active_key.update(|state| {
             state.is_wanted = false;
-            let end = connection.handle_received(|input| {
-                if let ServerInput::Sequenced { number, payload } = input {
-                    state.session.handle_message(Position { session_name, number: number.0 }, payload, &products);
+            let end = connection.handle_received(|input| match input {
+                ServerInput::Sequenced { number, payload } => {
+                    let position = StreamPosition { session_name, number: number.0 };
+                    state.session.handle_message(position, payload, &products);
+                    None
                 }
-                matches!(input, ServerInput::EndOfSession).then_some(())
+                ServerInput::EndOfSession => Some(()),
+                _ => None,
             })?;
             state.save_if_due();
             match state.session.phase {
                 Phase::Ready => state.is_loading = false,
-                // It has left in order to log in again.
+                // The session has left in order to log in again.
                 Phase::Down => state.is_wanted = true,
                 _ => {}
             }
-            // Without the database, the history begins wherever the retained messages do.
-            let gap = state.session.new_gap.take().filter(|_| state.has_lease());
-            io::Result::Ok((end.is_none() && state.session.phase != Phase::Down, gap))
+            let new_gap = state.session.new_gap.take();
+            // Without the database, the history begins wherever the retained messages do, so a gap is expected.
+            let reported_gap = if state.has_lease() { new_gap } else { None };
+            let continues = end.is_none() && state.session.phase != Phase::Down;
+            io::Result::Ok((continues, reported_gap))
         })?;
         if let Some(gap) = gap {
             self.metrics.history.gaps.inc();

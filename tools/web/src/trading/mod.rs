@@ -1,12 +1,12 @@
 //! The trading API: a translator from Coinbase Exchange's private REST and WebSocket API to OUCH (decision 0138).
 //!
 //! ```text
-//! routes, channel   HTTP requests and the WebSocket channel `user`; `keys` checks their signatures
+//! http              REST requests and the WebSocket channel `user`; `keys` checks their signatures
 //! operations        an order, a cancel or a query: sends it, and waits for its outcome
-//! service           the keys that are in use; `link` is each one's OUCH connection
+//! service           the keys that are in use; each is an `active_key`, and `link` is its OUCH connection
 //! session           one key's protocol state, without I/O; with `subscribers`
 //! history           turns its stream into `rows`; `catch_up` reads what it has missed
-//! store             the database of those rows, from which `lists` answers
+//! store             the database of those rows, from which `http` serves lists
 //! ```
 //! **Invariants:**
 //! - A request reaches only the session of the key that has signed it, and no login precedes that check.
@@ -15,32 +15,30 @@
 //! - The threads that serve orders run only signed connections, no public handler, and never take the hub's lock.
 //! - An error other than 504 means that nothing was executed.
 
-mod account;
+mod active_key;
 mod catch_up;
-mod channel;
 mod config;
 mod errors;
 mod history;
+mod http;
 mod keys;
 mod link;
-mod lists;
 mod metrics;
 mod operations;
 mod products;
 mod request;
-mod routes;
 mod rows;
 #[cfg(test)]
 mod script;
 mod service;
 mod session;
-mod signed;
 mod store;
 mod subscribers;
 #[cfg(test)]
 mod tests;
 
 pub use config::{Config, ConfigError};
+pub use http::lists::fuzz_list_parameters;
 pub use keys::{Key, KeyError, KeyKind, MasterKey, MasterKeys};
 pub use request::fuzz_request;
 
@@ -51,7 +49,7 @@ use axum::Router;
 use axum::middleware::map_response_with_state;
 use axum::routing::get;
 use lockstep_runtime::address_list::AddressList;
-use lockstep_runtime::host_port::HostPort;
+use lockstep_runtime::host_port::{HostPort, HostPortError};
 use lockstep_service::admission::{Admissions, ConnectionLimits};
 use lockstep_service::http::{HttpServer, Timeouts};
 use lockstep_service::listener::Acceptor;
@@ -74,7 +72,7 @@ const TIMEOUTS: Timeouts = Timeouts {
     idle_authenticated: Duration::from_secs(402),
     lifetime: Duration::MAX,
 };
-const _: () = assert!(TIMEOUTS.idle_authenticated.as_secs() < account::IDLE_TIMEOUT.as_secs());
+const _: () = assert!(TIMEOUTS.idle_authenticated.as_secs() < active_key::IDLE_TIMEOUT.as_secs());
 /// How long a stop or an upgrade waits for the responses to requests that have been sent.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 /// The time for the last responses and Close frames to be written.
@@ -89,8 +87,10 @@ pub enum TradingError {
     Key(#[from] KeyError),
     #[error(transparent)]
     Tls(#[from] TlsError),
+    #[error("`gateways`: {0:?}: {1}")]
+    GatewayName(String, HostPortError),
     #[error("`gateways`: {0}")]
-    Gateways(String),
+    Resolver(io::Error),
     #[error("cannot create the history {0:?}: {1}; set `history_file` to a path that this user can write")]
     History(PathBuf, io::Error),
 }
@@ -121,9 +121,9 @@ impl Trading {
     /// Reads the files that `config` names, and resolves its gateways. The database at `history_path` is opened only
     /// when it accepts, and a predecessor has released it.
     pub fn new(config: Config, history_path: PathBuf, hub: &SharedHub) -> Result<Self, TradingError> {
-        let parse = |text: &String| text.parse().map_err(|why| TradingError::Gateways(format!("{text:?}: {why}")));
+        let parse = |text: &String| text.parse().map_err(|why| TradingError::GatewayName(text.clone(), why));
         let names: Vec<HostPort> = config.gateways.iter().map(parse).collect::<Result<_, _>>()?;
-        let gateways = AddressList::start("gateways", &names).map_err(|why| TradingError::Gateways(why.to_string()))?;
+        let gateways = AddressList::start("gateways", &names).map_err(TradingError::Resolver)?;
         let key = MasterKeys::load(config.key_files())?;
         let tls = config.tls.as_ref().map(|files| tls::acceptor(&files.certificate, &files.key)).transpose()?;
         store::open_lock_file(&history_path).map_err(|why| TradingError::History(history_path.clone(), why))?;
@@ -155,8 +155,8 @@ impl Trading {
             ..ConnectionLimits::new(connections_max)
         });
         let router = rest::router(&self.hub, &public.budgets, Some(service.clone()))
-            .merge(routes::router(&service))
-            .layer(map_response_with_state(Arc::clone(&public.budgets.cheap), signed::meter_refusal));
+            .merge(http::routes::router(&service))
+            .layer(map_response_with_state(Arc::clone(&public.budgets.cheap), http::signed::meter_refusal));
         let api = HttpServer { tls: self.tls.clone(), router, admissions: Arc::clone(&admissions), timeouts: TIMEOUTS };
         let scraped = Arc::clone(&service);
         let metrics = Router::new().route("/metrics", get(async move || scraped.scrape()));

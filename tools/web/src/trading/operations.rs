@@ -1,6 +1,6 @@
 //! Orders, cancels and queries: each sends its OUCH requests, and waits for their outcome.
 
-use super::account::{Account, REQUEST_TIMEOUT, State};
+use super::active_key::{ActiveKey, REQUEST_TIMEOUT, State};
 use super::errors;
 use super::history::Watch;
 use super::products::{Prices, Product};
@@ -12,6 +12,7 @@ use super::store::{QueryError, Reader};
 use crate::limits::Now;
 use crate::rest::{Failure, Json, Reply, bad_request};
 use lockstep_record::Amount;
+use lockstep_record::ouch::flag;
 use lockstep_translator::terms::Terms;
 use lockstep_translator::wire_client_id;
 use lockstep_wire::ouch::outbound::{Balance, TradingTerms};
@@ -27,7 +28,7 @@ const CLIENT_PREFIX: &str = "client:";
 /// One admitted request.
 pub struct Operation {
     pub service: Arc<Service>,
-    pub account: Arc<Account>,
+    pub active_key: Arc<ActiveKey>,
     deadline: Instant,
 }
 
@@ -38,9 +39,9 @@ impl Drop for Operation {
 }
 
 impl Operation {
-    pub fn new(service: Arc<Service>, account: Arc<Account>) -> Self {
+    pub fn new(service: Arc<Service>, active_key: Arc<ActiveKey>) -> Self {
         service.requests.fetch_add(1, Ordering::Relaxed);
-        Self { service, account, deadline: Instant::now() + REQUEST_TIMEOUT }
+        Self { service, active_key, deadline: Instant::now() + REQUEST_TIMEOUT }
     }
 
     /// Reads the session, once it is current.
@@ -48,9 +49,9 @@ impl Operation {
         Ok(self.send(read).await?.0)
     }
 
-    /// Also returns the connection's epoch, with which to wait for a response.
+    /// Runs `send` once the session is ready. Also returns the connection's epoch, with which to wait for a response.
     async fn send<T>(&self, mut send: impl FnMut(&mut Session) -> Result<T, Failure>) -> Result<(T, u64), Failure> {
-        self.account.when_ready(self.deadline, |state| send(&mut state.session)).await
+        self.active_key.when_ready(self.deadline, |state| send(&mut state.session)).await
     }
 
     /// Runs `query` on the database's thread, which has by then written all that the key has received.
@@ -59,29 +60,30 @@ impl Operation {
         query: impl FnOnce(&Reader<'_, '_>) -> Result<T, QueryError> + Send + 'static,
     ) -> Result<T, Failure> {
         // A key has one query at a time, so that keys take turns, and each query is charged before the next.
-        let _turn =
-            timeout_at(self.deadline, self.account.querying.lock()).await.map_err(|_| errors::history_unavailable())?;
-        if self.account.lock().requests.is_in_debt(Now::read().monotonic_ns) {
+        let _turn = timeout_at(self.deadline, self.active_key.querying.lock())
+            .await
+            .map_err(|_| errors::history_unavailable())?;
+        if self.active_key.lock().requests.is_in_debt(Now::read().monotonic_ns) {
             return Err(errors::rate_limited("this key's earlier lists are not paid yet"));
         }
         let store = &self.service.venue.store;
         let receiver = loop {
-            // It must not hold a permit while it waits for a login.
+            // The login comes first, so that no permit is held while waiting for it.
             self.read(|_| Ok(())).await?;
             if !store.is_available() {
                 return Err(errors::history_unavailable());
             }
             let permit =
                 timeout_at(self.deadline, store.query_permit()).await.map_err(|_| errors::history_unavailable())?;
-            let mut state = self.account.lock();
+            let mut state = self.active_key.lock();
             if state.session.phase == Phase::Ready {
                 state.save();
                 let lease = state.lease.as_ref().ok_or_else(errors::history_unavailable)?;
-                let account = Arc::clone(&self.account);
+                let active_key = Arc::clone(&self.active_key);
                 // The thread charges the key, because a client that disconnects cancels this future.
                 break lease.query(permit, move |reader| {
                     let result = query(reader);
-                    charge(&mut account.lock(), reader.read_count());
+                    charge(&mut active_key.lock(), reader.read_count());
                     result
                 });
             }
@@ -93,7 +95,7 @@ impl Operation {
     }
 
     pub fn charge(&self, rows: u32) {
-        charge(&mut self.account.lock(), rows);
+        charge(&mut self.active_key.lock(), rows);
     }
 
     /// Enters an order, or finds the one that has its `client_oid`. An IOC order is returned when it has ended.
@@ -113,9 +115,8 @@ impl Operation {
                 (id, stored.await.map_err(|_| errors::unknown_outcome())?)
             }
         };
-        let Some((product, mut order)) = order.and_then(|order| Some((order.product.clone()?, order))) else {
-            return Err(errors::uncompared(id));
-        };
+        let Some(mut order) = order else { return Err(errors::uncompared(id)) };
+        let Some(product) = order.product.clone() else { return Err(errors::uncompared(id)) };
         let is_same_product = product.id == request.product_id
             || self.service.product(&request.product_id).is_ok_and(|named| named.symbol == product.symbol);
         if !is_same_product || !request.repeats(&order, product.scale) {
@@ -132,7 +133,8 @@ impl Operation {
         }
     }
 
-    /// A retry must find its order even if that would be refused now.
+    /// Returns the order that has the request's `client_oid`, or else sends a new one. A retry must find its order even
+    /// if that would be refused now, so the search precedes every refusal.
     async fn find_or_send(&self, request: &NewOrder) -> Result<(Found, u64), Failure> {
         let client_id = request.client_oid.as_deref().map(wire_client_id);
         let find = |session: &Session| session.find(client_id.as_ref()?);
@@ -156,6 +158,7 @@ impl Operation {
         self.send(enter).await
     }
 
+    /// Converts a request to its instrument's units, and checks it against the terms and the market. It sends no order.
     async fn prepare(&self, request: &NewOrder) -> Result<Entry, Failure> {
         let product = self.service.product(&request.product_id)?;
         let known = self.read(|session| Ok(session.known_terms(product.symbol))).await?;
@@ -178,10 +181,11 @@ impl Operation {
         Ok(entry)
     }
 
+    /// The product's prices, including the key's own last trade. `consequence` completes the error for stale data.
     fn prices(&self, product: &Product, consequence: &str) -> Result<Prices, Failure> {
         let stale = || errors::not_sent(format_args!("the market data is stale, so {consequence}"));
         let prices = self.service.venue.products.prices(product).ok_or_else(stale)?;
-        let own_trade = self.account.lock().session.last_trade(product.symbol);
+        let own_trade = self.active_key.lock().session.last_trade(product.symbol);
         Ok(Prices { last_trade: prices.last_trade.max(own_trade), ..prices })
     }
 
@@ -193,22 +197,23 @@ impl Operation {
                 Err(why) => return Some(Err(why.clone())),
             };
             let order = watch.ended().or_else(|| session.history.get(watch.id))?;
-            (order.is_done() || !order.is_immediate()).then(|| Ok(order.clone()))
+            let is_pending = order.is_immediate() && !order.is_done();
+            if is_pending { None } else { Some(Ok(order.clone())) }
         };
-        self.account.response(self.deadline, epoch, check).await
+        self.active_key.response(self.deadline, epoch, check).await
     }
 
     /// Restores a `client_oid` of which the stream has only the hash.
     fn name(&self, order: &mut Order, client_oid: Option<&str>) {
         if order.client_oid.is_none() && client_oid.is_some() {
             order.client_oid = client_oid.map(Box::from);
-            if let Some(live) = self.account.lock().session.history.live_mut(order.id) {
+            if let Some(live) = self.active_key.lock().session.history.live_mut(order.id) {
                 live.client_oid = order.client_oid.clone();
             }
         }
     }
 
-    /// Memory does not have the fills that must be subtracted.
+    /// Returns the order with its broken trades subtracted. Only the database has their fills.
     async fn without_broken_trades(&self, order: Order) -> Result<Order, Failure> {
         if order.has_broken_trade { self.stored_order(order.id).await } else { Ok(order) }
     }
@@ -217,11 +222,14 @@ impl Operation {
         self.query_history(move |reader| reader.order(id)).await?.ok_or_else(errors::order_not_found)
     }
 
+    /// The part of a balance that no order holds. Fails if there is none.
     async fn available(&self, asset: &str) -> Result<Amount, Failure> {
         let balances = self.balances().await?;
         let balance = balances.iter().find(|it| it.asset.trim_ascii_end() == asset.as_bytes());
-        let available = balance.map(|it| Amount(it.total.0.saturating_sub(it.held.0)));
-        available.filter(|it| it.0 != 0).ok_or_else(errors::insufficient_funds)
+        match balance {
+            Some(balance) if balance.total.0 > balance.held.0 => Ok(Amount(balance.total.0 - balance.held.0)),
+            _ => Err(errors::insufficient_funds()),
+        }
     }
 
     pub async fn balances(&self) -> Result<Arc<[Balance]>, Failure> {
@@ -230,7 +238,7 @@ impl Operation {
 
     async fn query<T: Clone>(&self, send: impl Fn(&mut Session) -> Slot<T>) -> Result<T, Failure> {
         let (slot, epoch) = self.send(|session| Ok(send(session))).await?;
-        let response = self.account.response(self.deadline, epoch, |_| slot.get().cloned()).await;
+        let response = self.active_key.response(self.deadline, epoch, |_| slot.get().cloned()).await;
         response.unwrap_or_else(|| Err(errors::not_sent("the venue has not answered a query")))
     }
 
@@ -241,7 +249,7 @@ impl Operation {
         Ok(order)
     }
 
-    /// Waits for an order in flight. A live one never needs the database.
+    /// Finds the order that a path names, and waits for it if it is in flight. A live order never needs the database.
     async fn resolve(&self, name: &str) -> Result<Order, Failure> {
         let Some(client_oid) = name.strip_prefix(CLIENT_PREFIX) else {
             let id = name.parse().map_err(|_| errors::order_not_found())?;
@@ -269,8 +277,10 @@ impl Operation {
     pub async fn cancel(&self, name: &str) -> Result<u64, Failure> {
         let id = self.resolve(name).await?.id;
         let cancel = |session: &mut Session| {
-            let live = session.history.watch(id).filter(|watch| watch.ended().is_none());
-            let watch = live.cloned().ok_or_else(errors::already_done)?;
+            let watch = match session.history.watch(id) {
+                Some(watch) if watch.ended().is_none() => watch.clone(),
+                _ => return Err(errors::already_done()),
+            };
             session.cancel(id);
             Ok(watch)
         };
@@ -292,19 +302,19 @@ impl Operation {
         };
         let ((mut watches, entering), epoch) = self.send(cancel).await?;
         let are_answered = |_: &mut Session| entering.iter().all(|slot| slot.get().is_some()).then_some(());
-        self.account.response(self.deadline, epoch, are_answered).await.ok_or_else(errors::unknown_outcome)?;
+        self.active_key.response(self.deadline, epoch, are_answered).await.ok_or_else(errors::unknown_outcome)?;
         watches.extend(entering.iter().filter_map(|slot| slot.get()?.clone().ok()));
         self.await_ends(watches, epoch).await
     }
 
-    /// Returns the ids of the orders that have not been filled completely.
+    /// Waits until all these orders have ended. Returns the ids of those that have not been filled completely.
     async fn await_ends(&self, watches: Vec<Watch>, epoch: u64) -> Result<Vec<u64>, Failure> {
         let have_ended = |_: &mut Session| watches.iter().rev().all(|watch| watch.ended().is_some()).then_some(());
-        self.account.response(self.deadline, epoch, have_ended).await.ok_or_else(errors::unknown_outcome)?;
+        self.active_key.response(self.deadline, epoch, have_ended).await.ok_or_else(errors::unknown_outcome)?;
         Ok(watches
             .iter()
             .filter_map(Watch::ended)
-            .filter(|order| order.unfilled() != 0)
+            .filter(|order| !order.unfilled().is_zero())
             .map(|order| order.id)
             .collect())
     }
@@ -317,11 +327,13 @@ fn charge(state: &mut State, rows: u32) {
 
 /// Checks that the venue and the feed agree on an instrument's scale, and that orders outlast this process.
 fn checked(values: TradingTerms, product: &Product) -> Result<Terms, Failure> {
-    if values.cancel_on_disconnect == b'Y' {
+    if values.cancel_on_disconnect == flag::YES {
         return Err(bad_request(
             "this key's session has cancel-on-disconnect; ask the operator for a new key".to_owned(),
         ));
     }
-    let terms = Terms::new(values, 0).filter(|terms| terms.scale() == product.scale);
-    terms.ok_or_else(|| errors::not_sent("the product's definition is changing"))
+    match Terms::new(values, 0) {
+        Some(terms) if terms.scale() == product.scale => Ok(terms),
+        _ => Err(errors::not_sent("the product's definition is changing")),
+    }
 }

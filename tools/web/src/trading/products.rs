@@ -2,7 +2,7 @@
 
 use crate::hub::{Hub, Observer, SharedHub};
 use crate::limits::Now;
-use lockstep_record::{Scale, Side};
+use lockstep_record::{Quantity, Scale, Side};
 use lockstep_runtime::notation::Decimal;
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -14,7 +14,7 @@ pub struct Product {
     pub scale: Scale,
     pub base: String,
     pub quote: String,
-    /// The maker's and the taker's, in millionths. `None` unless it is funded.
+    /// The maker's and the taker's fee rate, in millionths. `None` unless the product is funded.
     pub fee_rates: Option<[u32; 2]>,
 }
 
@@ -29,7 +29,7 @@ impl Product {
         Decimal::price(units, self.scale)
     }
 
-    pub fn size(&self, units: u32) -> Decimal {
+    pub fn size(&self, units: Quantity) -> Decimal {
         Decimal::quantity(units, self.scale)
     }
 
@@ -70,11 +70,17 @@ impl Products {
         Self { revision: hub.revision(), partition: hub.partition.unwrap_or(0), ..Self::new(products) }
     }
 
-    /// Also finds `BASE/QUOTE`, which ccxt sends with a cancel.
+    /// Finds a product by its id, or by `BASE/QUOTE`, which ccxt sends with a cancel.
     pub fn find(&self, id: &str) -> Option<&Arc<Product>> {
-        let is_pair = |it: &&Arc<Product>| id.split_once('/') == Some((&it.base, &it.quote));
-        let pair = || self.all().filter(is_pair).min_by_key(|it| it.id.len());
-        self.by_id.get(id).or_else(|| self.by_id.get(&id.replace('/', "-"))).or_else(pair)
+        if let Some(product) = self.by_id.get(id) {
+            return Some(product);
+        }
+        if let Some(product) = self.by_id.get(&id.replace('/', "-")) {
+            return Some(product);
+        }
+        let (base, quote) = id.split_once('/')?;
+        let of_pair = self.all().filter(|product| product.base == base && product.quote == quote);
+        of_pair.min_by_key(|product| product.id.len())
     }
 
     pub fn of_symbol(&self, symbol: [u8; 8]) -> Option<&Arc<Product>> {
@@ -86,13 +92,20 @@ impl Products {
     }
 }
 
-/// In the product's units.
+/// Trade ids rise with time, so the later of two trades compares as greater.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct LastTrade {
+    pub id: u64,
+    pub price: i64,
+}
+
+/// The market prices of a product, in its units.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Prices {
     pub best_bid: Option<i64>,
     pub best_ask: Option<i64>,
-    /// Its id and its price. `None` if the feed has seen no trade since its last gap.
-    pub last_trade: Option<(u64, i64)>,
+    /// `None` if the feed has seen no trade since its last gap.
+    pub last_trade: Option<LastTrade>,
     /// The price of the last trade that the feed has seen, also before a gap.
     pub last_close: Option<i64>,
 }
@@ -137,13 +150,15 @@ impl Observer for Mutex<Market> {
         for product in changed.unwrap_or_default() {
             let best_bid = product.levels(hub.book(), Side::Buy).next().map(|level| level.price.0);
             let best_ask = product.levels(hub.book(), Side::Sell).next().map(|level| level.price.0);
-            let last_trade = product.trades.last().map(|trade| (trade.match_number, trade.price));
+            let last_trade =
+                product.trades.last().map(|trade| LastTrade { id: trade.match_number, price: trade.price });
             let last_close = product.trades.candles.last_close();
             prices.insert(product.definition.reference.stock, Prices { best_bid, best_ask, last_trade, last_close });
         }
         // Products are built and dropped outside the lock, which orders take.
         let known = Arc::clone(&lock(self).products);
-        if known.revision != hub.revision() && (is_live || known.revision != 0) {
+        let has_been_live = is_live || known.revision != 0;
+        if has_been_live && known.revision != hub.revision() {
             let products = Arc::new(Products::of(hub));
             *lock(self) = Market { products, prices, is_live };
         } else {

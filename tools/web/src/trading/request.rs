@@ -5,7 +5,8 @@ use super::products::Prices;
 use super::rows::{Order, OrderTerms, Requested, SELF_TRADE_MODES};
 use crate::request::echo;
 use crate::rest::{Failure, bad_request};
-use lockstep_record::{Amount, Price, Scale};
+use lockstep_record::ouch::flag;
+use lockstep_record::{Amount, Price, Quantity, Scale};
 use lockstep_runtime::notation::Decimal;
 use lockstep_translator::terms::{Instructions, Terms, tif};
 use lockstep_wire::ouch::outbound::TradingTerms;
@@ -76,7 +77,7 @@ impl<'de> Deserialize<'de> for Text {
     }
 }
 
-/// Also reads an exponent, with which Python and JavaScript write small numbers.
+/// Reads a decimal. It may have an exponent, with which Python and JavaScript write small numbers.
 fn parse_decimal(text: &str) -> Option<Decimal> {
     const EXPONENT_MAX: i8 = Amount::DECIMALS as i8;
     let Some((mantissa, exponent)) = text.split_once(['e', 'E']) else { return text.parse().ok() };
@@ -84,7 +85,10 @@ fn parse_decimal(text: &str) -> Option<Decimal> {
     let places = i8::try_from(mantissa.places()).ok()?;
     let exponent = exponent.parse::<i8>().ok()?.checked_sub(places)?;
     let units: i64 = mantissa.to_units(-places).ok()?;
-    (-EXPONENT_MAX..=EXPONENT_MAX).contains(&exponent).then(|| Decimal::new(units.into(), exponent))
+    if !(-EXPONENT_MAX..=EXPONENT_MAX).contains(&exponent) {
+        return None;
+    }
+    Some(Decimal::new(units.into(), exponent))
 }
 
 /// An order in its instrument's units.
@@ -93,8 +97,8 @@ pub struct Entry {
     pub symbol: [u8; 8],
     pub scale: Scale,
     pub is_buy: bool,
-    /// 0 if only `funds` limits it.
-    pub quantity: u32,
+    /// 0 if only `funds` limits the order.
+    pub quantity: Quantity,
     pub instructions: Instructions,
     pub requested: Requested,
 }
@@ -105,14 +109,23 @@ impl Entry {
     pub fn size_from_funds(&mut self, terms: &Terms, bid: i64, available: Option<Amount>) -> Result<(), Failure> {
         let scale = self.scale;
         let in_units = |amount: u128, exponent: i8| {
-            10u128.checked_pow(Amount::DECIMALS.saturating_add_signed(exponent.into())).map_or(0, |unit| amount / unit)
+            let places = Amount::DECIMALS.saturating_add_signed(exponent.into());
+            match 10u128.checked_pow(places) {
+                Some(unit) => amount / unit,
+                // One unit exceeds every amount.
+                None => 0,
+            }
         };
         let funds = self.requested.funds.expect("it is a sell by funds");
         let notional = in_units(funds, scale.price_exponent() + scale.quantity_exponent());
-        let mut units = notional.checked_div(bid.max(0).unsigned_abs().into()).unwrap_or(0);
-        units = units.min(available.map_or(u128::MAX, |it| in_units(it.0, scale.quantity_exponent())));
-        units = units.min(self.requested.size.map_or(u128::MAX, u128::from));
-        let units = (units - units % u128::from(terms.lot_size.max(1))).min(u64::MAX.into()) as u64;
+        let mut units = if bid > 0 { notional / u128::from(bid.unsigned_abs()) } else { 0 };
+        if let Some(available) = available {
+            units = units.min(in_units(available.0, scale.quantity_exponent()));
+        }
+        if let Some(size) = self.requested.size {
+            units = units.min(size.into());
+        }
+        let units = (units - units % u128::from(terms.lot_size).max(1)).min(u64::MAX.into()) as u64;
         self.quantity = quantity(Decimal::quantity(units, scale), terms)?;
         Ok(())
     }
@@ -124,7 +137,7 @@ impl Entry {
         let opposite = if self.is_buy { prices.best_ask } else { prices.best_bid };
         // After a gap in the market data, the venue's last trade may be the last one seen, or any near the book.
         let candidates = match prices.last_trade {
-            Some((_, price)) => [Some(price), None],
+            Some(trade) => [Some(trade.price), None],
             None => [prices.last_close, opposite],
         };
         let reaches = |market: &i64| if self.is_buy { *market >= stop } else { *market <= stop };
@@ -144,43 +157,50 @@ impl Entry {
     }
 }
 
-fn quantity(size: Decimal, terms: &Terms) -> Result<u32, Failure> {
+fn quantity(size: Decimal, terms: &Terms) -> Result<Quantity, Failure> {
     terms.quantity(size, terms.quantity_max).map_err(|why| invalid_size(format_args!("size {why}")))
 }
 
 impl NewOrder {
-    /// Accepts any bytes.
+    /// Decodes a request body, which may be any bytes, and refuses fields that contradict each other.
     pub fn parse(body: &[u8]) -> Result<Self, Failure> {
         let order: Self = serde_json::from_slice(body).map_err(|error| bad_request(echo(&error.to_string())))?;
-        let is_limit = order.r#type == Type::Limit;
-        let is_stop = order.stop_price.is_some();
-        let is_immediate = matches!(order.time_in_force, Some(TimeInForce::Ioc | TimeInForce::Fok));
-        let is_fok = order.time_in_force == Some(TimeInForce::Fok);
-        let id_length = order.client_oid.as_ref().map_or(1, String::len);
-        let direction = if order.is_buy() { Stop::Entry } else { Stop::Loss };
-        let checks = [
-            (is_limit == order.price.is_some(), "`price` is required with type limit, and allowed with no other"),
-            (order.size.is_some() || order.funds.is_some(), "`size` is required, or for a market order `funds`"),
-            (
-                order.funds.is_none() || !(is_limit || is_stop || is_fok),
-                "`funds` is only for a market order, without stop or FOK",
-            ),
-            (!(is_stop && is_immediate), "a stop order cannot be IOC or FOK"),
-            (
-                order.stop.is_none_or(|it| is_stop && it == direction),
-                "`stop` needs `stop_price`, and must be entry for a buy and loss for a sell",
-            ),
-            (
-                order.post_only != Some(true) || is_limit && !is_immediate,
-                "a post-only order needs type limit, and cannot be IOC or FOK",
-            ),
-            ((1..=CLIENT_OID_BYTES_MAX).contains(&id_length), "`client_oid` must have 1 to 64 bytes"),
-            (order.stp.is_none() || order.self_trade().is_some(), "`stp` must be dc, co, cn or cb"),
-        ];
-        match checks.into_iter().find(|check| !check.0) {
-            Some((_, why)) => Err(bad_request(why.to_owned())),
-            None => Ok(order),
+        order.validate()?;
+        Ok(order)
+    }
+
+    fn validate(&self) -> Result<(), Failure> {
+        let refuse = |why: &str| Err(bad_request(why.to_owned()));
+        let is_limit = self.r#type == Type::Limit;
+        let is_stop = self.stop_price.is_some();
+        let is_immediate = matches!(self.time_in_force, Some(TimeInForce::Ioc | TimeInForce::Fok));
+        let is_fok = self.time_in_force == Some(TimeInForce::Fok);
+        let direction = if self.is_buy() { Stop::Entry } else { Stop::Loss };
+        if is_limit != self.price.is_some() {
+            return refuse("`price` is required with type limit, and allowed with no other");
         }
+        if self.size.is_none() && self.funds.is_none() {
+            return refuse("`size` is required, or for a market order `funds`");
+        }
+        if self.funds.is_some() && (is_limit || is_stop || is_fok) {
+            return refuse("`funds` is only for a market order, without stop or FOK");
+        }
+        if is_stop && is_immediate {
+            return refuse("a stop order cannot be IOC or FOK");
+        }
+        if self.stop.is_some_and(|stop| !is_stop || stop != direction) {
+            return refuse("`stop` needs `stop_price`, and must be entry for a buy and loss for a sell");
+        }
+        if self.post_only == Some(true) && (!is_limit || is_immediate) {
+            return refuse("a post-only order needs type limit, and cannot be IOC or FOK");
+        }
+        if self.client_oid.as_ref().is_some_and(|id| id.is_empty() || id.len() > CLIENT_OID_BYTES_MAX) {
+            return refuse("`client_oid` must have 1 to 64 bytes");
+        }
+        if self.stp.is_some() && self.self_trade().is_none() {
+            return refuse("`stp` must be dc, co, cn or cb");
+        }
+        Ok(())
     }
 
     pub fn is_buy(&self) -> bool {
@@ -192,6 +212,7 @@ impl NewOrder {
         !self.is_buy() && self.funds.is_some()
     }
 
+    /// Converts the order to the units of `terms`. A price or size that does not fit them is refused, never rounded.
     pub fn convert(&self, terms: &Terms) -> Result<Entry, Failure> {
         let price = |name: &str, value: Option<Text>| {
             value.map(|it| terms.price(it.0).map_err(|why| invalid_price(format_args!("{name} {why}")))).transpose()
@@ -200,7 +221,7 @@ impl NewOrder {
         let requested = Requested { size, funds: self.cash()?.map(|amount| amount.0) };
         let instructions =
             self.instructions(price("price", self.price)?, price("stop_price", self.stop_price)?, requested);
-        let quantity = size.unwrap_or(0);
+        let quantity = size.unwrap_or(Quantity::ZERO);
         Ok(Entry {
             symbol: terms.symbol,
             scale: terms.scale(),
@@ -215,7 +236,7 @@ impl NewOrder {
     /// the order's scale, because a retry must succeed even if the tick size has changed since.
     pub fn repeats(&self, order: &Order, scale: Scale) -> bool {
         let [price, stop_price] = [self.price, self.stop_price].map(|it| it.map(|it| it.0.to_price(scale)).transpose());
-        let size = self.size.map(|it| it.0.to_quantity(scale)).transpose();
+        let size = self.size.map(|it| it.0.to_quantity(scale).map(Quantity)).transpose();
         let (Ok(price), Ok(stop_price), Ok(size), Ok(funds)) = (price, stop_price, size, self.cash()) else {
             return false;
         };
@@ -234,7 +255,7 @@ impl NewOrder {
         let time_in_force = match self.time_in_force {
             Some(TimeInForce::Fok) => tif::FOK,
             Some(TimeInForce::Ioc) => tif::IOC,
-            // Otherwise a market order could wait for an auction.
+            // A market order is IOC, so that it cannot wait for an auction.
             _ if self.r#type == Type::Market && self.stop_price.is_none() => tif::IOC,
             _ => tif::GTC,
         };
@@ -243,8 +264,12 @@ impl NewOrder {
             stop_price,
             time_in_force,
             expire_ns: None,
-            max_floor: 0,
-            min_quantity: if time_in_force == tif::FOK { requested.size.unwrap_or(0) } else { 0 },
+            max_floor: Quantity::ZERO,
+            min_quantity: if time_in_force == tif::FOK {
+                requested.size.unwrap_or(Quantity::ZERO)
+            } else {
+                Quantity::ZERO
+            },
             is_post_only: self.post_only == Some(true),
             cash: if self.is_buy() { requested.funds } else { None },
             self_trade: self.self_trade(),
@@ -258,10 +283,12 @@ impl NewOrder {
 
     fn cash(&self) -> Result<Option<Amount>, Failure> {
         let Some(Text(funds)) = self.funds else { return Ok(None) };
-        let units = funds.to_units(-(Amount::DECIMALS as i8)).ok().filter(|units| (1..=Amount::MAX.0).contains(units));
-        let why =
-            || invalid_size(format_args!("funds {funds} must be above 0 and below 10^20, with at most 18 places"));
-        Ok(Some(Amount(units.ok_or_else(why)?)))
+        match funds.to_units::<u128>(-(Amount::DECIMALS as i8)) {
+            Ok(units) if (1..=Amount::MAX.0).contains(&units) => Ok(Some(Amount(units))),
+            _ => {
+                Err(invalid_size(format_args!("funds {funds} must be above 0 and below 10^20, with at most 18 places")))
+            }
+        }
     }
 }
 
@@ -275,7 +302,7 @@ pub struct UserRequest {
 }
 
 impl UserRequest {
-    /// `None` unless it subscribes to that channel or unsubscribes from it. The hub reports a malformed request.
+    /// `None` unless the request subscribes to `user` or unsubscribes from it. The hub reports a malformed request.
     pub fn parse(bytes: &[u8]) -> Option<Self> {
         let mut rest: Map<String, Value> = serde_json::from_slice(bytes).ok()?;
         let is_subscribe = match rest.get("type")?.as_str()? {
@@ -285,10 +312,13 @@ impl UserRequest {
         };
         let is_user = |channel: &mut Value| channel.get("name").unwrap_or(channel) == "user";
         let own: Vec<_> = rest.get_mut("channels")?.as_array_mut()?.extract_if(.., is_user).collect();
+        if own.is_empty() {
+            return None;
+        }
         let lists = own.iter().map(|channel| channel.get("product_ids")).chain([rest.get("product_ids")]);
         let ids = lists.flatten().filter_map(Value::as_array).flatten();
         let product_ids = ids.map(|id| id.as_str().map(echo)).collect::<Option<_>>()?;
-        (!own.is_empty()).then_some(Self { is_subscribe, product_ids, rest })
+        Some(Self { is_subscribe, product_ids, rest })
     }
 
     /// A credential. ccxt sends the timestamp as a number.
@@ -315,7 +345,7 @@ pub fn fuzz_request(bytes: &[u8]) {
             price_min: Price(5),
             price_max: Price(500_000_000),
             quantity_max: u32::MAX,
-            cancel_on_disconnect: b'N',
+            cancel_on_disconnect: flag::NO,
         };
         let terms = Terms::new(values, 0).expect("a valid scale");
         let Ok(mut entry) = order.convert(&terms) else { continue };

@@ -6,18 +6,23 @@ use super::products::Product;
 use crate::definition::Time;
 use crate::messages::side;
 use crate::trades::trade_id;
-use lockstep_record::{Amount, Scale};
+use lockstep_record::ouch::{liquidity, self_trade};
+use lockstep_record::{Amount, Quantity, Scale};
 use lockstep_runtime::notation::Decimal;
+use lockstep_translator::stored_quantity;
 use lockstep_translator::terms::{Instructions, tif};
 use lockstep_wire::ouch::outbound::ExecutedView;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::ops::Deref;
 use std::sync::Arc;
 
-/// The liquidity flag of an aggressor's execution.
-const REMOVED_LIQUIDITY: u8 = b'R';
 /// Coinbase's values of `stp`, with the letters of OUCH's option SelfTradePrevention.
-pub const SELF_TRADE_MODES: [(&str, u8); 4] = [("dc", b'D'), ("co", b'O'), ("cn", b'N'), ("cb", b'B')];
+pub const SELF_TRADE_MODES: [(&str, u8); 4] = [
+    ("dc", self_trade::DECREMENT),
+    ("co", self_trade::CANCEL_OLDEST),
+    ("cn", self_trade::CANCEL_NEWEST),
+    ("cb", self_trade::CANCEL_BOTH),
+];
 
 /// OUCH's ClOrdID: a short `client_oid`, or the hash of a long one.
 pub type ClientId = [u8; 14];
@@ -50,16 +55,17 @@ pub struct OrderTerms {
 /// The `size` and `funds` of a request. The stream has only the quantity that was calculated from them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Requested {
-    pub size: Option<u32>,
+    #[serde(default, with = "stored_quantity::optional")]
+    pub size: Option<Quantity>,
     pub funds: Option<u128>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Status {
     Live,
-    /// It ended at this time.
+    /// The order ended at this time.
     Done(u64),
-    /// It ended in a gap, before this time. Whether it was filled is not known.
+    /// The order ended in a gap, before this time. Whether it was filled is not known.
     EndedInGap(u64),
 }
 
@@ -74,9 +80,9 @@ pub struct Totals {
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Order {
-    /// The order reference with which it was accepted or restated.
+    /// The order reference with which the order was accepted or restated.
     pub id: u64,
-    /// Its present order reference. A triggered stop gets a new one.
+    /// The present order reference. A triggered stop gets a new one.
     pub reference: u64,
     /// `None` from a gap in which the venue may have reused the number, until the venue restates the order.
     pub user_ref: Option<UserRef>,
@@ -87,21 +93,29 @@ pub struct Order {
     /// `None` if the instrument no longer exists, and the stream lacks its scale.
     pub product: Option<Listing>,
     pub terms: OrderTerms,
-    /// `None` if it was rebuilt from the stream.
+    /// `None` if the order was rebuilt from the stream.
     pub requested: Option<Requested>,
-    /// Where it rests. The price band can move that from its limit.
+    /// The price at which the order rests. The price band can move that from its limit.
     pub price: Option<i64>,
-    pub quantity: u32,
-    pub open: u32,
-    /// Includes broken trades, as do the totals. A query subtracts those.
-    pub filled: u32,
-    /// `None` if some of its fills are in a gap.
+    #[serde(with = "stored_quantity")]
+    pub quantity: Quantity,
+    #[serde(with = "stored_quantity")]
+    pub open: Quantity,
+    /// The executed quantity. It includes broken trades, as do the totals. A query subtracts those.
+    #[serde(with = "stored_quantity")]
+    pub filled: Quantity,
+    /// `None` if some of the order's fills are in a gap.
     pub totals: Option<Totals>,
     pub has_broken_trade: bool,
     pub created_ns: u64,
-    /// It was entered in a gap, and `created_ns` is the end of that gap.
+    /// The order was entered in a gap, and `created_ns` is the end of that gap.
     pub is_restated: bool,
     pub status: Status,
+    /// The part of `quantity` that was cancelled while the order stayed live. A retry still has the whole `quantity`.
+    #[serde(with = "stored_quantity")]
+    pub decrement: Quantity,
+    /// The number that the order had before a fork in skipped messages. It matters only while `user_ref` is `None`.
+    pub former_user_ref: Option<UserRef>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -113,7 +127,8 @@ pub struct Fill {
     pub is_buy: bool,
     pub is_taker: bool,
     pub price: i64,
-    pub quantity: u32,
+    #[serde(with = "stored_quantity")]
+    pub quantity: Quantity,
     pub time_ns: u64,
     /// In the units of [`Amount`].
     fee: u128,
@@ -121,7 +136,7 @@ pub struct Fill {
     is_fee_in_base: bool,
 }
 
-/// The library coinbasepro fails on a null in the fields that are omitted here.
+/// An order as clients get it. The library coinbasepro fails on a null in the fields that are omitted here.
 #[derive(Serialize)]
 pub struct OrderJson<'a> {
     id: String,
@@ -207,17 +222,23 @@ impl Order {
         self.status != Status::Live
     }
 
-    /// Whether it ends in the step in which the venue accepts it.
+    /// Whether the order ends in the step in which the venue accepts it.
     pub fn is_immediate(&self) -> bool {
         matches!(self.terms.time_in_force, tif::IOC | tif::FOK)
     }
 
-    pub fn unfilled(&self) -> u32 {
-        self.quantity.saturating_sub(self.filled)
+    /// The size that clients get. As at Coinbase, a partial cancel lowers it, and the final one does not.
+    pub fn size(&self) -> Quantity {
+        self.quantity.saturating_sub(self.decrement)
+    }
+
+    /// The part of the size that was not executed. Both operands come from the stream, so their difference saturates.
+    pub fn unfilled(&self) -> Quantity {
+        self.size().saturating_sub(self.filled)
     }
 
     pub fn done_reason(&self) -> &'static str {
-        if self.unfilled() == 0 { "filled" } else { "canceled" }
+        if self.unfilled().is_zero() { "filled" } else { "canceled" }
     }
 
     pub fn type_name(&self) -> &'static str {
@@ -228,7 +249,7 @@ impl Order {
         self.product.as_ref().map(|product| product.id.as_str())
     }
 
-    /// `None` if its product or its outcome is not known.
+    /// `None` if the order's product or its outcome is not known.
     pub fn json(&self) -> Option<OrderJson<'_>> {
         let product = self.product.as_ref()?;
         if matches!(self.status, Status::EndedInGap(_)) {
@@ -248,7 +269,7 @@ impl Order {
             side: side(self.terms.is_buy),
             r#type: self.type_name(),
             price: self.price.map(|units| product.price(units)),
-            size: product.size(self.quantity),
+            size: product.size(self.size()),
             funds: self.terms.cash.map(amount),
             stop_price: self.terms.stop_price.map(|units| product.price(units)),
             time_in_force,
@@ -278,9 +299,9 @@ impl Fill {
             order_id: order.id,
             trade_id: trade_id(message.match_number()),
             is_buy: order.terms.is_buy,
-            is_taker: message.liquidity() == REMOVED_LIQUIDITY,
+            is_taker: message.liquidity() == liquidity::REMOVED,
             price: message.price().0,
-            quantity: message.quantity(),
+            quantity: Quantity(message.quantity()),
             time_ns,
             fee: fee.map_or(0, |fee| fee.amount.0),
             is_fee_in_base: fee.is_some_and(|fee| fee.asset.trim_ascii_end() != product.quote.as_bytes()),

@@ -1,6 +1,6 @@
 //! For tests: one key's session against a scripted venue.
 
-use super::history::{DAY_NS, History, Owner, Position, Resumption};
+use super::history::{DAY_NS, History, Owner, Resumption, StreamPosition};
 use super::products::{Product, Products};
 use super::request::{Entry, NewOrder};
 use super::session::{Found, Phase, Session};
@@ -267,6 +267,6 @@ impl Script {
     }
 }
 
-fn position(index: usize) -> Position {
-    Position { session_name: *b"  20790701", number: index as u64 + 1 }
+fn position(index: usize) -> StreamPosition {
+    StreamPosition { session_name: *b"  20790701", number: index as u64 + 1 }
 }

@@ -1,6 +1,6 @@
 //! The keys that are in use, and the admission of a request.
 
-use super::account::Account;
+use super::active_key::ActiveKey;
 use super::config::Config;
 use super::errors;
 use super::keys::{Credentials, KeyKind, MasterKeys};
@@ -25,8 +25,9 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 
-/// By the padded user and the password. So a revoked key shares nothing with its user's new one. `None` once closed.
-type Accounts = Option<HashMap<Vec<u8>, Arc<Account>>>;
+/// The keys in use, by the padded user and the password. So a revoked key shares nothing with its user's new one.
+/// `None` once closed.
+type ActiveKeys = Option<HashMap<Vec<u8>, Arc<ActiveKey>>>;
 
 pub struct Service {
     pub config: Config,
@@ -38,7 +39,7 @@ pub struct Service {
     pub runtime: Handle,
     pub venue: Venue,
     key: MasterKeys,
-    accounts: Mutex<Accounts>,
+    active_keys: Mutex<ActiveKeys>,
 }
 
 impl Service {
@@ -67,18 +68,18 @@ impl Service {
             requests: AtomicU32::new(0),
             runtime: Handle::current(),
             key,
-            accounts: Mutex::new(Some(HashMap::new())),
+            active_keys: Mutex::new(Some(HashMap::new())),
         })
     }
 
     /// Checks the signature over `parts`, which begin with the method, and the key's rate limit and permission. Returns
-    /// the key's account.
+    /// the active key, which the key's first request creates.
     pub fn admit(
         self: &Arc<Self>,
         credentials: Credentials<'_>,
         parts: &[&[u8]],
         address: SocketAddr,
-    ) -> Result<Arc<Account>, Failure> {
+    ) -> Result<Arc<ActiveKey>, Failure> {
         let now = Now::read();
         let Some(key) = self.key.verify(credentials, parts, now.unix_ns) else {
             self.metrics.record_bad_signature(credentials.key, address.ip(), now.monotonic_ns);
@@ -88,26 +89,26 @@ impl Service {
         let client = Principal { login, address };
         let name = [&login.user.padded()[..], login.password.as_bytes()].concat();
         let rate = self.config.requests_per_second_max;
-        let mut accounts = self.accounts();
-        let accounts = accounts.as_mut().ok_or_else(errors::closed)?;
-        if !accounts.contains_key(&name) {
-            if accounts.len() >= self.config.keys_max as usize {
+        let mut active_keys = self.active_keys();
+        let active_keys = active_keys.as_mut().ok_or_else(errors::closed)?;
+        if !active_keys.contains_key(&name) {
+            if active_keys.len() >= self.config.keys_max as usize {
                 let why = format!("keys_max ({}) keys are in use; the operator can raise it", self.config.keys_max);
                 self.metrics.warn(&why);
                 return Err(errors::not_sent(why));
             }
             let session = Session::new(Subscribers::new(self.memory.clone()));
-            let account =
-                Arc::new(Account::new(session, client, Budget::new(2 * rate, 1_000_000_000 / u64::from(rate))));
-            self.runtime.spawn(Arc::clone(self).serve(name.clone(), Arc::clone(&account)));
-            accounts.insert(name.clone(), account);
+            let active_key =
+                Arc::new(ActiveKey::new(session, client, Budget::new(2 * rate, 1_000_000_000 / u64::from(rate))));
+            self.runtime.spawn(Arc::clone(self).serve(name.clone(), Arc::clone(&active_key)));
+            active_keys.insert(name.clone(), active_key);
             self.metrics.keys.inc();
             if key.kind == KeyKind::Legacy {
                 self.metrics.record_legacy_key(login.user);
             }
         }
-        let account = &accounts[&name];
-        let mut state = account.lock();
+        let active_key = &active_keys[&name];
+        let mut state = active_key.lock();
         state.client = client;
         state.last_request = Instant::now();
         if !state.requests.try_take(now.monotonic_ns) {
@@ -118,16 +119,19 @@ impl Service {
         if key.kind == KeyKind::ReadOnly && !parts[0].starts_with(b"GET") {
             return Err(errors::read_only());
         }
-        Ok(Arc::clone(account))
+        Ok(Arc::clone(active_key))
     }
 
-    async fn serve(self: Arc<Self>, name: Vec<u8>, account: Arc<Account>) {
+    /// Runs a key's connection, and removes the key once it is idle.
+    async fn serve(self: Arc<Self>, name: Vec<u8>, active_key: Arc<ActiveKey>) {
         loop {
-            Link { account: &account, venue: &self.venue, metrics: &self.metrics }.run().await;
-            // A request may have been admitted meanwhile. That needs this lock.
-            let mut accounts = self.accounts();
-            if account.lock().is_idle(Instant::now()) {
-                accounts.as_mut().map(|accounts| accounts.remove(&name));
+            Link { active_key: &active_key, venue: &self.venue, metrics: &self.metrics }.run().await;
+            // A request may have been admitted meanwhile. Admission takes this lock, so none can follow the check.
+            let mut active_keys = self.active_keys();
+            if active_key.lock().is_idle(Instant::now()) {
+                if let Some(active_keys) = active_keys.as_mut() {
+                    active_keys.remove(&name);
+                }
                 self.metrics.keys.dec();
                 return;
             }
@@ -151,9 +155,9 @@ impl Service {
 
     /// Admits no further request or login, and closes the WebSockets. Requests that have been sent get their responses.
     pub fn close(&self) {
-        let accounts = self.accounts().take();
-        for account in accounts.into_iter().flat_map(HashMap::into_values) {
-            account.update(|state| {
+        let active_keys = self.active_keys().take();
+        for active_key in active_keys.into_iter().flat_map(HashMap::into_values) {
+            active_key.update(|state| {
                 state.is_closed = true;
                 state.save();
                 state.session.subscribers.close();
@@ -161,7 +165,7 @@ impl Service {
         }
     }
 
-    fn accounts(&self) -> MutexGuard<'_, Accounts> {
-        self.accounts.lock().expect("a panic ends the process")
+    fn active_keys(&self) -> MutexGuard<'_, ActiveKeys> {
+        self.active_keys.lock().expect("a panic ends the process")
     }
 }

@@ -7,8 +7,8 @@
 //! Requests in flight when a connection ends are never sent again: another process may have taken their retry.
 
 use super::errors;
-use super::history::{Change, Gap, History, Position, Resumption, Watch, is_start_of_day};
-use super::products::Products;
+use super::history::{Change, Gap, History, Resumption, StreamPosition, Watch, is_start_of_day};
+use super::products::{LastTrade, Products};
 use super::request::Entry;
 use super::rows::{ClientId, OrderTerms, Requested, UserRef};
 use super::subscribers::Subscribers;
@@ -16,7 +16,8 @@ use crate::rest::Failure;
 use lockstep_client::request::{
     encode_balances_query, encode_channel_query, encode_open_orders_query, push_id_and_scale, user_ref_after,
 };
-use lockstep_record::event::RejectReason;
+use lockstep_record::event::{RejectReason, RestatementMark, WithheldBalances};
+use lockstep_record::ouch::{capacity, cross, display, flag, side};
 use lockstep_translator::long_client_id;
 use lockstep_translator::terms::{encode_query, push};
 use lockstep_wire::ouch::inbound::{CancelOrder, EnterOrder};
@@ -27,7 +28,8 @@ use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, OnceLock};
 
 const MESSAGES_MISSING: &str = "messages are missing: fetch your orders and fills, and subscribe again";
-/// Each query is journaled, and bots poll. A transfer causes no message, so it shows after this time at the latest.
+/// How long balances are cached, because each query is journaled, and bots poll. A transfer causes no message, so it
+/// shows after this time at the latest.
 const BALANCES_AGE_NS_MAX: u64 = 1_000_000_000;
 
 /// Gets a request's response. It stays empty if the connection ends first.
@@ -39,26 +41,29 @@ pub enum Phase {
     Down,
     /// The last login has failed, and the next is not due yet.
     Refused(Failure),
+    /// The key is logged in, and reads the messages that precede the restatement.
     CatchingUp {
-        /// No earlier message is a response to this connection.
+        /// The end of the stream at the login. No earlier message is a response to this connection.
         live_from: u64,
         /// The channel of this connection's first query, until it has its response. Another instance may have been
         /// logged in after `live_from`.
         marker: Option<u8>,
-        /// The venue has refused the restatement for now.
+        /// The venue has refused the restatement for now, so the next tick requests it again.
         must_ask: bool,
     },
+    /// The venue lists the open orders.
     Restating,
+    /// The history is up to date, and requests may be sent.
     Ready,
-    /// It takes no new request, and the connection ends when all earlier ones have their responses.
+    /// The session takes no new request, and the connection ends when all earlier ones have their responses.
     Leaving,
 }
 
 /// The order that has a `client_oid`.
 pub enum Found {
-    /// It is in flight, live, or has just ended.
+    /// The order is in flight, live, or has just ended.
     InMemory(Slot<Watch>),
-    /// It has ended, and only the database has more than this id.
+    /// The order has ended, and only the database has more than this id.
     Stored(u64),
 }
 
@@ -72,11 +77,18 @@ struct Entering {
     slot: Slot<Watch>,
 }
 
+/// A query that has been sent. The venue responds in order, and ends each response with an Account Query Response.
 enum Query {
     Terms(Slot<TradingTerms>),
     Balances(Slot<Arc<[Balance]>>, Vec<Balance>),
     /// The last request of a connection.
     Last,
+}
+
+struct CachedBalances {
+    /// The monotonic time of the query.
+    sent_ns: u64,
+    slot: Slot<Arc<[Balance]>>,
 }
 
 #[derive(Default)]
@@ -92,15 +104,17 @@ pub struct Session {
     pub new_gap: Option<Gap>,
     /// The open orders are restated each day. That keeps their terms in the days from which a history can be rebuilt.
     is_restatement_due: bool,
-    /// By symbol: the id and price of this connection's last trade, which the market data may not have yet.
-    last_trades: HashMap<[u8; 8], (u64, i64)>,
+    /// By symbol: this connection's last trade, which the market data may not have yet.
+    last_trades: HashMap<[u8; 8], LastTrade>,
+    /// The UserRefNum of the next order, unless a live order has it.
     next_number: u32,
     entering: VecDeque<Entering>,
     queries: VecDeque<Query>,
     /// By symbol: the terms that this connection has received today.
     terms: HashMap<[u8; 8], TradingTerms>,
-    /// The last query, with its monotonic time. `None` once an order has changed.
-    balances: Option<(u64, Slot<Arc<[Balance]>>)>,
+    /// The last query of the balances. `None` once an order has changed.
+    balances: Option<CachedBalances>,
+    /// What the current message has changed. It is empty between messages.
     changes: Vec<Change>,
 }
 
@@ -116,18 +130,21 @@ impl Session {
         self.subscribers.interrupt(MESSAGES_MISSING);
     }
 
+    /// Continues after messages that cannot be read, and ends the subscriptions that would miss them.
     pub fn skip_to(&mut self, resumption: &Resumption) {
         self.history.skip_to(resumption);
         self.subscribers.interrupt(MESSAGES_MISSING);
     }
 
-    /// The messages before `live_from` precede the login. `marker` is a random channel other than 0.
+    /// Begins a connection, and requests the restatement. The messages before `live_from` precede the login. `marker`
+    /// is a random channel other than 0.
     pub fn handle_login(&mut self, live_from: u64, marker: u8) {
         self.phase = Phase::CatchingUp { live_from, marker: Some(marker), must_ask: false };
         self.send(|bytes| encode_channel_query(marker, bytes));
         self.send(encode_open_orders_query);
     }
 
+    /// Discards all state of the connection. The slots of requests in flight stay empty.
     pub fn handle_disconnect(&mut self) {
         self.phase = Phase::Down;
         self.epoch += 1;
@@ -148,9 +165,11 @@ impl Session {
         }
     }
 
-    /// Call it about once a second.
+    /// Requests a restatement if one was refused or is due. Call it about once a second.
     pub fn handle_tick(&mut self) {
-        if let Phase::CatchingUp { must_ask: must_ask @ true, .. } = &mut self.phase {
+        if let Phase::CatchingUp { must_ask, .. } = &mut self.phase
+            && *must_ask
+        {
             *must_ask = false;
             self.send(encode_open_orders_query);
         }
@@ -160,21 +179,29 @@ impl Session {
     }
 
     /// Takes the stream's next message. Before a login, that is one of an earlier trading session.
-    pub fn handle_message(&mut self, position: Position, payload: &[u8], products: &Products) {
+    pub fn handle_message(&mut self, position: StreamPosition, payload: &[u8], products: &Products) {
         let Some(message) = self.history.handle(position, payload, products, &mut self.changes) else { return };
         match &mut self.phase {
             Phase::Down | Phase::Refused(_) => {}
-            Phase::CatchingUp { live_from, marker: marker @ Some(_), .. } => {
+            Phase::CatchingUp { live_from, marker, .. } if marker.is_some() => {
+                // Up to the response on the marker's channel, all responses are to earlier connections.
                 let is_response = position.number >= *live_from && matches!(message, Outbound::AccountQueryResponse(_));
-                marker.take_if(|channel| is_response && *channel == message.appendage().user_ref_idx());
+                if is_response && *marker == Some(message.appendage().user_ref_idx()) {
+                    *marker = None;
+                }
             }
             _ => self.handle_response(&message),
         }
+        self.publish_changes();
+    }
+
+    /// Passes the last message's changes to the subscribers, and updates the caches that they affect.
+    fn publish_changes(&mut self) {
         for change in self.changes.drain(..) {
             self.balances = None;
             match &change {
                 Change::Filled(fill) if self.phase == Phase::Ready => {
-                    self.last_trades.insert(fill.product.symbol, (fill.trade_id, fill.price));
+                    self.last_trades.insert(fill.product.symbol, LastTrade { id: fill.trade_id, price: fill.price });
                 }
                 Change::Broken { .. } => self.last_trades.clear(),
                 _ => {}
@@ -183,7 +210,9 @@ impl Session {
         }
     }
 
+    /// Passes a message of this connection to the request that waits for it, if any.
     fn handle_response(&mut self, message: &Outbound<'_>) {
+        // The API enters all its orders on channel 0.
         let is_own = message.appendage().user_ref_idx() == 0;
         match (message, self.queries.front_mut()) {
             (Outbound::Accepted(it), _) if is_own => self.acknowledge(it.user_ref_num(), Ok(it.order_reference().0)),
@@ -207,47 +236,55 @@ impl Session {
         }
     }
 
+    /// Completes the order in flight that has this UserRefNum. `result` is the order's id, or its rejection.
     fn acknowledge(&mut self, number: u32, result: Result<u64, Failure>) {
-        let index = self.entering.iter().position(|it| it.number == number);
-        let Some(entering) = index.and_then(|index| self.entering.remove(index)) else { return };
-        let result = result.map(|id| {
-            let order = self.history.live_mut(id).expect("it has just been accepted");
-            order.client_oid = entering.client_oid.map(|(_, text)| text);
-            order.terms = entering.terms;
-            order.requested = Some(entering.requested);
-            self.history.watch(id).expect("it is live").clone()
-        });
-        let _ = entering.slot.set(result);
+        let Some(index) = self.entering.iter().position(|entering| entering.number == number) else { return };
+        let entering = self.entering.remove(index).expect("the index has just been found");
+        let id = match result {
+            Ok(id) => id,
+            Err(rejection) => {
+                let _ = entering.slot.set(Err(rejection));
+                return;
+            }
+        };
+        // A retry is compared with the request, of which Accepted repeats only a part.
+        let order = self.history.live_mut(id).expect("the history has just added the order");
+        order.client_oid = entering.client_oid.map(|(_, text)| text);
+        order.terms = entering.terms;
+        order.requested = Some(entering.requested);
+        let watch = self.history.watch(id).expect("the order is live");
+        let _ = entering.slot.set(Ok(watch.clone()));
     }
 
+    /// Handles an Account Query Response, which either marks a step of a restatement, or ends the oldest query.
     fn handle_query_response(&mut self, response: &AccountQueryResponseView<'_>) {
         let options = response.appendage();
-        let mark = options.value::<u8>(OptionTag::OPEN_ORDERS);
-        if mark == Some(b'B') {
+        let letter = options.value::<u8>(OptionTag::OPEN_ORDERS);
+        let mark = letter.and_then(RestatementMark::from_u8);
+        if mark == Some(RestatementMark::Begin) {
             self.is_restatement_due = false;
         }
         match (&mut self.phase, mark) {
-            (Phase::CatchingUp { must_ask, .. }, Some(b'L')) => *must_ask = true,
-            (Phase::CatchingUp { .. }, Some(b'B')) => {
+            (Phase::CatchingUp { must_ask, .. }, Some(RestatementMark::Limited)) => *must_ask = true,
+            (Phase::CatchingUp { .. }, Some(RestatementMark::Begin)) => {
                 self.phase = Phase::Restating;
                 self.next_number = response.next_user_ref_num();
                 self.history.begin_restatement();
             }
-            (Phase::Restating, Some(b'E')) => {
-                self.phase = Phase::Ready;
-                let live_count = self.history.live_count();
-                self.new_gap = self.history.end_restatement();
-                if self.history.live_count() != live_count {
-                    self.subscribers.interrupt(MESSAGES_MISSING);
+            (Phase::Restating, Some(RestatementMark::End)) => self.end_restatement(),
+            (Phase::Ready | Phase::Leaving, _) if letter.is_none() => match self.queries.pop_front() {
+                Some(Query::Terms(slot)) => {
+                    // If the instrument exists, its Trading Terms have filled the slot, and this has no effect.
+                    let _ = slot.set(Err(errors::product_not_found()));
                 }
-                self.subscribers.confirm(&self.history);
-            }
-            (Phase::Ready | Phase::Leaving, None) => match self.queries.pop_front() {
-                Some(Query::Terms(slot)) => drop(slot.set(Err(errors::product_not_found()))),
-                Some(Query::Balances(slot, _)) if options.value::<u8>(OptionTag::BALANCES) == Some(b'L') => {
+                Some(Query::Balances(slot, _))
+                    if options.value::<u8>(OptionTag::BALANCES) == Some(WithheldBalances::Limited as u8) =>
+                {
                     let _ = slot.set(Err(errors::rate_limited("the venue limits queries of balances")));
                 }
-                Some(Query::Balances(slot, balances)) => drop(slot.set(Ok(balances.into()))),
+                Some(Query::Balances(slot, balances)) => {
+                    let _ = slot.set(Ok(balances.into()));
+                }
                 Some(Query::Last) => self.phase = Phase::Down,
                 None => {}
             },
@@ -255,6 +292,29 @@ impl Session {
         }
     }
 
+    /// Completes the login, and confirms the subscriptions that have waited for it.
+    fn end_restatement(&mut self) {
+        self.phase = Phase::Ready;
+        let live_count_before = self.history.live_count();
+        self.new_gap = self.history.end_restatement();
+        let have_orders_ended_in_gap = self.history.live_count() != live_count_before;
+        if have_orders_ended_in_gap {
+            self.subscribers.interrupt(MESSAGES_MISSING);
+        }
+        self.subscribers.confirm(&self.history);
+    }
+
+    /// Takes the next UserRefNum that no live order has.
+    fn take_number(&mut self) -> u32 {
+        while self.history.is_live(UserRef { channel: 0, number: self.next_number }) {
+            self.next_number = user_ref_after(self.next_number);
+        }
+        let number = self.next_number;
+        self.next_number = user_ref_after(number);
+        number
+    }
+
+    /// Appends one OUCH message to `output`. `encode` writes it, and returns its length.
     fn send(&mut self, encode: impl FnOnce(&mut [u8]) -> usize) {
         let mut message = [0; INBOUND_LENGTH_MAX];
         let length = encode(&mut message);
@@ -274,11 +334,17 @@ impl Session {
                 None => Found::Stored(id),
             });
         }
-        let has_id = |it: &&Entering| it.client_oid.as_ref().is_some_and(|(own, _)| own == client_id);
-        self.entering.iter().find(has_id).map(|it| Found::InMemory(Arc::clone(&it.slot)))
+        for entering in &self.entering {
+            if let Some((own_id, _)) = &entering.client_oid
+                && own_id == client_id
+            {
+                return Some(Found::InMemory(Arc::clone(&entering.slot)));
+            }
+        }
+        None
     }
 
-    pub fn last_trade(&self, symbol: [u8; 8]) -> Option<(u64, i64)> {
+    pub fn last_trade(&self, symbol: [u8; 8]) -> Option<LastTrade> {
         self.last_trades.get(&symbol).copied()
     }
 
@@ -287,29 +353,27 @@ impl Session {
         self.history.live_count() + self.entering.len()
     }
 
-    /// Sends an order, unless one has this `client_oid` already. Returns either.
+    /// Sends an order, unless one has this `client_oid` already. Returns the new or the existing order.
     pub fn enter(&mut self, entry: &Entry, client_oid: Option<&str>) -> Found {
         assert!(self.phase == Phase::Ready, "the history is complete");
         let client_oid = client_oid.map(|text| (lockstep_translator::wire_client_id(text), Box::from(text)));
-        if let Some(found) = client_oid.as_ref().and_then(|(client_id, _)| self.find(client_id)) {
+        if let Some((client_id, _)) = &client_oid
+            && let Some(found) = self.find(client_id)
+        {
             return found;
         }
-        while self.history.is_live(UserRef { channel: 0, number: self.next_number }) {
-            self.next_number = user_ref_after(self.next_number);
-        }
-        let number = self.next_number;
-        self.next_number = user_ref_after(number);
+        let number = self.take_number();
         let order = EnterOrder {
             user_ref_num: number,
-            side: if entry.is_buy { b'B' } else { b'S' },
-            quantity: entry.quantity,
+            side: if entry.is_buy { side::BUY } else { side::SELL },
+            quantity: entry.quantity.0,
             symbol: entry.symbol,
             price: entry.instructions.wire_price(),
             time_in_force: entry.instructions.wire_time_in_force(),
-            display: b'Y',
-            capacity: b'P',
-            intermarket_sweep: b'N',
-            cross_type: b'N',
+            display: display::VISIBLE,
+            capacity: capacity::PRINCIPAL,
+            intermarket_sweep: flag::NO,
+            cross_type: cross::CONTINUOUS,
             client_order_id: client_oid.as_ref().map_or([b' '; 14], |(client_id, _)| *client_id),
         };
         let mut options = entry.instructions.options(false);
@@ -339,7 +403,9 @@ impl Session {
     pub fn cancel_entering(&mut self, symbol: Option<[u8; 8]>) -> Vec<Slot<Watch>> {
         let entering = self.entering.iter().filter(|it| symbol.is_none_or(|symbol| symbol == it.symbol));
         let (numbers, slots): (Vec<_>, Vec<_>) = entering.map(|it| (it.number, Arc::clone(&it.slot))).unzip();
-        numbers.into_iter().for_each(|number| self.send_cancel(UserRef { channel: 0, number }));
+        for number in numbers {
+            self.send_cancel(UserRef { channel: 0, number });
+        }
         slots
     }
 
@@ -365,14 +431,16 @@ impl Session {
         slot
     }
 
-    /// Returns the slot of a recent query if no order has changed since.
+    /// Sends a query of the balances, or returns the slot of a recent one if no order has changed since.
     pub fn query_balances(&mut self, now_ns: u64) -> Slot<Arc<[Balance]>> {
-        if let Some((_, slot)) = self.balances.as_ref().filter(|(sent_ns, _)| now_ns < sent_ns + BALANCES_AGE_NS_MAX) {
-            return Arc::clone(slot);
+        if let Some(cached) = &self.balances
+            && now_ns < cached.sent_ns + BALANCES_AGE_NS_MAX
+        {
+            return Arc::clone(&cached.slot);
         }
         let slot = Slot::default();
         self.queries.push_back(Query::Balances(Arc::clone(&slot), Vec::new()));
-        self.balances = Some((now_ns, Arc::clone(&slot)));
+        self.balances = Some(CachedBalances { sent_ns: now_ns, slot: Arc::clone(&slot) });
         self.send(encode_balances_query);
         slot
     }

@@ -19,11 +19,19 @@ pub const SOCKETS_PER_KEY_MAX: usize = 4;
 /// ccxt raises `AuthenticationError` for this message.
 pub const AUTHENTICATION_FAILED: &str = "Authentication Failed";
 
+/// The subscriptions that a failed login ends.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Affected {
+    All,
+    /// Only the subscriptions that have no confirmed product yet.
+    Waiting,
+}
+
 struct Subscriber {
     socket: Socket,
-    /// The products whose live orders it has been sent.
+    /// The products whose live orders the subscriber has been sent.
     products: BTreeSet<String>,
-    /// The products that it has requested, while the key's login is not complete.
+    /// The products that the subscriber has requested, while the key's login is not complete.
     requested: Option<BTreeSet<String>>,
 }
 
@@ -39,7 +47,7 @@ impl Subscribers {
         Self { memory, ..Self::default() }
     }
 
-    /// Also removes those that have disconnected.
+    /// Removes the subscribers that have disconnected, and returns whether none is left.
     pub fn is_empty(&mut self) -> bool {
         self.list.retain(|it| !it.socket.outbox.is_closed());
         self.list.is_empty()
@@ -49,13 +57,16 @@ impl Subscribers {
     pub fn request(&mut self, socket: &Socket, change: impl FnOnce(&mut BTreeSet<String>)) {
         self.list.retain(|it| !it.socket.outbox.is_closed());
         let known = self.list.iter().position(|it| Arc::ptr_eq(&it.socket.outbox, &socket.outbox));
-        let index = known.unwrap_or_else(|| {
-            if self.list.len() == SOCKETS_PER_KEY_MAX {
-                self.list.remove(0).socket.evict.notify_one();
+        let index = match known {
+            Some(index) => index,
+            None => {
+                if self.list.len() == SOCKETS_PER_KEY_MAX {
+                    self.list.remove(0).socket.evict.notify_one();
+                }
+                self.list.push(Subscriber { socket: socket.clone(), products: BTreeSet::new(), requested: None });
+                self.list.len() - 1
             }
-            self.list.push(Subscriber { socket: socket.clone(), products: BTreeSet::new(), requested: None });
-            self.list.len() - 1
-        });
+        };
         let subscriber = &mut self.list[index];
         change(subscriber.requested.get_or_insert_with(|| subscriber.products.clone()));
     }
@@ -80,6 +91,7 @@ impl Subscribers {
         }
     }
 
+    /// Sends a change to the subscribers of its order's product, or to all confirmed ones if the order is not known.
     pub fn publish(&mut self, change: &Change, history: &History) {
         if self.list.is_empty() {
             return;
@@ -99,9 +111,9 @@ impl Subscribers {
         }
     }
 
-    /// Ends the subscriptions that wait for the login, or else all, with an error.
-    pub fn fail(&mut self, only_waiting: bool, message: &'static str, reason: &str) {
-        for subscriber in self.list.extract_if(.., |it| !only_waiting || it.products.is_empty()) {
+    /// Ends subscriptions with an error.
+    pub fn fail(&mut self, affected: Affected, message: &'static str, reason: &str) {
+        for subscriber in self.list.extract_if(.., |it| affected == Affected::All || it.products.is_empty()) {
             fail(&subscriber.socket, &self.memory, message, reason);
         }
     }
@@ -130,7 +142,7 @@ pub fn send(outbox: &Outbox, memory: &Memory, message: &impl Serialize) {
     outbox.push(&memory.serialise(message), Now::read().monotonic_ns);
 }
 
-/// An order must have a product. Only a broken trade can lack its order.
+/// Builds the message for a change. The order must have a product. Only a broken trade can lack its order.
 fn message(change: &Change, order: Option<&Order>, history: &History, sequence: u64) -> Value {
     let mut time_ns = history.progress.time_ns;
     if let Change::Broken { trade_id, order_id } = change {
@@ -156,13 +168,15 @@ fn message(change: &Change, order: Option<&Order>, history: &History, sequence: 
                 "client_oid": order.client_oid,
                 "order_type": order.type_name(),
                 "price": order.price.map(|units| product.price(units)),
-                "size": product.size(order.quantity),
+                "size": product.size(order.size()),
                 "remaining_size": product.size(order.open),
             })
         }
         Change::Filled(fill) => {
             // `side` is the maker's. Without both order ids, ccxt reverses it.
-            is_buy ^= fill.is_taker;
+            if fill.is_taker {
+                is_buy = !is_buy;
+            }
             let [own, other] = if fill.is_taker { ["taker", "maker"] } else { ["maker", "taker"] };
             json!({
                 "type": "match",
@@ -179,7 +193,7 @@ fn message(change: &Change, order: Option<&Order>, history: &History, sequence: 
             "type": "done",
             "order_id": id,
             "reason": order.done_reason(),
-            "size": product.size(order.quantity),
+            "size": product.size(order.size()),
             "remaining_size": product.size(order.unfilled()),
         }),
         _ => json!({"type": "change", "order_id": id, "new_size": product.size(order.open)}),

@@ -1,25 +1,26 @@
 //! A session against a scripted venue. `tools/checks/interop/trading.py` tests the whole API with ccxt.
 
 use super::history::CLIENT_IDS_MAX;
-use super::lists::Filter;
-use super::products::Prices;
+use super::http::lists::Filter;
+use super::products::{LastTrade, Prices};
 use super::rows::Status;
 use super::script::{MARKER, Script, convert, request, scale};
 use super::session::Phase;
 use super::store::Statuses;
+use lockstep_record::{Price, Quantity};
 use lockstep_translator::wire_client_id;
-use lockstep_wire::ouch::outbound::Rejected;
+use lockstep_wire::ouch::outbound::{Rejected, SelfMatchCanceled};
 use lockstep_wire::ouch::{AppendageBuffer, OptionTag};
 use serde_json::{Value, json};
 
 #[test]
 fn an_order_is_taken_exactly_or_refused_with_its_field() {
     let entry = convert(&json!({"price": "100.050", "size": "0.0001"})).unwrap();
-    assert_eq!((entry.instructions.price, entry.quantity), (Some(10_005), 10));
+    assert_eq!((entry.instructions.price, entry.quantity), (Some(10_005), Quantity(10)));
     let entry = convert(&json!({"price": 100.05, "size": "1.0e-04", "stp": "co"})).unwrap();
     assert_eq!(
         (entry.instructions.price, entry.quantity, entry.instructions.self_trade),
-        (Some(10_005), 10, Some(b'O'))
+        (Some(10_005), Quantity(10), Some(b'O'))
     );
     for (changes, reason) in [
         (json!({"price": "100.01"}), "price 100.01 must be a multiple of the tick size 0.05"),
@@ -115,6 +116,56 @@ fn an_order_sums_its_fills_and_states_no_outcome_if_its_end_is_missing() {
     assert_eq!(script.order(102), Value::Null);
 }
 
+/// Regression: after a decrement, an order kept its size. It seemed to have more open than it had, and ended as
+/// `canceled` when the rest was filled.
+#[test]
+fn a_partial_cancel_lowers_the_size_and_a_retry_has_the_original_one() {
+    let decrement = |script: &mut Script| {
+        let message = SelfMatchCanceled {
+            timestamp: 0,
+            user_ref_num: 1,
+            decrement: 30_000,
+            reason: b'Q',
+            quantity_prevented: 30_000,
+            price: Price(10_000),
+            liquidity: b'A',
+            strategy: b'D',
+        };
+        script.receive(|bytes| message.encode(AppendageBuffer::new().appendage(), bytes));
+    };
+    for (executed, reason) in [(30_000, "filled"), (0, "canceled")] {
+        let mut script = Script::new();
+        script.accept(1, "a");
+        script.execute(1, 20_000);
+        decrement(&mut script);
+        assert_eq!(script.order(101)["size"], "0.70000");
+        script.cancel(1, 20_000);
+        if executed == 0 {
+            decrement(&mut script);
+        } else {
+            script.execute(1, executed);
+        }
+        let order = script.order(101);
+        assert_eq!([&order["size"], &order["done_reason"]], ["0.50000", reason]);
+        let order = script.session.history.get(101).unwrap();
+        assert_eq!(
+            ["1", "0.5"].map(|size| request(&json!({"size": size})).unwrap().repeats(order, scale())),
+            [true, false]
+        );
+    }
+}
+
+#[test]
+fn a_restatement_undoes_a_partial_cancel_that_was_lost() {
+    let mut script = Script::new();
+    script.accept(1, "1");
+    script.cancel(1, 20_000);
+    script.return_after_trim(false, Some(0));
+    script.log_in(0);
+    script.restate(2, &[(1, 101, 10)]);
+    assert_eq!(script.order(101)["size"], "1.00000");
+}
+
 /// Regression: after a restart of the API, the fills of an order that was older than the venue's streams were missing.
 #[test]
 fn open_orders_are_restated_after_each_roll_until_the_venue_agrees() {
@@ -199,8 +250,12 @@ fn a_stop_is_refused_if_and_only_if_it_is_reached() {
         ["99.95", "100", "100.05"]
             .map(|stop| convert(&json!({"side": side, "stop_price": stop})).unwrap().check_stop(prices).is_ok())
     };
-    let traded =
-        Prices { best_bid: Some(5), best_ask: Some(20_000), last_trade: Some((1, 10_000)), last_close: Some(10_000) };
+    let traded = Prices {
+        best_bid: Some(5),
+        best_ask: Some(20_000),
+        last_trade: Some(LastTrade { id: 1, price: 10_000 }),
+        last_close: Some(10_000),
+    };
     assert_eq!(accepted("sell", traded), [true, false, false]);
     assert_eq!(accepted("buy", traded), [false, false, true]);
     assert_eq!(accepted("sell", Prices { best_bid: Some(10_000), ..Prices::default() }), [true, false, false]);

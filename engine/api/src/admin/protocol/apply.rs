@@ -66,7 +66,9 @@ impl ApplyDefinition {
         };
         let mut uploads = Vec::new();
         let mut offset = 0;
-        while let Some(sha256) = request.upload.clone().filter(|_| offset < text.len()) {
+        while offset < text.len()
+            && let Some(sha256) = request.upload.clone()
+        {
             let end = text.floor_char_boundary(offset + TEXT_LENGTH_MAX);
             uploads.push(UploadDefinition { sha256, offset: offset as u32, text: text[offset..end].to_owned().into() });
             offset = end;
@@ -125,8 +127,8 @@ impl Difference {
 fn digest_of(changes: &[&Change]) -> String {
     let mut hash = Sha256::new();
     for Change { kind, section, name, id, fields } in changes {
-        // Each sign-up takes an id that the file's additions would have got.
-        let id = id.filter(|_| *kind != ChangeKind::Add);
+        // The id of an addition is left out, because every concurrent sign-up changes the next free id.
+        let id = if *kind == ChangeKind::Add { None } else { *id };
         hash.update(serde_json::to_vec(&(kind, section, name, id, fields)).expect("JSON can express a change"));
     }
     hex::encode(hash.finalize())

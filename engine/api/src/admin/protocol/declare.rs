@@ -93,8 +93,8 @@ macro_rules! commands {
             /// The declarations of all commands.
             pub const ALL: &[Declaration] = &[$($(declaration!($variant, $reply, $attributes),)*)*];
 
-            /// Whether it has an effect and its reply is a [`CommandResult`]. Only such a command has an idempotency
-            /// key.
+            /// Whether the command has an effect and its reply is a [`CommandResult`]. Only such a command has an
+            /// idempotency key.
             pub fn appends_records(&self) -> bool {
                 let reply = match self {
                     $($(Self::$variant { .. } => std::any::TypeId::of::<$reply>(),)*)*

@@ -11,20 +11,24 @@ pub(super) fn response<R: DeserializeOwned + Into<Reply>>(content: &[u8]) -> ser
     response_with(content, |reply| R::deserialize(reply).map(R::into))
 }
 
-/// It is not generic over the reply, so that the envelope's parser is compiled once.
+/// Decodes a response with `decode`, and retries without unknown fields if that fails. This function is not generic
+/// over the reply, so that the envelope's parser is compiled once.
 fn response_with(content: &[u8], decode: fn(&Value) -> serde_json::Result<Reply>) -> serde_json::Result<Response> {
     let Response::<Value> { version, id, outcome, next } = serde_json::from_slice(content)?;
     let outcome = match outcome {
-        Outcome::Ok(mut reply) => Outcome::Ok(decode(&reply).or_else(|_| {
-            drop_unknown_fields("", &mut reply);
-            decode(&reply)
-        })?),
+        Outcome::Ok(mut reply) => match decode(&reply) {
+            Ok(decoded) => Outcome::Ok(decoded),
+            Err(_) => {
+                drop_unknown_fields("", &mut reply);
+                Outcome::Ok(decode(&reply)?)
+            }
+        },
         Outcome::Error(problem) => Outcome::Error(problem),
     };
     Ok(Response { version, id, outcome, next })
 }
 
-/// Removes the keys that [`strict_keys`] does not list from `value`, which is that of `field`, and from its contents.
+/// Recursively removes the keys that [`strict_keys`] does not list. `field` is the name under which `value` appears.
 fn drop_unknown_fields(field: &str, value: &mut Value) {
     match value {
         Value::Array(items) => {

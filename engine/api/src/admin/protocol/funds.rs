@@ -13,7 +13,7 @@ use std::str::FromStr;
 pub const FEE_ACCOUNT: &str = "fee-account";
 
 impl IdOrName {
-    /// Whether it names the fee account instead of a firm.
+    /// Whether this id or name denotes the fee account instead of a firm.
     pub fn is_fee_account(&self) -> bool {
         match self {
             Self::Id(id) => *id == FirmId::FEES.0,
@@ -229,7 +229,7 @@ pub struct BatchResult {
     pub outcomes: Vec<TransferOutcome>,
 }
 
-/// What became of a transfer. With the feature `corrections_0_3`, those up to `void` are final.
+/// What became of a transfer. The outcomes up to `void` are final.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]

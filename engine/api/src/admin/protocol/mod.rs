@@ -84,7 +84,10 @@ pub struct Envelope {
 impl Envelope {
     /// `None` if a frame's payload is no request of any release.
     pub fn parse(content: &[u8]) -> Option<Self> {
-        is_object(content).then(|| serde_json::from_slice(content).ok())?
+        if !is_object(content) {
+            return None;
+        }
+        serde_json::from_slice(content).ok()
     }
 }
 

@@ -1,6 +1,7 @@
 //! Parses command-line arguments into the integers of the protocol.
 
 use clap::builder::{PossibleValuesParser, TypedValueParser};
+use lockstep_runtime::notation::utc::TimestampError;
 use lockstep_runtime::notation::{NotationError, parse_duration};
 use thiserror::Error;
 
@@ -19,9 +20,8 @@ pub enum ArgumentError {
     UnknownRejectCode { event: String },
     #[error("`{option}`: the options of a guard are firms=3, for=24h and warn")]
     UnknownGuardOption { option: String },
-    /// The timestamp parser's message.
-    #[error("{0}")]
-    NotTimestamp(String),
+    #[error(transparent)]
+    NotTimestamp(TimestampError),
     #[error(transparent)]
     Notation(#[from] NotationError),
 }
@@ -38,9 +38,10 @@ pub fn milliseconds<T: TryFrom<u64>>(text: &str) -> Result<T, ArgumentError> {
 /// Parses `2026-12-18` or `20261218` into YYYYMMDD.
 pub fn date(text: &str) -> Result<u32, ArgumentError> {
     let is_plain = text.len() <= 10 && text.bytes().all(|b| b.is_ascii_digit() || b == b'-');
-    let date = text.parse::<jiff::civil::Date>().ok();
-    let date = date.filter(|date| is_plain && date.year() > 0);
-    let date = date.ok_or_else(|| ArgumentError::NotDate { text: text.to_owned() })?;
+    let date = match text.parse::<jiff::civil::Date>() {
+        Ok(date) if is_plain && date.year() > 0 => date,
+        _ => return Err(ArgumentError::NotDate { text: text.to_owned() }),
+    };
     Ok(date.year() as u32 * 10_000 + date.month() as u32 * 100 + date.day() as u32)
 }
 

@@ -203,7 +203,7 @@ pub struct Applied {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub scale: Option<Vec<i8>>,
     /// For `kill`, `mass_cancel` and `close_day`: how many orders the record cancelled. Absent in the reply to a
-    /// repeated command.
+    /// repeated command, and if their removal continues after the reply.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub orders_canceled: Option<u64>,
     /// The record's bytes in hexadecimal (journal-format.md).

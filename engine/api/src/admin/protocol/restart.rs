@@ -45,6 +45,7 @@ impl RestartNode {
     /// previous binary.
     pub fn lease_ms(&self) -> u32 {
         const STOP_MS: u32 = 60_000;
+        // The timeouts come from an operator and may not have been validated yet, so the sum saturates.
         let starts_ms = self.start_timeout_ms.saturating_mul(2);
         starts_ms.saturating_add(self.probation_ms).saturating_add(STOP_MS)
     }

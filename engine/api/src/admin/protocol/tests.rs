@@ -164,7 +164,7 @@ fn classifies_queries_and_commands() {
     assert!(Command::ExportDefinition.is_view());
     assert!(!Command::CloseDay.is_view());
     let symbol = || "A".to_owned();
-    let reference = SetReferencePrice { symbol: symbol(), price: crate::config::real::OrNone(None) };
+    let reference = SetReferencePrice { symbol: symbol(), price: crate::config::values::real::OrNone(None) };
     assert!(!Command::SetReferencePrice(reference).is_view());
     assert!(Command::ShowInstrument(ShowInstrument { symbol: symbol() }).is_view());
     assert!(Command::ShowPositions(ShowPositions::default()).is_view());

@@ -31,6 +31,9 @@ pub struct StatusView {
     /// Digest of all events up to `index`, in hexadecimal.
     pub digest: String,
     pub open_orders: u32,
+    /// True while the venue removes cancelled or expired orders. They cannot trade, but counts may include them.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub removing_orders: bool,
     pub firms: u32,
     pub sessions: u32,
     pub sessions_connected: u32,
@@ -311,6 +314,9 @@ pub struct SessionView {
     pub epoch: u32,
     pub next_outbound: u64,
     pub open_orders: u32,
+    /// True while the venue removes cancelled or expired orders. They cannot trade, but counts may include them.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub removing_orders: bool,
     /// Whether its definition permits order entry.
     pub order_entry: bool,
     /// The order entry state: `enabled`, `disabled` or `killed`.
@@ -427,6 +433,9 @@ pub struct BookView {
     /// Best first.
     pub bids: Vec<LevelView>,
     pub asks: Vec<LevelView>,
+    /// True while the venue removes cancelled or expired orders. They cannot trade, but levels may include them.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub removing_orders: bool,
 }
 
 /// A price level.
@@ -455,7 +464,7 @@ pub struct InstrumentDetail {
     pub quantity_max: Decimal,
     /// Null if there is none.
     pub reference_price: Option<Decimal>,
-    /// Absent without a collar, a reference price or the feature `corrections_0_4`.
+    /// Absent without a collar or a reference price.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub band: Option<BandView>,
     /// When the auction ends, including its random part, in ns since the Unix epoch; 0 = only by command.
@@ -529,6 +538,9 @@ pub struct FirmDetail {
     /// tracks risk totals, only the firm's orders count.
     pub sessions: u32,
     pub open_orders: u64,
+    /// True while the venue removes cancelled or expired orders. They cannot trade, but counts may include them.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub removing_orders: bool,
 }
 
 /// A session with its risk limits, throttle and protections.
@@ -654,4 +666,7 @@ pub struct OrderView {
     pub client_order_id: String,
     /// In ns since the Unix epoch; 0 = no expiry.
     pub deadline: u64,
+    /// True if it was cancelled or has expired. It cannot trade, and keeps its hold until it is removed.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub being_removed: bool,
 }

@@ -6,6 +6,7 @@ use crate::config::error::DayError;
 use crate::config::{AfterOutage, CloseAt, DayConfig, DayOpening, TimeOfDay, Weekday};
 use lockstep_core::Calendar;
 use lockstep_record::PartTag;
+use lockstep_record::codes::{after_outage, day_opening};
 use lockstep_record::command::SetCalendar;
 
 /// In the order of the bits of `SetCalendar::closed_weekdays`.
@@ -33,12 +34,12 @@ impl DayConfig {
                 None => u32::MAX,
             },
             opening: match opening {
-                DayOpening::Automatic => b'A',
-                DayOpening::Operator => b'O',
+                DayOpening::Automatic => day_opening::AUTOMATIC,
+                DayOpening::Operator => day_opening::OPERATOR,
             },
             after_outage: match after_outage {
-                AfterOutage::Halt => b'H',
-                AfterOutage::Trade => b'T',
+                AfterOutage::Halt => after_outage::HALT,
+                AfterOutage::Trade => after_outage::TRADE,
             },
             closed_weekdays: closed.map(|(_, bit)| 1u8 << bit).sum(),
             _reserved: [0; 5],
@@ -68,7 +69,7 @@ impl DayConfig {
         let time_zone = String::from_utf8_lossy(calendar.time_zone()).into_owned();
         Ok(Self {
             opening: match body.opening {
-                b'O' => DayOpening::Operator,
+                day_opening::OPERATOR => DayOpening::Operator,
                 _ => DayOpening::Automatic,
             },
             time_zone: time_zone.try_into()?,
@@ -81,7 +82,7 @@ impl DayConfig {
             holidays: calendar.holidays().map(date).collect::<Result<_, _>>()?,
             half_days: calendar.half_days().map(half_day).collect::<Result<_, DayError>>()?,
             after_outage: match body.after_outage {
-                b'T' => AfterOutage::Trade,
+                after_outage::TRADE => AfterOutage::Trade,
                 _ => AfterOutage::Halt,
             },
         })

@@ -25,7 +25,8 @@ impl Requirement {
         Self { key, feature, value: 1 }
     }
 
-    /// `key` requires the feature `corrections_0_4`, and so the one on which that builds.
+    /// The requirements of a `key` that needs `corrections_0_4`: that feature, and `corrections_0_3`, on which it
+    /// builds.
     pub fn corrections_0_4(key: &'static str) -> [Self; 2] {
         ["corrections_0_3", "corrections_0_4"].map(|feature| Self::new(key, feature))
     }
@@ -33,6 +34,10 @@ impl Requirement {
     /// For a feature that is not a flag.
     pub const fn with_value(self, value: u64) -> Self {
         Self { value, ..self }
+    }
+
+    pub fn key(&self) -> &'static str {
+        self.key
     }
 
     pub fn feature_name(&self) -> &'static str {

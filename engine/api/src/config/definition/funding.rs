@@ -3,7 +3,7 @@
 use super::instrument::InstrumentDefinition;
 use super::instrument_fields::InstrumentFields;
 use crate::config::error::InstrumentError;
-use crate::config::units::{FeeRate, Value};
+use crate::config::values::units::{FeeRate, Value};
 use lockstep_record::{Amount, Currency, Funding};
 
 impl InstrumentDefinition {
@@ -32,13 +32,13 @@ impl InstrumentDefinition {
         Ok(())
     }
 
-    /// Returns whether it is an unfunded instrument that is not a contract and has no `price_min`. On a venue with
+    /// Returns whether the instrument is unfunded, is not a contract, and has no `price_min`. On a venue with
     /// funds, that is probably an oversight, unless the operator has said so.
     pub fn is_unfunded_spot(&self) -> bool {
         self.funding.is_none() && self.expires_at.is_none() && self.price_min.is_none()
     }
 
-    /// Returns whether it [is unfunded](Self::is_unfunded_spot), although it has both currencies.
+    /// Returns whether the instrument [is unfunded](Self::is_unfunded_spot), although it has both currencies.
     pub fn is_unfunded_pair(&self) -> bool {
         let data = &self.entry.data;
         self.is_unfunded_spot() && data.base_currency != Currency::NONE && data.quote_currency != Currency::NONE
@@ -57,40 +57,45 @@ impl InstrumentDefinition {
         let base = self.entry.data.base_currency;
         let quote = self.entry.data.quote_currency;
         let places = -i32::from(self.scale().notional_exponent());
-        Err(if base == Currency::NONE || quote == Currency::NONE {
-            InstrumentError::FundedWithoutCurrencies
-        } else if base == quote {
-            InstrumentError::FundedSameCurrency { base }
-        } else if self.price_min.is_some() {
-            InstrumentError::FundedPriceMin
-        } else if self.expires_at.is_some() {
-            InstrumentError::FundedContract
-        } else if places > Amount::DECIMALS.cast_signed() {
-            InstrumentError::FundedDecimals { places, max: Amount::DECIMALS }
-        } else {
-            return check_quote_fee(funding, places);
-        })
+        if base == Currency::NONE || quote == Currency::NONE {
+            return Err(InstrumentError::FundedWithoutCurrencies);
+        }
+        if base == quote {
+            return Err(InstrumentError::FundedSameCurrency { base });
+        }
+        if self.price_min.is_some() {
+            return Err(InstrumentError::FundedPriceMin);
+        }
+        if self.expires_at.is_some() {
+            return Err(InstrumentError::FundedContract);
+        }
+        if places > Amount::DECIMALS.cast_signed() {
+            return Err(InstrumentError::FundedDecimals { places, max: Amount::DECIMALS });
+        }
+        check_quote_fee(funding, places)
     }
 }
 
-/// `places`: the decimal places of price times quantity.
+/// If buyers pay fees in the quote currency, checks that no fee exceeds `quote_fee_max`, and that the scale allows such
+/// fees. `places` is the number of decimal places of price times quantity.
 fn check_quote_fee(
     Funding { maker_fee, taker_fee, quote_fee_max }: Funding,
     places: i32,
 ) -> Result<(), InstrumentError> {
+    if quote_fee_max == 0 {
+        return Ok(());
+    }
     let percent = Value::<FeeRate>::from;
     let (key, highest) = if maker_fee > taker_fee { ("maker_fee", maker_fee) } else { ("taker_fee", taker_fee) };
     let places_max = Funding::QUOTE_FEE_DECIMALS_MAX.cast_signed();
     let max = percent(quote_fee_max).to_string();
-    Err(if quote_fee_max == 0 {
-        return Ok(());
-    } else if highest > quote_fee_max {
-        InstrumentError::FeeAboveQuoteFeeMax { max, key, fee: percent(highest).to_string() }
-    } else if places > places_max {
-        InstrumentError::QuoteFeeDecimals { max, places, places_max }
-    } else {
-        return Ok(());
-    })
+    if highest > quote_fee_max {
+        return Err(InstrumentError::FeeAboveQuoteFeeMax { max, key, fee: percent(highest).to_string() });
+    }
+    if places > places_max {
+        return Err(InstrumentError::QuoteFeeDecimals { max, places, places_max });
+    }
+    Ok(())
 }
 
 #[cfg(test)]

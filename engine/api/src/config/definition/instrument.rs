@@ -6,12 +6,12 @@ use super::instrument_fields::{AllocationMethod, InstrumentFields, TickBand};
 use super::record::record;
 use super::text::trimmed;
 use crate::config::error::InstrumentError;
-use crate::config::real::{OrNone, units};
+use crate::config::values::real::{OrNone, units};
 use lockstep_core::inspect::{Allocation, AuctionParameters, ReferenceParameters};
 use lockstep_core::{DirectoryEntry, FeatureLimits, PRICE_CEILING, QUANTITY_CEILING, StateMachine, TICK_BANDS_MAX};
 use lockstep_record::Scale;
 use lockstep_record::command::DefineInstrument;
-use lockstep_record::{Funding, InstrumentId, PartTag, Timestamp};
+use lockstep_record::{Funding, InstrumentId, PartTag, Quantity, Timestamp};
 use lockstep_runtime::notation::{Decimal, escaped};
 
 /// A complete definition. It is `Copy`, so that the engine's thread can read it without allocating.
@@ -24,7 +24,7 @@ pub struct InstrumentDefinition {
     pub tick_size: u32,
     /// `None`: only positive prices are valid.
     pub price_min: Option<i32>,
-    pub lot_size: u32,
+    pub lot_size: Quantity,
     /// Ascending by price, followed by the unused slots.
     pub tick_bands: [Option<lockstep_core::TickBand>; TICK_BANDS_MAX],
     pub allocation: Allocation,
@@ -45,7 +45,7 @@ impl InstrumentDefinition {
             entry: DirectoryEntry::DEFAULT,
             tick_size: default_tick_size(Scale::DEFAULT),
             price_min: None,
-            lot_size: 1,
+            lot_size: Quantity(1),
             tick_bands: [None; TICK_BANDS_MAX],
             allocation: Allocation::PriceTime,
             parameters: AuctionParameters::NONE,
@@ -104,8 +104,12 @@ impl InstrumentDefinition {
     /// The features without which the venue cannot take this definition.
     pub fn required_features(&self) -> Vec<Requirement> {
         let mut required = Vec::new();
-        required.extend(self.funding.map(|_| Requirement::new("funded", "funds")));
-        required.extend(self.quote_fee_max().map(|_| Requirement::new("quote_fee_max", "corrections_0_3")));
+        if self.funding.is_some() {
+            required.push(Requirement::new("funded", "funds"));
+        }
+        if self.quote_fee_max().is_some() {
+            required.push(Requirement::new("quote_fee_max", "corrections_0_3"));
+        }
         required.extend(self.limits_requirement());
         required.extend(self.band_requirements());
         required
@@ -158,18 +162,19 @@ impl InstrumentDefinition {
             let converted = value.map_or(Ok(default), |value| units(key, value, exponent));
             converted.map_err(|why| InstrumentError::QuantityUnits { why })
         };
-        let lot_size = fields.lot_size.or(kept.lot_size.filter(|_| before.lot_size != 1));
+        let lot_size = fields.lot_size.or(kept.lot_size.filter(|_| before.lot_size != Quantity(1)));
         let is_chosen = before.entry.quantity_max != DirectoryEntry::new(before.entry.data).quantity_max;
         let most = fields.order_quantity_max.or(kept.order_quantity_max.filter(|_| is_chosen));
         let default = DirectoryEntry::new(self.entry.data).quantity_max;
-        self.lot_size = convert("lot_size", lot_size, 1)?;
-        self.entry.quantity_max = convert("order_quantity_max", most, default)?;
+        self.lot_size = Quantity(convert("lot_size", lot_size, 1)?);
+        self.entry.quantity_max = Quantity(convert("order_quantity_max", most, default.0)?);
         let source = if fields.allocation.is_some() { fields } else { &kept };
         let minimum = convert("allocation_minimum", source.allocation_minimum, 0)?;
         let is_orphaned =
             fields.allocation.is_none() && (fields.allocation_minimum.is_some() || fields.top_share.is_some());
         let method = source.allocation.filter(|_| !is_orphaned);
-        let allocation = method.and_then(|it| Allocation::of(it as u8, minimum, source.top_share.unwrap_or(0)));
+        let allocation =
+            method.and_then(|it| Allocation::of(it as u8, Quantity(minimum), source.top_share.unwrap_or(0)));
         self.allocation = allocation.ok_or(InstrumentError::Allocation)?;
         Ok(())
     }
@@ -195,8 +200,8 @@ impl InstrumentDefinition {
             }
             price = price.min(from_price - 1);
         }
-        let quantity = limits.quantity_max(&self.entry);
-        (self.price(price - price % step), self.quantity(quantity - quantity % self.lot_size.max(1)))
+        let quantity = limits.quantity_max(&self.entry).0;
+        (self.price(price - price % step), self.quantity(quantity - quantity % self.lot_size.0.max(1)))
     }
 
     /// Checks a settlement price, in units. It may be 0, between two ticks, or above the feature `price_max`, which
@@ -274,11 +279,11 @@ impl InstrumentDefinition {
             return Err(InstrumentError::TickSize { value, min: unit, max });
         }
         for (key, value, max, limit) in [
-            ("order_quantity_max", self.entry.quantity_max, QUANTITY_CEILING, "fewer quantity_decimals allow more"),
+            ("order_quantity_max", self.entry.quantity_max.0, QUANTITY_CEILING, "fewer quantity_decimals allow more"),
             (
                 "lot_size",
-                self.lot_size,
-                limits.quantity_max(&self.entry),
+                self.lot_size.0,
+                limits.quantity_max(&self.entry).0,
                 "order_quantity_max and the feature quantity_max",
             ),
         ] {
@@ -362,7 +367,7 @@ impl InstrumentDefinition {
             symbol: self.symbol,
             instrument: self.id,
             tick_size: self.tick_size,
-            lot_size: self.lot_size,
+            lot_size: self.lot_size.0,
             _reserved: [0; 12],
         };
         let mut parts = Vec::new();
@@ -382,7 +387,7 @@ impl InstrumentDefinition {
         parts.extend(self.price_min.map(|price| (PartTag::PRICE_MIN, price.to_le_bytes().to_vec())));
         self.entry.data.write(|tag, value| parts.push((tag, value.to_vec())));
         if self.entry.quantity_max != DirectoryEntry::new(self.entry.data).quantity_max {
-            parts.push((PartTag::ORDER_QUANTITY_MAX, self.entry.quantity_max.to_le_bytes().to_vec()));
+            parts.push((PartTag::ORDER_QUANTITY_MAX, self.entry.quantity_max.0.to_le_bytes().to_vec()));
         }
         parts.extend(self.limit_parts());
         parts.extend(self.reference_parts());
@@ -522,7 +527,7 @@ mod tests {
     fn another_scale_keeps_real_values_or_is_refused() {
         let before = defined(NEW, "tick_size = 0.005\nlot_size = 10").unwrap();
         let after = defined(before, "price_decimals = 3\nquantity_decimals = 2").unwrap();
-        assert_eq!((after.tick_size, after.lot_size), (5, 1_000));
+        assert_eq!((after.tick_size, after.lot_size), (5, Quantity(1_000)));
         for (text, why) in [
             ("price_decimals = 2", "tick_size: 0.005 has more than 2 decimal places"),
             ("quantity_unit = 100", "lot_size: 10 is not a multiple of 100"),

@@ -7,12 +7,13 @@
 use super::expiry::Expiry;
 use super::text::{List, entries, parse_list};
 use crate::config::error::ValueError;
-use crate::config::real::{self, OrNone};
-use crate::config::units::{FeeRate, Milliseconds, Percent, Stored, Value};
+use crate::config::values::real::{self, OrNone};
+use crate::config::values::units::{FeeRate, Milliseconds, Percent, Stored, Value};
 use clap::{Args, ValueEnum};
 use lockstep_core::Features;
 use lockstep_core::inspect::AuctionParameters;
 use lockstep_record::PartTag;
+use lockstep_record::codes::{allocation_method, collar_action};
 use lockstep_runtime::notation::Decimal;
 use serde::{Deserialize, Serialize};
 use std::str::FromStr;
@@ -106,8 +107,7 @@ pub struct InstrumentFields {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long, value_name = "PERCENT")]
     pub static_collar: Option<Value<Percent>>,
-    /// Like `static_collar`; the narrower one applies. Without the feature `corrections_0_4`, it counts from the last
-    /// trade price.
+    /// Like `static_collar`; the narrower one applies.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long, value_name = "PERCENT")]
     pub dynamic_collar: Option<Value<Percent>>,
@@ -126,7 +126,6 @@ pub struct InstrumentFields {
     pub collar_action: Option<CollarAction>,
     /// The reference price of a collared instrument that has none yet, or `none`. Without a reference price, a funded
     /// one takes no orders. Changing this key does not move an existing one: `lockstep admin set-reference-price` does.
-    /// Requires the feature `corrections_0_4`, like the next two keys.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long, value_name = "PRICE", allow_negative_numbers = true)]
     pub initial_reference_price: Option<OrNone>,
@@ -173,9 +172,8 @@ pub struct InstrumentFields {
     #[arg(long, value_name = "PERCENT")]
     pub taker_fee: Option<Value<FeeRate>>,
     /// Makes a buyer pay its fee in the quote currency, on top of the price, so that it receives the whole quantity. A
-    /// buy holds a fee at this rate, and neither fee may exceed it. It requires the feature `corrections_0_3`, and
-    /// cannot change while the instrument has live orders. With the default, 0%, each side pays out of what it
-    /// receives.
+    /// buy holds a fee at this rate, and neither fee may exceed it. It cannot change while the instrument has live
+    /// orders. With the default, 0%, each side pays out of what it receives.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long, value_name = "PERCENT")]
     pub quote_fee_max: Option<Value<FeeRate>>,
@@ -184,8 +182,12 @@ pub struct InstrumentFields {
 impl InstrumentFields {
     /// Omits the keys of inactive features, which an earlier release could not read.
     pub(crate) fn omit_inactive(&mut self, features: &Features) {
-        self.funded.take_if(|_| !features.funds);
-        self.quote_fee_max.take_if(|_| !features.corrections_0_3);
+        if !features.funds {
+            self.funded = None;
+        }
+        if !features.corrections_0_3 {
+            self.quote_fee_max = None;
+        }
         if !features.corrections_0_4 {
             self.initial_reference_price = None;
             self.reference_notional_min = None;
@@ -309,11 +311,11 @@ impl FromStr for TickBand {
 #[repr(u8)]
 pub enum AllocationMethod {
     /// The oldest order first.
-    PriceTime = b'F',
+    PriceTime = allocation_method::PRICE_TIME,
     /// In proportion to the orders' quantities.
-    ProRata = b'P',
+    ProRata = allocation_method::PRO_RATA,
     /// A percentage to the oldest order, the rest to the other orders.
-    TopShare = b'T',
+    TopShare = allocation_method::TOP_SHARE,
 }
 
 // The discriminant is the letter in the log.
@@ -323,11 +325,11 @@ pub enum AllocationMethod {
 #[repr(u8)]
 pub enum CollarAction {
     /// The order is rejected.
-    Reject = b'R',
+    Reject = collar_action::REJECT,
     /// A volatility auction starts.
-    Auction = b'V',
-    /// The order trades up to the edge, and rests there. Requires the feature `corrections_0_4`.
-    Reprice = b'P',
+    Auction = collar_action::AUCTION,
+    /// The order trades up to the edge, and rests there.
+    Reprice = collar_action::REPRICE,
 }
 
 impl Stored for CollarAction {

@@ -4,7 +4,7 @@ use super::features::Requirement;
 use super::instrument::InstrumentDefinition;
 use super::instrument_fields::InstrumentFields;
 use crate::config::error::InstrumentError;
-use crate::config::real::{OrNone, units};
+use crate::config::values::real::{OrNone, units};
 use lockstep_core::InstrumentLimits;
 use lockstep_record::PartTag;
 use lockstep_runtime::notation::Decimal;

@@ -6,8 +6,8 @@ use super::instrument::{InstrumentDefinition, price_units};
 use super::instrument_fields::{CollarAction, InstrumentFields};
 use super::instrument_limits::limit;
 use crate::config::error::InstrumentError;
-use crate::config::real::OrNone;
-use crate::config::units::Stored;
+use crate::config::values::real::OrNone;
+use crate::config::values::units::Stored;
 use lockstep_core::inspect::{OptionalPrice, ReferenceParameters};
 use lockstep_record::PartTag;
 use lockstep_runtime::notation::Decimal;
@@ -18,14 +18,17 @@ impl InstrumentDefinition {
         let scale = self.scale();
         let kept = before.reference_fields(InstrumentFields::default());
         let first_price = match fields.initial_reference_price.or(kept.initial_reference_price).and_then(|it| it.0) {
-            Some(price) => Some(price_units::<i32>("initial_reference_price", price, scale.price_exponent())?),
-            None => None,
+            Some(price) => {
+                let units = price_units::<i32>("initial_reference_price", price, scale.price_exponent())?;
+                // `i32::MIN` would be read as "none". The next value stands in for it, and fails the range check.
+                OptionalPrice::some(units.max(-i32::MAX).into())
+            }
+            None => OptionalPrice::NONE,
         };
         let notional_min = fields.reference_notional_min.or(kept.reference_notional_min);
         let drift_max = fields.reference_drift_max.or(kept.reference_drift_max).raw().unwrap_or(0);
         self.reference = ReferenceParameters {
-            // The one value that would mean "none" is out of range, like its neighbour.
-            first_price: first_price.map_or(OptionalPrice::NONE, |it| OptionalPrice::some(it.max(-i32::MAX).into())),
+            first_price,
             notional_min: limit("reference_notional_min", notional_min, scale.notional_exponent())?,
             drift_max: u32::try_from(drift_max).unwrap_or(u32::MAX),
         };
@@ -43,28 +46,32 @@ impl InstrumentDefinition {
         }
     }
 
-    /// The key, the tag and the value of each one that is set.
+    /// The key, the tag and the value of each reference parameter that is set.
     fn used_reference_keys(&self) -> impl Iterator<Item = (&'static str, PartTag, Vec<u8>)> {
         let ReferenceParameters { first_price, notional_min, drift_max } = self.reference;
-        let first_price = first_price.get().map(|price| (price as i32).to_le_bytes().to_vec());
-        let notional_min = (notional_min != 0).then(|| notional_min.to_le_bytes().to_vec());
-        let drift_max = (drift_max != 0).then(|| drift_max.to_le_bytes().to_vec());
-        let all = [
-            ("initial_reference_price", PartTag::INITIAL_REFERENCE_PRICE, first_price),
-            ("reference_notional_min", PartTag::REFERENCE_NOTIONAL_MIN, notional_min),
-            ("reference_drift_max", PartTag::REFERENCE_DRIFT_MAX, drift_max),
-        ];
-        all.into_iter().filter_map(|(key, tag, value)| Some((key, tag, value?)))
+        let mut used = Vec::new();
+        if let Some(price) = first_price.get() {
+            let value = (price as i32).to_le_bytes().to_vec();
+            used.push(("initial_reference_price", PartTag::INITIAL_REFERENCE_PRICE, value));
+        }
+        if notional_min != 0 {
+            used.push(("reference_notional_min", PartTag::REFERENCE_NOTIONAL_MIN, notional_min.to_le_bytes().to_vec()));
+        }
+        if drift_max != 0 {
+            used.push(("reference_drift_max", PartTag::REFERENCE_DRIFT_MAX, drift_max.to_le_bytes().to_vec()));
+        }
+        used.into_iter()
     }
 
     pub(super) fn reference_parts(&self) -> impl Iterator<Item = (PartTag, Vec<u8>)> {
         self.used_reference_keys().map(|(_, tag, value)| (tag, value))
     }
 
-    pub(super) fn band_requirements(&self) -> impl Iterator<Item = Requirement> {
+    /// The features that the price band's settings require, once for each key that needs them.
+    pub(super) fn band_requirements(&self) -> Vec<Requirement> {
         let reprices = self.parameters.collar_action == CollarAction::Reprice as u8;
-        let key = self.used_reference_keys().next().map(|(key, ..)| key);
-        key.or(reprices.then_some("collar_action")).into_iter().flat_map(Requirement::corrections_0_4)
+        let keys = self.used_reference_keys().map(|(key, ..)| key);
+        keys.chain(reprices.then_some("collar_action = \"reprice\"")).flat_map(Requirement::corrections_0_4).collect()
     }
 
     /// Checks the keys as the state machine will, and that the first price is one at which an order could trade.
@@ -76,7 +83,10 @@ impl InstrumentDefinition {
         if self.price_min.is_some() && self.reference.needs_positive_prices() {
             return Err(InstrumentError::ReferenceWithPriceMin);
         }
-        self.reference.first_price.get().map_or(Ok(()), |price| self.check_range("initial_reference_price", price))
+        if let Some(price) = self.reference.first_price.get() {
+            self.check_range("initial_reference_price", price)?;
+        }
+        Ok(())
     }
 
     /// Checks that an order could trade at a price, which is in the instrument's units. The error names `key`.

@@ -1,6 +1,6 @@
 //! An instrument's daily schedule, as declared in the configuration file and in the `set_schedule` command.
 
-use crate::config::units::{ClockTime, Milliseconds, Value};
+use crate::config::values::units::{ClockTime, Milliseconds, Value};
 use clap::Args;
 use lockstep_core::inspect::Schedule;
 use serde::{Deserialize, Serialize};

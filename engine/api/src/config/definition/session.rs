@@ -2,11 +2,12 @@
 
 use super::features::Requirement;
 use super::record::record;
-use crate::config::api_key::KeyMark;
 use crate::config::error::DefinitionError;
+use crate::config::values::api_key::KeyMark;
 use clap::{Args, ValueEnum};
 use lockstep_core::{DropCopy, PERMITTED_FIRMS_MAX, PasswordHash, StateMachine};
 use lockstep_record::command::DefineSession;
+use lockstep_record::ouch::self_trade;
 use lockstep_record::{PartTag, SessionId};
 use serde::{Deserialize, Serialize};
 
@@ -24,7 +25,7 @@ pub struct SessionFields {
     #[arg(long, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     pub order_entry: Option<bool>,
     /// Let the session trade for any firm, which each of its orders must name. Its password can then trade everyone's
-    /// money. It changes only while the session has no open orders, and requires the feature `corrections_0_4`.
+    /// money. It changes only while the session has no open orders.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     pub broker: Option<bool>,
@@ -51,8 +52,7 @@ pub enum DropCopyScope {
     Firms,
     /// The orders of all firms.
     Venue,
-    /// For a wallet: only the funded executions, transfers and balances of all firms. Requires the feature
-    /// `corrections_0_4`.
+    /// For a wallet: only the funded executions, transfers and balances of all firms.
     Funds,
     /// No orders. The session cannot log in.
     Off,
@@ -89,13 +89,13 @@ pub enum SelfTradeMode {
     /// The orders trade, unless `firm_defaults` has a mode.
     None = 0,
     /// The newer order is cancelled.
-    Newest = b'N',
+    Newest = self_trade::CANCEL_NEWEST,
     /// The older order is cancelled.
-    Oldest = b'O',
+    Oldest = self_trade::CANCEL_OLDEST,
     /// Both orders are cancelled.
-    Both = b'B',
+    Both = self_trade::CANCEL_BOTH,
     /// Both orders are reduced by the quantity that would have traded.
-    Decrement = b'D',
+    Decrement = self_trade::DECREMENT,
 }
 
 impl SelfTradeMode {
@@ -173,14 +173,19 @@ impl SessionDefinition {
         Err(DefinitionError::FirmChanged { id })
     }
 
-    /// Checks that the session may be a broker, if it is one. A revoked key passes, because `revoke-key` must work on
-    /// every session.
-    pub fn check_broker(&self) -> Result<(), DefinitionError> {
+    /// Checks that the session may be a broker, or may cease to be one. A revoked key passes, because `revoke-key`
+    /// must work on every session.
+    pub fn check_broker(&self, before: &Self) -> Result<(), DefinitionError> {
         if self.is_broker && self.drop_copy.is_some() {
             return Err(DefinitionError::BrokerWithDropCopy);
         }
         if self.is_broker && KeyMark::of(&self.password).is_some_and(|key| !key.is_revoked) {
             return Err(DefinitionError::BrokerWithApiKey);
+        }
+        // On an ordinary session FIX only echoes Account, so a customer's order would trade for the session's firm.
+        let keeps_password = self.password.is_set() && self.password == before.password && !self.is_api_key();
+        if before.is_broker && !self.is_broker && keeps_password {
+            return Err(DefinitionError::FormerBrokerKeepsPassword { user: super::trimmed(&before.user) });
         }
         Ok(())
     }

@@ -1,15 +1,17 @@
 //! Counts the queries that commands cost the engine's thread on a large venue.
 
 use super::*;
+use crate::admin::commands::apply::read_definition;
+use crate::admin::commands::feature::warnings::Effects;
 use crate::admin::engine_state::EngineState;
 use crate::admin::state_follower::changed_credentials;
 use crate::admin::views;
 use lockstep_api::admin::protocol::ShowFirm;
 use lockstep_api::config::definition::{SessionDefinition, padded};
-use lockstep_api::proposals::{capacity_records, staged};
-use lockstep_core::{Bounds, PasswordHash};
+use lockstep_api::proposals::{Export, capacity_records, staged};
+use lockstep_core::{Bounds, Feature, PasswordHash};
 use lockstep_pipeline::queries::{EngineQueries, QuerySlot};
-use lockstep_record::command::DefineFirm;
+use lockstep_record::command::{DefineFirm, DefineInstrument};
 use lockstep_runtime::agent::Now;
 use lockstep_runtime::task::{Steps, Task};
 use lockstep_runtime::worker::Wake;
@@ -76,6 +78,45 @@ fn a_command_for_one_customer_takes_few_queries() {
         assert_eq!((shown.firm.id, shown.sessions), (CUSTOMERS, 71));
     });
     assert_eq!(count, 8);
+}
+
+fn venue_with_instruments(count: u32) -> Venue {
+    let mut venue = Venue::new();
+    let bounds = Bounds { instruments_max: count, ..venue.machine.bounds() };
+    let mut records = Vec::from(capacity_records(&bounds, &venue.machine.risk_bounds()));
+    for instrument in 3..=count {
+        let symbol = padded(&format!("I{instrument}"));
+        let body = DefineInstrument { symbol, instrument, tick_size: 100, lot_size: 1, _reserved: [0; 12] };
+        records.push(definition::record(&body, &[], ""));
+    }
+    assert!(venue.put(&records).iter().all(Option::is_none));
+    venue
+}
+
+#[test]
+fn an_export_is_copied_in_few_queries_and_rendered_only_as_far_as_it_is_read() {
+    let count = query_count(&venue_with_instruments(513), |queries| async move {
+        let venue = read_definition(&queries).await.unwrap();
+        assert!(venue.instruments.iter().map(|it| it.id()).eq(1..=513));
+        let mut export = Export::new(venue);
+        let length = export.render_beyond(10_000).len();
+        assert!((10_001..12_000).contains(&length), "{length}");
+        assert!(export.render_beyond(length).len() > length, "a page that ends with an entry is not the last");
+    });
+    assert_eq!(count, 8);
+}
+
+/// Regression: one query read all instruments.
+#[test]
+fn the_warnings_of_a_feature_are_read_in_pages() {
+    let mut venue = venue_with_instruments(513);
+    venue.accepts(r#"{"define_instrument":{"id":513,"lot_size":"100"}}"#);
+    let mut effects = Effects::new(&venue.machine, Feature::of_name("quantity_max").unwrap(), 150, None);
+    for _ in 0..3 {
+        assert!(!effects.is_complete());
+        effects.read_page(&venue.machine);
+    }
+    assert_eq!(effects.warnings(), ["warning: quantity_max=150 rejects every order of more than one lot in I513"]);
 }
 
 #[test]

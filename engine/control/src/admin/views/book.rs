@@ -40,6 +40,7 @@ struct Page {
     bids: Vec<DepthView>,
     asks: Vec<DepthView>,
     sequence: u64,
+    removing_orders: bool,
     state: Option<TradingState>,
 }
 
@@ -54,6 +55,7 @@ async fn page_of(queries: &EngineQueries, id: InstrumentId, bids: Want, asks: Wa
             page.bids.extend(side(Side::Buy, &bids));
             page.asks.extend(side(Side::Sell, &asks));
             page.sequence = machine.last_sequence().0;
+            page.removing_orders = machine.is_removing_orders();
             page.state = machine.instrument(id).map(|i| i.state);
         })
         .await;
@@ -83,6 +85,7 @@ pub async fn book(queries: &EngineQueries, request: &ShowBook) -> Result<BookVie
         whole.bids.extend(page.bids);
         whole.asks.extend(page.asks);
         whole.sequence = page.sequence;
+        whole.removing_orders |= page.removing_orders;
         whole.state = page.state;
         if bids.levels == 0 && asks.levels == 0 {
             break;
@@ -98,6 +101,7 @@ pub async fn book(queries: &EngineQueries, request: &ShowBook) -> Result<BookVie
         symbol: request.symbol.clone(),
         state: lower(state),
         sequence: whole.sequence,
+        removing_orders: whole.removing_orders,
         bids: whole.bids.iter().map(level).collect(),
         asks: whole.asks.iter().map(level).collect(),
     })

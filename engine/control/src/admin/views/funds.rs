@@ -44,7 +44,8 @@ impl Listing {
         Self { next, end, rows, assets, sequence: 0, rows_with_assets: 0 }
     }
 
-    /// Runs on the engine's thread, and does not allocate.
+    /// Copies the next accounts, and with the fee account also the supply. Runs on the engine's thread, and does not
+    /// allocate.
     fn read(&mut self, machine: &StateMachine) {
         const SMALL_VENUE_IDS: u32 = ENTRIES_MAX as u32;
         let is_first = self.next == FirmId::FEES.0;
@@ -84,6 +85,7 @@ pub async fn accounts(queries: &EngineQueries, show: &ShowBalances, first: u32) 
         Some(firm) => firm_id(queries, firm).await.map(|id| (id, id))?,
         None => (first, capacity(queries).await?.firms_max),
     };
+    // The ids come from the client and can be as high as `u32::MAX`, so the sums saturate.
     let mut listing = Listing::new(first, first.saturating_add(PAGE_IDS_MAX).min(last.saturating_add(1)));
     while listing.next < listing.end && listing.rows.len() < ENTRIES_MAX {
         listing = queries.ask(listing, |machine, listing| listing.read(machine)).await.ok_or_else(timed_out)?;
@@ -91,7 +93,8 @@ pub async fn accounts(queries: &EngineQueries, show: &ShowBalances, first: u32) 
     let next = (listing.next <= last).then_some(listing.next);
     let mut entries = account_views(&listing.rows);
     if !listing.assets.is_empty() {
-        entries[0].supply = Some(listing.supply(show.firm.is_none() && next.is_none()));
+        let has_all_accounts = show.firm.is_none() && next.is_none();
+        entries[0].supply = Some(listing.supply(has_all_accounts));
     }
     match &show.firm {
         Some(firm) if entries.is_empty() => return Err(not_found(format!("no firm {firm}"))),
@@ -141,7 +144,7 @@ pub fn balance_view(balance: &inspect::BalanceView) -> BalanceView {
 
 /// The transfers that await a second operator, at one moment.
 pub struct PendingTransfers {
-    /// With the codes of the first firm and of any payee.
+    /// Each transfer, with the codes of the first firm and of any payee.
     listed: Vec<(TransferTerms, Code, Code)>,
     count: usize,
 }
@@ -175,7 +178,7 @@ impl PendingTransfers {
         views
     }
 
-    /// `None` if all are listed.
+    /// The number of pending transfers beyond the listed ones. `None` if all are listed.
     pub fn unlisted(&self) -> Option<u64> {
         let unlisted = self.count - self.listed.len();
         (unlisted != 0).then_some(unlisted as u64)

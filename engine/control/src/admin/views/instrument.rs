@@ -20,7 +20,9 @@ pub async fn instruments(queries: &EngineQueries, after: u32) -> Result<Page<Ins
     let last = capacity(queries).await?.instruments_max;
     let read = |machine: &StateMachine, locate| {
         let instrument = instrument_at(machine, locate)?;
-        Some((instrument, machine.features().funds.then(|| machine.funding(instrument.instrument).is_some())))
+        let is_funded = machine.funding(instrument.instrument).is_some();
+        let funded = if machine.features().funds { Some(is_funded) } else { None };
+        Some((instrument, funded))
     };
     let instruments = by_id(queries, (after, last), read).await?;
     let view = |(instrument, funded): &(inspect::InstrumentView, Option<bool>)| InstrumentView {
@@ -116,9 +118,12 @@ fn collar_fault(machine: &StateMachine, id: InstrumentId) -> Option<&'static str
 pub async fn collar_warning(queries: &EngineQueries, ids: Vec<u32>) -> Option<String> {
     let visit = |machine: &StateMachine, id, (count, first): &mut (u32, Option<([u8; 8], &'static str)>)| {
         let id = InstrumentId(id);
-        if let Some(fault) = collar_fault(machine, id) {
-            *first = first.or(machine.instrument(id).map(|it| (it.symbol, fault)));
-            *count += u32::from(first.is_some_and(|(_, first)| first == fault));
+        let Some(fault) = collar_fault(machine, id) else { return };
+        if first.is_none() {
+            *first = machine.instrument(id).map(|instrument| (instrument.symbol, fault));
+        }
+        if first.is_some_and(|(_, first_fault)| first_fault == fault) {
+            *count += 1;
         }
     };
     let (count, first) = scan(queries, ids.into_iter(), (0, None), visit).await.ok()?;
@@ -164,7 +169,8 @@ pub async fn instrument(queries: &EngineQueries, symbol: &str) -> Result<Instrum
 }
 
 fn band_view(collars: &inspect::CollarView, scale: Scale) -> Option<BandView> {
-    let ((low, high), (drift_low, drift_high)) = collars.static_band.zip(collars.drift_range)?;
+    let (low, high) = collars.static_band?;
+    let (drift_low, drift_high) = collars.drift_range?;
     let [low, high, drift_low, drift_high] = [low, high, drift_low, drift_high].map(|it| Decimal::price(it.0, scale));
     Some(BandView { low, high, drift_low, drift_high })
 }

@@ -97,8 +97,7 @@ pub async fn by_id<R: Send + Copy + 'static>(
     Ok(Page { entries: found, next: (done < last).then_some(done) })
 }
 
-/// Visits these ids in the engine, [`PAGE_SCAN`] in each query. For counts and searches, which copy next to nothing.
-/// `visit` must not allocate.
+/// Visits these ids in the engine, [`PAGE_SCAN`] in each query. `visit` must not allocate.
 pub async fn scan<S: Send + 'static>(
     queries: &EngineQueries,
     mut ids: impl Iterator<Item = u32>,
@@ -146,13 +145,14 @@ pub struct Counts {
 
 impl Counts {
     pub fn obstructed(&self) -> Vec<ObstructedView> {
-        let found = Obstacle::NAMES.into_iter().zip(self.obstructed).filter(|(_, (count, _))| *count != 0);
-        let view = |(cause, (count, symbols)): (&str, (u32, [[u8; 8]; 5]))| ObstructedView {
-            cause: cause.to_owned(),
-            count,
-            symbols: symbols.iter().take(count as usize).map(|symbol| text(symbol)).collect(),
-        };
-        found.map(view).collect()
+        let mut views = Vec::new();
+        for (cause, (count, symbols)) in Obstacle::NAMES.into_iter().zip(self.obstructed) {
+            if count != 0 {
+                let symbols = symbols.iter().take(count as usize).map(|symbol| text(symbol)).collect();
+                views.push(ObstructedView { cause: cause.to_owned(), count, symbols });
+            }
+        }
+        views
     }
 }
 
@@ -169,7 +169,9 @@ pub async fn counts(queries: &EngineQueries) -> Result<Counts, Problem> {
         let instrument = instrument_at(machine, id);
         counts.instruments += u32::from(instrument.is_some());
         counts.contracts_unsettled += u32::from(instrument.is_some_and(|it| it.awaits_settlement()));
-        if let Some((instrument, obstacle)) = instrument.zip(machine.obstacle_at(Locate(id))) {
+        if let Some(instrument) = instrument
+            && let Some(obstacle) = machine.obstacle_at(Locate(id))
+        {
             let (count, symbols) = &mut counts.obstructed[obstacle as usize];
             if let Some(symbol) = symbols.get_mut(*count as usize) {
                 *symbol = instrument.symbol;
@@ -198,6 +200,15 @@ pub async fn instrument_ids(
     let mut ids = scan(queries, 1..=last, Vec::with_capacity(last as usize), add).await?;
     ids.sort_unstable();
     Ok(ids)
+}
+
+/// For each of these instruments, whether it is in an auction or crossed, so that a change of its state may trade.
+pub async fn may_uncross(queries: &EngineQueries, ids: &[u32]) -> Result<Vec<bool>, Problem> {
+    let visit = |machine: &StateMachine, id, found: &mut Vec<bool>| {
+        let phase = machine.instrument(InstrumentId(id)).and_then(|it| machine.phase_at(it.locate));
+        found.push(phase.is_some_and(|it| it.is_crossed || it.state.is_auction()));
+    };
+    scan(queries, ids.iter().copied(), Vec::with_capacity(ids.len()), visit).await
 }
 
 /// Looks a name up in an index of the engine.
@@ -250,10 +261,29 @@ pub async fn open_order_count(queries: &EngineQueries) -> Result<u32, Problem> {
     count.flatten().ok_or_else(timed_out)
 }
 
+/// The text that is added to a refusal which open orders cause, while the venue still removes cancelled ones.
+pub const REMOVAL_HINT: &str = "Cancelled or expired orders are still being removed, and count until then: try again \
+                                when `lockstep admin status` no longer reports that";
+
 /// Formats a refusal. The text of a capacity refusal ends with the configuration key; this adds its
 /// value and the remedy.
 pub async fn refusal_text(queries: &EngineQueries, why: Refusal) -> String {
     let text = why.text();
+    let is_caused_by_orders = matches!(
+        why,
+        Refusal::LiveOrders
+            | Refusal::OrdersAbovePriceMax
+            | Refusal::OrdersOffGrid
+            | Refusal::QuoteFeeFixed
+            | Refusal::BrokerBusy
+            | Refusal::CustomerBusy
+    );
+    if is_caused_by_orders {
+        let is_removing = queries.ask(false, |machine: &StateMachine, it| *it = machine.is_removing_orders());
+        if is_removing.await == Some(true) {
+            return format!("{text}. {REMOVAL_HINT}");
+        }
+    }
     if why == Refusal::NoRate {
         let lacking = queries.ask(None, |machine: &StateMachine, first| {
             let rates = machine.rates();

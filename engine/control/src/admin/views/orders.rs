@@ -5,7 +5,7 @@ use lockstep_api::admin::protocol::{ORDERS_MAX, OrderCursor, OrderView, OrdersVi
 use lockstep_core::inspect;
 use lockstep_pipeline::queries::{EngineQueries, PAGE_ENTRIES};
 use lockstep_record::event::UserRef;
-use lockstep_record::{OrderReference, Scale, SessionId};
+use lockstep_record::{OrderReference, Quantity, Scale, SessionId};
 use lockstep_runtime::notation::Decimal;
 
 /// Limit of engine queries for one `show_orders`. It bounds the cost for a session that trades
@@ -94,7 +94,7 @@ pub async fn orders(queries: &EngineQueries, request: &ShowOrders) -> Result<Ord
 }
 
 fn order_view((order, symbol, scale): &OrderEntry) -> OrderView {
-    let quantity = |units: u32| Decimal::quantity(units, *scale);
+    let quantity = |units: Quantity| Decimal::quantity(units, *scale);
     OrderView {
         user_ref: order.user_ref.number,
         user_ref_index: order.user_ref.index,
@@ -113,5 +113,6 @@ fn order_view((order, symbol, scale): &OrderEntry) -> OrderView {
         firm: order.firm.0,
         client_order_id: text(order.long_client_order_id.or(&order.client_order_id)),
         deadline: order.deadline.0,
+        being_removed: order.has_expired,
     }
 }

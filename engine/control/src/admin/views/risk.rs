@@ -54,16 +54,17 @@ pub(super) async fn firm_id(queries: &EngineQueries, firm: &IdOrName) -> Result<
 
 pub async fn firm(queries: &EngineQueries, request: &ShowFirm) -> Result<FirmDetail, Problem> {
     let id = firm_id(queries, &request.firm).await?;
-    let details = (None, LimitUsage::default());
+    let details = (None, LimitUsage::default(), false);
     let details = queries
-        .ask(details, move |machine: &StateMachine, (firm, usage)| {
+        .ask(details, move |machine: &StateMachine, (firm, usage, removing_orders)| {
             *firm = machine.firm_of(id);
+            *removing_orders = machine.is_removing_orders();
             usage.limits = machine.firm_limits_in_force(FirmId(id));
             usage.used = machine.tracked_firm_exposure(FirmId(id));
             usage.notional = machine.open_notional(Scope::Firm(FirmId(id)));
         })
         .await;
-    let (firm, usage) = details.ok_or_else(timed_out)?;
+    let (firm, usage, removing_orders) = details.ok_or_else(timed_out)?;
     let firm = firm.ok_or_else(|| not_found(format!("no firm {id}")))?;
     let sessions = sessions_of(queries, FirmId(id)).await?;
     let open_orders = match usage.used {
@@ -71,7 +72,13 @@ pub async fn firm(queries: &EngineQueries, request: &ShowFirm) -> Result<FirmDet
         Some(used) if sessions.iter().any(|it| it.is_broker) => used.open_orders.into(),
         _ => sessions.iter().map(|it| u64::from(it.open_orders)).sum(),
     };
-    Ok(FirmDetail { sessions: sessions.len() as u32, open_orders, firm: firm_view(&firm), limits: limits_view(&usage) })
+    Ok(FirmDetail {
+        sessions: sessions.len() as u32,
+        open_orders,
+        removing_orders,
+        firm: firm_view(&firm),
+        limits: limits_view(&usage),
+    })
 }
 
 /// The sessions that act for a firm.

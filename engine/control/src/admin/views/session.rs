@@ -12,7 +12,7 @@ use lockstep_pipeline::queries::{EngineQueries, PAGE_SCAN};
 use lockstep_record::SessionId;
 use lockstep_runtime::notation::Decimal;
 
-use lockstep_api::config::api_key::KeyMark;
+use lockstep_api::config::values::api_key::KeyMark;
 use std::collections::BTreeMap;
 
 #[derive(Clone, Copy)]
@@ -22,6 +22,7 @@ struct SessionEntry {
     firm_code: [u8; 4],
     permitted: [u32; PERMITTED_FIRMS_MAX],
     permitted_count: usize,
+    removing_orders: bool,
 }
 
 fn session_entry(machine: &StateMachine, id: u32) -> Option<SessionEntry> {
@@ -39,6 +40,7 @@ fn session_entry(machine: &StateMachine, id: u32) -> Option<SessionEntry> {
         firm_code: firm.map_or([b' '; 4], |firm| firm.code),
         permitted,
         permitted_count: count,
+        removing_orders: machine.is_removing_orders(),
     })
 }
 
@@ -57,6 +59,7 @@ fn session_view(entry: &SessionEntry) -> SessionView {
         epoch: session.epoch.0,
         next_outbound: session.next_outbound.0,
         open_orders: session.open_orders,
+        removing_orders: entry.removing_orders,
         order_entry: session.order_entry,
         entry: lower(session.entry),
         cancel_on_disconnect: session.cancel_on_disconnect,

@@ -51,6 +51,7 @@ proptest! {
             }
             prop_assert_eq!(pool.check(&lane.0, &lane.1), Ok(set.len() as u32));
             prop_assert_eq!(pool.occupied() as usize, set.len());
+            prop_assert_eq!(pool.worst_key(&lane.1), set.last().copied().map(Key));
             for probe in [key, key.saturating_sub(1), key.wrapping_add(1) & TICK_MAX, 0] {
                 let id = pool.at_or_behind(&lane.1, Key(probe));
                 let found = (id != NONE).then(|| pool.key(id).0);

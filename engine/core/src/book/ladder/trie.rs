@@ -80,6 +80,16 @@ impl LevelPool {
         if child == NONE { NONE } else { child & !LEAF }
     }
 
+    /// The leaf of the trie with the highest base, or `NONE`.
+    pub(super) fn last_in_trie(&self, ladder: &Ladder) -> u32 {
+        let mut child = ladder.root;
+        while child & LEAF == 0 {
+            let node = &self.nodes[child as usize];
+            child = node.slots[node.bits.ilog2() as usize];
+        }
+        if child == NONE { NONE } else { child & !LEAF }
+    }
+
     /// The leaf of the trie with the lowest base from `base` on, or `NONE`.
     pub(super) fn first_in_trie_from(&self, ladder: &Ladder, base: u32) -> u32 {
         // The nearest subtree in which every base is higher than `base`.

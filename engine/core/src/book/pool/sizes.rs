@@ -45,10 +45,10 @@ impl Sizes {
 
     /// Sets whether the orders of a book are ranked. The book must be empty, or the caller must
     /// reinsert each order.
-    pub fn set_ranked(&mut self, book: u32, books_max: u32, ranked: bool) {
+    pub fn set_ranked(&mut self, book: u32, books_max: u32, ranked: bool, progress: Progress<'_>) {
         if ranked && !self.any {
             self.any = true;
-            self.rankings.grow(self.orders_max, self.seed, &mut || ());
+            self.rankings.grow(self.orders_max, self.seed, progress);
         }
         if self.any {
             let length = self.books.len().max(books_max as usize + 1);

@@ -1,8 +1,8 @@
 //! Each field of the image changes the state hash, and nothing else does.
 
 use super::*;
-use crate::state::order::PackedOptions;
-use crate::state::suspension::Suspension;
+use crate::state::cluster::suspension::Suspension;
+use crate::state::orders::order::PackedOptions;
 use crate::{DirectoryEntry, Rates};
 use lockstep_record::{Currency, InstrumentName, Isin, Quantity, Scale};
 
@@ -70,14 +70,14 @@ fn every_field_changes_the_hash() {
         |m| m.bounds.firms_max += 1,
         |m| m.bounds.price_levels_max += 1,
         |m| m.directory.set_used(Locate(1), false),
-        |m| with_entry(m, |entry| entry.quantity_max += 1),
+        |m| with_entry(m, |entry| entry.quantity_max += Quantity(1)),
         |m| with_entry(m, |entry| entry.data.scale = Scale::new(4, 1).unwrap()),
         |m| with_entry(m, |entry| entry.data.name = InstrumentName::new(b"A").unwrap()),
         |m| with_entry(m, |entry| entry.data.base_currency = usd()),
         |m| with_entry(m, |entry| entry.data.quote_currency = usd()),
         |m| with_entry(m, |entry| entry.data.isin = Isin::new(b"US0378331005").unwrap()),
-        |m| m.store_rates(Rates::new(usd(), []).unwrap()),
-        |m| m.store_rates(Rates::new(usd(), [(Currency::new(b"EUR").unwrap(), 1)]).unwrap()),
+        |m| m.store_rates(Rates::new(usd(), []).unwrap(), &mut || ()),
+        |m| m.store_rates(Rates::new(usd(), [(Currency::new(b"EUR").unwrap(), 1)]).unwrap(), &mut || ()),
         |m| m.risk.session_mut(SessionId(1)).limits.quantity_exponent += 1,
         |m| m.features.set_version += 1,
         |m| m.features.price_max += 1,
@@ -89,10 +89,10 @@ fn every_field_changes_the_hash() {
         |m| m.features.sweep_cancel_cost += 1,
         |m| m.features.sweeps_of_session_max += 1,
         |m| m.features.sweeps_max += 1,
-        |m| m.position.term.0 += 1,
-        |m| m.position.index.0 += 1,
-        |m| m.position.sequence.0 += 1,
-        |m| m.position.timestamp.0 += 1,
+        |m| m.applied.term.0 += 1,
+        |m| m.applied.index.0 += 1,
+        |m| m.applied.sequence.0 += 1,
+        |m| m.applied.timestamp.0 += 1,
         |m| m.digest.0 += 1,
         |m| m.day.open = false,
         |m| m.day.date += 1,
@@ -128,9 +128,9 @@ fn every_field_changes_the_hash() {
         |m| through_gateway(m).login.grace_ns += 1,
         |m| through_gateway(m).ended = Some(ResumeRefusal::GraceOver),
         |m| m.risk.cancel_only_until.0 -= 1,
-        |m| m.handover.term.0 += 1,
-        |m| m.handover.until.0 += 1,
-        |m| m.handover.closes_at.0 += 1,
+        |m| m.leader_state.term.0 += 1,
+        |m| m.leader_state.until.0 += 1,
+        |m| m.leader_state.closes_at.0 += 1,
         |m| session(m).other_user_until += 1,
         |m| session(m).first_readable += 1,
         |m| session(m).has_new_user ^= true,
@@ -170,9 +170,9 @@ fn every_field_changes_the_hash() {
         |m| m.risk.trades.today += 1,
         |m| m.risk.trades.first_breakable += 1,
         |m| m.risk.positions.purge_from = Some(1),
-        |m| with_trade(m, |trade| trade.quantity = 0),
+        |m| with_trade(m, |trade| trade.quantity = Quantity::ZERO),
         |m| with_trade(m, |trade| trade.instrument.0 += 1),
-        |m| with_trade(m, |trade| trade.quantity += 1),
+        |m| with_trade(m, |trade| trade.quantity += Quantity(1)),
         |m| with_trade(m, |trade| trade.side = trade.side.opposite()),
         |m| with_trade(m, |trade| trade.counted = !trade.counted),
         |m| with_trade(m, |trade| trade.resting.owner += 1),
@@ -205,7 +205,7 @@ fn every_field_changes_the_hash() {
         |m| m.sessions.consume(1 << 8 | 255, 5),
         |m| instrument(m).symbol[0] += 1,
         |m| instrument(m).tick_size += 1,
-        |m| instrument(m).lot_size += 1,
+        |m| instrument(m).lot_size += Quantity(1),
         |m| instrument(m).retired = true,
         |m| m.instruments.locates.deleted_max.0 += 1,
         |m| phase(m).contract.expires_at = Some(Timestamp(7)),
@@ -215,8 +215,8 @@ fn every_field_changes_the_hash() {
         |m| m.ticks.get_mut(Locate(1)).bands[0].tick_size += 1,
         |m| instrument(m).state = TradingState::Halted,
         |m| instrument(m).last_price.0 += 1,
-        |m| instrument(m).allocation = Allocation::ProRata { minimum: 0 },
-        |m| instrument(m).allocation = Allocation::ProRata { minimum: 1 },
+        |m| instrument(m).allocation = Allocation::ProRata { minimum: Quantity::ZERO },
+        |m| instrument(m).allocation = Allocation::ProRata { minimum: Quantity(1) },
         |m| instrument(m).allocation = Allocation::TopShare { percent: 1 },
         |m| {
             instrument(m).book.ladders.swap(0, 1);
@@ -281,8 +281,8 @@ fn every_field_changes_the_hash() {
         |m| with_deadline(m, 2, 0),
         |m| with_deadline(m, 1, 1),
         |m| m.expire_day_orders_lazily(),
-        |m| extension(m).max_floor += 1,
-        |m| extension(m).random += 1,
+        |m| extension(m).max_floor += Quantity(1),
+        |m| extension(m).random += Quantity(1),
         |m| extension(m).refreshed += 1,
         |m| extension(m).valuation += 1,
         |m| m.random_seed += 1,
@@ -331,6 +331,7 @@ fn every_field_of_corrections_0_4_changes_the_hash() {
         |m| phase(m).band.has_stopped[0] = true,
         |m| phase(m).band.has_stopped[1] = true,
         |m| phase(m).close_before_date.0 += 1,
+        |m| m.auctions_from.0 += 1,
         |m| m.sessions.firm_defaults.open_orders_max += 1,
         |m| m.sessions.firm_defaults.self_trade_mode = b'O',
         |m| m.risk.bounds.assets_max += 1,
@@ -436,15 +437,15 @@ fn content_does_not_depend_on_batching() {
             let batch = BatchInfo {
                 kind: BatchKind::Commands,
                 term: Term(1),
-                index: LogIndex(machine.position.index.0 + 1),
-                first_sequence: Sequence(machine.position.sequence.0 + 1),
+                index: LogIndex(machine.applied.index.0 + 1),
+                first_sequence: Sequence(machine.applied.sequence.0 + 1),
                 record_count: size as u32,
-                timestamp: Timestamp(machine.position.timestamp.0 + 1),
+                timestamp: Timestamp(machine.applied.timestamp.0 + 1),
                 feature_set_version: 0,
             };
             machine.apply(&batch, &bytes.0[..length], &mut NullSink).unwrap();
         }
-        (machine.position.sequence, content(&machine))
+        (machine.applied.sequence, content(&machine))
     };
     let one = play(&[12]);
     for sizes in [&[1; 12][..], &[6, 6], &[1, 0, 11], &[5, 4, 3]] {
@@ -452,8 +453,8 @@ fn content_does_not_depend_on_batching() {
     }
 }
 
-fn through_gateway(machine: &mut StateMachine) -> &mut crate::state::gateway::GatewayConnection {
+fn through_gateway(machine: &mut StateMachine) -> &mut crate::state::sessions::gateway::GatewayConnection {
     let login = GatewayLogin { token: 1, grace_ns: 1 };
-    let connection = crate::state::gateway::GatewayConnection::new(login);
+    let connection = crate::state::sessions::gateway::GatewayConnection::new(login);
     session(machine).through_gateway.insert(connection)
 }

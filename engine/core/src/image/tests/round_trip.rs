@@ -117,8 +117,8 @@ fn corrupt_image_is_rejected_or_round_trips() {
 #[test]
 fn optional_fields_are_validated() {
     let mut machine = busy();
-    let handover = HandoverBody { closes_at: 99 };
-    apply(&mut machine, 0, &handover, &[]);
+    let leader_state = HandoverBody { closes_at: 99 };
+    apply(&mut machine, 0, &leader_state, &[]);
     let members = SetMembers::with_voters([1, 2, 0, 0, 0, 0, 0]);
     apply(&mut machine, 0, &members, &[]);
     let report = ReportMember {
@@ -137,7 +137,7 @@ fn optional_fields_are_validated() {
     let absent = session(&mut machine);
     (absent.connected, absent.reconnect_by) = (false, Some(Timestamp(9)));
     let login = GatewayLogin { token: 1, grace_ns: 4 };
-    absent.through_gateway = Some(crate::state::gateway::GatewayConnection::new(login));
+    absent.through_gateway = Some(crate::state::sessions::gateway::GatewayConnection::new(login));
     machine.risk.grace.deadline = Timestamp(5);
     let image = Captured::of(&machine);
     assert_eq!(Captured::of(&image.load().unwrap()), image);

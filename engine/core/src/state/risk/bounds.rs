@@ -1,7 +1,7 @@
 //! The capacity limits of the tables for positions, trades, protections and assets.
 
 use crate::state::risk::RiskBounds;
-use crate::state::risk::ledger::{ASSETS_DEFAULT, ASSETS_MAX};
+use crate::state::risk::funds::{ASSETS_DEFAULT, ASSETS_MAX};
 
 /// Highest number of positions. The table has twice as many entries, of 64 bytes each.
 pub const POSITIONS_MAX: u32 = 1 << 26;

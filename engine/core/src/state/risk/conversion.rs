@@ -9,7 +9,7 @@
 //! orders 27. So every sum fits the 256 bits of a [`U256`].
 
 use super::rates::{RATE_DECIMALS, RATES_MAX, Rates};
-use super::u256::U256;
+use super::u256::{POWERS_OF_TEN, U256};
 use crate::table::{Progress, grow_in_steps};
 use alloc::vec::Vec;
 use core::fmt;
@@ -26,7 +26,7 @@ const NOTIONAL_DECIMALS: u8 = QUOTE_DECIMALS + RATE_DECIMALS;
 
 /// The value of 10^`exponent` in 10^-[`QUANTITY_DECIMALS`]; at most 10^18.
 pub(crate) fn quantity_unit(exponent: i8) -> u64 {
-    10u64.pow(QUANTITY_DECIMALS.wrapping_add_signed(exponent).into())
+    POWERS_OF_TEN[usize::from(QUANTITY_DECIMALS.wrapping_add_signed(exponent))]
 }
 
 /// An exact amount of the limit currency. It prints as a decimal with four places, or as many as it needs.
@@ -75,6 +75,7 @@ impl Units {
         Self { scale: data.scale, currency: rates.index_of(data.quote_currency).unwrap_or(0) as u8 }
     }
 
+    #[inline]
     pub fn is_plain(self) -> bool {
         self.currency == 0 && self.scale.notional_exponent() == -(LIMIT_DECIMALS as i8)
     }
@@ -84,15 +85,21 @@ impl Units {
         quantity_unit(self.scale.quantity_exponent())
     }
 
+    #[inline]
     fn digits(self) -> u32 {
         let exponent = self.scale.notional_exponent();
         QUOTE_DECIMALS.wrapping_add_signed(exponent).into()
     }
 
-    /// Applies `change` to the total of this currency, and `notional`, which is a price times a quantity.
-    pub fn update(self, totals: &mut Totals, notional: u128, change: fn(U256, U256) -> U256) {
-        let total = &mut totals[usize::from(self.currency)];
-        *total = change(*total, U256::new(notional).shifted_left(self.digits()));
+    /// Applies `change` to this currency's total in each of `all`, with `notional`, which is a price times a
+    /// quantity.
+    #[inline(always)]
+    pub fn update<const N: usize>(self, all: [&mut Totals; N], notional: u128, change: impl Fn(U256, U256) -> U256) {
+        let amount = U256::new(notional).shifted_left(self.digits());
+        for totals in all {
+            let total = &mut totals[usize::from(self.currency)];
+            *total = change(*total, amount);
+        }
     }
 }
 
@@ -116,6 +123,7 @@ impl Conversion {
         grow_in_steps(&mut self.firms, firms, NO_TOTALS, progress);
     }
 
+    #[inline]
     pub fn units(&self, instrument: Locate) -> Units {
         self.units[instrument.0 as usize]
     }
@@ -128,6 +136,7 @@ impl Conversion {
         &self.firms[id.0 as usize]
     }
 
+    #[inline]
     pub fn totals_mut(&mut self, session: SessionId, firm: FirmId) -> [&mut Totals; 2] {
         [&mut self.sessions[session.0 as usize], &mut self.firms[firm.0 as usize]]
     }

@@ -4,7 +4,7 @@
 //! [`Risk::release`] when it ends, and [`Risk::fill`] for each trade. It does so unconditionally: what is kept is
 //! decided here. An aggressor that never rests reserves nothing, because it executes within the step that checked it.
 
-use super::ledger::Sale;
+use super::funds::Sale;
 use super::order_risk::OrderRisk;
 use super::trade::Trade;
 use super::u256::U256;
@@ -39,10 +39,7 @@ impl Risk {
         let Some(order) = &order else {
             return;
         };
-        self.add_notional(order, quantity);
-        for exposure in self.exposures(order) {
-            exposure.open_orders += 1;
-        }
+        self.add_to_totals(order, quantity, 1);
         if let Some(position) = self.positions.claim(order.firm, order.instrument) {
             position.opened(order.side, quantity);
         }
@@ -55,7 +52,7 @@ impl Risk {
         if let Some(order) = &order
             && !lost.is_zero()
         {
-            self.subtract(order, lost);
+            self.subtract(order, lost, 0);
         }
     }
 
@@ -65,10 +62,7 @@ impl Risk {
         let Some(order) = &order else {
             return;
         };
-        self.subtract(order, quantity);
-        for exposure in self.exposures(order) {
-            exposure.open_orders -= 1;
-        }
+        self.subtract(order, quantity, 1);
     }
 
     /// Records a trade in the positions, the stored trades and the balances. The caller must report the settlement, and
@@ -84,7 +78,7 @@ impl Risk {
             let sides = [(trade.resting.firm, trade.side.opposite()), (trade.aggressor.firm, trade.side)];
             for (firm, side) in sides {
                 if let Some(position) = self.positions.claim_today(firm, trade.instrument) {
-                    position.traded(side, Quantity(trade.quantity));
+                    position.traded(side, trade.quantity);
                 }
             }
         }
@@ -103,15 +97,15 @@ impl Risk {
             buyer,
             seller,
             price: trade.price.0.unsigned_abs().into(),
-            quantity: Quantity(trade.quantity),
+            quantity: trade.quantity,
             taker: (matching == Matching::Continuous).then_some(trade.side),
         })
     }
 
     /// Counts a live order's notional at another price, while an auction is checked. Its hold stays.
     pub fn revalue(&mut self, from: &OrderRisk, to: &OrderRisk, quantity: Quantity) {
-        self.subtract_notional(from, quantity);
-        self.add_notional(to, quantity);
+        self.subtract_from_totals(from, quantity, 0);
+        self.add_to_totals(to, quantity, 0);
     }
 
     /// Returns whether limits, positions or balances are in use. If not, no risk check can fail, and the caller may
@@ -123,7 +117,11 @@ impl Risk {
 
     /// Starts tracking, with all totals and holds at 0. The caller must then reserve every live order.
     pub fn restart_tracking(&mut self) {
-        self.tracking.0 = true;
+        self.positions.reset_open();
+        if !core::mem::replace(&mut self.tracking.0, true) {
+            // Nothing has been counted yet.
+            return;
+        }
         for session in &mut self.sessions {
             session.usage.exposure = Exposure::default();
         }
@@ -131,46 +129,50 @@ impl Risk {
             firm.usage.exposure = Exposure::default();
         }
         self.conversion.reset_totals();
-        self.positions.reset_open();
         self.ledger.reset_holds();
     }
 
     /// A trade that can be broken, or why it cannot. `last` is the last match number that was used.
     pub fn breakable(&self, match_number: u64, last: u64) -> Result<&Trade, Refusal> {
         let trade = self.trades.find(match_number, last)?;
-        // Its proceeds may have been spent or withdrawn.
+        // The proceeds of a funded trade may have been spent or withdrawn.
         if self.ledger.is_funded(trade.instrument) { Err(Refusal::TradeFunded) } else { Ok(trade) }
     }
 
+    /// Subtracts a quantity from the totals, the position and the hold. `orders` is 1 if the order ends, and otherwise
+    /// 0.
     #[inline(always)]
-    fn subtract(&mut self, order: &OrderRisk, quantity: Quantity) {
-        self.subtract_notional(order, quantity);
+    fn subtract(&mut self, order: &OrderRisk, quantity: Quantity, orders: u32) {
+        self.subtract_from_totals(order, quantity, orders);
         if let Some(position) = self.positions.find_mut(order.firm, order.instrument) {
             position.closed(order.side, quantity);
         }
         self.ledger.release(order, quantity);
     }
 
+    /// Adds the notional of a quantity, and a number of orders, to the totals of a session and a firm.
     #[inline(always)]
-    fn add_notional(&mut self, order: &OrderRisk, quantity: Quantity) {
+    fn add_to_totals(&mut self, order: &OrderRisk, quantity: Quantity, orders: u32) {
         let notional = self.count(order, quantity, U256::plus);
         for exposure in self.exposures(order) {
             exposure.open_notional += notional;
+            exposure.open_orders += orders;
         }
     }
 
     #[inline(always)]
-    fn subtract_notional(&mut self, order: &OrderRisk, quantity: Quantity) {
+    fn subtract_from_totals(&mut self, order: &OrderRisk, quantity: Quantity, orders: u32) {
         let notional = self.count(order, quantity, U256::minus);
         for exposure in self.exposures(order) {
             exposure.open_notional -= notional;
+            exposure.open_orders -= orders;
         }
     }
 
     /// Returns the notional by which the exposures change. If the instrument is not plain, that is 0, and `change` is
     /// applied to the totals of its currency instead.
     #[inline(always)]
-    fn count(&mut self, order: &OrderRisk, quantity: Quantity, change: fn(U256, U256) -> U256) -> u128 {
+    fn count(&mut self, order: &OrderRisk, quantity: Quantity, change: impl Fn(U256, U256) -> U256) -> u128 {
         let notional = notional(order.price, quantity);
         if self.converts && self.count_converted(order.session, order.firm, order.instrument, notional, change) {
             return 0;
@@ -178,8 +180,8 @@ impl Risk {
         notional
     }
 
-    /// Returns false, and changes nothing, if the instrument is plain.
-    #[cold]
+    /// Applies `change` to the totals of the instrument's currency. Returns false, and changes nothing, if the
+    /// instrument is plain.
     #[inline(never)]
     fn count_converted(
         &mut self,
@@ -187,15 +189,13 @@ impl Risk {
         firm: FirmId,
         instrument: Locate,
         notional: u128,
-        change: fn(U256, U256) -> U256,
+        change: impl Fn(U256, U256) -> U256,
     ) -> bool {
         let units = self.conversion.units(instrument);
         if units.is_plain() {
             return false;
         }
-        for totals in self.conversion.totals_mut(session, firm) {
-            units.update(totals, notional, change);
-        }
+        units.update(self.conversion.totals_mut(session, firm), notional, change);
         true
     }
 

@@ -1,5 +1,5 @@
 //! The risk limits of a session or a firm: order size, open orders, open value and positions. This file only stores
-//! them; `matching/limits.rs` checks orders against them.
+//! them; `matching/risk/limits.rs` checks orders against them.
 
 use super::conversion::quantity_unit;
 use lockstep_record::command::ArchivedSetLimits;

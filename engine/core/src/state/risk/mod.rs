@@ -6,7 +6,8 @@
 pub(crate) mod bounds;
 pub(crate) mod conversion;
 pub(crate) mod exposure;
-pub(crate) mod ledger;
+pub(crate) mod funds;
+pub(crate) mod instrument_limits;
 pub(crate) mod limits;
 mod order_risk;
 pub(crate) mod position;
@@ -21,9 +22,10 @@ use crate::table::{Progress, grow_in_steps};
 use alloc::vec::Vec;
 use conversion::{Conversion, Notional, Totals};
 use exposure::Tracking;
-use ledger::Ledger;
+use funds::Ledger;
 use limits::Limits;
 use lockstep_prefetch::{prefetch, prefetch_line};
+use lockstep_record::codes::{entry_state, scope};
 use lockstep_record::event::{CancelReason, RejectReason};
 use lockstep_record::{FirmId, Locate, Quantity, SessionId, Timestamp};
 pub(crate) use order_risk::OrderRisk;
@@ -41,19 +43,19 @@ pub(crate) const BY_SYSTEM: CancelReason = CancelReason::System;
 #[repr(u8)]
 pub enum EntryState {
     #[default]
-    Enabled = b'E',
+    Enabled = entry_state::ENABLED,
     /// No new orders and no replacements. Live orders stay.
-    Disabled = b'D',
+    Disabled = entry_state::DISABLED,
     /// No new orders and no replacements. The live orders were cancelled.
-    Killed = b'K',
+    Killed = entry_state::KILLED,
 }
 
 impl EntryState {
     pub(crate) fn from_u8(letter: u8) -> Option<Self> {
         match letter {
-            b'E' => Some(Self::Enabled),
-            b'D' => Some(Self::Disabled),
-            b'K' => Some(Self::Killed),
+            entry_state::ENABLED => Some(Self::Enabled),
+            entry_state::DISABLED => Some(Self::Disabled),
+            entry_state::KILLED => Some(Self::Killed),
             _ => None,
         }
     }
@@ -73,10 +75,10 @@ pub enum Scope {
 impl Scope {
     pub(crate) fn read(letter: u8, id: u32) -> Option<Self> {
         match letter {
-            b'S' => Some(Self::Session(SessionId(id))),
-            b'F' => Some(Self::Firm(FirmId(id))),
-            b'V' if id == 0 => Some(Self::Venue),
-            b'N' if id == 0 => Some(Self::Node),
+            scope::SESSION => Some(Self::Session(SessionId(id))),
+            scope::FIRM => Some(Self::Firm(FirmId(id))),
+            scope::VENUE if id == 0 => Some(Self::Venue),
+            scope::NODE if id == 0 => Some(Self::Node),
             _ => None,
         }
     }
@@ -139,8 +141,8 @@ pub struct RiskBounds {
 pub(crate) struct Grace {
     /// In ns; 0 = until the next day opens or rolls.
     pub period: u64,
-    /// No `Session::reconnect_by` is earlier. It stays when that session reconnects, so that a login does not visit all
-    /// sessions. [`NEVER`] = no grace period is running.
+    /// No `Session::reconnect_by` is earlier. It stays when that session reconnects, as in the images of all
+    /// releases. [`NEVER`] = no grace period is running.
     pub deadline: Timestamp,
 }
 
@@ -158,8 +160,8 @@ pub(crate) struct Risk {
     /// until then a conversion would change nothing.
     pub converts: bool,
     pub conversion: Conversion,
-    /// True if the current request may not add risk (`matching/screening.rs`), for the reason `restriction`. They are
-    /// not an `Option`, so that the hot path writes and tests one byte.
+    /// True if the current request may not add risk (`matching/risk/screening.rs`), for the reason `restriction`. They
+    /// are not an `Option`, so that the hot path writes and tests one byte.
     pub is_restricted: bool,
     pub restriction: RejectReason,
     pub grace: Grace,
@@ -212,8 +214,7 @@ impl Risk {
     /// Prefetches a session's limits and totals; see `apply/look_ahead.rs`.
     #[inline(always)]
     pub fn warm_session(&self, id: SessionId) {
-        let last = self.sessions.len().saturating_sub(1);
-        if let Some(session) = self.sessions.get((id.0 as usize).min(last)) {
+        if let Some(session) = self.sessions.get(id.0 as usize) {
             prefetch_line(&session.usage.exposure);
             prefetch_line(&session.usage.limits.gross_max);
         }

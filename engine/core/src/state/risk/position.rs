@@ -127,6 +127,8 @@ fn by_side(side: Side, quantity: Quantity) -> [u64; 2] {
 pub(crate) struct Positions {
     table: Vec<Position>,
     live: u32,
+    /// By locate: the number of its positions. Empty if positions are not kept.
+    counts: Vec<u16>,
     /// Highest number of positions; 0 = positions are not kept.
     positions_max: u32,
     /// Counts the days since the state was created or loaded. Only equality with `Position::day` matters.
@@ -137,16 +139,21 @@ pub(crate) struct Positions {
 
 impl Positions {
     pub fn new() -> Self {
-        Self { table: Vec::new(), live: 0, positions_max: 0, day: 0, purge_from: None }
+        Self { table: Vec::new(), live: 0, counts: Vec::new(), positions_max: 0, day: 0, purge_from: None }
     }
 
     #[inline(always)]
     pub fn are_kept(&self) -> bool {
-        self.positions_max != 0
+        !self.table.is_empty()
     }
 
     pub fn live(&self) -> u32 {
         self.live
+    }
+
+    /// The number of firms with a position in an instrument.
+    pub fn count_in(&self, instrument: Locate) -> u16 {
+        self.counts.get(instrument.0 as usize).copied().unwrap_or(0)
     }
 
     #[inline(always)]
@@ -176,6 +183,7 @@ impl Positions {
         let slots = (positions_max as usize * 2).next_power_of_two();
         let before = core::mem::take(&mut self.table);
         grow_in_steps(&mut self.table, slots, FREE_POSITION, progress);
+        self.counts.resize(usize::from(u16::MAX) + 1, 0);
         self.positions_max = positions_max;
         // The home slots change, so a purge starts again.
         self.purge_from = self.purge_from.and(Some(0));
@@ -291,6 +299,7 @@ impl Positions {
         let at = self.free_from(self.home(firm, instrument));
         self.table[at] = Position { firm, instrument, day: self.day, ..FREE_POSITION };
         self.live += 1;
+        self.counts[instrument as usize] += 1;
         Some(at)
     }
 
@@ -349,6 +358,7 @@ impl Positions {
 
     /// Removes an entry by backward-shift deletion, so that no probe sequence ends early.
     fn remove_at(&mut self, mut hole: usize) {
+        self.counts[self.table[hole].instrument as usize] -= 1;
         let mask = self.table.len() - 1;
         let mut at = hole;
         loop {

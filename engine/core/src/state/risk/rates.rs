@@ -15,7 +15,8 @@ const ONE: u64 = 10u64.pow(RATE_DECIMALS as u32);
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Rates {
     currency: Currency,
-    /// Ascending by currency; the unused slots have [`Currency::NONE`].
+    /// Ascending by currency, except after [`Self::in_order_of`]. The unused slots come last, and have
+    /// [`Currency::NONE`].
     rates: [(Currency, u64); RATES_MAX],
 }
 
@@ -75,6 +76,21 @@ impl Rates {
     /// The rate of the currency with this index.
     pub(crate) fn at(&self, index: usize) -> u64 {
         index.checked_sub(1).map_or(ONE, |at| self.rates[at].1)
+    }
+
+    /// The same rates, with the currencies of `before` first and in its order, so that a new currency changes no index.
+    /// The order depends on the node's history, so images and views must use [`Self::sorted`].
+    pub(crate) fn in_order_of(mut self, before: &Self) -> Self {
+        let count = self.iter().count();
+        self.rates[..count].sort_unstable_by_key(|(currency, _)| before.index_of(*currency).unwrap_or(usize::MAX));
+        self
+    }
+
+    /// The same rates, in ascending order of currency.
+    pub(crate) fn sorted(mut self) -> Self {
+        let count = self.iter().count();
+        self.rates[..count].sort_unstable();
+        self
     }
 
     /// Returns whether every currency has the same index in both.

@@ -14,8 +14,8 @@ pub(crate) struct Throttle {
     /// Requests in the window that began at `start`.
     pub count: u32,
     pub start: Timestamp,
-    /// Derived: requests of a window beyond this many need `matching/screening.rs`. It is `messages_max`, or 0 if all
-    /// do.
+    /// Derived: requests of a window beyond this many need `matching/risk/screening.rs`. It is `messages_max`, or 0 if
+    /// all do.
     pub unscreened_max: u32,
 }
 

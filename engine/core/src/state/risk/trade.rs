@@ -7,7 +7,7 @@ use crate::state::price::OptionalPrice;
 use crate::table::{Progress, grow_in_steps, in_steps};
 use alloc::vec::Vec;
 use lockstep_record::event::Refusal;
-use lockstep_record::{FirmId, Locate, Side};
+use lockstep_record::{FirmId, Locate, Quantity, Side};
 
 /// One side of a trade.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -24,7 +24,7 @@ pub(crate) struct Trade {
     pub match_number: u64,
     pub instrument: Locate,
     /// 0 = the trade was broken.
-    pub quantity: u32,
+    pub quantity: Quantity,
     /// Read it through [`Trades::price`], because an image does not always have it.
     pub price: OptionalPrice,
     /// The aggressor's side. In an auction the buyer counts as the aggressor.
@@ -40,7 +40,7 @@ const NO_SIDE: TradeSide = TradeSide { owner: 0, number: 0, firm: FirmId(0), cli
 pub(crate) const NO_TRADE: Trade = Trade {
     match_number: 0,
     instrument: Locate(0),
-    quantity: 0,
+    quantity: Quantity::ZERO,
     price: OptionalPrice::NONE,
     side: Side::Buy,
     counted: false,
@@ -140,7 +140,7 @@ impl Trades {
     /// A trade that can be broken, or why it cannot. `last` is the last match number that was used.
     pub fn find(&self, match_number: u64, last: u64) -> Result<&Trade, Refusal> {
         match self.get(match_number) {
-            Some(trade) if trade.quantity == 0 => Err(Refusal::TradeBroken),
+            Some(trade) if trade.quantity.is_zero() => Err(Refusal::TradeBroken),
             Some(trade) => Ok(trade),
             None if match_number == 0 || match_number > last => Err(Refusal::UnknownTrade),
             None if match_number < self.today => Err(Refusal::TradeOfEarlierDay),
@@ -178,7 +178,7 @@ impl Trades {
         let (before, behind) = self.ring.split_at(self.slot_of(trade.match_number));
         let instrument = trade.instrument;
         in_steps(behind.iter().chain(before), progress)
-            .filter(move |other| other.instrument == instrument && other.quantity != 0 && self.is_known(other))
+            .filter(move |other| other.instrument == instrument && !other.quantity.is_zero() && self.is_known(other))
     }
 
     /// The trades that [`Self::get`] finds, by match number. Only for images and views: it allocates.

@@ -12,6 +12,17 @@ pub(crate) struct U256 {
 /// The highest power of ten that fits a `u64`.
 const POWER_MAX: u32 = 19;
 
+/// The powers of ten that fit a `u64`, by exponent. `u64::pow` would run a loop for each order.
+pub(super) const POWERS_OF_TEN: [u64; POWER_MAX as usize + 1] = {
+    let mut powers = [1; POWER_MAX as usize + 1];
+    let mut exponent = 1;
+    while exponent < powers.len() {
+        powers[exponent] = powers[exponent - 1] * 10;
+        exponent += 1;
+    }
+    powers
+};
+
 impl U256 {
     pub const ZERO: Self = Self::new(0);
 
@@ -19,6 +30,7 @@ impl U256 {
         Self { high: 0, low }
     }
 
+    #[inline]
     pub fn plus(self, other: Self) -> Self {
         let (low, carry) = self.low.overflowing_add(other.low);
         let high = self.high + other.high + u128::from(carry);
@@ -26,12 +38,14 @@ impl U256 {
     }
 
     /// `other` must not be larger.
+    #[inline]
     pub fn minus(self, other: Self) -> Self {
         let (low, borrow) = self.low.overflowing_sub(other.low);
         let high = self.high - other.high - u128::from(borrow);
         Self { high, low }
     }
 
+    #[inline]
     pub fn times(self, factor: u64) -> Self {
         let factor = u128::from(factor);
         let lower = u128::from(self.low as u64) * factor;
@@ -49,8 +63,13 @@ impl U256 {
     }
 
     /// Multiplies by 10^`digits`, for at most 38 digits.
+    #[inline(always)]
     pub fn shifted_left(self, digits: u32) -> Self {
-        powers(digits).into_iter().fold(self, Self::times)
+        if digits <= POWER_MAX {
+            return self.times(POWERS_OF_TEN[digits as usize]);
+        }
+        let [first, second] = powers(digits);
+        self.times(first).times(second)
     }
 
     /// Divides by 10^`digits`, for at most 38 digits, and rounds down.
@@ -84,7 +103,7 @@ impl U256 {
 /// Two factors of 10^`digits`.
 fn powers(digits: u32) -> [u64; 2] {
     let first = digits.min(POWER_MAX);
-    [10u64.pow(first), 10u64.pow(digits - first)]
+    [POWERS_OF_TEN[first as usize], POWERS_OF_TEN[(digits - first) as usize]]
 }
 
 #[cfg(test)]

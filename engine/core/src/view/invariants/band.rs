@@ -2,7 +2,7 @@
 
 use crate::state::machine::StateMachine;
 use crate::state::price::OptionalPrice;
-use crate::state::schedule::collar_action;
+use lockstep_record::codes::collar_action;
 use lockstep_record::{Locate, Side, Timestamp};
 
 impl StateMachine {
@@ -22,7 +22,8 @@ impl StateMachine {
         if !has_band {
             return Ok(());
         }
-        if [phase.reference_price, phase.band.anchor].into_iter().any(|it| it != self.valid_reference(id, it)) {
+        let is_valid = |price| price == self.valid_reference(id, price);
+        if !is_valid(phase.reference_price) || !is_valid(phase.band.anchor) {
             return Err("a band's reference price or anchor is not a valid price");
         }
         if !self.is_trading(id) {

@@ -1,7 +1,7 @@
 //! The lists of the brokers' customers have exactly the live orders of broker sessions.
 
 use crate::state::machine::StateMachine;
-use crate::state::session::owner_session;
+use crate::state::sessions::session::owner_session;
 use crate::table::NONE;
 
 impl StateMachine {

@@ -1,8 +1,8 @@
 //! Checks of the instruments' reference data, and of what is derived from it.
 
-use crate::state::instrument_limits::InstrumentLimits;
 use crate::state::machine::StateMachine;
 use crate::state::risk::conversion::Units;
+use crate::state::risk::instrument_limits::InstrumentLimits;
 use crate::view::invariants::{Check, state};
 use lockstep_record::InstrumentName;
 use lockstep_record::Locate;

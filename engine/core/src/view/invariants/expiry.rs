@@ -1,9 +1,9 @@
-//! Checks of deadlines, and that a slice will remove every expired order.
+//! Checks of deadlines, and that a slice will remove every expired or cancelled order.
 
+use crate::state::cancels::sweep::Sweep;
 use crate::state::machine::StateMachine;
-use crate::state::ouch::tif;
-use crate::state::session::owner_session;
 use lockstep_record::Timestamp;
+use lockstep_record::ouch::tif;
 
 impl StateMachine {
     pub(super) fn check_expiry(&self) -> Result<(), &'static str> {
@@ -17,10 +17,27 @@ impl StateMachine {
         if reference > self.last.reference || (sweep.is_some() && !self.day.open) {
             return Err("an expiry sweep covers future orders, or outlived the day");
         }
-        let listed = self.expiry.retired().filter(|&id| self.is_draining(id));
+        let listed = self.expiry.draining().filter(|&id| self.is_draining(id));
         let draining = self.instruments.defined().filter(|&id| self.is_draining(id));
         if !listed.eq(draining) {
-            return Err("a retired instrument has orders that no slice removes");
+            return Err("a retired or closed instrument has expired orders that no slice removes");
+        }
+        self.check_pending_cancels()
+    }
+
+    fn check_pending_cancels(&self) -> Result<(), &'static str> {
+        let cursor = self.sessions.sweeps.iter().find(|sweep| sweep.is_cancel_cursor());
+        match (self.pending_cancels.oldest(), cursor) {
+            (None, None) => return Ok(()),
+            (Some(oldest), Some(at))
+                if oldest.covers(at.session) && *at == Sweep::cancel_cursor(at.session, at.slot) => {}
+            _ => return Err("the pending cancels and their cursor disagree"),
+        }
+        if !self.day.open || !self.features.corrections_0_4 {
+            return Err("a pending cancel outlived the day or its feature");
+        }
+        if self.pending_cancels.iter().any(|cancel| cancel.last_reference > self.last.reference) {
+            return Err("a pending cancel covers future orders");
         }
         Ok(())
     }
@@ -39,15 +56,25 @@ impl StateMachine {
         if self.day.open && !self.expiry.is_pending && self.expiry_reason(slot).is_some() {
             return Err("an expired order could trade");
         }
+        let is_canceled = self.pending_cancels.oldest().is_some_and(|oldest| self.is_selected_by(slot, &oldest));
+        if is_canceled && !self.is_ahead_of(slot, Sweep::is_cancel_cursor) {
+            return Err("a pending cancel has passed one of its orders");
+        }
         if detail.reference > self.expiry.day_reference || detail.outlives_day() {
             return Ok(());
         }
-        let session = owner_session(self.pool.order(slot).owner);
-        let mut sweeps = self.sessions.sweeps.iter().filter(|sweep| sweep.is_expiry());
-        let is_ahead = sweeps.any(|sweep| {
+        if !self.is_ahead_of(slot, Sweep::is_expiry) {
+            return Err("the expiry sweep has passed an expired order");
+        }
+        Ok(())
+    }
+
+    /// Returns whether a venue-wide sweep of this kind has yet to reach an order.
+    fn is_ahead_of(&self, slot: u32, is_of_kind: fn(&Sweep) -> bool) -> bool {
+        let place = (self.session_of(slot), self.details[slot as usize].reference);
+        self.sessions.sweeps.iter().filter(|sweep| is_of_kind(sweep)).any(|sweep| {
             let next = self.details.get(sweep.slot as usize);
-            (sweep.session, next.map_or(u64::MAX, |next| next.reference)) <= (session, detail.reference)
-        });
-        is_ahead.then_some(()).ok_or("the expiry sweep has passed an expired order")
+            (sweep.session, next.map_or(u64::MAX, |next| next.reference)) <= place
+        })
     }
 }

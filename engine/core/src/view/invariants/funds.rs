@@ -20,6 +20,7 @@ impl StateMachine {
         for (asset, supply) in self.risk.ledger.assets() {
             let mut sum = 0u128;
             for (firm, balance) in self.risk.ledger.holders(asset) {
+                // The balances of a corrupt image may overflow. The saturated sum then fails the check below.
                 sum = sum.saturating_add(balance.total);
                 if balance.held != holds.remove(&(asset, firm)).unwrap_or(0) {
                     return Err("a hold does not match the firm's live orders");
@@ -36,7 +37,7 @@ impl StateMachine {
             return Err("a live order holds an asset that its firm does not have");
         }
         if !self.risk.ledger.is_consistent() {
-            return Err("the table of balances is inconsistent");
+            return Err("the table of balances or of transfers is inconsistent");
         }
         Ok(())
     }

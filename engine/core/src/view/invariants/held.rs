@@ -2,8 +2,8 @@
 
 use crate::error::InvariantError;
 use crate::state::machine::StateMachine;
-use crate::state::ouch::{display, side};
 use crate::table::NONE;
+use lockstep_record::ouch::{display, side};
 use lockstep_record::{Locate, Price, Side};
 
 impl StateMachine {
@@ -21,7 +21,7 @@ impl StateMachine {
             return Err("a pegged order has an invalid limit");
         }
         let extension = self.extensions.get(index);
-        if extension.max_floor != 0 || extension.has_reserve_state() || detail.display != display::HIDDEN {
+        if !extension.max_floor.is_zero() || extension.has_reserve_state() || detail.display != display::HIDDEN {
             return Err("a pegged order is displayed or has a reserve");
         }
         Ok(())

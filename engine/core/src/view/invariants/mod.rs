@@ -12,16 +12,16 @@ pub(crate) mod risk;
 use crate::book::ladder::market_tick;
 use crate::book::pool::{Book, LANES, side_of};
 use crate::error::InvariantError;
-use crate::state::book_kind::BookKind;
-use crate::state::drop_copy::DropCopy;
-use crate::state::features::QUANTITY_CEILING;
-use crate::state::instrument::Instrument;
+use crate::state::definition::instrument::Instrument;
+use crate::state::features::values::QUANTITY_CEILING;
 use crate::state::machine::StateMachine;
-use crate::state::ouch::{cross, display, side};
-use crate::state::session::owner_session;
-use crate::state::trading_state::TradingState;
+use crate::state::market::book_kind::BookKind;
+use crate::state::market::trading_state::TradingState;
+use crate::state::sessions::drop_copy::DropCopy;
+use crate::state::sessions::session::owner_session;
 use crate::table::NONE;
-use lockstep_record::{Locate, Quantity, SessionId, Side, Timestamp};
+use lockstep_record::ouch::{cross, display, side};
+use lockstep_record::{Locate, SessionId, Side, Timestamp};
 
 pub(crate) type Check = Result<(), InvariantError>;
 
@@ -69,6 +69,9 @@ impl StateMachine {
         let mut orders = 0;
         let mut levels = 0;
         for id in self.instruments.defined() {
+            if self.instruments.is_ending(id) != self.instruments.get(id).is_ending() {
+                return Err(state("an instrument and the index of the retired and closing ones disagree"));
+            }
             let (in_book, on_levels) = self.check_book(id)?;
             orders += in_book;
             levels += on_levels;
@@ -91,6 +94,8 @@ impl StateMachine {
         }
         self.check_expiry().map_err(state)?;
         self.timers.check().map_err(state)?;
+        self.uncross_timers.check().map_err(state)?;
+        self.sessions.check_deadlines().map_err(state)?;
         if extended != self.extensions.live() {
             return Err(state("orders and extensions disagree on their number"));
         }
@@ -130,7 +135,7 @@ impl StateMachine {
         if self.instruments.find(instrument.symbol) != Some(id) {
             return Err(wrong("the symbol does not resolve to the instrument"));
         }
-        if self.instruments.locate(self.instruments.id(id)) != id {
+        if !self.instruments.locates.is_indexed(id) {
             return Err(wrong("the id does not resolve to the instrument"));
         }
         let contract = self.instruments.phase(id).contract;
@@ -153,7 +158,8 @@ impl StateMachine {
         if matches!(state, TradingState::Trading | TradingState::Closed) && !phase.call.is_empty() {
             return Err("an auction-only order outlived its auction");
         }
-        if state == TradingState::Closed && !phase.close.is_empty() {
+        // With the feature, `check_expiry` demands that a slice removes them.
+        if self.has_expired_on_close_orders(id) && !self.features.corrections_0_4 {
             return Err("an on-close order outlived the close");
         }
         let waits = !phase.call.is_empty() || !phase.close.is_empty();
@@ -171,8 +177,11 @@ impl StateMachine {
         if state.is_auction() && !self.day.open {
             return Err("an auction outlived the day");
         }
-        if self.timers.of(id) != self.next_time(id) {
+        if self.timers.of(id.0) != self.next_time(id) {
             return Err("an instrument's timer is not its earliest event");
+        }
+        if self.uncross_timers.of(id.0) != self.next_uncross_time(id) {
+            return Err("an instrument's uncross timer is not its earliest possible uncrossing");
         }
         if self.instruments.get(id).collared != phase.parameters.collars() {
             return Err("an instrument and its rules disagree on collars");
@@ -210,7 +219,7 @@ impl StateMachine {
                 if (detail.display == display::HIDDEN) != order.is_hidden() {
                     return Err("an order's display is not its ladder's");
                 }
-                if extension.max_floor == 0 && extension.has_reserve_state() {
+                if extension.max_floor.is_zero() && extension.has_reserve_state() {
                     return Err("an order without a display size has a reserve");
                 }
                 let for_auction = detail.cross_type != cross::CONTINUOUS || at_market;
@@ -227,7 +236,7 @@ impl StateMachine {
                     return Err("an order's display varies by more than its size");
                 }
                 let shows_max = extension.max_floor.saturating_add(extension.random);
-                if extension.max_floor != 0 && order.open - extension.exposed > Quantity(shows_max) {
+                if !extension.max_floor.is_zero() && order.open - extension.exposed > shows_max {
                     return Err("an order displays more than its display size");
                 }
                 let open = u64::from(order.open) + u64::from(extension.reserve);

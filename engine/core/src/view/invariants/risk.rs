@@ -35,7 +35,7 @@ impl StateMachine {
                     if units.is_plain() {
                         sum.open_notional += notional;
                     } else {
-                        units.update(totals, notional, U256::plus);
+                        units.update([totals], notional, U256::plus);
                     }
                 }
                 let pair = open.entry((order.firm.0, order.instrument.0)).or_default();
@@ -62,7 +62,9 @@ impl StateMachine {
         if positions.iter().count() != positions.live() as usize || positions.live() > self.risk.bounds.positions_max {
             return Err(state("the position count is wrong or above positions_max"));
         }
+        let mut counts = alloc::vec![0; self.instruments.id_end() as usize];
         for position in positions.iter() {
+            counts[position.instrument as usize] += 1;
             let pair = (position.firm, position.instrument);
             if positions.purge_from.is_none() && !self.instruments.is_defined(Locate(pair.1)) {
                 return Err(state("a position has an undefined instrument"));
@@ -71,6 +73,9 @@ impl StateMachine {
             if open.get(&pair).copied().unwrap_or_default() != counted {
                 return Err(state("a position's open quantity does not match its orders"));
             }
+        }
+        if (0..).zip(counts).any(|(locate, count)| positions.count_in(Locate(locate)) != count) {
+            return Err(state("an instrument's position count is wrong"));
         }
         let there = |pair: &(u32, u32)| {
             let firm = FirmId(pair.0);

@@ -215,9 +215,15 @@ impl Oracle {
     }
 
     /// Removes the expired orders that an aggressor could reach. Returns false if there are too many.
-    pub(super) fn clear_for(&mut self, order: &Order) -> bool {
+    pub(super) fn clear_for(&mut self, order: &Order, may_rest: bool) -> bool {
         if order.deadline != 0 && order.peg.is_none() {
             self.remove_timed_out(&mut 1);
+        }
+        if self.has_feature("corrections_0_4") && may_rest && self.is_expiring() {
+            let takes = self.at_current_price(order).is_some_and(|order| self.would_take(&order));
+            if !takes {
+                return true;
+            }
         }
         let id = order.terms.instrument;
         let mut budget = self.feature("work_max");
@@ -256,18 +262,22 @@ impl Oracle {
         true
     }
 
+    /// `None` for a pegged order that has no price now.
+    fn at_current_price(&self, order: &Order) -> Option<Order> {
+        let mut priced = order.clone();
+        if let Some(peg) = &mut priced.peg {
+            peg.at = Some(self.peg_price(order)?.1);
+        }
+        Some(priced)
+    }
+
     fn clear_reach(&mut self, order: &Order, budget: &mut u64, whose: usize) -> bool {
         if !self.is_expiring() || self.fault == Fault::ExpiredOrderTrades {
             return true;
         }
-        let mut order = order.clone();
-        if let Some(mut peg) = order.peg {
-            let Some((_, price)) = self.peg_price(&order) else {
-                return true;
-            };
-            peg.at = Some(price);
-            order.peg = Some(peg);
-        }
+        let Some(order) = self.at_current_price(order) else {
+            return true;
+        };
         let post_only = order.terms.options.contains(&(12, b"P".to_vec()));
         let visits_max = if post_only { 1 } else { self.feature("work_max") + 1 };
         let mut found = 0;

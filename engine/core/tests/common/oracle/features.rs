@@ -409,6 +409,9 @@ impl Oracle {
                 self.start_band(id, self.instruments[&id].market_centre());
             }
         }
+        if !self.has_bands() {
+            self.auctions_from = 0;
+        }
         if self.feature("attribution") == 0 {
             self.sessions.values_mut().for_each(|session| session.level = 0);
         }

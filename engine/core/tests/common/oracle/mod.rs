@@ -4,41 +4,25 @@
 //! It uses ordered maps and a linear search of one list of live orders. A [`Fault`] injects one
 //! defect, which the differential test must detect.
 
-mod allocation;
-mod auction;
-mod band;
-mod connection;
-mod contracts;
-mod entry;
+mod definition;
+mod execution;
 mod expiry;
 pub mod fault;
 mod features;
-mod funds;
-mod gateway;
-mod instrument_limits;
-mod live_prices;
-mod market_buy;
-mod matching;
-mod minimum;
-mod notional;
-mod operator;
+mod market;
 mod options;
-mod pegs;
-mod phase;
-mod protection;
+mod orders;
 mod request;
 mod risk;
-mod scale;
-mod stops;
-mod user_ref;
+mod sessions;
 
 use super::*;
-use auction::{Only, accumulates};
 use fault::Fault;
 use lockstep_core::inspect::{OptionalPrice, Statistics as Prices};
+use market::auction::{Only, accumulates};
+use market::phase::AuctionParameters;
 use options::{Read, read};
-use phase::AuctionParameters;
-use protection::Protection;
+use risk::protection::Protection;
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Clone, Debug)]
@@ -66,20 +50,20 @@ struct Session {
     drop_copy: Option<u8>,
     /// Protocol level.
     level: u8,
-    through: Option<gateway::Through>,
+    through: Option<sessions::gateway::Through>,
 }
 
 #[derive(Clone, Debug)]
-struct Instrument {
+pub(crate) struct Instrument {
     symbol: [u8; 8],
     tick_size: i64,
     /// The lowest price, if it is not positive.
     price_min: Option<i64>,
     lot_size: u32,
-    units: scale::Units,
+    units: definition::scale::Units,
     /// The largest quantity in its definition.
     quantity_max: u64,
-    limits: instrument_limits::InstrumentLimits,
+    limits: risk::instrument_limits::InstrumentLimits,
     /// It has had an order or a position, so its units are fixed.
     is_used: bool,
     state: u8,
@@ -100,8 +84,8 @@ struct Instrument {
     reference: Option<i64>,
     /// An operator or a breach has set the reference price since the last trade.
     is_recentred: bool,
-    keys: band::Keys,
-    band: Option<band::Band>,
+    keys: market::band::Keys,
+    band: Option<market::band::Band>,
     prices: Prices,
     /// (lowest price, tick size from this price up), by price.
     bands: Vec<(u32, u32)>,
@@ -116,7 +100,7 @@ struct Instrument {
 }
 
 #[derive(Clone, Debug)]
-struct Order {
+pub(crate) struct Order {
     terms: Terms,
     session: u32,
     firm: u32,
@@ -142,8 +126,8 @@ struct Order {
     by_date: bool,
     only: Only,
     /// If set, the order is not in the book until a trade triggers it.
-    stop: Option<stops::Stop>,
-    peg: Option<pegs::Peg>,
+    stop: Option<orders::stops::Stop>,
+    peg: Option<orders::pegs::Peg>,
     /// The price at which it was checked against notional limits.
     valuation: u64,
 }
@@ -179,6 +163,8 @@ pub struct Oracle {
     midnight: u64,
     times: SetDayTimes,
     after_outage: bool,
+    /// The end of the last reconnect period.
+    auctions_from: u64,
     now: u64,
     /// The ids of all deleted instruments.
     deleted: BTreeSet<u32>,
@@ -218,11 +204,11 @@ pub struct Oracle {
     /// Number of trades with pegged orders.
     pub pegged: usize,
     protection: Protection,
-    ledger: funds::Ledger,
+    ledger: risk::funds::Ledger,
     /// The budget of the market buy which is executing.
-    budget: Option<market_buy::Budget>,
+    budget: Option<risk::market_buy::Budget>,
     pub expiry: expiry::Expiry,
-    pub live_prices: live_prices::LivePrices,
+    pub live_prices: market::live_prices::LivePrices,
     /// Moves of a collar, market orders kept out of an auction, reductions that cancelled an order, and extended
     /// auctions.
     pub corrected: [std::cell::Cell<usize>; 4],
@@ -298,6 +284,7 @@ impl Oracle {
             midnight: 0,
             times: times_of_midnight(0, 0),
             after_outage: false,
+            auctions_from: 0,
             now: 0,
             deleted: BTreeSet::new(),
             band_events: BTreeMap::new(),
@@ -370,7 +357,7 @@ impl Oracle {
         if command.session == 0 {
             self.operate(command);
         } else if let Request::Login(body) = &command.request {
-            self.login(command.session, body, gateway::Through::of(command));
+            self.login(command.session, body, sessions::gateway::Through::of(command));
         } else if let Request::Resume(body) = &command.request {
             self.resume(command.session, body);
         } else if self.is_current(command) {
@@ -413,7 +400,7 @@ impl Oracle {
         self.triggers = 0;
         self.begin_grace();
         if after_outage && self.has_bands() {
-            self.repeat_volatility_auctions();
+            self.begin_reconnect_period();
         }
         self.end_due_window();
         self.change_due_features(false);

@@ -1,7 +1,8 @@
 //! The oracle's client requests.
 
-use super::risk::NEVER;
+use super::risk::limits::NEVER;
 use super::*;
+use lockstep_record::Quantity;
 
 impl Oracle {
     pub(super) fn request(&mut self, session: u32, request: &Request, options: &Read) {
@@ -193,7 +194,7 @@ impl Oracle {
                 order.shown = order.shown.min(open);
                 let user_ref = order.terms.user_ref;
                 let reason = CancelReason::User;
-                self.emit(session, Message::Canceled(Canceled { user_ref, quantity, reason }));
+                self.emit(session, Message::Canceled(Canceled { user_ref, quantity: Quantity(quantity), reason }));
             }
             None => {}
         }
@@ -222,7 +223,7 @@ impl Oracle {
         order.terms.side = body.side;
         let user_ref = order.terms.user_ref;
         let quantity = order.open;
-        self.emit(session, Message::Modified(Modified { user_ref, side: body.side, quantity }));
+        self.emit(session, Message::Modified(Modified { user_ref, side: body.side, quantity: Quantity(quantity) }));
     }
 
     pub(super) fn cancel_at(&mut self, at: usize, reason: CancelReason) {
@@ -230,6 +231,6 @@ impl Oracle {
         let reason = self.expiry_reason(&order).unwrap_or(reason);
         let user_ref = order.terms.user_ref;
         let quantity = order.open;
-        self.emit(order.session, Message::Canceled(Canceled { user_ref, quantity, reason }));
+        self.emit(order.session, Message::Canceled(Canceled { user_ref, quantity: Quantity(quantity), reason }));
     }
 }

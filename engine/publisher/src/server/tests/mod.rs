@@ -143,8 +143,8 @@ impl Harness {
     fn publish(&mut self, stream: StreamId, count: u64) {
         for _ in 0..count {
             let message = message(stream, self.checkpoint.mark(stream).count + 1);
-            let number = self.checkpoint.add(stream, &message);
-            self.writer.message(stream, number, &message);
+            let mark = self.checkpoint.add(stream, &message);
+            self.writer.message(stream, mark, &message);
         }
         self.writer.flush().unwrap();
     }

@@ -5,10 +5,10 @@
 //! quorum before the leader reaches it.
 
 use super::{ClusterOperator, Operation};
-use crate::aim::{AIMED_FAULTS, Aim, ClusterCommand, CommandStep};
-use crate::fault::FaultKind;
 use crate::invariant::Violation;
 use crate::machine::{Machine, Role};
+use crate::plan::aim::{AIMED_FAULTS, Aim, ClusterCommand, CommandStep};
+use crate::plan::fault::FaultKind;
 use crate::random::Random;
 use crate::world::World;
 use lockstep_journal::directory::AcknowledgementPolicy;

@@ -1,10 +1,10 @@
 //! The faults that only a run with the feed has.
 
 use super::{SECOND_NS, World};
-use crate::fault::FaultKind;
+use crate::actors::subscriber::{Kind, SimSubscriber};
 use crate::invariant::{Invariant, Violation};
+use crate::plan::fault::FaultKind;
 use crate::random::Random;
-use crate::subscriber::{Kind, SimSubscriber};
 use lockstep_api::config::FEED_DIRECTORY;
 use lockstep_client::feed::Start;
 use lockstep_journal::storage::{Storage, StorageFile, WriteMode};

@@ -1,8 +1,8 @@
 //! The faults that only a run with gateways has.
 
 use super::{World, addresses};
-use crate::fault::FaultKind;
 use crate::gateway::{Departure, HandoverEnd};
+use crate::plan::fault::FaultKind;
 use crate::random::Random;
 use crate::venue;
 use crate::world::faults::command_node;

@@ -5,9 +5,9 @@
 //! host never joins the cluster.
 
 use super::World;
-use crate::fault::FaultKind;
 use crate::invariant::{Invariant, Violation};
 use crate::machine::{Machine, SEGMENT_BYTES};
+use crate::plan::fault::FaultKind;
 use crate::random::Random;
 use crate::world::feed::compare_checksum;
 use lockstep_api::config::{JOURNAL_DIRECTORY, STREAM_DIRECTORY};

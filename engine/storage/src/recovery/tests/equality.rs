@@ -153,12 +153,12 @@ fn tidy<S: Storage>(storage: &S, tail: &LogTail) -> Result<(), String> {
     let meta = read_meta(storage).map_err(|e| e.to_string())?;
     let newest = snapshot::list(storage).map_err(|e| e.to_string())?;
     let newest = newest.last().copied().unwrap_or(0);
-    let shadow = Shadow::start(storage, &meta, Capacity::default(), &mut |_| ());
-    let mut shadow = shadow.map_err(|e| e.to_string())?;
+    let state_copy = StateCopy::start(storage, &meta, Capacity::default(), &mut |_| ());
+    let mut state_copy = state_copy.map_err(|e| e.to_string())?;
     for index in [tail.index / 2, tail.index] {
-        while shadow.follow(index, 1000).map_err(|e| e.to_string())? > 0 {}
+        while state_copy.follow(index, 1000).map_err(|e| e.to_string())? > 0 {}
         if index > newest {
-            shadow.save().map_err(|e| e.to_string())?;
+            state_copy.save().map_err(|e| e.to_string())?;
         }
     }
     let mut sealer = Sealer::new(storage, &meta, None);

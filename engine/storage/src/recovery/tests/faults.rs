@@ -117,9 +117,9 @@ fn tidy(node: &NodeRun<FaultyStorage>, known: &Known, disk: &FaultyStorage) {
     let storage = &node.recovered.log.storage;
     let meta = &node.recovered.log.meta;
     let snapshot = || {
-        let mut shadow = Shadow::start(storage, meta, Capacity::default(), &mut |_| ())?;
-        while shadow.follow(known.acknowledged, 1000)? > 0 {}
-        shadow.save()
+        let mut state_copy = StateCopy::start(storage, meta, Capacity::default(), &mut |_| ())?;
+        while state_copy.follow(known.acknowledged, 1000)? > 0 {}
+        state_copy.save()
     };
     if let Err(fatal) = snapshot() {
         assert_ne!(fatal.code, ExitCode::Diverged, "{fatal}");

@@ -4,7 +4,7 @@ use super::*;
 use lockstep_journal::journal::Host;
 use lockstep_journal::storage::MemoryStorage;
 use lockstep_journal::{BootId, LogBufferId};
-use lockstep_pipeline::repairs::Repairs;
+use lockstep_pipeline::status::repairs::Repairs;
 pub(super) use lockstep_random::Random;
 use lockstep_runtime::platform::SimulatedMachine;
 

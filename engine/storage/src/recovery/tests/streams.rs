@@ -38,9 +38,9 @@ impl Run {
     pub fn snapshot(&mut self, node: &NodeRun<FaultyStorage>) {
         let storage = node.recovered.log.storage.inner();
         let meta = &node.recovered.log.meta;
-        let mut shadow = Shadow::start(storage, meta, Capacity::default(), &mut |_| ()).unwrap();
-        while shadow.follow(u64::MAX, 1000).unwrap() > 0 {}
-        self.newest_snapshot = shadow.save().unwrap().info.tail.index;
+        let mut state_copy = StateCopy::start(storage, meta, Capacity::default(), &mut |_| ()).unwrap();
+        while state_copy.follow(u64::MAX, 1000).unwrap() > 0 {}
+        self.newest_snapshot = state_copy.save().unwrap().info.tail.index;
     }
 
     fn trade(&mut self, node: &mut NodeRun<FaultyStorage>) -> Result<(), Fatal> {

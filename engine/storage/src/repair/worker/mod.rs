@@ -21,7 +21,7 @@ use lockstep_journal::LogBuffer;
 use lockstep_journal::repair::{FileName, READ_LENGTH, Window};
 use lockstep_journal::segment::segment_name;
 use lockstep_journal::storage::{Storage, StorageError, exists, remove_file};
-use lockstep_pipeline::repairs::Reports;
+use lockstep_pipeline::status::repairs::Reports;
 use lockstep_runtime::agent::Now;
 use lockstep_runtime::counters::{Counter, CounterId, Counters};
 use lockstep_runtime::event_log::Warnings;

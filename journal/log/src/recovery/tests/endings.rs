@@ -78,7 +78,7 @@ fn r04_truncates_and_saves_torn_tail() {
     let kept = crashed.storage.get(&format!("{:020}.0.cut", victim.0)).unwrap();
     assert_eq!(kept, before[offset as usize..][..cut.length as usize]);
     let after = crashed.storage.get(&name).unwrap();
-    assert!(crate::bytes::all_zero(&after[offset as usize..]));
+    assert!(crate::primitives::bytes::all_zero(&after[offset as usize..]));
 }
 
 /// One write contained batches 8 and 9; the disk kept 9 and tore 8. Nothing proves that 8 was committed.

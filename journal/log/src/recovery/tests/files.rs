@@ -28,7 +28,7 @@ fn r09_a_segment_header_of_a_newer_format_is_refused() {
     let mut bytes = crashed.storage.get(&segment_name(1)).unwrap();
     bytes[8] = 7;
     bytes[112..128].fill(0);
-    crate::header_block::finish(&mut bytes[..4096]);
+    crate::primitives::header_block::finish(&mut bytes[..4096]);
     crashed.storage.put(&segment_name(1), &bytes);
     let refused = RecoveryError::OtherFormat { segment: 1, offset: 0, version: 7 };
     assert_eq!(crashed.recover(None), Err(refused));
@@ -115,7 +115,7 @@ fn r14_ignores_foreign_log_buffer() {
         let mut ring = crashed.ring.clone();
         change(&mut ring);
         ring[112..128].fill(0);
-        crate::header_block::finish(&mut ring[..256]);
+        crate::primitives::header_block::finish(&mut ring[..256]);
         ring
     };
     let other_journal = identity(|ring| ring[32] ^= 1);

@@ -1,9 +1,9 @@
 //! The verified bytes that are to replace damaged parts of a segment, and how they are written.
 
-use crate::aligned::AlignedBuffer;
 use crate::directory::JournalMeta;
 use crate::pace::CHUNK_LENGTH;
-use crate::position::BLOCK_LENGTH;
+use crate::primitives::aligned::AlignedBuffer;
+use crate::primitives::position::BLOCK_LENGTH;
 use crate::repair::{RepairError, Window};
 use crate::seal::{Hash, SealKind, read_seals};
 use crate::segment::segment_file_length;

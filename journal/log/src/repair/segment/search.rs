@@ -2,7 +2,7 @@
 
 use super::SegmentCheck;
 use crate::batch::{BATCH_HEADER_LENGTH, BatchHeader};
-use crate::position::BATCH_ALIGNMENT;
+use crate::primitives::position::BATCH_ALIGNMENT;
 use crate::reader::check;
 use crate::repair::Window;
 use crate::segment::SegmentSource;

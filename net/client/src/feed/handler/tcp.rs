@@ -4,8 +4,8 @@ use super::{FeedHandler, Phase};
 use crate::CURRENT_SESSION;
 use crate::feed::event::{Failure, FeedEvent, LinkId, Status};
 use crate::feed::link::{Input, Snapshot};
-use lockstep_wire::itch::InstrumentReference;
-use lockstep_wire::soup::PermanentRefusal;
+use lockstep_wire::itch::{InstrumentReference, ItchError};
+use lockstep_wire::soup::{PermanentRefusal, reject_code};
 
 /// The shortest time between two fetches of reference data, so that a burst of listings shares one.
 const REFERENCE_INTERVAL_NS: u64 = 100_000_000;
@@ -21,6 +21,30 @@ pub(super) struct Gone {
     first_available: Option<u64>,
     /// Failed connections since the first such answer, including it.
     nodes_tried: usize,
+}
+
+/// Why the handler gives up a node and tries the next one.
+#[derive(Debug, thiserror::Error)]
+enum NodeError {
+    /// The link has reported [`Input::Failed`].
+    #[error("{0}")]
+    Link(String),
+    #[error("it belongs to partition {theirs}, and this subscription to partition {ours}")]
+    OtherPartition { theirs: u8, ours: u8 },
+    #[error("its session `{}` is older than `{}`", name(.theirs), name(.ours))]
+    OlderSession { theirs: [u8; 10], ours: [u8; 10] },
+    #[error("accepted for session {}", name(.session))]
+    AcceptedOtherSession { session: [u8; 10] },
+    #[error("accepted at message {given}, not {requested}")]
+    AcceptedAfterGap { given: u64, requested: u64 },
+    #[error("snapshot ends at message {theirs}, before {ours}")]
+    StaleSnapshot { theirs: u64, ours: u64 },
+    #[error("reference data of session {}", name(.session))]
+    ReferenceOfOtherSession { session: [u8; 10] },
+    #[error("reference data ends at message {next_number}")]
+    StaleReference { next_number: u64 },
+    #[error(transparent)]
+    MalformedReference(ItchError),
 }
 
 impl FeedHandler {
@@ -48,13 +72,13 @@ impl FeedHandler {
         loop {
             let (consumed, input) = self.link(link).handle_bytes(&bytes[at..], now_ns);
             at += consumed;
-            if let Err(reason) = self.check_partition(link) {
-                self.fail(link, reason, now_ns);
+            if let Err(error) = self.check_partition(link) {
+                self.fail(link, error.to_string(), now_ns);
                 self.other_partition.clone_from(&self.last_failure);
             } else if let Some(input) = input
-                && let Err(reason) = self.handle_input(link, input, now_ns, emit)
+                && let Err(error) = self.handle_input(link, input, now_ns, emit)
             {
-                self.fail(link, reason, now_ns);
+                self.fail(link, error.to_string(), now_ns);
             }
             if consumed == 0 {
                 self.update_status(now_ns, emit);
@@ -71,7 +95,7 @@ impl FeedHandler {
         input: Input<'_>,
         now_ns: u64,
         emit: &mut impl FnMut(FeedEvent<'_>),
-    ) -> Result<(), String> {
+    ) -> Result<(), NodeError> {
         match input {
             // A node that lags may begin below the requested number; `deliver` drops the duplicates.
             Input::Message { number, payload } => {
@@ -103,20 +127,20 @@ impl FeedHandler {
                 LinkId::Reference => self.handle_reference_data(&snapshot, now_ns, emit)?,
             },
             Input::Rejected { code, debug } => self.handle_rejected(link, code, &debug, now_ns, emit),
-            Input::Failed(reason) => return Err(reason),
+            Input::Failed(reason) => return Err(NodeError::Link(reason)),
         }
         Ok(())
     }
 
-    fn handle_accepted(&mut self, session: [u8; 10], given: u64, now_ns: u64) -> Result<(), String> {
+    fn handle_accepted(&mut self, session: [u8; 10], given: u64, now_ns: u64) -> Result<(), NodeError> {
         let requested = self.next_number;
         if session != self.session {
             self.note_gone(None);
-            return Err(format!("accepted for session {}", name(&session)));
+            return Err(NodeError::AcceptedOtherSession { session });
         }
         if given > requested {
             self.note_gone(Some(given));
-            return Err(format!("accepted at message {given}, not {requested}"));
+            return Err(NodeError::AcceptedAfterGap { given, requested });
         }
         self.gone = None;
         // Only a live node accepts a login.
@@ -133,7 +157,7 @@ impl FeedHandler {
         head: u64,
         now_ns: u64,
         emit: &mut impl FnMut(FeedEvent<'_>),
-    ) -> Result<(), String> {
+    ) -> Result<(), NodeError> {
         self.check_session(&session)?;
         self.stats.probes += 1;
         self.wants_probe = false;
@@ -172,12 +196,12 @@ impl FeedHandler {
         snapshot: &Snapshot,
         now_ns: u64,
         emit: &mut impl FnMut(FeedEvent<'_>),
-    ) -> Result<(), String> {
+    ) -> Result<(), NodeError> {
         self.check_session(&snapshot.session)?;
         let theirs = snapshot.next_number;
         let ours = self.next_number;
         if snapshot.session == self.session && theirs < ours {
-            return Err(format!("snapshot ends at message {theirs}, before {ours}"));
+            return Err(NodeError::StaleSnapshot { theirs, ours });
         }
         self.stats.snapshots += 1;
         self.snapshot_ns = now_ns + SNAPSHOT_INTERVAL_NS;
@@ -191,21 +215,20 @@ impl FeedHandler {
         snapshot: &Snapshot,
         now_ns: u64,
         emit: &mut impl FnMut(FeedEvent<'_>),
-    ) -> Result<(), String> {
+    ) -> Result<(), NodeError> {
         let next_number = snapshot.next_number;
         if snapshot.session != self.session {
-            let session = name(&snapshot.session);
-            return Err(format!("reference data of session {session}"));
+            return Err(NodeError::ReferenceOfOtherSession { session: snapshot.session });
         }
         if next_number <= self.reference_number {
-            return Err(format!("reference data ends at message {next_number}"));
+            return Err(NodeError::StaleReference { next_number });
         }
         let instruments = snapshot
             .messages()
             .filter(|message| message.first() == Some(&InstrumentReference::TYPE))
             .map(InstrumentReference::parse)
             .collect::<Result<Vec<_>, _>>()
-            .map_err(|error| error.to_string())?;
+            .map_err(NodeError::MalformedReference)?;
         self.reference_number = next_number;
         self.reference.close();
         self.reference.handle_success();
@@ -216,20 +239,18 @@ impl FeedHandler {
 
     /// Partitions have the same session names, so the stream of another one would be taken for a continuation.
     #[inline]
-    fn check_partition(&mut self, link: LinkId) -> Result<(), String> {
+    fn check_partition(&mut self, link: LinkId) -> Result<(), NodeError> {
         let Some(theirs) = self.link(link).partition() else { return Ok(()) };
         let ours = *self.partition.get_or_insert(theirs);
         if theirs != ours {
-            return Err(format!("it belongs to partition {theirs}, and this subscription to partition {ours}"));
+            return Err(NodeError::OtherPartition { theirs, ours });
         }
         Ok(())
     }
 
-    fn check_session(&self, session: &[u8; 10]) -> Result<(), String> {
+    fn check_session(&self, session: &[u8; 10]) -> Result<(), NodeError> {
         if *session == CURRENT_SESSION || self.is_past(session) {
-            let theirs = name(session);
-            let ours = name(&self.session);
-            return Err(format!("its session `{theirs}` is older than `{ours}`"));
+            return Err(NodeError::OlderSession { theirs: *session, ours: self.session });
         }
         Ok(())
     }
@@ -254,7 +275,7 @@ impl FeedHandler {
         if let Some(failure) = &mut self.last_failure {
             failure.rejection = Some(code);
         }
-        if code == b'A' {
+        if code == reject_code::NOT_AUTHORIZED {
             self.link(link).pause(now_ns + UNAUTHORIZED_PAUSE_NS);
         }
     }

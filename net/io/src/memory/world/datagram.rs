@@ -10,7 +10,7 @@ use std::time::Duration;
 use lockstep_random::Random;
 
 use super::World;
-use crate::endpoint::Endpoint;
+use crate::kernel::endpoint::Endpoint;
 use crate::memory::link::happens;
 
 /// What a datagram occupies in a receive buffer besides its payload.

@@ -2,10 +2,39 @@
 //! their values. All invariants hold, and the streams are correct.
 
 use super::*;
+use lockstep_record::codes::{collar_action, scope};
+use lockstep_record::ouch::{capacity, cross, display, flag, post_only, side, tif};
 use lockstep_wire::ouch::inbound;
 use lockstep_wire::ouch::{Appendage, AppendageBuffer, OptionTag};
 
+// The letters that a script picks for each field. A repeated letter is picked more often, and some are invalid on
+// purpose. The corpus depends on their order.
 const SIDES: &[u8] = b"BSBSBSTEQ";
+const TIMES_IN_FORCE: &[u8] = b"0000011336";
+const REPLACE_TIMES_IN_FORCE: &[u8] = b"00013";
+const DISPLAYS: &[u8] = b"YYYYYANNN";
+const CAPACITIES: &[u8] = b"PPPAROX";
+const SWEEP_FLAGS: &[u8] = b"NNNNNNY";
+const CROSS_TYPES: &[u8] = b"NNNNNNNNOCHZ";
+const STOP_KINDS: &[u8] = b"SSTTTNX";
+const PRICE_TYPES: &[u8] = b"RPMmRPQL";
+const SELF_TRADE_MODES: &[u8] = b"\0NOBD?";
+const ENTRY_SCOPES: &[u8] = b"SSFV";
+const ENTRY_STATES: &[u8] = b"EEEDK";
+const LIMIT_SCOPES: &[u8] = b"SF";
+const MASS_CANCEL_SIDES: &[u8] = b"\0\0BSTX";
+const BREAK_REASONS: &[u8] = b"ECSX?";
+const TRADING_STATES: &[u8] = b"TTTHCPOVLX";
+const CALL_STATES: &[u8] = b"OVLVLT";
+const STATES_AFTER_CALL: &[u8] = b"TTCX";
+const DIRECTIONS: &[u8] = b"DDWW?";
+const KEEP_PRIORITY_FLAGS: &[u8] = b"YYN?";
+
+/// The scales of the three instruments, and an invalid one.
+const SCALES: &[[u8; 2]] = &[[4, 0], [4, 0xFF], [9, 0xF7], [0xFF, 0x80]];
+const ID_LENGTHS: &[usize] = &[64, 36, 1, 0, 65];
+/// From this value on, the first byte of a record chooses [`Clients::broker_record`].
+const BROKER_CHOICE_MIN: u8 = 232;
 const QUANTITIES: &[u32] = &[1, 10, 10, 20, 50, 100, 999_990, 0, 1_000_000, 2_147_483_640, u32::MAX];
 const MARKET: i64 = 2_000_000_000;
 
@@ -32,22 +61,26 @@ fn offset(script: &mut Script<'_>) -> i32 {
 fn options(script: &mut Script<'_>, quantity: u32) -> AppendageBuffer {
     let mut buffer = AppendageBuffer::new();
     for _ in 0..script.u8() / 48 {
-        let pushed = match script.u8() % 13 {
+        let choice = script.u8();
+        let pushed = match if choice < 208 { choice % 13 } else { 13 + choice % 3 } {
             0 => buffer.push(OptionTag(3), script.pick(&[quantity, 1, 10])),
             1 => buffer.push(OptionTag(28), script.u8() % 3),
             2 => buffer.push_bytes(OptionTag(2), script.pick(&[b"ALFA", b"BRVO", b"NONE"])),
-            3 => buffer.push(OptionTag(12), b'N'),
+            3 => buffer.push(OptionTag(12), post_only::NO),
             4 => buffer.push(OptionTag(27), script.pick(SIDES)),
             // Stops: price, kind, offset.
             5 => buffer.push_bytes(OptionTag(200), &price(script).to_be_bytes()),
-            6 => buffer.push(OptionTag(201), script.pick(b"SSTTTNX")),
+            6 => buffer.push(OptionTag(201), script.pick(STOP_KINDS)),
             7 => buffer.push_bytes(OptionTag(202), &offset(script).to_be_bytes()),
             // Pegs: kind, offset.
-            8 => buffer.push(OptionTag(6), script.pick(b"RPMmRPQL")),
+            8 => buffer.push(OptionTag(6), script.pick(PRICE_TYPES)),
             9 => buffer.push_bytes(OptionTag(7), &offset(script).to_be_bytes()),
             // Iceberg orders: display quantity and its random variation.
             10 => buffer.push(OptionTag(5), script.pick(&[1, 2, 10, 20, quantity])),
             11 => buffer.push(OptionTag(13), script.pick(&[1u32, 10, 5, 0])),
+            13 => buffer.push(OptionTag::KEEP_PRIORITY, script.pick(KEEP_PRIORITY_FLAGS)),
+            14 => buffer.push_bytes(OptionTag::SCALE, &script.pick(SCALES)),
+            15 => buffer.push_bytes(OptionTag::LONG_CLIENT_ORDER_ID, &[script.u8(); 65][..script.pick(ID_LENGTHS)]),
             _ => {
                 let tag = script.u8();
                 let length = script.u8() % 9;
@@ -86,14 +119,14 @@ fn protection(session: u32, script: &mut Script<'_>) -> Vec<u8> {
     let choice = script.u8();
     match choice % 11 {
         0 => {
-            let scope = script.pick(b"SSFV");
+            let scope = script.pick(ENTRY_SCOPES);
             let id = [session, firm, 0][usize::from(choice / 11 % 3)];
-            let state = script.pick(b"EEEDK");
+            let state = script.pick(ENTRY_STATES);
             let body = SetEntryState { id, scope, state, _reserved: [0; 2] };
             record(&body, operator)
         }
         1 => {
-            let side = script.pick(b"\0\0BSTX");
+            let side = script.pick(MASS_CANCEL_SIDES);
             let body = OperatorMassCancel { session, firm, instrument, group_id, by_group, side };
             record(&body, operator)
         }
@@ -109,25 +142,10 @@ fn protection(session: u32, script: &mut Script<'_>) -> Vec<u8> {
         }
         3 => {
             let match_number = amount(script);
-            let reason = script.pick(b"ECSX?");
+            let reason = script.pick(BREAK_REASONS);
             record(&BreakTrade { match_number, reason, _reserved: [0; 7] }, operator)
         }
-        4 | 5 => {
-            let scope = script.pick(b"SF");
-            let body = SetLimits {
-                order_notional_max: amount(script).saturating_mul(1_000_000),
-                open_notional_max: amount(script).saturating_mul(1_000_000),
-                long_max: amount(script),
-                short_max: amount(script),
-                gross_max: amount(script),
-                order_quantity_max: small(script),
-                open_orders_max: small(script),
-                id: if scope == b'S' { session } else { firm },
-                scope,
-                _reserved: [0; 3],
-            };
-            record(&body, operator)
-        }
+        4 | 5 => limits(session, firm, script),
         6 => {
             let window = amount(script);
             let messages_max = small(script);
@@ -173,51 +191,34 @@ impl Clients {
         self.refs[session as usize].wrapping_sub(u32::from(script.u8() % 12))
     }
 
+    /// The session's next order number, or sometimes its last one again.
     fn next(&mut self, session: u32, script: &mut Script<'_>) -> u32 {
         let next = &mut self.refs[session as usize];
-        *next = next.saturating_add(u32::from(!script.u8().is_multiple_of(8)));
+        let repeats = script.u8().is_multiple_of(8);
+        if !repeats {
+            *next = next.saturating_add(1);
+        }
         *next
     }
 
+    /// An OUCH request that parses. `kind` is the choice that [`Self::record`] has read from the script.
     fn message(&mut self, session: u32, kind: u8, script: &mut Script<'_>) -> Vec<u8> {
         let mut out = vec![0; 1024];
         let quantity = script.pick(QUANTITIES);
         let length = match kind {
-            0..=5 => {
-                let order = inbound::EnterOrder {
-                    user_ref_num: self.next(session, script),
-                    side: script.pick(SIDES),
-                    quantity,
-                    symbol: script.pick(&[
-                        SYMBOLS[0],
-                        FUNDED_SYMBOL,
-                        SYMBOLS[0],
-                        FUNDED_SYMBOL,
-                        SYMBOLS[1],
-                        *b"NONE    ",
-                    ]),
-                    price: Price(price(script)),
-                    time_in_force: script.pick(b"0000011336"),
-                    display: script.pick(b"YYYYYANNN"),
-                    capacity: script.pick(b"PPPAROX"),
-                    intermarket_sweep: script.pick(b"NNNNNNY"),
-                    cross_type: script.pick(b"NNNNNNNNOCHZ"),
-                    client_order_id: [b'c'; 14],
-                };
-                order.encode(options(script, quantity).appendage(), &mut out)
-            }
+            0..=5 => self.enter_order(session, quantity, script, &mut out),
             26 | 27 => {
                 let order = inbound::EnterOrder {
                     user_ref_num: self.next(session, script),
-                    side: b'B',
+                    side: side::BUY,
                     quantity,
                     symbol: FUNDED_SYMBOL,
                     price: Price::MARKET,
-                    time_in_force: b'3',
-                    display: b'Y',
-                    capacity: b'P',
-                    intermarket_sweep: b'N',
-                    cross_type: b'N',
+                    time_in_force: tif::IOC,
+                    display: display::VISIBLE,
+                    capacity: capacity::PRINCIPAL,
+                    intermarket_sweep: flag::NO,
+                    cross_type: cross::CONTINUOUS,
                     client_order_id: [b'm'; 14],
                 };
                 let mut options = options(script, quantity);
@@ -234,9 +235,9 @@ impl Clients {
                     user_ref_num: self.next(session, script),
                     quantity,
                     price: Price(price(script)),
-                    time_in_force: script.pick(b"00013"),
-                    display: b'Y',
-                    intermarket_sweep: b'N',
+                    time_in_force: script.pick(REPLACE_TIMES_IN_FORCE),
+                    display: display::VISIBLE,
+                    intermarket_sweep: flag::NO,
                     client_order_id: [b'r'; 14],
                 };
                 order.encode(options(script, quantity).appendage(), &mut out)
@@ -255,18 +256,67 @@ impl Clients {
             _ => {
                 let length = usize::from(script.u8());
                 let payload = script.take(length);
-                return if Inbound::parse(payload).is_ok() { payload.to_vec() } else { vec![b'Q'] };
+                return if Inbound::parse(payload).is_ok() {
+                    payload.to_vec()
+                } else {
+                    vec![inbound::AccountQuery::TYPE]
+                };
             }
         };
         out.truncate(length);
         out
     }
 
+    /// Encodes an Enter Order message with arbitrary values. Returns its length.
+    fn enter_order(&mut self, session: u32, quantity: u32, script: &mut Script<'_>, out: &mut [u8]) -> usize {
+        let order = inbound::EnterOrder {
+            user_ref_num: self.next(session, script),
+            side: script.pick(SIDES),
+            quantity,
+            symbol: script.pick(&[SYMBOLS[0], FUNDED_SYMBOL, SYMBOLS[0], FUNDED_SYMBOL, SYMBOLS[1], *b"NONE    "]),
+            price: Price(price(script)),
+            time_in_force: script.pick(TIMES_IN_FORCE),
+            display: script.pick(DISPLAYS),
+            capacity: script.pick(CAPACITIES),
+            intermarket_sweep: script.pick(SWEEP_FLAGS),
+            cross_type: script.pick(CROSS_TYPES),
+            client_order_id: [b'c'; 14],
+        };
+        order.encode(options(script, quantity).appendage(), out)
+    }
+
+    /// Makes a session a broker or an ordinary one, or returns a request for one of its customers.
+    fn broker_record(&mut self, from: Source, script: &mut Script<'_>) -> Vec<u8> {
+        let session = from.session.0;
+        let choice = script.u8() % 8;
+        let firm = script.pick(&[*b"ALFA", *b"BRVO", *b"ALFA", *b"BRVO", *b"NONE", *b"    "]);
+        let customer = (PartTag::FIRM, &firm[..]);
+        match choice {
+            0 => session_definition(session, &[(PartTag::BROKER, &[1])]),
+            1 => session_definition(session, &[]),
+            2 => record(&MassCancel { user_ref_num: self.next(session, script), firm, symbol: [b' '; 8] }, from),
+            3 => record_with(&AccountQuery { _reserved: 0 }, from, &[customer, (PartTag::OPEN_ORDERS, &[flag::YES])]),
+            _ => {
+                let message = self.message(session, 0, script);
+                let mut out = vec![0; RECORD_LENGTH_MAX];
+                let mut length = Inbound::parse(&message).expect("our own message").write_record(from, &mut out);
+                length += write_part(&mut out[length..], PartTag::FIRM, Policy::Reject, &firm);
+                out[..4].copy_from_slice(&(length as u32).to_le_bytes());
+                out.truncate(length);
+                out
+            }
+        }
+    }
+
     /// Returns one record of a client or of the operator.
     fn record(&mut self, run: &Run, script: &mut Script<'_>) -> Vec<u8> {
-        let kind = script.u8() % 29;
+        let choice = script.u8();
+        let kind = choice % 29;
         let session = 1 + u32::from(script.u8()) % SESSIONS;
         let from = source(session, run.checker.epochs[session as usize]);
+        if choice >= BROKER_CHOICE_MIN {
+            return self.broker_record(from, script);
+        }
         let connection = u64::from(session);
         match kind {
             12 => login(session),
@@ -281,45 +331,12 @@ impl Clients {
                 from,
             ),
             16 => {
-                let state = script.pick(b"TTTHCPOVLX");
+                let state = script.pick(TRADING_STATES);
                 let instrument = u32::from(script.u8() % 4);
                 let body = SetInstrumentState { instrument, state, _reserved: [0; 3] };
                 record(&body, Source::default())
             }
-            19 => {
-                let instrument = u32::from(script.u8() % 4);
-                match script.u8() % 3 {
-                    0 => {
-                        let body = StartAuction {
-                            instrument,
-                            duration_ms: script.pick(&[0, 1, 86_400_000, u32::MAX]),
-                            random_end_ms: script.pick(&[0, 1, 3_600_000, u32::MAX]),
-                            state: script.pick(b"OVLVLT"),
-                            next_state: script.pick(b"TTCX"),
-                            _reserved: [0; 2],
-                        };
-                        record(&body, Source::default())
-                    }
-                    1 => {
-                        let times = [0, 1, 2, 1_000, 172_799_999, u32::MAX];
-                        let body = SetSchedule {
-                            instrument,
-                            pre_open_ms: script.pick(&times),
-                            opening_auction_ms: script.pick(&times),
-                            trading_ms: script.pick(&times),
-                            closing_auction_ms: script.pick(&times),
-                            closed_ms: script.pick(&times),
-                            random_end_ms: script.pick(&[0, 5, 3_600_000]),
-                            _reserved: 0,
-                        };
-                        record(&body, Source::default())
-                    }
-                    _ => {
-                        let body = SetReferencePrice { price: price(script), instrument, _reserved: 0 };
-                        record(&body, Source::default())
-                    }
-                }
-            }
+            19 => auction_command(script),
             17 if script.u8().is_multiple_of(4) => {
                 self.refs = [0; SESSIONS as usize + 1];
                 record(&DayClose { _reserved: 0 }, Source::default())
@@ -340,26 +357,8 @@ impl Clients {
                 day_open(self.date)
             }
             20..=23 => protection(session, script),
-            24 => {
-                let firm = u32::from(script.u8() % 4);
-                let id = amount(script);
-                let asset = script.pick(&[b"BTC     ", b"USD     ", b"USD     ", b"NONE    "]);
-                let unit = script.pick(&[1, 10_000_000, 10_000_000_000, 1 << 62, 1 << 64]);
-                transfer(firm, id, asset, script.pick(b"DDWW?"), u128::from(amount(script)) * unit)
-            }
-            25 => match script.u8() % 4 {
-                0 => activation("corrections_0_3"),
-                _ => {
-                    let quote_fee_max = script.pick(&[0u32, 777, 100_000, 776]).to_le_bytes();
-                    let collar = script.pick(&[5_000u32, 10, 0]).to_le_bytes();
-                    let parts: [(PartTag, &[u8]); 3] = [
-                        (PartTag::QUOTE_FEE_MAX, &quote_fee_max),
-                        (PartTag::DYNAMIC_COLLAR, &collar),
-                        (PartTag::COLLAR_ACTION, script.pick(&[b"R", b"V"])),
-                    ];
-                    funded_instrument(script.pick(&[9, 6]), &parts)
-                }
-            },
+            24 => some_transfer(script),
+            25 => quote_fees(script),
             28 => price_band(script),
             _ => {
                 let message = self.message(session, kind, script);
@@ -376,6 +375,86 @@ impl Clients {
     }
 }
 
+/// The start of an auction, a schedule or a reference price.
+fn auction_command(script: &mut Script<'_>) -> Vec<u8> {
+    let instrument = u32::from(script.u8() % 4);
+    match script.u8() % 3 {
+        0 => {
+            let body = StartAuction {
+                instrument,
+                duration_ms: script.pick(&[0, 1, 86_400_000, u32::MAX]),
+                random_end_ms: script.pick(&[0, 1, 3_600_000, u32::MAX]),
+                state: script.pick(CALL_STATES),
+                next_state: script.pick(STATES_AFTER_CALL),
+                _reserved: [0; 2],
+            };
+            record(&body, Source::default())
+        }
+        1 => {
+            let times = [0, 1, 2, 1_000, 172_799_999, u32::MAX];
+            let body = SetSchedule {
+                instrument,
+                pre_open_ms: script.pick(&times),
+                opening_auction_ms: script.pick(&times),
+                trading_ms: script.pick(&times),
+                closing_auction_ms: script.pick(&times),
+                closed_ms: script.pick(&times),
+                random_end_ms: script.pick(&[0, 5, 3_600_000]),
+                _reserved: 0,
+            };
+            record(&body, Source::default())
+        }
+        _ => {
+            let body = SetReferencePrice { price: price(script), instrument, _reserved: 0 };
+            record(&body, Source::default())
+        }
+    }
+}
+
+/// A deposit or a withdrawal, with arbitrary values.
+fn some_transfer(script: &mut Script<'_>) -> Vec<u8> {
+    let firm = u32::from(script.u8() % 4);
+    let id = amount(script);
+    let asset = script.pick(&[b"BTC     ", b"USD     ", b"USD     ", b"NONE    "]);
+    let unit = script.pick(&[1, 10_000_000, 10_000_000_000, 1 << 62, 1 << 64]);
+    transfer(firm, id, asset, script.pick(DIRECTIONS), u128::from(amount(script)) * unit)
+}
+
+/// The feature `corrections_0_3`, or a definition of the funded instrument that uses it.
+fn quote_fees(script: &mut Script<'_>) -> Vec<u8> {
+    match script.u8() % 4 {
+        0 => activation("corrections_0_3"),
+        _ => {
+            let quote_fee_max = script.pick(&[0u32, 777, 100_000, 776]).to_le_bytes();
+            let collar = script.pick(&[5_000u32, 10, 0]).to_le_bytes();
+            let parts: [(PartTag, &[u8]); 3] = [
+                (PartTag::QUOTE_FEE_MAX, &quote_fee_max),
+                (PartTag::DYNAMIC_COLLAR, &collar),
+                (PartTag::COLLAR_ACTION, script.pick(&[&[collar_action::REJECT], &[collar_action::AUCTION]])),
+            ];
+            funded_instrument(script.pick(&[9, 6]), &parts)
+        }
+    }
+}
+
+/// The risk limits of either the session or the firm.
+fn limits(session: u32, firm: u32, script: &mut Script<'_>) -> Vec<u8> {
+    let scope = script.pick(LIMIT_SCOPES);
+    let body = SetLimits {
+        order_notional_max: amount(script).saturating_mul(1_000_000),
+        open_notional_max: amount(script).saturating_mul(1_000_000),
+        long_max: amount(script),
+        short_max: amount(script),
+        gross_max: amount(script),
+        order_quantity_max: small(script),
+        open_orders_max: small(script),
+        id: if scope == scope::SESSION { session } else { firm },
+        scope,
+        _reserved: [0; 3],
+    };
+    record(&body, Source::default())
+}
+
 /// The feature `corrections_0_4`, or a definition that uses it. Most bands are narrower than the usual prices.
 fn price_band(script: &mut Script<'_>) -> Vec<u8> {
     let choice = script.u8() % 8;
@@ -385,7 +464,10 @@ fn price_band(script: &mut Script<'_>) -> Vec<u8> {
     let drift_max = script.pick(&[0u32, 1, 10, 10_000, 10_001]).to_le_bytes();
     let parts: [(PartTag, &[u8]); 5] = [
         (script.pick(&[PartTag::STATIC_COLLAR, PartTag::DYNAMIC_COLLAR]), &collar),
-        (PartTag::COLLAR_ACTION, script.pick(&[b"P", b"V", b"R"])),
+        (
+            PartTag::COLLAR_ACTION,
+            script.pick(&[&[collar_action::REPRICE], &[collar_action::AUCTION], &[collar_action::REJECT]]),
+        ),
         (PartTag::INITIAL_REFERENCE_PRICE, &first_price),
         (PartTag::REFERENCE_NOTIONAL_MIN, &notional_min),
         (PartTag::REFERENCE_DRIFT_MAX, &drift_max),
@@ -394,7 +476,7 @@ fn price_band(script: &mut Script<'_>) -> Vec<u8> {
     match choice {
         0 => activation("corrections_0_4"),
         1 => {
-            let self_trade_mode = script.pick(b"\0NOBD?");
+            let self_trade_mode = script.pick(SELF_TRADE_MODES);
             let body = SetFirmDefaults { open_orders_max: small(script), self_trade_mode, _reserved: [0; 3] };
             record(&body, Source::default())
         }
@@ -477,6 +559,8 @@ pub fn seeds() -> Vec<Vec<u8>> {
         market_buys(true),
         moving_band(),
         [moving_band(), seed(2048)].concat(),
+        broker_orders(),
+        [broker_orders(), seed(2048)].concat(),
         seed(64),
         seed(256),
         seed(1024),
@@ -508,6 +592,16 @@ fn moving_band() -> Vec<u8> {
     let input = [&[0, 25, 0, 0][..], &define(0), &define(2), &define(5), &offer.repeat(3)].concat();
     let reference = |id| play(&input).machine.collars(InstrumentId(id)).and_then(|it| it.reference_price);
     assert_eq!([1, 3].map(reference), [1_001_000, 1_001_200].map(|it| Some(Price(it))), "the seed moves no band");
+    input
+}
+
+/// Session 1 becomes a broker, and enters an order with a long id for each firm.
+fn broker_orders() -> Vec<u8> {
+    let features = [0, 25, 0, 0, 0, 28, 0, 0, 0, 12, 0, 0, 0, 0];
+    let define_and_log_in = [0, BROKER_CHOICE_MIN, 0, 0, 0, 0, 12, 0];
+    let order = |firm: u8| [0, BROKER_CHOICE_MIN, 0, 4, firm, 1, 1, 0, 0, 0, 0, 0, 0, 0, 0, 48, 209, 120, 0];
+    let input = [&features[..], &define_and_log_in, &order(0), &order(1)].concat();
+    assert_eq!(play(&input).machine.open_order_count(), 2, "the seed has no order of a broker's customer");
     input
 }
 

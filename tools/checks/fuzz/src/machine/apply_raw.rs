@@ -4,7 +4,7 @@ use super::*;
 
 const KINDS: &[u16] = &[
     1, 2, 3, 16, 17, 18, 19, 20, 21, 22, 23, 64, 65, 66, 67, 68, 69, 70, 71, 72, 73, 79, 80, 81, 82, 83, 84, 85, 86,
-    87, 88, 89, 90, 91, 99, 102, 104, 131, 133,
+    87, 88, 89, 90, 91, 99, 102, 104, 131, 133, 134,
 ];
 
 fn body_length(kind: u16) -> usize {
@@ -19,6 +19,7 @@ fn body_length(kind: u16) -> usize {
         84 => SetLimits::LENGTH,
         86 => SetProtection::LENGTH,
         131 => Transfer::LENGTH,
+        134 => CancelTransfer::LENGTH,
         _ => 8,
     }
 }
@@ -59,7 +60,14 @@ fn framed(script: &mut Script<'_>) -> Vec<u8> {
 }
 
 pub fn run(data: &[u8]) {
-    let mut run = Run::new();
+    play(Run::new(), data);
+    let mut corrected = Run::new();
+    let records = corrections_records();
+    assert_eq!(corrected.apply(BatchKind::Commands, &records.concat(), records.len() as u32, 1), Ok(()));
+    play(corrected, data);
+}
+
+fn play(mut run: Run, data: &[u8]) {
     let mut script = Script(data);
     while !script.is_empty() {
         let mut records = Vec::new();

@@ -13,16 +13,16 @@ const SEEDS_MAX: u64 = 500;
 pub struct Mutant {
     pub name: String,
     pub patch: PathBuf,
-    /// The files that it changes.
+    /// The files that the patch changes.
     pub files: Vec<String>,
-    /// The invariants that are expected to find it.
+    /// The invariants that are expected to find the bug.
     pub invariants: Vec<String>,
     pub scenario: String,
     pub seeds_max: u64,
 }
 
 impl Mutant {
-    /// Sorted by name.
+    /// Reads all mutants, sorted by name.
     pub fn all(sh: &Shell) -> Result<Vec<Self>> {
         let mut patches = sh.read_dir(DIRECTORY)?;
         patches.retain(|path| path.extension().is_some_and(|e| e == "patch"));
@@ -52,7 +52,10 @@ impl Mutant {
             files: values("+++ b/").map(str::to_owned).collect(),
             invariants: value("Invariants: ")?.split(", ").map(str::to_owned).collect(),
             scenario: value("Scenario: ")?.to_owned(),
-            seeds_max: value("Seeds: ").map_or(Ok(SEEDS_MAX), str::parse)?,
+            seeds_max: match values("Seeds: ").next() {
+                Some(seeds) => seeds.parse()?,
+                None => SEEDS_MAX,
+            },
         })
     }
 }

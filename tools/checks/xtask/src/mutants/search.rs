@@ -31,7 +31,8 @@ pub struct Violation {
 
 /// The result of one simulator process.
 struct Run {
-    /// Its seed may be a later one than was requested: the simulator continues until its essential faults have fired.
+    /// The violation's seed may be a later one than was requested: the simulator continues until its essential faults
+    /// have fired.
     violation: Option<Violation>,
     reached_switch: bool,
 }
@@ -74,6 +75,8 @@ impl Simulators {
     }
 }
 
+/// Returns the first violation that kills the mutant. Fails if the mutant survives, or if a seed also fails without it.
+///
 /// `mutated` runs a seed with the mutant selected, and `control` runs it with none.
 fn search(
     mutant: &Mutant,
@@ -103,10 +106,15 @@ fn search(
     let mut unlisted = BTreeSet::new();
     for run in run_in_parallel(first, first + seeds_max, run_seed, is_last).into_values() {
         let run = run?;
-        reached_count += u64::from(run.reached_switch);
+        if run.reached_switch {
+            reached_count += 1;
+        }
         match run.violation {
             Some(violation) if kills(&violation) => return Ok(violation),
-            violation => unlisted.extend(violation.map(|it| it.invariant)),
+            Some(violation) => {
+                unlisted.insert(violation.invariant);
+            }
+            None => {}
         }
     }
     ensure!(
@@ -137,7 +145,11 @@ fn run_in_parallel(
                 return runs;
             }
             let run = run_seed(seed);
-            if run.as_ref().map_or(true, &is_last) {
+            let ends_search = match &run {
+                Ok(run) => is_last(run),
+                Err(_) => true,
+            };
+            if ends_search {
                 next.store(end, Ordering::Relaxed);
             }
             runs.push((seed, run));
@@ -151,7 +163,7 @@ fn run_in_parallel(
 }
 
 impl Violation {
-    /// From the output of either simulator.
+    /// Finds the violation in the output of either simulator.
     fn parse(output: &str) -> Option<Self> {
         let number = |text, key| between(text, key, |c| !c.is_ascii_digit())?.parse().ok();
         let (seed, invariant) = match number(output, "LOCKSTEP_RAFT_SEED=") {

@@ -90,6 +90,13 @@ fn applied_commands_are_described_with_names_and_real_values() {
 }
 
 #[test]
+fn a_pending_cancel_has_no_count() {
+    let text = output("kill --firm alfa", json!({"records": [record(&json!({}))]}));
+    let effect = "the orders can no longer trade, but stay listed and keep their holds until they are removed";
+    assert!(text.ends_with(&format!("`enable`; {effect} (sequence 7)\n")), "{text}");
+}
+
+#[test]
 fn only_what_was_applied_is_described_as_done() {
     let refused = json!({"outcome": "refused", "reason": "why\x1b"});
     let refused_msft = json!({"outcome": "refused", "reason": "why", "symbol": "MSFT"});

@@ -36,7 +36,7 @@ pub fn list(features: &[FeatureView]) -> String {
     }
 }
 
-pub const CORRECTIONS_REMEDY: &str = "notify participants, then run `lockstep feature activate NAME=on` for each (docs/reference/features.md, \"Corrections\")";
+pub const CORRECTIONS_REMEDY: &str = "notify participants, then run `lockstep feature activate NAME=on` for each (first read docs/reference/corrections.md)";
 
 /// The corrections of this release that are off. A node of an earlier release does not list them all.
 pub fn corrections_off(features: &[FeatureView]) -> Vec<&'static str> {

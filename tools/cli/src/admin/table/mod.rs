@@ -7,7 +7,7 @@ pub mod feature;
 pub mod rule;
 pub mod site;
 
-use crate::restart::summary;
+use crate::upgrade::restart::summary;
 use lockstep_api::admin::protocol::{
     BookView, CapacityView, CommandResult, CounterView, DayView, FeedState, FeedView, FirmView, InstrumentView,
     LevelView, ObstructedView, OrderView, RecordOutcome, Reply, RestartState, RestartView, SessionView, StatusView,
@@ -27,20 +27,29 @@ fn optional(value: Option<Decimal>) -> String {
     value.map_or_else(String::new, |value| value.to_string())
 }
 
+/// The last line of a view whose figures count orders.
+fn removal_note(removing_orders: bool) -> &'static str {
+    if removing_orders {
+        "note: cancelled or expired orders are being removed. They cannot trade, but these figures may include them\n"
+    } else {
+        ""
+    }
+}
+
 /// Formats a reply. One without a text form here is shown as indented JSON.
 pub fn render(reply: &Reply) -> String {
     match reply {
-        Reply::Status(view) => status(view),
+        Reply::Status(view) => status(view) + removal_note(view.removing_orders),
         Reply::Day(view) => day(view),
         Reply::Capacity(view) => capacity(view),
         Reply::Counters(list) => counters(list),
         Reply::Firms(list) => firms(list),
-        Reply::Sessions(list) => sessions(list),
+        Reply::Sessions(list) => sessions(list) + removal_note(list.iter().any(|it| it.removing_orders)),
         Reply::Instruments(list) => instruments(list),
-        Reply::Book(view) => book(view),
+        Reply::Book(view) => book(view) + removal_note(view.removing_orders),
         Reply::Orders(view) => orders(&view.orders),
-        Reply::Firm(view) => detail::firm(view),
-        Reply::Session(view) => detail::session(view),
+        Reply::Firm(view) => detail::firm(view) + removal_note(view.removing_orders),
+        Reply::Session(view) => detail::session(view) + removal_note(view.session.removing_orders),
         Reply::Instrument(view) => detail::instrument(view),
         Reply::Positions(list) => detail::positions(list),
         Reply::Accounts(list) => detail::balances(list),
@@ -55,7 +64,9 @@ pub fn render(reply: &Reply) -> String {
             rows.extend(status.last.as_ref().map(|it| ("requested", requested(it))));
             rows.extend(status.earlier.as_ref().map(|it| ("before that", past_restart(it))));
             let has_led = status.has_led_on_probation || status.probation.is_some();
-            rows.extend(has_led.then(|| ("probation", summary::PASSED.to_owned())));
+            if has_led {
+                rows.push(("probation", summary::PASSED.to_owned()));
+            }
             pairs(&rows)
         }
         Reply::Bypass(view) => bypass::status(view),
@@ -370,7 +381,11 @@ fn instruments(instruments: &[InstrumentView]) -> String {
             i.name.clone().unwrap_or_default(),
             i.tick_size.to_string(),
             i.lot_size.to_string(),
-            i.funded.map_or("-", |funded| if funded { "yes" } else { "no" }).to_owned(),
+            match i.funded {
+                Some(true) => "yes".to_owned(),
+                Some(false) => "no".to_owned(),
+                None => "-".to_owned(),
+            },
             detail::life_cycle(&i.state, i.retired, i.expires_at, i.settlement_price.as_ref()),
         ]
     }));
@@ -421,7 +436,7 @@ fn orders(orders: &[OrderView]) -> String {
             o.symbol.clone(),
             o.side.clone(),
             o.price.map_or("market".to_owned(), |price| price.to_string()),
-            o.open.to_string(),
+            if o.being_removed { format!("{} (being removed)", o.open) } else { o.open.to_string() },
             o.shown.to_string(),
             o.executed.to_string(),
             o.time_in_force.clone(),
@@ -470,6 +485,16 @@ pub fn verdict(command_result: &CommandResult) -> Result<(), Fatal> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Regression: after a large kill, the book showed the killed orders as if they could trade.
+    #[test]
+    fn a_book_says_when_it_may_include_cancelled_orders() {
+        for (field, has_note) in [("", false), (r#","removing_orders":true"#, true)] {
+            let json = format!(r#"{{"symbol":"A","state":"trading","sequence":1,"bids":[],"asks":[]{field}}}"#);
+            let text = render(&Reply::Book(serde_json::from_str(&json).unwrap()));
+            assert_eq!(text.contains("being removed"), has_note, "{text}");
+        }
+    }
 
     /// Regression: a guard reverted an activation before the reply was sent. Reporting "applied"
     /// misled a script, and reporting "refused" made the demo treat its own guard as a failure.

@@ -5,7 +5,7 @@
 
 use crate::demo::cluster::ClusterDemo;
 use crate::demo::{DemoError, print_line};
-use lockstep_runtime::signals;
+use lockstep_runtime::process::signals;
 use lockstep_testkit::child::WithDeadline;
 use lockstep_testkit::flow::Response;
 use lockstep_testkit::venue::VenueError;

@@ -18,7 +18,7 @@ fn displayed_orders(machine: &StateMachine) -> Vec<((u64, u8, u64), OrderView)> 
         let id = instrument.instrument;
         let locate = u64::from(instrument.locate.0);
         for (side, letter) in [(Side::Buy, b'B'), (Side::Sell, b'S')] {
-            let shown = machine.book_orders(id, side).filter(|o| o.displayed != 0);
+            let shown = machine.book_orders(id, side).filter(|o| !o.displayed.is_zero());
             orders.extend(shown.map(|o| ((locate, letter, u64::from(o.price.0 as u32)), o)));
         }
     }

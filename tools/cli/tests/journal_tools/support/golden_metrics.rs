@@ -1,8 +1,8 @@
 //! Writes the golden metrics file.
 
+use lockstep_runtime::counters::histogram::record;
 use lockstep_runtime::counters::{ChecksumKind, CounterId, Counters, Severity};
 use lockstep_runtime::health::NodeState;
-use lockstep_runtime::histogram::record;
 use std::path::Path;
 
 pub const NAME: &str = "node.metrics";

@@ -8,7 +8,7 @@ use crate::venue::{VenueOptions, VenueProcess};
 use lockstep_fix::testing::{Client, Received, connect};
 use lockstep_fix::time::{Now, format_timestamp};
 use lockstep_record::Side;
-use lockstep_runtime::signals;
+use lockstep_runtime::process::signals;
 use lockstep_testkit::child::{Running, WithDeadline};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
@@ -132,7 +132,7 @@ pub fn assert_logout(message: &Received, text: &str) {
 }
 
 fn tls_file(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/processes/fix_tls").join(name)
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/processes/support/fix_tls").join(name)
 }
 
 pub fn tls_settings() -> String {

@@ -7,7 +7,7 @@ use crate::support::raw::{Raw, bid, cancel, user_ref_of};
 use crate::support::wait::wait_until;
 use crate::venue::{VenueOptions, VenueProcess};
 use lockstep_runtime::counters::is_in_use;
-use lockstep_runtime::signals;
+use lockstep_runtime::process::signals;
 use lockstep_testkit::child::{Running, WithDeadline};
 use lockstep_testkit::gateway::GatewayDir;
 use std::fs;

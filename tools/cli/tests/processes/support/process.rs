@@ -42,7 +42,8 @@ pub fn succeed(command: &mut Command) -> String {
     let output = command.output_in_time().expect("the command runs");
     let printed = String::from_utf8_lossy(&output.stdout).into_owned();
     let errors = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{command:?}\n{printed}\n{errors}");
+    // The errors come first, because CI's summary has only the beginning of a panic.
+    assert!(output.status.success(), "{errors}\n{command:?}\n{printed}");
     printed
 }
 

@@ -2,6 +2,7 @@
 
 use crate::support::wait::TIMEOUT;
 use crate::venue::VenueDir;
+use lockstep_record::Quantity;
 use lockstep_wire::ouch::Outbound;
 use lockstep_wire::soup::{
     LOGIN_REQUEST_FRAME_LENGTH, LOGOUT_REQUEST, Login, ServerPacket, encode_unsequenced, split_server,
@@ -224,7 +225,7 @@ pub fn order(user_ref: u32, side: lockstep_record::Side, price: u64) -> Vec<u8> 
     let order = LimitOrder {
         user_ref,
         side,
-        quantity: 100,
+        quantity: Quantity(100),
         symbol: symbol("AAPL").expect("a symbol"),
         price: lockstep_record::Price(price.cast_signed()),
         time_in_force: TimeInForce::Day,
@@ -238,7 +239,7 @@ pub fn order(user_ref: u32, side: lockstep_record::Side, price: u64) -> Vec<u8> 
 pub fn cancel(user_ref: u32) -> Vec<u8> {
     use lockstep_client::request::{REQUEST_LENGTH_MAX, encode_cancel};
     let mut message = [0; REQUEST_LENGTH_MAX];
-    let length = encode_cancel(user_ref, 0, &mut message);
+    let length = encode_cancel(user_ref, Quantity::ZERO, &mut message);
     message[..length].to_vec()
 }
 

@@ -31,14 +31,29 @@ fn an_account_that_is_not_a_firms_code_is_rejected() {
 #[test]
 fn an_order_keeps_its_account() {
     let mut rig = broker();
-    rig.send(&format!("{REPLACE}|41=a|11=c|1=BOBS|38=6|44=2")).expect(&["35=9|39=0|58=~the order has ANN"]);
-    rig.send("35=H|11=a|1=BOBS|55=AAAA|54=1").expect(&["150=I|39=8|1=BOBS|58=~the order has ANN"]);
+    rig.send(&format!("{REPLACE}|41=a|11=c|1=BOBS|38=6|44=2")).expect(&["35=9|39=8|58=~the order has another"]);
+    rig.send("35=H|11=a|1=BOBS|55=AAAA|54=1").expect(&["150=I|39=8|1=BOBS|58=~the order has another"]);
     rig.send("35=H|11=a|1=ANN|55=AAAA|54=1").expect(&["150=I|39=0|1=ANN"]);
-    rig.send("35=F|41=a|11=d|1=BOBS").expect(&["35=9|39=0|58=~the order has ANN"]);
+    rig.send("35=F|41=a|11=d|1=BOBS").expect(&["35=9|39=8|58=~the order has another"]);
     rig.send(&format!("{REPLACE}|41=a|11=e|1=ANN|38=6|44=2")).expect(&["150=5|1=ANN"]);
     rig.disconnect().log_in().send(&format!("{REPLACE}|41=e|11=f|38=7|44=2")).expect(&["150=5|1=ANN"]);
     rig.script("operator entry F 3 K").expect(&["11=f|150=4|1=ANN"]);
     rig.send("35=F|41=b|11=g").expect(&["150=4|1=BOBS"]);
+}
+
+/// Regression: the reject of a duplicate ClOrdID had the Account, price and quantity of another customer's order. That
+/// of a cancel or replace had its OrderID, status and routing tags.
+#[test]
+fn a_reject_has_nothing_of_another_customers_order() {
+    let mut rig = broker();
+    rig.send(&format!("{BUY}|11=a|1=BOBS|38=7|40=1")).expect(&["150=8|103=6|1=BOBS|37=NONE|39=8|38=7|44=|151=0"]);
+    // The second ClOrdID is a duplicate, which is checked before the Account.
+    for id in ["c", "b"] {
+        rig.send(&format!("35=F|41=a|11={id}|1=BOBS")).expect(&["35=9|1=BOBS|37=NONE|39=8"]);
+        rig.send(&format!("{REPLACE}|41=a|11={id}|1=BOBS|38=6|44=2")).expect(&["35=9|1=BOBS|37=NONE|39=8"]);
+    }
+    rig.send(&format!("{BUY}|11=a|1=ANN|38=7|40=1")).expect(&["150=8|103=6|1=ANN|39=0|38=5|151=5"]);
+    rig.send("35=F|41=a|11=b").expect(&["35=9|1=ANN|39=0"]);
 }
 
 #[test]
@@ -65,7 +80,7 @@ fn a_translator_without_state_learns_the_accounts_from_the_venue() {
 fn a_cancel_during_the_replay_spares_other_customers() {
     let mut rig = broker();
     rig.disconnect().log_in_without_state(0).send("35=F|41=a|11=c|1=BOBS").send("35=q|11=d|1=BOBS|530=7");
-    rig.expect(&["11=b|150=4|1=BOBS", "11=a|150=D|1=ANN", "35=9|11=c|39=0", "35=r|531=7"]);
+    rig.expect(&["11=b|150=4|1=BOBS", "11=a|150=D|1=ANN", "35=9|11=c|39=8", "35=r|531=7"]);
 }
 
 #[test]

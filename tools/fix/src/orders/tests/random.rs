@@ -96,7 +96,7 @@ fn every_request_gets_one_answer_and_the_quantities_equal_the_venues() {
                 assert_eq!(client.unanswered, BTreeSet::new());
                 let mut ours = Vec::from_iter(client.open.values().map(|order| (order.1, order.2)));
                 let mut theirs =
-                    Vec::from_iter(rig.venue.machine.open_orders(SessionId(1)).map(|it| (it.executed, it.open)));
+                    Vec::from_iter(rig.venue.machine.open_orders(SessionId(1)).map(|it| (it.executed.0, it.open.0)));
                 ours.sort_unstable();
                 theirs.sort_unstable();
                 assert_eq!(ours, theirs);

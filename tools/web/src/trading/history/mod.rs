@@ -9,18 +9,20 @@ mod messages;
 mod progress;
 
 pub use messages::is_start_of_day;
-pub use progress::{DAY_NS, Gap, Owner, Position, Progress, Resumption, utc_midnight};
+pub use progress::{DAY_NS, Gap, Owner, Progress, Resumption, StreamPosition, utc_midnight};
 
 use super::rows::{ClientId, Fill, Order, Status, UserRef};
+use lockstep_record::Quantity;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::{Arc, OnceLock};
 
 /// A retry is recognised if its order is live, or among so many of the key's last orders.
 pub const CLIENT_IDS_MAX: usize = 10_000;
-/// Bots query and cancel orders that have just ended. So many need no query of the database.
+/// The number of ended orders that stay in memory. Bots often query or cancel an order that has just ended.
 const RECENT_MAX: usize = 32;
-/// The messages between two checkpoints, which a recovery from possible data loss reads again.
+/// The least number of messages between two periodic checkpoints. A recovery from possible data loss reads the messages
+/// since a checkpoint again.
 const CHECKPOINT_MESSAGES_MIN: u64 = 1_000;
 /// A checkpoint copies the live orders, so a key that has many gets fewer checkpoints.
 const CHECKPOINT_MESSAGES_PER_ORDER: u64 = 20;
@@ -32,6 +34,7 @@ pub struct Checkpoint {
     pub live: Vec<Order>,
 }
 
+/// One change to the database.
 #[derive(Debug)]
 pub enum Write {
     Order(Box<Order>),
@@ -68,28 +71,34 @@ pub struct Watch {
     end: Arc<OnceLock<Box<Order>>>,
 }
 
+/// An order that has not ended.
 #[derive(Debug)]
 struct Live {
     order: Order,
     watch: Watch,
     /// A cancel has been sent on this connection.
     is_canceling: bool,
-    /// The restatement that is in progress has not listed it yet.
+    /// The restatement that is in progress has not listed the order yet.
     is_unconfirmed: bool,
 }
 
+/// The part of one key's history that is in memory, with the rows that it has not passed to the database yet.
 #[derive(Debug, Default)]
 pub struct History {
     pub progress: Progress,
+    /// The live orders by id.
     live: BTreeMap<u64, Box<Live>>,
+    /// The id of each live order whose `user_ref` is set.
     by_user_ref: HashMap<UserRef, u64>,
     /// The orders that have ended last, oldest first.
     recent: VecDeque<Watch>,
-    /// The order's id by its ClOrdID. It outlasts the order.
+    /// The order's id by its ClOrdID. An entry outlasts its order.
     by_client_id: HashMap<ClientId, u64>,
+    /// The entries of `by_client_id` in the order in which they expire, including some that have been overwritten.
     client_ids: VecDeque<(ClientId, u64)>,
     /// The scale that the stream has last stated for a symbol. Another instrument may have that symbol now.
     scales: HashMap<[u8; 8], [u8; 2]>,
+    /// The writes of the next batch, except those of live orders.
     writes: Vec<Write>,
     /// The live orders that have changed since the last batch.
     changed: BTreeSet<u64>,
@@ -100,7 +109,7 @@ pub struct History {
 }
 
 impl Batch {
-    /// A measure of its memory, and of the work of writing it.
+    /// A measure of the batch's memory, and of the work of writing it.
     pub fn row_count(&self) -> usize {
         let rows = self.writes.iter().map(|write| match write {
             Write::Checkpoint { checkpoint, .. } => 1 + checkpoint.live.len(),
@@ -121,6 +130,7 @@ impl Change {
 }
 
 impl Watch {
+    /// The order's final state. `None` while it is live.
     pub fn ended(&self) -> Option<&Order> {
         self.end.get().map(Box::as_ref)
     }
@@ -131,7 +141,7 @@ impl History {
         Self { progress: Progress::new(owner), ..Self::default() }
     }
 
-    /// Continues from a stored state. `client_ids` has those of the last orders, oldest first.
+    /// Continues from a stored state. `client_ids` has the ClOrdID and the id of the last orders, oldest first.
     pub fn restore(Checkpoint { progress, live }: Checkpoint, client_ids: Vec<(ClientId, u64)>) -> Self {
         let mut this = Self { saved_at: progress.message_count, progress, ..Self::default() };
         for (client_id, id) in client_ids {
@@ -160,7 +170,7 @@ impl History {
         }
     }
 
-    /// Changes a live order. The next batch has it.
+    /// Returns a live order, and marks it as changed, so that the next batch writes it.
     pub fn live_mut(&mut self, id: u64) -> Option<&mut Order> {
         let live = self.live.get_mut(&id)?;
         self.changed.insert(id);
@@ -172,7 +182,7 @@ impl History {
         self.by_client_id.get(client_id).copied()
     }
 
-    /// Oldest first.
+    /// The live orders, oldest first.
     pub fn live_orders(&self) -> impl DoubleEndedIterator<Item = &Order> {
         self.live.values().map(|live| &live.order)
     }
@@ -185,26 +195,38 @@ impl History {
         self.by_user_ref.contains_key(&user_ref)
     }
 
-    /// Returns the name by which to cancel a live order, once for each connection.
+    /// Returns the `UserRef` with which to cancel an order. `None` if no cancel must be sent: the order has ended, its
+    /// number is not known, or this connection has sent its cancel already.
     pub fn begin_cancel(&mut self, id: u64) -> Option<UserRef> {
         let live = self.live.get_mut(&id)?;
-        if std::mem::replace(&mut live.is_canceling, true) { None } else { live.order.user_ref }
+        if live.is_canceling {
+            return None;
+        }
+        live.is_canceling = true;
+        live.order.user_ref
     }
 
-    /// The stream continues after messages that cannot be read.
+    /// Continues after messages that cannot be read. The next restatement decides whether they leave a gap.
     pub fn skip_to(&mut self, resumption: &Resumption) {
+        // The skipped messages include the end of the day, so this checkpoint is kept in place of that day's last.
         self.add_checkpoint(true);
         self.progress.begin_skip(resumption);
         self.scales.clear();
-        // Only the database knows which of them are in doubt.
+        // Only the database knows which ended orders are in doubt.
         self.recent.clear();
-        if resumption.may_be_renumbered {
-            for id in std::mem::take(&mut self.by_user_ref).into_values() {
-                self.live_mut(id).expect("only live orders have a number").user_ref = None;
+        // A new timeline gives the numbers of lost orders to new ones. Only order references are never reused.
+        if resumption.may_be_renumbered || resumption.fork_date.is_some() {
+            self.by_user_ref.clear();
+            for live in self.live.values_mut() {
+                let order = &mut live.order;
+                let former = order.user_ref.take().or(order.former_user_ref);
+                order.former_user_ref = if resumption.may_be_renumbered { None } else { former };
+                self.changed.insert(order.id);
             }
         }
     }
 
+    /// Begins the restatement of a new connection. Each live order is unconfirmed until the venue lists it.
     pub fn begin_restatement(&mut self) {
         for live in self.live.values_mut() {
             live.is_unconfirmed = true;
@@ -227,7 +249,7 @@ impl History {
         self.writes.len()
     }
 
-    /// What has changed since the last call.
+    /// Returns everything that has changed since the last call, or `None` if nothing has.
     pub fn take_batch(&mut self) -> Option<Batch> {
         if self.saved_at == self.progress.message_count && self.changed.is_empty() {
             return None;
@@ -245,6 +267,8 @@ impl History {
         self.progress.message_count >= self.checkpoint_at + interval
     }
 
+    /// Adds the present state to the next batch, unless it has a checkpoint already. The database keeps a checkpoint
+    /// with `is_end_of_day` as long as the rows of its time, and only the newest of the others.
     fn add_checkpoint(&mut self, is_end_of_day: bool) {
         if self.checkpoint_at == self.progress.message_count {
             return;
@@ -254,6 +278,7 @@ impl History {
         self.writes.push(Write::Checkpoint { checkpoint: Box::new(checkpoint), is_end_of_day });
     }
 
+    /// Adds a live order. A live order with the same id or `UserRef` must have ended unnoticed, so it ends in a gap.
     fn insert(&mut self, mut order: Order) {
         let Order { id, client_id, .. } = order;
         let user_ref = order.user_ref.take();
@@ -272,9 +297,11 @@ impl History {
         }
     }
 
-    /// Gives a live order its name in OUCH. If another order has that, its end is missing.
+    /// Gives a live order its `UserRef`. Another order that has this one must have ended unnoticed, so it ends in a
+    /// gap.
     fn number(&mut self, id: u64, user_ref: UserRef) {
-        if let Some(earlier) = self.live_mut(id).expect("it is live").user_ref.replace(user_ref) {
+        let order = self.live_mut(id).expect("only a live order gets a number");
+        if let Some(earlier) = order.user_ref.replace(user_ref) {
             self.by_user_ref.remove(&earlier);
         }
         if let Some(&other) = self.by_user_ref.get(&user_ref) {
@@ -283,16 +310,23 @@ impl History {
         self.by_user_ref.insert(user_ref, id);
     }
 
+    /// Makes [`Self::find`] return `id` for `client_id`.
     fn register(&mut self, client_id: ClientId, id: u64) {
         if self.by_client_id.insert(client_id, id) == Some(id) {
             return;
         }
         self.client_ids.push_back((client_id, id));
+        self.expire_client_ids();
+    }
+
+    /// Removes the oldest ClOrdIDs beyond [`CLIENT_IDS_MAX`], but never the one that a live order has.
+    fn expire_client_ids(&mut self) {
         // Each live order is queued again once at most, because replaces can give it several entries.
         let mut requeued = BTreeSet::new();
         while self.client_ids.len() > CLIENT_IDS_MAX + self.live.len() {
             let (oldest, id) = self.client_ids.pop_front().expect("it is not empty");
-            if self.find(&oldest) != Some(id) {
+            let is_overwritten = self.find(&oldest) != Some(id);
+            if is_overwritten {
                 continue;
             }
             let is_live = self.live.get(&id).is_some_and(|live| live.order.client_id == Some(oldest));
@@ -304,6 +338,7 @@ impl History {
         }
     }
 
+    /// Ends a live order whose last messages are missing, and records the gap.
     fn end_in_gap(&mut self, id: u64) {
         let order = self.live_mut(id).expect("it is live");
         order.totals = None;
@@ -312,13 +347,14 @@ impl History {
         self.end(id, Status::EndedInGap(end_ns));
     }
 
+    /// Ends a live order, and passes its final state to the next batch and to every [`Watch`] of it.
     fn end(&mut self, id: u64, status: Status) {
         let Live { mut order, watch, .. } = *self.live.remove(&id).expect("it is live");
         self.changed.remove(&id);
         if let Some(user_ref) = order.user_ref {
             assert_eq!(self.by_user_ref.remove(&user_ref), Some(id));
         }
-        order.open = 0;
+        order.open = Quantity::ZERO;
         order.status = status;
         self.writes.push(Write::Order(Box::new(order.clone())));
         watch.end.set(Box::new(order)).expect("an order ends once");

@@ -4,6 +4,8 @@
 //! idle key. A skip becomes a [`Gap`] unless the stream proves that no order was affected: the next UserRefNum is
 //! unchanged, so none was entered, and the venue restates the open orders as the history has them.
 //!
+//! Dates and times come from the stream, and may be 0 or out of order, so arithmetic on them saturates.
+//!
 //! These types are stored, so a change needs a new `FORMAT_VERSION` in `store/tables.rs`.
 
 use crate::trading::rows::UserRef;
@@ -12,8 +14,9 @@ use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 
 pub const DAY_NS: u64 = 86_400_000_000_000;
-/// Beyond this, the two oldest gaps are merged.
+/// The most gaps of a key. A further one merges the two oldest.
 const GAPS_MAX: usize = 16;
+/// The most executions that wait for a restatement. A further one drops the oldest into the gap.
 const UNATTRIBUTED_MAX: usize = 1_000;
 /// An idle key gets Start of Day and Session Terms.
 const MESSAGES_PER_ROLL: u64 = 2;
@@ -27,7 +30,7 @@ pub struct Owner {
 
 /// The next message of a stream.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Position {
+pub struct StreamPosition {
     pub session_name: [u8; 10],
     pub number: u64,
 }
@@ -35,16 +38,17 @@ pub struct Position {
 /// A period whose orders and fills may be missing, in ns since the Unix epoch. It includes both ends.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Gap {
-    /// 0 if it reaches back to the key's first order.
+    /// 0 if the gap reaches back to the key's first order.
     pub from_ns: u64,
     pub to_ns: u64,
 }
 
+/// What a history knows besides its rows. It is stored with each batch.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Progress {
     pub owner: Owner,
     /// `None` before the first message.
-    pub position: Option<Position>,
+    pub position: Option<StreamPosition>,
     /// The CRC-32C of the last message, by which the venue's version of it is recognised after possible data loss.
     pub checksum: u32,
     /// The number of messages so far, in all trading sessions.
@@ -59,7 +63,7 @@ pub struct Progress {
     pub time_ns: u64,
     pub order_id_max: u64,
     pub trade_id_max: u64,
-    /// Oldest first.
+    /// The periods that the history lacks, sorted by their ends.
     pub gaps: Vec<Gap>,
     /// The part of the gaps whose stored rows may be void, because the venue's messages from before a recovery from
     /// possible data loss could not be read.
@@ -76,10 +80,10 @@ pub struct Progress {
 /// Where a login continues a stream whose earlier messages it has not read.
 #[derive(Clone, Copy, Debug)]
 pub struct Resumption {
-    pub position: Position,
-    /// The origin of the timestamps there.
+    pub position: StreamPosition,
+    /// The origin of the timestamps at `position`.
     pub midnight: u64,
-    /// The date of the first Session Terms from there on.
+    /// The date of the first Session Terms from `position` on.
     pub date: u32,
     /// The key was in use before, and a new trading day may have reset its UserRefNums, so they prove nothing.
     pub may_be_renumbered: bool,
@@ -91,14 +95,22 @@ pub struct Resumption {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Skip {
     from_ns: u64,
-    /// With the `day_count` then. `None` until a later message has given the time.
-    end: Option<(u64, u32)>,
-    /// The stream has not stated a UserRefNum since.
+    /// When the skip ended. `None` until a later message has given the time.
+    end: Option<Moment>,
+    /// The stream has not stated a UserRefNum since the skip.
     awaits_user_ref: bool,
+    /// The skipped messages may have affected an order.
     is_gap: bool,
-    /// What [`Progress::in_doubt`] gains if it is a gap.
+    /// What [`Progress::in_doubt`] gains if the skip is a gap.
     in_doubt: Option<Gap>,
     unattributed: VecDeque<Unattributed>,
+}
+
+/// A time in ns since the Unix epoch, with the `day_count` at that time.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+struct Moment {
+    time_ns: u64,
+    day: u32,
 }
 
 /// An execution of an order that was entered during a skip. It names neither instrument nor side, so it waits for the
@@ -117,61 +129,84 @@ impl Progress {
         Self { owner, ..Self::default() }
     }
 
+    /// Begins a skip, or extends the one that no restatement has ended yet.
     pub(super) fn begin_skip(&mut self, resumption: &Resumption) {
         let may_hide_break = self.may_hide_break(resumption);
         let from_ns = match self.position {
             None => 0,
+            // A trade of the previous day can still be broken.
             Some(_) if may_hide_break => self.midnight.saturating_sub(DAY_NS),
             Some(_) => self.time_ns + 1,
         };
         let skip = self.skip.get_or_insert_with(|| Skip::new(from_ns));
         skip.end = None;
         skip.awaits_user_ref = true;
-        skip.is_gap |= resumption.may_be_renumbered || may_hide_break;
+        if resumption.may_be_renumbered || may_hide_break {
+            skip.is_gap = true;
+        }
         if let Some(fork_date) = resumption.fork_date {
             let since_fork_ns = utc_midnight(self.date).saturating_sub(utc_midnight(fork_date));
-            skip.from_ns = skip.from_ns.min(self.midnight.saturating_sub(since_fork_ns));
+            let fork_midnight = self.midnight.saturating_sub(since_fork_ns);
+            skip.from_ns = skip.from_ns.min(fork_midnight);
             skip.in_doubt = Some(Gap { from_ns: skip.from_ns, to_ns: self.time_ns });
             // A void fill leaves no trace if its order has been filled again since.
-            skip.is_gap |= self.date >= fork_date && self.order_id_max != 0;
+            let may_have_void_rows = self.date >= fork_date && self.order_id_max != 0;
+            if may_have_void_rows {
+                skip.is_gap = true;
+            }
         }
         self.midnight = resumption.midnight;
     }
 
-    /// A broken trade changes neither UserRefNums nor open orders, so only the number of messages can rule it out.
+    /// Whether the skipped messages may include a Broken Trade. A broken trade changes neither UserRefNums nor open
+    /// orders, so only the number of messages can rule it out.
     fn may_hide_break(&self, resumption: &Resumption) -> bool {
         let (Some(day), Some(position)) = (self.breakable_day, self.position) else { return false };
         if self.day_count > day + 1 {
             return false;
         }
-        let rolls = (utc_midnight(resumption.date).saturating_sub(utc_midnight(self.date)) / DAY_NS).saturating_sub(1);
-        resumption.position != Position { number: position.number + MESSAGES_PER_ROLL * rolls, ..position }
+        let days_passed = utc_midnight(resumption.date).saturating_sub(utc_midnight(self.date)) / DAY_NS;
+        // The stream resumes with the last roll, so that one is not skipped.
+        let skipped_rolls = days_passed.saturating_sub(1);
+        let position_if_idle =
+            StreamPosition { number: position.number + MESSAGES_PER_ROLL * skipped_rolls, ..position };
+        resumption.position != position_if_idle
     }
 
+    /// Takes a message's timestamp, in ns since `midnight`. The first one after a skip dates the end of that skip.
     pub(super) fn set_time(&mut self, timestamp: u64) {
         self.time_ns = self.midnight.saturating_add(timestamp);
-        if let Some(skip) = &mut self.skip {
-            skip.end.get_or_insert((self.time_ns, self.day_count));
+        if let Some(skip) = &mut self.skip
+            && skip.end.is_none()
+        {
+            skip.end = Some(Moment { time_ns: self.time_ns, day: self.day_count });
         }
     }
 
-    /// The stream shows that `last` was the last UserRefNum that had been used on channel 0.
+    /// Records that `last` is the last UserRefNum used on channel 0. If it has changed across a skip, an order was
+    /// entered meanwhile, and the skip is a gap.
     pub(super) fn observe_user_ref(&mut self, last: u32) {
         if let Some(skip) = &mut self.skip
-            && std::mem::take(&mut skip.awaits_user_ref)
+            && skip.awaits_user_ref
         {
-            skip.is_gap |= last != self.last_user_ref;
+            skip.awaits_user_ref = false;
+            if last != self.last_user_ref {
+                skip.is_gap = true;
+            }
         }
         self.last_user_ref = last;
     }
 
-    /// The stream contradicts the history about an order that was entered at `since_ns` or later. Returns the time by
-    /// which the missing event had happened.
+    /// Records a gap, because the stream contradicts the history about an order that was entered at `since_ns` or
+    /// later. Returns the time by which the missing event had happened.
     pub(super) fn mark_missing(&mut self, since_ns: u64) -> u64 {
         match &mut self.skip {
             Some(skip) => {
                 skip.is_gap = true;
-                skip.end.map_or(self.time_ns, |(end_ns, _)| end_ns)
+                match skip.end {
+                    Some(end) => end.time_ns,
+                    None => self.time_ns,
+                }
             }
             None => {
                 self.add_gap(Gap { from_ns: since_ns, to_ns: self.time_ns }, self.day_count);
@@ -180,18 +215,22 @@ impl Progress {
         }
     }
 
-    /// The last message's order or fill cannot be listed.
+    /// Records a gap at the time of the last message, whose order or fill cannot be listed.
     pub(super) fn mark_unlisted(&mut self) {
         self.add_gap(Gap { from_ns: self.time_ns, to_ns: self.time_ns }, self.day_count);
     }
 
+    /// Keeps an execution of an unknown order for the restatement. Outside a skip, it records a gap instead.
     pub(super) fn hold(&mut self, execution: Unattributed) {
-        let Some(skip) = &mut self.skip else { return self.mark_unlisted() };
+        let Some(skip) = &mut self.skip else {
+            self.mark_unlisted();
+            return;
+        };
         skip.is_gap = true;
         skip.unattributed.push_back(execution);
         if skip.unattributed.len() > UNATTRIBUTED_MAX {
             let oldest = skip.unattributed.pop_front().expect("it is not empty");
-            skip.end = skip.end.max(Some((oldest.time_ns, oldest.day)));
+            skip.extend_to(oldest.moment());
         }
     }
 
@@ -203,23 +242,30 @@ impl Progress {
         taken
     }
 
-    /// Call it when the open orders have been compared with the venue's. Returns the new gap, if there is one.
+    /// Ends the skip, once the open orders have been compared with the venue's. Returns the new gap, if there is one.
     pub(super) fn end_skip(&mut self) -> Option<Gap> {
-        let skip = self.skip.take()?;
+        let mut skip = self.skip.take()?;
         if !skip.is_gap {
             return None;
         }
         if let Some(new) = skip.in_doubt {
-            let from_ns = self.in_doubt.map_or(new.from_ns, |old| old.from_ns.min(new.from_ns));
+            let from_ns = match self.in_doubt {
+                Some(old) => old.from_ns.min(new.from_ns),
+                None => new.from_ns,
+            };
             self.in_doubt = Some(Gap { from_ns, ..new });
         }
-        let last_unlisted = skip.unattributed.back().map(|it| (it.time_ns, it.day));
-        let (to_ns, day) = skip.end.max(last_unlisted).expect("the restatement has a time");
-        let gap = Gap { from_ns: skip.from_ns.min(to_ns), to_ns };
-        self.add_gap(gap, day);
+        // The executions that are still held never become fills, so the gap must cover them.
+        if let Some(last_held) = skip.unattributed.back().map(Unattributed::moment) {
+            skip.extend_to(last_held);
+        }
+        let end = skip.end.expect("the message that ends the restatement has set the time");
+        let gap = Gap { from_ns: skip.from_ns.min(end.time_ns), to_ns: end.time_ns };
+        self.add_gap(gap, end.day);
         Some(gap)
     }
 
+    /// Records a gap that ends at the `day_count` `day`. The gaps never cover less than before.
     fn add_gap(&mut self, gap: Gap, day: u32) {
         self.gap_day = self.gap_day.max(day);
         self.gaps.push(gap);
@@ -234,6 +280,19 @@ impl Progress {
 impl Skip {
     fn new(from_ns: u64) -> Self {
         Self { from_ns, end: None, awaits_user_ref: true, is_gap: false, in_doubt: None, unattributed: VecDeque::new() }
+    }
+
+    /// Makes the skip end no earlier than `moment`.
+    fn extend_to(&mut self, moment: Moment) {
+        if self.end.is_none_or(|end| end < moment) {
+            self.end = Some(moment);
+        }
+    }
+}
+
+impl Unattributed {
+    fn moment(&self) -> Moment {
+        Moment { time_ns: self.time_ns, day: self.day }
     }
 }
 

@@ -26,7 +26,7 @@ const PAGE_BYTES: usize = 4096;
 const CHECKSUM_BYTES: usize = 4;
 pub const BLOCK_BYTES: usize = CHECKSUM_BYTES + PAGE_BYTES;
 
-/// Reports damage as [`ErrorKind::InvalidData`].
+/// The storage backend for redb. It reports damage as [`ErrorKind::InvalidData`].
 #[derive(Debug)]
 pub struct CheckedFile {
     pub file: File,
@@ -86,7 +86,7 @@ impl StorageBackend for CheckedFile {
         let mut block = [0; BLOCK_BYTES];
         let mut done = 0;
         while done < out.len() {
-            let (index, start, length) = locate(offset + done as u64, out.len() - done);
+            let BlockPart { index, start, length } = locate(offset + done as u64, out.len() - done);
             self.read_block(index, &mut block)?;
             if block[..CHECKSUM_BYTES] != checksum(index, &block) {
                 return Err(damage(format!("page {index} has a wrong checksum")).into());
@@ -124,7 +124,7 @@ impl StorageBackend for CheckedFile {
         let mut block = [0; BLOCK_BYTES];
         let mut done = 0;
         while done < data.len() {
-            let (index, start, length) = locate(offset + done as u64, data.len() - done);
+            let BlockPart { index, start, length } = locate(offset + done as u64, data.len() - done);
             if length < PAGE_BYTES {
                 self.read_block(index, &mut block)?;
             }
@@ -132,7 +132,9 @@ impl StorageBackend for CheckedFile {
             let checksum = checksum(index, &block);
             block[..CHECKSUM_BYTES].copy_from_slice(&checksum);
             self.file.write_all_at(&block, block_offset(index))?;
-            if let (0, Some(receipt_file)) = (index, self.receipt_file.get()) {
+            if index == 0
+                && let Some(receipt_file) = self.receipt_file.get()
+            {
                 receipt_file.write_all_at(&self.receipt()?, 0)?;
             }
             done += length;
@@ -145,13 +147,24 @@ fn block_offset(index: u64) -> u64 {
     HEADER_BYTES as u64 + index * BLOCK_BYTES as u64
 }
 
-/// The block that has the database's byte `offset`, that byte's place in it, and how many of `length` bytes it has.
-fn locate(offset: u64, length: usize) -> (u64, usize, usize) {
-    let within = (offset % PAGE_BYTES as u64) as usize;
-    (offset / PAGE_BYTES as u64, CHECKSUM_BYTES + within, length.min(PAGE_BYTES - within))
+/// A range of bytes within the block `index`.
+struct BlockPart {
+    index: u64,
+    start: usize,
+    length: usize,
 }
 
-/// Includes the index, so that a page in the wrong place is noticed.
+/// Finds the database's `length` bytes at `offset`, as far as they lie in one block.
+fn locate(offset: u64, length: usize) -> BlockPart {
+    let within = (offset % PAGE_BYTES as u64) as usize;
+    BlockPart {
+        index: offset / PAGE_BYTES as u64,
+        start: CHECKSUM_BYTES + within,
+        length: length.min(PAGE_BYTES - within),
+    }
+}
+
+/// The checksum of a block's page. It includes the index, so that a page in the wrong place is noticed.
 fn checksum(index: u64, block: &[u8; BLOCK_BYTES]) -> [u8; CHECKSUM_BYTES] {
     crc32c::crc32c_append(crc32c::crc32c(&index.to_le_bytes()), &block[CHECKSUM_BYTES..]).to_le_bytes()
 }

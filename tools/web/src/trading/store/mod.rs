@@ -40,7 +40,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::timeout;
 use worker::{Command, Shared, Worker};
 
-/// The most rows that wait for the thread, about 50 MB. A key that would exceed it loses its lease.
+/// The most rows that wait for the thread, about 50 MB. A key that writes beyond this limit loses its lease.
 const BACKLOG_ROWS_MAX: usize = 150_000;
 /// A key that catches up pauses while more rows wait. That keeps the queries of the other keys fast.
 const BACKLOG_ROWS_PAUSE: usize = 2_000;
@@ -52,6 +52,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 const STALL_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
+/// A handle to the database's thread.
 #[derive(Clone)]
 pub struct Store {
     commands: mpsc::Sender<Command>,
@@ -114,7 +115,7 @@ impl Store {
         Some((lease, history))
     }
 
-    /// Waits for a place in the thread's queue.
+    /// Waits until fewer than [`QUERIES_MAX`] queries are submitted.
     pub async fn query_permit(&self) -> OwnedSemaphorePermit {
         Arc::clone(&self.queries).acquire_owned().await.expect("it is never closed")
     }
@@ -127,7 +128,7 @@ impl Store {
         Now::read().monotonic_ns > self.shared.active_at_ns.load(Ordering::Relaxed) + STALL_TIMEOUT.as_nanos() as u64
     }
 
-    /// After a stop the command is dropped, and with it any sender of a result.
+    /// Queues a command. After a stop the command is dropped, and with it any sender of a result.
     fn submit(&self, command: Command) {
         let _ = self.commands.send(command);
     }
@@ -138,6 +139,7 @@ impl Lease {
         self.is_valid.load(Ordering::Relaxed)
     }
 
+    /// Submits a batch without waiting. The batch is dropped if the lease has ended, and a full backlog ends the lease.
     pub fn write(&self, batch: Batch) {
         assert_eq!(batch.progress.owner.session_id, self.owner.session_id);
         let backlog_rows = &self.store.shared.backlog_rows;
@@ -156,6 +158,7 @@ impl Lease {
     pub async fn pace(&self) {
         let mut rows_max = BACKLOG_ROWS_PAUSE;
         while self.is_valid() && self.store.backlog_rows() > rows_max {
+            // Jobs run in order, so an empty one completes after this key's writes.
             self.call(|_| Ok(())).await;
             rows_max = BACKLOG_ROWS_MAX / 3;
         }
@@ -181,17 +184,25 @@ impl Lease {
         })
     }
 
+    /// Stores the key's cuts for the next process, without waiting.
     pub fn write_cuts(&self, cuts: &Cuts) {
         let session = self.owner.session_id;
         let bytes = rows::encode(cuts);
-        drop(self.submit(move |tables| Ok(tables.cuts.insert(session, &bytes[..])?.is_some())));
+        let receiver = self.submit(move |tables| {
+            tables.cuts.insert(session, &bytes[..])?;
+            Ok(())
+        });
+        drop(receiver);
     }
 
-    /// Removes them, because a later process would take outdated ones for current.
+    /// Returns the stored cuts, and removes them, because a later process would take outdated cuts for current ones.
     pub async fn take_cuts(&self) -> Option<Cuts> {
         let session = self.owner.session_id;
-        self.call(move |tables| tables.cuts.remove(session)?.map(|bytes| rows::decode(bytes.value())).transpose())
-            .await?
+        let cuts = self.call(move |tables| match tables.cuts.remove(session)? {
+            Some(bytes) => Ok(Some(rows::decode(bytes.value())?)),
+            None => Ok(None),
+        });
+        cuts.await.flatten()
     }
 
     /// See [`Tables::checkpoints`].
@@ -215,8 +226,9 @@ impl Lease {
         loop {
             match timeout(STALL_POLL_INTERVAL, &mut receiver).await {
                 Ok(Ok(result)) => return Some(result),
-                Err(_) if !self.store.is_stalled() => {}
-                _ => {
+                Err(_elapsed) if !self.store.is_stalled() => {}
+                // The job was dropped or has failed, or the thread has stalled.
+                Ok(Err(_)) | Err(_) => {
                     self.end();
                     return None;
                 }
@@ -224,6 +236,7 @@ impl Lease {
         }
     }
 
+    /// Queues a job. The receiver fails if the job does, or if the lease has ended before the job runs.
     fn submit<T: Send + 'static>(
         &self,
         job: impl FnOnce(&mut Tables<'_>) -> Result<T, redb::Error> + Send + 'static,

@@ -1,9 +1,9 @@
 //! Paging by time, for ccxt, which ignores cursors.
 //!
-//! It requests the next page with `end_date` one millisecond before the oldest row that it has. All fills of one order
-//! can have the same time, so it would silently skip the rest of that millisecond. Such a request therefore continues
-//! where the key's previous page was cut. The cuts are stored when the process stops, because a client may be between
-//! two pages.
+//! ccxt requests the next page with `end_date` one millisecond before the oldest row that it has. All fills of one
+//! order can have the same time, so it would silently skip the rest of that millisecond. Such a request therefore
+//! continues where the key's previous page was cut. The cuts are stored when the process stops, because a client may be
+//! between two pages.
 
 use super::queries::{Page, Statuses};
 use serde::{Deserialize, Serialize};
@@ -16,7 +16,7 @@ const MILLISECOND_NS: u64 = 1_000_000;
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum List {
     Orders(Statuses),
-    /// With the parameter `order_id`.
+    /// All fills, or those of the order with this id.
     Fills(Option<u64>),
 }
 
@@ -29,7 +29,7 @@ pub struct Cut {
     pub time_ns: u64,
 }
 
-/// Oldest first.
+/// The cuts of a key's last pages, oldest first.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Cuts(VecDeque<Cut>);
 
@@ -38,6 +38,7 @@ impl Cuts {
         self.0.is_empty()
     }
 
+    /// Keeps the cut of a page, unless its request had a cursor: such a client does not page by time.
     pub fn record(&mut self, cut: Cut) {
         if cut.page.after.is_some() || cut.page.before.is_some() {
             return;
@@ -52,8 +53,10 @@ impl Cuts {
     pub fn continued(&self, list: List, page: Page) -> Page {
         for cut in self.0.iter().rev().filter(|cut| cut.list == list) {
             let start_ns = *cut.page.times_ns.start();
-            let end_ns = (cut.time_ns - cut.time_ns % MILLISECOND_NS).saturating_sub(1);
-            if page == (Page { times_ns: start_ns..=end_ns, limit: page.limit, ..cut.page.clone() }) {
+            let millisecond_start_ns = cut.time_ns - cut.time_ns % MILLISECOND_NS;
+            let end_ns = millisecond_start_ns.saturating_sub(1);
+            let next_page = Page { times_ns: start_ns..=end_ns, limit: page.limit, ..cut.page.clone() };
+            if page == next_page {
                 return Page { times_ns: start_ns..=u64::MAX, after: Some(cut.cursor), ..page };
             }
         }

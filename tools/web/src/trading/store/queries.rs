@@ -32,7 +32,7 @@ pub struct Page {
     pub after: Option<u64>,
     /// Selects the rows with a higher cursor, and of those the oldest.
     pub before: Option<u64>,
-    /// At least 1.
+    /// The number of rows that fill the page, at least 1.
     pub limit: usize,
 }
 
@@ -43,13 +43,14 @@ pub enum Statuses {
     All,
 }
 
+/// One query's view of one key's rows.
 pub struct Reader<'a, 't> {
     tables: &'a Tables<'t>,
     session: u32,
     progress: Progress,
     usage: Usage,
     now_ns: u64,
-    /// Earlier rows have expired.
+    /// Rows that ended before this time have expired.
     horizon_ns: u64,
 }
 
@@ -63,7 +64,9 @@ impl Page {
     ) -> Result<Vec<T>, E> {
         assert!(self.limit > 0);
         let mut page: Vec<T> = Vec::new();
-        while let Some(item) = if self.before.is_some() { rows.next() } else { rows.next_back() } {
+        let is_ascending = self.before.is_some();
+        let mut next_row = || if is_ascending { rows.next() } else { rows.next_back() };
+        while let Some(item) = next_row() {
             let item = item?;
             let row = item.borrow();
             if page.len() >= self.limit && page[page.len() - 1].borrow().cursor() != row.cursor() {
@@ -73,7 +76,7 @@ impl Page {
                 page.push(item);
             }
         }
-        if self.before.is_some() {
+        if is_ascending {
             page.reverse();
         }
         Ok(page)
@@ -99,12 +102,12 @@ impl<'a, 't> Reader<'a, 't> {
         Ok(Self { tables, session, progress, usage: tables.usage_of(session), now_ns, horizon_ns })
     }
 
-    /// The rows that it has read so far, whether they were returned or not.
+    /// The number of rows that the query has read so far, whether they were returned or not.
     pub fn read_count(&self) -> u32 {
         self.tables.orders.read_count.get().saturating_add(self.tables.fills.read_count.get())
     }
 
-    /// `None` if the key has had no such order, or it has expired.
+    /// The order with this id. `None` if the key has had no such order, or it has expired.
     pub fn order(&self, id: u64) -> Result<Option<Order>, QueryError> {
         match self.tables.orders.get(self.session, id)? {
             Some(order) => Ok(Some(self.verified(order)?)),
@@ -126,10 +129,12 @@ impl<'a, 't> Reader<'a, 't> {
         }
         let has_complete_trading_day = self.progress.day_count > self.progress.gap_day + 1;
         let gaps = if has_complete_trading_day { &[][..] } else { &self.progress.gaps };
-        self.check(gaps, self.usage.unfilled_evicted_ns, &(self.now_ns.saturating_sub(DAY_NS)..=u64::MAX))?;
+        let last_day = self.now_ns.saturating_sub(DAY_NS)..=u64::MAX;
+        self.check(gaps, self.usage.unfilled_evicted_ns, &last_day)?;
         Ok(None)
     }
 
+    /// One page of the orders with these statuses, newest first.
     pub fn orders(&self, page: &Page, statuses: Statuses) -> Result<Vec<Order>, QueryError> {
         let label = if statuses == Statuses::Open { Some(Label::LIVE) } else { page.label() };
         let select = |order: &Order| statuses != Statuses::Done || order.is_done();
@@ -141,24 +146,36 @@ impl<'a, 't> Reader<'a, 't> {
         orders.into_iter().map(|order| self.verified(order)).collect()
     }
 
+    /// One page of the key's fills, or of one order's, newest first.
     pub fn fills(&self, page: &Page, order_id: Option<u64>) -> Result<Vec<Fill>, QueryError> {
-        let label = order_id.map(Label::order).or(page.label());
-        let (fills, times_ns) = self.page(&self.tables.fills, label, page, |_| true)?;
-        let gaps = &self.progress.gaps[..];
-        let evicted_ns = self.usage.evicted_ns;
-        let Some(order_id) = order_id else {
-            self.check(gaps, evicted_ns, &times_ns)?;
-            return Ok(fills);
+        let label = match order_id {
+            Some(id) => Some(Label::order(id)),
+            None => page.label(),
         };
-        match self.tables.orders.get(self.session, order_id)?.map(|order| self.verified(order)).transpose()? {
-            Some(order) if order.filled == 0 && order.totals.is_some() => {}
-            Some(order) => {
-                let gaps = if order.totals.is_some() { &[] } else { gaps };
-                self.check(gaps, evicted_ns, &(order.created_ns.max(*times_ns.start())..=*times_ns.end()))?;
-            }
-            None => self.check(gaps, evicted_ns, &self.times_of_order(order_id)?)?,
+        let (fills, times_ns) = self.page(&self.tables.fills, label, page, |_| true)?;
+        match order_id {
+            Some(id) => self.check_fills_of_order(id, &times_ns)?,
+            None => self.check(&self.progress.gaps, self.usage.evicted_ns, &times_ns)?,
         }
         Ok(fills)
+    }
+
+    /// Fails if the history may lack a fill that this order had within `times_ns`.
+    fn check_fills_of_order(&self, id: u64, times_ns: &RangeInclusive<u64>) -> Result<(), QueryError> {
+        let evicted_ns = self.usage.evicted_ns;
+        let Some(order) = self.tables.orders.get(self.session, id)? else {
+            return self.check(&self.progress.gaps, evicted_ns, &self.times_of_order(id)?);
+        };
+        let order = self.verified(order)?;
+        let since_entry = order.created_ns.max(*times_ns.start())..=*times_ns.end();
+        if order.totals.is_none() {
+            self.check(&self.progress.gaps, evicted_ns, &since_entry)
+        } else if !order.filled.is_zero() {
+            // An order with totals has no fill in a gap, but its fills may have been evicted.
+            self.check(&[], evicted_ns, &since_entry)
+        } else {
+            Ok(())
+        }
     }
 
     /// Whether the key has a row of this product, which may have been deleted since.
@@ -167,7 +184,8 @@ impl<'a, 't> Reader<'a, 't> {
         Ok(first.transpose()?.is_some())
     }
 
-    /// Also returns the period in which a further row would have been on the page.
+    /// Returns the rows of a page, and the period in which a missing row would have been on it. The caller must check
+    /// that period for gaps.
     fn page<R: Row>(
         &self,
         rows: &Rows<'_, R>,
@@ -180,6 +198,7 @@ impl<'a, 't> Reader<'a, 't> {
         // Among the open orders, one without an exact time is listed too, wherever its key lies.
         let is_bounded = to_ns != u64::MAX && label != Some(Label::LIVE);
         let mut last = if is_bounded { rows.key_from(self.session, to_ns + 1)? } else { u64::MAX };
+        // A client can send any cursor, so its key saturates.
         if let Some(after) = page.after {
             let key = after.saturating_mul(R::KEYS_PER_CURSOR);
             last = last.min(key);
@@ -191,6 +210,7 @@ impl<'a, 't> Reader<'a, 't> {
             from_ns = from_ns.max(rows.time_at_least(self.session, key)?);
         }
         let found: Vec<R> = page.take(rows.scan(self.session, label, first..=last)?, select)?;
+        // A row beyond the end of a full page would not have been on it.
         if found.len() >= page.limit {
             if page.before.is_some() {
                 to_ns = found[0].time_ns();
@@ -209,7 +229,7 @@ impl<'a, 't> Reader<'a, 't> {
 
     /// Fails with the newest gap that overlaps `times_ns`. Everything up to `evicted_ns` is a gap too.
     fn check(&self, gaps: &[Gap], evicted_ns: u64, times_ns: &RangeInclusive<u64>) -> Result<(), QueryError> {
-        let evicted = (evicted_ns != 0).then_some(Gap { from_ns: 0, to_ns: evicted_ns });
+        let evicted = if evicted_ns == 0 { None } else { Some(Gap { from_ns: 0, to_ns: evicted_ns }) };
         let from_ns = self.horizon_ns.max(*times_ns.start());
         let overlaps = |gap: &Gap| gap.from_ns.max(from_ns) <= gap.to_ns.min(*times_ns.end());
         match gaps.iter().copied().chain(evicted).filter(overlaps).max_by_key(|gap| gap.to_ns) {
@@ -223,8 +243,9 @@ impl<'a, 't> Reader<'a, 't> {
         if let Some(done_ns) = order.done_ns() {
             self.check(self.progress.in_doubt.as_slice(), 0, &(done_ns..=done_ns))?;
         }
-        if order.filled != 0 {
+        if !order.filled.is_zero() {
             for broken in self.tables.broken_fills(self.session, order.id, order.id)? {
+                // Both quantities come from the file, so their relation is not asserted.
                 order.filled = order.filled.saturating_sub(broken.fill.quantity);
                 if let Some(totals) = &mut order.totals {
                     totals.value -= broken.fill.value();

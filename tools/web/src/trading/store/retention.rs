@@ -36,7 +36,8 @@ impl Tables<'_> {
         if usage != before {
             self.set_usage(session, usage)?;
         }
-        Ok(if rows.is_empty() { session.checked_add(1) } else { Some(session) })
+        let is_key_done = rows.is_empty();
+        Ok(if is_key_done { session.checked_add(1) } else { Some(session) })
     }
 
     /// Removes some rows of the key that has the most, so that one key cannot displace the history of the others.
@@ -86,6 +87,7 @@ impl Tables<'_> {
         Ok(rows)
     }
 
+    /// The oldest orders that ended without a fill, with their times of creation.
     fn oldest_unfilled(&self, session: u32) -> Result<Vec<(u64, RowKey)>, Error> {
         let orders = self.orders.scan(session, Some(Label::UNFILLED), ALL)?.take(STEP_ROWS);
         orders.map(|order| order.map(|order| (order.created_ns, RowKey::Order(order.id)))).collect()
@@ -94,10 +96,14 @@ impl Tables<'_> {
     fn remove_rows(&mut self, session: u32, rows: &[(u64, RowKey)], size: &mut Size) -> Result<(), Error> {
         for (_, key) in rows {
             match *key {
-                RowKey::Fill(key) => drop(self.fills.remove(session, key, size)?),
+                RowKey::Fill(key) => {
+                    self.fills.remove(session, key, size)?;
+                }
                 RowKey::Order(id) => {
                     let order = self.orders.remove(session, id, size)?;
-                    assert!(order.is_some_and(|order| order.is_done()), "only orders that have ended are selected");
+                    if !order.is_some_and(|order| order.is_done()) {
+                        return Err(Error::Corrupted(format!("order {id} is listed as ended, but is live or missing")));
+                    }
                     self.broken.retain_in((session, id, 0)..=(session, id, u64::MAX), |_, _| false)?;
                 }
             }

@@ -28,7 +28,7 @@ impl Label {
         Self(2, crc32c::crc32c(id.as_bytes()).into())
     }
 
-    /// Clients choose these, so collisions must be hard to find.
+    /// Clients choose their ClOrdIDs, so collisions must be hard to find.
     pub fn client_id(client_id: &[u8]) -> Self {
         Self(3, u64::from_le_bytes(*Sha256::digest(client_id).first_chunk().expect("32 bytes")))
     }
@@ -46,7 +46,7 @@ pub trait Row: Serialize + DeserializeOwned {
 
     fn key(&self) -> u64;
     fn time_ns(&self) -> u64;
-    /// Among the rows that have an exact time, it never falls as the key rises.
+    /// Whether `time_ns` is exact. Among such rows, the time never falls as the key rises.
     fn has_exact_time(&self) -> bool;
     fn product_id(&self) -> Option<&str>;
     fn labels(&self) -> [Option<Label>; 3];
@@ -79,7 +79,7 @@ impl Row for Order {
     fn labels(&self) -> [Option<Label>; 3] {
         let status = match self.status {
             Status::Live => Some(Label::LIVE),
-            Status::Done(_) if self.filled == 0 => Some(Label::UNFILLED),
+            Status::Done(_) if self.filled.is_zero() => Some(Label::UNFILLED),
             _ => None,
         };
         [status, self.product_id().map(Label::product), self.client_id.map(|id| Label::client_id(&id))]
@@ -88,7 +88,7 @@ impl Row for Order {
 
 impl Row for Fill {
     const TABLES: [&str; 2] = ["fills", "fill index"];
-    /// A key can be on both sides of a trade.
+    /// An API key can be on both sides of a trade. The sell has the even row key, and the buy the odd one.
     const KEYS_PER_CURSOR: u64 = 2;
 
     fn key(&self) -> u64 {
@@ -140,6 +140,7 @@ impl<'t, R: Row> Rows<'t, R> {
         })
     }
 
+    /// Inserts or replaces a row, and updates the index and `size`.
     pub fn put(&mut self, session: u32, row: &R, size: &mut Size) -> Result<(), Error> {
         let bytes = encode(row);
         let labels = row.labels();
@@ -152,6 +153,7 @@ impl<'t, R: Row> Rows<'t, R> {
         self.relabel(session, row.key(), old_labels, labels)
     }
 
+    /// Removes and returns a row, and updates the index and `size`.
     pub fn remove(&mut self, session: u32, key: u64, size: &mut Size) -> Result<Option<R>, Error> {
         let Some(old) = self.rows.remove((session, key))? else { return Ok(None) };
         let row: R = decode(old.value())?;
@@ -173,6 +175,7 @@ impl<'t, R: Row> Rows<'t, R> {
         }
     }
 
+    /// Replaces a row's entries in the index, where its labels have changed.
     fn relabel(
         &mut self,
         session: u32,
@@ -212,14 +215,20 @@ impl<'t, R: Row> Rows<'t, R> {
         })))
     }
 
-    /// A row with this key would not be newer than the result.
+    /// The latest time that a row with this key could have.
     pub fn time_at_most(&self, session: u32, key: u64) -> Result<u64, Error> {
-        Ok(first_exact(self.scan(session, None, key..=u64::MAX)?)?.map_or(u64::MAX, |row| row.time_ns()))
+        match first_exact(self.scan(session, None, key..=u64::MAX)?)? {
+            Some(next) => Ok(next.time_ns()),
+            None => Ok(u64::MAX),
+        }
     }
 
-    /// A row with this key would not be older than the result.
+    /// The earliest time that a row with this key could have.
     pub fn time_at_least(&self, session: u32, key: u64) -> Result<u64, Error> {
-        Ok(first_exact(self.scan(session, None, 0..=key)?.rev())?.map_or(0, |row| row.time_ns()))
+        match first_exact(self.scan(session, None, 0..=key)?.rev())? {
+            Some(previous) => Ok(previous.time_ns()),
+            None => Ok(0),
+        }
     }
 
     /// The key after that of the newest row that is older than `time_ns`, or 0. It is a binary search.
@@ -236,6 +245,7 @@ impl<'t, R: Row> Rows<'t, R> {
         Ok(low)
     }
 
+    /// Decodes and counts a row. Only a query resets and uses the count, so it may saturate between queries.
     fn read(&self, bytes: &[u8]) -> Result<R, Error> {
         self.read_count.set(self.read_count.get().saturating_add(1));
         decode(bytes)
@@ -263,6 +273,7 @@ impl Size {
         self.unfilled_bytes += other.unfilled_bytes;
     }
 
+    /// Subtracts the size of a removed row. Both sizes come from the file, so an underflow means that it is damaged.
     pub fn subtract(&mut self, other: Self) -> Result<(), Error> {
         if other.bytes > self.bytes || other.unfilled_bytes > self.unfilled_bytes {
             return Err(Error::Corrupted("a key has more rows than its size states".to_owned()));
@@ -277,7 +288,7 @@ pub fn encode(value: &impl Serialize) -> Vec<u8> {
     postcard::to_extend(value, Vec::with_capacity(192)).expect("a vector takes any value")
 }
 
-/// Ignores any bytes after the value.
+/// Decodes the value at the start of `bytes`, and ignores the rest.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
     postcard::from_bytes(bytes).map_err(|error| Error::Corrupted(format!("a row cannot be decoded: {error}")))
 }

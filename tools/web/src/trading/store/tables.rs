@@ -7,29 +7,31 @@ use redb::{Error, ReadableTable, Table, TableDefinition, WriteTransaction};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// A file of another version is treated as damaged, so a new version must convert the previous one.
-const FORMAT_VERSION: u32 = 1;
+/// A file of another version is treated as damaged, so a new version must convert the previous one. No release
+/// has written version 1.
+const FORMAT_VERSION: u32 = 2;
 /// A key keeps so many checkpoints, besides those at the ends of days.
 const CHECKPOINTS_MAX: usize = 8;
 
-/// What the size limit needs to know about a key, and what it has done to it.
+/// The size of a key's rows, and how far the size limit has evicted them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Usage {
     pub size: Size,
     /// Any row up to this time may have been evicted. 0 if none was.
     pub evicted_ns: u64,
-    /// The same for orders without a fill, which are evicted first.
+    /// Any order without a fill up to this time may have been evicted. Such orders are evicted first.
     pub unfilled_evicted_ns: u64,
 }
 
 /// A fill whose trade was broken. It is kept, because possible data loss can undo that.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Broken {
+    /// The `message_count` after the Broken Trade.
     message_count: u64,
     pub fill: Fill,
 }
 
-/// The first part of each key is the session id.
+/// All tables, open in one write transaction. The first part of each table's key is the session id.
 pub struct Tables<'t> {
     pub(super) orders: Rows<'t, Order>,
     pub(super) fills: Rows<'t, Fill>,
@@ -50,11 +52,14 @@ pub struct Tables<'t> {
 }
 
 impl<'t> Tables<'t> {
+    /// Opens or creates the tables. A file of another format version fails as corrupted.
     pub fn open(transaction: &'t WriteTransaction) -> Result<Self, Error> {
         let mut format = transaction.open_table(TableDefinition::<(), u32>::new("format"))?;
         let version = format.get(())?.map(|version| version.value());
         match version {
-            None => drop(format.insert((), FORMAT_VERSION)?),
+            None => {
+                format.insert((), FORMAT_VERSION)?;
+            }
             Some(FORMAT_VERSION) => {}
             Some(other) => return Err(Error::Corrupted(format!("it has version {other}, not {FORMAT_VERSION}"))),
         }
@@ -78,6 +83,7 @@ impl<'t> Tables<'t> {
         })
     }
 
+    /// Stores a batch's rows together with its progress. After an error, the transaction must not be committed.
     pub fn write(&mut self, batch: &Batch) -> Result<(), Error> {
         let session = batch.progress.owner.session_id;
         let mut usage = self.usage_of(session);
@@ -141,14 +147,17 @@ impl<'t> Tables<'t> {
         let Checkpoint { progress, live } = checkpoint;
         let mut usage = self.usage_of(session);
         let size = &mut usage.size;
+        // Trades that were broken after the checkpoint are valid again.
         for broken in self.broken_fills(session, 0, u64::MAX)? {
             if broken.message_count > progress.message_count {
                 self.broken.remove((session, broken.fill.order_id, broken.fill.key()))?;
                 self.fills.put(session, &broken.fill, size)?;
             }
         }
+        // Ids rise with time, so the rows with higher ids were added after the checkpoint.
         self.fills.truncate(session, progress.trade_id_max, size)?;
         self.orders.truncate(session, progress.order_id_max, size)?;
+        // The checkpoint's live orders replace the present ones.
         let now_live: Vec<_> = self.orders.scan(session, Some(Label::LIVE), ALL)?.collect::<Result<_, _>>()?;
         for order in now_live {
             self.orders.remove(session, order.id, size)?;
@@ -180,12 +189,13 @@ impl<'t> Tables<'t> {
         Ok(())
     }
 
-    /// Those of the orders from `first_id` to `last_id`.
+    /// The broken fills of the orders from `first_id` to `last_id`.
     pub(super) fn broken_fills(&self, session: u32, first_id: u64, last_id: u64) -> Result<Vec<Broken>, Error> {
         let entries = self.broken.range((session, first_id, 0)..=(session, last_id, u64::MAX))?;
         entries.map(|entry| decode(entry?.1.value())).collect()
     }
 
+    /// Moves the key's fills of a trade, on either side, to the table `broken`.
     fn break_trade(&mut self, session: u32, trade_id: u64, message_count: u64, size: &mut Size) -> Result<(), Error> {
         for key in trade_id * Fill::KEYS_PER_CURSOR..(trade_id + 1) * Fill::KEYS_PER_CURSOR {
             if let Some(fill) = self.fills.remove(session, key, size)? {
@@ -195,6 +205,7 @@ impl<'t> Tables<'t> {
         Ok(())
     }
 
+    /// Stores a checkpoint, and removes the oldest one beyond [`CHECKPOINTS_MAX`].
     fn add_checkpoint(
         &mut self,
         session: u32,

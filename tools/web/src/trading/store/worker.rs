@@ -33,7 +33,7 @@ const BACKOFF_MIN: Duration = Duration::from_secs(1);
 const BACKOFF_MAX: Duration = Duration::from_secs(30);
 /// The free space that the database needs to be opened again after a failure.
 const PROBE_BYTES: usize = 4 << 20;
-/// A changed row can copy a page. A transaction ends before its copies could take this part of the size limit.
+/// A changed row can copy a page. A transaction ends before its copies could exceed the size limit divided by this.
 const TRANSACTION_SHARE: u64 = 16;
 
 #[derive(Clone, Debug)]
@@ -43,6 +43,7 @@ pub struct Settings {
     pub bytes_max: u64,
 }
 
+/// The state that the thread shares with the handles of the store.
 pub struct Shared {
     pub settings: Settings,
     pub is_open: AtomicBool,
@@ -77,7 +78,7 @@ pub struct Worker {
     shared: Arc<Shared>,
     queue: Receiver<Command>,
     metrics: HistoryMetrics,
-    /// By session id.
+    /// The validity flag of each session's newest lease, by session id.
     leases: HashMap<u32, Arc<AtomicBool>>,
     /// The session id at which a pass of expiry continues.
     expiring: Option<u32>,
@@ -85,7 +86,7 @@ pub struct Worker {
 }
 
 impl Settings {
-    /// Rows that ended before the result have expired.
+    /// The time before which ended rows have expired. It is 0 if the retention reaches back beyond the Unix epoch.
     pub fn horizon_ns(&self, now_ns: u64) -> u64 {
         now_ns.saturating_sub(u64::from(self.days) * DAY_NS)
     }
@@ -96,7 +97,8 @@ pub fn open_lock_file(database: &Path) -> io::Result<File> {
     open_private(&database.with_added_extension("lock"))
 }
 
-/// Verifies the whole file unless it is larger than `verified_bytes_max`, and as it was last left here.
+/// Opens or creates the database. The whole file is verified if it has at most `verified_bytes_max` bytes, or does not
+/// match its receipt.
 pub fn open_database(path: &Path, verified_bytes_max: u64) -> Result<Database, Error> {
     let checked = CheckedFile::open(path)?;
     let lock_file = open_lock_file(path)?;
@@ -128,6 +130,7 @@ impl Worker {
         Self { shared, queue, metrics, leases: HashMap::new(), expiring: None, expiry_due: Instant::now() }
     }
 
+    /// Serves commands until a stop. A failure ends all leases, and the file is opened again after a backoff.
     pub fn run(mut self) {
         let path = self.shared.settings.path.clone();
         set_aside_on_panic(&path);
@@ -174,9 +177,11 @@ impl Worker {
         None
     }
 
+    /// Logs a failure, and renames a damaged file, so that the next attempt creates a new one.
     fn report(&self, path: &Path, error: &Error) {
         if !is_damage(error) {
-            return tracing::error!("trading: cannot use the history {path:?}: {error}. Orders continue without it");
+            tracing::error!("trading: cannot use the history {path:?}: {error}. Orders continue without it");
+            return;
         }
         match set_aside(path) {
             Ok(aside) => {
@@ -192,12 +197,12 @@ impl Worker {
         }
     }
 
-    /// Returns `Ok` when it is stopped.
+    /// Opens the database, and runs one transaction after another. Returns `Ok` after the commit that follows a stop.
     fn serve(&mut self, path: &Path) -> Result<(), Error> {
         let database = open_database(path, VERIFIED_BYTES_MAX)?;
         loop {
             let mut transaction = database.begin_write()?;
-            // Otherwise the start after a crash would read the whole file.
+            // Without redb's quick repair, the start after a crash would read the whole file.
             transaction.set_quick_repair(true);
             let mut tables = Tables::open(&transaction)?;
             // The first transaction only shows that the file can be written.
@@ -212,7 +217,7 @@ impl Worker {
         }
     }
 
-    /// Returns when a commit is due.
+    /// Runs commands in one transaction, until a commit is due or the thread must stop.
     fn run_commands(&mut self, tables: &mut Tables<'_>) -> Result<Next, Error> {
         if self.expiring.is_none() && Instant::now() >= self.expiry_due {
             self.expiring = Some(0);
@@ -220,8 +225,10 @@ impl Worker {
         }
         let commit_at = Instant::now() + COMMIT_INTERVAL;
         let changes_max = self.shared.settings.bytes_max / TRANSACTION_SHARE / BLOCK_BYTES as u64;
-        while tables.change_count == 0 || Instant::now() < commit_at && tables.change_count < changes_max {
-            match self.receive(if self.expiring.is_some() { Duration::ZERO } else { IDLE_INTERVAL }) {
+        let is_commit_due = |changes: u64| changes != 0 && (Instant::now() >= commit_at || changes >= changes_max);
+        while !is_commit_due(tables.change_count) {
+            let wait_max = if self.expiring.is_some() { Duration::ZERO } else { IDLE_INTERVAL };
+            match self.receive(wait_max) {
                 Some(Command::Attach(session, is_valid)) => {
                     if let Some(earlier) = self.leases.insert(session, is_valid) {
                         earlier.store(false, Ordering::Relaxed);
@@ -230,7 +237,7 @@ impl Worker {
                 Some(Command::Run { is_valid, rows, job }) => {
                     if is_valid.load(Ordering::Relaxed) {
                         job(tables)?;
-                        // More than were added, so that the history shrinks to a limit that was lowered.
+                        // Evicting more rows than were added shrinks the history to a lowered limit.
                         self.evict(tables, 2 * rows)?;
                     }
                 }
@@ -242,6 +249,7 @@ impl Worker {
         Ok(Next::Continue)
     }
 
+    /// Removes rows in steps, until the database fits its size limit or at least `rows_max` are removed.
     fn evict(&self, tables: &mut Tables<'_>, rows_max: usize) -> Result<(), Error> {
         let mut evicted = 0;
         while evicted < rows_max && tables.reserved_bytes() > self.shared.settings.bytes_max {
@@ -254,7 +262,7 @@ impl Worker {
         Ok(())
     }
 
-    /// Runs one step while the queue is empty.
+    /// Runs one step of the pass of expiry, if one is in progress.
     fn expire(&mut self, tables: &mut Tables<'_>) -> Result<(), Error> {
         if let Some(session) = self.expiring {
             self.expiring = tables.expire(session, self.shared.settings.horizon_ns(Now::read().unix_ns))?;
@@ -277,6 +285,7 @@ impl Worker {
         if self.shared.is_stopping.load(Ordering::Relaxed) { Next::Stop } else { Next::Continue }
     }
 
+    /// Records that the thread is not stalled, and takes the next command. `None` if none arrives within `time_max`.
     fn receive(&self, time_max: Duration) -> Option<Command> {
         self.shared.active_at_ns.store(Now::read().monotonic_ns, Ordering::Relaxed);
         let command = match self.queue.recv_timeout(time_max) {
@@ -292,7 +301,8 @@ impl Worker {
     }
 }
 
-/// A full disk can still open the database. Every key would then interrupt its trading to catch up, in vain.
+/// Checks that the disk has free space, because the database can be opened even on a full disk. Every key would then
+/// interrupt its trading to catch up, in vain.
 fn probe_disk(scratch: &File) -> Result<(), Error> {
     let written = scratch.write_all_at(&vec![1; PROBE_BYTES], 0).and_then(|()| scratch.sync_data());
     scratch.set_len(0)?;
@@ -306,8 +316,8 @@ fn set_aside(path: &Path) -> io::Result<PathBuf> {
     Ok(aside)
 }
 
-/// If a disk drops a write, the page's old content has a valid checksum, and redb may panic. A panic ends the process,
-/// and the next one must not meet the same page.
+/// Makes a panic of redb on this thread rename the file. If a disk drops a write, the page's old content has a valid
+/// checksum, and redb may panic. A panic ends the process, and the next one must not read the same page.
 fn set_aside_on_panic(path: &Path) {
     thread_local!(static DATABASE: OnceCell<PathBuf> = const { OnceCell::new() });
     static INSTALL: Once = Once::new();

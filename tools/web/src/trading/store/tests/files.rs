@@ -3,14 +3,14 @@
 use super::{EVERYTHING, save, trade};
 use crate::trading::history::{Batch, Write};
 use crate::trading::metrics::HistoryMetrics;
-use crate::trading::script::Script;
+use crate::trading::script::{QUANTITY, Script};
 use crate::trading::store::file::{BLOCK_BYTES, CheckedFile, HEADER_BYTES};
 use crate::trading::store::tables::Tables;
 use crate::trading::store::worker::{is_damage, open_database, open_lock_file};
 use crate::trading::store::{
     BACKLOG_ROWS_MAX, BACKLOG_ROWS_PAUSE, Lease, QueryError, Reader, Settings, Statuses, Store,
 };
-use redb::StorageBackend;
+use redb::{StorageBackend, TableDefinition};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
@@ -94,6 +94,26 @@ fn damage_in_any_page_is_reported_or_changes_no_answer() {
             }
         }
         assert!(reported >= 5, "only {reported} pages were noticed");
+    }
+}
+
+/// Regression: eviction asserted that the index of unfilled orders names only ended ones, so a file could end the API.
+#[test]
+fn eviction_reports_a_wrong_index_entry_as_damage() {
+    const INDEX: TableDefinition<'_, (u32, u8, u64, u64), ()> = TableDefinition::new("order index");
+    const UNFILLED: u8 = 1;
+    // The orders 101 to 103 are cancelled, 104 is live, and 105 does not exist.
+    for (listed, expected) in [(103, Ok(3)), (104, Err(true)), (105, Err(true))] {
+        let (_directory, path) = directory();
+        let database = open_database(&path, 0).unwrap();
+        let transaction = database.begin_write().unwrap();
+        let mut script = Script::new();
+        (1..=4).for_each(|number| script.accept(number, &number.to_string()));
+        (1..=3).for_each(|number| script.cancel(number, QUANTITY));
+        save(&mut script, &mut Tables::open(&transaction).unwrap());
+        transaction.open_table(INDEX).unwrap().insert((script.owner.session_id, UNFILLED, 0, listed), ()).unwrap();
+        let evicted = Tables::open(&transaction).unwrap().evict();
+        assert_eq!(evicted.map_err(|error| is_damage(&error)), expected, "order {listed}");
     }
 }
 

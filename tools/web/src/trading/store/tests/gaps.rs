@@ -2,6 +2,7 @@
 
 use super::{EVERYTHING, gap_of, reader, save, trade, with_tables};
 use crate::trading::products::Products;
+use crate::trading::rows::Order;
 use crate::trading::script::{QUANTITY, Script, terms};
 use crate::trading::store::{Page, Reader, Statuses};
 use lockstep_translator::wire_client_id;
@@ -105,16 +106,59 @@ fn a_query_on_either_side_of_a_gap_succeeds() {
 
 #[test]
 fn a_fill_after_a_gap_belongs_to_the_order_that_has_its_number_now() {
-    for (open, owner) in [(&[(1, 101, 10)][..], Some(101)), (&[(1, 500, 10)], Some(500)), (&[], None)] {
+    let cases = [(&[(1, 101, 10)][..], Some(101)), (&[(1, 500, 10)], Some(500)), (&[], None)];
+    for ((open, owner), fork_day) in cases.into_iter().flat_map(|case| [(case, None), (case, Some(0))]) {
         with_tables(|tables| {
             let mut script = Script::new();
             script.accept(1, "1");
-            script.return_after_trim(true, None);
+            script.return_after_trim(fork_day.is_none(), fork_day);
             let page = Page { times_ns: script.now_ns()..=u64::MAX, ..EVERYTHING };
             script.execute(1, 10);
             script.log_in(0);
             script.restate(2, open);
             assert_eq!(reader(&mut script, tables).fills(&page, None).ok().map(|fills| fills[0].order_id), owner);
+        });
+    }
+}
+
+/// Regression: a live sell was listed with the id, `client_oid` and side of a lost buy that had had its number.
+#[test]
+fn after_a_fork_a_stored_order_continues_only_if_the_venue_states_the_same_order() {
+    /// A change to the stored stop 101; the number and reference of the venue's limit order; the id that this gets.
+    type Case = (fn(&mut Order), u32, u64, u64);
+    let cases: [Case; 11] = [
+        (|order| order.terms.stop_price = None, 1, 101, 101),
+        (|order| order.terms.stop_price = None, 1, 500, 500),
+        // The trigger has survived, is lost, or is among the skipped messages.
+        (|order| order.reference = 102, 1, 102, 101),
+        (|order| order.reference = 102, 1, 101, 101),
+        (|_| {}, 1, 500, 101),
+        (|order| order.price = Some(11_000), 1, 500, 101),
+        (|order| order.client_id = Some(wire_client_id("2")), 2, 500, 500),
+        (|order| order.client_id = None, 1, 500, 500),
+        (|order| order.terms.is_buy = false, 1, 500, 500),
+        (|order| order.symbol = *b"ETH-USD ", 1, 500, 500),
+        (|order| order.quantity.0 += 10, 1, 500, 500),
+    ];
+    for (index, (change, number, reference, id)) in cases.into_iter().enumerate() {
+        with_tables(|tables| {
+            let mut script = Script::new();
+            script.accept(1, "1");
+            let stored = script.session.history.live_mut(101).unwrap();
+            stored.terms.stop_price = Some(9_000);
+            change(stored);
+            script.return_after_trim(false, Some(0));
+            save(&mut script, tables);
+            script.restart(tables.load(script.owner).unwrap());
+            script.log_in(0);
+            script.restate(3, &[(number, reference, 0)]);
+            let open = reader(&mut script, tables).orders(&EVERYTHING, Statuses::Open).unwrap();
+            assert_eq!(
+                Vec::from_iter(open.iter().map(|it| (it.id, it.is_restated))),
+                [(id, id != 101)],
+                "case {index}"
+            );
+            assert_eq!(script.enter(&number.to_string()), (Some(id), false), "case {index}");
         });
     }
 }

@@ -54,7 +54,7 @@ impl Model {
         for (index, order) in orders.iter().rev().enumerate() {
             let fill_count = self.fills.iter().filter(|fill| fill.1 == index).count();
             let expected = (self.open[index], self.open[index] == 0, fill_count as u32 * PART);
-            assert_eq!((order.open, order.is_done(), order.filled), expected);
+            assert_eq!((order.open.0, order.is_done(), order.filled.0), expected);
             assert_eq!(reader.fills(&EVERYTHING, Some(order.id)).unwrap().len(), fill_count);
         }
         for number in 1..self.open.len() + 3 {

@@ -1,0 +1,237 @@
+//! `lockstep-dev bench pauses`: the longest duty cycle that each record, admin command and timer causes in a large
+//! venue (`docs/reference/pauses.md`, decision 0155).
+//!
+//! The clock is simulated, so every round has the same duty cycles. A virtual machine counts stolen time as processor
+//! time, which can only lengthen a cycle. So each cycle's time is its minimum over the rounds.
+
+mod agents;
+mod case;
+mod cases;
+mod control;
+mod definition;
+mod order;
+mod size;
+mod thread_time;
+mod venue;
+
+use agents::Cycles;
+use anyhow::{Result, ensure};
+use case::{Case, Start};
+use clap::Args;
+use lockstep_bench::measure::setting::Setting;
+use lockstep_bench::runner::options::DirArgs;
+use lockstep_bench::runner::table::{cells, report_table};
+use lockstep_bench::runner::{Report, Target, file_error, progress};
+use serde::Serialize;
+use size::Size;
+use std::fmt;
+use std::path::Path;
+use venue::{Measurement, Venue};
+
+/// The target for every case that is not atomic.
+const PAUSE_NS_MAX: u64 = 2_000_000;
+
+#[derive(Clone, Debug, Args)]
+pub struct PausesArgs {
+    /// Run only the cases whose name contains one of these texts
+    #[arg(value_name = "CASE")]
+    filters: Vec<String>,
+    #[command(flatten)]
+    dir: DirArgs,
+    /// Divide the size of the venue by this
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1_000))]
+    shrink: u32,
+    /// Number of rounds, each with a new venue
+    #[arg(long, value_name = "N", default_value_t = 2, value_parser = clap::value_parser!(u16).range(1..=100))]
+    rounds: u16,
+}
+
+#[derive(Debug, Serialize)]
+pub struct PausesReport {
+    setting: Setting,
+    size: Size,
+    rounds: u16,
+    pauses: Vec<Pause>,
+    /// The cases that did not have their intended effect.
+    failures: Vec<String>,
+}
+
+#[derive(Debug, Serialize)]
+struct Pause {
+    case: &'static str,
+    cycles: usize,
+    /// The longest duty cycle of sequencer, consensus and engine together.
+    longest_ns: u64,
+    stream_store_longest_ns: u64,
+    /// Set if the operation is atomic: what its time is proportional to.
+    item: Option<&'static str>,
+    items: u32,
+}
+
+pub fn run(arguments: &PausesArgs) -> Result<PausesReport> {
+    let filters = &arguments.filters;
+    let is_selected = |case: &&Case| filters.is_empty() || filters.iter().any(|text| case.name.contains(text));
+    let selected = Vec::from_iter(cases::all().filter(is_selected));
+    ensure!(!selected.is_empty(), "no case has one of {filters:?} in its name");
+    let size = Size::divided_by(arguments.shrink);
+    let mut results = Vec::from_iter(selected.iter().map(|_| Vec::new()));
+    arguments.dir.with(|dir| {
+        for _ in 0..arguments.rounds {
+            let mut round = Vec::new();
+            for cases in selected.chunk_by(|one, next| (one.start == Start::Bare) == (next.start == Start::Bare)) {
+                round.extend(run_in_new_venue(cases, size, &dir.join("venue"))?);
+            }
+            for (of_case, result) in results.iter_mut().zip(round) {
+                of_case.push(result);
+            }
+        }
+        Ok(())
+    })?;
+    let mut pauses = Vec::new();
+    let mut failures = Vec::new();
+    for (case, rounds) in selected.into_iter().zip(results) {
+        match Pause::of(case, rounds) {
+            Ok(pause) => pauses.push(pause),
+            Err(error) => failures.push(format!("{}: {error:#}", case.name)),
+        }
+    }
+    let setting = Setting::new("none", "local", "agents stepped on one thread");
+    Ok(PausesReport { setting, size, rounds: arguments.rounds, pauses, failures })
+}
+
+fn run_in_new_venue(cases: &[&Case], size: Size, directory: &Path) -> Result<Vec<Result<Measurement>>> {
+    std::fs::create_dir(directory).map_err(file_error(directory))?;
+    let mut venue = Venue::new(size, directory)?;
+    let mut results = Vec::new();
+    let define = if cases[0].start == Start::Bare { definition::define_bare } else { definition::define };
+    let defined = define(&mut venue);
+    if defined.is_ok() {
+        results.extend(progress::track("cases", cases.iter()).map(|case| case.run(&mut venue)));
+    }
+    venue.agents.finish()?;
+    defined?;
+    std::fs::remove_dir_all(directory).map_err(file_error(directory))?;
+    Ok(results)
+}
+
+impl Pause {
+    fn of(case: &Case, rounds: Vec<Result<Measurement>>) -> Result<Self> {
+        let rounds = rounds.into_iter().collect::<Result<Vec<_>>>()?;
+        let longest = |times: fn(&Cycles) -> &[u64]| {
+            longest_of_minima(&Vec::from_iter(rounds.iter().map(|round| times(&round.cycles))))
+        };
+        Ok(Self {
+            case: case.name,
+            cycles: rounds[0].cycles.order_path_ns.len(),
+            longest_ns: longest(|cycles| &cycles.order_path_ns)?,
+            stream_store_longest_ns: longest(|cycles| &cycles.stream_store_ns)?,
+            item: case.item,
+            items: rounds[0].items,
+        })
+    }
+
+    /// By default the stream store shares the order thread, so the target applies to it too.
+    fn worst_ns(&self) -> u64 {
+        self.longest_ns.max(self.stream_store_longest_ns)
+    }
+}
+
+/// Takes each duty cycle's shortest time over the rounds, and returns the longest of those. Fails if the rounds differ
+/// in their number of cycles.
+fn longest_of_minima(rounds: &[&[u64]]) -> Result<u64> {
+    let mut minima = rounds[0].to_vec();
+    for round in rounds {
+        ensure!(round.len() == minima.len(), "one round had {} duty cycles, another {}", minima.len(), round.len());
+        for (minimum, time) in minima.iter_mut().zip(*round) {
+            *minimum = (*minimum).min(*time);
+        }
+    }
+    Ok(minima.into_iter().max().unwrap_or(0))
+}
+
+impl Report for PausesReport {
+    fn setting(&self) -> Option<&Setting> {
+        Some(&self.setting)
+    }
+
+    fn invalid_reasons(&self) -> Vec<String> {
+        self.failures.clone()
+    }
+
+    /// The longest case that is not atomic, and every other one that misses the target.
+    fn targets(&self) -> Vec<Target> {
+        let bounded = || self.pauses.iter().filter(|pause| pause.item.is_none());
+        let longest_ns = bounded().map(Pause::worst_ns).max();
+        let mut targets = Vec::new();
+        for pause in bounded() {
+            if pause.worst_ns() > PAUSE_NS_MAX || Some(pause.worst_ns()) == longest_ns {
+                let name = format!("{}, ms", pause.case);
+                targets.push(Target::at_most(&name, pause.worst_ns() as f64 / 1e6, PAUSE_NS_MAX as f64 / 1e6));
+            }
+        }
+        targets
+    }
+}
+
+impl fmt::Display for PausesReport {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Size { firms, sessions, instruments, assets, orders, deep } = self.size;
+        writeln!(f, "{firms} firms, {sessions} sessions, {instruments} instruments, {assets} assets")?;
+        writeln!(f, "{orders} open orders, of which {deep} are in one session and one book")?;
+        writeln!(f, "processor time of the longest duty cycle; each is the least of {} rounds\n", self.rounds)?;
+        let mut table = report_table(["case", "cycles", "longest µs", "stream store µs", "atomic"]);
+        for pause in &self.pauses {
+            let Pause { case, cycles, longest_ns, items, .. } = *pause;
+            let atomic = match pause.item {
+                Some(item) => format!("{items} x {} ns per {item}", longest_ns / u64::from(items)),
+                None => String::new(),
+            };
+            table.row(cells![case, cycles, longest_ns / 1_000, pause.stream_store_longest_ns / 1_000, atomic]);
+        }
+        table.fmt(f)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Arguments, Command};
+    use clap::Parser;
+    use lockstep_bench::runner::Verdict;
+    use std::path::PathBuf;
+
+    #[test]
+    fn every_case_has_its_effect_and_only_atomic_ones_may_be_long() {
+        let directory = tempfile::tempdir().unwrap();
+        let words = "bench pauses --shrink 1000 --rounds 1 --dir".split(' ').map(PathBuf::from);
+        let words = words.chain([directory.path().join("bench")]);
+        let Command::Pauses(arguments) = Arguments::parse_from(words).command else { unreachable!() };
+        let mut report = run(&arguments).unwrap();
+        assert!(report.failures.is_empty(), "{:#?}", report.failures);
+        assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 0);
+
+        for pause in &mut report.pauses {
+            pause.longest_ns = PAUSE_NS_MAX + u64::from(pause.item.is_some());
+            pause.stream_store_longest_ns = 0;
+        }
+        assert_eq!(report.verdict(), Verdict::Ok);
+        report.pauses.iter_mut().find(|pause| pause.item.is_none()).unwrap().longest_ns += 1;
+        assert_eq!(report.verdict(), Verdict::TargetMissed);
+    }
+
+    #[test]
+    fn a_long_cycle_counts_only_if_every_round_has_it() {
+        assert_eq!(longest_of_minima(&[&[90, 5, 1], &[2, 6, 80]]).unwrap(), 5);
+        assert!(longest_of_minima(&[&[1, 90], &[1]]).is_err());
+    }
+
+    #[test]
+    fn the_reference_lists_every_case_in_its_section() {
+        let page = include_str!("../../../../docs/reference/pauses.md");
+        let (atomic, bounded) = page.split_once("\n## Bounded operations").unwrap();
+        for case in cases::all() {
+            let section = if case.item.is_some() { atomic } else { bounded };
+            assert!(section.contains(&format!("\n| {} |", case.name)), "docs/reference/pauses.md: {}", case.name);
+        }
+    }
+}

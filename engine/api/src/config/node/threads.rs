@@ -1,0 +1,163 @@
+//! The `[[thread]]` entries, which assign agents to threads, and the `[memory]` section.
+
+use crate::config::error::SettingError;
+use crate::config::values::units::{Bytes, Unit};
+use crate::config::values::validate;
+use lockstep_runtime::process::host_memory;
+use serde::{Deserialize, Serialize};
+
+#[derive(Clone, Copy, Debug, Deserialize, Serialize, PartialEq, Eq)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+pub enum Idle {
+    Spin,
+    Yield,
+    Backoff,
+    Park,
+}
+
+#[derive(Clone, Copy, Debug, Deserialize, Serialize, PartialEq, Eq, PartialOrd, Ord)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+pub enum AgentName {
+    OrderEntry,
+    Sequencer,
+    Consensus,
+    Journal,
+    Engine,
+    Stream,
+    /// Optional. It may block on the disk, so it needs a dedicated thread.
+    Snapshot,
+    /// Only with `[feed]`: turns the log into market data and multicasts it. It may block on the disk, so it never
+    /// shares a thread with the order path.
+    Publisher,
+    /// Only with `[feed]`: serves market data and drop copy to subscribers. It may share a thread only with
+    /// `publisher`.
+    FeedServer,
+}
+
+impl AgentName {
+    /// The mandatory agents in data-flow order. Agents that share a thread run and stop in this order.
+    pub const ALL: [Self; 6] =
+        [Self::OrderEntry, Self::Sequencer, Self::Consensus, Self::Journal, Self::Engine, Self::Stream];
+
+    /// The agents that a node may lack, in the order in which they run and stop.
+    pub const OPTIONAL: [Self; 3] = [Self::Snapshot, Self::Publisher, Self::FeedServer];
+
+    /// The agents of `[feed]`.
+    pub const FEED: [Self; 2] = [Self::Publisher, Self::FeedServer];
+}
+
+/// The name in the configuration.
+impl std::fmt::Display for AgentName {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(match self {
+            Self::OrderEntry => "order_entry",
+            Self::Sequencer => "sequencer",
+            Self::Consensus => "consensus",
+            Self::Journal => "journal",
+            Self::Engine => "engine",
+            Self::Stream => "stream",
+            Self::Snapshot => "snapshot",
+            Self::Publisher => "publisher",
+            Self::FeedServer => "feed_server",
+        })
+    }
+}
+
+/// A thread and the agents that it runs. Without any entry, one thread runs all agents with the idle strategy
+/// `park`.
+#[derive(Clone, Debug, Deserialize, Serialize, PartialEq)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct ThreadConfig {
+    /// The core to which the thread is pinned. By default it is not pinned.
+    #[serde(default)]
+    pub core: Option<u32>,
+    /// What the thread does without work. `spin` has the lowest latency and needs a core of its own. `yield` and
+    /// `backoff` poll too, but let other threads run. `park` sleeps until a socket, the disk or another thread has work
+    /// for it.
+    pub idle: Idle,
+    /// Nice value, -20 to 19, for cores that are not isolated; by default that of the process. Applied only if the host
+    /// allows it: a negative value needs CAP_SYS_NICE or `ulimit -e`. The worker that creates segments uses the value
+    /// of the journal's thread, unless a worker shares a core with an agent.
+    #[serde(default)]
+    pub nice: Option<i32>,
+    /// Each agent must be on exactly one thread.
+    pub agents: Vec<AgentName>,
+}
+
+/// Memory of this node.
+#[derive(Clone, Debug, Default, Deserialize, Serialize, PartialEq)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default, deny_unknown_fields)]
+pub struct MemoryConfig {
+    /// Lock each page in memory on first use, so that it is never swapped out. The node does not start unless it has an
+    /// unlimited `ulimit -l` or CAP_IPC_LOCK.
+    pub lock: bool,
+    /// The memory that the tables of the state may take. No capacity is raised beyond it, and the node stops if the log
+    /// needs more. 0 means 40% of the host's memory or of the cgroup's limit: snapshots need a second copy of the
+    /// state. With `[feed]` it means 26%, because the publisher needs a third.
+    #[serde(with = "Bytes")]
+    pub state_bytes_max: u64,
+}
+
+impl MemoryConfig {
+    /// The configured limit, or the default with which `copies` of the state take 80% of this host's memory.
+    pub(crate) fn state_bytes_max(&self, copies: u64) -> u64 {
+        match self.state_bytes_max {
+            0 => host_memory::limit_bytes().map_or(u64::MAX, |bytes| bytes / 5 * 4 / copies),
+            bytes => bytes,
+        }
+    }
+}
+
+/// Adds the default threads: one for all mandatory agents, and one for each of `optional`.
+pub(crate) fn add_defaults(threads: &mut Vec<ThreadConfig>, optional: &[AgentName]) {
+    if threads.is_empty() {
+        threads.push(ThreadConfig { core: None, idle: Idle::Park, nice: None, agents: AgentName::ALL.to_vec() });
+    }
+    for name in optional {
+        if threads.iter().any(|thread| thread.agents.contains(name)) {
+            continue;
+        }
+        threads.push(ThreadConfig { core: None, idle: Idle::Park, nice: None, agents: vec![*name] });
+    }
+}
+
+pub(crate) fn check(threads: &[ThreadConfig], has_feed: bool) -> Result<(), SettingError> {
+    for name in AgentName::ALL {
+        let agents = threads.iter().flat_map(|t| &t.agents);
+        let n = agents.filter(|a| **a == name).count();
+        if n != 1 {
+            return Err(SettingError::AgentThreadCount { name: format!("{name:?}"), count: n });
+        }
+    }
+    let snapshot = |thread: &&ThreadConfig| thread.agents.contains(&AgentName::Snapshot);
+    let mut with_snapshot = threads.iter().filter(snapshot);
+    let is_dedicated = with_snapshot.next().is_none_or(|thread| thread.agents.len() == 1);
+    if !is_dedicated || with_snapshot.next().is_some() {
+        return Err(SettingError::SharedSnapshotThread);
+    }
+    AgentName::FEED.into_iter().try_for_each(|name| check_feed_agent(threads, name, has_feed))?;
+    for (thread, number) in threads.iter().zip(1..) {
+        let nice = thread.nice.unwrap_or(0);
+        validate::range(&format!("[[thread]] {number}: nice"), nice, -20..=19)?;
+    }
+    validate::unique("[[thread]]: core", threads.iter().filter_map(|t| t.core))
+}
+
+fn check_feed_agent(threads: &[ThreadConfig], name: AgentName, has_feed: bool) -> Result<(), SettingError> {
+    let agents = threads.iter().flat_map(|thread| &thread.agents);
+    let count = agents.filter(|agent| **agent == name).count();
+    let is_shared = |thread: &ThreadConfig| {
+        thread.agents.contains(&name) && !thread.agents.iter().all(|it| AgentName::FEED.contains(it))
+    };
+    if count != 0 && !has_feed {
+        Err(SettingError::AgentWithoutFeed { name: format!("{name:?}") })
+    } else if count > 1 || threads.iter().any(is_shared) {
+        Err(SettingError::SharedFeedThread { name: format!("{name:?}") })
+    } else {
+        Ok(())
+    }
+}

@@ -1,0 +1,4 @@
+//! Balances and transfers in the image.
+
+mod balances;
+mod transfer;

@@ -1,0 +1,100 @@
+//! The checks of order entry that a change of a live order could evade (feature `corrections_0_3`, decision 0129).
+//!
+//! A change that fails one cancels the order: Cancel and Modify have no reject, and the client no longer wants the old
+//! terms. `docs/reference/matching.md`, "Checks of a changed order", has the table that `tests/orders/amendments.rs`
+//! runs.
+
+use crate::matching::features::order_rule::RuleSubject;
+use crate::matching::reports::outbox::Outbox;
+use crate::matching::request::admission::OrderRequest;
+use crate::state::machine::StateMachine;
+use crate::state::risk::notional;
+use crate::state::sessions::session::owner_session;
+use crate::table::NONE;
+use lockstep_record::ouch::flag;
+use lockstep_record::{Locate, Price, Quantity};
+
+impl StateMachine {
+    /// Returns whether a live order must not be reduced to the total quantity `total`.
+    #[cold]
+    #[inline(never)]
+    pub(crate) fn is_reduction_refused(&mut self, slot: u32, total: Quantity) -> bool {
+        let id = self.pool.order(slot).instrument();
+        if self.is_below_notional_min(id, self.notional_price(slot), total) {
+            return true;
+        }
+        if self.features.order_rule == 0 {
+            return false;
+        }
+        // A rule that rejects the order at its present size too, such as a price band or a rate limit, must not stop a
+        // client from reducing its risk and keeping its priority.
+        let subject = self.live_subject(slot);
+        let present = self.as_replacement(slot);
+        !self.would_rule_accept(subject, &OrderRequest { quantity: total, ..present })
+            && self.would_rule_accept(subject, &present)
+    }
+
+    /// Applies the order rule to a live order that gets another sell type and the open quantity `open`, as to a
+    /// replacement. The caller must make that change if it returns true.
+    #[cold]
+    pub(crate) fn admit_sell_type<S>(&mut self, slot: u32, side: u8, open: Quantity, out: &mut Outbox<'_, S>) -> bool {
+        let order = *self.pool.order(slot);
+        let subject = self.live_subject(slot);
+        let request = OrderRequest { side, quantity: order.executed + open, ..self.as_replacement(slot) };
+        let Err(reason) = self.apply_order_rule(subject, &request, &mut out.digest) else {
+            return true;
+        };
+        if self.active.is_guarded {
+            let session = owner_session(order.owner);
+            self.count_reject(session, subject.firm, reason, |machine| machine.would_rule_accept(subject, &request));
+        }
+        false
+    }
+
+    /// Returns whether an order is below its instrument's minimum notional. `price` is 0 for an order without a price,
+    /// which is never below it.
+    #[inline(always)]
+    pub(crate) fn is_below_notional_min(&self, id: Locate, price: u64, total: Quantity) -> bool {
+        price != 0 && notional(price, total) < self.directory.get(id).limits.order_notional_min.into()
+    }
+
+    /// The price at which a live order counts for the minimum notional.
+    fn notional_price(&self, slot: u32) -> u64 {
+        let limit = self.limit_of(slot);
+        let id = self.pool.order(slot).instrument();
+        if !Price(limit).is_market() {
+            let extension = self.details[slot as usize].extension;
+            if extension == NONE || !self.pegs.holds(extension) {
+                return limit.unsigned_abs();
+            }
+        }
+        let known = self.instruments.get(id).last_price.or(self.instruments.phase(id).reference_price);
+        match self.order_risk(slot).price {
+            0 => known.get().map_or(0, i64::unsigned_abs),
+            valuation => valuation,
+        }
+    }
+
+    fn live_subject(&self, slot: u32) -> RuleSubject {
+        let detail = &self.details[slot as usize];
+        let is_stop = detail.extension != NONE && self.stops.holds(detail.extension);
+        RuleSubject { firm: detail.firm(), instrument: self.pool.order(slot).instrument(), is_stop }
+    }
+
+    /// A replacement that has the terms of a live order.
+    fn as_replacement(&self, slot: u32) -> OrderRequest {
+        let detail = &self.details[slot as usize];
+        OrderRequest {
+            price: self.limit_of(slot),
+            quantity: self.total_of(slot),
+            side: detail.side,
+            time_in_force: detail.time_in_force,
+            display: detail.display,
+            capacity: detail.capacity,
+            intermarket_sweep: flag::NO,
+            cross_type: detail.cross_type,
+            replaces: true,
+            inherited_deadline: None,
+        }
+    }
+}

@@ -1,0 +1,340 @@
+//! The checks that new orders and replacements share.
+//!
+//! The first check that fails determines the reject reason. `docs/reference/matching.md`, "Order entry",
+//! lists them in order.
+
+use crate::book::Limit;
+use crate::book::ladder::market_tick;
+use crate::book::pool::lane;
+use crate::matching::request::options::{Options, StopKind};
+use crate::matching::request::reject::cold;
+use crate::state::definition::instrument::Instrument;
+use crate::state::features::registry::DISPLAYS_MAX;
+use crate::state::features::values::Features;
+use crate::state::machine::StateMachine;
+use crate::state::market::book_kind::BookKind;
+use crate::state::market::trading_state::TradingState;
+use core::hint::select_unpredictable;
+use lockstep_record::event::RejectReason;
+use lockstep_record::ouch::{
+    BLANK, capacity, cross, customer, display, flag, post_only, price_type, self_trade, side, tif,
+};
+use lockstep_record::{Locate, PartTag, Price, Quantity, Side, Timestamp};
+
+/// Seconds in a day. ExpireTime must be lower.
+const SECONDS_PER_DAY: u32 = 86_400;
+
+/// The values that a new order and a replacement have in common.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct OrderRequest {
+    pub price: i64,
+    /// Total quantity of the replace chain.
+    pub quantity: Quantity,
+    pub side: u8,
+    pub time_in_force: u8,
+    pub display: u8,
+    pub capacity: u8,
+    pub intermarket_sweep: u8,
+    pub cross_type: u8,
+    /// True for a replacement. It keeps its cross type in every trading state.
+    pub replaces: bool,
+    /// The original order's deadline, for a replacement with time in force `6` that specifies no
+    /// new one.
+    pub inherited_deadline: Option<Timestamp>,
+}
+
+/// An order that has passed the checks.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Admitted {
+    pub side: Side,
+    pub limit: Limit,
+    /// The tick at which a remainder rests. `None` if the order may not rest.
+    pub rests_at: Option<u32>,
+    pub hidden: bool,
+    /// The book in which it rests.
+    pub book: BookKind,
+    /// True if the order trades with the book before it rests. Otherwise it can first trade in the next auction.
+    pub takes: bool,
+    /// True if the order is cancelled whole instead of taking from the book.
+    pub post_only: bool,
+    /// When the order expires; 0 = no expiry time.
+    pub deadline: Timestamp,
+    /// Maximum displayed quantity; 0 = fully displayed.
+    pub max_floor: Quantity,
+    /// Maximum random deviation of the displayed quantity from `max_floor`, in either direction.
+    pub random_reserves: Quantity,
+    /// True for a stop order, which is held until it triggers.
+    pub stop: bool,
+    /// True for a pegged order, which follows the displayed quote.
+    pub peg: bool,
+}
+
+impl Admitted {
+    /// The side, if it is a stop order.
+    #[inline(always)]
+    pub fn stop_side(&self) -> Option<Side> {
+        self.stop.then_some(self.side)
+    }
+
+    /// Returns whether the order needs an extension or a deadline when it rests.
+    #[inline(always)]
+    pub fn is_extended(&self) -> bool {
+        self.deadline != Timestamp(0) || !self.max_floor.is_zero()
+    }
+
+    /// The ladder on which the order would rest.
+    #[inline(always)]
+    pub fn lane(&self) -> usize {
+        lane(self.side, self.hidden)
+    }
+}
+
+impl StateMachine {
+    /// Checks the values that orders and replacements share.
+    #[inline(always)]
+    pub(crate) fn check_request(
+        &self,
+        id: Locate,
+        request: &OrderRequest,
+        options: &Options,
+    ) -> Result<Admitted, RejectReason> {
+        let instrument = self.instruments.get(id);
+        let buys = request.side == side::BUY;
+        if !(buys | matches!(request.side, side::SELL | side::SELL_SHORT | side::SELL_SHORT_EXEMPT)) {
+            return Err(RejectReason::InvalidSide);
+        }
+        // There is no branch on the side, because it would be unpredictable.
+        let side = select_unpredictable(buys, Side::Buy, Side::Sell);
+        if options.has(PartTag::CASH_ORDER_QUANTITY) {
+            self.check_amount(id, request.price, buys && !request.replaces, options)?;
+        }
+        let lot = instrument.lot_size;
+        let in_range = (1..=self.features.fast_quantity_max).contains(&request.quantity.0)
+            || self.takes_quantity(id, request.quantity);
+        if !in_range || (lot != Quantity(1) && !request.quantity.is_multiple_of(lot)) {
+            return Err(RejectReason::InvalidQuantity);
+        }
+        let immediate = request.time_in_force == tif::IOC;
+        if immediate && instrument.state.accumulates() {
+            return Err(cold(RejectReason::IocNotAllowed));
+        }
+        let deadline = self.deadline_of(request, options).ok_or_else(|| why_no_deadline(request.time_in_force))?;
+        if !matches!(request.capacity, capacity::AGENCY | capacity::PRINCIPAL | capacity::RISKLESS | capacity::OTHER) {
+            return Err(cold(RejectReason::InvalidCapacity));
+        }
+        if request.cross_type != cross::CONTINUOUS && !may_cross(instrument.state, *request, options) {
+            return Err(RejectReason::InvalidCrossOrder);
+        }
+        if !matches!(request.display, display::VISIBLE | display::ATTRIBUTABLE | display::HIDDEN) {
+            return Err(RejectReason::InvalidDisplay);
+        }
+        if request.intermarket_sweep != flag::NO || options.any() {
+            self.check_options(instrument, *request, options)?;
+        }
+        let (limit, tick) = self.check_price(instrument, request, options)?;
+        let stop = options.any() && self.check_stop(instrument, request, options)?;
+        let continuous = instrument.state == TradingState::Trading && request.cross_type == cross::CONTINUOUS;
+        if instrument.collared {
+            let plain = !stop && options.price_type == price_type::LIMIT;
+            self.check_collar(id, side, plain.then_some(limit), request.cross_type)?;
+        }
+        let (rests_at, book) = if continuous {
+            (tick.filter(|_| !immediate), BookKind::Continuous)
+        } else {
+            // A market order without a tick waits for the auction.
+            let tick = tick.unwrap_or(market_tick(side));
+            (Some(tick), auction_book(instrument.state, request.cross_type, limit))
+        };
+        Ok(Admitted {
+            side,
+            limit,
+            rests_at,
+            hidden: request.display == display::HIDDEN,
+            book,
+            takes: continuous,
+            post_only: options.post_only == post_only::YES,
+            deadline,
+            max_floor: options.max_floor,
+            random_reserves: options.random_reserves,
+            stop,
+            peg: options.price_type != price_type::LIMIT,
+        })
+    }
+
+    /// Returns whether the client has stated another scale than the instrument's. Then none of its numbers means what
+    /// it should.
+    #[inline(always)]
+    pub(crate) fn has_other_scale(&self, id: Locate, options: &Options) -> bool {
+        options.has(PartTag::ORDER_SCALE) && options.scale != self.directory.get(id).data.scale.to_bytes()
+    }
+
+    /// When the order expires. 0 unless its time in force is `6`, which needs exactly one of
+    /// ExpireTime and the venue's ExpireDateTime. `None` if the options contradict the time in
+    /// force.
+    #[inline(always)]
+    fn deadline_of(&self, request: &OrderRequest, options: &Options) -> Option<Timestamp> {
+        match request.time_in_force {
+            tif::DAY | tif::GTC | tif::IOC if !options.any() => Some(Timestamp(0)),
+            tif::DAY | tif::GTC | tif::IOC => {
+                let none = options.expire_time == 0 && options.expire_date_time == 0;
+                none.then_some(Timestamp(0))
+            }
+            tif::GTD => self.good_till(request, options),
+            _ => None,
+        }
+    }
+
+    #[inline(always)]
+    fn good_till(&self, request: &OrderRequest, options: &Options) -> Option<Timestamp> {
+        let now = self.applied.timestamp.0;
+        if let Some(inherited) = request.inherited_deadline {
+            return Some(inherited);
+        }
+        let deadline = match (options.expire_time, options.expire_date_time) {
+            (seconds @ 1..SECONDS_PER_DAY, 0) => now.saturating_add(u64::from(seconds) * 1_000_000_000),
+            (0, date_time) if date_time > now => date_time,
+            _ => return None,
+        };
+        Some(Timestamp(deadline))
+    }
+
+    /// The checks that only an order with options or an intermarket sweep can fail.
+    fn check_options(
+        &self,
+        instrument: &Instrument,
+        request: OrderRequest,
+        options: &Options,
+    ) -> Result<(), RejectReason> {
+        let lot = instrument.lot_size;
+        let id = Locate(instrument.book.id);
+        let floor = options.max_floor;
+        let market = Price(request.price).is_market();
+        let auction = request.cross_type != cross::CONTINUOUS;
+        let plain = request.time_in_force == tif::IOC || request.display == display::HIDDEN || market || auction;
+        let random = options.random_reserves;
+        // The largest total quantity that `displays_max` refreshes of the smallest size can cover.
+        let shown = u64::from(floor.saturating_sub(random)) * self.value_at(DISPLAYS_MAX, id);
+        let bad = plain || !floor.is_multiple_of(lot) || shown < u64::from(request.quantity);
+        let odd = !random.is_zero() && (random >= floor || !random.is_multiple_of(lot));
+        if (!floor.is_zero() && bad) || odd {
+            return Err(RejectReason::InvalidMaxFloor);
+        }
+        let continuous = instrument.state == TradingState::Trading && !auction;
+        self.check_peg(&request, options, instrument.tick_size, continuous)?;
+        if options.has(PartTag::ROUTE) {
+            return Err(RejectReason::RoutingNotAllowed);
+        }
+        if request.intermarket_sweep != flag::NO {
+            return Err(RejectReason::IsoNotAllowed);
+        }
+        if options.post_only == post_only::YES && (request.time_in_force == tif::IOC || auction) {
+            return Err(cold(RejectReason::InvalidPostOnly));
+        }
+        let min = options.min_quantity;
+        let immediate = request.time_in_force == tif::IOC;
+        if !min.is_zero() && (!immediate || min > request.quantity || !min.is_multiple_of(lot)) {
+            return Err(RejectReason::InvalidMinQuantity);
+        }
+        Ok(())
+    }
+
+    /// Returns whether an instrument's own limit allows a quantity that failed the fast-path check.
+    #[cold]
+    fn takes_quantity(&self, id: Locate, quantity: Quantity) -> bool {
+        !quantity.is_zero() && quantity <= self.quantity_max_at(id)
+    }
+
+    /// Returns whether a price is on the instrument's grid and at most its `price_max`. Ignores tick bands.
+    #[cold]
+    pub(crate) fn is_valid_price(&self, instrument: &Instrument, price: i64) -> bool {
+        let price_max = self.price_max_at(Locate(instrument.book.id));
+        instrument.grid().contains(price) && price <= price_max.cast_signed()
+    }
+
+    /// Returns the limit, and its tick unless it is a market order.
+    #[inline(always)]
+    fn check_price(
+        &self,
+        instrument: &Instrument,
+        request: &OrderRequest,
+        options: &Options,
+    ) -> Result<(Limit, Option<u32>), RejectReason> {
+        // The origin is not positive, so a price is never above its height.
+        let height = instrument.grid().height(request.price);
+        if height > self.features.fast_price_max {
+            let scale = self.directory.get(Locate(instrument.book.id)).data.scale;
+            if Price(request.price).means_market(scale) && options.post_only != post_only::YES {
+                return Ok((Limit::Market, None));
+            }
+            if !self.is_valid_price(instrument, request.price) {
+                return Err(RejectReason::InvalidPrice);
+            }
+        }
+        let tick_size = u64::from(instrument.tick_size);
+        let bands = || self.ticks.get(Locate(instrument.book.id));
+        if height == 0 || !height.is_multiple_of(tick_size) || (instrument.banded && !bands().allows(request.price)) {
+            return Err(RejectReason::InvalidPrice);
+        }
+        // PRICE_CEILING is within a tick's range.
+        let tick = (height / tick_size) as u32;
+        Ok((Limit::Tick(tick), Some(tick)))
+    }
+}
+
+/// The reject reason of an order for which `deadline_of` has no result.
+#[cold]
+#[inline(never)]
+fn why_no_deadline(time_in_force: u8) -> RejectReason {
+    match time_in_force {
+        tif::DAY | tif::GTC | tif::IOC | tif::GTD => RejectReason::InvalidExpiry,
+        _ => RejectReason::InvalidTimeInForce,
+    }
+}
+
+/// Returns whether the trading state accepts this cross type.
+#[cold]
+fn may_cross(state: TradingState, request: OrderRequest, options: &Options) -> bool {
+    let waits = options.stop_kind() != Some(StopKind::None);
+    let plain = request.time_in_force == tif::DAY && !waits;
+    plain && (request.replaces || state.takes_cross_type(request.cross_type))
+}
+
+/// The book for an order that cannot trade immediately.
+#[cold]
+fn auction_book(state: TradingState, cross_type: u8, limit: Limit) -> BookKind {
+    match cross_type {
+        cross::CLOSING => BookKind::Close,
+        cross::OPENING | cross::HALT => BookKind::Call,
+        _ if limit != Limit::Market => BookKind::Continuous,
+        _ if state == TradingState::ClosingAuction => BookKind::Close,
+        _ => BookKind::Call,
+    }
+}
+
+impl Options<'_> {
+    /// Returns whether an option is unsupported, or needs a feature that is not active.
+    #[inline]
+    pub(crate) fn unsupported(&self, features: &Features) -> bool {
+        self.any()
+            && (self.discretion_price != 0
+                || self.discretion_price_type != price_type::LIMIT
+                || self.discretion_peg_offset != 0
+                || !matches!(self.post_only, post_only::YES | post_only::NO)
+                || !matches!(
+                    self.self_trade_prevention,
+                    0 | self_trade::CANCEL_NEWEST
+                        | self_trade::CANCEL_OLDEST
+                        | self_trade::CANCEL_BOTH
+                        | self_trade::DECREMENT
+                )
+                || (self.has(PartTag::SELF_TRADE_PREVENTION) && self.self_trade_prevention == 0)
+                || self.handle_inst != BLANK
+                || !(matches!(self.customer_type, customer::RETAIL | customer::NOT_RETAIL | BLANK)
+                    || (self.customer_type == customer::PROFESSIONAL && features.professional_customers))
+                || !matches!(self.trade_now, flag::YES | flag::NO | BLANK)
+                || !matches!(self.shares_located, flag::YES | flag::NO)
+                || !matches!(self.attributed, flag::YES | flag::NO)
+                || !matches!(self.keep_priority, flag::YES | flag::NO)
+                || self.stop_kind().is_none())
+    }
+}

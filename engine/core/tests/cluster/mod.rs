@@ -1,0 +1,4 @@
+//! Members and timelines.
+
+mod membership;
+mod timeline;

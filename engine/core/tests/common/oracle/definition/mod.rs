@@ -1,0 +1,5 @@
+//! The oracle's definitions.
+
+mod contracts;
+mod operator;
+pub(crate) mod scale;

@@ -1,0 +1,5 @@
+//! The oracle's continuous trading.
+
+pub(crate) mod allocation;
+mod matching;
+mod minimum;

@@ -1,0 +1,4 @@
+//! The oracle's connections.
+
+mod connection;
+pub(crate) mod gateway;

@@ -1,0 +1,10 @@
+//! Trading days, market phases and price protection.
+
+mod adversary;
+mod auctions;
+mod days;
+mod live_prices;
+pub mod outage;
+pub mod overdue;
+mod price_band;
+mod roll;

@@ -1,0 +1,11 @@
+//! Risk controls and funds.
+
+pub(crate) mod assets;
+mod cancel_only;
+mod funds;
+mod instrument_limits;
+pub(crate) mod limits;
+mod notional;
+pub(crate) mod stopped_venue;
+mod supervision;
+pub(crate) mod transfers;

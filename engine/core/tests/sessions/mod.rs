@@ -1,0 +1,8 @@
+//! Sessions and their connections.
+
+mod access;
+mod brokers;
+mod disconnect;
+mod drop_copy;
+mod gateway;
+mod lifecycle;

@@ -1,0 +1,11 @@
+//! Admin commands on complete nodes: definitions, features, funds and forwarding.
+
+mod apply;
+mod audit;
+mod capacity;
+mod definition;
+mod features;
+mod forwarding;
+mod payouts;
+mod preset;
+mod rules;

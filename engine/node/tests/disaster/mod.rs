@@ -1,0 +1,10 @@
+//! Disaster recovery: standbys, promotion, restores, and what follows a loss of data.
+
+mod fencing;
+mod poison;
+mod promotion;
+mod recovery;
+mod site;
+mod suspension;
+mod timeline;
+mod wrong_release;

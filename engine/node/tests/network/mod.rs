@@ -1,0 +1,8 @@
+//! Addresses, keys and links of nodes and gateways.
+
+mod addresses;
+mod encryption;
+mod gateway_keys;
+mod gateway_loss;
+mod links;
+mod missed_rotation;

@@ -1,0 +1,5 @@
+//! Limits on what one client may cost: its logins, its rate of requests, and the matching work that it has queued.
+
+pub(crate) mod logins;
+pub(crate) mod rate_limit;
+pub(crate) mod window;

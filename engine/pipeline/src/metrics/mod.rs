@@ -1,0 +1,4 @@
+//! The metrics that the engine derives from the state machine and its events. They only read the state.
+
+mod obstacles;
+pub(crate) mod trading;

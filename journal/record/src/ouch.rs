@@ -1,0 +1,118 @@
+//! Names for the letters of OUCH 5.0 and its venue extensions.
+//!
+//! They are constants and not enums, because a record has the byte that the client sent, valid or not.
+#![expect(missing_docs, reason = "each module documents a field, and each constant has the name of one of its values")]
+
+/// An option of one letter that the client has left at its default.
+pub const BLANK: u8 = b' ';
+
+/// Side. ITCH has only `BUY` and `SELL`.
+pub mod side {
+    pub const BUY: u8 = b'B';
+    pub const SELL: u8 = b'S';
+    pub const SELL_SHORT: u8 = b'T';
+    pub const SELL_SHORT_EXEMPT: u8 = b'E';
+}
+
+/// Time In Force. `GTD` also stands for good till time.
+pub mod tif {
+    pub const DAY: u8 = b'0';
+    pub const GTC: u8 = b'1';
+    pub const IOC: u8 = b'3';
+    pub const GTD: u8 = b'6';
+}
+
+/// Display.
+pub mod display {
+    pub const VISIBLE: u8 = b'Y';
+    pub const ATTRIBUTABLE: u8 = b'A';
+    pub const HIDDEN: u8 = b'N';
+}
+
+/// Capacity.
+pub mod capacity {
+    pub const AGENCY: u8 = b'A';
+    pub const PRINCIPAL: u8 = b'P';
+    pub const RISKLESS: u8 = b'R';
+    pub const OTHER: u8 = b'O';
+}
+
+/// Cross Type: continuous trading, or the one auction that an order is for. Volatility auctions are `HALT`.
+pub mod cross {
+    pub const CONTINUOUS: u8 = b'N';
+    pub const OPENING: u8 = b'O';
+    pub const CLOSING: u8 = b'C';
+    pub const HALT: u8 = b'H';
+}
+
+/// A field or option that is yes or no, such as InterMarket Sweep Eligibility or TradeNow. ITCH has the same letters.
+pub mod flag {
+    pub const YES: u8 = b'Y';
+    pub const NO: u8 = b'N';
+}
+
+/// The options PriceType and DiscretionPriceType.
+pub mod price_type {
+    pub const LIMIT: u8 = b'L';
+    pub const PRIMARY_PEG: u8 = b'R';
+    pub const MARKET_PEG: u8 = b'P';
+    pub const MIDPOINT_PEG: u8 = b'M';
+    pub const MIDPOINT: u8 = b'm';
+}
+
+/// The option PostOnly.
+pub mod post_only {
+    pub const YES: u8 = b'P';
+    pub const NO: u8 = b'N';
+}
+
+/// The option CustomerType. `PROFESSIONAL` requires the feature `professional_customers`.
+pub mod customer {
+    pub const RETAIL: u8 = b'R';
+    pub const NOT_RETAIL: u8 = b'N';
+    pub const PROFESSIONAL: u8 = b'P';
+}
+
+/// The modes of self-trade prevention.
+pub mod self_trade {
+    pub const CANCEL_NEWEST: u8 = b'N';
+    pub const CANCEL_OLDEST: u8 = b'O';
+    pub const CANCEL_BOTH: u8 = b'B';
+    pub const DECREMENT: u8 = b'D';
+}
+
+/// The option StopKind.
+pub mod stop_kind {
+    pub const NONE: u8 = b'N';
+    pub const FIXED: u8 = b'S';
+    pub const TRAILING: u8 = b'T';
+}
+
+/// The reason of Broken Trade.
+pub mod broken {
+    pub const ERRONEOUS: u8 = b'E';
+    pub const CONSENT: u8 = b'C';
+    pub const SUPERVISORY: u8 = b'S';
+    pub const EXTERNAL: u8 = b'X';
+}
+
+/// The reason of Order Restated.
+pub mod restated {
+    pub const REFRESH: u8 = b'R';
+}
+
+/// The side of an auction's imbalance, as in ITCH.
+pub mod imbalance {
+    pub const BUY: u8 = b'B';
+    pub const SELL: u8 = b'S';
+    pub const NONE: u8 = b'N';
+    /// There are too few orders to calculate a price.
+    pub const INSUFFICIENT_ORDERS: u8 = b'O';
+}
+
+/// The Liquidity Flag of an execution in continuous trading. In an auction, the field has the [`cross`] type.
+pub mod liquidity {
+    pub const ADDED: u8 = b'A';
+    pub const ADDED_HIDDEN: u8 = b'J';
+    pub const REMOVED: u8 = b'R';
+}

@@ -1,0 +1,140 @@
+"""A site as the earlier release's `init` writes it: three voters, a standby, a gateway, the FIX translator and the feed."""
+
+import csv
+import json
+import os
+import re
+import shutil
+import signal
+import subprocess
+from contextlib import suppress
+from pathlib import Path
+
+import fix_trial
+from network import Network
+from nodes import PORT, PresetCluster
+
+DOCS = Path(__file__).absolute().parents[4] / "docs"
+# A node trusts a binary only if no other user can replace it, which need not hold for the build's directory.
+RELEASES = Path("/dev/shm/releases")
+PREVIOUS, NEW = RELEASES / "previous", RELEASES / "new"
+VOTERS, STANDBY = [1, 2, 3], 4
+NODES = [(f"10.87.2.{number}", PORT) for number in [*VOTERS, STANDBY]]
+GATEWAY = ("127.0.0.1", 9002)
+COMMAND_SECONDS_MAX = 600
+
+
+def guide(page, word):
+    """The page's first block of commands that contains `word`."""
+    blocks = re.findall(r"(?ms)^( *)```sh\n(.*?)```", (DOCS / page).read_text())
+    indent, block = next(it for it in blocks if word in it[1])
+    return re.sub(f"(?m)^{indent}", "", block).replace("/opt/lockstep", str(RELEASES))
+
+
+def edit(path, pattern, replacement):
+    text, count = re.subn(f"(?m){pattern}", replacement, path.read_text(), count=1)
+    assert count, f"{path} lacks {pattern}"
+    path.write_text(text)
+
+
+class Site(fix_trial.Trial):
+    def __init__(self, previous, new, directory):
+        RELEASES.mkdir(0o755)
+        shutil.copy(previous, PREVIOUS)
+        shutil.copy(new, NEW)
+        self.binary, self.directory = RELEASES / "lockstep", directory
+        self.select(PREVIOUS)
+        self.network = Network([*VOTERS, STANDBY])
+        self.cluster = PresetCluster(self.binary, directory, self.network, VOTERS, [STANDBY])
+        self.traders, self.processes = [], {}
+
+    def select(self, binary):
+        """Points the services and the operator's `lockstep` at a binary."""
+        self.binary.unlink(missing_ok=True)
+        self.binary.symlink_to(binary)
+
+    def start(self):
+        # `init` has written the services' files for a single node on this host, and the cluster's key into gateway-1.
+        shutil.copy(self.directory / "gateway-1/gateway.key", self.directory)
+        # A slow host must not disconnect a client.
+        edit(self.directory / "gateway.toml", "^nodes = .*", f'nodes = {[f"{host}:{port}" for host, port in NODES]}\ngrace = "2m"')
+        edit(self.directory / "fix.toml", r"\A", 'gateway_timeout = "2m"\nstall_timeout = "2m"\n')
+        for number, node in self.cluster.nodes.items():
+            # One host has the state machines of all nodes and shadows.
+            edit(node.config, "^open_orders_max = 1_?048_?576", "open_orders_max = 65536")
+            edit(node.config, "^price_levels_max = .*", "price_levels_max = 16384")
+            edit(node.config, r"\Z", '\n[journal]\nlog_buffer_bytes = "8MiB"\nsegment_bytes = "8MiB"\n')
+            self.cluster.start(number)
+        self.cluster.leader()
+        self.spawn("gateway")
+        self.spawn("fix")
+        upstream = ",".join(f"{host}:9100" for host, _ in NODES)
+        self.spawn("feed", "--state-file", "feed.state", "--trading-api", "trading.toml", "--upstream", upstream)
+
+    def admin(self, *words):
+        return self.at_leader("admin", "--yes", "--timeout", "60s", *words)
+
+    def define_session(self, user, firm, *options):
+        self.admin("define", "session", "--user", user, "--firm", firm, "--cancel-on-disconnect=false",
+                   "--password-argon2id", self.cluster.password_hash, *options)
+
+    def shell(self, scripts):
+        """Runs the scripts at once, each in its directory. All must succeed."""
+        environment = os.environ | {"PATH": f"{RELEASES}:{os.environ['PATH']}"}
+        commands = {directory: subprocess.Popen(["timeout", str(COMMAND_SECONDS_MAX), "sh", "-exc", script], cwd=directory,
+                                                env=environment, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE,
+                                                stderr=subprocess.STDOUT, text=True)
+                    for directory, script in scripts.items()}
+        try:
+            for directory, command in commands.items():
+                output, _ = command.communicate()
+                with open(self.directory / "operator.log", "a") as log:
+                    log.write(f"--- in {directory.name}\n{output}")
+                assert command.returncode == 0, f"a command in {directory} has exited with {command.returncode}:\n{output}"
+        finally:
+            for command in commands.values():
+                command.terminate()
+
+    def on_every_host(self, script):
+        nodes = {node.directory: script for node in self.cluster.nodes.values()}
+        self.shell(nodes | {self.directory: script.replace("venue.toml", "gateway.toml")})
+
+    def on_a_node(self, script):
+        self.shell({self.cluster.nodes[VOTERS[0]].directory: script})
+
+    def on_the_gateway_host(self, script):
+        self.shell({self.directory: script})
+
+    def gateway_pids(self):
+        """After a handover, the gateway is no child of this process."""
+        listeners = subprocess.check_output(["ss", "-Hltnp", f"sport = :{GATEWAY[1]}"], text=True)
+        return {int(pid) for pid in re.findall(r"pid=(\d+)", listeners)}
+
+    def check_release(self, binary):
+        """Every process that accepts connections must execute `binary`."""
+        pids = {f"node {number}": json.loads(self.cluster.run(number, "admin", "status", "--json"))["pid"]
+                for number in self.cluster.nodes}
+        self.wait("the end of the old gateway", lambda: len(self.gateway_pids()) == 1)
+        [pids["the gateway"]] = self.gateway_pids()
+        feeds = json.loads(self.lockstep("feed", "status", "--json", "--state-file", "feed.state"))["processes"]
+        for name, processes in [("the translator", self.translators()), ("the feed", feeds)]:
+            [pids[name]] = [it["pid"] for it in processes if it["state"] == "serving"]
+        for name, pid in pids.items():
+            assert binary.samefile(f"/proc/{pid}/exe"), f"{name} does not run {binary}"
+        versions = [member["version"] for member in self.cluster.view(self.cluster.leader())["members"]]
+        expected = self.lockstep("--version").split()[1].removesuffix("-dev")
+        assert [it.removesuffix("-dev") for it in versions] == [expected] * len(NODES), f"the status has the releases {versions}"
+
+    def active_features(self):
+        return {it["name"] for it in json.loads(self.at_leader("feature", "list", "--json")) if it["value"] == "on"}
+
+    def rows(self, number, table):
+        """A table of the export of a stopped node."""
+        with open(self.cluster.export(number, table)) as file:
+            return list(csv.DictReader(file))
+
+    def close(self):
+        for pid in self.gateway_pids():
+            with suppress(ProcessLookupError):
+                os.kill(pid, signal.SIGKILL)
+        super().close()

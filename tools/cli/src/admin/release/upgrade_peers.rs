@@ -1,0 +1,285 @@
+//! Coordinates `upgrade` and `rollback` with the same command on the other nodes' hosts, without a controller (decision
+//! 0144).
+//!
+//! The commands report to the leader, and get each other's reports. A leader of release 0.3.0 cannot do that, so a
+//! command also watches who holds the turn, and which binary that node runs afterwards.
+
+use crate::output::print_error;
+use lockstep_api::admin::client::{AdminClient, ClientError};
+use lockstep_api::admin::protocol::{
+    ClusterView, Command, NodeCapabilities, ProblemCode, Reply, ReportUpgrade, ReturnRestartTurn, TakeRestartTurn,
+    UnexpectedReply, UpgradeStage, UpgradeView,
+};
+use lockstep_runtime::notation::escaped;
+use lockstep_runtime::process::signals;
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+pub const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// The time limit of one admin request. It is longer than a node waits for an election.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// The text that follows the id of the turn's holder in a refusal, in every release.
+const TURN_IS_TAKEN: &str = " is restarting";
+/// The lease of the turn that this command holds while its node makes its checks. The node then takes the turn itself.
+const LEASE_MS: u32 = 120_000;
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(3);
+/// The longest time until the log has the binary of a restarted node.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(10);
+/// The usual time until the log has the binary of a restarted node.
+const REPORT_DELAY: Duration = Duration::from_secs(1);
+/// How long a missing voter or leader is tolerated. A voter that has just failed its probation is absent for a moment,
+/// without a turn that its successor knows of.
+const ABSENCE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Until a voter runs the binary, the leader lets a follower go first, and a standby lets a voter go first. Otherwise
+/// clients would see two changes of leader, or a standby would keep a binary that fails its probation.
+const HEAD_START: Duration = Duration::from_secs(1);
+
+/// Why a command ends before its restart. Nothing was changed.
+pub type Obstacle = String;
+
+/// A bounded wait, which says what it is for.
+pub struct Wait {
+    limit: Duration,
+    until: Instant,
+    said: String,
+}
+
+impl Wait {
+    pub fn new(limit: Duration) -> Self {
+        Self { limit, until: Instant::now() + limit, said: String::new() }
+    }
+
+    /// Sleeps until the next poll. Fails at the end of the limit, or after a signal.
+    pub fn pause(&mut self, what: &str) -> Result<(), Obstacle> {
+        if signals::stop_requested() {
+            return Err("interrupted before the restart".to_owned());
+        }
+        if Instant::now() >= self.until {
+            return Err(format!("timed out after {:?} (--wait), waiting for {what}", self.limit));
+        }
+        if self.said != what {
+            print_error(format_args!("lockstep: waiting for {what}"));
+            self.said = what.to_owned();
+        }
+        std::thread::sleep(POLL_INTERVAL);
+        Ok(())
+    }
+}
+
+/// This command's view of the others.
+pub struct Peers {
+    socket: PathBuf,
+    pub report: ReportUpgrade,
+    allows_downtime: bool,
+    begun: Instant,
+    /// When this command has last taken the turn.
+    renewed: Instant,
+    /// The last node that was seen with the turn, and when. It is cleared once that node runs the binary.
+    holder: Option<(u64, Instant)>,
+    /// Since when the turn has been refused for lack of a voter or a leader.
+    refused_since: Option<Instant>,
+}
+
+impl Peers {
+    /// `socket` is the admin socket of `node`, which is to run the binary with the hash `sha256`.
+    pub fn new(socket: PathBuf, node: u64, sha256: &str, allows_downtime: bool) -> Self {
+        let (sha256, stage) = (sha256.to_owned(), UpgradeStage::Waiting);
+        let report = ReportUpgrade { node, sha256, stage, back_out: false, feature_set: 0, reason: None };
+        Self {
+            socket,
+            report,
+            allows_downtime,
+            begun: Instant::now(),
+            renewed: Instant::now(),
+            holder: None,
+            refused_since: None,
+        }
+    }
+
+    pub fn ask<T: TryFrom<Reply, Error = UnexpectedReply>>(&self, command: Command) -> Result<T, ClientError> {
+        AdminClient::connect_within(&self.socket, REQUEST_TIMEOUT)?.ask(command, None)
+    }
+
+    /// Reports `stage`. `None` if there is no leader, or it does not know the command.
+    pub fn report(&mut self, stage: UpgradeStage) -> Option<UpgradeView> {
+        self.report.stage = stage;
+        self.ask(Command::ReportUpgrade(self.report.clone())).ok()
+    }
+
+    /// Ends the commands that still wait.
+    pub fn report_failure(&mut self, why: &str) {
+        self.report.reason = Some(why.to_owned());
+        self.report(UpgradeStage::Failed);
+    }
+
+    /// Reports `stage`. Fails if another command has failed since this one began.
+    pub fn exchange(&mut self, stage: UpgradeStage) -> Result<UpgradeView, Obstacle> {
+        let view = self.report(stage).unwrap_or_default();
+        let mut failures = view.commands.iter().filter(|it| it.stage == UpgradeStage::Failed);
+        match failures.find(|it| Duration::from_millis(it.age_ms) < self.begun.elapsed()) {
+            Some(failure) => {
+                Err(format!("node {} has failed: {}", failure.node, escaped(failure.reason.as_deref().unwrap_or("?"))))
+            }
+            None => Ok(view),
+        }
+    }
+
+    /// Reports `stage`, and returns what the node's restart would have to wait for now, if anything.
+    pub fn poll(&mut self, stage: UpgradeStage) -> Result<Option<String>, Obstacle> {
+        let view = self.exchange(stage)?;
+        let refusal = self.ask::<()>(self.turn(true)).err();
+        if let Some(node) = refusal.as_ref().and_then(holder_in) {
+            // The next holder may have come between two polls.
+            if self.holder.is_some_and(|(before, _)| before != node) {
+                self.check_holder(Duration::ZERO)?;
+            }
+            self.holder = Some((node, Instant::now()));
+            self.refused_since = None;
+            return Ok(Some(format!("the restart and probation of node {node}")));
+        }
+        if let Some(refusal) = refusal {
+            return self.await_change(&refusal).map(Some);
+        }
+        self.refused_since = None;
+        if let Some(node) = self.check_holder(REPORT_TIMEOUT)? {
+            return Ok(Some(format!("the restart and probation of node {node}")));
+        }
+        let checking =
+            view.commands.iter().filter(|it| it.stage == UpgradeStage::Checking && it.node != self.report.node);
+        let checking = names(checking.map(|it| it.node));
+        if checking.is_empty() {
+            return Ok(None);
+        }
+        Ok(Some(format!("the shadow on {checking}")))
+    }
+
+    /// Returns what to wait for, unless only an operator can remove the refusal.
+    fn await_change(&mut self, refusal: &ClientError) -> Result<String, Obstacle> {
+        let text = refusal.to_string();
+        let refused_for = self.refused_since.get_or_insert_with(Instant::now).elapsed();
+        // The holder of a turn is down during its rollback, and the refusal then has another reason.
+        if let Some((node, seen)) = &mut self.holder {
+            *seen = Instant::now();
+            return Ok(format!("the restart and probation of node {node}"));
+        }
+        // The protocol has one code for all refusals of a turn, so only the text distinguishes them.
+        if matches!(refusal, ClientError::Problem(problem) if problem.code == ProblemCode::Refused) {
+            if let Some((temporary_cause, _)) = text.split_once(": wait until") {
+                return Ok(format!("the turn, because {temporary_cause}"));
+            }
+            let is_voter_absent = text.contains("bring back");
+            if !is_voter_absent {
+                return Err(text);
+            }
+        }
+        if refused_for >= ABSENCE_TIMEOUT {
+            return Err(text);
+        }
+        Ok("a leader and enough voters".to_owned())
+    }
+
+    /// Returns the last holder of the turn while its outcome is not known. Fails if it runs another binary `timeout`
+    /// after its turn.
+    fn check_holder(&mut self, timeout: Duration) -> Result<Option<u64>, Obstacle> {
+        let Some((node, seen)) = self.holder else { return Ok(None) };
+        let age = seen.elapsed();
+        let is_upgraded = self.upgraded().is_ok_and(|nodes| nodes.contains(&node));
+        if !is_upgraded && age >= timeout {
+            return Err(format!(
+                "node {node} has restarted, but does not run this binary; `lockstep admin show restart` there has the reason"
+            ));
+        }
+        if is_upgraded && age >= REPORT_DELAY.min(timeout) {
+            self.holder = None;
+        }
+        Ok(self.holder.map(|(node, _)| node))
+    }
+
+    /// Waits until the leader grants the turn. The node's restart, [`Self::return_turn`] or the lease ends it.
+    pub fn take_turn(&mut self, wait: &mut Wait) -> Result<(), Obstacle> {
+        let mut free_since = Instant::now();
+        loop {
+            if let Some(what) = self.poll(UpgradeStage::Waiting)? {
+                wait.pause(&what)?;
+                free_since = Instant::now();
+                continue;
+            }
+            let is_head_start_over = free_since.elapsed() >= HEAD_START * self.rank();
+            if is_head_start_over && self.ask::<()>(self.turn(false)).is_ok() {
+                self.renewed = Instant::now();
+                return Ok(());
+            }
+            wait.pause("the turn")?;
+        }
+    }
+
+    /// Keeps the turn while the node takes its snapshot, which may outlast the lease or the leader.
+    pub fn renew_turn(&mut self) {
+        if self.renewed.elapsed() >= RENEWAL_INTERVAL {
+            self.renewed = Instant::now();
+            // A failed renewal is harmless, because the node takes the turn itself before it stops.
+            let _ = self.ask::<()>(self.turn(false));
+        }
+    }
+
+    pub fn return_turn(&self) {
+        // If the request fails, the turn expires with its lease.
+        let _ = self.ask::<()>(Command::ReturnRestartTurn(ReturnRestartTurn { node: self.report.node }));
+    }
+
+    fn turn(&self, dry_run: bool) -> Command {
+        let (node, allow_downtime) = (self.report.node, self.allows_downtime);
+        Command::TakeRestartTurn(TakeRestartTurn { node, lease_ms: LEASE_MS, allow_downtime, dry_run })
+    }
+
+    /// How many times [`HEAD_START`] this node waits for others to go first: 0 as a follower, 1 as the leader, and 2
+    /// without a vote. No node waits once a voter runs the binary.
+    fn rank(&self) -> u32 {
+        let (Ok(view), Ok(upgraded)) = (self.ask::<ClusterView>(Command::ShowCluster), self.upgraded()) else {
+            return 0;
+        };
+        let voters = Vec::from_iter(view.members.iter().filter(|member| member.voter).map(|member| member.node));
+        if voters.iter().any(|node| upgraded.contains(node)) {
+            return 0;
+        }
+        if !voters.contains(&view.node) {
+            return 2;
+        }
+        if view.leader == Some(view.node) { 1 } else { 0 }
+    }
+
+    /// The nodes that run the binary, according to the log.
+    pub fn upgraded(&self) -> Result<Vec<u64>, ClientError> {
+        let nodes: Vec<NodeCapabilities> = self.ask(Command::ShowFeatureNodes)?;
+        let has_binary =
+            |it: &&NodeCapabilities| it.binary_hash.as_ref().is_some_and(|hash| self.report.sha256.starts_with(hash));
+        Ok(nodes.iter().filter(has_binary).map(|it| it.node).collect())
+    }
+
+    /// Waits until the log has this node's new binary. The restart has succeeded anyway.
+    pub fn await_own_report(&self) {
+        let until = Instant::now() + REPORT_TIMEOUT;
+        let is_missing = || self.upgraded().is_ok_and(|nodes| !nodes.contains(&self.report.node));
+        while is_missing() && Instant::now() < until && !signals::stop_requested() {
+            std::thread::sleep(POLL_INTERVAL);
+        }
+    }
+}
+
+/// Whether a restart was refused only because of another one, or of the election that it causes.
+pub fn is_busy(reason: &str) -> bool {
+    reason.contains("restarting") || reason.contains("See `lockstep cluster status`")
+}
+
+/// The node that holds the turn, if the refusal says `node N is restarting`.
+fn holder_in(refusal: &ClientError) -> Option<u64> {
+    let text = refusal.to_string();
+    let (before, _) = text.split_once(TURN_IS_TAKEN)?;
+    let last_word = before.rsplit(' ').next()?;
+    last_word.parse().ok()
+}
+
+/// `node 1, node 3`
+pub fn names(nodes: impl IntoIterator<Item = u64>) -> String {
+    Vec::from_iter(nodes.into_iter().map(|node| format!("node {node}"))).join(", ")
+}

@@ -1,0 +1,189 @@
+//! Runs this binary as a temporary node and gateway, before it serves any client (decision 0144).
+//!
+//! Followers of the previous release verify how a record is applied, but never see the request from which it was made.
+//! So the self-test sends frozen requests, and compares the records in the log. No participant takes part, so none can
+//! change the result.
+
+mod samples;
+
+use crate::upgrade::scratch::Scratch;
+use lockstep_api::config::Config;
+use lockstep_journal::directory::read_meta;
+use lockstep_journal::reader::{JournalReader, ReadOptions};
+use lockstep_journal::storage::DirectStorage;
+use lockstep_record::{Kind, Record, SessionId};
+use lockstep_runtime::fatal::{ExitCode, Fatal};
+use lockstep_runtime::injected::SELF_TEST_VARIABLE;
+use lockstep_runtime::notation::escaped;
+use lockstep_runtime::platform::ThisMachine;
+use lockstep_testkit::gateway::GatewayDir;
+use lockstep_testkit::venue::{ONE_THREAD, VenueDir, VenueOptions, VenueProcess};
+use lockstep_wire::ouch::outbound;
+use lockstep_wire::soup::{FRAME_HEADER_LENGTH, LOGOUT_REQUEST, encode_unsequenced, packet_type};
+use samples::Sample;
+use std::error::Error;
+use std::io::{self, BufReader, Read, Write};
+use std::net::{SocketAddr, TcpStream};
+use std::os::unix::process::CommandExt;
+use std::path::Path;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+/// The time limit for all responses to one client.
+const TIMEOUT: Duration = Duration::from_secs(20);
+/// The session of each client, and its path.
+const CLIENTS: [(u32, &str); 2] = [(1, "directly"), (2, "through a gateway")];
+
+type Checked<T> = Result<T, Box<dyn Error>>;
+
+/// Returns the number of samples. Call it on the main thread: the child processes end with the calling one.
+pub fn run() -> Result<u64, Fatal> {
+    let samples = samples::all();
+    let parents = [ThisMachine::shared().memory_directory().to_owned(), std::env::temp_dir()];
+    let scratch = Scratch::create(&parents).map_err(|error| {
+        Fatal::new(ExitCode::Io, format!("the self-test needs a directory in /dev/shm or /tmp: {error}"))
+    })?;
+    check(scratch.path(), &samples).map_err(|why| {
+        let why = escaped(why.to_string().trim().replace('\n', " ").as_str()).into_owned();
+        Fatal::new(ExitCode::CheckFailed, format!("this binary has failed its self-test: {why}. Do not install it"))
+    })?;
+    Ok(samples.len() as u64)
+}
+
+fn check(directory: &Path, samples: &[Sample]) -> Checked<()> {
+    let options = VenueOptions {
+        policy: "local",
+        allow_volatile: true,
+        sessions: CLIENTS.len() as u32,
+        open_orders_max: 1024,
+        price_levels_max: 1024,
+        segment_bytes: 2 << 20,
+        network: "connections_max = 16".to_owned(),
+        bounds: "instruments_max = 4".to_owned(),
+        more: format!("[disk]\nwarn_bytes = 0\ncancel_only_bytes = 0\n{ONE_THREAD}"),
+        ..VenueOptions::default()
+    };
+    let venue = VenueDir::create(directory, options)?;
+    let gateway = GatewayDir::for_venue(&directory.join("gateway"), &venue, "")?;
+    lockstep_node::format_journal(&Config::load(&venue.config())?)?;
+    let mut node = VenueProcess::spawn_command(this_binary(), &venue, &[])?;
+    node.wait_listening()?;
+    // A busy host must not make the requests stale.
+    let settings = format!("nodes = [\"{}\"]\nstale_after = \"20s\"\ngrace = \"30s\"", node.address);
+    std::fs::write(
+        gateway.config(),
+        format!("[network]\nlisten = \"127.0.0.1:0\"\nconnections_max = 16\n[gateway]\n{settings}\n"),
+    )?;
+    let mut relay = gateway.spawn(this_binary())?;
+    relay.wait_listening()?;
+    for ((session, path), process) in CLIENTS.into_iter().zip([&node, &relay]) {
+        let login = format!("L{:6}{:10}{:10}{:>20}", VenueDir::user(session), venue.password, "", 1);
+        let responses = exchange(process.address, &login, samples);
+        let responses =
+            responses.map_err(|error| format!("a client that connects {path}: {error}; {}", process.log_tail()))?;
+        compare(samples, &records(&venue, SessionId(session), samples.len())?)
+            .map_err(|why| format!("sent {path}, {why}"))?;
+        if !responses.contains(&outbound::Accepted::TYPE) || !responses.contains(&outbound::Canceled::TYPE) {
+            return Err(format!("an order and its cancel that were sent {path} were not acknowledged").into());
+        }
+    }
+    Ok(())
+}
+
+/// A command that runs this binary with a cleared environment, so that it cannot notify the service manager of the
+/// calling process.
+fn this_binary() -> Command {
+    let mut command = Command::new("/proc/self/exe");
+    command.arg0(std::env::args_os().next().unwrap_or_default()).env_clear().env(SELF_TEST_VARIABLE, "1");
+    // A Ctrl-C is for the caller alone.
+    command.process_group(0);
+    command
+}
+
+/// Logs in, sends every request, and logs out. Returns the type of each sequenced message.
+fn exchange(address: SocketAddr, login: &str, samples: &[Sample]) -> io::Result<Vec<u8>> {
+    let until = Instant::now() + TIMEOUT;
+    let mut stream = TcpStream::connect_timeout(&address, TIMEOUT)?;
+    stream.set_read_timeout(Some(TIMEOUT))?;
+    stream.set_write_timeout(Some(TIMEOUT))?;
+    let mut reader = BufReader::new(stream.try_clone()?);
+    let mut receive = || {
+        let mut length = [0; 2];
+        reader.read_exact(&mut length)?;
+        let mut packet = vec![0; u16::from_be_bytes(length).into()];
+        reader.read_exact(&mut packet)?;
+        if Instant::now() < until { Ok(packet) } else { Err(io::Error::from(io::ErrorKind::TimedOut)) }
+    };
+    stream.write_all(&[&(login.len() as u16).to_be_bytes(), login.as_bytes()].concat())?;
+    loop {
+        let packet = receive().map_err(|error| io::Error::other(format!("no response to its login ({error})")))?;
+        if packet.first() == Some(&packet_type::LOGIN_ACCEPTED) {
+            break;
+        }
+    }
+    let mut bytes = Vec::new();
+    for Sample { request, .. } in samples {
+        let mut packet = vec![0; FRAME_HEADER_LENGTH + request.len()];
+        encode_unsequenced(request, &mut packet);
+        bytes.extend(packet);
+    }
+    stream.write_all(&[&bytes[..], &LOGOUT_REQUEST].concat())?;
+    let mut types = Vec::new();
+    loop {
+        match receive() {
+            Ok(packet) => {
+                if let [packet_type::SEQUENCED_DATA, message_type, ..] = packet[..] {
+                    types.push(message_type);
+                }
+            }
+            // The venue closes the connection after its last response.
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(types),
+            Err(error) => return Err(error),
+        }
+    }
+}
+
+/// The records of a session's requests, once the journal has `count` of them or the end of its connection.
+fn records(venue: &VenueDir, session: SessionId, count: usize) -> Checked<Vec<Vec<u8>>> {
+    let storage = DirectStorage::open(&venue.journal())?;
+    let mut reader = JournalReader::concurrent(storage.clone(), &read_meta(&storage)?, ReadOptions::ALL);
+    let until = Instant::now() + TIMEOUT;
+    let mut records = Vec::new();
+    while Instant::now() < until && records.len() <= count {
+        let Some(batch) = reader.next_batch()? else {
+            std::thread::sleep(Duration::from_millis(2));
+            continue;
+        };
+        let mut rest = batch.body();
+        while let Ok((record, after)) = Record::parse(rest) {
+            rest = after;
+            match record.header().kind {
+                _ if record.header().source.session != session => {}
+                Kind::LOGIN => {}
+                Kind::LOGOUT | Kind::DISCONNECT => return Ok(records),
+                _ => records.push(samples::without_source(record.bytes())),
+            }
+        }
+    }
+    Ok(records)
+}
+
+fn compare(samples: &[Sample], records: &[Vec<u8>]) -> Result<(), String> {
+    for (at, Sample { request, record }) in samples.iter().enumerate() {
+        let found = records.get(at);
+        if found != Some(record) {
+            return Err(format!(
+                "the request {} (type {}) has become {}, instead of {}",
+                hex::encode(request),
+                char::from(request[0]),
+                found.map_or("no record".to_owned(), |found| format!("the record {}", hex::encode(found))),
+                hex::encode(record),
+            ));
+        }
+    }
+    if records.len() > samples.len() {
+        Err("the log has more records than there were requests".to_owned())
+    } else {
+        Ok(())
+    }
+}

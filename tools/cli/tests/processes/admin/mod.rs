@@ -1,0 +1,14 @@
+//! An operator's commands on a running venue.
+
+mod apply;
+mod capacity;
+mod close_day;
+mod days;
+mod definition_files;
+mod emergency;
+mod feature;
+mod funds;
+mod listing;
+mod operator;
+mod rule;
+mod socket;

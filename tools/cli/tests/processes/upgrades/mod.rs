@@ -1,0 +1,11 @@
+//! Changes of the binary, and their reversal.
+
+mod draining;
+mod handover;
+mod probation;
+mod releases;
+mod restart;
+mod shadow;
+mod site_upgrade;
+mod upgrade;
+mod wrong_release;

@@ -1,0 +1,7 @@
+//! Turns records and events into text and JSON.
+
+pub(crate) mod event_fields;
+pub mod fields;
+pub(crate) mod output;
+pub mod readable;
+pub(crate) mod record_line;

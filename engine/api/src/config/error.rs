@@ -407,6 +407,11 @@ pub enum DefinitionError {
     #[error("all {max} ids are in use: raise capacity.{section}s_max")]
     NoFreeId { max: u32, section: &'static str },
     #[error(
+        "a new firm needs an id while trading is suspended after possible data loss: the free id {id} may be that of a \
+         lost firm, whose deposits the new one would get. Take the id from your own records"
+    )]
+    PossiblyLostId { id: u32 },
+    #[error(
         "all {count_max} locates are in use, also by retired and unsettled instruments: raise \
          capacity.instruments_max"
     )]

@@ -2,7 +2,7 @@
 //!
 //! The entries are `Copy`, so that the engine's thread can read them without allocating.
 
-use super::ids::InstrumentIds;
+use super::ids::{InstrumentIds, may_lack_accounts};
 use crate::config::capacity_fields;
 use crate::config::definition::{InstrumentDefinition, Requirement, SessionDefinition, trimmed};
 use crate::config::{
@@ -47,6 +47,8 @@ pub struct Settings {
     /// The time of the last batch.
     pub(super) now: Timestamp,
     pub(super) instrument_ids: InstrumentIds,
+    /// See [`may_lack_accounts`].
+    pub(super) may_lack_accounts: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -87,6 +89,7 @@ impl Settings {
             feature_limits: machine.feature_limits(InstrumentId(0)),
             now: machine.last_timestamp(),
             instrument_ids: InstrumentIds::of(machine),
+            may_lack_accounts: may_lack_accounts(machine),
         }
     }
 

@@ -42,6 +42,9 @@ impl Plan {
             let limits = config.limits.unwrap_or(limits_before);
             let mut records = Vec::new();
             if before.is_none() {
+                if config.id.is_none() && venue.settings.may_lack_accounts {
+                    return Err(entry.invalid(DefinitionError::PossiblyLostId { id }));
+                }
                 config.check_code().map_err(|e| entry.invalid(e))?;
                 records.push(record(&DefineFirm { firm: id, code }, &[], OPERATOR));
                 codes.insert(id, config.code.clone());

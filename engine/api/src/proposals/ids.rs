@@ -44,6 +44,12 @@ impl InstrumentIds {
     }
 }
 
+/// Whether a free firm id may belong to a customer whose firm was lost. Transfers name a firm only by its id, so a new
+/// firm with that id would get the customer's deposits. The operator restores such firms during the suspension.
+pub(super) fn may_lack_accounts(machine: &StateMachine) -> bool {
+    machine.features().funds && machine.is_suspended()
+}
+
 /// The firms, the sessions or the instruments of a venue.
 pub(super) struct Names {
     /// The section of the file.

@@ -1,6 +1,6 @@
 //! Reads the current definitions, from a state machine or from the running engine.
 
-use super::ids::InstrumentIds;
+use super::ids::{InstrumentIds, may_lack_accounts};
 use crate::config::definition::{InstrumentDefinition, SessionDefinition, padded};
 use lockstep_core::inspect::Schedule;
 use lockstep_core::{Features, Limits, Rates, StateMachine};
@@ -13,6 +13,8 @@ use lockstep_record::{FirmId, InstrumentId, InstrumentName, SessionId};
 pub trait VenueState {
     /// The id for a new entry; `None` if all are in use.
     async fn free_id(&self, table: Table) -> Option<u32>;
+    /// Whether possible data loss may have undone firms that have money, so that a new firm must be given its id.
+    async fn may_lack_accounts(&self) -> bool;
     async fn used_instrument_ids(&self) -> InstrumentIds;
     async fn firm(&self, id: u32) -> Option<DefineFirm>;
     async fn session(&self, id: u32) -> Option<SessionDefinition>;
@@ -79,6 +81,10 @@ impl VenueState for StateMachine {
             Table::Firm => self.free_firm_id().map(|id| id.0),
             Table::Session => self.free_session_id().map(|id| id.0),
         }
+    }
+
+    async fn may_lack_accounts(&self) -> bool {
+        may_lack_accounts(self)
     }
 
     async fn used_instrument_ids(&self) -> InstrumentIds {

@@ -45,6 +45,10 @@ impl VenueState for EngineState<'_> {
         self.ask(move |machine| at_once(machine.free_id(table))).await
     }
 
+    async fn may_lack_accounts(&self) -> bool {
+        self.ask(|machine| Some(at_once(machine.may_lack_accounts()))).await.unwrap_or(true)
+    }
+
     async fn used_instrument_ids(&self) -> InstrumentIds {
         let ids = self.ask(|machine| Some(InstrumentIds::of(machine)));
         ids.await.unwrap_or_default()

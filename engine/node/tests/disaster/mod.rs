@@ -1,6 +1,7 @@
 //! Disaster recovery: standbys, promotion, restores, and what follows a loss of data.
 
 mod fencing;
+mod lost_firms;
 mod poison;
 mod promotion;
 mod recovery;

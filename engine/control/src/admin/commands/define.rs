@@ -7,15 +7,18 @@ use lockstep_api::config::definition::{
     InstrumentDefinition, PermittedFirms, SessionDefinition, padded, permitted_firms, trimmed,
 };
 use lockstep_api::config::values::api_key::{self, KeyMark};
-use lockstep_api::config::{Secret, parse_hash};
+use lockstep_api::config::{DefinitionError, Secret, parse_hash};
 use lockstep_api::proposals::{InstrumentIds, Table, VenueState};
 use lockstep_core::{FeatureLimits, PERMITTED_FIRMS_MAX, PasswordHash};
 use lockstep_record::command as body;
 
 pub(crate) async fn firm(define: &DefineFirm, known: &impl VenueState) -> Result<Vec<u8>, Problem> {
     let code = field("code", &define.code)?;
-    let named = known.find_firm(&define.code).await;
-    let id = id_of(Table::Firm, define.id.or(named), known).await?;
+    let given = define.id.or(known.find_firm(&define.code).await);
+    let id = id_of(Table::Firm, given, known).await?;
+    if given.is_none() && known.may_lack_accounts().await {
+        return Err(refused(DefinitionError::PossiblyLostId { id }));
+    }
     let current = known.firm(id).await.map(|firm| firm.code);
     check_name("firm", id, current.zip(Some(code)), define.rename)?;
     // Commands find a firm whatever the case, so `acme` would take over the meaning of a reserved `ACME`.

@@ -15,7 +15,7 @@ use lockstep_core::{EntryState, StateMachine};
 use lockstep_pipeline::suspension::{end_record, halt_record, halted_record};
 use lockstep_pipeline::timeline::IDENTITY;
 use lockstep_record::command::{SetInstrumentState, StartAuction};
-use lockstep_record::{Locate, Term};
+use lockstep_record::{FirmId, Locate, Term};
 
 /// The length of a repeated auction, unless the instrument has its own.
 const AUCTION_MS: u32 = 60_000;
@@ -105,6 +105,18 @@ impl CommandContext {
         let halted = views::instrument_ids(&self.queries, |it| it.state == TradingState::Halted).await.ok()?;
         let count = Some(halted.len()).filter(|count| *count != 0)?;
         Some(format!("instruments that stay halted: {count}. `lockstep admin show instruments` lists them"))
+    }
+
+    /// Names the first firm id that the venue would assign now. Only the operator can tell whether a lost firm had it.
+    pub(crate) async fn lost_firms_note(&mut self) -> Option<String> {
+        let query = self.queries.ask(None, |machine: &StateMachine, result| {
+            *result = machine.free_firm_id().filter(|_| machine.features().funds);
+        });
+        let FirmId(id) = query.await??;
+        Some(format!(
+            "the next new firm gets id {id}. If your records have that id or a higher one, define those firms with --id \
+             now, or other customers will get their deposits"
+        ))
     }
 
     /// Warns if the venue is suspended, and returns whether it is.

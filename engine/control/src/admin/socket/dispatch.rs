@@ -121,6 +121,7 @@ impl CommandContext {
                 let mut result = self.append(command, identity).await?;
                 if was_suspended {
                     result.notes.extend(self.halted_note().await);
+                    result.notes.extend(self.lost_firms_note().await);
                 }
                 result.into()
             }

@@ -15,6 +15,7 @@ mod sessions;
 
 mod book;
 mod differential;
+mod golden;
 mod log;
 mod released;
 mod robustness;

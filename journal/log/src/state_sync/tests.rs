@@ -443,7 +443,6 @@ fn empty_first_start_allows_state_sync() {
     receiver.check(&sender);
 }
 
-/// Nodes of different releases must agree on these bytes (docs/reference/compatibility.md).
 /// The new node must not rebuild the day's streams, because that would replay batches of a backed-out release.
 #[test]
 fn a_floor_within_the_day_is_sent_with_the_days_streams_and_without_earlier_snapshots() {
@@ -458,6 +457,7 @@ fn a_floor_within_the_day_is_sent_with_the_days_streams_and_without_earlier_snap
     assert_eq!(receiver.streams.list().unwrap(), ["20260101", "20260102B", "20260103"]);
 }
 
+/// Nodes of different releases must agree on these bytes (docs/reference/compatibility.md).
 #[test]
 fn golden_file_list() {
     let words = |words: &[u64]| words.iter().flat_map(|word| word.to_le_bytes()).collect::<Vec<_>>();
@@ -487,4 +487,9 @@ fn golden_file_list() {
     let extended = |kind| [&list[..], &words(&[kind; 5]), b"more"].concat();
     assert_eq!(decode_entries(&extended(192)), Some(files));
     assert_eq!(decode_entries(&extended(191)), None);
+    // The replay floor, from release 0.4.0.
+    let floor = [&words(&[200, 42, 77])[..], &none].concat();
+    let files = decode_entries(&[&list[..], &floor].concat()).unwrap();
+    assert_eq!((files[6].name().as_str(), files[6].length), ("0000000000000042.floor", 77));
+    assert_eq!(files[6].encode()[..], floor);
 }

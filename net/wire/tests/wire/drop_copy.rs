@@ -1,6 +1,6 @@
 //! The drop copy messages against their tables in docs/reference/drop-copy.md.
 
-use lockstep_record::Amount;
+use lockstep_record::{Amount, ClientOrderId, FirmId};
 use lockstep_wire::Fee;
 use lockstep_wire::drop_copy::{Balance, DropCopyError, Message, Outcome, Report, Settlement, SystemEvent, Transfer};
 
@@ -84,4 +84,19 @@ fn a_fee_follows_the_fields_of_a_report() {
     assert_eq!(fee_of(&tail), Some(Fee { asset: *b"USD     ", amount: Amount(258) }));
     // A later release that appends fields to every report leaves the asset blank.
     assert_eq!([fee_of(&[]), fee_of(&tail[..23]), fee_of(&[b' '; 32])], [None; 3]);
+}
+
+#[test]
+fn a_long_client_order_id_follows_the_firm_id() {
+    let fee = Fee { asset: *b"USD     ", amount: Amount(258) };
+    let funded = [&b"USD     "[..], &[0; 14], &[1, 2], b"BTC     USD     "].concat();
+    let blank = [&[b' '; 8][..], &[0; 16], &[b' '; 16]].concat();
+    let id = ClientOrderId::new("long").unwrap();
+    for (funding, fields) in [(Some((fee, [*b"BTC     ", *b"USD     "])), funded), (None, blank)] {
+        let bytes = [&[Report::TYPE; 121][..], &fields, &[1, 2, 3, 4], &[4], b"long", &[b' '; 60]].concat();
+        let Ok(Message::Report(view)) = Message::parse(&bytes) else { panic!("{bytes:?}") };
+        assert_eq!((view.fee(), view.assets()), funding.unzip());
+        assert_eq!(view.long_client_order_id().as_bytes(), b"long");
+        assert_eq!(view.values().encode_with_id(funding, FirmId(0x0102_0304), &id)[..], bytes);
+    }
 }

@@ -1,7 +1,7 @@
 //! Every client message, compared in both directions with bytes that were written by hand from the specification.
 
 use crate::concat;
-use lockstep_record::Price;
+use lockstep_record::{Price, Scale};
 use lockstep_wire::ouch::inbound::*;
 use lockstep_wire::ouch::{Appendage, AppendageBuffer, INBOUND_LENGTH_MAX, OptionTag};
 
@@ -103,6 +103,22 @@ fn enter_order_with_several_options() {
     assert_eq!(options.value(OptionTag::POST_ONLY), Some(b'P'));
     assert_eq!(options.elements().count(), 5);
     assert_eq!(options.user_ref_idx(), 0);
+}
+
+#[test]
+fn enter_order_with_the_options_of_release_0_4() {
+    let bytes = concat(&[&order_fields(), &[0, 13], &[2, 196, b'Y'], &[3, 197, 2, 0xFB], &[5, 198], b"long"]);
+    let mut options = AppendageBuffer::new();
+    options
+        .push(OptionTag::KEEP_PRIORITY, b'Y')
+        .and_then(|options| options.push(OptionTag::SCALE, Scale::new(2, -5).unwrap().to_bytes()))
+        .and_then(|options| options.push_bytes(OptionTag::LONG_CLIENT_ORDER_ID, b"long"))
+        .unwrap();
+    let message = check(&bytes, 47, |out| order().encode(options.appendage(), out));
+    let options = message.appendage();
+    assert_eq!(options.value(OptionTag::KEEP_PRIORITY), Some(b'Y'));
+    assert_eq!(options.value(OptionTag::SCALE).and_then(Scale::from_bytes), Scale::new(2, -5));
+    assert_eq!(options.long_client_order_id().as_bytes(), b"long");
 }
 
 #[test]

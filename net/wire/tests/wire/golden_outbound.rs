@@ -4,6 +4,7 @@ use crate::concat;
 use lockstep_record::{MatchNumber, OrderReference, Price};
 use lockstep_wire::ouch::outbound::*;
 use lockstep_wire::ouch::{Appendage, AppendageBuffer, OUTBOUND_LENGTH_MAX, OptionTag};
+use lockstep_wire::soup::{RETAINED_SESSIONS, RetainedSession};
 
 /// 09:30:00.000000001 after midnight.
 const TIME: u64 = 0x0000_1F1A_CED9_F001;
@@ -329,4 +330,12 @@ fn account_query_response_is_13_bytes() {
     assert_values!(message, AccountQueryResponse, response);
     let bytes = concat(&[&bytes, &[0, 0]]);
     check(&bytes, 13, |out| response.encode(Appendage::EMPTY, out));
+}
+
+#[test]
+fn the_list_of_retained_sessions_keeps_its_texts() {
+    assert_eq!(&RETAINED_SESSIONS, b"  RETAINED");
+    let session = RetainedSession(*b"  20261217");
+    assert_eq!(session.to_string(), "retained session 20261217");
+    assert_eq!(RetainedSession::parse("retained session 20261217"), Some(session));
 }

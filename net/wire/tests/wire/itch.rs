@@ -108,6 +108,11 @@ fn collars_follow_the_extended_terms() {
     assert_eq!(reference.collars, Some(expected));
     let mut out = [0; InstrumentReference::LENGTH];
     assert_eq!((reference.encode(&mut out), &out[..]), (350, &bytes[..]));
+    // The action `P`, from release 0.4.0.
+    let bytes = [&bytes[..325], b"P", &words].concat();
+    let reference = InstrumentReference::parse(&bytes).unwrap();
+    assert_eq!(reference.collars, Some(lockstep_wire::itch::Collars { action: b'P', ..expected }));
+    assert_eq!((reference.encode(&mut out), &out[..]), (350, &bytes[..]));
 }
 
 proptest! {

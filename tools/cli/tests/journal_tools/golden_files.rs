@@ -5,18 +5,18 @@
 use crate::support::fixture::{killed, patch};
 use crate::support::golden_files::{
     ADDRESS, BOOT, LOG_BUFFER, SEALED_DAY, Source, fenced, hard_state, key, open, poison, skip, write_all,
-    write_archive,
+    write_archive, write_hard_state,
 };
 use crate::support::golden_journal::golden;
 use lockstep_cluster::address::file as addresses;
 use lockstep_cluster::fencing::fenced_nodes::FencedNodes;
 use lockstep_core::Capacity;
 use lockstep_journal::archive::{Archive, MANIFEST_NAME};
-use lockstep_journal::directory::{HARD_STATE_NAME, HardStateLoad};
+use lockstep_journal::directory::{Acknowledged, HARD_STATE_NAME, HardState, HardStateLoad};
 use lockstep_journal::journal::own_log_buffer;
 use lockstep_journal::log_buffer::ObservedLogBuffer;
 use lockstep_journal::seal::{SealKind, read_seals, verify_seals};
-use lockstep_journal::snapshot::snapshot_name;
+use lockstep_journal::snapshot::{floor, raise_floor, snapshot_name};
 use lockstep_journal::storage::{MemoryStorage, Storage};
 use lockstep_journal::stream::{DayEnd, StreamScan};
 use lockstep_journal::{Checksum, FORMAT_VERSION, RING_LENGTH_MIN};
@@ -153,6 +153,52 @@ fn this_build_reads_the_golden_files() {
     assert_eq!(read_skips(&data).unwrap(), [skip()]);
     assert_eq!(addresses::read(&data).unwrap()[0].to_string(), ADDRESS);
     assert!(FencedNodes::read(&data).unwrap().iter().copied().eq(fenced()));
+}
+
+/// The golden file has zeros in the fields that later releases have taken from the reserved bytes. Each field is set
+/// alone, so that two swapped ones are noticed.
+#[test]
+fn later_fields_of_the_hard_state_have_their_documented_bytes() {
+    const FIRST: u64 = 0x0807_0605_0403_0201;
+    const SECOND: u64 = 0x100F_0E0D_0C0B_0A09;
+    const BYTES: [u8; 16] = [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16];
+    let batch = Acknowledged { term: FIRST, index: SECOND };
+    let source = Source::new();
+    for (offset, field, state) in [
+        (1200, &BYTES[..8], HardState { truncated_end: FIRST, ..hard_state() }),
+        (1208, &[1], HardState { has_asked_copies: true, ..hard_state() }),
+        (1209, &[1], HardState { awaits_voters: true, ..hard_state() }),
+        // From release 0.4.0.
+        (1216, &BYTES, HardState { acknowledged: batch, ..hard_state() }),
+        (1232, &BYTES, HardState { torn: [FIRST, SECOND], ..hard_state() }),
+        (1248, &BYTES, HardState { torn_commit: batch, ..hard_state() }),
+    ] {
+        let mut golden = fs::read(written().join(HARD_STATE_NAME)).unwrap();
+        for slot in golden.chunks_mut(4096) {
+            slot[offset..][..field.len()].copy_from_slice(field);
+            let checksum = Checksum::of_without_field(slot, 112);
+            slot[112..128].copy_from_slice(&checksum.0);
+        }
+        assert!(write_hard_state(&source, &state) == golden, "the field at {offset} has other bytes");
+        let storage = MemoryStorage::new();
+        storage.put(HARD_STATE_NAME, &golden);
+        let load = HardStateLoad::read(&storage, &source.meta).unwrap();
+        assert_eq!((load.state, load.slot_damaged), (state, None), "the field at {offset}");
+    }
+}
+
+/// From release 0.4.0. The content is only for people, so it may change, and no reader may depend on it.
+#[test]
+fn the_replay_floor_is_the_name_of_its_file() {
+    const NAME: &str = "0000000000000042.floor";
+    let storage = MemoryStorage::new();
+    raise_floor(&storage, 42).unwrap();
+    assert_eq!(storage.list().unwrap(), [NAME]);
+    for content in [&b""[..], b"A release was backed out. No replay begins before 0000000000000007.snapshot.\n"] {
+        let storage = MemoryStorage::new();
+        storage.put(NAME, content);
+        assert_eq!(floor(&storage).unwrap(), 42);
+    }
 }
 
 /// A later compressor may produce other bytes, so the lengths and hashes of the copies are not compared.

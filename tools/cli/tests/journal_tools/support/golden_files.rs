@@ -111,7 +111,7 @@ pub fn write_all(target: &Path) {
     }
     write_streams(&source, &data, end.index);
     write_feed(&source, &data);
-    fs::write(target.join(HARD_STATE_NAME), write_hard_state(&source)).unwrap();
+    fs::write(target.join(HARD_STATE_NAME), write_hard_state(&source, &hard_state())).unwrap();
     fs::write(target.join(LOG_BUFFER), write_log_buffer(&source)).unwrap();
     write_poison(&data, &poison()).unwrap();
     add_skip(&data, &skip()).unwrap();
@@ -225,11 +225,11 @@ pub fn hard_state() -> HardState {
 }
 
 /// A file in memory has a fixed identity.
-fn write_hard_state(source: &Source) -> Vec<u8> {
+pub fn write_hard_state(source: &Source, state: &HardState) -> Vec<u8> {
     let storage = MemoryStorage::new();
     let mut file = HardStateFile::open_or_create(&storage, &source.meta).unwrap();
     file.set_log_buffer_path(Path::new("/dev/shm/golden.log"));
-    file.store(&hard_state()).unwrap();
+    file.store(state).unwrap();
     storage.get(HARD_STATE_NAME).unwrap()
 }
 

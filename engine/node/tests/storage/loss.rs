@@ -14,8 +14,10 @@ use crate::support::site::{STANDBY, Venue};
 use lockstep_api::admin::protocol::Outcome;
 use lockstep_api::config::AgentName;
 use lockstep_journal::directory::{HardState, HardStateFile, read_meta};
+use lockstep_journal::recovery::cut_at;
 use lockstep_journal::segment::segment_name;
 use lockstep_journal::storage::{MemoryStorage, Storage};
+use lockstep_journal::{LogPosition, LogTail};
 use lockstep_runtime::fatal::ExitCode;
 use std::time::Duration;
 
@@ -166,6 +168,66 @@ fn a_sole_voter_waits_for_its_standbys_only_for_a_while() {
         let trading = if is_damaged { Trading::Suspended } else { Trading::Continues };
         assert_eq!(outcome(&mut cluster, &last), (trading, !is_damaged));
     }
+}
+
+/// Node 1 is the sole voter. Its standby's last batch is returned, with its position. The standby does not know that
+/// this batch is committed, and has missed at least two more. Both hosts have lost power.
+fn sole_voter_ahead_of_its_standby() -> (Cluster, Vec<u8>, LogPosition) {
+    let mut cluster = Cluster::of(&[1, 2], |config| config.cluster.standbys = vec![2]);
+    let mut clients = cluster.log_in(Default::default());
+    cluster.await_convergence();
+    cluster.nodes[1].hanging_worker = Some("hard-state");
+    cluster.trade(&mut clients, 1);
+    cluster.await_convergence();
+    lose_power_and_streams(&mut cluster.nodes[1]);
+    cluster.nodes[1].hanging_worker = None;
+    (2..5).for_each(|number| cluster.trade(&mut clients, number));
+    lose_power_and_streams(&mut cluster.nodes[0]);
+    let last = last_batch(&cluster.nodes[1]);
+    let position = newest_batches(&cluster.nodes[1])[0].position;
+    (cluster, last, position)
+}
+
+/// What `journal repair --cut-at` does.
+fn cut(node: &mut Node, position: LogPosition) {
+    node.repairing = None;
+    let journal = journal(node);
+    cut_at(&journal, &read_meta(&journal).unwrap(), &LogTail::EMPTY, position, 0).unwrap();
+}
+
+/// Regression: the standby had only the first of the damaged batches, so the repair failed, and the operator cut the
+/// log. The next start did not ask the standby, and gave that batch up as soon as the standby was disconnected.
+#[test]
+fn after_a_cut_at_damage_a_voter_fetches_what_its_standby_has() {
+    for has_standby in [true, false] {
+        let (mut cluster, last, position) = sole_voter_ahead_of_its_standby();
+        let batches = newest_batches(&cluster.nodes[0]);
+        let later = batches.iter().position(|batch| batch.position == position).unwrap();
+        lose_power_and_damage(&mut cluster.nodes[0], later - 1, RECORDS);
+        lose_power_and_damage(&mut cluster.nodes[0], 0, RECORDS);
+        cluster.nodes.iter_mut().for_each(Node::start);
+        cluster.run_for(3 * IN_TIME);
+        assert!(cluster.nodes[0].repairing.is_some());
+
+        cluster.nodes[1].lose_power();
+        cut(&mut cluster.nodes[0], position);
+        cluster.nodes[0].start();
+        cluster.run_for(IN_TIME);
+        if has_standby {
+            cluster.nodes[1].start();
+        }
+        assert_eq!(outcome(&mut cluster, &last), (Trading::Suspended, has_standby));
+    }
+}
+
+#[test]
+fn a_start_does_not_undo_a_cut_of_intact_batches() {
+    let (mut cluster, last, position) = sole_voter_ahead_of_its_standby();
+    cut(&mut cluster.nodes[0], position);
+    cluster.nodes.iter_mut().for_each(Node::start);
+    cluster.run_for(IN_TIME);
+    assert!(cluster.nodes[0].running.is_some());
+    assert!(!has_in(&cluster.nodes[0], ".segment", &last));
 }
 
 /// Two nodes acknowledge `orders` orders while the third is down. Then the power fails, and the follower's disk has

@@ -84,6 +84,9 @@ pub fn keep_replaced<S: Storage>(
 /// the next recovery restores them or fails again. A replica may have acknowledged them, so it is
 /// restricted until it has caught up. `from` is the start of the existing log. `witness_index` is
 /// the index that a snapshot proves; batches up to it are never truncated.
+///
+/// After a cut at the damage, the next start asks the standbys. They may have some of the damaged batches, which a
+/// repair cannot take without a proof, and which no election finds. A cut of intact batches is not undone in this way.
 pub fn cut_at<S: Storage>(
     storage: &S,
     meta: &JournalMeta,
@@ -91,7 +94,7 @@ pub fn cut_at<S: Storage>(
     position: LogPosition,
     witness_index: u64,
 ) -> Result<Option<String>, CutError> {
-    let tail = tail_at(storage, meta, from, position)?;
+    let (tail, is_next_intact) = tail_at(storage, meta, from, position)?;
     if tail.index < witness_index {
         return Err(CutError::Proven { index: tail.index, witness_index });
     }
@@ -99,7 +102,8 @@ pub fn cut_at<S: Storage>(
     let numbers = source.numbers()?;
     let remains = Remains::scan(&mut source, meta, &tail, &numbers)?;
     let mut hard_state = HardStateFile::open(storage, meta)?;
-    let state = HardState { has_asked_copies: true, ..hard_state.state().with_lost_writes() };
+    let has_standby = hard_state.state().membership.learners[0] != 0;
+    let state = HardState { has_asked_copies: is_next_intact || !has_standby, ..hard_state.state().with_lost_writes() };
     let commit_index = state.commit_index.min(tail.index);
     let mut name = None;
     if let Some((begin, end)) = remains.range {
@@ -152,19 +156,19 @@ pub enum CutError {
     Storage(#[from] StorageError),
 }
 
-/// Returns the tail of the log if it were truncated at `position`.
+/// Returns the tail of the log if it were truncated at `position`, and whether an intact batch continues it.
 fn tail_at<S: Storage>(
     storage: &S,
     meta: &JournalMeta,
     from: &LogTail,
     position: LogPosition,
-) -> Result<LogTail, CutError> {
+) -> Result<(LogTail, bool), CutError> {
     let mut source = SegmentSource::new(storage.clone(), meta.segment_data_length);
     let mut walk = Walk::new(&mut source, meta, None, *from, None);
     while walk.tail().position < position && walk.step()? {}
     let tail = *walk.tail();
     if tail.position == position {
-        return Ok(tail);
+        return Ok((tail, walk.step()?));
     }
     Err(CutError::NotABoundary { position, nearest: tail.position })
 }

@@ -82,7 +82,7 @@ impl StateMachine {
             // The timeline starts before due timers fire, because their messages and numbers belong
             // to the new timeline.
             if record_count > 0
-                && let Some(after) = self.apply_start_timeline(rest, &mut out)?
+                && let Some(after) = self.apply_start_timeline(batch.term, rest, &mut out)?
             {
                 rest = after;
                 record_count -= 1;

@@ -170,7 +170,8 @@ impl<D: Driver> Replica<D> {
     }
 
     /// Raises the loss term again if an earlier leader has begun that term before it learned of the loss, and has then
-    /// failed. The loss would otherwise count as covered, although no timeline has begun.
+    /// failed. The loss would otherwise count as covered, although no timeline has begun. The state says when its
+    /// timeline began, so this also works after a start from a snapshot (decision 0054).
     pub(super) fn check_missed_timeline(&mut self) {
         let loss_term = self.peers.loss_term;
         if loss_term == 0 || !self.log.raft.is_leader() {

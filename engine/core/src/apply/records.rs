@@ -19,7 +19,7 @@ use lockstep_record::command::{
     StartCancelOnly, StartTimeline, Transfer,
 };
 use lockstep_record::event::{Control, EventSink, Refusal, RejectReason};
-use lockstep_record::{Body, Idempotency, Kind, PartTag, Partition, Policy, Record, SessionId};
+use lockstep_record::{Body, Idempotency, Kind, PartTag, Partition, Policy, Record, SessionId, Term};
 
 impl StateMachine {
     #[inline(always)]
@@ -238,6 +238,7 @@ impl StateMachine {
     #[inline(never)]
     pub(super) fn apply_start_timeline<'a, S: EventSink>(
         &mut self,
+        term: Term,
         records: &'a [u8],
         out: &mut Outbox<'_, S>,
     ) -> Result<Option<&'a [u8]>, ApplyError> {
@@ -251,7 +252,12 @@ impl StateMachine {
         };
         self.applied.sequence.0 += 1;
         out.sink.record(self.applied.sequence, &record);
+        let before = self.day.timeline;
         self.operator::<StartTimeline, S>(&record, out, Self::start_timeline)?;
+        // A refused record starts no timeline.
+        if self.day.timeline != before {
+            self.set_timeline_term(term);
+        }
         Ok(Some(after))
     }
 

@@ -31,6 +31,7 @@ impl StateMachine {
         walk_firm_defaults(writer, &mut self.firm_defaults());
         self.write_client_order_ids(writer);
         self.write_pending_cancels(writer);
+        self.write_timeline_term(writer);
         self.write_suspension(writer);
     }
 
@@ -41,6 +42,7 @@ impl StateMachine {
         walk_firm_defaults(reader, &mut self.sessions.firm_defaults);
         self.read_client_order_ids(reader)?;
         self.read_pending_cancels(reader)?;
+        self.read_timeline_term(reader)?;
         self.read_suspension(reader)
     }
 }

@@ -194,6 +194,7 @@ impl StateMachine {
             calendar,
             leader_state,
             suspension: _,     // written by write_suspension
+            timeline_term: _,  // written by write_timeline_term
             firms: _,          // written by write_firms
             sessions: _,       // written by write_sessions
             instruments: _,    // written by write_books

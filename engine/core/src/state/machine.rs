@@ -177,6 +177,8 @@ pub struct StateMachine {
     pub(crate) leader_state: LeaderState,
     /// Only with the feature `corrections_0_4`. Enabling the venue ends it.
     pub(crate) suspension: Option<Suspension>,
+    /// See [`Self::timeline_term_max`]. It is 0 without the feature `corrections_0_4`, and on the first timeline.
+    pub(crate) timeline_term: Term,
     pub(crate) firms: Firms,
     pub(crate) sessions: Sessions,
     pub(crate) instruments: Instruments,
@@ -235,6 +237,7 @@ impl StateMachine {
             confirmation: Confirmation::default(),
             staging: Staging::default(),
             suspension: None,
+            timeline_term: Term(0),
             applied: Applied { term: Term(0), index: LogIndex(0), sequence: Sequence(0), timestamp: Timestamp(0) },
             command_results: CommandResults::default(),
             day: Day {

@@ -226,3 +226,32 @@ fn a_restatement_has_the_open_quantity_if_it_is_not_the_displayed_one() {
     let expected = [(50, None), (10, Some(50)), (0, Some(50)), (0, Some(50))];
     assert_eq!(quantities.collect::<Vec<_>>(), expected);
 }
+
+/// Consensus compares the term with the loss term. One that is too high hides a loss, and one that is too low suspends
+/// trading again.
+#[test]
+fn an_image_states_the_last_term_in_which_its_timeline_can_have_begun() {
+    fn in_next_term(driver: &mut Driver) -> u64 {
+        driver.term_start();
+        let term = driver.machine.timeline_term_max();
+        driver.reload().unwrap();
+        assert_eq!(driver.machine.timeline_term_max(), term);
+        term.0
+    }
+    let driver = &mut open_venue();
+    assert_eq!(in_next_term(driver), 0);
+    driver.start_timeline(7, FIRST);
+    assert_eq!(in_next_term(driver), driver.term, "the image of release 0.3.0 has no term");
+
+    driver.send(&[activate("corrections_0_3", 1), activate("corrections_0_4", 1)]);
+    let activated = driver.term;
+    assert_eq!(in_next_term(driver), activated);
+    driver.start_timeline(0, FIRST);
+    assert_eq!(in_next_term(driver), activated, "the record was refused");
+    driver.start_timeline(7, FIRST);
+    let begun = driver.term;
+    assert_eq!(in_next_term(driver), begun);
+
+    driver.send(&[revert("corrections_0_4")]);
+    assert_eq!(in_next_term(driver), driver.term);
+}

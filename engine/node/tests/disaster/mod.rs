@@ -2,6 +2,7 @@
 
 mod fencing;
 mod lost_firms;
+mod missed_timeline;
 mod poison;
 mod promotion;
 mod recovery;

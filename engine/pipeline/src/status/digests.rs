@@ -57,14 +57,13 @@ pub struct BatchDigest {
 pub struct DigestCheck {
     /// The digest and the feature set after each recent batch, at its index modulo [`DIGESTS_MAX`].
     digests: Vec<(BatchDigest, u64)>,
-    /// The term of the state at which this check began.
-    first_term: u64,
     /// The term of the last applied batch.
     term: u64,
     /// The last term in which a client has logged in.
     served_term: u64,
     timeline: u32,
-    /// The term that began the timeline; 0 if that was before this check began.
+    /// The term that began the timeline. If that was before this check began, it is
+    /// [`StateMachine::timeline_term_max`], which is not above the term of any batch that this check compares.
     timeline_term: u64,
     /// See [`Self::expect`]. The default is no batch.
     expected: BatchDigest,
@@ -77,12 +76,11 @@ impl DigestCheck {
         let term = machine.last_term().0;
         let mut check = Self {
             digests: vec![Default::default(); DIGESTS_MAX],
-            first_term: term,
             term,
             // The first batch of a term ends all connections.
             served_term: if machine.sessions().any(|session| session.connected) { term } else { 0 },
             timeline: machine.day().timeline,
-            timeline_term: 0,
+            timeline_term: machine.timeline_term_max().0,
             expected: BatchDigest::default(),
             contradiction: None,
         };
@@ -191,7 +189,6 @@ fn has_login(mut records: &[u8]) -> bool {
 /// values that belong to it, so a reader never sees older ones.
 #[derive(Debug, Default)]
 pub struct ServedStatus {
-    first_term: AtomicU64,
     applied_term: AtomicU64,
     served_term: AtomicU64,
     timeline_term: AtomicU64,
@@ -208,7 +205,6 @@ impl ServedStatus {
             self.contradicted_index.store(contradiction.index, Ordering::Relaxed);
             self.contradicted_term.store(contradiction.term, Ordering::Release);
         }
-        self.first_term.store(check.first_term, Ordering::Relaxed);
         self.timeline_term.store(check.timeline_term, Ordering::Release);
         self.served_term.store(check.served_term, Ordering::Release);
         self.applied_term.store(check.term, Ordering::Release);
@@ -236,17 +232,14 @@ impl ServedStatus {
         self.served_term.load(Ordering::Acquire)
     }
 
-    /// Whether the engine has applied the start of a timeline in a later term.
+    /// Whether a timeline has begun after `term`, which must not precede the snapshot that this process began with.
     pub fn has_timeline_after(&self, term: u64) -> bool {
         self.timeline_term.load(Ordering::Acquire) > term
     }
 
-    /// Whether the log has reached `term`, and no timeline has begun in it or since. False if this process began with
-    /// a snapshot of that term or a later one, because a snapshot does not state when its timeline began.
+    /// Whether the log has reached `term`, and it is certain that no timeline has begun in it or since.
     pub fn has_reached_without_timeline(&self, term: u64) -> bool {
-        self.applied_term() >= term
-            && self.first_term.load(Ordering::Relaxed) < term
-            && self.timeline_term.load(Ordering::Acquire) < term
+        self.applied_term() >= term && self.timeline_term.load(Ordering::Acquire) < term
     }
 
     /// See [`DigestCheck::contradiction`].

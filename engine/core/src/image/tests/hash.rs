@@ -332,6 +332,8 @@ fn every_field_of_corrections_0_4_changes_the_hash() {
         |m| phase(m).band.has_stopped[1] = true,
         |m| phase(m).close_before_date.0 += 1,
         |m| m.auctions_from.0 += 1,
+        |m| m.day.timeline = 1,
+        |m| (m.day.timeline, m.timeline_term.0) = (1, 1),
         |m| m.sessions.firm_defaults.open_orders_max += 1,
         |m| m.sessions.firm_defaults.self_trade_mode = b'O',
         |m| m.risk.bounds.assets_max += 1,

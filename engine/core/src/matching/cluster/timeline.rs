@@ -11,7 +11,7 @@ use crate::state::machine::StateMachine;
 use lockstep_record::command::ArchivedStartTimeline;
 use lockstep_record::event::{Control, EventSink, Refusal};
 use lockstep_record::session_name::TIMELINE_MAX;
-use lockstep_record::{FIRST_NUMBER_MAX, Record, ResumeRefusal, SessionId, SessionName};
+use lockstep_record::{FIRST_NUMBER_MAX, Record, ResumeRefusal, SessionId, SessionName, Term};
 
 impl StateMachine {
     /// Starts the timeline. The term has just begun, so no session is connected.
@@ -49,6 +49,15 @@ impl StateMachine {
             self.carry_orders(out);
         }
         Ok(())
+    }
+
+    /// Records that the timeline began in `term` or earlier. Call it when a timeline starts, and when the feature
+    /// `corrections_0_4` is activated: a node that has started from a snapshot then knows no earlier term, and all
+    /// nodes must store the same one.
+    pub(crate) fn set_timeline_term(&mut self, term: Term) {
+        if self.features.corrections_0_4 && self.day.timeline != 0 {
+            self.timeline_term = term;
+        }
     }
 }
 

@@ -512,6 +512,7 @@ impl StateMachine {
                     self.remove_corrections_0_4_state();
                 } else if has_changed {
                     self.adopt_markers();
+                    self.set_timeline_term(self.applied.term);
                     self.keep_previous_closes();
                 }
             }

@@ -16,7 +16,7 @@ use crate::state::market::day::ClockChange;
 use lockstep_record::codes::collar_action;
 use lockstep_record::command::ArchivedRevertFeature;
 use lockstep_record::event::{EventSink, FeatureChange, Refusal};
-use lockstep_record::{InstrumentId, Locate, PartTag, Record, Timestamp};
+use lockstep_record::{InstrumentId, Locate, PartTag, Record, Term, Timestamp};
 
 /// For this time after a change takes effect, one operator can undo it: 24 hours, in ns of log time.
 pub const UNDO_TIME: u64 = 86_400_000_000_000;
@@ -229,6 +229,7 @@ impl StateMachine {
     pub(super) fn remove_corrections_0_4_state(&mut self) {
         self.client_order_ids.discard_all();
         self.auctions_from = Timestamp(0);
+        self.timeline_term = Term(0);
         for refusal in self.command_results.refusals_mut() {
             // Release 0.3.0 has no refusal after `SeriesInUse`.
             if *refusal as u16 > Refusal::SeriesInUse as u16 {

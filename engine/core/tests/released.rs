@@ -16,7 +16,7 @@
 
 use crate::common::flow::{Mix, Step, step};
 use crate::common::oracle::fault::{
-    BATCH_FAULTS, EXPIRY_FAULTS, FAULTS, FUNDS_FAULTS, Fault, RARE_FAULTS, SIGNED_FAULTS,
+    ALL_FAULTS, BROKER_FAULTS, CORRECTED_FUNDS_FAULTS, EXPIRY_FAULTS, FUNDS_FAULTS, Fault, SIGNED_FAULTS,
 };
 use crate::common::pair::{BOUNDS, Pair};
 use crate::common::released::{Stream, all, directory, encode};
@@ -130,11 +130,6 @@ fn shows(stream: &[(BatchInfo, Records)], fault: Fault) -> bool {
 /// Number of days searched for one that detects a fault.
 const DAYS_DRAWN_MAX: usize = 3_000;
 
-fn faults() -> impl Iterator<Item = Fault> {
-    let signed = SIGNED_FAULTS.map(|(fault, _)| fault);
-    [&FAULTS[..], &BATCH_FAULTS, &RARE_FAULTS, &EXPIRY_FAULTS, &FUNDS_FAULTS, &signed].concat().into_iter()
-}
-
 type Log = Vec<(BatchInfo, Records)>;
 
 /// Returns the hand-written days or the random ones. The oracle does not implement everything in
@@ -146,17 +141,21 @@ fn logs(are_written: bool) -> Vec<Log> {
         let batches = stream.batches.into_iter();
         batches.map(|(batch, records, _)| (batch, records)).collect()
     };
-    files.flat_map(|(_, streams)| streams).map(log).collect()
+    let mut logs = Vec::from_iter(files.flat_map(|(_, streams)| streams).map(log));
+    // Most faults have a short day, so a search for one seldom replays the long days.
+    logs.sort_by_key(Vec::len);
+    logs
 }
 
-/// Ensures that no rule can change without changing the result of some day.
+/// Ensures that no rule can change without changing the result of some day. Regression: the test had its own list of
+/// the faults, which lacked those of brokers and of market buys.
 #[test]
 fn released_days_detect_every_fault() {
     let logs = logs(false);
     assert!(logs.iter().all(|log| !shows(log, Fault::None)));
-    for fault in faults() {
-        assert!(logs.iter().any(|log| shows(log, fault)), "{fault:?} is not detected");
-    }
+    let is_detected = |fault| logs.iter().any(|log| shows(log, fault));
+    let undetected = Vec::from_iter(ALL_FAULTS.iter().filter(|fault| !is_detected(**fault)));
+    assert!(undetected.is_empty(), "no day detects {undetected:?}");
 }
 
 /// What a random day concentrates on.
@@ -170,6 +169,10 @@ enum Subject {
     Signs,
     /// Funded instruments and transfers.
     Funds,
+    /// The same with the feature `corrections_0_3`.
+    MarketBuys,
+    /// Broker sessions.
+    Brokers,
 }
 
 /// A random day as a log, with at most `longest` records per batch.
@@ -177,8 +180,9 @@ fn day(runner: &mut TestRunner, mix: Mix, longest: u16, subject: Subject) -> Log
     let mut draw = || {
         let step = step().new_tree(runner).unwrap().current();
         match subject {
-            Subject::Any | Subject::Funds | Subject::Signs => step,
+            Subject::Any | Subject::Funds | Subject::MarketBuys | Subject::Signs => step,
             Subject::Limits => step.about_limits(),
+            Subject::Brokers => [Step::about_depth, Step::about_limits][usize::from(longest > 2)](step),
             Subject::Rolls => step.about_rolls(),
         }
     };
@@ -197,16 +201,25 @@ fn day(runner: &mut TestRunner, mix: Mix, longest: u16, subject: Subject) -> Log
         pair.send(&continuous_calendar()).unwrap();
         pair.send(&activate("work_max", 99)).unwrap();
     }
-    if subject == Subject::Funds {
+    if subject == Subject::MarketBuys {
+        pair.send(&activate("corrections_0_3", 1)).unwrap();
+    }
+    let is_funded = matches!(subject, Subject::Funds | Subject::MarketBuys);
+    if is_funded {
         pair.fund(&first, allocation).unwrap();
     }
-    let command_of = if subject == Subject::Funds { Step::funded_command } else { Step::command_of };
+    if subject == Subject::Brokers {
+        pair.add_brokers(&first).unwrap();
+    }
+    let command_of = if is_funded { Step::funded_command } else { Step::command_of };
     for _ in 0..300 {
         let one = draw();
         pair.pass_time(&one).unwrap();
         pair.begin_batch();
         for _ in 0..=u16::from(one.side) % longest {
-            let command = command_of(&draw(), &pair.oracle, mix);
+            let step = draw();
+            let command = command_of(&step, &pair.oracle, mix);
+            let command = if subject == Subject::Brokers { step.for_brokers(command, &pair.oracle) } else { command };
             pair.add(&command);
         }
         pair.end_batch().unwrap();
@@ -467,6 +480,15 @@ fn reprice_limit() -> Log {
     driver.log.take().unwrap()
 }
 
+/// A day whose state has the term in which its timeline began, which is not the last term.
+fn timeline_term() -> Log {
+    let mut driver = venue_of(Driver::logging());
+    driver.send(&[activate("corrections_0_3", 1), activate("corrections_0_4", 1)]);
+    driver.start_timeline(7, 1 << 50);
+    driver.term_start();
+    driver.log.take().unwrap()
+}
+
 /// Writes a new file, unless there are no days for it.
 fn write(days: &[Log], name: &str) {
     if days.is_empty() {
@@ -491,7 +513,7 @@ fn generate_release_days() {
     let written = scenarios::all();
     let written = written.iter().map(|(_, one)| scenario::log_of(one));
     let written: Result<Vec<_>, _> = written
-        .chain([rare(), access(), continuous(), order_rules(), partition(), reprice_limit()].map(Ok))
+        .chain([rare(), access(), continuous(), order_rules(), partition(), reprice_limit(), timeline_term()].map(Ok))
         .chain(
             [
                 crate::risk::transfers::series_day,
@@ -502,6 +524,7 @@ fn generate_release_days() {
                 crate::cancels::pending_cancels::sliced_day,
                 crate::market::overdue::overdue_day,
                 crate::market::outage::reconnect_day,
+                crate::market::price_band::drift_day,
             ]
             .map(|day| Ok(day(Driver::logging()).log.take().unwrap())),
         )
@@ -521,15 +544,28 @@ fn generate_release_days() {
     let whole = whole.map(|(mix, longest)| day(&mut runner, mix, longest, Subject::Any));
     let mut days: Vec<Log> = whole.collect();
     days.retain(|day| !known.iter().map(bytes).any(|known| known == bytes(day)));
+    // These are for faults that the random days do not reach.
+    let chosen = [crate::risk::notional::negative_offer(), crate::risk::transfers::requests_after_cancel()];
+    let chosen = chosen.map(|commands| {
+        let mut pair = Pair::with(Driver::logging(), Fault::None, BOUNDS[1], 7);
+        commands.iter().try_for_each(|command| pair.send(command)).unwrap();
+        pair.driver.log.take().unwrap()
+    });
     let mut undetected = Vec::new();
-    for fault in faults() {
+    for &fault in ALL_FAULTS {
         if known.iter().chain(&days).any(|day| shows(day, fault)) {
+            continue;
+        }
+        if let Some(day) = chosen.iter().find(|day| shows(day, fault)) {
+            days.push(shortened(day, fault));
             continue;
         }
         let (subject, mix) = match SIGNED_FAULTS.iter().find(|(signed, _)| *signed == fault) {
             Some((_, mix)) => (Subject::Signs, *mix),
             None if EXPIRY_FAULTS.contains(&fault) => (Subject::Rolls, Mix::All),
             None if FUNDS_FAULTS.contains(&fault) => (Subject::Funds, Mix::All),
+            None if CORRECTED_FUNDS_FAULTS.contains(&fault) => (Subject::MarketBuys, Mix::All),
+            None if BROKER_FAULTS.contains(&fault) => (Subject::Brokers, Mix::All),
             None => (Subject::Any, Mix::All),
         };
         let drawn = drawn.entry(subject).or_default();

@@ -6,5 +6,5 @@ mod days;
 mod live_prices;
 pub mod outage;
 pub mod overdue;
-mod price_band;
+pub mod price_band;
 mod roll;

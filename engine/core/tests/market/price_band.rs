@@ -61,6 +61,17 @@ fn the_band_stops_at_its_drift_limit_for_days_and_can_still_move_back() {
     assert_eq!(seller.push(b'S', 100, 600 * SECOND), 300_000);
 }
 
+/// For the released logs: the band stops at the drift limit of its definition.
+pub fn drift_day(driver: Driver) -> Driver {
+    let mut driver = venue_of(driver);
+    let definition = banded().option(PartTag::REFERENCE_DRIFT_MAX, 700u32.to_le_bytes());
+    driver.send(&[activate("corrections_0_3", 1), activate("corrections_0_4", 1), definition]);
+    let mut seller = Seller { driver, number: 0 };
+    assert_eq!(seller.push(b'S', 100, 180 * SECOND), 930_000);
+    assert_eq!(seller.obstacle(), Some(Obstacle::DriftLimit));
+    seller.driver
+}
+
 /// Only the roll that activates the feature visits the bands.
 #[test]
 fn a_roll_that_activates_the_band_cancels_the_orders_beyond_it() {

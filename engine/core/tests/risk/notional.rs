@@ -185,6 +185,16 @@ fn auction_cancel_chain_takes_few_rounds() {
     assert!(output.iter().any(|line| line.starts_with("1: executed #21 1 ")));
 }
 
+/// For the released logs: a buy of 10 at 100 is within its limit, but a trade with the hidden offer would not be.
+pub fn negative_offer() -> Vec<Command> {
+    vec![
+        define_instrument(1, b"AAAA    ", 100, 1).option(PartTag::PRICE_MIN, (-100_000i32).to_le_bytes()),
+        limits(b'S', 1, (100_000, 0)),
+        hidden(2, 1, b'S', 10, -50_000),
+        order(1, 1, b'B', 10, 100),
+    ]
+}
+
 /// The limits for the random streams: quantities of about 30 and 90 at their usual prices.
 const ORDER_MAX: u64 = 3_050_000;
 const OPEN_MAX: u64 = 9_000_000;

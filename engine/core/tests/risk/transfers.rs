@@ -225,6 +225,17 @@ fn a_transfer_that_can_no_longer_be_confirmed_is_not_listed() {
     assert!(unconfirmed_ids(&driver).is_empty());
 }
 
+/// For the released logs: both requests of a transfer arrive again after its cancel.
+pub fn requests_after_cancel() -> Vec<Command> {
+    let request = transfer_command(&withdrawal(1, 3, "USD", amount("500")));
+    let late =
+        [("anna", request.clone()), ("anna", cancel_transfer(1, 3)), ("anna", request.clone()), ("ben", request)];
+    let mut commands = fund_small_venue(0, 0);
+    commands.extend([activate("corrections_0_3", 1), activate("corrections_0_4", 1), two_operators()]);
+    commands.extend(late.map(|(who, command)| command.option(PartTag::OPERATOR, who)));
+    commands
+}
+
 /// Two operators request, confirm and cancel transfers with few ids, on open and closed days. Returns the outcomes.
 fn race(seed: u64, fault: Fault) -> Result<Vec<Option<Refusal>>, String> {
     let mut random = Random(seed);

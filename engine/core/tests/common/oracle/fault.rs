@@ -2,10 +2,21 @@
 
 use super::super::flow::Mix;
 
-/// Single-rule faults. The comparison with the state machine must detect each of them.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Fault {
-    None,
+macro_rules! faults {
+    ($($(#[$doc:meta])* $name:ident,)*) => {
+        /// Single-rule faults. The comparison with the state machine must detect each of them.
+        #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+        pub enum Fault {
+            None,
+            $($(#[$doc])* $name,)*
+        }
+
+        /// Every fault. A day in `tests/released` must detect each of them.
+        pub const ALL_FAULTS: &[Fault] = &[$(Fault::$name,)*];
+    };
+}
+
+faults! {
     /// A trade has the aggressor's price.
     AggressorPrice,
     /// A partly filled resting order moves to the end of its level.
@@ -410,17 +421,4 @@ pub const CORRECTED_FUNDS_FAULTS: [Fault; 6] = [
     Fault::BudgetIgnoresFee,
     Fault::SpentBudgetIgnored,
     Fault::SelfTradeEndsOnlySlice,
-];
-
-/// Faults that the random streams of a normal run may miss. The days in `tests/released` were
-/// selected to detect them.
-pub const RARE_FAULTS: [Fault; 8] = [
-    Fault::PreviousValueDropped,
-    Fault::LongNetsSells,
-    Fault::ScanUnlimited,
-    Fault::ReducedTooFarByOne,
-    Fault::DisplaysOffByOne,
-    Fault::ProfessionalsStay,
-    Fault::GuardWindowOffByOne,
-    Fault::MinimumNotInLots,
 ];

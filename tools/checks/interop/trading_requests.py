@@ -4,6 +4,8 @@ Usage: trading_requests.py BINARY DIRECTORY, as root, with the Python environmen
 """
 
 import asyncio
+import base64
+import hmac
 import os
 import sys
 from decimal import Decimal
@@ -14,7 +16,7 @@ import coinbasepro
 
 from cluster import WAIT_SECONDS_MAX, eventually, expect, run_isolated
 from market_data import passes
-from trading_venue import MARKET, PRODUCT, SMALL, URLS, Venue, refused, terms
+from trading_venue import MARKET, PRODUCT, SMALL, URLS, Key, Venue, refused, terms
 
 
 async def coinbasepro_trades_pages_and_reads_balances(venue, bot, other):
@@ -113,6 +115,36 @@ async def fill_ids_are_the_public_ones_and_exact_in_javascript(venue, bot, other
     await eventually(is_public)
 
 
+async def issue_key_as_0_3_0(venue, user, firm):
+    """`user` has six characters, so it needs no padding."""
+    passphrase = "K7M2XQ9WFE"
+    password_hash = await venue.lockstep("admin", "hash-password", input=passphrase + "\n")
+    await venue.admin("define", "session", "--user", user, "--firm", firm, "--password-argon2id", password_hash.strip())
+    secret = hmac.digest((venue.directory / "trading.key").read_bytes(), (user + passphrase).encode(), "sha256")
+    return Key(venue.http, {"key": user, "passphrase": passphrase, "secret": base64.b64encode(secret).decode()})
+
+
+async def a_key_of_0_3_0_keeps_the_ids_of_its_fills(venue, _, other):
+    """Regression: an upgrade renamed them, so a bot that compares ids counted each earlier fill again."""
+    old = await issue_key_as_0_3_0(venue, "OLDBOT", "ALFA")
+    await other.order("sell", 2, 1000)
+    streamed = []
+    async with await old.subscribe(PRODUCT) as socket:
+        for _ in range(2):
+            await old.order("buy", 1)
+            streamed.append((await next_message(socket, "match"))["trade_id"])
+
+    async def are_match_numbers():
+        [trades] = await venue.export("trades")
+        expect(streamed, [int(it["match_number"]) for it in trades[-2:]], "the streamed ids")
+
+    await eventually(are_match_numbers)
+    first, second = streamed
+    expect([it["trade_id"] for it in await old.all("/fills?limit=1")], [second, first], "the listed ids")
+    expect([it["trade_id"] for it in await old.get(f"/fills?before={first}")], [second], "the fills since an id")
+    expect([it["trade_id"] for it in await old.get(f"/fills?after={second}")], [first], "the fills before an id")
+
+
 async def next_message(socket, type):
     async with asyncio.timeout(WAIT_SECONDS_MAX):
         while (message := await socket.receive_json())["type"] != type:
@@ -209,7 +241,8 @@ async def a_known_client_oid_needs_the_same_terms(venue, bot, other):
 #: Each begins with an empty book. The first also needs the initial balances, and no history.
 CASES = [coinbasepro_trades_pages_and_reads_balances, only_harmless_parameters_are_ignored,
          each_stp_mode_cancels_what_coinbase_would, a_stop_that_is_already_reached_is_refused,
-         fill_ids_are_the_public_ones_and_exact_in_javascript, a_broken_trade_is_streamed_and_no_longer_listed,
+         fill_ids_are_the_public_ones_and_exact_in_javascript, a_key_of_0_3_0_keeps_the_ids_of_its_fills,
+         a_broken_trade_is_streamed_and_no_longer_listed,
          a_watched_buy_by_cost_has_the_size_that_it_bought, a_watched_fill_has_the_fee_that_was_paid,
          a_known_client_oid_needs_the_same_terms]
 

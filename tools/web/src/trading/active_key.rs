@@ -2,6 +2,7 @@
 
 use super::errors;
 use super::history::History;
+use super::keys::KeyKind;
 use super::session::{Phase, Session};
 use super::store::{Cuts, Lease};
 use crate::rest::Failure;
@@ -21,6 +22,7 @@ pub const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
 const BATCH_ROWS: usize = 256;
 
 pub struct ActiveKey {
+    pub kind: KeyKind,
     state: Mutex<State>,
     /// Wakes the waiting requests when the state has changed.
     changed: Notify,
@@ -87,7 +89,7 @@ impl State {
 }
 
 impl ActiveKey {
-    pub fn new(session: Session, client: Principal, requests: Budget) -> Self {
+    pub fn new(kind: KeyKind, session: Session, client: Principal, requests: Budget) -> Self {
         let state = State {
             session,
             lease: None,
@@ -100,7 +102,13 @@ impl ActiveKey {
             is_wanted: false,
             is_closed: false,
         };
-        Self { state: Mutex::new(state), changed: Notify::new(), wake: Notify::new(), querying: Default::default() }
+        Self {
+            kind,
+            state: Mutex::new(state),
+            changed: Notify::new(),
+            wake: Notify::new(),
+            querying: Default::default(),
+        }
     }
 
     pub fn lock(&self) -> MutexGuard<'_, State> {

@@ -5,6 +5,7 @@
 
 use data_encoding::{BASE64, HEXLOWER};
 use hmac::{Hmac, KeyInit, Mac};
+use lockstep_record::PARTITION_SHIFT;
 use lockstep_wire::soup::{CredentialError, Login, User};
 use sha2::Sha256;
 use std::io::Read;
@@ -28,8 +29,9 @@ pub struct MasterKeys(Vec<MasterKey>);
 pub struct MasterKey(Hmac<Sha256>);
 
 /// Each kind has other secrets and passwords, so a client cannot choose the kind of its key.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum KeyKind {
+    #[default]
     Trading,
     ReadOnly,
     /// Issued by release 0.3.0: the passphrase is the OUCH password.
@@ -63,6 +65,17 @@ pub(super) struct Credentials<'a> {
     /// Seconds since the Unix epoch, perhaps with a fraction.
     pub timestamp: &'a str,
     pub signature: &'a str,
+}
+
+impl KeyKind {
+    /// What this key's fills add to the public `trade_id`. Release 0.3.0 included the partition. Its keys keep those
+    /// ids, because a bot would take a renamed fill for a new one.
+    pub(super) fn trade_id_offset(self, partition: u8) -> u64 {
+        match self {
+            Self::Trading | Self::ReadOnly => 0,
+            Self::Legacy => u64::from(partition) << PARTITION_SHIFT,
+        }
+    }
 }
 
 impl MasterKeys {

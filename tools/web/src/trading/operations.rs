@@ -49,6 +49,12 @@ impl Operation {
         Ok(self.send(read).await?.0)
     }
 
+    /// What this key's fills add to the public `trade_id`. The partition is known only after a login.
+    pub async fn trade_id_offset(&self) -> Result<u64, Failure> {
+        self.read(|_| Ok(())).await?;
+        Ok(self.active_key.kind.trade_id_offset(self.service.venue.products.current().partition))
+    }
+
     /// Runs `send` once the session is ready. Also returns the connection's epoch, with which to wait for a response.
     async fn send<T>(&self, mut send: impl FnMut(&mut Session) -> Result<T, Failure>) -> Result<(T, u64), Failure> {
         self.active_key.when_ready(self.deadline, |state| send(&mut state.session)).await

@@ -336,10 +336,11 @@ impl Fill {
         Decimal::new(millionths as i128, -6)
     }
 
-    pub fn json(&self) -> FillJson<'_> {
+    /// `trade_id_offset` depends on the kind of the key that reads the fill.
+    pub fn json(&self, trade_id_offset: u64) -> FillJson<'_> {
         let product = &self.product;
         FillJson {
-            trade_id: self.trade_id,
+            trade_id: self.trade_id + trade_id_offset,
             order_id: self.order_id.to_string(),
             product_id: &product.id,
             side: side(self.is_buy),

@@ -97,9 +97,9 @@ impl Service {
                 self.metrics.warn(&why);
                 return Err(errors::not_sent(why));
             }
-            let session = Session::new(Subscribers::new(self.memory.clone()));
-            let active_key =
-                Arc::new(ActiveKey::new(session, client, Budget::new(2 * rate, 1_000_000_000 / u64::from(rate))));
+            let session = Session::new(Subscribers::new(self.memory.clone(), key.kind));
+            let requests = Budget::new(2 * rate, 1_000_000_000 / u64::from(rate));
+            let active_key = Arc::new(ActiveKey::new(key.kind, session, client, requests));
             self.runtime.spawn(Arc::clone(self).serve(name.clone(), Arc::clone(&active_key)));
             active_keys.insert(name.clone(), active_key);
             self.metrics.keys.inc();

@@ -192,11 +192,11 @@ impl Session {
             }
             _ => self.handle_response(&message),
         }
-        self.publish_changes();
+        self.publish_changes(products.partition);
     }
 
     /// Passes the last message's changes to the subscribers, and updates the caches that they affect.
-    fn publish_changes(&mut self) {
+    fn publish_changes(&mut self, partition: u8) {
         for change in self.changes.drain(..) {
             self.balances = None;
             match &change {
@@ -206,7 +206,7 @@ impl Session {
                 Change::Broken { .. } => self.last_trades.clear(),
                 _ => {}
             }
-            self.subscribers.publish(&change, &self.history);
+            self.subscribers.publish(&change, &self.history, partition);
         }
     }
 

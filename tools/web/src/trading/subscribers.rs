@@ -3,6 +3,7 @@
 //! **Invariant:** on an open connection no message of a subscription is missing.
 
 use super::history::{Change, History};
+use super::keys::KeyKind;
 use super::rows::Order;
 use crate::definition::Time;
 use crate::limits::Now;
@@ -39,12 +40,13 @@ struct Subscriber {
 pub struct Subscribers {
     list: Vec<Subscriber>,
     memory: Memory,
+    key_kind: KeyKind,
     sequence: u64,
 }
 
 impl Subscribers {
-    pub fn new(memory: Memory) -> Self {
-        Self { memory, ..Self::default() }
+    pub fn new(memory: Memory, key_kind: KeyKind) -> Self {
+        Self { memory, key_kind, ..Self::default() }
     }
 
     /// Removes the subscribers that have disconnected, and returns whether none is left.
@@ -92,7 +94,7 @@ impl Subscribers {
     }
 
     /// Sends a change to the subscribers of its order's product, or to all confirmed ones if the order is not known.
-    pub fn publish(&mut self, change: &Change, history: &History) {
+    pub fn publish(&mut self, change: &Change, history: &History, partition: u8) {
         if self.list.is_empty() {
             return;
         }
@@ -105,7 +107,11 @@ impl Subscribers {
         for subscriber in self.list.iter().filter(follows) {
             let text = text.get_or_insert_with(|| {
                 self.sequence += 1;
-                self.memory.serialise(&message(change, order, history, self.sequence))
+                let mut message = message(change, order, history, self.sequence);
+                if let Some(trade_id) = message["trade_id"].as_u64() {
+                    message["trade_id"] = json!(trade_id + self.key_kind.trade_id_offset(partition));
+                }
+                self.memory.serialise(&message)
             });
             subscriber.socket.outbox.push(text, Now::read().monotonic_ns);
         }

@@ -6,7 +6,7 @@ use crate::rest::{Failure, Json, bad_request, parse_time_ns};
 use crate::trading::errors;
 use crate::trading::operations::Operation;
 use crate::trading::rows::{Fill, Order};
-use crate::trading::store::{Cut, List, Page, Row, Statuses};
+use crate::trading::store::{Cut, List, Page, Reader, Row, Statuses};
 use axum::extract::Query;
 use axum::extract::rejection::QueryRejection;
 use axum::http::HeaderValue;
@@ -67,9 +67,17 @@ pub async fn fills(parameters: Parameters, Signed { operation, .. }: Signed) -> 
     let mut filter = Filter::parse(&parameters?.0)?;
     check_product(&mut filter.page, &operation).await?;
     let order_id = filter.order_id;
+    let offset = operation.trade_id_offset().await?;
+    // The headers have public ids, but a client may also use the id of one of its fills as a cursor.
+    for cursor in [&mut filter.page.after, &mut filter.page.before].into_iter().flatten() {
+        if *cursor >= offset {
+            *cursor -= offset;
+        }
+    }
     let list = List::Fills(order_id);
     let page = continued(list, &filter.page, &operation).await?;
-    let listed = operation.query_history(move |reader| Ok(Listed::fills(&reader.fills(&page, order_id)?))).await?;
+    let query = move |reader: &Reader<'_, '_>| Ok(Listed::fills(&reader.fills(&page, order_id)?, offset));
+    let listed = operation.query_history(query).await?;
     Ok(listed.respond(list, filter.page, &operation))
 }
 
@@ -177,8 +185,8 @@ impl Listed {
         Ok(Self::new(Json::of(&rows.collect::<Result<Vec<_>, _>>()?), orders))
     }
 
-    fn fills(fills: &[Fill]) -> Self {
-        Self::new(Json::of(&Vec::from_iter(fills.iter().map(Fill::json))), fills)
+    fn fills(fills: &[Fill], trade_id_offset: u64) -> Self {
+        Self::new(Json::of(&Vec::from_iter(fills.iter().map(|fill| fill.json(trade_id_offset)))), fills)
     }
 
     fn new(body: Json, rows: &[impl Row]) -> Self {

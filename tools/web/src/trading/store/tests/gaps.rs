@@ -196,7 +196,7 @@ fn a_fill_of_a_deleted_instrument_is_listed_if_its_scale_is_known_and_else_a_gap
         let reader = reader(&mut script, tables);
         assert!(gap_of(reader.fills(&EVERYTHING, None)).is_some());
         let newest = reader.fills(&Page { limit: 1, ..EVERYTHING }, None).unwrap();
-        assert_eq!(serde_json::json!(newest[0].json())["price"], "90.00");
+        assert_eq!(serde_json::json!(newest[0].json(0))["price"], "90.00");
     });
 }
 

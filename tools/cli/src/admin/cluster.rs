@@ -104,7 +104,7 @@ fn status(options: &ClientOptions, connection: &mut NodeConnection<'_>) -> Resul
     let view = connection.view(Command::ShowCluster)?;
     let status = Status { leader_view: leader_view(options, &view), view };
     print(options, &status, || table::cluster::status(&status.view, status.leader_view.as_ref()))?;
-    table::cluster::check_leader(&status.view)
+    table::cluster::check_can_commit(&status.view, status.leader_view.as_ref())
 }
 
 /// `None` if the responding node leads, or if its leader is unreachable or has just been replaced.

@@ -107,6 +107,9 @@ fn quorum(view: &ClusterView) -> Finding {
         let message = format!("only the leader has peer status: run `doctor` on node {leader}");
         return Finding::unknown(CLUSTER, message);
     }
+    if site::lacks_quorum_with_progress(view) {
+        return Finding::fail(CLUSTER, site::NO_QUORUM_WITH_PROGRESS, site::NO_QUORUM_WITH_PROGRESS_REMEDY);
+    }
     let critical = view.members.iter().filter(|m| m.quorum_survives == Some(false));
     let critical: Vec<_> = critical.map(|member| member.node.to_string()).collect();
     if critical.is_empty() {
@@ -208,7 +211,10 @@ mod tests {
         let is_isolated = |view| format!("{:?}", quorum(&view)).contains("this node is isolated");
         assert!(is_isolated(view(None, false)) && !is_isolated(view(None, true)));
         let stalled = view(Some(1), true);
-        assert_eq!(quorum(&stalled).status, Status::Warn);
+        assert_eq!(quorum(&stalled).status, Status::Fail, "nothing commits without node 2");
+        let mut of_three = stalled.clone();
+        of_three.members.push(MemberView { node: 3, ..stalled.members[0].clone() });
+        assert_eq!(quorum(&of_three).status, Status::Warn);
         let finding = format!("{:?}", unhealthy(&stalled.members[1]));
         assert!(finding.contains("does not advance"), "{finding}");
     }

@@ -148,15 +148,16 @@ pub fn reaches(view: &ClusterView, node: u64) -> bool {
     members.any(|member| member.node == node && member.connected)
 }
 
-/// Fails if there is no leader, so that scripts can check the exit code.
-pub fn check_leader(view: &ClusterView) -> Result<(), Fatal> {
-    match view.leader {
-        Some(_) => Ok(()),
-        None => {
-            let what = "cluster: no leader, so no orders are acknowledged";
-            Err(Fatal::new(ExitCode::CheckFailed, what))
-        }
+/// Fails if the cluster cannot commit, so that scripts can check the exit code. The arguments are those of [`status`].
+pub fn check_can_commit(view: &ClusterView, leader_view: Option<&ClusterView>) -> Result<(), Fatal> {
+    if view.leader.is_none() {
+        return Err(Fatal::new(ExitCode::CheckFailed, "cluster: no leader, so no orders are acknowledged"));
     }
+    if site::lacks_quorum_with_progress(leader_view.unwrap_or(view)) {
+        let what = format!("cluster: {}; {}", site::NO_QUORUM_WITH_PROGRESS, site::NO_QUORUM_WITH_PROGRESS_REMEDY);
+        return Err(Fatal::new(ExitCode::CheckFailed, what));
+    }
+    Ok(())
 }
 
 fn row(view: &ClusterView, member: &MemberView) -> Vec<String> {
@@ -457,7 +458,7 @@ mod tests {
         let third = "NOT CONNECTED: it has another cluster key  quorum holds";
         assert!(lines[6].ends_with(third), "{text}");
         assert!(lines[7].starts_with("Node 3: fix the error above"), "{text}");
-        assert!(check_leader(&view).is_ok());
+        assert!(check_can_commit(&view, None).is_ok());
 
         // Regression: after an interrupted `replace`, the only advice was to restart the old node.
         let mut replacing = view.clone();
@@ -554,7 +555,7 @@ mod tests {
         let text = status(&partitioned, None);
         assert!(text.starts_with("NO LEADER"), "{text}");
         assert!(text.contains("Alarms"), "{text}");
-        assert!(check_leader(&partitioned).is_err());
+        assert!(check_can_commit(&partitioned, None).is_err());
 
         // Two of three nodes are connected, and still there is no leader.
         assert!(!text.contains("is restricted"), "{text}");
@@ -608,6 +609,37 @@ mod tests {
         }
         assert!(!text.contains("run this command"), "{text}");
         assert!(status(&standby, None).contains("node 1, has not reported"));
+    }
+
+    /// Regression: the command exited with 0 while the leader could send its log to no other voter.
+    #[test]
+    fn the_exit_code_says_whether_a_quorum_makes_progress() {
+        let view = |node: u64, members: &[MemberView]| -> ClusterView {
+            let view = serde_json::json!({
+                "node": node, "role": "follower", "term": 1, "leader": 1, "policy": "durable", "committed": 1, "applied": 1,
+                "members": members,
+            });
+            serde_json::from_value(view).unwrap()
+        };
+        let healthy = [1, 2, 3, 4].map(|node| MemberView { voter: node != 4, ..member(node, true) });
+        let (behind, stalled) = (MemberView::BEHIND_RETENTION, MemberView::NO_PROGRESS);
+        // The problems of two followers and a standby. `None` is a node that is not connected.
+        for (problems, can_commit) in [
+            ([Some(behind), Some(behind), Some("")], false),
+            ([Some(stalled), Some(behind), Some("")], false),
+            ([Some(behind), None, Some("")], false),
+            ([Some(behind), Some(""), Some(behind)], true),
+            ([Some(stalled), Some(MemberView::CLOCK_SKEW), None], true),
+        ] {
+            let mut members = healthy.clone();
+            for (member, problem) in members[1..].iter_mut().zip(problems) {
+                member.connected = problem.is_some();
+                member.problems.extend(problem.filter(|it| !it.is_empty()).map(str::to_owned));
+            }
+            let leader = view(1, &members);
+            assert_eq!(check_can_commit(&leader, None).is_ok(), can_commit, "{problems:?}");
+            assert_eq!(check_can_commit(&view(2, &healthy), Some(&leader)).is_ok(), can_commit, "{problems:?}");
+        }
     }
 
     /// Regression: a node with the wrong key advised fixing and restarting each of its healthy

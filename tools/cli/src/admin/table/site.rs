@@ -49,6 +49,21 @@ pub fn reaches_quorum(view: &ClusterView) -> bool {
     voters().filter(|member| member.connected).count() > voters().count() / 2
 }
 
+pub const NO_QUORUM_WITH_PROGRESS: &str = "no quorum receives the leader's log, so no orders are acknowledged";
+pub const NO_QUORUM_WITH_PROGRESS_REMEDY: &str =
+    "see \"A replica makes no progress\" and \"A node cannot catch up\" in docs/reference/cluster.md";
+
+/// Whether the leader needs a voter that responds, but whose log does not advance. Such a leader stays in office,
+/// unlike one that reaches no quorum. Only the leader's view has those problems.
+pub fn lacks_quorum_with_progress(view: &ClusterView) -> bool {
+    let is_stuck = |member: &&MemberView| {
+        member.problems.iter().any(|it| it == MemberView::BEHIND_RETENTION || it == MemberView::NO_PROGRESS)
+    };
+    let voters = || view.members.iter().filter(|member| member.voter);
+    let (stuck, advancing): (Vec<_>, Vec<_>) = voters().filter(|member| member.connected).partition(is_stuck);
+    !stuck.is_empty() && advancing.len() <= voters().count() / 2
+}
+
 /// Whether a handshake error says that two nodes share no key.
 pub fn is_other_key(error: &str) -> bool {
     error.contains("another cluster key")

@@ -108,7 +108,9 @@ pub fn upgrade(arguments: &UpgradeArguments) -> Result<(), Fatal> {
         Ok((checked, report))
     };
     let checked: Result<_, Fatal> = check();
-    if peers.report.stage != UpgradeStage::Failed {
+    // The other commands would take this report for the success of a restart.
+    let will_restart = checked.is_ok() && !arguments.dry_run;
+    if !will_restart && peers.report.stage != UpgradeStage::Failed {
         peers.report(UpgradeStage::Ended);
     }
     let (checked, report) = checked?;
@@ -199,7 +201,7 @@ pub(crate) fn execute(
 ) -> Result<(RestartView, Result<(), Fatal>), Fatal> {
     let executed = restart::execute(&mut NodeConnection::new(options), request, &mut || peers.renew_turn());
     match &executed {
-        Ok((_, Ok(()))) => peers.await_own_report(),
+        Ok((_, Ok(()))) => peers.report_success(),
         Ok((restart, Err(why))) if restart.state.is_outcome() => {
             peers.report_failure(why.message.trim_start_matches("admin: "));
             if restart.state == RestartState::Refused {

@@ -3,6 +3,8 @@
 //!
 //! The commands report to the leader, and get each other's reports. A leader of release 0.3.0 cannot do that, so a
 //! command also watches who holds the turn, and which binary that node runs afterwards.
+//!
+//! **Invariant:** a command that has seen another node's restart does not take the turn before it knows the outcome.
 
 use crate::output::print_error;
 use lockstep_api::admin::client::{AdminClient, ClientError};
@@ -25,8 +27,8 @@ const LEASE_MS: u32 = 120_000;
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(3);
 /// The longest time until the log has the binary of a restarted node.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(10);
-/// The usual time until the log has the binary of a restarted node.
-const REPORT_DELAY: Duration = Duration::from_secs(1);
+/// The same as a number of polls. Time would also pass while the hosts are paused, and the log does not advance.
+const REPORT_POLLS: u32 = (REPORT_TIMEOUT.as_millis() / POLL_INTERVAL.as_millis()) as u32;
 /// How long a missing voter or leader is tolerated. A voter that has just failed its probation is absent for a moment,
 /// without a turn that its successor knows of.
 const ABSENCE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -66,6 +68,51 @@ impl Wait {
     }
 }
 
+/// Another node that was seen with the turn, and whose outcome is not known yet.
+struct Holder {
+    node: u64,
+    first_seen: Instant,
+    /// The consecutive polls that have found the turn free.
+    free_polls: u32,
+}
+
+impl Holder {
+    fn new(node: u64) -> Self {
+        Self { node, first_seen: Instant::now(), free_polls: 0 }
+    }
+
+    /// Call it for each poll that finds the turn free. Returns whether the restart is known to have succeeded.
+    ///
+    /// `is_upgraded` is what the log says, which still has the new binary for a while after a rollback. So a success
+    /// also needs the report of that node's command, or else enough time for the leader to correct the log.
+    fn has_succeeded(&mut self, view: &UpgradeView, is_upgraded: bool) -> Result<bool, Obstacle> {
+        self.free_polls += 1;
+        let is_log_current = self.free_polls >= REPORT_POLLS;
+        if !is_upgraded && is_log_current {
+            return Err(format!(
+                "node {} has restarted, but does not run this binary; `lockstep admin show restart` there has the reason",
+                self.node
+            ));
+        }
+        let has_command_ended = view.commands.iter().any(|it| {
+            let is_of_this_restart =
+                it.node == self.node && Duration::from_millis(it.age_ms) < self.first_seen.elapsed();
+            is_of_this_restart && it.stage == UpgradeStage::Ended
+        });
+        Ok(is_upgraded && (has_command_ended || is_log_current))
+    }
+
+    /// Call it for each poll that does not find the turn free. Returns what to wait for.
+    fn continues(&mut self) -> String {
+        self.free_polls = 0;
+        self.restart()
+    }
+
+    fn restart(&self) -> String {
+        format!("the restart and probation of node {}", self.node)
+    }
+}
+
 /// This command's view of the others.
 pub struct Peers {
     socket: PathBuf,
@@ -74,8 +121,7 @@ pub struct Peers {
     begun: Instant,
     /// When this command has last taken the turn.
     renewed: Instant,
-    /// The last node that was seen with the turn, and when. It is cleared once that node runs the binary.
-    holder: Option<(u64, Instant)>,
+    holder: Option<Holder>,
     /// Since when the turn has been refused for lack of a voter or a leader.
     refused_since: Option<Instant>,
 }
@@ -129,20 +175,20 @@ impl Peers {
         let view = self.exchange(stage)?;
         let refusal = self.ask::<()>(self.turn(true)).err();
         if let Some(node) = refusal.as_ref().and_then(holder_in) {
-            // The next holder may have come between two polls.
-            if self.holder.is_some_and(|(before, _)| before != node) {
-                self.check_holder(Duration::ZERO)?;
-            }
-            self.holder = Some((node, Instant::now()));
+            // The next holder may have come between two polls. Its outcome then decides.
+            self.holder.take_if(|before| before.node != node);
             self.refused_since = None;
-            return Ok(Some(format!("the restart and probation of node {node}")));
+            return Ok(Some(self.holder.get_or_insert_with(|| Holder::new(node)).continues()));
         }
         if let Some(refusal) = refusal {
             return self.await_change(&refusal).map(Some);
         }
         self.refused_since = None;
-        if let Some(node) = self.check_holder(REPORT_TIMEOUT)? {
-            return Ok(Some(format!("the restart and probation of node {node}")));
+        if let Some(mut holder) = self.holder.take() {
+            let is_upgraded = self.upgraded().is_ok_and(|nodes| nodes.contains(&holder.node));
+            if !holder.has_succeeded(&view, is_upgraded)? {
+                return Ok(Some(self.holder.insert(holder).restart()));
+            }
         }
         let checking =
             view.commands.iter().filter(|it| it.stage == UpgradeStage::Checking && it.node != self.report.node);
@@ -158,9 +204,8 @@ impl Peers {
         let text = refusal.to_string();
         let refused_for = self.refused_since.get_or_insert_with(Instant::now).elapsed();
         // The holder of a turn is down during its rollback, and the refusal then has another reason.
-        if let Some((node, seen)) = &mut self.holder {
-            *seen = Instant::now();
-            return Ok(format!("the restart and probation of node {node}"));
+        if let Some(holder) = &mut self.holder {
+            return Ok(holder.continues());
         }
         // The protocol has one code for all refusals of a turn, so only the text distinguishes them.
         if matches!(refusal, ClientError::Problem(problem) if problem.code == ProblemCode::Refused) {
@@ -176,23 +221,6 @@ impl Peers {
             return Err(text);
         }
         Ok("a leader and enough voters".to_owned())
-    }
-
-    /// Returns the last holder of the turn while its outcome is not known. Fails if it runs another binary `timeout`
-    /// after its turn.
-    fn check_holder(&mut self, timeout: Duration) -> Result<Option<u64>, Obstacle> {
-        let Some((node, seen)) = self.holder else { return Ok(None) };
-        let age = seen.elapsed();
-        let is_upgraded = self.upgraded().is_ok_and(|nodes| nodes.contains(&node));
-        if !is_upgraded && age >= timeout {
-            return Err(format!(
-                "node {node} has restarted, but does not run this binary; `lockstep admin show restart` there has the reason"
-            ));
-        }
-        if is_upgraded && age >= REPORT_DELAY.min(timeout) {
-            self.holder = None;
-        }
-        Ok(self.holder.map(|(node, _)| node))
     }
 
     /// Waits until the leader grants the turn. The node's restart, [`Self::return_turn`] or the lease ends it.
@@ -256,13 +284,14 @@ impl Peers {
         Ok(nodes.iter().filter(has_binary).map(|it| it.node).collect())
     }
 
-    /// Waits until the log has this node's new binary. The restart has succeeded anyway.
-    pub fn await_own_report(&self) {
+    /// Lets the next command take the turn. The restart has succeeded even if the log does not get the new binary in time.
+    pub fn report_success(&mut self) {
         let until = Instant::now() + REPORT_TIMEOUT;
         let is_missing = || self.upgraded().is_ok_and(|nodes| !nodes.contains(&self.report.node));
         while is_missing() && Instant::now() < until && !signals::stop_requested() {
             std::thread::sleep(POLL_INTERVAL);
         }
+        self.report(UpgradeStage::Ended);
     }
 }
 
@@ -282,4 +311,53 @@ fn holder_in(refusal: &ClientError) -> Option<u64> {
 /// `node 1, node 3`
 pub fn names(nodes: impl IntoIterator<Item = u64>) -> String {
     Vec::from_iter(nodes.into_iter().map(|node| format!("node {node}"))).join(", ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use lockstep_api::admin::protocol::UpgradeReport;
+
+    const HOUR_MS: u64 = 3_600_000;
+
+    /// Node 2 was seen with the turn before any report of age 0.
+    fn holder() -> Holder {
+        let holder = Holder::new(2);
+        std::thread::sleep(Duration::from_millis(1));
+        holder
+    }
+
+    fn view(node: u64, stage: UpgradeStage, age_ms: u64) -> UpgradeView {
+        UpgradeView { commands: vec![UpgradeReport { node, stage, age_ms, reason: None }], is_backing_out: false }
+    }
+
+    /// Regression: one second after a rollback, the log could still name the new binary. A waiting command took that
+    /// for a success, and its node crashed too.
+    #[test]
+    fn the_log_alone_proves_no_success_until_it_must_be_current() {
+        for view in [
+            UpgradeView::default(),
+            view(2, UpgradeStage::Waiting, 0),
+            view(3, UpgradeStage::Ended, 0),
+            view(2, UpgradeStage::Ended, HOUR_MS),
+        ] {
+            for is_upgraded in [true, false] {
+                let mut holder = holder();
+                holder.has_succeeded(&view, true).unwrap();
+                holder.continues();
+                for _ in 1..REPORT_POLLS {
+                    assert_eq!(holder.has_succeeded(&view, true), Ok(false), "{view:?}");
+                }
+                assert_eq!(holder.has_succeeded(&view, is_upgraded).ok(), is_upgraded.then_some(true), "{view:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_reported_success_needs_no_wait() {
+        let ended = view(2, UpgradeStage::Ended, 0);
+        assert_eq!(holder().has_succeeded(&ended, true), Ok(true));
+        // A command also ends if it returns the turn without a restart.
+        assert_eq!(holder().has_succeeded(&ended, false), Ok(false));
+    }
 }

@@ -107,14 +107,16 @@ fn a_failure_ends_the_commands_that_wait_and_a_timeout_changes_nothing() {
     let _successors = EndGateways(&gateway);
     client.through(|| {
         await_redundancy(&cluster);
-        let alone = finish_all(vec![upgrade(&release, &gateway.config(), &["--wait", "1s"])]);
+        let alone = finish_all(vec![upgrade(&release, &gateway.config(), &["--wait", "3s"])]);
         assert!(
             alone[0].as_ref().is_err_and(|why| why.contains("timed out") && why.contains("upgrade the nodes")),
             "{alone:?}"
         );
         let outcomes = upgrade_all(&release, &cluster, &gateway);
         let count = |text: &str| outcomes.iter().filter(|it| it.as_ref().is_err_and(|why| why.contains(text))).count();
-        assert_eq!((count("SIGABRT") >= 1, count("nothing was changed")), (true, NODES), "{outcomes:#?}");
+        let last_lines = Vec::from_iter(outcomes.iter().map(|(Ok(text) | Err(text))| text.lines().last()));
+        let counts = (count("SIGABRT") >= 1, count("nothing was changed"));
+        assert_eq!(counts, (true, NODES), "{last_lines:#?}\n{outcomes:#?}");
     });
     assert!(cluster.nodes.iter().all(|node| executable(&node.directory) == binary()));
     assert_eq!(gateway_executable(&gateway), binary());

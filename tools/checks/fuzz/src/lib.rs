@@ -15,6 +15,7 @@ pub mod fix;
 pub mod follower;
 pub mod gateway;
 pub mod handover;
+pub mod history;
 pub mod journal;
 pub mod link;
 pub mod machine;
@@ -76,6 +77,7 @@ targets! {
     admin::admin_request
     web::trading_request
     web::web_request
+    history::history_row
     fix::fix_frame
     fix::fix_session
     bypass::bypass_frame

@@ -41,6 +41,7 @@ pub use config::{Config, ConfigError};
 pub use http::lists::fuzz_list_parameters;
 pub use keys::{Key, KeyError, KeyKind, MasterKey, MasterKeys};
 pub use request::fuzz_request;
+pub use store::{FuzzHistory, FuzzStream};
 
 use crate::hub::SharedHub;
 use crate::rest;

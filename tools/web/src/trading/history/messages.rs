@@ -70,7 +70,7 @@ impl History {
         let message = message?;
         if is_new_day {
             // Session Terms follow with the exact value, unless the key had never logged in through the API.
-            self.progress.midnight += DAY_NS;
+            self.progress.midnight = self.progress.midnight.saturating_add(DAY_NS);
             self.progress.day_count += 1;
             self.scales.clear();
             return Some(message);

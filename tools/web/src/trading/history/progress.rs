@@ -129,6 +129,15 @@ impl Progress {
         Self { owner, ..Self::default() }
     }
 
+    /// Whether the counts are far from an overflow, and the position is a sequence number. No stream reaches half of a
+    /// count's range, so a stored value that fails this is damaged.
+    pub fn are_counts_in_range(&self) -> bool {
+        let days = [self.day_count, self.gap_day, self.breakable_day.unwrap_or(0)];
+        days.iter().all(|day| *day <= u32::MAX / 2)
+            && self.message_count <= u64::MAX / 2
+            && self.position.is_none_or(|position| (1..=u64::MAX / 2).contains(&position.number))
+    }
+
     /// Begins a skip, or extends the one that no restatement has ended yet.
     pub(super) fn begin_skip(&mut self, resumption: &Resumption) {
         let may_hide_break = self.may_hide_break(resumption);
@@ -136,7 +145,7 @@ impl Progress {
             None => 0,
             // A trade of the previous day can still be broken.
             Some(_) if may_hide_break => self.midnight.saturating_sub(DAY_NS),
-            Some(_) => self.time_ns + 1,
+            Some(_) => self.time_ns.saturating_add(1),
         };
         let skip = self.skip.get_or_insert_with(|| Skip::new(from_ns));
         skip.end = None;

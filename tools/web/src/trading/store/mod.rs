@@ -6,6 +6,7 @@
 //! queries     pages, single orders, and the gaps that they reach into; `paging` continues a page by time
 //! retention   expiry and the size limit
 //! tables      batches, checkpoints and rolling back; `rows` is one table with its index
+//! stored      encodes the values, and checks their ranges
 //! file        a checksum for each page
 //! ```
 //! **Invariants:**
@@ -13,15 +14,18 @@
 //! - Once a batch of a lease is dropped, so are all its later ones. The stored history is a prefix of the key's.
 
 mod file;
+mod fuzz;
 mod paging;
 mod queries;
 mod retention;
 mod rows;
+mod stored;
 mod tables;
 #[cfg(test)]
 mod tests;
 mod worker;
 
+pub use fuzz::{FuzzHistory, FuzzStream};
 pub use paging::{Cut, Cuts, List};
 pub use queries::{Page, QueryError, Reader, Statuses};
 pub use rows::Row;
@@ -187,7 +191,7 @@ impl Lease {
     /// Stores the key's cuts for the next process, without waiting.
     pub fn write_cuts(&self, cuts: &Cuts) {
         let session = self.owner.session_id;
-        let bytes = rows::encode(cuts);
+        let bytes = stored::encode(cuts);
         let receiver = self.submit(move |tables| {
             tables.cuts.insert(session, &bytes[..])?;
             Ok(())
@@ -199,7 +203,7 @@ impl Lease {
     pub async fn take_cuts(&self) -> Option<Cuts> {
         let session = self.owner.session_id;
         let cuts = self.call(move |tables| match tables.cuts.remove(session)? {
-            Some(bytes) => Ok(Some(rows::decode(bytes.value())?)),
+            Some(bytes) => Ok(Some(stored::decode(bytes.value())?)),
             None => Ok(None),
         });
         cuts.await.flatten()

@@ -1,10 +1,10 @@
 //! A table of orders or of fills, with its index. Every key begins with the session id, so that no query can reach
 //! another key's rows.
 
+use super::stored::{Stored, decode, encode};
 use crate::trading::rows::{Fill, Order, Status};
 use redb::{Error, ReadableTable, Table, TableDefinition, WriteTransaction};
 use serde::Serialize;
-use serde::de::DeserializeOwned;
 use sha2::{Digest, Sha256};
 use std::cell::Cell;
 use std::marker::PhantomData;
@@ -38,7 +38,7 @@ impl Label {
     }
 }
 
-pub trait Row: Serialize + DeserializeOwned {
+pub trait Row: Stored {
     /// The names of the table and of its index.
     const TABLES: [&str; 2];
     /// A row's key divided by this is its cursor, which clients see.
@@ -146,7 +146,7 @@ impl<'t, R: Row> Rows<'t, R> {
         let labels = row.labels();
         let mut old_labels = [None; 3];
         if let Some(old) = self.rows.insert((session, row.key()), &bytes[..])? {
-            old_labels = decode::<R>(old.value())?.labels();
+            old_labels = Self::decode_at(row.key(), old.value())?.labels();
             size.subtract(Size::of(old.value(), &old_labels))?;
         }
         size.add(Size::of(&bytes, &labels));
@@ -156,7 +156,7 @@ impl<'t, R: Row> Rows<'t, R> {
     /// Removes and returns a row, and updates the index and `size`.
     pub fn remove(&mut self, session: u32, key: u64, size: &mut Size) -> Result<Option<R>, Error> {
         let Some(old) = self.rows.remove((session, key))? else { return Ok(None) };
-        let row: R = decode(old.value())?;
+        let row = Self::decode_at(key, old.value())?;
         let labels = row.labels();
         size.subtract(Size::of(old.value(), &labels))?;
         drop(old);
@@ -195,7 +195,7 @@ impl<'t, R: Row> Rows<'t, R> {
     }
 
     pub fn get(&self, session: u32, key: u64) -> Result<Option<R>, Error> {
-        self.rows.get((session, key))?.map(|value| self.read(value.value())).transpose()
+        self.rows.get((session, key))?.map(|value| self.read(key, value.value())).transpose()
     }
 
     /// The rows with these keys and this label, oldest first. A hashed label can select further rows.
@@ -206,7 +206,10 @@ impl<'t, R: Row> Rows<'t, R> {
         let (first, last) = keys.into_inner();
         let Some(Label(kind, value)) = label else {
             let entries = self.rows.range((session, first)..=(session, last))?;
-            return Ok(Box::new(entries.map(|entry| self.read(entry?.1.value()))));
+            return Ok(Box::new(entries.map(|entry| {
+                let (key, value) = entry?;
+                self.read(key.value().1, value.value())
+            })));
         };
         let entries = self.index.range((session, kind, value, first)..=(session, kind, value, last))?;
         Ok(Box::new(entries.map(move |entry| {
@@ -246,9 +249,18 @@ impl<'t, R: Row> Rows<'t, R> {
     }
 
     /// Decodes and counts a row. Only a query resets and uses the count, so it may saturate between queries.
-    fn read(&self, bytes: &[u8]) -> Result<R, Error> {
+    fn read(&self, key: u64, bytes: &[u8]) -> Result<R, Error> {
         self.read_count.set(self.read_count.get().saturating_add(1));
-        decode(bytes)
+        Self::decode_at(key, bytes)
+    }
+
+    /// Fails if the row states another key. A search or a removal by that key would never end.
+    fn decode_at(key: u64, bytes: &[u8]) -> Result<R, Error> {
+        let row: R = decode(bytes)?;
+        if row.key() != key {
+            return Err(Error::Corrupted(format!("row {key} states the key {}", row.key())));
+        }
+        Ok(row)
     }
 }
 
@@ -282,13 +294,4 @@ impl Size {
         self.unfilled_bytes -= other.unfilled_bytes;
         Ok(())
     }
-}
-
-pub fn encode(value: &impl Serialize) -> Vec<u8> {
-    postcard::to_extend(value, Vec::with_capacity(192)).expect("a vector takes any value")
-}
-
-/// Decodes the value at the start of `bytes`, and ignores the rest.
-pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
-    postcard::from_bytes(bytes).map_err(|error| Error::Corrupted(format!("a row cannot be decoded: {error}")))
 }

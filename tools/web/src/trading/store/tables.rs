@@ -1,6 +1,7 @@
 //! The tables of one transaction, and the writes that follow a key's stream.
 
-use super::rows::{ALL, Label, Row, Rows, Size, decode, encode};
+use super::rows::{ALL, Label, Row, Rows, Size};
+use super::stored::{decode, encode};
 use crate::trading::history::{Batch, CLIENT_IDS_MAX, Checkpoint, History, Owner, Progress, Write};
 use crate::trading::rows::{Fill, Order};
 use redb::{Error, ReadableTable, Table, TableDefinition, WriteTransaction};

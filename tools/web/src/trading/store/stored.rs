@@ -1,7 +1,7 @@
 //! The encoding of the tables' values.
 //!
-//! A value comes from the disk, and a valid checksum does not prove that this program wrote it. A number that no history
-//! reaches is therefore reported as damage here, so that later arithmetic on it cannot overflow.
+//! A value comes from the disk, and a valid checksum does not prove that this program wrote it. A number that no
+//! history reaches is therefore reported as damage here, so that later arithmetic on it cannot overflow.
 
 use super::paging::Cuts;
 use super::tables::{Broken, Usage};

@@ -72,7 +72,7 @@ impl Wait {
 struct Holder {
     node: u64,
     first_seen: Instant,
-    /// The consecutive polls that have found the turn free.
+    /// The consecutive polls that have found its turn over.
     free_polls: u32,
 }
 
@@ -81,7 +81,7 @@ impl Holder {
         Self { node, first_seen: Instant::now(), free_polls: 0 }
     }
 
-    /// Call it for each poll that finds the turn free. Returns whether the restart is known to have succeeded.
+    /// Call it for each poll that finds its turn over. Returns whether the restart is known to have succeeded.
     ///
     /// `is_upgraded` is what the log says, which still has the new binary for a while after a rollback. So a success
     /// also needs the report of that node's command, or else enough time for the leader to correct the log.
@@ -101,16 +101,6 @@ impl Holder {
         });
         Ok(is_upgraded && (has_command_ended || is_log_current))
     }
-
-    /// Call it for each poll that does not find the turn free. Returns what to wait for.
-    fn continues(&mut self) -> String {
-        self.free_polls = 0;
-        self.restart()
-    }
-
-    fn restart(&self) -> String {
-        format!("the restart and probation of node {}", self.node)
-    }
 }
 
 /// This command's view of the others.
@@ -121,7 +111,8 @@ pub struct Peers {
     begun: Instant,
     /// When this command has last taken the turn.
     renewed: Instant,
-    holder: Option<Holder>,
+    /// There are several if a command that began later has taken the turn before an outcome was known.
+    holders: Vec<Holder>,
     /// Since when the turn has been refused for lack of a voter or a leader.
     refused_since: Option<Instant>,
 }
@@ -137,7 +128,7 @@ impl Peers {
             allows_downtime,
             begun: Instant::now(),
             renewed: Instant::now(),
-            holder: None,
+            holders: Vec::new(),
             refused_since: None,
         }
     }
@@ -174,21 +165,14 @@ impl Peers {
     pub fn poll(&mut self, stage: UpgradeStage) -> Result<Option<String>, Obstacle> {
         let view = self.exchange(stage)?;
         let refusal = self.ask::<()>(self.turn(true)).err();
-        if let Some(node) = refusal.as_ref().and_then(holder_in) {
-            // The next holder may have come between two polls. Its outcome then decides.
-            self.holder.take_if(|before| before.node != node);
-            self.refused_since = None;
-            return Ok(Some(self.holder.get_or_insert_with(|| Holder::new(node)).continues()));
-        }
-        if let Some(refusal) = refusal {
-            return self.await_change(&refusal).map(Some);
+        let current = refusal.as_ref().and_then(holder_in);
+        if let (Some(refusal), None) = (&refusal, current) {
+            return self.await_change(refusal).map(Some);
         }
         self.refused_since = None;
-        if let Some(mut holder) = self.holder.take() {
-            let is_upgraded = self.upgraded().is_ok_and(|nodes| nodes.contains(&holder.node));
-            if !holder.has_succeeded(&view, is_upgraded)? {
-                return Ok(Some(self.holder.insert(holder).restart()));
-            }
+        self.check_holders(current, &view)?;
+        if let Some(node) = current.or(self.holders.last().map(|holder| holder.node)) {
+            return Ok(Some(restart_of(node)));
         }
         let checking =
             view.commands.iter().filter(|it| it.stage == UpgradeStage::Checking && it.node != self.report.node);
@@ -204,8 +188,9 @@ impl Peers {
         let text = refusal.to_string();
         let refused_for = self.refused_since.get_or_insert_with(Instant::now).elapsed();
         // The holder of a turn is down during its rollback, and the refusal then has another reason.
-        if let Some(holder) = &mut self.holder {
-            return Ok(holder.continues());
+        if let Some(holder) = self.holders.last_mut() {
+            holder.free_polls = 0;
+            return Ok(restart_of(holder.node));
         }
         // The protocol has one code for all refusals of a turn, so only the text distinguishes them.
         if matches!(refusal, ClientError::Problem(problem) if problem.code == ProblemCode::Refused) {
@@ -221,6 +206,27 @@ impl Peers {
             return Err(text);
         }
         Ok("a leader and enough voters".to_owned())
+    }
+
+    /// Adds `current`, which has the turn now, and removes the earlier holders that have succeeded. Fails if one has not.
+    fn check_holders(&mut self, current: Option<u64>, view: &UpgradeView) -> Result<(), Obstacle> {
+        if let Some(node) = current {
+            match self.holders.iter_mut().find(|holder| holder.node == node) {
+                Some(holder) => holder.free_polls = 0,
+                None => self.holders.push(Holder::new(node)),
+            }
+        }
+        if self.holders.iter().all(|holder| Some(holder.node) == current) {
+            return Ok(());
+        }
+        // A failed query says nothing about the log, so this poll does not count.
+        let Ok(upgraded) = self.upgraded() else { return Ok(()) };
+        for mut holder in std::mem::take(&mut self.holders) {
+            if Some(holder.node) == current || !holder.has_succeeded(view, upgraded.contains(&holder.node))? {
+                self.holders.push(holder);
+            }
+        }
+        Ok(())
     }
 
     /// Waits until the leader grants the turn. The node's restart, [`Self::return_turn`] or the lease ends it.
@@ -308,6 +314,10 @@ fn holder_in(refusal: &ClientError) -> Option<u64> {
     last_word.parse().ok()
 }
 
+fn restart_of(node: u64) -> String {
+    format!("the restart and probation of node {node}")
+}
+
 /// `node 1, node 3`
 pub fn names(nodes: impl IntoIterator<Item = u64>) -> String {
     Vec::from_iter(nodes.into_iter().map(|node| format!("node {node}"))).join(", ")
@@ -343,14 +353,23 @@ mod tests {
         ] {
             for is_upgraded in [true, false] {
                 let mut holder = holder();
-                holder.has_succeeded(&view, true).unwrap();
-                holder.continues();
                 for _ in 1..REPORT_POLLS {
                     assert_eq!(holder.has_succeeded(&view, true), Ok(false), "{view:?}");
                 }
                 assert_eq!(holder.has_succeeded(&view, is_upgraded).ok(), is_upgraded.then_some(true), "{view:?}");
             }
         }
+    }
+
+    /// There is no node at the socket, so each query of the log fails.
+    #[test]
+    fn neither_a_failed_query_nor_the_next_holder_decides_an_outcome() {
+        let mut peers = Peers::new(PathBuf::new(), 1, "ab", false);
+        let view = UpgradeView::default();
+        for current in [Some(2), Some(3), Some(3)].into_iter().chain([None; 2 * REPORT_POLLS as usize]) {
+            assert_eq!(peers.check_holders(current, &view), Ok(()));
+        }
+        assert_eq!(Vec::from_iter(peers.holders.iter().map(|it| (it.node, it.free_polls))), [(2, 0), (3, 0)]);
     }
 
     #[test]

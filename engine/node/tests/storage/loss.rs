@@ -220,14 +220,17 @@ fn after_a_cut_at_damage_a_voter_fetches_what_its_standby_has() {
     }
 }
 
+/// A repeated cut finds no intact batch any more.
 #[test]
 fn a_start_does_not_undo_a_cut_of_intact_batches() {
-    let (mut cluster, last, position) = sole_voter_ahead_of_its_standby();
-    cut(&mut cluster.nodes[0], position);
-    cluster.nodes.iter_mut().for_each(Node::start);
-    cluster.run_for(IN_TIME);
-    assert!(cluster.nodes[0].running.is_some());
-    assert!(!has_in(&cluster.nodes[0], ".segment", &last));
+    for cuts in [1, 2] {
+        let (mut cluster, last, position) = sole_voter_ahead_of_its_standby();
+        (0..cuts).for_each(|_| cut(&mut cluster.nodes[0], position));
+        cluster.nodes.iter_mut().for_each(Node::start);
+        cluster.run_for(IN_TIME);
+        assert!(cluster.nodes[0].running.is_some());
+        assert!(!has_in(&cluster.nodes[0], ".segment", &last), "after {cuts} cuts");
+    }
 }
 
 /// Two nodes acknowledge `orders` orders while the third is down. Then the power fails, and the follower's disk has

@@ -102,8 +102,11 @@ pub fn cut_at<S: Storage>(
     let numbers = source.numbers()?;
     let remains = Remains::scan(&mut source, meta, &tail, &numbers)?;
     let mut hard_state = HardStateFile::open(storage, meta)?;
-    let has_standby = hard_state.state().membership.learners[0] != 0;
-    let state = HardState { has_asked_copies: is_next_intact || !has_standby, ..hard_state.state().with_lost_writes() };
+    let stored = hard_state.state();
+    let has_standby = stored.membership.learners[0] != 0;
+    // An interrupted cut of intact batches has stored its choice, and may have zeroed the first of them.
+    let has_asked_copies = stored.has_asked_copies || is_next_intact || !has_standby;
+    let state = HardState { has_asked_copies, ..stored.with_lost_writes() };
     let commit_index = state.commit_index.min(tail.index);
     let mut name = None;
     if let Some((begin, end)) = remains.range {

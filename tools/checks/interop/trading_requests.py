@@ -143,6 +143,9 @@ async def a_key_of_0_3_0_keeps_the_ids_of_its_fills(venue, _, other):
     expect([it["trade_id"] for it in await old.all("/fills?limit=1")], [second, first], "the listed ids")
     expect([it["trade_id"] for it in await old.get(f"/fills?before={first}")], [second], "the fills since an id")
     expect([it["trade_id"] for it in await old.get(f"/fills?after={second}")], [first], "the fills before an id")
+    await venue.admin("revoke-key", "OLDBOT")
+    new = await venue.key("OLDBOT", "ALFA")
+    expect([it["trade_id"] for it in await new.get(f"/fills?before={first}")], [second % 2**56], "a new key's fills since a saved id")
 
 
 async def next_message(socket, type):

@@ -49,10 +49,10 @@ impl Operation {
         Ok(self.send(read).await?.0)
     }
 
-    /// What this key's fills add to the public `trade_id`. The partition is known only after a login.
-    pub async fn trade_id_offset(&self) -> Result<u64, Failure> {
+    /// The venue's partition, which is certain only after a login.
+    pub async fn partition(&self) -> Result<u8, Failure> {
         self.read(|_| Ok(())).await?;
-        Ok(self.active_key.kind.trade_id_offset(self.service.venue.products.current().partition))
+        Ok(self.service.venue.products.current().partition)
     }
 
     /// Runs `send` once the session is ready. Also returns the connection's epoch, with which to wait for a response.

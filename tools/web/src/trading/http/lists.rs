@@ -4,6 +4,7 @@ use super::signed::Signed;
 use crate::request::echo;
 use crate::rest::{Failure, Json, bad_request, parse_time_ns};
 use crate::trading::errors;
+use crate::trading::keys::KeyKind;
 use crate::trading::operations::Operation;
 use crate::trading::rows::{Fill, Order};
 use crate::trading::store::{Cut, List, Page, Reader, Row, Statuses};
@@ -67,11 +68,13 @@ pub async fn fills(parameters: Parameters, Signed { operation, .. }: Signed) -> 
     let mut filter = Filter::parse(&parameters?.0)?;
     check_product(&mut filter.page, &operation).await?;
     let order_id = filter.order_id;
-    let offset = operation.trade_id_offset().await?;
-    // The headers have public ids, but a client may also use the id of one of its fills as a cursor.
+    let partition = operation.partition().await?;
+    let offset = operation.active_key.kind.trade_id_offset(partition);
+    // A client may use a fill's id as a cursor, also one that it has saved before its key of 0.3.0 was replaced.
+    let legacy_offset = KeyKind::Legacy.trade_id_offset(partition);
     for cursor in [&mut filter.page.after, &mut filter.page.before].into_iter().flatten() {
-        if *cursor >= offset {
-            *cursor -= offset;
+        if *cursor >= legacy_offset {
+            *cursor -= legacy_offset;
         }
     }
     let list = List::Fills(order_id);

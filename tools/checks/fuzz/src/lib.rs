@@ -15,7 +15,6 @@ pub mod fix;
 pub mod follower;
 pub mod gateway;
 pub mod handover;
-pub mod history;
 pub mod journal;
 pub mod link;
 pub mod machine;
@@ -77,7 +76,7 @@ targets! {
     admin::admin_request
     web::trading_request
     web::web_request
-    history::history_row
+    web::history_row
     fix::fix_frame
     fix::fix_session
     bypass::bypass_frame

@@ -1,4 +1,8 @@
-//! The fuzz targets for the requests of `lockstep feed`'s clients.
+//! The fuzz targets for the requests of `lockstep feed`'s clients, and for the history that it stores.
+
+mod history;
+
+pub use history::history_row;
 
 /// An order of the trading API is refused or taken exactly, never rounded. A list's page is bounded.
 pub mod trading_request {

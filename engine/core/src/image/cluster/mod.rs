@@ -1,4 +1,5 @@
-//! The cluster's members, the leader's state, the recent admin commands, a suspension and the timeline's term in the image.
+//! The cluster's members, the leader's state, the recent admin commands, a suspension and the timeline's term in the
+//! image.
 
 mod admin_commands;
 pub(crate) mod leader_state;

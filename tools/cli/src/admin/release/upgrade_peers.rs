@@ -208,7 +208,7 @@ impl Peers {
         Ok("a leader and enough voters".to_owned())
     }
 
-    /// Adds `current`, which has the turn now, and removes the earlier holders that have succeeded. Fails if one has not.
+    /// Adds `current`, which has the turn now, and removes the holders that have succeeded. Fails if one has not.
     fn check_holders(&mut self, current: Option<u64>, view: &UpgradeView) -> Result<(), Obstacle> {
         if let Some(node) = current {
             match self.holders.iter_mut().find(|holder| holder.node == node) {
@@ -290,7 +290,8 @@ impl Peers {
         Ok(nodes.iter().filter(has_binary).map(|it| it.node).collect())
     }
 
-    /// Lets the next command take the turn. The restart has succeeded even if the log does not get the new binary in time.
+    /// Waits until the log has this node's new binary, and lets the next command take the turn. The restart has
+    /// succeeded even if that wait times out.
     pub fn report_success(&mut self) {
         let until = Instant::now() + REPORT_TIMEOUT;
         let is_missing = || self.upgraded().is_ok_and(|nodes| !nodes.contains(&self.report.node));

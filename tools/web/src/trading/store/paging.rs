@@ -6,6 +6,7 @@
 //! between two pages.
 
 use super::queries::{Page, Statuses};
+use super::stored::Stored;
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 
@@ -32,6 +33,13 @@ pub struct Cut {
 /// The cuts of a key's last pages, oldest first.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Cuts(VecDeque<Cut>);
+
+/// A cut is only compared with requests.
+impl Stored for Cuts {
+    fn is_in_range(&self) -> bool {
+        true
+    }
+}
 
 impl Cuts {
     pub fn is_empty(&self) -> bool {

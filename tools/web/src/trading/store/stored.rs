@@ -3,8 +3,6 @@
 //! A value comes from the disk, and a valid checksum does not prove that this program wrote it. A number that no
 //! history reaches is therefore reported as damage here, so that later arithmetic on it cannot overflow.
 
-use super::paging::Cuts;
-use super::tables::{Broken, Usage};
 use crate::trading::history::{Checkpoint, Progress};
 use crate::trading::rows::{Fill, Order};
 use lockstep_record::PARTITION_SHIFT;
@@ -12,8 +10,6 @@ use redb::Error;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// Far more than one key's rows take on any disk.
-const SIZE_BYTES_MAX: u64 = 1 << 48;
 /// Far more than the highest price times the largest quantity.
 const VALUE_MAX: u128 = 1 << 120;
 
@@ -48,12 +44,6 @@ impl Stored for Fill {
     }
 }
 
-impl Stored for Broken {
-    fn is_in_range(&self) -> bool {
-        self.fill.is_in_range()
-    }
-}
-
 impl Stored for Progress {
     fn is_in_range(&self) -> bool {
         self.are_counts_in_range()
@@ -63,18 +53,5 @@ impl Stored for Progress {
 impl Stored for Checkpoint {
     fn is_in_range(&self) -> bool {
         self.progress.is_in_range() && self.live.iter().all(Order::is_in_range)
-    }
-}
-
-impl Stored for Usage {
-    fn is_in_range(&self) -> bool {
-        self.size.bytes <= SIZE_BYTES_MAX && self.size.unfilled_bytes <= SIZE_BYTES_MAX
-    }
-}
-
-/// A cut is only compared with requests.
-impl Stored for Cuts {
-    fn is_in_range(&self) -> bool {
-        true
     }
 }

@@ -1,13 +1,15 @@
 //! The tables of one transaction, and the writes that follow a key's stream.
 
 use super::rows::{ALL, Label, Row, Rows, Size};
-use super::stored::{decode, encode};
+use super::stored::{Stored, decode, encode};
 use crate::trading::history::{Batch, CLIENT_IDS_MAX, Checkpoint, History, Owner, Progress, Write};
 use crate::trading::rows::{Fill, Order};
 use redb::{Error, ReadableTable, Table, TableDefinition, WriteTransaction};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
+/// Far more than one key's rows take on any disk.
+const SIZE_BYTES_MAX: u64 = 1 << 48;
 /// A file of another version is treated as damaged, so a new version must convert the previous one. No release
 /// has written version 1.
 const FORMAT_VERSION: u32 = 2;
@@ -24,12 +26,24 @@ pub struct Usage {
     pub unfilled_evicted_ns: u64,
 }
 
+impl Stored for Usage {
+    fn is_in_range(&self) -> bool {
+        self.size.bytes <= SIZE_BYTES_MAX && self.size.unfilled_bytes <= SIZE_BYTES_MAX
+    }
+}
+
 /// A fill whose trade was broken. It is kept, because possible data loss can undo that.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Broken {
     /// The `message_count` after the Broken Trade.
     message_count: u64,
     pub fill: Fill,
+}
+
+impl Stored for Broken {
+    fn is_in_range(&self) -> bool {
+        self.fill.is_in_range()
+    }
 }
 
 /// All tables, open in one write transaction. The first part of each table's key is the session id.

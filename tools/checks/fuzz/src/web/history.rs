@@ -1,5 +1,7 @@
 //! The fuzz target for the values in the trading API's history.
 
+use lockstep_record::event::{CancelReason, OrderState, SystemEventCode};
+use lockstep_record::ouch::{broken, capacity, cross, display, flag, liquidity, side, tif};
 use lockstep_record::{MatchNumber, OrderReference, Price};
 use lockstep_web::trading::FuzzStream;
 use lockstep_wire::ouch::outbound::{Accepted, BrokenTrade, Canceled, Executed, OpenOrder, SystemEvent};
@@ -42,8 +44,9 @@ macro_rules! encoded {
 /// Order 1 is filled, 2 stays live with a broken trade, and 3 is cancelled. Order 4 is entered in the skip, so its
 /// execution waits for the restatement.
 fn stream() -> FuzzStream {
-    let new_day = || encoded!(SystemEvent { timestamp: TIME, code: b'S' });
-    let cancel = encoded!(Canceled { timestamp: TIME, user_ref_num: 3, quantity: 100, reason: b'U' });
+    let new_day = || encoded!(SystemEvent { timestamp: TIME, code: SystemEventCode::StartOfDay as u8 });
+    let cancel =
+        encoded!(Canceled { timestamp: TIME, user_ref_num: 3, quantity: 100, reason: CancelReason::User as u8 });
     let first_day = [accept(1), accept(2), accept(3), execute(1, 100, 1), execute(2, 10, 2), execute(2, 10, 3)];
     FuzzStream {
         before_skip: first_day.into_iter().chain([new_day(), break_trade(2, 2), cancel]).collect(),
@@ -56,17 +59,17 @@ fn accept(number: u32) -> Vec<u8> {
     encoded!(Accepted {
         timestamp: TIME,
         user_ref_num: number,
-        side: b'B',
+        side: side::BUY,
         quantity: 100,
         symbol: *b"BTC-USD ",
         price: Price(10_000),
-        time_in_force: b'1',
-        display: b'Y',
+        time_in_force: tif::GTC,
+        display: display::VISIBLE,
         order_reference: OrderReference(number.into()),
-        capacity: b'P',
-        intermarket_sweep: b'N',
-        cross_type: b'N',
-        state: b'L',
+        capacity: capacity::PRINCIPAL,
+        intermarket_sweep: flag::NO,
+        cross_type: cross::CONTINUOUS,
+        state: OrderState::Live as u8,
         client_order_id: [b'0' + number as u8; 14],
     })
 }
@@ -75,15 +78,15 @@ fn restate(number: u32, executed: u32) -> Vec<u8> {
     encoded!(OpenOrder {
         timestamp: TIME,
         user_ref_num: number,
-        side: b'B',
+        side: side::BUY,
         quantity: 100 - executed,
         symbol: *b"BTC-USD ",
         price: Price(10_000),
-        time_in_force: b'1',
-        display: b'Y',
+        time_in_force: tif::GTC,
+        display: display::VISIBLE,
         order_reference: OrderReference(number.into()),
-        capacity: b'P',
-        cross_type: b'N',
+        capacity: capacity::PRINCIPAL,
+        cross_type: cross::CONTINUOUS,
         executed,
         client_order_id: [b'0' + number as u8; 14],
     })
@@ -95,7 +98,7 @@ fn execute(number: u32, quantity: u32, trade: u64) -> Vec<u8> {
         user_ref_num: number,
         quantity,
         price: Price(9_000),
-        liquidity: b'R',
+        liquidity: liquidity::REMOVED,
         match_number: MatchNumber(trade),
     })
 }
@@ -105,7 +108,7 @@ fn break_trade(number: u32, trade: u64) -> Vec<u8> {
         timestamp: TIME,
         user_ref_num: number,
         match_number: MatchNumber(trade),
-        reason: b'E',
+        reason: broken::ERRONEOUS,
         client_order_id: [b' '; 14],
     })
 }

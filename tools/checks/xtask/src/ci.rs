@@ -27,7 +27,6 @@ const STATIC: &[Step] = &[
         run: upgrade::ci,
     },
     Step { name: "lines", about: "lines of Rust, and their change since $LOCKSTEP_BASE or HEAD~", run: lines::ci },
-    Step { name: "clippy", about: "lints and banned methods, warnings denied", run: clippy },
 ];
 
 const TEST_BUILD: Step =
@@ -60,10 +59,12 @@ const FOREGROUND: &[Step] = &[
     Step { name: "trials", about: "the checkers of the cluster trials, and six trials", run: trials },
 ];
 
-/// These steps run release builds, and only compute. They run at a low priority beside [`FOREGROUND`].
+/// These steps only compute. They run at a low priority beside [`FOREGROUND`]. Clippy is the last, because it locks
+/// the directory of the test build, which `demos` needs.
 const BACKGROUND: &[Step] = &[
     Step { name: "ratchet", about: "instructions per operation of the release build", run: ratchet::ci },
     Step { name: "sim", about: "a few seeds of each scenario that a release build can run", run: sim::ci },
+    Step { name: "clippy", about: "lints and banned methods, warnings denied", run: clippy },
 ];
 
 pub fn run(sh: &Shell, selection: &Selection) -> Result<()> {
@@ -72,7 +73,9 @@ pub fn run(sh: &Shell, selection: &Selection) -> Result<()> {
     }
     let start = Instant::now();
     // Many tests wait for timeouts, and this build takes the idle time. The step `release` reports its errors.
-    let early_build = cmd!(sh, "chrt --idle 0 cargo build --release --locked");
+    // Each binary's build ends on one core, so they are built together.
+    let binaries = ["--package=lockstep", "--package=lockstep-dev", "--bin=lockstep", "--bin=lockstep-dev"];
+    let early_build = cmd!(sh, "chrt --idle 0 cargo build --release --locked {binaries...}");
     let mut early_build = Command::from(early_build).stderr(Stdio::null()).spawn()?;
     let mut outcomes = run_all(sh, STATIC);
     // After a failed build, each step that needs it would only repeat the error.

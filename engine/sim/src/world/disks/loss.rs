@@ -56,8 +56,8 @@ struct Disk {
     survey: Survey,
     /// Whether the host boots soon enough that its peers must wait for it.
     is_timely: bool,
-    /// Whether a fault has left damage that no torn write resembles.
-    is_damaged: bool,
+    /// The end of the damage that a fault has left, and that no torn write resembles; 0 without such damage.
+    damage_end: LogPosition,
     commits: Vec<CommitProof>,
 }
 
@@ -211,12 +211,12 @@ impl World {
         Ok(disk.copy())
     }
 
-    /// Records the copies and the proofs that the disks hold, before any node starts. `damaged` are the hosts with
-    /// visible damage.
+    /// Records the copies and the proofs that the disks hold, before any node starts. `damage_ends` has the hosts
+    /// with visible damage, and where it ends in their logs.
     pub(super) fn assess(
         &self,
         voters: &[usize],
-        damaged: &[usize],
+        damage_ends: &BTreeMap<usize, LogPosition>,
         is_timely: &[bool],
         intact: MemoryStorage,
     ) -> Loss {
@@ -226,7 +226,8 @@ impl World {
             let survey = Survey::of_disk(machine.disk.inner());
             let backup = machine.backup().map(Survey::of_backup).unwrap_or_default();
             let commits = self.commit_proofs(machine, &survey, &backup);
-            disks.push(Disk { commits, survey, is_timely, is_damaged: damaged.contains(&at) });
+            let damage_end = damage_ends.get(&at).copied().unwrap_or_default();
+            disks.push(Disk { commits, survey, is_timely, damage_end });
             if is_timely {
                 backups.push(backup);
             }
@@ -330,7 +331,8 @@ impl World {
             return violation(format!("batch {} is lost, although a timely host or its backup had it", kept + 1));
         }
         let disks = loss.voters.iter().map(|at| &loss.disks[*at]);
-        let doubtful = disks.filter(|disk| disk.is_damaged && disk.survey.is_doubtful_after(end));
+        // Damage before `end` hides no lost batch. Invalid bytes after such damage are an unacknowledged, torn write.
+        let doubtful = disks.filter(|disk| disk.damage_end > end && disk.survey.is_doubtful_after(end));
         let is_present = |at: &&usize| loss.disks[**at].is_timely && self.machines[**at].node.is_some();
         let is_quorum_doubtful = doubtful.count() > loss.voters.len() / 2;
         let has_present_proof = loss.voters.iter().filter(is_present).any(|at| loss.proves(*at, kept));

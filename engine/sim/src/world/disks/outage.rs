@@ -17,6 +17,8 @@ use std::time::Duration;
 /// A host that boots within this time after the first voter must be awaited. `cluster.peer_wait` is 10 s.
 const TIMELY_NS: u64 = 7_000_000_000;
 const SECTOR_LENGTH: u64 = 512;
+/// The end of damage that takes everything after its beginning.
+const WHOLE_LOG: LogPosition = LogPosition(u64::MAX);
 /// The operator acts if the venue has not recovered this long after the last boot, or after the last intervention.
 const INTERVENTION_NS: u64 = 18_000_000_000;
 
@@ -62,6 +64,8 @@ struct DiskImage {
 struct Victim {
     host: usize,
     damage: FaultKind,
+    /// Where the damage ends in the log.
+    end: LogPosition,
 }
 
 impl World {
@@ -107,7 +111,7 @@ impl World {
         let witness = if is_aimed { Some(witness) } else { None };
         let victims = self.damage_disks(&voters, witness, &image, random);
         let visible = victims.iter().filter(|victim| !matches!(victim.damage, DroppedWrites | OldImage));
-        let damaged: Vec<_> = visible.map(|victim| victim.host).collect();
+        let damage_ends = visible.map(|victim| (victim.host, victim.end)).collect();
         if self.outages.has_late_boots {
             self.delay_boots(witness, &victims, random);
         }
@@ -115,7 +119,7 @@ impl World {
         let is_timely: Vec<_> = self.start_ns.iter().map(|boot_ns| *boot_ns <= first_ns + TIMELY_NS).collect();
         self.outages.second_cut_until_ns = if random.happens(25) { first_ns + TIMELY_NS - 2_000_000_000 } else { 0 };
         self.outages.intervention_ns = self.start_ns.iter().max().expect("there is a host") + INTERVENTION_NS;
-        self.outages.current = Some(self.assess(&voters, &damaged, &is_timely, intact));
+        self.outages.current = Some(self.assess(&voters, &damage_ends, &is_timely, intact));
         self.trace.count_fault(FaultKind::Outage);
         Ok(())
     }
@@ -191,12 +195,12 @@ impl World {
             let what = match kind {
                 OldImage if at == image.host => {
                     self.machines[at].replace_disk(image.content.clone());
-                    Some("is an old image".to_owned())
+                    Some(("is an old image".to_owned(), WHOLE_LOG))
                 }
                 OldImage => None,
                 _ => damage(&self.machines[at], kind, distance, random),
             };
-            let Some(what) = what else {
+            let Some((what, end)) = what else {
                 continue;
             };
             self.trace.note(format_args!("the disk of host {at} {what}"));
@@ -205,7 +209,7 @@ impl World {
                 self.note_lost_writes(at);
             }
             self.note_damage(at);
-            victims.push(Victim { host: at, damage: kind });
+            victims.push(Victim { host: at, damage: kind, end });
         }
         victims
     }
@@ -274,9 +278,9 @@ impl World {
     }
 }
 
-/// Damages the batch that `distance` others follow. Returns a description for the trace, or `None` if this
-/// damage is not possible on this disk.
-fn damage(machine: &Machine, kind: FaultKind, distance: usize, random: &mut Random) -> Option<String> {
+/// Damages the batch that `distance` others follow. Returns a description for the trace and the end of the damage,
+/// or `None` if this damage is not possible on this disk.
+fn damage(machine: &Machine, kind: FaultKind, distance: usize, random: &mut Random) -> Option<(String, LogPosition)> {
     let journal = journal(machine)?;
     // Recovery does not read the batches before these. Their damage is the subject of `rot.rs`.
     let batches = newest_batches(&journal)?;
@@ -284,26 +288,26 @@ fn damage(machine: &Machine, kind: FaultKind, distance: usize, random: &mut Rand
     let batch = &batches[at];
     let last = batches.last()?;
     let inside = batch.position.plus(random.below(BATCH_HEADER_LENGTH as u64 + u64::from(batch.body_length)));
-    let what = match kind {
+    let (what, end) = match kind {
         DroppedWrites if random.happens(25) => {
             let sector = inside.0 - inside.0 % SECTOR_LENGTH;
             let begin = batch.position.max(LogPosition(sector));
             change(&journal, begin, sector + SECTOR_LENGTH - begin.0, |_| 0)?;
-            "has dropped a sector of"
+            ("has dropped a sector of", LogPosition(sector + SECTOR_LENGTH))
         }
         DroppedWrites => {
             let zero = |batch: &BatchHeader| change(&journal, batch.position, batch.length(), |_| 0);
             batches[at..].iter().try_for_each(zero)?;
-            "has dropped its writes from"
+            ("has dropped its writes from", WHOLE_LOG)
         }
         GarbledTail if random.happens(60) => {
             change(&journal, inside, 1, |byte| byte ^ 1 << random.below(8))?;
-            "has a flipped bit in"
+            ("has a flipped bit in", inside.plus(1))
         }
         GarbledTail => {
             let length = *random.pick(&[batch.length(), BLOCK_LENGTH]);
             change(&journal, batch.position, length, |_| random.next() as u8)?;
-            "has garbage from"
+            ("has garbage from", batch.position.plus(length))
         }
         Unreadable => {
             let is_unused = random.happens(15);
@@ -312,20 +316,21 @@ fn damage(machine: &Machine, kind: FaultKind, distance: usize, random: &mut Rand
             if position.block_floor() < batches[0].position || !journal.make_unreadable(&name, offset) {
                 return None;
             }
-            if is_unused { "has a bad sector in the unused space, after" } else { "has a bad sector in" }
+            let what = if is_unused { "has a bad sector in the unused space, after" } else { "has a bad sector in" };
+            (what, position.block_floor().plus(BLOCK_LENGTH))
         }
         _ => {
             let name = locate(last.position).0;
             if random.happens(40) {
                 journal.delete(&name).and_then(|()| journal.sync_directory()).ok()?;
-                return Some(format!("has lost {name}"));
+                return Some((format!("has lost {name}"), WHOLE_LOG));
             }
             let file = journal.open(&name, WriteMode::Buffered).ok()?;
             file.set_length(0).and_then(|()| file.sync()).ok()?;
-            return Some(format!("has an empty {name}"));
+            return Some((format!("has an empty {name}"), WHOLE_LOG));
         }
     };
-    Some(format!("{what} batch {} of {}", batch.index, last.index))
+    Some((format!("{what} batch {} of {}", batch.index, last.index), end))
 }
 
 /// The name of the segment file that has a log position, and the offset in that file.

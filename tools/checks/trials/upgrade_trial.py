@@ -29,6 +29,7 @@ PACKAGE = DOCS.parent / "net/python"
 CUSTOMERS = {101: "ANN", 102: "BEN"}
 #: For each client, after each step.
 FILLS_MIN = 3
+BACK_OUT_SECONDS_MAX = 60
 
 
 class Trial(Site):
@@ -145,7 +146,10 @@ def upgrade(trial):
 
 
 def roll_back(trial):
+    # A back-out pauses trading while all nodes restart. In every other step, the usual response timeout applies.
+    OuchClient.response_seconds_max = BACK_OUT_SECONDS_MAX
     change_release(trial, PREVIOUS, "how-to/wrong-release.md", "new rollback")
+    del OuchClient.response_seconds_max
     # The next upgrade begins on the day of the back-out, or on a later one.
     if trial.seed % 2:
         fix_trial.roll(trial)

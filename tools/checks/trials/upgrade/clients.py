@@ -65,8 +65,6 @@ class Client:
 
 class OuchClient(Client, Trader):
     symbols, prices, bursts = [SYMBOL], [int(price / TICK) for price in PRICES], [1, 1, 4]
-    # The client must not leave by itself during the pause of a back-out.
-    response_seconds_max = 60
 
     def __init__(self, user, firm, addresses, seed):
         super().__init__(user, PASSWORD, addresses, self, seed)

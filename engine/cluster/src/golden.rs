@@ -7,6 +7,7 @@ use crate::handshake::tests::{golden_hello, handshake_keys, keyring};
 use crate::handshake::{HandshakeError, Initiator, Responder, Session, refusal};
 use crate::protocol::control::{self, ControlError, ControlMessage};
 use crate::protocol::frame::{self, Content, FRAME_LENGTH_MAX};
+use crate::protocol::release::BuildVersion;
 use lockstep_journal::{BootId, ClusterId};
 use lockstep_raft::message::{
     Append, AppendReply, Body, Heartbeat, HeartbeatReply, MESSAGE_LENGTH, Mismatch, NodeState, RestrictedVote,
@@ -138,16 +139,20 @@ fn handshake() -> Samples {
     let mut encrypted = Vec::new();
     channel.begin_frame(&Content::Keepalive, 0, |_| ());
     channel.flush(|bytes| encrypted.extend_from_slice(bytes));
-    // Bytes 8 and 9 are the versions of this binary.
-    let mut refused = refusal(&HandshakeError::OtherKey);
-    refused[8] = 0;
-    let samples: [(&str, &[u8]); 6] = [
+    let refused = |why| {
+        let mut bytes = refusal(&why);
+        // Bytes 8 and 9 are the versions of this binary.
+        bytes[8] = 0;
+        bytes
+    };
+    let samples: [(&str, &[u8]); 7] = [
         ("hello", hello.as_bytes()),
         ("opening", &opening),
         ("response", &response),
         ("confirmation", &confirmation),
         ("encrypted", &encrypted),
-        ("refusal", &refused),
+        ("refusal", &refused(HandshakeError::OtherKey)),
+        ("old_release", &refused(HandshakeError::OldRelease(BuildVersion([0, 1, 0])))),
     ];
     samples.map(|(name, bytes)| (name.to_owned(), bytes.to_vec())).into()
 }

@@ -68,6 +68,8 @@ impl World {
     /// Opens the day and lets all clients trade. Returns false if meanwhile the node exited, the
     /// leader changed or the day changed, because the commands may then be lost or stale.
     fn open_venue(&mut self, until_ns: u64) -> Result<bool, Violation> {
+        // The power cycle of a hung host is the last fault. Under `local`, it would undo the commands below.
+        self.step_until(until_ns, "no host hangs", |world| !world.machines.iter().any(Machine::is_hung))?;
         self.step_until(until_ns, "the node listens", |world| {
             let listens = |machine: &Machine| {
                 let node = machine.node.as_ref();

@@ -281,6 +281,34 @@ fn every_length_of_the_files_resumes() {
     }
 }
 
+/// Regression: after a power loss, zeros followed the synced packets of a file. Up to 63 of those packets were
+/// discarded with the zeros, so the feed store no longer reached the snapshot that was taken at the sync.
+#[test]
+fn every_intact_packet_before_damage_is_kept() {
+    let directory = MemoryStorage::new();
+    let mut first = writer(&directory, Begin::Fresh);
+    append(&mut first, 2, 150);
+    first.flush_all().unwrap();
+    let stream = directory.get("2.stream").unwrap();
+    let index = directory.get("2.index").unwrap();
+    let mut intact_length = 0;
+    for count in 0..150 {
+        let next_length = packet(2, count + 1).len() + CHECKSUM_LENGTH;
+        let zeroed = [&stream[..intact_length], &[0; 300]].concat();
+        let mut flipped = stream[..intact_length + next_length].to_vec();
+        flipped[intact_length + 3] ^= 1;
+        for (damaged, index) in [(&zeroed, &index[..]), (&zeroed, &[]), (&flipped, &index[..]), (&flipped, &[])] {
+            directory.put("2.stream", damaged);
+            directory.put("2.index", index);
+            let mut writer = writer_resumed(&directory);
+            let slot = writer.add_session(2).unwrap();
+            assert_eq!((writer.next_number(slot), writer.checksum()), (count + 1, checksum_of(2, count)));
+            assert_eq!(read_all(&mut live(&writer, &directory, 2), 2, 1), count);
+        }
+        intact_length += next_length;
+    }
+}
+
 /// The checksum that a snapshot has for the first `count` packets.
 fn checksum_of(session: u32, count: u64) -> u32 {
     let mut mark = StreamMark::default();
@@ -401,8 +429,8 @@ fn damaged_framing_is_reported_not_served() {
     let mut target = vec![0; STREAM_PACKET_LENGTH_MAX];
     let damaged = StreamError::Damaged { session: 2, offset: at as u64 };
     assert_eq!(reader.read(1, &mut target), Err(damaged));
-    // When a writer continues a file, it checks only what follows the last index entry, and discards that part if it
-    // is damaged. Other damage is reported by the reader, and repaired by writing the file again.
+    // When a writer continues a file, it checks only what follows the last index entry, and truncates it at the first
+    // damage. Other damage is reported by the reader, and repaired by writing the file again.
     let mut bad = good.clone();
     let last = bad.len() - packet(2, 100).len() - CHECKSUM_LENGTH;
     bad[last + 2] = b'X';

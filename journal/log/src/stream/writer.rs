@@ -571,17 +571,19 @@ pub(super) fn verify_end<F: StorageFile>(files: &StreamFiles<F>, session: u32) -
     let mut scratch = vec![0; 2 * STREAM_PACKET_LENGTH_MAX];
     while verified.count.is_multiple_of(STREAM_INDEX_INTERVAL) {
         let count = verified.count + STREAM_INDEX_INTERVAL;
-        match files.pass(session, verified, end, count, &mut scratch) {
-            Ok(longer) if longer != verified => {
-                entries.extend(verified.index_entry(session));
-                verified = longer;
-            }
+        let longer = match files.pass(session, verified, end, count, &mut scratch) {
+            // The packets before the damage may be synced, and older than any batch that can be replayed.
+            Err(StreamError::Damaged { offset, .. }) => files.pass(session, verified, offset, count, &mut scratch)?,
+            passed => passed?,
+        };
+        if longer != verified {
+            entries.extend(verified.index_entry(session));
+            verified = longer;
+        } else if verified == start && start.count != 0 {
             // The entry may have outlived its stream. Only an intact packet at its offset confirms it.
-            Ok(_) | Err(StreamError::Damaged { .. }) if verified == start && start.count != 0 => {
-                (start, verified) = Default::default();
-            }
-            Ok(_) | Err(StreamError::Damaged { .. }) => break,
-            Err(error) => return Err(error),
+            (start, verified) = Default::default();
+        } else {
+            break;
         }
     }
     Ok(VerifiedEnd { start, verified, entries })

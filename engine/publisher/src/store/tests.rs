@@ -163,6 +163,29 @@ fn nothing_is_written_after_a_gap_or_a_repeated_number() {
     }
 }
 
+/// Regression: a start replaced the file `begun` by an unsynced one. If a power loss then kept only its name, the whole
+/// day was discarded, although its messages had been on the disk for hours.
+#[test]
+fn a_power_loss_after_a_start_keeps_the_messages_that_were_on_the_disk() {
+    let mut store = Harness::new();
+    store.send(ITCH, 100);
+    let day = stream_day(&store.checkpoint.day.unwrap());
+    let disk = store.root.power_cut(|| true);
+    OpenDay::open(&disk, day, BootId([2; 16])).unwrap().unwrap().cut(&store.checkpoint).unwrap();
+    let mut change_count = 0;
+    disk.power_cut(|| {
+        change_count += 1;
+        true
+    });
+    assert!((1..16).contains(&change_count), "{change_count} unsynced changes");
+    for kept in 0..1u32 << change_count {
+        let mut bits = (0..).map(|at| kept >> at & 1 == 1);
+        let after = disk.power_cut(|| bits.next().unwrap());
+        let open = OpenDay::open(&after, day, BootId([3; 16])).unwrap();
+        assert_eq!(open.map(|open| open.reaches(&store.checkpoint)), Some(Ok(true)), "{kept:b}");
+    }
+}
+
 #[test]
 fn a_day_reaches_only_checkpoints_of_its_own_log() {
     let mut store = Harness::new();

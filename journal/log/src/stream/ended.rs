@@ -8,7 +8,7 @@
 use super::{StreamError, StreamMark, StreamMarks, StreamScan, index_name, stream_name, truncate_to_mark};
 use crate::BootId;
 use crate::primitives::header_block::FORMAT_VERSION;
-use crate::storage::{Storage, StorageError, StorageFile, WriteMode, read_tolerant, remove_file};
+use crate::storage::{Storage, StorageError, StorageFile, WriteMode, exists, read_tolerant, remove_file};
 use zerocopy::little_endian::U32;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
@@ -170,7 +170,8 @@ impl DayEnd {
         let file = directory.create(&preparing, WriteMode::Buffered)?;
         file.write_at(0, head.as_bytes())?;
         file.write_at(HEAD_LENGTH as u64, &marks)?;
-        if is_sealed {
+        // A power loss may keep the new name without the content. That must not destroy a file that was on the disk.
+        if is_sealed || exists(directory, name)? {
             file.sync()?;
         }
         directory.rename(&preparing, name)?;

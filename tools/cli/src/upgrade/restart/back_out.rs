@@ -46,9 +46,10 @@ pub(super) fn is_armed(restart: &RestartView) -> bool {
     restart.state == RestartState::Checked && restart.back_out.as_ref().is_some_and(|it| it.from == own_hash())
 }
 
-/// Whether this binary has applied the record of its back-out.
+/// Whether this binary has applied the record of its back-out. The restart is `Interrupted` if the previous binary was
+/// then started directly, and not by the supervisor.
 pub(super) fn has_replaced_this_binary(restart: &RestartView) -> bool {
-    matches!(restart.state, RestartState::Starting | RestartState::Done)
+    matches!(restart.state, RestartState::Starting | RestartState::Done | RestartState::Interrupted)
         && restart.back_out.as_ref().is_some_and(|it| it.last_index.is_some() && it.from == own_hash())
 }
 
@@ -105,7 +106,7 @@ pub(super) fn raise_floor(data: &Path, last_index: u64) -> Result<(), Box<dyn Er
 
 /// Syncs the stream files and the feed store. They are otherwise never synced, because a replay rebuilds them after a
 /// power loss.
-fn sync_messages(data: &Path) -> Result<(), String> {
+pub(super) fn sync_messages(data: &Path) -> Result<(), String> {
     for path in [STREAM_DIRECTORY, FEED_DIRECTORY].map(|name| data.join(name)) {
         match File::open(&path).and_then(|directory| Ok(rustix::fs::syncfs(directory)?)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(format!("{}: {error}", shown(&path))),

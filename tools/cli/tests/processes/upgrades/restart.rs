@@ -37,6 +37,21 @@ fn append_to_config(directory: &VenueDir, text: &str) {
     fs::write(directory.config(), before + text).expect("write");
 }
 
+/// Regression: after a power loss, the snapshot for a rollback lacked its messages. The older release then replayed
+/// from an earlier one, and exited at a feature that had been reverted.
+#[test]
+fn only_a_restart_with_an_older_release_syncs_the_messages() {
+    let binaries = Binaries::new();
+    for (steps, must_sync) in [(-1, true), (1, false)] {
+        let (fixture, venue, _client) = venue_with_order(binary());
+        // A sync leaves no trace unless it fails, as it does on this link.
+        std::os::unix::fs::symlink("feed", fixture.directory.data().join("feed")).expect("no feed store exists");
+        good(&fixture.directory, &restart(&binaries.other_minor_release(steps), &AT_ONCE));
+        let lines = venue.lines();
+        assert_eq!(lines.iter().any(|line| line.contains("with unsynced stream files")), must_sync, "{lines:#?}");
+    }
+}
+
 #[test]
 fn a_single_node_changes_its_binary_twice_and_does_not_apply_its_file() {
     let binaries = Binaries::new();

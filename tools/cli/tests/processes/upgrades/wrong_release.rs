@@ -323,6 +323,15 @@ fn a_power_cut_during_the_pause_delays_the_back_out_and_changes_no_message() {
         .find_map(|line| line.strip_prefix("listening on ")?.split(' ').next()?.parse().ok());
     let mut client = Raw::logged_in(address.expect("its address"), node, 2, 0);
     assert_eq!((client.next_number(), cancelled_quantity(&mut client, 1)), (next, 100));
+
+    // Regression: if an operator started the previous binary before the outcome, the wrong one could run again.
+    process.stop().expect("an exit");
+    std::fs::write(node.data().join("restart.json"), record().replace("\"done\"", "\"starting\"")).expect("write");
+    let process = VenueProcess::start(previous.as_ref(), node).expect("the node listens");
+    wait_until("the outcome", || record().contains("\"interrupted\""));
+    process.stop().expect("an exit");
+    let _process = start();
+    assert_eq!(executable(node), Path::new(&previous));
 }
 
 /// Regression: the venue traded on, and no node could be rolled back, because the outvoted one could not rejoin.

@@ -24,6 +24,7 @@ use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_storage::recovery::skip_while_stopped;
 use membership::{Membership, RejoinArguments};
 use serde::Serialize;
+use std::path::Path;
 use std::time::Duration;
 
 #[derive(Args)]
@@ -102,15 +103,15 @@ const LEADER_VIEW_TIMEOUT: Duration = Duration::from_secs(2);
 fn status(options: &ClientOptions, connection: &mut NodeConnection<'_>) -> Result<(), Fatal> {
     connection.connect(Purpose::Status)?;
     let view = connection.view(Command::ShowCluster)?;
-    let status = Status { leader_view: leader_view(options, &view), view };
+    let status = Status { leader_view: socket::path(options).ok().and_then(|it| leader_view(&it, &view)), view };
     print(options, &status, || table::cluster::status(&status.view, status.leader_view.as_ref()))?;
     table::cluster::check_can_commit(&status.view, status.leader_view.as_ref())
 }
 
 /// `None` if the responding node leads, or if its leader is unreachable or has just been replaced.
-fn leader_view(options: &ClientOptions, view: &ClusterView) -> Option<ClusterView> {
+pub fn leader_view(socket: &Path, view: &ClusterView) -> Option<ClusterView> {
     let leader = view.leader.filter(|leader| *leader != view.node && table::cluster::reaches(view, *leader))?;
-    let mut node = AdminClient::connect_within(&socket::path(options).ok()?, LEADER_VIEW_TIMEOUT).ok()?;
+    let mut node = AdminClient::connect_within(socket, LEADER_VIEW_TIMEOUT).ok()?;
     let reported: ClusterView = node.ask(Command::ShowLeaderView, None).ok()?;
     (reported.node == leader && reported.leader == Some(leader)).then_some(reported)
 }

@@ -10,7 +10,7 @@ mod apply;
 mod capture;
 mod release;
 
-mod cluster;
+pub mod cluster;
 
 mod confirm;
 pub(crate) mod connection;

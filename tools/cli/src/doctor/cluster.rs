@@ -4,6 +4,7 @@
 //! journal.
 
 use super::finding::Finding;
+use crate::admin::cluster::leader_view;
 use crate::admin::table::site;
 use jiff::Timestamp;
 use lockstep_api::admin::client::AdminClient;
@@ -66,7 +67,8 @@ pub fn check(plan: Option<&ClusterPlan>, findings: &mut Vec<Finding>) {
             return findings.push(Finding::unknown(CLUSTER, message));
         }
     };
-    findings.push(quorum(&view));
+    let leader_view = leader_view(&plan.socket, &view);
+    findings.push(quorum(leader_view.as_ref().unwrap_or(&view)));
     let has_problems = |member: &&MemberView| !member.problems.is_empty();
     // The leader reports standbys below.
     let is_listed = |member: &&MemberView| !member.standby || member.node == view.node;
@@ -104,7 +106,7 @@ fn quorum(view: &ClusterView) -> Finding {
         return Finding::fail(CLUSTER, "no leader, so nothing is acknowledged", remedy);
     };
     if leader != view.node {
-        let message = format!("only the leader has peer status: run `doctor` on node {leader}");
+        let message = format!("the leader has not reported the status of its peers: run `doctor` on node {leader}");
         return Finding::unknown(CLUSTER, message);
     }
     if site::lacks_quorum_with_progress(view) {

@@ -112,6 +112,8 @@ impl Sites {
         assert!(printed.contains(ready), "{printed}");
         page.close();
         assert_eq!(diagnosis(&leading, "standby 4"), "pass");
+        // Regression: a follower had no verdict on the quorum, so `doctor` passed there while nothing could commit.
+        assert_eq!(diagnosis(&self.directory((self.leader + 1) % STANDBY), "cluster"), "pass");
         assert_eq!(diagnosis(&leading, "site switchover"), "pass");
         assert_eq!(diagnosis(&leading, "switchover drill"), "warn");
     }

@@ -234,10 +234,18 @@ impl<S: Storage, D: Driver> RepairingNode<S, D> {
         if now_ns >= self.report_ns {
             self.report_ns = now_ns + RETRY_NS[1];
             tracing::warn!("{WAITING}no intact copy of {why}");
-            (self.report)(&format!(
-                "recovery: cannot restore {why}. This node waits for a peer with an intact copy: start all nodes. If none has one, stop \
-                 this node and follow this message: {cause}"
-            ));
+            let is_undamaged = self.repair.ambiguous_tail().is_some_and(|tail| tail.cut.is_none() || tail.is_torn);
+            (self.report)(&if is_undamaged {
+                format!(
+                    "recovery: no copy continues the log so far ({why}). Start all nodes and standbys now: after \
+                     `cluster.peer_wait`, this node continues without what only they have"
+                )
+            } else {
+                format!(
+                    "recovery: cannot restore {why}. This node waits for a peer with an intact copy: start all nodes. If none has one, \
+                     stop this node and follow this message: {cause}"
+                )
+            });
         }
         self.retry_ns = now_ns + self.pause_ns;
         self.pause_ns = (2 * self.pause_ns).min(RETRY_NS[1]);

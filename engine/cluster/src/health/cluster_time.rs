@@ -178,7 +178,7 @@ impl ClusterTime {
             "no quorum of host clocks agrees within {} s (relative to this one, {}). Correct the wrong clock (`timedatectl`, \
              `chronyc tracking`), which needs no restart, or start another voter",
             OFFSET_NS_MAX / 1_000_000_000,
-            peers.join(", ")
+            if peers.is_empty() { "no peer has reported its time".to_owned() } else { peers.join(", ") }
         )
     }
 

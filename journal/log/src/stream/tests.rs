@@ -307,6 +307,13 @@ fn every_intact_packet_before_damage_is_kept() {
         }
         intact_length += next_length;
     }
+    // An index entry of earlier content may point into a packet. That is no damage of the stream.
+    let stale = Prefix { count: STREAM_INDEX_INTERVAL, bytes: 1, sum: 0 }.index_entry(2);
+    directory.put("2.stream", &stream);
+    directory.put("2.index", &[&index[..stale.len()], &stale].concat());
+    let mut writer = writer_resumed(&directory);
+    let slot = writer.add_session(2).unwrap();
+    assert_eq!(writer.next_number(slot), 151);
 }
 
 /// The checksum that a snapshot has for the first `count` packets.

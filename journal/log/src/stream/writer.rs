@@ -564,7 +564,8 @@ pub(super) struct VerifiedEnd {
 
 /// Verifies the packets after the last confirmed index entry, and changes nothing.
 pub(super) fn verify_end<F: StorageFile>(files: &StreamFiles<F>, session: u32) -> Result<VerifiedEnd, StreamError> {
-    let end = files.stream.length()?;
+    let length = files.stream.length()?;
+    let mut end = length;
     let mut start = last_indexed(files, session, end)?;
     let mut verified = start;
     let mut entries = Vec::new();
@@ -573,7 +574,11 @@ pub(super) fn verify_end<F: StorageFile>(files: &StreamFiles<F>, session: u32) -
         let count = verified.count + STREAM_INDEX_INTERVAL;
         let longer = match files.pass(session, verified, end, count, &mut scratch) {
             // The packets before the damage may be synced, and older than any batch that can be replayed.
-            Err(StreamError::Damaged { offset, .. }) => files.pass(session, verified, offset, count, &mut scratch)?,
+            Err(StreamError::Damaged { offset, .. }) => {
+                assert!(offset < end, "damage at {offset} is outside the {end} bytes that were read");
+                end = offset;
+                continue;
+            }
             passed => passed?,
         };
         if longer != verified {
@@ -582,6 +587,7 @@ pub(super) fn verify_end<F: StorageFile>(files: &StreamFiles<F>, session: u32) -
         } else if verified == start && start.count != 0 {
             // The entry may have outlived its stream. Only an intact packet at its offset confirms it.
             (start, verified) = Default::default();
+            end = length;
         } else {
             break;
         }

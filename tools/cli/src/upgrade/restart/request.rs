@@ -245,13 +245,6 @@ impl NodeRestarter {
         if let Err(why) = self.take_snapshot(timeout) {
             event_log::print(&format!("warning: restart: continuing without a new snapshot: {why}"));
         }
-        // After a power loss, a snapshot is usable only with its messages. An older release may be unable to replay
-        // from an earlier one.
-        if candidate.0 < BuildVersion::of_this_binary().0
-            && let Err(why) = back_out::sync_messages(&self.data)
-        {
-            event_log::print(&format!("warning: restart: continuing with unsynced stream files: {why}"));
-        }
         restart.state = RestartState::Starting;
         record::write(&self.data, restart)
             .map_err(|error| format!("cannot write to {}: {error}", shown(&self.data)))?;

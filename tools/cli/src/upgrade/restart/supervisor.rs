@@ -10,11 +10,12 @@ use super::binary::{Binary, shown};
 use super::request::{POLL_INTERVAL, is_ready};
 use super::{
     CANDIDATE_VARIABLE, EXTEND_PREFIX, FAILURE_PREFIX, Launch, PRIVILEGED, RESTART_EXIT_CODE, SUPERVISOR_VARIABLE,
-    back_out, record, setup_fatal,
+    back_out, record, releases, setup_fatal,
 };
 use crate::output::print_error;
 use lockstep_api::admin::protocol::{RestartState, RestartView};
 use lockstep_api::config::Config;
+use lockstep_cluster::BuildVersion;
 use lockstep_node::health::Notifier;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::notation::escaped;
@@ -141,13 +142,24 @@ fn open(restart: &RestartView) -> Result<Binary, String> {
 }
 
 fn spawn_candidate(launch: &Launch, restart: &RestartView, data: &Path, admin_socket: &Path) -> Result<Child, String> {
+    // The command that waits for the outcome finds this process by its name.
+    let _ = rustix::thread::set_name(PROCESS_NAME);
     if let Some(last_index) = restart.back_out.as_ref().and_then(|it| it.last_index) {
-        // The command that waits for the outcome finds this process by its name.
-        let _ = rustix::thread::set_name(PROCESS_NAME);
         let raised = feeding_watchdog(|| back_out::raise_floor(data, last_index).map_err(|why| why.to_string()));
         raised.map_err(|why| format!("no snapshot could be taken for it: {why}"))?;
+    } else if is_older_release(restart) {
+        // After a power loss, the restart's snapshot is usable only with its messages, and an older release may be
+        // unable to replay from an earlier one. Only the node's stop has written them all.
+        if let Err(why) = feeding_watchdog(|| back_out::sync_messages(data)) {
+            print_error(format_args!("lockstep: warning: restart: continuing with unsynced stream files: {why}"));
+        }
     }
     Child::spawn(launch, open(restart)?, admin_socket, true).map_err(|error| format!("cannot execute it: {error}"))
+}
+
+fn is_older_release(restart: &RestartView) -> bool {
+    let candidate = restart.version.as_deref().and_then(|printed| releases::of_binary(printed).ok());
+    candidate.is_some_and(|candidate| candidate.0 < BuildVersion::of_this_binary().0)
 }
 
 /// Runs `work`, which may take longer than the service manager's watchdog allows.

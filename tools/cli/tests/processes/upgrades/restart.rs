@@ -47,8 +47,8 @@ fn only_a_restart_with_an_older_release_syncs_the_messages() {
         // A sync leaves no trace unless it fails, as it does on this link.
         std::os::unix::fs::symlink("feed", fixture.directory.data().join("feed")).expect("no feed store exists");
         good(&fixture.directory, &restart(&binaries.other_minor_release(steps), &AT_ONCE));
-        let lines = venue.lines();
-        assert_eq!(lines.iter().any(|line| line.contains("with unsynced stream files")), must_sync, "{lines:#?}");
+        let log = venue.stop().expect("an exit").log;
+        assert_eq!(log.contains("with unsynced stream files"), must_sync, "{log}");
     }
 }
 

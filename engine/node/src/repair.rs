@@ -235,7 +235,7 @@ impl<S: Storage, D: Driver> RepairingNode<S, D> {
             self.report_ns = now_ns + RETRY_NS[1];
             tracing::warn!("{WAITING}no intact copy of {why}");
             let is_undamaged = self.repair.ambiguous_tail().is_some_and(|tail| tail.cut.is_none() || tail.is_torn);
-            (self.report)(&if is_undamaged {
+            (self.report)(&if is_undamaged && self.standbys_until_ns.is_some() {
                 format!(
                     "recovery: no copy continues the log so far ({why}). Start all nodes and standbys now: after \
                      `cluster.peer_wait`, this node continues without what only they have"

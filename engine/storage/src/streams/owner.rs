@@ -13,7 +13,7 @@
 use super::retention::days;
 use lockstep_journal::directory::{HardState, JournalMeta};
 use lockstep_journal::reader::{JournalReader, ReadOptions};
-use lockstep_journal::storage::{Storage, StorageError, StorageFile, WriteMode, remove_file};
+use lockstep_journal::storage::{Storage, StorageError, StorageFile, WriteMode, remove_file, replace_file};
 use lockstep_journal::stream::{intact_length, stream_name};
 use lockstep_journal::{BootId, Checksum, FORMAT_VERSION, LogBufferId};
 
@@ -144,14 +144,14 @@ impl<S: Storage> StreamOwner<S> {
     /// Records that this process writes the files from now on. Without this record, the next start
     /// rewrites them.
     pub fn begin(&self, log_buffer_id: LogBufferId) -> Result<(), StorageError> {
-        self.write(NAME, &running(self.boot_id, log_buffer_id))
+        self.write(&running(self.boot_id, log_buffer_id))
     }
 
     /// Records that the files are complete up to the end of the log, batch `index`.
     pub fn end(&self, storage: &S, meta: &JournalMeta, index: u64) -> Result<(), StorageError> {
         let not_found = || StorageError::NotFound { path: format!("{}: batch {index}", storage.describe()) };
         let checksum = checksum_of(storage, meta, index).ok_or_else(not_found)?;
-        self.write(NAME, &stopped(self.boot_id, index, checksum))
+        self.write(&stopped(self.boot_id, index, checksum))
     }
 
     /// The extent of the files in `root` before a replay truncates them. It is stored until
@@ -167,7 +167,7 @@ impl<S: Storage> StreamOwner<S> {
             extent = extent.max(stored);
         }
         // A full disk must not prevent the start.
-        let _ = self.write(EXTENT_NAME, &extent.to_text());
+        let _ = replace_file(&self.directory, EXTENT_NAME, extent.to_text().as_bytes());
         Ok(extent)
     }
 
@@ -179,11 +179,11 @@ impl<S: Storage> StreamOwner<S> {
 
     /// The file is not synced: after a power failure the stream files are not reused, whatever it
     /// contains.
-    fn write(&self, name: &str, text: &str) -> Result<(), StorageError> {
+    fn write(&self, text: &str) -> Result<(), StorageError> {
         remove_file(&self.directory, PREPARING_NAME)?;
         let file = self.directory.create(PREPARING_NAME, WriteMode::Buffered)?;
         file.write_at(0, text.as_bytes())?;
-        self.directory.rename(PREPARING_NAME, name)
+        self.directory.rename(PREPARING_NAME, NAME)
     }
 }
 
@@ -192,6 +192,15 @@ mod tests {
     use super::*;
     use lockstep_journal::directory::{FormatOptions, format, read_meta};
     use lockstep_journal::storage::MemoryStorage;
+
+    /// Regression: a power loss during a start could erase this evidence of data loss, and keep the truncation of the
+    /// stream files.
+    #[test]
+    fn the_extent_is_durable_before_a_replay_truncates_the_files() {
+        let data = MemoryStorage::new();
+        let extent = StreamOwner::new(data.clone(), BootId([5; 16])).keep_extent(&MemoryStorage::new()).unwrap();
+        assert_eq!(data.power_cut(|| false).get(EXTENT_NAME), Some(extent.to_text().into_bytes()));
+    }
 
     /// For the state after a clean stop see `recovery/tests.rs`.
     #[test]

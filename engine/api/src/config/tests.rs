@@ -81,7 +81,7 @@ fn errors_name_the_invalid_entry() {
         (&format!("{SMALL}\n[journal]\nbatch_bytes_max = 1048576"), "batch_bytes_max"),
         (&format!("{SMALL}\n[[firm]]\nid = 0\ncode = \"A\""), "line 8: firm A: id = 0: must be 1 to 256"),
         (&format!("{SMALL}\n[[firm]]\nid = 1\ncode = \"acme\""), "line 9: firm acme: code = \"acme\""),
-        (&format!("{SMALL}\n[[instrument]]\nid = 1\nsymbol = \"TOOLONGSYM\""), "symbol"),
+        (&format!("{SMALL}\n[[instrument]]\nid = 1\nsymbol = \"NINECHARS\""), "must be 1 to 8 printable"),
         (
             &format!(
                 "{SMALL}\n[[instrument]]\nid = 1\nsymbol = \"A\"\ntick_bands = [{{ from_price = 0.0005, tick_size = 0.015 }}]"

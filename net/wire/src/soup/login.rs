@@ -284,6 +284,7 @@ mod tests {
         assert_eq!(User::new("SEVENLY").unwrap_err(), CredentialError::TooLong { length: 7, length_max: 6 });
         assert_eq!(User::new("A B").unwrap_err(), CredentialError::NotPrintable(b' '));
         assert_eq!(Password::new("pässword").unwrap_err(), CredentialError::NotPrintable(0xC3));
+        assert_eq!(Password::new("elevenchars").unwrap_err(), CredentialError::TooLong { length: 11, length_max: 10 });
         assert_eq!(Password::new("tencharsok").unwrap().as_bytes(), b"TENCHARSOK");
     }
 }

@@ -4,7 +4,7 @@ use crate::config_file::{ConfigFile, DEFAULT_PATHS};
 use crate::setup::bootstrap::{self, ClusterArguments};
 use crate::setup::node_file::NodeFile;
 use crate::setup::written::{Content, Written};
-use crate::setup::{gateways, system, trading, tuned};
+use crate::setup::{self, gateways, system, trading, tuned};
 use crate::tuning::host::Host;
 use clap::{Args, ValueEnum};
 use lockstep_api::config::Config;
@@ -177,7 +177,7 @@ fn create(path: &Path, text: &str, is_system: bool) -> Result<(), Fatal> {
     // Only the owner may read the hashes.
     let mut options = OpenOptions::new();
     let file = options.write(true).create_new(true).mode(0o600).open(path);
-    let written = file.and_then(|mut file| file.write_all(text.as_bytes()));
+    let written = file.and_then(|mut file| file.write_all(text.as_bytes())).and_then(|()| setup::sync(path));
     written.map_err(|e| {
         let advice = match e.kind() {
             ErrorKind::AlreadyExists => "name a file that does not exist yet with --config FILE",

@@ -5,7 +5,7 @@
 
 use super::host::{CLIENT_PORT, Host};
 use super::node_file::{NodeFile, Setting, integer};
-use super::{first_start, gateways, io_fatal, refused, rename, set_aside, system, write_private};
+use super::{first_start, gateways, io_fatal, refused, rename, set_aside, sync, system, write_private};
 use crate::config_file::{ConfigFile, DEFAULT_PATHS};
 use crate::output::{announce_target, print};
 use clap::Args;
@@ -153,7 +153,7 @@ fn prepare(
         }
         before_step()?;
         let copy = set_aside::aside(path, previous);
-        fs::copy(path, &copy).map_err(io_fatal("write", &copy))?;
+        fs::copy(path, &copy).and_then(|_| sync(&copy)).map_err(io_fatal("write", &copy))?;
         for leftover in &leftovers {
             before_step()?;
             let kept = set_aside::aside(leftover, previous);

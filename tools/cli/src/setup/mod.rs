@@ -56,6 +56,12 @@ fn rename(from: &Path, to: &Path) -> Result<(), Fatal> {
     renamed.map_err(io_fatal("rename", from))
 }
 
+/// Makes a file's content, mode and name durable.
+pub fn sync(path: &Path) -> io::Result<()> {
+    File::open(path)?.sync_all()?;
+    sync_parent(path)
+}
+
 fn sync_parent(path: &Path) -> io::Result<()> {
     let parent = path.parent().filter(|it| !it.as_os_str().is_empty());
     File::open(parent.unwrap_or(Path::new(".")))?.sync_all()

@@ -2,8 +2,8 @@
 //!
 //! The paths and groups are those that `tools/dist/systemd` creates.
 
-use super::io_fatal;
 use super::node_file::NodeFile;
+use super::{io_fatal, sync};
 use crate::config_file::{DEFAULT_PATHS, FIX_PATHS, GATEWAY_PATHS};
 use lockstep_api::config::Config;
 use lockstep_runtime::fatal::Fatal;
@@ -59,9 +59,10 @@ pub fn is_service(config: &Config) -> bool {
     config.admin.socket.as_deref() == Some(Path::new(SOCKET))
 }
 
-/// Lets a file's group read it. The monitor and the operators find the node through its configuration.
+/// Lets a file's group read it, durably. The monitor and the operators find the node through its configuration.
 pub fn share(path: &Path) -> Result<(), Fatal> {
-    fs::set_permissions(path, Permissions::from_mode(0o640)).map_err(io_fatal("chmod", path))
+    let shared = fs::set_permissions(path, Permissions::from_mode(0o640)).and_then(|()| sync(path));
+    shared.map_err(io_fatal("chmod", path))
 }
 
 #[cfg(test)]

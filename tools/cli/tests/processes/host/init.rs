@@ -1,4 +1,4 @@
-//! Compares the files that `lockstep init` lists with those that it has created.
+//! Compares the files that `lockstep init` lists with those that it has created, and cuts the power after it.
 
 use crate::support::process::{shell, succeed};
 use lockstep_testkit::child::WithDeadline;
@@ -50,4 +50,47 @@ fn init_lists_the_files_of_the_packaged_services() {
         "mkdir -p etc/lockstep{,-gateway,-fix,-feed}",
         "unshare --mount sh -c 'mount --bind etc /etc && lockstep init --system --preset continuous'",
     );
+}
+
+/// Mounts a new file system at `before`, which writes only what is synced.
+const MOUNT: &str = "truncate -s 32M disk.image
+    mkfs.ext4 -q -F -E lazy_itable_init=0,lazy_journal_init=0 disk.image
+    mkdir before after
+    mount -o loop,commit=600 disk.image before
+    mkdir -p before/etc/lockstep{,-gateway,-fix,-feed}
+    sync --file-system before";
+
+/// Mounts at `after` what a power loss would leave of `before`, and compares their contents and modes.
+const CUT: &str = "touch before/unsynced
+    cp disk.image cut.image
+    mount -o loop cut.image after
+    rm before/unsynced
+    if [ -e after/unsynced ]; then echo 'the cut has lost nothing' >&2; exit 1; fi
+    diff --recursive --brief before after >&2
+    modes() { find $1 -printf '%P %m\\n' | sort; }
+    diff <(modes before) <(modes after) >&2";
+
+/// Regression: a single node's `venue.toml` was empty, although the node had acknowledged orders. The packaged
+/// services could no longer read their files.
+#[test]
+fn a_power_loss_after_init_loses_nothing_of_its_files() {
+    let run = |script: &str| {
+        let directory = tempfile::tempdir().expect("temporary directory");
+        let mut command = shell(r#"unshare --mount bash -e -c "$SCRIPT""#, directory.path());
+        command.env("SCRIPT", script).output_in_time().expect("bash runs")
+    };
+    let probe = run(MOUNT);
+    if !probe.status.success() {
+        println!("SKIP: a small disk cannot be mounted here: {}", String::from_utf8_lossy(&probe.stderr).trim());
+        return;
+    }
+    for init in [
+        "lockstep init --preset continuous",
+        "lockstep init && lockstep init --gateways 10.0.0.8",
+        "lockstep init --preset continuous --hosts a,b,c --standbys d",
+        "unshare --mount sh -c 'mount --bind etc /etc && lockstep init --system --preset continuous'",
+    ] {
+        let output = run(&format!("{MOUNT}\n(cd before && {init})\n{CUT}"));
+        assert!(output.status.success(), "{init}: {}", String::from_utf8_lossy(&output.stderr));
+    }
 }

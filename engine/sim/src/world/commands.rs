@@ -39,6 +39,8 @@ pub(super) struct ClusterOperator {
     poll_ns: u64,
     /// When the last command began, or its fault healed.
     pub since_ns: u64,
+    /// That fault was a power loss, and no node has served since.
+    is_down_after_power_loss: bool,
     response: Option<Receiver<Outcome>>,
     next_node: u64,
 }
@@ -67,6 +69,7 @@ impl ClusterOperator {
             is_ending: false,
             poll_ns: 0,
             since_ns: 0,
+            is_down_after_power_loss: false,
             response: None,
             next_node: hosts as u64 + 1,
         }
@@ -119,6 +122,14 @@ impl World {
         }
     }
 
+    /// After a power loss, a node waits `cluster.peer_wait` for an absent voter, and a restart begins that wait anew. So
+    /// a kill before the first election continues the aimed fault.
+    pub(super) fn note_kill_for_cluster_command(&mut self) {
+        if let Some(operator) = self.cluster_operator.as_mut().filter(|it| it.is_down_after_power_loss) {
+            operator.since_ns = self.now_ns;
+        }
+    }
+
     pub(super) fn has_cluster_command(&self) -> bool {
         let operator = self.cluster_operator.as_ref();
         operator.is_some_and(|operator| operator.operation.is_some())
@@ -150,6 +161,7 @@ impl World {
             return Ok(());
         }
         operator.poll_ns = self.now_ns + operator.random.around(POLL_INTERVAL);
+        operator.is_down_after_power_loss &= self.leader().is_none();
         let is_faulty = operator.injection.as_ref().is_some_and(Injection::has_begun);
         if !is_faulty && self.now_ns > operator.since_ns + DONE_WITHIN.as_nanos() as u64 {
             return Err(self.overdue(operator));

@@ -167,6 +167,7 @@ fn inject(world: &mut World, kind: FaultKind, random: &mut Random) -> Result<(),
         FaultKind::Kill if is_up => {
             world.trace.note(format_args!("node {at} is killed"));
             world.kill(at);
+            world.note_kill_for_cluster_command();
             world.trace.count_fault(kind);
         }
         FaultKind::PowerCut => {

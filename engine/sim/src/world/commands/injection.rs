@@ -165,6 +165,7 @@ impl World {
             self.network.heal_all();
             operator.injection = None;
             operator.since_ns = self.now_ns;
+            operator.is_down_after_power_loss = aim.fault == FaultKind::AimedPowerLoss;
         }
         Ok(())
     }

@@ -96,6 +96,23 @@ fn a_roll_that_activates_the_band_cancels_the_orders_beyond_it() {
     }
 }
 
+/// The band's edge is 1,050,000, unless `price_max` is lower.
+#[test]
+fn a_bid_above_price_max_gets_that_reason_unless_it_is_beyond_the_collar() {
+    let mut driver = venue();
+    driver.send(&["instrument_limits", "corrections_0_3", "corrections_0_4"].map(|feature| activate(feature, 1)));
+    driver.send(&[define_instrument(1, b"AAAA    ", 100, 1)
+        .option(PartTag::STATIC_COLLAR, 500u32.to_le_bytes())
+        .option(PartTag::COLLAR_ACTION, "R")
+        .option(PartTag::INITIAL_REFERENCE_PRICE, 1_000_000i32.to_le_bytes())
+        .option(PartTag::PRICE_MAX, 1_020_000u32.to_le_bytes())]);
+    let mut bid = |number, price| lines(&driver.send(&[command(1, 1, enter(number, b'B', 1, price))]));
+    assert!(bid(1, 1_020_000)[0].starts_with("1: accepted #1"));
+    assert_eq!(bid(2, 1_020_100), ["1: rejected #2 0x119"]);
+    assert_eq!(bid(3, 1_050_000), ["1: rejected #3 0x119"]);
+    assert_eq!(bid(4, 1_050_100), ["1: rejected #4 0x1D"]);
+}
+
 #[test]
 fn a_slow_trend_never_reaches_the_drift_limit() {
     let mut seller = Seller::new();

@@ -73,6 +73,10 @@ impl Instrument {
         Some(if buy { (reference + width).min(self.highest_traded()) } else { (reference - width).max(self.lowest()) })
     }
 
+    pub(crate) fn is_within_width(&self, price: i64) -> bool {
+        self.reference.zip(self.width()).is_some_and(|(reference, width)| (price - reference).abs() <= width)
+    }
+
     pub(crate) fn is_beyond_edge(&self, buy: bool, price: i64) -> bool {
         self.edge(buy).is_some_and(|edge| if buy { price > edge } else { price < edge })
     }

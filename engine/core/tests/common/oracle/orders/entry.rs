@@ -252,7 +252,9 @@ impl Oracle {
         let rejects = !instrument.parameters.calls && !instrument.parameters.reprices;
         let takes = state == b'T' && !cross && price < MARKET && rejects;
         let stop = self.stop_of(terms, options).is_some();
-        let beyond = takes && self.beyond_collar(terms.instrument, is_buy(terms.side), price);
+        // Where `price_max` ends the band, a bid beyond it gets the reason of that limit.
+        let is_capped = instrument.is_above_price_max(price) && instrument.is_within_width(price);
+        let beyond = takes && !is_capped && self.beyond_collar(terms.instrument, is_buy(terms.side), price);
         let plain = !stop && pegs::peg_of(options).is_none();
         let evades = self.is_corrected() && instrument.is_collared() && state == b'V' && is_market && !cross && !stop;
         self.corrected[1].update(|count| count + usize::from(evades));

@@ -238,6 +238,10 @@ fn every_release_is_still_understood() {
     let directory = Path::new(GOLDEN).join(THIS_RELEASE);
     let file = directory.join("facts.txt");
     let changes = facts.changes_since(&released);
+    assert!(
+        changes.is_empty() || THIS_RELEASE.ends_with(".0"),
+        "{THIS_RELEASE} is a patch release, which adds nothing: raise the minor number (CONTRIBUTING.md). New:\n{changes}"
+    );
     if additions(&file) == changes {
         return;
     }

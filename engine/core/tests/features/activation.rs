@@ -596,6 +596,17 @@ fn released_features_never_change() {
     assert_eq!(entries, released, "a released feature changed, or a new one is not listed");
 }
 
+/// A rollback to an earlier patch release is always possible (docs/reference/compatibility.md).
+#[test]
+fn every_feature_is_from_this_minor_release_or_an_earlier_one() {
+    let numbers = |version: &str| Vec::from_iter(version.split(['.', '-']).map_while(|it| it.parse::<u16>().ok()));
+    let this = numbers(env!("CARGO_PKG_VERSION"));
+    for Feature { name, release, .. } in REGISTRY {
+        let is_allowed = release.ends_with(".0") && numbers(release) <= this;
+        assert!(is_allowed, "{name} is from {release}: a new feature raises the minor number (CONTRIBUTING.md)");
+    }
+}
+
 /// Regression: `quantity_max=400` was in force, and another operator planned 50. The only way to
 /// drop the plan was a revert, which lifted the limit immediately.
 #[test]

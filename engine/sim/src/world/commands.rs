@@ -122,8 +122,8 @@ impl World {
         }
     }
 
-    /// After a power loss, a node waits `cluster.peer_wait` for an absent voter, and a restart begins that wait anew. So
-    /// a kill before the first election continues the aimed fault.
+    /// After a power loss, a node waits `cluster.peer_wait` for an absent voter, and a restart begins that wait anew.
+    /// So a kill before the first election continues the aimed fault.
     pub(super) fn note_kill_for_cluster_command(&mut self) {
         if let Some(operator) = self.cluster_operator.as_mut().filter(|it| it.is_down_after_power_loss) {
             operator.since_ns = self.now_ns;

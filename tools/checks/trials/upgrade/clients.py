@@ -1,4 +1,4 @@
-"""OUCH, FIX and ccxt clients that trade one pair with each other, slowly.
+"""OUCH, FIX and ccxt clients that trade one pair with each other.
 
 Each has `order_ids` by client order id, and `executions` by its protocol's id of a fill. `audit` requests its past again.
 Some FIX and ccxt orders are *parked*: they rest above the market, so that another release cancels or fills them.
@@ -64,12 +64,12 @@ class Client:
 
 
 class OuchClient(Client, Trader):
-    symbols, prices, bursts = [SYMBOL], [int(price / TICK) for price in PRICES], [1, 1, 4]
+    symbols, prices, bursts = [SYMBOL], [int(price / TICK) for price in PRICES], [1, 1, 4, 16]
 
     def __init__(self, user, firm, addresses, seed):
         super().__init__(user, PASSWORD, addresses, self, seed)
         self.prepare(firm)
-        self.pause = 0.3
+        self.pause = 0.01
         self.stream, self.orders = Facts(f"{user}: message"), {}
         self.logons, self.is_trading = 0, True
 
@@ -100,6 +100,7 @@ class OuchClient(Client, Trader):
 
 
 class FixClient(Client, FixTrader):
+    #: An audit asks for the first orders, and a status request finds only the last 4,096 that ended (docs/reference/fix.md).
     PAUSE_SECONDS = 0.3
     #: BodyLength, PossDupFlag, SendingTime and OrigSendingTime.
     RESEND_TAGS = (9, 43, 52, 122)

@@ -14,6 +14,7 @@ use lockstep_core::Capacity;
 use lockstep_journal::ClusterId;
 use lockstep_journal::storage::Storage;
 use lockstep_net::{DatagramSocket, Endpoint};
+use lockstep_pipeline::poison::mark::arm_poison;
 use lockstep_runtime::counters::CounterId;
 use lockstep_storage::drill::Drill;
 use lockstep_storage::snapshot::{open_newest, save};
@@ -428,7 +429,7 @@ fn a_silenced_node_and_a_drill_publish_nothing() {
 fn the_publisher_follows_a_skip_that_comes_after_its_start() {
     let mut cluster = Cluster::with(enable);
     let [mut alice, _] = cluster.log_in(Default::default());
-    alice.named_order(1, b'B', *b"poison-planted");
+    alice.named_order(1, b'B', arm_poison());
     alice.poll();
     let status = |node: &Node| node.status().map(|it| (it.held(), it.leading().is_some()));
     cluster.run("all nodes hold, and one leads", |cluster| {

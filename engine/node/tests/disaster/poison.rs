@@ -6,13 +6,12 @@ use lockstep_api::admin::protocol::{Command, Outcome, SkipPoison};
 use lockstep_api::config::{AgentName, JOURNAL_DIRECTORY};
 use lockstep_journal::directory::SKIPPED_NAME;
 use lockstep_journal::storage::Storage;
+use lockstep_pipeline::poison::mark::arm_poison;
 use lockstep_pipeline::poison::{Poison, write_poison};
 use lockstep_runtime::platform::Platform;
 use std::time::Duration;
 
 const SECOND: Duration = Duration::from_secs(1);
-/// The client order id that triggers the injected panic.
-const CLIENT_ORDER_ID: &[u8; 14] = b"poison-planted";
 
 /// Restarts each node that is down, as a supervisor would.
 fn supervise(cluster: &mut Cluster) {
@@ -59,7 +58,7 @@ fn skipped_poison_record_stays_skipped_in_every_replay() {
     let mut clients = cluster.log_in(Default::default());
     cluster.trade(&mut clients, 1);
     let [alice, _] = &mut clients;
-    alice.named_order(2, b'B', *CLIENT_ORDER_ID);
+    alice.named_order(2, b'B', arm_poison());
     alice.poll();
     cluster.run("all nodes wait before the record", |cluster| {
         supervise(cluster);
@@ -155,7 +154,7 @@ fn slow_node_does_not_apply_skipped_record() {
     let mut clients = cluster.log_in(Default::default());
     cluster.trade(&mut clients, 1);
     let [alice, _] = &mut clients;
-    alice.named_order(2, b'B', *CLIENT_ORDER_ID);
+    alice.named_order(2, b'B', arm_poison());
     alice.poll();
     cluster.run("all nodes wait before the record", |cluster| {
         supervise(cluster);

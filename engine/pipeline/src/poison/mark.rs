@@ -3,7 +3,9 @@
 //! The panic hook reads the mark. It runs on the thread that panicked, so a fault in another thread
 //! is never attributed to a record.
 
+use lockstep_record::command::EnterOrder;
 use lockstep_record::{Record, Sequence};
+use lockstep_runtime::injected;
 use std::cell::Cell;
 
 thread_local! {
@@ -37,17 +39,18 @@ pub fn current() -> Option<Sequence> {
     (sequence != 0).then_some(Sequence(sequence))
 }
 
-/// Fault injection: an order with this client order id aborts the process. Debug builds only.
-#[cfg(debug_assertions)]
-const INJECTED: &[u8; 14] = b"poison-planted";
+/// The [`injected`] fault with which an order with the client order id [`POISON_ID`] aborts the process.
+const POISON_FAULT: &str = "poison";
+const POISON_ID: [u8; 14] = *b"poison-planted";
+
+/// For tests that run nodes in their own process: arms the fault, and returns the client order id that triggers it.
+pub fn arm_poison() -> [u8; 14] {
+    injected::arm(POISON_FAULT);
+    POISON_ID
+}
 
 /// Whether this is a poison record injected by a test.
 #[inline(always)]
 pub fn is_injected(record: &Record<'_>) -> bool {
-    #[cfg(debug_assertions)]
-    if let Some(order) = record.body::<lockstep_record::command::EnterOrder>() {
-        return order.client_order_id == *INJECTED;
-    }
-    let _ = record;
-    false
+    injected::has(POISON_FAULT) && record.body::<EnterOrder>().is_some_and(|order| order.client_order_id == POISON_ID)
 }

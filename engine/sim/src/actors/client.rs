@@ -13,6 +13,7 @@ use lockstep_client::{
     Change, Client, Listener, OrderId, Phase, SessionEnd, TimeSource, Trader, TraderError, TraderLimits,
 };
 use lockstep_net::{Limits, MemoryDriver, MemoryNetwork};
+use lockstep_pipeline::poison::mark::arm_poison;
 use lockstep_record::event::SystemEventCode;
 use lockstep_record::ouch::{capacity, cross, display, flag, side};
 use lockstep_record::{Amount, Price, Quantity, SessionName, StreamNumber};
@@ -54,8 +55,6 @@ const TRADER_LIMITS: TraderLimits =
 const ORDER_LENGTH_MAX: usize = REQUEST_LENGTH_MAX + 6 + 18 + 6;
 /// A client cancels a GTC order after it has entered this many later ones, which takes several days.
 const GTC_ORDERS_MAX: usize = 30;
-/// The ClOrdID that aborts a node (`lockstep_pipeline::poison::mark`).
-const POISON: &[u8; 14] = b"poison-planted";
 /// Requests whichever trading session is current.
 const NO_DAY: [u8; 10] = lockstep_client::CURRENT_SESSION;
 /// With more live orders than this, a client mostly cancels.
@@ -527,7 +526,7 @@ impl SimClient {
             capacity: capacity::PRINCIPAL,
             intermarket_sweep: flag::NO,
             cross_type: cross::CONTINUOUS,
-            client_order_id: if is_poisonous { *POISON } else { [b' '; 14] },
+            client_order_id: if is_poisonous { arm_poison() } else { [b' '; 14] },
         };
         if self.buys_at_market && *name == venue::SYMBOLS[0] && order.side == side::BUY && self.random.happens(25) {
             order.price = Price::MARKET;

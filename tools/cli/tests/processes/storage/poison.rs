@@ -5,15 +5,17 @@ use crate::support::admin::{good, json};
 use crate::support::cluster::CLUSTER;
 use crate::support::fixture::{Fixture, assert_exit, plan, stop_cleanly};
 use crate::support::guides::run_page;
-use crate::support::process::{binary, run};
+use crate::support::process::run;
 use crate::support::raw::{Raw, Witness, bid};
+use crate::support::restart::Binaries;
 use crate::support::wait::{TIMEOUT, wait_for, wait_until};
 use crate::venue::{Ended, VenueDir, VenueProcess};
 use serde_json::Value;
+use std::path::PathBuf;
 
 const PAGE: &str = "A record stops every node";
 
-/// Only debug builds have such records.
+/// An order that aborts a debug build in which the fault `poison` is armed.
 fn poison(user_ref: u32) -> Vec<u8> {
     let mut message = bid(user_ref);
     // The bytes of the client order id.
@@ -41,16 +43,26 @@ fn named(ended: &Ended) -> u64 {
     digits.and_then(|text| text.parse().ok()).expect("a number")
 }
 
+/// Regression: any client could abort every node of a plain `cargo build` with this order.
+#[test]
+fn the_poison_order_is_ordinary_unless_a_test_has_armed_the_fault() {
+    let (fixture, venue) = Fixture::serving(plan());
+    let mut client = Raw::logged_in(venue.address, &fixture.directory, 1, 1);
+    client.message(&poison(1));
+    client.receive_for(b'A', 1);
+    stop_cleanly(venue);
+}
+
 /// Regression: an order triggered an assertion, and every restart aborted at the same order. The venue
 /// was down until a new binary was built.
 #[test]
 fn single_node_skips_poison_record() {
-    if !cfg!(debug_assertions) {
-        println!("SKIP: only debug builds can inject a poison record");
-        return;
-    }
-    let (fixture, venue) = Fixture::serving(plan());
+    let binaries = Binaries::new();
+    let Some(faulty) = binaries.faulty_release("poison").map(PathBuf::from) else { return };
+    let fixture = Fixture::formatted(plan());
     let directory = &fixture.directory;
+    let start = || VenueProcess::start(&faulty, directory).expect("the venue listens");
+    let venue = start();
     let mut client = Raw::logged_in(venue.address, directory, 1, 1);
     client.message(&bid(1));
     client.receive_for(b'A', 1);
@@ -62,14 +74,14 @@ fn single_node_skips_poison_record() {
     // Each start reports the record and changes nothing.
     for _ in 0..2 {
         let names = [&*format!("record {record} (enter_order of session 1)"), "lockstep cluster skip"];
-        assert_exit(&fixture.serve_until_exit(), 30, &names);
+        assert_exit(&fixture.serve_until_exit_with(&faulty), 30, &names);
     }
     assert_refused(directory, record - 1, "is not the one that aborted the last run");
     assert_refused(directory, record + 999, "the log has no record");
     run_page(PAGE, &directory.path);
     assert_refused(directory, record, "was applied");
 
-    let venue = fixture.start();
+    let venue = start();
     let mut witness = Witness::new(venue.address, directory);
     witness.is_served();
     let session = json(directory, &["show", "session", "T1"]);
@@ -93,7 +105,7 @@ fn single_node_skips_poison_record() {
     let records = String::from_utf8_lossy(&output.stdout);
     assert!(records.contains("software bug"), "{records}");
     assert_eq!(records.matches("software bug").count(), 1, "{records}");
-    let venue = fixture.start();
+    let venue = start();
     stop_cleanly(venue);
     let output = run(&["journal", "inspect", data, "--show=records", "--kind", "skip_record"]);
     assert_eq!(output.stdout, records.as_bytes(), "it is logged once");
@@ -123,12 +135,10 @@ fn supervise(cluster: &mut Cluster) {
 /// operator.
 #[test]
 fn cluster_skips_poison_record() {
-    if !cfg!(debug_assertions) {
-        println!("SKIP: only debug builds can inject a poison record");
-        return;
-    }
+    let binaries = Binaries::new();
+    let Some(faulty) = binaries.faulty_release("poison").map(PathBuf::from) else { return };
     let temporary = tempfile::tempdir().expect("temporary directory");
-    let cluster = Cluster::create(binary(), temporary.path(), 3, &plan(), CLUSTER);
+    let cluster = Cluster::create(&faulty, temporary.path(), 3, &plan(), CLUSTER);
     let mut cluster = cluster.expect("three nodes");
     (0..3).for_each(|at| cluster.start(at).expect("a node listens"));
     let leader = |cluster: &Cluster| {

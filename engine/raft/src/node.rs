@@ -186,6 +186,8 @@ pub struct RaftNode {
     committed: LogEnd,
     sequencer: Sequencer,
     lifecycle: Lifecycle,
+    /// The term in which this process started; `None` once it has known a leader.
+    start_term: Option<Term>,
     /// How many elections this node has left to healthy nodes.
     skipped_elections: u32,
     /// How many fast campaign retries are left after the leader's connection was reset.
@@ -215,6 +217,7 @@ impl RaftNode {
         let incarnation = seed.max(1);
         let mut raft_node = Self {
             known: (raft.state, raft.term),
+            start_term: Some(Term(raft.term)),
             raft,
             config,
             membership: log.membership,

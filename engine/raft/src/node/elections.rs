@@ -27,6 +27,8 @@ const QUICK_ATTEMPT_TICKS: usize = 2;
 /// Ticks between the first campaigns of two followers that lost the same leader. The stagger avoids
 /// split votes.
 const RANK_TICKS: usize = 10;
+/// In heartbeats: the timeout of a node that has no leader to wait for, unless the election timeout is shorter.
+const LEADERLESS_HEARTBEATS: usize = 10;
 /// The context with which `raft` marks the election of a leadership transfer.
 const CAMPAIGN_TRANSFER: &[u8] = b"CampaignTransfer";
 
@@ -102,6 +104,9 @@ impl RaftNode {
             self.quick_attempts -= 1;
             self.raft.election_elapsed = timeout;
         }
+        if self.is_leaderless() && self.raft.election_elapsed + 1 >= self.leaderless_timeout() {
+            self.raft.election_elapsed = timeout;
+        }
         let times_out = !self.is_leader() && self.raft.election_elapsed + 1 >= timeout;
         if times_out && !self.may_begin_election() {
             // The node still responds to vote requests, so it must clear the leader that has timed
@@ -110,6 +115,19 @@ impl RaftNode {
             self.raft.election_elapsed = 0;
         }
         self.raft.tick();
+    }
+
+    /// Whether this node has seen neither a leader nor an election since its start, or its PreVote has not succeeded.
+    /// The election timeout protects a slow leader or candidate, so it need not pass then. If there is a leader after
+    /// all, its followers ignore the PreVote.
+    fn is_leaderless(&self) -> bool {
+        self.start_term == Some(self.term()) || self.raft.state == StateRole::PreCandidate
+    }
+
+    /// In ticks. The voters' timeouts are staggered in the same proportion as their election timeouts.
+    fn leaderless_timeout(&self) -> usize {
+        let least = LEADERLESS_HEARTBEATS * self.raft.heartbeat_timeout();
+        least * self.raft.randomized_election_timeout() / self.raft.election_timeout()
     }
 
     /// Whether this node may lead and should campaign now.
@@ -341,6 +359,9 @@ impl RaftNode {
         if role == StateRole::PreCandidate {
             self.quick_attempts = QUICK_ATTEMPTS;
             self.store_vote_early(term + 1, self.config.node);
+        } else if previous_role == StateRole::PreCandidate && self.leader().is_some() {
+            // With that vote on its disk, this node would restart in a later term, and depose the leader.
+            self.early_vote = None;
         }
         if role == StateRole::Leader {
             self.begin_leading();
@@ -362,6 +383,7 @@ impl RaftNode {
         // Only a learner's timeout can exceed the range that `raft` allows.
         self.raft.set_randomized_election_timeout(timeout.min(2 * least - 1));
         if self.raft.leader_id != 0 {
+            self.start_term = None;
             self.quick_attempts = 0;
             self.skipped_elections = 0;
             self.stop_awaiting_voters();

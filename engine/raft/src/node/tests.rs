@@ -12,6 +12,10 @@ fn entry(index: u64, term: u64) -> LogEntry {
 
 /// Node 1 of `voters`, with batches 1 to 5 of term 1, all committed.
 fn raft_node(voters: u64, policy: AcknowledgePolicy, has_data_loss: bool) -> RaftNode {
+    with_timeout(voters, policy, has_data_loss, 50 * MS)
+}
+
+fn with_timeout(voters: u64, policy: AcknowledgePolicy, has_data_loss: bool, election_timeout_ns: u64) -> RaftNode {
     let ids: Vec<_> = (1..=voters).map(NodeId).collect();
     let log = LogState {
         terms: vec![(LogIndex(1), Term(1))],
@@ -22,7 +26,7 @@ fn raft_node(voters: u64, policy: AcknowledgePolicy, has_data_loss: bool) -> Raf
         stored_position: 5 * 64,
         restriction: has_data_loss.then_some(Restriction::DataLoss),
     };
-    let config = Config { node: NodeId(1), heartbeat_ns: 10 * MS, election_timeout_ns: 50 * MS };
+    let config = Config { node: NodeId(1), heartbeat_ns: 10 * MS, election_timeout_ns };
     let state = HardState { term: Term(1), vote: None };
     let mut raft_node = RaftNode::new(config, state, &log, 99, 0);
     raft_node.set_acks_from_memory(raft_node.has_unsynced_acks());
@@ -66,6 +70,34 @@ fn ack(buffered: u64, stored: u64, is_recovering: bool) -> Body {
 
 fn committed(raft_node: &mut RaftNode) -> u64 {
     raft_node.poll_commit().index.0
+}
+
+/// Whether the node sends a PreVote between its last tick and `ms`.
+fn campaigns_until(raft_node: &mut RaftNode, ms: u64) -> bool {
+    raft_node.tick(ms * MS);
+    sent_by(raft_node).iter().any(|sent| matches!(sent.message.body, Body::PreVote(_)))
+}
+
+/// Regression: with an election timeout of 10 s, a cluster had no leader for 10 s after its start.
+#[test]
+fn a_node_without_a_leader_does_not_wait_for_a_long_election_timeout() {
+    let mut node = with_timeout(3, AcknowledgePolicy::Durable, false, 10_000 * MS);
+    assert_eq!([90, 150, 300, 450].map(|ms| campaigns_until(&mut node, ms)), [false, true, true, true]);
+}
+
+#[test]
+fn a_leader_and_a_candidate_get_the_whole_election_timeout() {
+    let (last_index, last_term) = (LogIndex(5), Term(1));
+    let request = VoteRequest { last_index, last_term, commit: last_index, commit_term: last_term, is_transfer: false };
+    let heartbeat = Heartbeat { commit: last_index, last: last_index, incarnation: 0 };
+    for (term, body) in [(1, Body::Heartbeat(heartbeat)), (2, Body::Vote(request))] {
+        let mut node = with_timeout(3, AcknowledgePolicy::Durable, false, 10_000 * MS);
+        assert!(campaigns_until(&mut node, 150));
+        deliver(&mut node, 2, term, body);
+        sent_by(&mut node);
+        assert_eq!(node.hard_state_stored.term, Term(term));
+        assert_eq!([10_100, 12_000].map(|ms| campaigns_until(&mut node, ms)), [false, true]);
+    }
 }
 
 #[test]

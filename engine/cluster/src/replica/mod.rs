@@ -149,7 +149,8 @@ impl<D: Driver> Replica<D> {
                 stored.journals,
                 Arc::clone(&host.platform),
                 parts.counters,
-            ),
+            )
+            .with_election_timeout(config.election_timeout_ns),
             addresses: parts.addresses,
             driver,
             park_max: Duration::from_nanos(config.heartbeat_ns / 4),

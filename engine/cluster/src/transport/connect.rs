@@ -2,7 +2,7 @@
 
 use super::{
     Connection, FENCE_BACKOFF_NS, FENCE_RETRY_NS, HANDSHAKE_NS_MAX, MaybeLog, PeerEvent, Peers, RETRY_NS,
-    REVERSE_RETRY_NS, SILENCE_NS_MAX, Stage, UNAUTHENTICATED_MAX,
+    REVERSE_RETRY_NS, SILENCE_TIMEOUT_NS_MIN, Stage, UNAUTHENTICATED_MAX,
 };
 use crate::replication::log::BufferSpace;
 use lockstep_net::{Close, CloseReason, ConnectionId, Connections, Driver, Handler, ListenerId};
@@ -10,6 +10,12 @@ use std::cmp::Reverse;
 use std::net::SocketAddr;
 
 impl Peers {
+    /// Keeps a silent connection open for at least the election timeout. A follower takes a close by its leader for
+    /// the leader's death, and campaigns at once.
+    pub fn with_election_timeout(self, timeout_ns: u64) -> Self {
+        Self { silence_timeout_ns: timeout_ns.max(SILENCE_TIMEOUT_NS_MIN), ..self }
+    }
+
     /// Connects to disconnected peers, closes silent connections, and resumes paused ones.
     pub fn maintain(&mut self, log: &mut MaybeLog<'_>, driver: &mut impl Driver) {
         let now_ns = self.now_ns;
@@ -39,7 +45,7 @@ impl Peers {
                     }
                 }
             }
-            let is_silent = now_ns.saturating_sub(peer.received_ns) > SILENCE_NS_MAX;
+            let is_silent = now_ns.saturating_sub(peer.received_ns) > self.silence_timeout_ns;
             let has_left = !self.identity.admits(peer.node, peer.membership_index);
             if peer.is_up && (is_silent || has_left || self.is_duplicate) {
                 driver.close(connection, Close::Now);
@@ -159,7 +165,7 @@ impl Peers {
         }
         if std::mem::take(&mut peer.is_up) {
             let node = peer.node;
-            let is_silent = self.now_ns.saturating_sub(peer.received_ns) > SILENCE_NS_MAX;
+            let is_silent = self.now_ns.saturating_sub(peer.received_ns) > self.silence_timeout_ns;
             let is_truncated = peer.channel.take().is_some_and(|c| c.has_partial_input())
                 && (is_silent || why == CloseReason::PeerClosed);
             (peer.keys, peer.gateway_keys) = (None, Default::default());

@@ -73,8 +73,8 @@ const ERROR_VISIBLE_NS: u64 = 3_000 * MS;
 const HANDSHAKE_NS_MAX: u64 = 1_000 * MS;
 /// An idle connection carries a keepalive at this interval.
 const KEEPALIVE_NS: u64 = 100 * MS;
-/// A connection that is silent for longer is closed and reopened.
-const SILENCE_NS_MAX: u64 = 1_000 * MS;
+/// The lowest value of [`Peers::silence_timeout_ns`].
+const SILENCE_TIMEOUT_NS_MIN: u64 = 1_000 * MS;
 /// The shortest time between two hard-state writes that only update how far the peers have acknowledged. No order waits
 /// for them.
 const CHECKPOINT_NS: u64 = 1_000 * MS;
@@ -234,6 +234,8 @@ pub struct Peers {
     first: usize,
     platform: SharedPlatform,
     now_ns: u64,
+    /// A connection that is silent for longer is closed and reopened.
+    silence_timeout_ns: u64,
     counters: LinkCounters,
     /// Rate-limits the log lines that peers can cause.
     warnings: Warnings,
@@ -318,6 +320,7 @@ impl Peers {
             connections: Vec::new(),
             journals,
             peer_set_version: 0,
+            silence_timeout_ns: SILENCE_TIMEOUT_NS_MIN,
             checkpoint_ns: 0,
             peer_membership_index: 0,
             removed_index: 0,

@@ -1,7 +1,7 @@
 //! Replicas lose a disk or their memory, hang, or diverge.
 
 use crate::support::environment::formatted;
-use crate::support::harness::Cluster;
+use crate::support::harness::{Cluster, host_ip};
 use crate::support::recovery::ACCEPT_ANY_LOSS;
 use crate::support::snapshots::{Image, flipped, stop_with_snapshot};
 use lockstep_api::admin::protocol::{AcceptLoss, AcceptedLoss, Command, NodeRole, Outcome, ProblemCode};
@@ -250,4 +250,25 @@ fn leader_with_hung_agent_transfers_leadership() {
         cluster.nodes[before].hanging = None;
         cluster.await_convergence();
     }
+}
+
+/// Regression: a silence of 2.5 s changed the leader, although the election timeout was 10 s. The leader closed its
+/// silent connections after a second, and its followers took that for its death.
+#[test]
+fn only_a_silence_beyond_the_election_timeout_changes_the_leader() {
+    let mut cluster = Cluster::with(|config| config.cluster.election_timeout_ms = 10_000);
+    assert!(cluster.run("a leader", |cluster| cluster.leader().is_some()) < Duration::from_secs(1));
+    let leader = cluster.await_leader();
+    let term = cluster.view(leader).term;
+    let followers = [(leader + 1) % 3, (leader + 2) % 3];
+    for at in followers {
+        cluster.network.cut(host_ip(cluster.nodes[at].id), host_ip(cluster.nodes[leader].id));
+    }
+    cluster.run_for(Duration::from_millis(2_500));
+    cluster.network.heal_all();
+    cluster.run_for(Duration::from_millis(500));
+    assert_eq!((cluster.leader(), cluster.view(leader).term), (Some(leader), term));
+    cluster.nodes[leader].hanging = Some(AgentName::Consensus);
+    cluster.run_for(Duration::from_secs(15));
+    assert!(followers.iter().any(|at| cluster.nodes[*at].status().unwrap().is_serving()));
 }

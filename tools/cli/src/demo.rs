@@ -9,6 +9,7 @@ mod cluster;
 pub mod latency;
 mod layout;
 mod market;
+mod output;
 mod site;
 mod stay;
 mod upgrade;
@@ -23,11 +24,12 @@ use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::notation::Table;
 use lockstep_runtime::notation::parse_duration;
 use lockstep_runtime::process::signals;
-use lockstep_testkit::audit::{self, AuditError};
+use lockstep_testkit::audit::{self, AuditError, Replayed};
 use lockstep_testkit::flow::{Flow, FlowError, Totals};
 use lockstep_testkit::standby::StandbyError;
 use lockstep_testkit::venue::{self, Ended, VenueDir, VenueError, VenueOptions, VenueProcess};
-use std::io::{IsTerminal, Write};
+use output::{LOG_NAME, Progress, log_line, print_line, print_table};
+use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -45,6 +47,8 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 /// Verification with fewer messages would be meaningless.
 const MESSAGES_MIN: u64 = 1_000;
 const TRADES_MIN: u64 = 50;
+/// Follows a measured time.
+const BUILD_NOTE: &str = if cfg!(debug_assertions) { " (slow debug build)" } else { "" };
 
 #[derive(Args)]
 pub struct DemoArguments {
@@ -55,7 +59,7 @@ pub struct DemoArguments {
     /// for an installed binary]
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
-    /// Keep the working directory; otherwise it is removed at the end, unless the demo fails
+    /// Keep the working directory, with the journals and the detailed log; by default it is kept only after a failure
     #[arg(long)]
     keep: bool,
     /// Then run the 24/7 preset with a moving market, all services and a console until Ctrl-C; with --cluster, on three
@@ -116,6 +120,8 @@ pub enum DemoError {
     Disconnected(u64),
     #[error("VERIFICATION FAILED: an ill-typed rule was deployed")]
     IllTypedRule,
+    #[error("VERIFICATION FAILED: the promotion lost messages, although the standby had caught up")]
+    LostWithSite,
 }
 
 impl DemoError {
@@ -138,7 +144,7 @@ pub fn run(arguments: &DemoArguments) -> Result<(), Fatal> {
     let path = venue::create_run_dir(arguments.dir.as_deref(), "demo");
     let failed = |e: DemoError| Fatal::new(ExitCode::CheckFailed, format!("demo: {e}"));
     let path = path.map_err(|error| failed(error.into()))?;
-    print_line(&format!("working directory: {}", path.display()));
+    output::create_log(&path).map_err(setup)?;
     let result = match (arguments.cluster, arguments.bypass) {
         _ if arguments.upgrade => upgrade::run(&binary, &path, arguments),
         (true, _) => cluster::run(&binary, &path, arguments),
@@ -149,8 +155,11 @@ pub fn run(arguments: &DemoArguments) -> Result<(), Fatal> {
         Ok(()) if arguments.stay => stay::run(&binary, &path, if arguments.cluster { cluster::NODES } else { 1 }),
         result => result,
     };
+    if let Err(error) = &result {
+        log_line(&format!("Result: failed. {error}"));
+    }
     if arguments.keep || !matches!(result, Ok(()) | Err(DemoError::Interrupted)) {
-        print_line(&format!("journal, configuration and log are kept in {}", path.display()));
+        print_line(&format!("The details ({LOG_NAME}) and the venue's files are in {}", path.display()));
     } else {
         let removed = std::fs::remove_dir_all(&path);
         removed.map_err(|error| failed(DemoError::Directory { what: "cannot remove", path, error }))?;
@@ -158,15 +167,9 @@ pub fn run(arguments: &DemoArguments) -> Result<(), Fatal> {
             // A failure is ignored, because the file may belong to another user.
             let _ = std::fs::remove_file(&cache.path);
         }
-        print_line("the working directory was removed; --keep keeps it");
+        print_line("To keep the detailed log and the venue's files, add --keep.");
     }
     result.map_err(failed)
-}
-
-/// Prints a line, ignoring a broken pipe.
-fn print_line(text: &str) {
-    let mut out = std::io::stdout().lock();
-    let _ = writeln!(out, "{text}").and_then(|()| out.flush());
 }
 
 /// The paths of a log buffer, in `/dev/shm` if that exists, and of the metrics file beside it. Both are removed on
@@ -196,7 +199,6 @@ impl Drop for TempLogBuffer {
 struct Demo<'a> {
     binary: &'a Path,
     path: &'a Path,
-    keep: bool,
     load: Duration,
     allow_volatile: bool,
     directory: VenueDir,
@@ -211,9 +213,7 @@ impl<'a> Demo<'a> {
             Volatility::of(path).map_err(|error| DemoError::Directory { what, path: path.to_owned(), error })?;
         let allow_volatile = volatility != Volatility::Durable;
         if let Volatility::Volatile(file_system) = volatility {
-            print_line(&format!(
-                "note: this directory is on {file_system}, which is volatile, so `durable` is no safer than `local` here"
-            ));
+            print_line(&format!("Note: the demo's files are on {file_system}, so they never reach a disk."));
         }
         let log_buffer = TempLogBuffer::new(path, "venue");
         let plan = VenueOptions {
@@ -229,7 +229,6 @@ impl<'a> Demo<'a> {
         Ok(Self {
             binary,
             path,
-            keep: arguments.keep,
             load: arguments.duration,
             allow_volatile,
             directory: VenueDir::create(path, plan)?,
@@ -238,30 +237,33 @@ impl<'a> Demo<'a> {
     }
 
     fn run(mut self) -> Result<(), DemoError> {
+        print_line(&format!("This demo kills a venue twice while {SESSIONS} clients trade on it.\n"));
         venue::format(self.binary, &self.directory)?;
         let mut flow = Flow::new(&self.directory, SEED).map_err(DemoError::of_clients)?;
         flow.stop_when(signals::stop_requested);
-        for policy in ["durable", "local"] {
-            self.crash(&mut flow, policy)?;
-        }
-        let ended = self.restart_and_trade(&mut flow)?;
-        self.verify(&flow, &ended)?;
+        print_line("1. Under the policy `durable`, an order is acknowledged once it is on disk.");
+        let venue = self.start(&mut flow, "durable")?;
+        self.crash(&mut flow, venue)?;
+        let venue = self.restart(&mut flow, "local")?;
+        print_line("2. Under the policy `local`, it is acknowledged once it is in shared memory.");
+        self.crash(&mut flow, venue)?;
+        let venue = self.restart(&mut flow, "durable")?;
+        trade(&mut flow, self.load / 5, RATE_PER_S)?;
+        verify_streams(&mut flow, venue.address)?.print();
+        flow.log_out(TIMEOUT).map_err(DemoError::of_clients)?;
+        self.verify_state(&flow, &venue.stop()?)?;
         self.latency();
-        if self.keep {
-            self.files();
-        }
+        print_line("\nResult: passed. No acknowledged order was lost or duplicated.");
         Ok(())
     }
 
-    /// Starts the venue and kills it with SIGKILL under load.
-    fn crash(&mut self, flow: &mut Flow, policy: &'static str) -> Result<(), DemoError> {
-        let venue = self.start(policy)?;
-        self.connect(flow, &venue)?;
+    /// Kills the venue with SIGKILL under load.
+    fn crash(&self, flow: &mut Flow, venue: VenueProcess) -> Result<(), DemoError> {
         let started = Instant::now();
         let kill_at = self.load * 2 / 5;
         let mut venue = Some(venue);
         let mut killed = None;
-        let mut progress = Progress::new(flow.totals());
+        let mut progress = Progress::start();
         let traded = flow.trade(self.load, RATE_PER_S, &mut |totals| {
             progress.show(totals);
             if started.elapsed() >= kill_at
@@ -271,7 +273,6 @@ impl<'a> Demo<'a> {
             }
             !signals::stop_requested()
         });
-        progress.end();
         traded.map_err(DemoError::of_clients)?;
         if signals::stop_requested() {
             return Err(DemoError::Interrupted);
@@ -284,48 +285,14 @@ impl<'a> Demo<'a> {
         flow.wait_down(TIMEOUT).map_err(DemoError::of_clients)?;
         let totals = flow.totals();
         print_line(&format!(
-            "  SIGKILL under load: clients have received {} acknowledgements, {} requests are in flight",
-            totals.acknowledgements, totals.unanswered
+            "   Killed the venue after {} orders, with {} requests in flight.",
+            totals.orders, totals.unanswered
         ));
         Ok(())
     }
 
-    /// Restarts the venue, resends unacknowledged requests, re-reads the day's streams, and stops
-    /// cleanly.
-    fn restart_and_trade(&mut self, flow: &mut Flow) -> Result<Ended, DemoError> {
-        let venue = self.start("durable")?;
-        self.connect(flow, &venue)?;
-        let mut progress = Progress::new(flow.totals());
-        let traded = flow.trade(self.load / 5, RATE_PER_S, &mut |totals| {
-            progress.show(totals);
-            !signals::stop_requested()
-        });
-        progress.end();
-        traded.map_err(DemoError::of_clients)?;
-        if signals::stop_requested() {
-            return Err(DemoError::Interrupted);
-        }
-        trade_enough(flow)?;
-        let recorded = flow.totals().acknowledgements;
-        let same = flow.reread_streams(venue.address, TIMEOUT).map_err(DemoError::of_clients)?;
-        print_line("verification");
-        at_least("acknowledgements", recorded, MESSAGES_MIN)?;
-        // Each session's account query after login adds a message, so the stream may be longer than
-        // what was recorded.
-        at_least("acknowledgements replayed", same, recorded)?;
-        print_line(&format!(
-            "  clients replayed the whole day from message 1: all {recorded} acknowledgements are present, \
-                 unchanged, exactly once and without gaps"
-        ));
-        let trades = flow.check_trades().map_err(DemoError::of_clients)?;
-        at_least("trades", trades, TRADES_MIN)?;
-        print_line(&format!("  each of {trades} trades was reported to one buyer and one seller with identical terms"));
-        flow.log_out(TIMEOUT).map_err(DemoError::of_clients)?;
-        Ok(venue.stop()?)
-    }
-
     /// Compares the final state of the clients, the node and an independent replay.
-    fn verify(&self, flow: &Flow, ended: &Ended) -> Result<(), DemoError> {
+    fn verify_state(&self, flow: &Flow, ended: &Ended) -> Result<(), DemoError> {
         if !ended.status.success() {
             let status = ended.status;
             let log = ended.log.clone();
@@ -337,30 +304,23 @@ impl<'a> Demo<'a> {
         audit::compare_hashes(ended.state(), &replayed)?;
         let in_child = audit::replay_in_child(self.binary, &self.directory.data())?;
         audit::compare_hashes(Some(in_child), &replayed)?;
-        print_line(&format!(
-            "  the venue's state hash matches an independent replay: {} at sequence {}\n  \
-             (`lockstep journal replay` in a separate process; {} records in {} batches replayed in {} ms, {} digests in the log compared)",
+        log_line(&format!(
+            "state hash {} at sequence {}; {} batches replayed in {} ms; {} digests in the log compared",
             replayed.hash(),
             replayed.sequence(),
-            replayed.records,
             replayed.batches,
             elapsed.as_millis(),
             replayed.digests_compared
         ));
-        let compared = audit::compare_sessions(flow, &replayed.machine)?;
-        at_least("messages in the state", compared.messages, MESSAGES_MIN)?;
-        print_line(&format!(
-            "  the state matches everything that {} sessions received: {} open orders with their terms, and \
-             the next sequence numbers after {} messages",
-            compared.sessions, compared.open_orders, compared.messages
-        ));
-        Ok(())
+        print_line(&format!("  A replay of the journal's {} records gives the venue's final state.", replayed.records));
+        verify_sessions(flow, &replayed)
     }
 
     /// Prints the latency table. A failed measurement does not fail the demo.
     fn latency(&self) {
         let cores = latency::Cores::of_this_machine();
-        print_line(&format!("round-trip latency, one order in flight, {}, µs", cores.describe()));
+        log_line(cores.describe());
+        print_line(&format!("\nRound trip of one order at a time, in microseconds{BUILD_NOTE}:"));
         let header = ["policy", "driver", "orders/s", "p50", "p99", "p99.9", "max"];
         let mut table = Table::new(header).align_numbers();
         let mut rows = Vec::new();
@@ -376,56 +336,88 @@ impl<'a> Demo<'a> {
                 });
             match row {
                 Ok(row) => rows.push(row),
-                Err(error) => print_line(&format!("  {policy} not measured: {error}")),
+                Err(error) => {
+                    print_line(&format!("  `{policy}` could not be measured. The detailed log says why."));
+                    log_line(&error.to_string());
+                }
             }
         }
         rows.iter().for_each(|row| table.row(table_row(row)));
         print_table(&table);
         print_line(&format!("  {}", latency::explain(&rows)));
-        if cfg!(debug_assertions) {
-            print_line("  (this build is not optimised; `cargo run --release -- demo` gives realistic figures)");
-        }
     }
 
-    fn files(&self) {
-        print_line(&format!(
-            "files in {}\n  venue.toml     configuration (users T1 to T{SESSIONS}, password {})\n  \
-             data/journal   the log; `lockstep journal inspect | verify | replay`\n  data/streams   outbound messages of each session\n  \
-             serve.log      event log",
-            self.path.display(),
-            self.directory.password
-        ));
-    }
-
-    fn start(&mut self, policy: &'static str) -> Result<VenueProcess, DemoError> {
+    /// Starts the venue. The clients log in, and resend the requests that have no response.
+    fn start(&mut self, flow: &mut Flow, policy: &'static str) -> Result<VenueProcess, DemoError> {
         self.directory.plan.policy = policy;
         self.directory.write_config()?;
-        let started = Instant::now();
         let venue = VenueProcess::start(self.binary, &self.directory)?;
-        for line in venue.lines().iter().filter(|line| line.starts_with("recover")) {
-            print_line(&format!("  {line}"));
-        }
-        print_line(&format!(
-            "venue with policy `{policy}`, pid {}, on {} ({}), ready after {} ms",
-            venue.id(),
-            venue.address,
-            venue.driver,
-            started.elapsed().as_millis()
-        ));
+        let password = &self.directory.password;
+        log_line(&format!("pid {}, policy {policy}, users T1 to T{SESSIONS}, password {password}", venue.id()));
+        log_line(&venue.lines().join("\n"));
+        flow.connect(venue.address, TIMEOUT).map_err(DemoError::of_clients)?;
         Ok(venue)
     }
 
-    fn connect(&self, flow: &mut Flow, venue: &VenueProcess) -> Result<(), DemoError> {
-        let before = flow.totals();
-        flow.connect(venue.address, TIMEOUT).map_err(DemoError::of_clients)?;
-        let after = flow.totals();
-        let missed = after.acknowledgements - before.acknowledgements;
+    fn restart(&mut self, flow: &mut Flow, policy: &'static str) -> Result<VenueProcess, DemoError> {
+        let started = Instant::now();
+        let resent = flow.totals().resent;
+        let venue = self.start(flow, policy)?;
         print_line(&format!(
-            "  {SESSIONS} sessions logged in: received {missed} missed messages, resent {} unacknowledged requests",
-            after.resent - before.resent
+            "   It was back after {} ms, and the clients resent {} requests.",
+            started.elapsed().as_millis(),
+            flow.totals().resent - resent
         ));
-        Ok(())
+        Ok(venue)
     }
+}
+
+fn trade(flow: &mut Flow, duration: Duration, rate_per_s: u64) -> Result<(), DemoError> {
+    let mut progress = Progress::start();
+    let traded = flow.trade(duration, rate_per_s, &mut |totals| {
+        progress.show(totals);
+        !signals::stop_requested()
+    });
+    traded.map_err(DemoError::of_clients)?;
+    if signals::stop_requested() { Err(DemoError::Interrupted) } else { Ok(()) }
+}
+
+/// How much of the clients' records was compared with the venue's streams.
+struct Verified {
+    acknowledgements: u64,
+    trades: u64,
+}
+
+impl Verified {
+    fn print(&self) {
+        let Self { acknowledgements, trades } = self;
+        print_line("\nChecked:");
+        print_line(&format!(
+            "  The venue still has all {acknowledgements} acknowledgements, unchanged and exactly once."
+        ));
+        print_line(&format!("  In all {trades} trades, the buyer and the seller got the same terms."));
+    }
+}
+
+/// Reads every session's messages again from `address`, and compares them with what the clients have recorded.
+fn verify_streams(flow: &mut Flow, address: SocketAddr) -> Result<Verified, DemoError> {
+    trade_enough(flow)?;
+    let acknowledgements = flow.totals().acknowledgements;
+    let same = flow.reread_streams(address, TIMEOUT).map_err(DemoError::of_clients)?;
+    at_least("acknowledgements", acknowledgements, MESSAGES_MIN)?;
+    // Each session's account query after login adds a message, so the stream may be longer than what was recorded.
+    at_least("acknowledgements replayed", same, acknowledgements)?;
+    let trades = flow.check_trades().map_err(DemoError::of_clients)?;
+    at_least("trades", trades, TRADES_MIN)?;
+    Ok(Verified { acknowledgements, trades })
+}
+
+/// Compares the clients' open orders and next sequence numbers with a replayed state.
+fn verify_sessions(flow: &Flow, replayed: &Replayed) -> Result<(), DemoError> {
+    let compared = audit::compare_sessions(flow, &replayed.machine)?;
+    at_least("messages in the state", compared.messages, MESSAGES_MIN)?;
+    print_line(&format!("  That state has the {} open orders that the clients expect.", compared.open_orders));
+    Ok(())
 }
 
 /// Keeps trading if a busy host produced too few messages for verification, then waits for all
@@ -458,57 +450,4 @@ fn table_row(row: &latency::Row) -> [String; 7] {
         us(s.p99_9),
         us(s.max),
     ]
-}
-
-fn print_table(table: &Table) {
-    for line in table.to_string().lines() {
-        print_line(&format!("  {line}"));
-    }
-}
-
-/// Shows progress: one line that is overwritten on a terminal, otherwise one line per second.
-struct Progress {
-    started: Instant,
-    shown: Instant,
-    period: Duration,
-    is_terminal: bool,
-    before: Totals,
-}
-
-impl Progress {
-    fn new(before: Totals) -> Self {
-        let is_terminal = std::io::stdout().is_terminal();
-        let period = Duration::from_millis(if is_terminal { 100 } else { 1000 });
-        let now = Instant::now();
-        Self { started: now, shown: now, period, is_terminal, before }
-    }
-
-    fn show(&mut self, totals: &Totals) {
-        if self.shown.elapsed() < self.period {
-            return;
-        }
-        self.shown = Instant::now();
-        let ms = (self.started.elapsed().as_millis() as u64).max(1);
-        let line = format!(
-            "  {:>5}.{} s  {} orders  {} trades  {} acknowledgements  {} requests/s",
-            ms / 1000,
-            ms % 1000 / 100,
-            totals.orders,
-            totals.trades,
-            totals.acknowledgements,
-            (totals.requests - self.before.requests) * 1000 / ms
-        );
-        if self.is_terminal {
-            let mut out = std::io::stdout().lock();
-            let _ = write!(out, "\r{line}").and_then(|()| out.flush());
-        } else {
-            print_line(&line);
-        }
-    }
-
-    fn end(&self) {
-        if self.is_terminal {
-            print_line("");
-        }
-    }
 }

@@ -5,7 +5,8 @@
 //! The kernel removes them when the demo exits, even if it is killed.
 
 use super::latency::{self, Cores, LatencyError};
-use super::{DemoError, SEED, SESSIONS, TIMEOUT, TempLogBuffer, print_line, print_table};
+use super::output::{log_line, print_line, print_table};
+use super::{BUILD_NOTE, DemoError, SEED, SESSIONS, TIMEOUT, TempLogBuffer, Verified};
 use lockstep_api::admin::client::AdminClient;
 use lockstep_api::admin::protocol::{BypassStatus, Command, SetBypass};
 use lockstep_bench::measure::latency::{Summary, us};
@@ -13,7 +14,7 @@ use lockstep_bench::measure::stats::median;
 use lockstep_runtime::notation::Table;
 use lockstep_runtime::process::signals;
 use lockstep_testkit::flow::Flow;
-use lockstep_testkit::venue::{self, VenueDir, VenueOptions, VenueProcess};
+use lockstep_testkit::venue::{self, Ended, VenueDir, VenueError, VenueOptions, VenueProcess};
 use lockstep_xdp::{PacketLoss, VirtualWire};
 use std::path::Path;
 use std::time::Duration;
@@ -34,6 +35,7 @@ struct Demo {
 }
 
 pub fn run(binary: &Path, path: &Path, load: Duration) -> Result<(), DemoError> {
+    print_line("This demo runs a venue with kernel bypass (AF_XDP) on a pair of virtual NICs.\n");
     let wire = VirtualWire::new(1).map_err(DemoError::Wire)?;
     let log_buffer = TempLogBuffer::new(path, "bypass");
     let cores = Cores::of_this_machine();
@@ -55,7 +57,7 @@ pub fn run(binary: &Path, path: &Path, load: Duration) -> Result<(), DemoError> 
     let admin = AdminClient::connect_within(&directory.admin_socket(), TIMEOUT)?;
     let mut demo = Demo { wire, directory, venue, admin, cores };
     let status = demo.status()?;
-    print_line(&format!(
+    log_line(&format!(
         "venue on {} with kernel bypass on {} (native XDP: {}, zero copy: {}), pid {}",
         demo.venue.address,
         status.interface,
@@ -65,8 +67,11 @@ pub fn run(binary: &Path, path: &Path, load: Duration) -> Result<(), DemoError> 
     ));
     demo.compare(load / (2 * ROUNDS))?;
     demo.trade_with_losses(load)?;
-    demo.venue.stop()?;
-    print_line("the venue stopped cleanly; the virtual network is removed on exit");
+    let Ended { status, log, .. } = demo.venue.stop()?;
+    if !status.success() {
+        return Err(VenueError::Ended { status, log }.into());
+    }
+    print_line("\nResult: passed. Every response arrived exactly once and in order.");
     Ok(())
 }
 
@@ -77,10 +82,8 @@ impl Demo {
 
     /// Measures the same load with and without bypass, in interleaved rounds.
     fn compare(&mut self, each: Duration) -> Result<(), DemoError> {
-        print_line(&format!(
-            "latency, closed loop, one order in flight, {}, median of {ROUNDS} rounds, µs",
-            self.cores.describe()
-        ));
+        print_line(&format!("1. Round trip of one order at a time, in microseconds{BUILD_NOTE}:"));
+        log_line(&format!("{}; median of {ROUNDS} rounds", self.cores.describe()));
         let mut rounds: [Vec<Summary>; 2] = Default::default();
         let mut sent = 0;
         for _ in 0..ROUNDS {
@@ -92,14 +95,14 @@ impl Demo {
                 let before: BypassStatus = self.admin.ask(Command::SetBypass(set), None)?;
                 match self.measure(each) {
                     Ok(summary) => summaries.push(summary),
-                    Err(error) => print_line(&format!("  round not measured: {error}")),
+                    Err(error) => log_line(&format!("round not measured: {error}")),
                 }
                 sent += self.status()?.packets_sent - before.packets_sent;
             }
         }
         let [kernel, bypass] = rounds;
         if kernel.is_empty() || bypass.is_empty() {
-            print_line("  not measured: the host is too busy");
+            print_line("   It could not be measured. The detailed log says why.");
             return Ok(());
         }
         let mut table = Table::new(["", "kernel", "bypass", "ratio"]).align_numbers();
@@ -114,13 +117,9 @@ impl Demo {
         print_table(&table);
         let responses: u64 = bypass.iter().map(|summary| summary.count).sum();
         if sent < responses / 2 {
-            print_line(
-                "  warning: the host is so busy that most responses fell back to the kernel, so the comparison is unreliable",
-            );
+            print_line("   These times are unreliable: on this busy host, the kernel sent most replies.");
         }
-        print_line(&format!(
-            "  {sent} packets bypassed the kernel. Virtual NICs copy every packet; a physical NIC in zero-copy mode gains more"
-        ));
+        print_line(&format!("   {sent} packets bypassed the kernel."));
         Ok(())
     }
 
@@ -135,6 +134,7 @@ impl Demo {
 
     /// Drops packets in both directions while all sessions trade, then verifies every response.
     fn trade_with_losses(&mut self, load: Duration) -> Result<(), DemoError> {
+        print_line(&format!("2. Drop 1 % of the packets in both directions, while {SESSIONS} clients trade."));
         let before = self.status()?;
         let mut directory = self.directory.clone();
         directory.plan.symbols.retain(|symbol| symbol != latency::SYMBOL);
@@ -147,28 +147,25 @@ impl Demo {
             flow.trade(load, RATE_PER_S, &mut |_| !signals::stop_requested()).map_err(DemoError::of_clients)?;
             flow.drain(TIMEOUT).map_err(DemoError::of_clients)?;
             drop(loss);
-            let recorded = flow.totals();
+            let acknowledgements = flow.totals().acknowledgements;
             flow.reread_streams(address, TIMEOUT).map_err(DemoError::of_clients)?;
-            flow.check_trades().map_err(DemoError::of_clients)?;
+            let trades = flow.check_trades().map_err(DemoError::of_clients)?;
             flow.log_out(TIMEOUT).map_err(DemoError::of_clients)?;
-            Ok(recorded)
+            Ok(Verified { acknowledgements, trades })
         };
-        let totals = self.wire.as_client(trade).map_err(DemoError::Wire)??;
+        let verified = self.wire.as_client(trade).map_err(DemoError::Wire)??;
         if signals::stop_requested() {
             return Err(DemoError::Interrupted);
         }
         let after = self.status()?;
         print_line(&format!(
-            "1 % packet loss in both directions for {} s: {SESSIONS} sessions sent {} requests\n  \
-             {} kernel fallbacks ({} attempts failed), {} takeovers\n  \
-             all {} responses arrived exactly once and in order, and match a replay of the day's streams",
-            load.as_secs(),
-            totals.requests,
+            "   Connections fell back to the kernel {} times ({} attempts failed).\n   \
+             They were moved to the bypass {} times.",
             after.fallbacks - before.fallbacks,
             after.fallbacks_failed - before.fallbacks_failed,
-            after.takeovers - before.takeovers,
-            totals.acknowledgements
+            after.takeovers - before.takeovers
         ));
+        verified.print();
         Ok(())
     }
 }

@@ -1,9 +1,8 @@
 //! `lockstep demo --cluster`: three nodes and a gateway on one host. The leader is killed under load, the cluster fails
 //! over, and the clients stay connected.
 
-use super::{
-    DemoArguments, DemoError, MESSAGES_MIN, Progress, SEED, SESSIONS, TIMEOUT, TRADES_MIN, at_least, print_line,
-};
+use super::output::{log_line, print_line};
+use super::{DemoArguments, DemoError, SEED, SESSIONS, TIMEOUT, verify_sessions, verify_streams};
 use lockstep_journal::log_buffer;
 use lockstep_journal::storage::Volatility;
 use lockstep_runtime::counters::CounterId;
@@ -30,14 +29,18 @@ pub(super) const CLUSTER: &str = "heartbeat = \"20ms\"\nelection_timeout = \"300
 const GATEWAY: &str = "stale_after = \"60s\"\ngrace = \"60s\"";
 
 pub fn run(binary: &Path, path: &Path, arguments: &DemoArguments) -> Result<(), DemoError> {
+    print_line(&format!("This demo runs three nodes. {SESSIONS} clients trade on them through a gateway.\n"));
     let mut demo = ClusterDemo::start(binary, path, arguments)?;
     demo.fail_leader()?;
     if !arguments.stay {
         // The promotion ends the session, and with it the clients' records.
-        demo.verify_streams()?;
+        let count = verify_streams(&mut demo.flow, demo.gateway.address)?.acknowledgements;
+        print_line(&format!("   The new leader has all {count} acknowledgements, unchanged and exactly once."));
         demo.fail_site(binary)?;
     }
-    demo.verify()
+    demo.verify()?;
+    print_line("\nResult: passed. No acknowledged order was lost or duplicated.");
+    Ok(())
 }
 
 /// Polls until `found` returns a value.
@@ -60,8 +63,6 @@ pub(super) struct ClusterDemo {
     _gateway_process: VenueProcess,
     pub flow: Flow,
     pub load: Duration,
-    /// Index of the node that led at the last [`Self::find_leader`].
-    pub leader: usize,
 }
 
 impl Drop for ClusterDemo {
@@ -109,14 +110,8 @@ impl ClusterDemo {
         flow.stop_when(signals::stop_requested);
         let limits = if arguments.upgrade { GATEWAY } else { "" };
         let gateway = GatewayDir::for_cluster(&path.join("gateway"), &cluster, limits)?;
-        let mut demo = Self {
-            cluster,
-            _gateway_process: gateway.start(binary)?,
-            gateway,
-            flow,
-            load: arguments.duration,
-            leader: 0,
-        };
+        let mut demo =
+            Self { cluster, _gateway_process: gateway.start(binary)?, gateway, flow, load: arguments.duration };
         for at in 0..NODES {
             demo.cluster.start(at)?;
         }
@@ -125,41 +120,39 @@ impl ClusterDemo {
     }
 
     fn fail_leader(&mut self) -> Result<(), DemoError> {
-        print_line(&format!(
-            "three nodes; an order is acknowledged when it is durable on a quorum of two; {SESSIONS} clients trade through a gateway"
-        ));
         self.trade(self.load * 2 / 5)?;
         let leader = self.find_leader()?;
         let before = self.flow.totals();
         self.flow.take_responses();
         self.cluster.kill(leader)?;
+        print_line(&format!(
+            "1. Killed the leader, node {}, with {} requests in flight.",
+            leader + 1,
+            before.unanswered
+        ));
         self.trade(self.load / 5)?;
-        let disconnects = self.count_disconnects(before.disconnects)?;
+        self.check_connected(before.disconnects)?;
         let responses = self.flow.take_responses();
         let pause = responses.iter().map(|response| response.took).max();
         print_line(&format!(
-            "  SIGKILL to the leader, node {}, under load, with {} requests in flight\n  \
-             node {} is the new leader: {disconnects} disconnects; the slowest acknowledgement took {} ms",
-            leader + 1,
-            before.unanswered,
+            "   Node {} took over. No client was disconnected or waited more than {} ms.",
             self.find_leader()? + 1,
-            pause.unwrap_or_default().as_millis()
+            pause.unwrap_or_default().as_micros().div_ceil(1000)
         ));
         // The old leader catches up under load.
         self.cluster.start(leader)?;
-        print_line(&format!("  node {} restarted", leader + 1));
+        log_line(&format!("node {} restarted", leader + 1));
         self.trade(self.load * 2 / 5)
     }
 
-    /// Waits until every request has a response, and returns the disconnects since there were `before`. Fails if there
-    /// is one.
-    pub fn count_disconnects(&mut self, before: u64) -> Result<u64, DemoError> {
+    /// Waits until every request has a response. Fails if there have been more disconnects than `before`.
+    pub fn check_connected(&mut self, before: u64) -> Result<(), DemoError> {
         let drained = self.flow.drain(TIMEOUT);
         let count = self.flow.totals().disconnects - before;
         if count > 0 {
             return Err(DemoError::Disconnected(count));
         }
-        drained.map(|()| count).map_err(DemoError::of_clients)
+        drained.map_err(DemoError::of_clients)
     }
 
     /// Connects the clients to the gateway, which rejects logins until there is a leader.
@@ -170,51 +163,23 @@ impl ClusterDemo {
     }
 
     /// Waits until a node serves, and returns its index.
-    pub fn find_leader(&mut self) -> Result<usize, DemoError> {
+    pub fn find_leader(&self) -> Result<usize, DemoError> {
         let serves = |node: &ClusterNode| node.process.is_some() && node.counter(CounterId::Serving) == 1;
-        self.leader = wait_for("a leader", || self.cluster.nodes.iter().position(serves))?;
-        Ok(self.leader)
+        wait_for("a leader", || self.cluster.nodes.iter().position(serves))
     }
 
     pub(super) fn trade(&mut self, duration: Duration) -> Result<(), DemoError> {
-        let mut progress = Progress::new(self.flow.totals());
-        let traded = self.flow.trade(duration, RATE_PER_S, &mut |totals| {
-            progress.show(totals);
-            !signals::stop_requested()
-        });
-        progress.end();
-        traded.map_err(DemoError::of_clients)?;
-        if signals::stop_requested() { Err(DemoError::Interrupted) } else { Ok(()) }
-    }
-
-    /// Compares what the clients have recorded in this session with the leader's streams, and buyers with sellers.
-    fn verify_streams(&mut self) -> Result<(), DemoError> {
-        super::trade_enough(&mut self.flow)?;
-        let leader = self.find_leader()?;
-        let recorded = self.flow.totals().acknowledgements;
-        let reread = self.flow.reread_streams(self.gateway.address, TIMEOUT);
-        let same = reread.map_err(DemoError::of_clients)?;
-        print_line("verification");
-        at_least("acknowledgements", recorded, MESSAGES_MIN)?;
-        at_least("acknowledgements replayed", same, recorded)?;
-        print_line(&format!(
-            "  all {recorded} acknowledgements are in the streams of node {}: unchanged, exactly once and without gaps",
-            leader + 1
-        ));
-        let trades = self.flow.check_trades().map_err(DemoError::of_clients)?;
-        at_least("trades", trades, TRADES_MIN)?;
-        print_line(&format!("  each of {trades} trades was reported to one buyer and one seller with identical terms"));
-        Ok(())
+        super::trade(&mut self.flow, duration, RATE_PER_S)
     }
 
     /// Compares the clients' records, the nodes' states and an independent replay.
     pub fn verify(&mut self) -> Result<(), DemoError> {
-        self.verify_streams()?;
+        verify_streams(&mut self.flow, self.gateway.address)?.print();
         self.flow.log_out(TIMEOUT).map_err(DemoError::of_clients)?;
         // On a busy host, rereading the streams can cause an election.
         self.find_leader()?;
         self.cluster.await_converged(TIMEOUT)?;
-        self.compare_states(self.leader)
+        self.compare_states(self.find_leader()?)
     }
 
     fn compare_states(&mut self, leader: usize) -> Result<(), DemoError> {
@@ -237,13 +202,9 @@ impl ClusterDemo {
         states.sort_unstable();
         let journal = self.cluster.nodes[leader].directory.journal();
         let replayed = audit::replay(&journal)?;
-        let mut all = match states.len() {
-            2 => "both are equal, and equal",
-            _ => "all three are equal, and equal",
-        };
         for (at, state) in states {
             let hash = state.as_ref().map(|(hash, _)| hash.clone());
-            print_line(&format!("  state hash of node {}: {}", at + 1, hash.unwrap_or_default()));
+            log_line(&format!("state hash of node {}: {}", at + 1, hash.unwrap_or_default()));
             // An idle leader writes empty batches during a migration, even while its peers stop.
             // The hash covers the batch index, so a node that has every record may still have a
             // different hash than the whole log.
@@ -251,18 +212,12 @@ impl ClusterDemo {
             let has_all_records = state.as_ref().is_some_and(|(_, sequence)| *sequence == replayed.sequence());
             if has_all_records && index < replayed.machine.last_index().0 {
                 audit::compare_hashes(state, &audit::replay_until(&journal, index)?)?;
-                all = "the nodes stopped at different empty batches; up to its last one, each hash is equal";
             } else {
                 audit::compare_hashes(state, &replayed)?;
             }
         }
-        print_line(&format!("  {all} to that of an independent replay of {} records", replayed.records));
-        let compared = audit::compare_sessions(&self.flow, &replayed.machine)?;
-        at_least("messages in the state", compared.messages, MESSAGES_MIN)?;
-        print_line(&format!(
-            "  the state matches everything that {} sessions received: {} open orders, and the next sequence numbers after {} messages",
-            compared.sessions, compared.open_orders, compared.messages
-        ));
-        Ok(())
+        let records = replayed.records;
+        print_line(&format!("  A replay of the journal's {records} records gives each node's final state."));
+        verify_sessions(&self.flow, &replayed)
     }
 }

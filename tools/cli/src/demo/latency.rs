@@ -10,7 +10,7 @@ use lockstep_bench::load::run::run;
 use lockstep_bench::load::schedule::Profile;
 use lockstep_bench::load::stream::{Market, Mix};
 use lockstep_bench::measure::latency::Summary;
-use lockstep_bench::measure::pauses::{Pauses, Spoiled};
+use lockstep_bench::measure::pauses::Pauses;
 use lockstep_bench::measure::thread::Idle;
 use lockstep_net::DriverKind;
 use lockstep_record::Quantity;
@@ -80,7 +80,6 @@ pub struct Row {
     pub per_s: u64,
     pub summary: Summary,
     pub pauses: Pauses,
-    pub spoiled: Spoiled,
 }
 
 /// Runs a separate venue in `path` and measures it.
@@ -107,26 +106,16 @@ pub fn measure(
     let report = load(&directory, venue.address, 1, cores, DURATION)?;
     let driver = venue.driver.clone();
     venue.stop()?;
-    Ok(Row {
-        policy,
-        driver,
-        per_s: report.completed_per_s,
-        summary: report.all,
-        pauses: report.pauses,
-        spoiled: report.spoiled,
-    })
+    Ok(Row { policy, driver, per_s: report.completed_per_s, summary: report.all, pauses: report.pauses })
 }
 
 /// One line that explains the table.
 pub fn explain(rows: &[Row]) -> String {
-    let policies = "`durable` waits for the disk, `local` only for memory";
-    let longest_ms = Pauses::sum(rows.iter().map(|row| row.pauses)).longest_ns / 1_000_000;
-    let paused = rows.iter().filter(|row| row.pauses.count > 0);
-    let spoiled = Vec::from_iter(paused.map(|row| format!("{} of `{}`", row.spoiled, row.policy)));
-    if spoiled.is_empty() {
-        return format!("{policies}; half of the orders took longer than p50, and 1 in 100 longer than p99");
+    let pauses = Pauses::sum(rows.iter().map(|row| row.pauses));
+    if pauses.count == 0 {
+        return "Half of the orders took longer than p50, and 1 in 100 longer than p99.".to_owned();
     }
-    format!("{policies}; this host paused threads for up to {longest_ms} ms, which spoils {}", spoiled.join(", "))
+    format!("These times include pauses of up to {} ms that this host caused.", pauses.longest_ns.div_ceil(1_000_000))
 }
 
 /// Measures a running venue with one session, which trades in the symbol [`SYMBOL`].

@@ -2,10 +2,12 @@
 //! standby at another site is force-promoted, and the cluster then fails back.
 
 use super::cluster::{ClusterDemo, wait_for};
-use super::{DemoError, TIMEOUT, print_line};
+use super::output::{log_line, print_line};
+use super::{DemoError, TIMEOUT};
 use lockstep_runtime::counters::CounterId;
 use lockstep_testkit::child::WithDeadline;
 use lockstep_testkit::standby;
+use serde_json::Value;
 use std::path::Path;
 use std::process;
 use std::time::Instant;
@@ -14,14 +16,11 @@ impl ClusterDemo {
     pub(super) fn fail_site(&mut self, binary: &Path) -> Result<(), DemoError> {
         let site_of_leader = self.cluster.nodes.len();
         let standby = self.add_standby(site_of_leader + 1)?;
-        print_line(&format!(
-            "node {} joins as a standby at a second site: it replicates every order but does not vote",
-            standby + 1
-        ));
+        print_line(&format!("2. Added node {} as a standby for a second site, and let it catch up.", standby + 1));
         self.trade(self.load / 5)?;
         self.flow.drain(TIMEOUT).map_err(DemoError::of_clients)?;
-        standby::await_caught_up(&self.cluster, self.leader, standby)?;
-        let old = self.leader;
+        let old = self.find_leader()?;
+        standby::await_caught_up(&self.cluster, old, standby)?;
         let before = self.flow.totals().disconnects;
         let mut operator = standby::operator(&self.cluster, standby)?;
         (0..site_of_leader).try_for_each(|at| self.cluster.kill(at))?;
@@ -35,15 +34,15 @@ impl ClusterDemo {
         down.map_err(DemoError::of_clients)?;
         let disconnects = self.flow.totals().disconnects - before;
         self.connect()?;
+        log_line(&format!("promoted at record {sequence}"));
+        print_line("3. Killed all three nodes of the first site, and promoted the standby.");
         print_line(&format!(
-            "  SIGKILL to all nodes of the first site. `lockstep cluster promote --force --enable-venue` on node {}: promoted at record {sequence}\n  \
-             {disconnects} disconnects, on purpose, because a forced promotion may lose orders; all sessions traded again after {} ms\n  \
-             the streams begin again, and so do the counts",
-            standby + 1,
+            "   The {disconnects} clients had to log in again, and were back after {} ms.",
             started.elapsed().as_millis()
         ));
+        print_line("   Their count of acknowledgements starts again from zero.");
         self.trade(self.load / 5)?;
-        self.show_loss(binary, old, standby)?;
+        self.check_loss(binary, old, standby)?;
         self.fail_back(standby)
     }
 
@@ -58,11 +57,11 @@ impl ClusterDemo {
         })
     }
 
-    /// Prints what the old site acknowledged and the new site never received.
-    fn show_loss(&self, binary: &Path, old: usize, new: usize) -> Result<(), DemoError> {
+    /// Checks that the new site has everything that the old site acknowledged, since the standby had caught up.
+    fn check_loss(&self, binary: &Path, old: usize, new: usize) -> Result<(), DemoError> {
         let data = |at: usize| self.cluster.nodes[at].directory.data();
         let mut loss = process::Command::new(binary);
-        loss.args(["cluster", "loss"]).arg(data(old));
+        loss.args(["cluster", "loss", "--json"]).arg(data(old));
         let output = loss.arg("--new").arg(data(new)).output_in_time();
         let output =
             output.map_err(|error| DemoError::Directory { what: "cannot run", path: binary.to_owned(), error })?;
@@ -71,7 +70,12 @@ impl ClusterDemo {
             let output = String::from_utf8_lossy(&output.stderr).into_owned();
             return Err(DemoError::Command { arguments: "cluster loss".to_owned(), output });
         }
-        print_line(&format!("  `lockstep cluster loss`: {}", text.lines().last().unwrap_or_default()));
+        log_line(&format!("$ lockstep cluster loss --json\n{text}"));
+        let totals: Option<Value> = text.lines().last().and_then(|line| serde_json::from_str(line).ok());
+        if totals.is_none_or(|totals| totals["messages"] != 0) {
+            return Err(DemoError::LostWithSite);
+        }
+        print_line("   A comparison of the two sites' journals shows that no order was lost.");
         Ok(())
     }
 
@@ -84,12 +88,9 @@ impl ClusterDemo {
         let before = self.flow.totals().disconnects;
         let moved = standby::switch(&mut operator, back as u64 + 1)?;
         self.trade(self.load / 5)?;
-        let disconnects = self.count_disconnects(before)?;
-        print_line(&format!(
-            "  failback to node {} at the first site. `lockstep cluster switch-site {0}`: it is the leader after {} ms, without data loss and with {disconnects} disconnects",
-            back + 1,
-            moved.after_ms
-        ));
+        self.check_connected(before)?;
+        print_line(&format!("4. Added node {} at the first site, and switched back to it.", back + 1));
+        print_line(&format!("   The switch took {} ms, and no client was disconnected.", moved.after_ms));
         Ok(())
     }
 }

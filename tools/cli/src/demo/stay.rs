@@ -4,7 +4,8 @@
 
 use super::layout::{Layout, Node};
 use super::market::{self, Market};
-use super::{DemoError, SEED, TIMEOUT, print_line};
+use super::output::print_line;
+use super::{DemoError, SEED, TIMEOUT};
 use lockstep_runtime::counters::{CounterId, read_counter};
 use lockstep_runtime::process::signals;
 use lockstep_testkit::venue::{VenueError, VenueProcess};
@@ -196,11 +197,9 @@ fn print_instructions(layout: &Layout, services: &[Service], leader: usize, key:
     let leader_pid = pid(leader);
     print_line(&format!(
         r#"
-a funded 24/7 venue trades until Ctrl-C. Paste these into another terminal.
-
+A funded 24/7 venue now trades until Ctrl-C. Paste these into another terminal.
 # Buy some bitcoin:
 LOCKSTEP_PASSWORD={alfa} {binary} order --address {gateway} --user ALFA01 buy 0.01 BTC-USD --market
-
 # The same as a bot, after `pip install ccxt`:
 python3 - <<'END'
 import ccxt
@@ -209,7 +208,6 @@ venue.urls["api"] = {{"public": "http://{trading}", "private": "http://{trading}
 order = venue.create_order("BTC/USD", "market", "buy", 0.01)
 print("bought", order["filled"], "at", order["average"], "and have", venue.fetch_balance()["BTC"]["total"])
 END
-
 # See the order book, and change a matching rule:
 {binary} admin --config {config} show book BTC-USD
 {binary} feature --config {config} activate post_only_reprice=on

@@ -6,8 +6,8 @@
 mod operator;
 
 use super::cluster::{ClusterDemo, NODES};
-use super::{DemoArguments, DemoError, SESSIONS, TIMEOUT, print_line, print_table};
-use lockstep_runtime::notation::Table;
+use super::output::{log_line, print_line};
+use super::{BUILD_NOTE, DemoArguments, DemoError, SESSIONS, TIMEOUT};
 use lockstep_testkit::flow::{FlowError, OrderCounts};
 use operator::{Host, NewBinary, Operator, RATE_PER_S, RETRY_INTERVAL};
 use std::path::Path;
@@ -15,45 +15,53 @@ use std::path::Path;
 /// On a busy host an upgrade can be refused, because a node is slow to respond or has just been elected.
 const RETRIES_MAX: u32 = 20;
 
-/// A title, an explanation for a newcomer, and the commands.
+/// A line for the screen, an explanation for the log, and the commands.
 type Step = (&'static str, &'static str, fn(&mut Operator) -> Result<(), DemoError>);
 
 const STEPS: &[Step] = &[
     (
-        "Rehearse a change",
+        "Rehearse a limit on order size, by replaying the recorded orders with it.",
         "What if orders were limited to a quantity of 300? The recorded orders are replayed with and without that limit,\n\
          and the results are compared. The venue is not affected.",
         rehearse,
     ),
     (
-        "Replace the nodes, one at a time",
+        "Replace each node's binary, after checking that it computes the same trades.",
         "The new binary first runs as a shadow: it replays the node's log, and must compute the same results as the running\n\
          binary. Only then does the node restart, while the other two continue. The first one takes the leadership on\n\
          probation: if it crashed or hung, it would be rolled back. It keeps it, so the leader changes once.",
         upgrade_nodes,
     ),
-    ("Replace the gateway", "The old process passes its open connections to the new one.", upgrade_gateway),
     (
-        "Activate the rehearsed change",
+        "Replace the gateway's binary, and hand its open connections over.",
+        "The old process passes its open connections to the new one.",
+        upgrade_gateway,
+    ),
+    (
+        "Activate the limit. It takes effect at the same order on every node.",
         "A new binary matches exactly as the old one did. A change is a record in the log, so it takes effect at the same\n\
          order on every node.",
         activate,
     ),
     (
-        "Let a guard revert a mistake",
+        "Set the limit far too low. The venue sees the rejects, and undoes the change.",
         "The operator now sets the limit to 1, but with a guard: after more than 50 rejects in 10 s, every node restores the\n\
          previous limit on its own.",
         activate_mistake,
     ),
     (
-        "Deploy new logic",
+        "Deploy a rule, which is a small program that accepts or rejects each order.",
         "A rule is a small typed program that accepts or rejects each order. Its source goes through the log, so it needs no\n\
          new binary. This one limits the quantity, and sums the accepted quantities of each instrument.",
         deploy_rule,
     ),
-    ("Refuse an ill-typed rule", "It is checked before it can see an order, and rule 1 continues.", refuse_rule),
     (
-        "Upgrade the rule with its state",
+        "Try to deploy a rule with a type error. It is refused.",
+        "It is checked before it can see an order, and rule 1 continues.",
+        refuse_rule,
+    ),
+    (
+        "Replace the first rule with a new version, which takes over its state.",
         "The new rule doubles the limit for liquid instruments. It keeps their sums, and a migration calculates its new field.",
         upgrade_rule,
     ),
@@ -81,21 +89,22 @@ migrate is_liquid = old.volume > 10_000
 pub fn run(binary: &Path, path: &Path, arguments: &DemoArguments) -> Result<(), DemoError> {
     let new = NewBinary::install(binary)?;
     let old = arguments.old_binary.as_deref();
-    let mut operator = Operator::new(ClusterDemo::start(old.unwrap_or(binary), path, arguments)?, new);
     print_line(&format!(
-        "\nThree nodes replicate every order; one of them, the leader, sequences the orders. A gateway holds the connections of\n\
-         {SESSIONS} clients, which send about {RATE_PER_S} requests per second from now until the end, and never reconnect."
+        "This demo changes the binaries and the logic of three nodes and their gateway,\n\
+         while {SESSIONS} clients send about {RATE_PER_S} requests per second."
     ));
     print_line(&old.map_or_else(
-        || "No second binary was given (--old-binary), so the \"new\" binary is a copy of the running one.".to_owned(),
-        |old| format!("The nodes and the gateway run {}, and are upgraded to this binary.", old.display()),
+        || "Without --old-binary, the new binary is a copy of the running one.\n".to_owned(),
+        |old| format!("They begin with the binary {}.\n", old.display()),
     ));
+    let mut operator = Operator::new(ClusterDemo::start(old.unwrap_or(binary), path, arguments)?, new);
     let interval = arguments.duration / (STEPS.len() as u32 + 1);
     operator.trade(interval)?;
     operator.trade_until("the first orders", |operator| operator.responses.len() >= 500)?;
     operator.end_step();
     for (number, (title, explanation, commands)) in (1..).zip(STEPS) {
-        print_line(&format!("\n{number}. {title}\n{explanation}"));
+        print_line(&format!("{number}. {title}"));
+        log_line(explanation);
         commands(&mut operator)?;
         operator.trade(interval)?;
         operator.end_step();
@@ -184,22 +193,12 @@ fn conclude(operator: &mut Operator) -> Result<(), DemoError> {
     let disconnects = operator.disconnects();
     let orders = operator.demo.flow.order_counts();
     let pause = operator.pause();
-    let result = check_counts(disconnects, orders).and(drained).and_then(|()| {
-        print_line("");
-        operator.demo.verify()
-    });
-    print_line("\nresult, as the clients measured it");
-    let mut table = Table::default().align_numbers();
-    table.row(["new orders".to_owned(), orders.sent.to_string()]);
-    table.row(["disconnects".to_owned(), disconnects.to_string()]);
-    table.row(["lost orders".to_owned(), orders.unanswered.to_string()]);
-    table.row(["duplicated orders".to_owned(), orders.duplicated.to_string()]);
-    table.row(["longest pause, ms".to_owned(), pause.as_millis().to_string()]);
-    print_table(&table);
-    if cfg!(debug_assertions) {
-        print_line("  (this build is not optimised; `cargo run --release -- demo --upgrade` gives a realistic pause)");
-    }
-    result
+    check_counts(disconnects, orders).and(drained)?;
+    operator.demo.verify()?;
+    print_line(&format!("\nResult: passed. None of {} orders was lost or duplicated.", orders.sent));
+    let pause_ms = pause.as_micros().div_ceil(1000);
+    print_line(&format!("No client was disconnected or waited more than {pause_ms} ms{BUILD_NOTE}."));
+    Ok(())
 }
 
 fn check_counts(disconnects: u64, orders: OrderCounts) -> Result<(), DemoError> {

@@ -4,7 +4,12 @@ use crate::support::process::run;
 use crate::support::wait::wait_until;
 use lockstep_runtime::counters::{CountersView, counters_path};
 use lockstep_testkit::child::WithDeadline;
+use std::path::Path;
 use std::process::{Command, Stdio};
+
+fn read_log(directory: &Path) -> String {
+    std::fs::read_to_string(directory.join("demo.log")).expect("the demo's log")
+}
 
 #[test]
 fn demo_passes_its_audit_and_names_its_files() {
@@ -15,14 +20,24 @@ fn demo_passes_its_audit_and_names_its_files() {
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     let errors = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(0), "{text}{errors}");
-    for part in
-        ["SIGKILL under load", "state hash matches an independent replay", "p99", "waits for the disk", "venue.toml"]
-    {
+    for part in ["Killed the venue", "gives the venue's final state", "p99", "Result: passed", "demo.log", directory] {
         assert!(text.contains(part), "{part:?} is missing: {text}");
     }
-    assert!(std::path::Path::new(directory).join("data/journal/journal.meta").exists());
+    assert!(Path::new(directory).join("data/journal/journal.meta").exists());
+    assert!(read_log(directory.as_ref()).contains("state hash"));
     // An existing directory is not changed.
     assert_eq!(run(&["demo", "--dir", directory]).status.code(), Some(1));
+}
+
+#[test]
+fn a_failed_demo_keeps_its_log() {
+    let temporary = tempfile::tempdir().expect("temporary directory");
+    let directory = temporary.path().join("demo");
+    let path = directory.to_str().expect("UTF-8");
+    let output = run(&["demo", "--upgrade", "--old-binary", "/bin/false", "--dir", path]);
+    assert_eq!(output.status.code(), Some(1), "{output:?}");
+    assert!(String::from_utf8_lossy(&output.stdout).contains(path), "{output:?}");
+    assert!(read_log(&directory).contains("Result: failed. `lockstep format` failed"));
 }
 
 /// The demo prints what to run next. That must work when pasted. tools/checks/interop/trading.py runs its bot.
@@ -78,7 +93,7 @@ fn interrupted_demo_stops_venue_and_removes_log_buffer() {
     assert!(errors.contains("interrupted"), "{errors}");
     assert!(!counters_path(&directory.join("data"), None).exists());
     let log_buffer = format!("/dev/shm/lockstep-demo-{id}-venue.log");
-    assert!(!std::path::Path::new(&log_buffer).exists(), "{log_buffer} was left behind");
+    assert!(!Path::new(&log_buffer).exists(), "{log_buffer} was left behind");
     assert!(!directory.exists());
 }
 
@@ -120,8 +135,8 @@ fn venue_exits_when_demo_is_killed() {
 fn upgrade_demo_replaces_every_binary_on_the_same_connections() {
     let temporary = tempfile::tempdir().expect("temporary directory");
     let directory = temporary.path().join("demo");
-    let output = run(&["demo", "--upgrade", "--duration", "2s", "--dir", directory.to_str().expect("UTF-8")]);
-    let text = String::from_utf8_lossy(&output.stdout).into_owned();
+    let output = run(&["demo", "--upgrade", "--duration", "2s", "--keep", "--dir", directory.to_str().expect("UTF-8")]);
+    let text = read_log(&directory);
     let errors = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(0), "{text}{errors}");
     let words = Vec::from_iter(text.split_whitespace()).join(" ");
@@ -142,10 +157,10 @@ fn upgrade_demo_replaces_every_binary_on_the_same_connections() {
         "liquid.rule is stored as rule 2",
         "with the state migrated from rule 1",
         "symbol volume is_liquid AAPL",
-        "equal to that of an independent replay",
-        "disconnects 0 lost orders 0 duplicated orders 0 longest pause",
+        "gives each node's final state",
+        "orders was lost or duplicated",
+        "No client was disconnected",
     ] {
         rest = rest.split_once(part).unwrap_or_else(|| panic!("{part:?} is missing or out of order: {text}")).1;
     }
-    assert!(!directory.exists());
 }

@@ -3,8 +3,9 @@
 //! The clients share this thread, so nothing here may wait without trading: the wait would count as a pause of the
 //! venue.
 
+use crate::demo::DemoError;
 use crate::demo::cluster::ClusterDemo;
-use crate::demo::{DemoError, print_line};
+use crate::demo::output::{Progress, log_line};
 use lockstep_runtime::process::signals;
 use lockstep_testkit::child::WithDeadline;
 use lockstep_testkit::flow::Response;
@@ -67,21 +68,22 @@ pub struct Operator {
     /// The longest wait for a response in the earlier steps.
     pause: Duration,
     disconnects_before: u64,
+    progress: Progress,
 }
 
 impl Operator {
     pub fn new(mut demo: ClusterDemo, binary: NewBinary) -> Self {
         let responses = demo.flow.take_responses();
         let disconnects_before = demo.flow.totals().disconnects;
-        Self { demo, binary, responses, pause: Duration::ZERO, disconnects_before }
+        Self { demo, binary, responses, pause: Duration::ZERO, disconnects_before, progress: Progress::start() }
     }
 
-    /// Prints `lockstep ARGUMENTS`, runs it, and prints its output.
+    /// Logs `lockstep ARGUMENTS`, runs it, and logs its output.
     pub fn run(&mut self, host: Host, arguments: &str) -> Result<(), DemoError> {
-        self.print_prompt(host, arguments);
+        log_prompt(host, arguments);
         let result = self.execute(host, arguments);
         if let Ok(output) | Err(DemoError::Command { output, .. }) = &result {
-            print_output(output);
+            log_output(output);
         }
         result.map(drop)
     }
@@ -91,17 +93,17 @@ impl Operator {
         self.run(Host::Node(leader), arguments)
     }
 
-    /// Prints a file, and writes it on every node, because the leader may change before a command reads it.
+    /// Logs a file, and writes it on every node, because the leader may change before a command reads it.
     pub fn write_file(&self, name: &str, text: &str) -> Result<(), DemoError> {
-        print_line(&format!("  $ cat {name}"));
-        print_output(text);
+        log_line(&format!("  $ cat {name}"));
+        log_output(text);
         self.demo.cluster.nodes.iter().try_for_each(|node| {
             let path = node.directory.path.join(name);
             fs::write(&path, text).map_err(|error| DemoError::Directory { what: "cannot write", path, error })
         })
     }
 
-    /// Repeats a query until its output contains `wanted`, and prints only that run.
+    /// Repeats a query until its output contains `wanted`, and logs only that run.
     pub fn await_output(&mut self, arguments: &str, wanted: &'static str) -> Result<(), DemoError> {
         let until = Instant::now() + WAIT_MAX;
         while Instant::now() < until {
@@ -109,8 +111,8 @@ impl Operator {
             let leader = Host::Node(self.demo.find_leader()?);
             let output = self.execute(leader, arguments)?;
             if output.contains(wanted) {
-                self.print_prompt(leader, arguments);
-                print_output(&output);
+                log_prompt(leader, arguments);
+                log_output(&output);
                 return Ok(());
             }
         }
@@ -141,19 +143,20 @@ impl Operator {
         }
         traded.map_err(DemoError::of_clients)?;
         self.responses.extend(self.demo.flow.take_responses());
+        self.progress.show(&self.demo.flow.totals());
         match self.disconnects() {
             0 => Ok(()),
             count => Err(DemoError::Disconnected(count)),
         }
     }
 
-    /// Prints what the clients have received since the last call.
+    /// Logs what the clients have received since the last call.
     pub fn end_step(&mut self) {
         let responses = std::mem::take(&mut self.responses);
         let rejected = responses.iter().filter(|response| response.is_rejected).count();
         let pause = longest_wait(&responses);
         self.pause = self.pause.max(pause);
-        print_line(&format!(
+        log_line(&format!(
             "  clients: {} orders accepted, {rejected} rejected; the slowest response took {} ms",
             responses.len() - rejected,
             pause.as_millis()
@@ -194,20 +197,19 @@ impl Operator {
         }
         Err(DemoError::Command { arguments: arguments.to_owned(), output })
     }
-
-    fn print_prompt(&self, host: Host, arguments: &str) {
-        let name = match host {
-            Host::Node(at) if at == self.demo.leader => format!("node {} (leader)", at + 1),
-            Host::Node(at) => format!("node {}", at + 1),
-            Host::Gateway => "gateway".to_owned(),
-        };
-        print_line(&format!("  {name} $ lockstep {arguments}"));
-    }
 }
 
-fn print_output(output: &str) {
+fn log_prompt(host: Host, arguments: &str) {
+    let name = match host {
+        Host::Node(at) => format!("node {}", at + 1),
+        Host::Gateway => "gateway".to_owned(),
+    };
+    log_line(&format!("  {name} $ lockstep {arguments}"));
+}
+
+fn log_output(output: &str) {
     for line in output.lines() {
-        print_line(format!("    {line}").trim_end());
+        log_line(format!("    {line}").trim_end());
     }
 }
 

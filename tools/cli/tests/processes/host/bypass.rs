@@ -190,7 +190,7 @@ fn the_demo_compares_kernel_and_bypass_and_loses_packets() {
     let text = String::from_utf8_lossy(&output.stdout);
     let errors = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(0), "{text}{errors}");
-    for part in ["1 % packet loss", "(0 attempts failed)", "once and in order", "stopped cleanly"] {
+    for part in ["Drop 1 % of the packets", "(0 attempts failed)", "once and in order", "Result: passed"] {
         assert!(text.contains(part), "{part:?} is missing: {text}");
     }
 }

@@ -133,29 +133,33 @@ fn values_have_one_notation() {
     });
 }
 
+fn assert_parses(line: &str) {
+    if let Err(error) = Arguments::command().try_get_matches_from(line.split_whitespace()) {
+        panic!("{line}: {error}");
+    }
+}
+
 #[test]
 fn commands_of_the_alert_runbook_parse() {
     let runbook = include_str!("../../../docs/reference/alerts.md");
     let code = runbook.split('`').skip(1).step_by(2);
     let lines: Vec<_> = code.filter(|code| code.starts_with("lockstep ")).collect();
     assert!(lines.len() > 20, "only {} commands were found", lines.len());
-    for line in lines {
-        if let Err(error) = Arguments::command().try_get_matches_from(line.split_whitespace()) {
-            panic!("{line}: {error}");
-        }
-    }
+    lines.into_iter().for_each(assert_parses);
+}
+
+#[test]
+fn commands_of_the_readme_parse() {
+    let lines = Vec::from_iter(include_str!("../../../README.md").lines().filter(|line| line.starts_with("lockstep ")));
+    assert!(lines.len() >= 8, "{lines:?}");
+    lines.iter().filter_map(|line| line.split('#').next()).for_each(assert_parses);
 }
 
 #[test]
 fn first_steps_of_the_main_help_parse() {
     let lines = Vec::from_iter(crate::FIRST_STEPS.lines().filter_map(|line| line.strip_prefix("  ")));
     assert!(lines.len() >= 5, "{lines:?}");
-    for line in lines {
-        let command = line.split("  ").next().unwrap();
-        if let Err(error) = Arguments::command().try_get_matches_from(command.split(' ')) {
-            panic!("{line}: {error}");
-        }
-    }
+    lines.iter().filter_map(|line| line.split("  ").next()).for_each(assert_parses);
 }
 
 #[test]

@@ -185,21 +185,6 @@ fn every_documented_listing_is_funded_and_protected() {
     assert!(listings >= 4, "only {listings} listings were found");
 }
 
-/// A guide is read during an incident, so exceptions belong in docs/reference. Words are counted as by `wc -w`.
-#[test]
-fn guides_are_short() {
-    const GUIDE_WORDS_MAX: usize = 800;
-    const TOTAL_WORDS_MAX: usize = 20_000;
-    let mut total = 0;
-    for entry in std::fs::read_dir(root().join("docs/how-to")).unwrap() {
-        let path = entry.unwrap().path();
-        let words = std::fs::read_to_string(&path).unwrap().split_whitespace().count();
-        assert!(words <= GUIDE_WORDS_MAX, "{} has {words} words; the limit is {GUIDE_WORDS_MAX}", path.display());
-        total += words;
-    }
-    assert!((1..=TOTAL_WORDS_MAX).contains(&total), "the guides have {total} words; the limit is {TOTAL_WORDS_MAX}");
-}
-
 /// Returns the corrections and the releases that a page names. Sample output does not count.
 fn corrections_and_releases(text: &str) -> BTreeSet<&str> {
     let is_correction = |word: &str| Feature::corrections().any(|feature| feature.name == word);

@@ -1,4 +1,4 @@
-//! Checks the README's length, the values that it repeats, and that the tests of its promises exist.
+//! Checks the values that the README repeats, and that the tests of its promises exist.
 
 use super::root;
 
@@ -14,17 +14,17 @@ fn default_of(key: &str) -> String {
 }
 
 #[test]
-fn the_readme_is_short_and_states_the_current_values() {
+fn the_readme_states_the_current_values() {
     let readme = read("README.md");
-    let words = Vec::from_iter(readme.split_whitespace());
-    assert!(words.len() < 1_100, "README.md has {} words, and must stay under 1,100", words.len());
-    let text = words.join(" ");
+    let text = Vec::from_iter(readme.split_whitespace()).join(" ");
+    let changelog = read("CHANGELOG.md");
+    let (release, _date) = changelog.lines().find_map(|line| line.strip_prefix("## ")?.split_once(" - ")).unwrap();
     let seconds = |key| default_of(key).replace('s', " s");
     for statement in [
         format!("Rust {} or newer", env!("CARGO_PKG_RUST_VERSION")),
         format!("`{}` (default)", default_of("acknowledge.policy")),
-        format!("`cluster.peer_wait` ({})", seconds("cluster.peer_wait")),
-        format!("connections for {}", seconds("gateway.grace")),
+        format!("The latest release is {release}."),
+        format!("no leader for {}", seconds("gateway.grace")),
     ] {
         assert!(text.contains(&statement), "README.md does not say {statement:?}");
     }

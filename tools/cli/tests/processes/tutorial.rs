@@ -1,8 +1,10 @@
 //! Runs every command of docs/tutorial/first-venue.md, as a reader would type it.
 
 use crate::support::guides::{blocks, free_port, run_as_written};
+use crate::support::process::{shell, succeed};
 
 const TUTORIAL: &str = include_str!("../../../../docs/tutorial/first-venue.md");
+const README: &str = include_str!("../../../../README.md");
 
 /// Documented commands go stale unless a test runs them.
 #[test]
@@ -22,4 +24,9 @@ fn every_command_of_the_tutorial_works_as_written() {
         hashes.len() >= 2 && hashes.iter().all(|hash| *hash == hashes[0]),
         "the replay's hash is not the venue's: {hashes:?}\n{printed}"
     );
+
+    // The README sends its reader to this venue to try the journal tools.
+    let tools = blocks(README, "sh").into_iter().find(|block| block.starts_with("lockstep journal"));
+    let printed = succeed(&mut shell(tools.expect("the README's commands"), directory.path()));
+    assert!(printed.contains("250000.01") && directory.path().join("audit/trades.csv").exists(), "{printed}");
 }

@@ -14,6 +14,10 @@ WAIT_SECONDS_MAX = 60
 PASSWORD = "Secret1"
 ORDER_PORT, FEED_PORT, DROP_COPY_PORT = 9001, 9100, 9101
 NODES = [1, 2, 3]
+# The election timeout outlasts a pause of the host. A killed leader is still replaced at once, because its connections are reset.
+HEARTBEAT, ELECTION_TIMEOUT = "50ms", "10s"
+# Only for checks of failure detection.
+SHORT_ELECTION_TIMEOUT = "2s"
 
 DEFINITION = """
 firm = [{{ id = 1, code = "ALFA" }}, {{ id = 2, code = "BETA" }}]
@@ -70,9 +74,8 @@ retransmit_networks = ["127.0.0.0/8"]
 node = {node}
 key_file = "../cluster.key"
 nodes = [{nodes}]
-# One host runs all nodes, so a healthy leader may be descheduled for a while.
-heartbeat = "50ms"
-election_timeout = "1s"
+heartbeat = "{heartbeat}"
+election_timeout = "{election_timeout}"
 [[thread]]
 idle = "park"
 agents = ["consensus", "journal"]
@@ -85,6 +88,16 @@ agents = ["order_entry", "sequencer", "engine", "stream"]
 def noon_zone():
     """Returns a time zone in which it is about noon, so that no trading day ends during a run."""
     return f"Etc/GMT{datetime.now(timezone.utc).hour - 12:+d}"
+
+
+def cluster_settings(election_timeout=ELECTION_TIMEOUT):
+    """Returns arguments for `lockstep init --hosts`."""
+    return f"--set=cluster.heartbeat={HEARTBEAT}", f"--set=cluster.election_timeout={election_timeout}"
+
+
+def extend_grace(config):
+    """Lets a gateway keep its clients through a split vote, which outlasts the default grace period."""
+    config.write_text(config.read_text().replace("\n[gateway]\n", '\n[gateway]\ngrace = "2m"\n'))
 
 
 def run_isolated(run_all, addresses=()):
@@ -179,7 +192,7 @@ class Cluster(Processes):
             (self.directory / f"node-{node}").mkdir()
             settings = SETTINGS.format(node=node, nodes=members, zone=zone,
                                        log_buffer=f"/dev/shm/node-{node}", order_port=ORDER_PORT, feed_port=FEED_PORT,
-                                       drop_copy_port=DROP_COPY_PORT)
+                                       drop_copy_port=DROP_COPY_PORT, heartbeat=HEARTBEAT, election_timeout=ELECTION_TIMEOUT)
             (self.directory / f"node-{node}/venue.toml").write_text(DEFINITION.format(hash=password_hash) + settings)
             await self.lockstep("format", *self._config(node))
             self.nodes[node] = self.start(f"node-{node}", self.binary, "serve", "--end-with-parent", *self._config(node))

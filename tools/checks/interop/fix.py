@@ -19,7 +19,7 @@ from contextlib import suppress
 from decimal import Decimal
 from pathlib import Path
 
-from cluster import NODES, PASSWORD, WAIT_SECONDS_MAX, Processes, eventually, expect, noon_zone, run_isolated
+from cluster import NODES, PASSWORD, WAIT_SECONDS_MAX, Processes, cluster_settings, eventually, expect, noon_zone, run_isolated
 
 HERE = Path(__file__).absolute().parent
 PUBLISHED = HERE.parents[2] / "docs/reference/fix"
@@ -86,7 +86,7 @@ class Site(Processes):
     async def serve(self):
         password_hash = (await self.lockstep("admin", "hash-password", input=PASSWORD + "\n")).strip()
         (self.directory / "template.toml").write_text(TEMPLATE.format(zone=noon_zone(), hash=password_hash, name=NAME))
-        await self.lockstep("init", "--hosts", ",".join(HOSTS), "--template", "template.toml", "--set", "cluster.election_timeout=1s")
+        await self.lockstep("init", "--hosts", ",".join(HOSTS), "--template", "template.toml", *cluster_settings())
         edit(self.directory / "gateway-1/gateway.toml", r"^\[gateway\]$", '[gateway]\nstale_after = "1m"\ngrace = "2m"')
         edit(self.directory / "gateway-1/fix.toml", r"\A", 'stale_after = "10m"\ngateway_timeout = "2m"\nstall_timeout = "2m"\n')
         self.starts = itertools.count()

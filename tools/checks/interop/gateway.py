@@ -15,7 +15,7 @@ from types import SimpleNamespace
 
 import ouch50
 from client import Client, Transcript, RawClient
-from cluster import NODES, ORDER_PORT, PASSWORD, Processes, eventually, expect, noon_zone, run_isolated
+from cluster import NODES, ORDER_PORT, PASSWORD, Processes, cluster_settings, eventually, expect, extend_grace, noon_zone, run_isolated
 
 GATEWAY = SimpleNamespace(address=("10.0.0.1", 9002))
 HOSTS = {node: f"10.0.0.{node}" for node in NODES}
@@ -52,7 +52,8 @@ class Site(Processes):
     async def serve(self):
         password_hash = (await self.lockstep("admin", "hash-password", input=PASSWORD + "\n")).strip()
         (self.directory / "template.toml").write_text(TEMPLATE.format(zone=noon_zone(), hash=password_hash))
-        await self.lockstep("init", "--hosts", ",".join(HOSTS.values()), "--template", "template.toml")
+        await self.lockstep("init", "--hosts", ",".join(HOSTS.values()), "--template", "template.toml", *cluster_settings())
+        extend_grace(self.directory / "gateway-1/gateway.toml")
         self.starts = itertools.count()
         self.nodes = {node: self.start_node(node) for node in NODES}
         self.start("gateway", self.binary, "gateway", "--config", "gateway-1/gateway.toml")

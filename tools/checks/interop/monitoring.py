@@ -17,7 +17,7 @@ import urllib.parse
 import urllib.request
 from pathlib import Path
 
-from cluster import PASSWORD, Processes, eventually, expect, noon_zone, run_isolated
+from cluster import PASSWORD, SHORT_ELECTION_TIMEOUT, Processes, cluster_settings, eventually, expect, noon_zone, run_isolated
 
 SHIPPED = Path(__file__).resolve().parents[2] / "dist/monitoring"
 HOSTS = {1: "10.0.0.1", 2: "10.0.0.2", 3: "10.0.0.3", 4: "10.0.1.1"}
@@ -125,9 +125,9 @@ class Site(Processes):
         password_hash = (await self.lockstep("admin", "hash-password", input=PASSWORD + "\n")).strip()
         (self.directory / "template.toml").write_text(TEMPLATE.format(zone=noon_zone(), hash=password_hash))
         voters = ",".join(host for node, host in HOSTS.items() if node != STANDBY)
-        # One host runs all nodes, so a healthy leader may be descheduled for a while.
+        # The check of a lost quorum waits for several election timeouts.
         await self.lockstep("init", "--hosts", voters, "--standbys", HOSTS[STANDBY], "--template", "template.toml",
-                            "--set", "cluster.heartbeat=50ms", "--set", "cluster.election_timeout=2s")
+                            *cluster_settings(SHORT_ELECTION_TIMEOUT))
         token = self.directory / "lockstep.token"
         token.touch(0o600)
         token.write_text(TOKEN + "\n")

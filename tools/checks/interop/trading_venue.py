@@ -20,7 +20,7 @@ from pathlib import Path
 import aiohttp
 import ccxt.pro as ccxt
 
-from cluster import WAIT_SECONDS_MAX, Cluster, eventually, expect, noon_zone
+from cluster import WAIT_SECONDS_MAX, Cluster, cluster_settings, eventually, expect, extend_grace, noon_zone
 from market_data import passes
 from public_data import command
 
@@ -54,10 +54,9 @@ class Venue(Cluster):
                 await self.stop_api(signal.SIGKILL)
 
     async def serve(self, *options, voters=3, **api_settings):
-        # One host runs all nodes, so a healthy leader may be descheduled for a while.
-        settings = [f"day.time_zone={noon_zone()}", "cluster.heartbeat=50ms", "cluster.election_timeout=1s"]
         await self.lockstep("init", "--preset", "continuous", "--hosts", ",".join(["127.0.0.1"] * voters),
-                            *(f"--set={it}" for it in settings), *options)
+                            f"--set=day.time_zone={noon_zone()}", *cluster_settings(), *options)
+        extend_grace(self.directory / "gateway-1/gateway.toml")
         (self.directory / "gateway-1/trading.key").rename(self.directory / "trading.key")
         self.configure_api(**api_settings)
         for node in range(1, len(list(self.directory.glob("node-?"))) + 1):

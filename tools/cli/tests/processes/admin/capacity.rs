@@ -2,10 +2,10 @@
 
 use crate::cluster::Cluster;
 use crate::support::admin::{bad, good, json};
-use crate::support::cluster::{CLUSTER, NODES, await_leader};
+use crate::support::cluster::{CLUSTER, NODES, kill_leader, leader, leader_client};
 use crate::support::fixture::{Fixture, assert_exit, plan};
 use crate::support::process::binary;
-use crate::support::raw::{Raw, bid};
+use crate::support::raw::bid;
 use crate::support::wait::{TIMEOUT, wait_until};
 use crate::venue::{VenueDir, VenueOptions};
 use lockstep_api::config::{HashCost, hash_password};
@@ -30,37 +30,34 @@ fn a_raise_waits_for_the_smallest_node_and_survives_a_failover() {
     (0..NODES).for_each(|at| cluster.start(at).expect("a node listens"));
     let await_report = |cluster: &Cluster, bytes: u64| {
         wait_until("the report of node 3", || {
-            let leading = &cluster.nodes[await_leader(cluster)].directory;
+            let leading = &leader(cluster).directory;
             json(leading, &["show", "capacity"])["nodes"][2]["state_bytes_max"] == bytes
         });
-        cluster.nodes[await_leader(cluster)].directory.clone()
     };
-    let leading = await_report(&cluster, 64 << 20);
+    await_report(&cluster, 64 << 20);
     let id = SESSION.to_string();
     let raise = ["--yes", "set-capacity", "--sessions-max", &id];
-    bad(&leading, &raise, 1, "node 3: the capacities need");
-    let shown = good(&leading, &["show", "capacity"]);
+    bad(&leader(&cluster).directory, &raise, 1, "node 3: the capacities need");
+    let shown = good(&leader(&cluster).directory, &["show", "capacity"]);
     assert!(shown.contains("64 MiB") && shown.contains("limits the capacities"), "{shown}");
 
     cluster.stop(2).expect("an exit");
     set_memory(&small, "256MiB");
     cluster.start(2).expect("the node listens");
-    let leading = await_report(&cluster, 256 << 20);
-    good(&leading, &raise);
-    let password = Password::new(&leading.password).expect("a password");
+    await_report(&cluster, 256 << 20);
+    good(&leader(&cluster).directory, &raise);
+    let password = Password::new(&small.password).expect("a password");
     let hash = hash_password(&password, HashCost::CHEAP).expect("a hash");
     let user = VenueDir::user(SESSION);
     let define = ["define", "session", "--id", &id, "--user", &user, "--firm", "DEMO"];
-    good(&leading, &[&define[..], &["--password-argon2id", &hash]].concat());
-    let first = await_leader(&cluster);
-    let mut client = Raw::logged_in(cluster.nodes[first].clients, &leading, SESSION, 1);
+    good(&leader(&cluster).directory, &[&define[..], &["--password-argon2id", &hash]].concat());
+    let mut client = leader_client(&cluster, SESSION, 1);
     client.message(&bid(1));
     let accepted = client.receive_for(b'A', 1);
 
     // No file has the new capacity or the session.
-    cluster.kill(first).expect("an exit");
-    let second = cluster.nodes[await_leader(&cluster)].clients;
-    let mut client = Raw::logged_in(second, &leading, SESSION, 1);
+    let first = kill_leader(&mut cluster);
+    let mut client = leader_client(&cluster, SESSION, 1);
     assert_eq!(client.receive_for(b'A', 1), accepted);
     client.message(&bid(2));
     client.receive_for(b'A', 2);

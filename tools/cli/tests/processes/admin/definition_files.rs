@@ -3,7 +3,7 @@
 
 use crate::cluster::Cluster;
 use crate::support::admin::{admin, bad, good, json};
-use crate::support::cluster::{add_standby, await_leader, promote, status, three_nodes};
+use crate::support::cluster::{add_standby, await_follower, await_leader, leader, promote, status, three_nodes};
 use crate::support::fixture::{Fixture, plan, stop_cleanly};
 use crate::support::process::{binary, run};
 use crate::support::raw::{Packet, Raw, bid, login_packet};
@@ -72,10 +72,9 @@ fn definition(directory: &VenueDir) -> Vec<Value> {
 #[test]
 fn definition_survives_restart_failover_and_promotion_with_other_files() {
     let temporary = tempfile::tempdir().expect("temporary directory");
-    let (mut cluster, first) = three_nodes(temporary.path());
-    let standby = add_standby(&mut cluster, first, 4);
+    let mut cluster = three_nodes(temporary.path());
+    let standby = add_standby(&mut cluster, 4);
     let directories: Vec<_> = cluster.nodes.iter().map(|n| n.directory.clone()).collect();
-    let leading = &directories[first];
     let old = directories[0].password.clone();
     cluster.await_converged(TIMEOUT).expect("equal states");
     for directory in &directories {
@@ -90,14 +89,14 @@ fn definition_survives_restart_failover_and_promotion_with_other_files() {
         "instrument --id 1 --lot-size 5",
     ] {
         let words: Vec<_> = ["define"].into_iter().chain(change.split(' ')).collect();
-        good(leading, &words);
+        good(&leader(&cluster).directory, &words);
     }
-    let expected = definition(leading);
+    let expected = definition(&leader(&cluster).directory);
     cluster.await_converged(TIMEOUT).expect("equal states");
 
     // One voter has no definition. The other files have the old passwords, another lot size and calendar, and one more
     // instrument. None contradicts an id or a name, because such a file could not be applied anyway.
-    let empty = (first + 1) % 3;
+    let empty = await_follower(&cluster);
     for (at, directory) in directories.iter().enumerate() {
         cluster.stop(at).expect("an exit");
         edit(directory, |text| {
@@ -118,16 +117,16 @@ fn definition_survives_restart_failover_and_promotion_with_other_files() {
         assert_eq!(accepted, [true, true, false, false], "node {}", at + 1);
     };
     (0..4).for_each(|at| cluster.start(at).expect("a node listens"));
-    let leader = await_leader(&cluster);
-    check(&cluster, leader);
+    let first = await_leader(&cluster);
+    check(&cluster, first);
     for (at, directory) in directories.iter().enumerate() {
         assert_eq!(warnings(directory), usize::from(at != empty), "node {}", at + 1);
     }
 
-    cluster.kill(leader).expect("SIGKILL");
+    cluster.kill(first).expect("SIGKILL");
     let next = await_leader(&cluster);
     check(&cluster, next);
-    if leader != empty && next != empty {
+    if first != empty && next != empty {
         let to = (empty + 1).to_string();
         let mut transfer = crate::support::cluster::cluster_command(&directories[next], &["transfer", &to]);
         wait_until("the node without a definition leads", || {

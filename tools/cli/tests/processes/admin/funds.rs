@@ -2,7 +2,9 @@
 
 use crate::cluster::Cluster;
 use crate::support::admin::{admin, good, json};
-use crate::support::cluster::{CLUSTER, NODES, add_standby, await_leader, loss, promote, start_cluster};
+use crate::support::cluster::{
+    CLUSTER, NODES, add_standby, await_follower, await_leader, kill_leader, leader, loss, promote, start_cluster,
+};
 use crate::support::fixture::plan;
 use crate::support::guides::{Page, free_port, run_as_written};
 use crate::support::monitor::Monitor;
@@ -93,10 +95,9 @@ fn trade(cluster: &Cluster) {
 fn transfers_pay_once_across_failovers_and_the_ledger_reproduces_the_balances() {
     let temporary = tempfile::tempdir().expect("temporary directory");
     let mut cluster = start_cluster(temporary.path(), &funded_plan());
-    let first = cluster.nodes[await_leader(&cluster)].directory.clone();
     let mut done = vec!["deposit DEMO 1000.25 USD --id 1", "deposit BETA 2 BTC --id 1"];
     for line in &done {
-        transfer(&first, line);
+        transfer(&leader(&cluster).directory, line);
     }
     trade(&cluster);
     take_on_all(&cluster);
@@ -161,31 +162,36 @@ fn refused(directory: &VenueDir, line: &str) -> String {
 fn a_pending_transfer_is_listed_and_stays_canceled_after_a_failover() {
     let temporary = tempfile::tempdir().expect("temporary directory");
     let mut cluster = start_cluster(temporary.path(), &funded_plan());
-    let leader = await_leader(&cluster);
-    let follower = cluster.nodes[(leader + 1) % NODES].directory.clone();
-    let run = |script: &str| succeed(&mut shell(script, &follower.path));
+    let follower = cluster.nodes[await_follower(&cluster)].directory.clone();
+    let run = |node: &VenueDir, script: &str| succeed(&mut shell(script, &node.path));
     transfer(&follower, "deposit DEMO 5 USD --id 1");
     assert!(refused(&follower, "cancel-transfer DEMO --id 1").contains("feature activate corrections_0_4=on"));
-    wait_until("all capabilities", || run("lockstep feature nodes --json").matches("binary_hash").count() == NODES);
-    run("lockstep feature activate corrections_0_3=on; lockstep feature activate corrections_0_4=on");
-    run("lockstep feature operators 2");
+    wait_until("all capabilities", || {
+        run(&follower, "lockstep feature nodes --json").matches("binary_hash").count() == NODES
+    });
+    run(&follower, "lockstep feature activate corrections_0_3=on; lockstep feature activate corrections_0_4=on");
+    run(&follower, "lockstep feature operators 2");
     let requests =
         ["deposit DEMO 1000000 USD --id 2", "withdraw DEMO 0.5 USD --id 3", "transfer DEMO fee-account 1 USD --id 4"];
     for request in requests {
-        assert!(run(&format!("lockstep admin {request} || true")).starts_with("pending: "));
+        assert!(run(&follower, &format!("lockstep admin {request} || true")).starts_with("pending: "));
     }
-    let await_list = |wanted: &[&str]| {
+    let await_list = |node: &VenueDir, wanted: &[&str]| {
         wait_until("the pending transfers", || {
-            let printed = run("lockstep feature operators");
+            let printed = run(node, "lockstep feature operators");
             printed.lines().filter_map(|line| line.strip_prefix("awaiting confirmation  ")).eq(wanted.iter().copied())
         });
     };
-    await_list(&requests);
-    assert!(run("lockstep admin cancel-transfer DEMO --id 2").starts_with("transfer 2 of firm DEMO is cancelled"));
+    await_list(&follower, &requests);
+    assert!(
+        run(&follower, "lockstep admin cancel-transfer DEMO --id 2")
+            .starts_with("transfer 2 of firm DEMO is cancelled")
+    );
 
-    cluster.kill(leader).expect("an exit");
+    let killed = kill_leader(&mut cluster);
+    let follower = cluster.nodes[(killed + 1) % NODES].directory.clone();
     assert!(transfer(&follower, "cancel-transfer DEMO --id 2").repeated);
-    await_list(&requests[1..]);
+    await_list(&follower, &requests[1..]);
     for (line, expected) in [
         ("deposit DEMO 1000000 USD --id 2 --json", r#""transfer":"canceled""#),
         ("cancel-transfer DEMO --id 1", "too late"),
@@ -204,8 +210,8 @@ fn every_command_of_the_guide_works_as_written() {
     let temporary = tempfile::tempdir().expect("temporary directory");
     let mut cluster = Cluster::create(binary(), temporary.path(), 1, &plan(), CLUSTER).expect("a node");
     cluster.start(0).expect("the node listens");
-    let primary = cluster.nodes[await_leader(&cluster)].directory.clone();
-    let at = add_standby(&mut cluster, 0, 2);
+    let primary = leader(&cluster).directory.clone();
+    let at = add_standby(&mut cluster, 2);
     let standby = cluster.nodes[at].directory.clone();
     good(&primary, &["define", "firm", "--code", "ALFA"]);
     assert!(refused(&primary, "deposit ALFA 1 USD --id 1").contains("`lockstep feature activate funds=on`"));

@@ -3,7 +3,7 @@
 use crate::cluster::{Cluster, free_addresses};
 use crate::support::admin;
 use crate::support::calendar::{continuous, roll};
-use crate::support::cluster::{NODES, await_leader, cluster_command};
+use crate::support::cluster::{CLUSTER, NODES, SHORT_TIMEOUT, await_leader, cluster_command, kill_leader, leader};
 use crate::support::fixture::{Fixture, assert_exit, plan, stop_cleanly};
 use crate::support::gateway::{LONG_GRACE, Plain, cancel_on_disconnect, cluster_with_client};
 use crate::support::process::binary;
@@ -35,7 +35,8 @@ fn start_gateway(venue: &VenueDir, name: &str, more: &str) -> (GatewayDir, Venue
 }
 
 /// The gateway's configuration does not have the standby, so it must learn of it. Returns its index.
-fn add_standby(cluster: &mut Cluster, gateway: &GatewayDir, leader: usize) -> usize {
+fn add_standby(cluster: &mut Cluster, gateway: &GatewayDir) -> usize {
+    let leader = await_leader(cluster);
     let number = cluster.nodes.len() + 1;
     let at = standby::add(cluster, leader, number, true).expect("a standby");
     let authorized = gateway.authorize(&cluster.nodes[at].directory);
@@ -63,7 +64,8 @@ fn resumed_after(gateway: &GatewayDir, fault: impl FnOnce()) -> usize {
 #[test]
 fn a_client_stays_connected_through_a_kill_a_freeze_a_transfer_and_a_site_switch() {
     let temporary = tempfile::tempdir().expect("temporary directory");
-    let (mut cluster, gateway, _process, mut client) = cluster_with_client(binary(), temporary.path(), NODES, &plan());
+    let (mut cluster, gateway, _process, mut client) =
+        cluster_with_client(binary(), temporary.path(), NODES, &plan(), SHORT_TIMEOUT);
     let await_all = || {
         wait_until("all voters", || gateway.counter(CounterId::GatewayNodesConnected) == NODES as u64);
     };
@@ -83,18 +85,16 @@ fn a_client_stays_connected_through_a_kill_a_freeze_a_transfer_and_a_site_switch
         await_all();
     });
     client.through(|| {
-        let venue = &cluster.nodes[await_leader(&cluster)].directory;
         resumed_after(&gateway, || {
             wait_until("a transfer", || {
-                let output = cluster_command(venue, &["transfer"]).output_in_time();
+                let output = cluster_command(&leader(&cluster).directory, &["transfer"]).output_in_time();
                 output.expect("the binary runs").status.success()
             });
         });
     });
     client.through(|| {
-        let old = await_leader(&cluster);
-        let at = add_standby(&mut cluster, &gateway, old);
-        let mut operator = standby::operator(&cluster, old).expect("the admin socket");
+        let at = add_standby(&mut cluster, &gateway);
+        let mut operator = standby::operator(&cluster, await_leader(&cluster)).expect("the admin socket");
         let switch = || drop(standby::switch(&mut operator, at as u64 + 1).expect("a switch"));
         assert_eq!(resumed_after(&gateway, switch), at);
     });
@@ -106,23 +106,23 @@ fn a_client_stays_connected_through_a_kill_a_freeze_a_transfer_and_a_site_switch
 fn clients_stay_connected_through_rolls_and_leader_kills() {
     let temporary = tempfile::tempdir().expect("temporary directory");
     let (mut cluster, gateway, process, mut idle) =
-        cluster_with_client(binary(), temporary.path(), NODES, &continuous(plan()));
+        cluster_with_client(binary(), temporary.path(), NODES, &continuous(plan()), CLUSTER);
     let mut busy = Plain::of_session(&gateway, &cluster.nodes[0].directory, 2);
     // Orders that outlast a roll, so that the responses to a round do not depend on its time.
     busy.raw.message(&cancel(busy.sent));
     assert_eq!(busy.response(), (b'C', Some(busy.sent)));
     busy.order = gtc;
     for rolls_first in [true, false] {
-        let old = await_leader(&cluster);
+        let mut old = 0;
         busy.through(|| {
             resumed_after(&gateway, || {
                 if rolls_first {
-                    roll(&cluster.nodes[old].directory);
-                    cluster.kill(old).expect("an exit");
+                    roll(&leader(&cluster).directory);
+                    old = kill_leader(&mut cluster);
                 } else {
                     process.freeze().expect("a signal");
-                    cluster.kill(old).expect("an exit");
-                    roll(&cluster.nodes[await_leader(&cluster)].directory);
+                    old = kill_leader(&mut cluster);
+                    roll(&leader(&cluster).directory);
                     process.thaw().expect("a signal");
                 }
             });
@@ -240,9 +240,10 @@ fn a_crash_of_a_gateway_disconnects_only_its_own_clients() {
 #[test]
 fn a_forced_promotion_disconnects_with_its_reason() {
     let temporary = tempfile::tempdir().expect("temporary directory");
-    let (mut cluster, gateway, _process, mut client) = cluster_with_client(binary(), temporary.path(), 1, &plan());
+    let (mut cluster, gateway, _process, mut client) =
+        cluster_with_client(binary(), temporary.path(), 1, &plan(), CLUSTER);
     let mut at = 0;
-    client.through(|| at = add_standby(&mut cluster, &gateway, 0));
+    client.through(|| at = add_standby(&mut cluster, &gateway));
     standby::await_caught_up(&cluster, 0, at).expect("equal logs");
     cluster.kill(0).expect("an exit");
     let mut operator = standby::operator(&cluster, at).expect("the admin socket");

@@ -1,6 +1,7 @@
 //! `lockstep order` on the venue that `lockstep init --preset continuous` writes.
 
 use crate::cluster::free_addresses;
+use crate::support::cluster::cluster_settings;
 use crate::support::fixture::init_settings;
 use crate::support::guides::{blocks, free_port, run_as_written};
 use crate::support::process::{shell, succeed};
@@ -192,9 +193,10 @@ fn orders_reach_the_leader_from_the_files_of_any_node() {
     let addresses = free_addresses(8).expect("addresses");
     let hosts: Vec<_> = addresses.chunks(2).map(|it| format!("{}/{}", it[0], it[1])).collect();
     let settings = init_settings();
+    let timeouts = cluster_settings();
     let script = format!(
         r#"lockstep init --preset continuous --hosts {} --standbys {} --set acknowledge.allow_volatile=true \
-            --set cluster.heartbeat=50ms --set cluster.election_timeout=1s {settings} > init.txt
+            {timeouts} {settings} > init.txt
         export LOCKSTEP_PASSWORD=$(awk '/ALFA01/ {{print $2}}' init.txt)
         trap 'kill -9 $(jobs -p)' EXIT
         for node in 1 2 3; do (cd node-$node; exec lockstep serve > serve.log 2>&1) & done

@@ -1,6 +1,6 @@
 //! The metrics file of real nodes: where it is, and that its values follow trading, roles and failures.
 
-use crate::support::cluster::{NODES, three_nodes};
+use crate::support::cluster::{NODES, await_leader, three_nodes};
 use crate::support::fixture::{Fixture, assert_exit, plan, stop_cleanly};
 use crate::support::process::{binary, run, succeed};
 use crate::support::raw::{Raw, Witness, bid, cancel, order};
@@ -111,7 +111,8 @@ fn a_node_serves_without_its_metrics_file() {
 #[test]
 fn metrics_of_a_cluster_follow_trading_a_lost_follower_and_a_transfer() {
     let temporary = tempfile::tempdir().expect("temporary directory");
-    let (mut cluster, at) = three_nodes(temporary.path());
+    let mut cluster = three_nodes(temporary.path());
+    let at = await_leader(&cluster);
     let [next, lost] = [1, 2].map(|step| (at + step) % NODES);
     let [leader, follower] = [at, next].map(|at| cluster.nodes[at].directory.clone());
     let [leader_id, next_id, lost_id] = [at, next, lost].map(|at| at as u64 + 1);

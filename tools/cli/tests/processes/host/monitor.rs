@@ -108,7 +108,7 @@ fn a_gateway_is_ready_while_a_leader_accepts_its_key() {
 fn starting_node_is_up_but_not_ready() {
     let temporary = tempfile::tempdir().expect("temporary directory");
     // A joining node waits for its peers, and none of them runs.
-    let join = format!("join = \"{}\"", "1".repeat(64));
+    let join = format!("{CLUSTER}\njoin = \"{}\"", "1".repeat(64));
     let cluster = Cluster::create(binary(), temporary.path(), NODES, &with_feed(), &join).expect("three nodes");
     let directory = &cluster.nodes[0].directory;
     let _node = VenueProcess::spawn(binary(), directory, &[]).expect("a process");

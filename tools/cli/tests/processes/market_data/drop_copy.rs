@@ -3,7 +3,7 @@
 use crate::cluster::Cluster;
 use crate::support::admin::good;
 use crate::support::calendar::{continuous, roll};
-use crate::support::cluster::{add_standby, await_leader, start_cluster};
+use crate::support::cluster::{add_standby, await_leader, kill_leader, leader, leader_client, start_cluster};
 use crate::support::fixture::{Fixture, plan};
 use crate::support::guides::{blocks, free_port, run_as_written};
 use crate::support::raw::{Packet, Raw, login_packet, order};
@@ -84,10 +84,9 @@ fn outline(messages: &[(u64, Vec<u8>)]) -> String {
 }
 
 /// Session 1 of DEMO buys from session 2 of BETA.
-fn trade(cluster: &Cluster, at: usize, user_ref: u32) {
-    let node = &cluster.nodes[at];
+fn trade(cluster: &Cluster, user_ref: u32) {
     for (session, side, awaited) in [(1, Side::Buy, b'A'), (2, Side::Sell, b'E')] {
-        let mut client = Raw::logged_in(node.clients, &node.directory, session, 0);
+        let mut client = leader_client(cluster, session, 0);
         client.message(&order(user_ref, side, 10_000));
         client.receive_for(awaited, user_ref);
     }
@@ -99,33 +98,30 @@ fn stream_resumes_by_number_on_any_node_and_only_for_its_user() {
     let plan =
         continuous(VenueOptions { sessions: 1, feed: Some("drop_copy_listen = \"127.0.0.1:0\"".to_owned()), ..plan() });
     let mut cluster = start_cluster(temporary.path(), &plan);
-    let first = await_leader(&cluster);
-    let directory = cluster.nodes[first].directory.clone();
+    let directory = leader(&cluster).directory.clone();
     good(&directory, &["define", "firm", "--code", "BETA"]);
     let hash = hash_password(&Password::new(&directory.password).expect("a password"), HashCost::CHEAP);
     let hash = hash.expect("a hash");
     good(&directory, &["define", "session", "--user", "T2", "--firm", "BETA", "--password-argon2id", &hash]);
     define(&directory, ["DEMODC", "DEMO", "firms"], PASSWORD);
     define(&directory, ["RISK", "DEMO", "venue"], PASSWORD);
-    let standby = add_standby(&mut cluster, first, 4);
+    let standby = add_standby(&mut cluster, 4);
 
-    trade(&cluster, first, 1);
-    let mut seen = receive(&mut subscribe(&cluster, first, "DEMODC", 1), 3);
+    trade(&cluster, 1);
+    let mut seen = receive(&mut subscribe(&cluster, await_leader(&cluster), "DEMODC", 1), 3);
     let mut risk = subscribe(&cluster, standby, "RISK", 1);
     assert_eq!(outline(&receive(&mut risk, 5)), "1s 2A:DEMO 3A:BETA 4E:DEMO 5E:BETA");
     let wrong = Login::new("DEMODC", "wrong", 1).expect("a login");
     for login in [wrong, directory.login(1, 1).expect("a login")] {
         assert_eq!(log_in(&cluster, standby, &login).err(), Some(vec![Packet::Rejected(b'A')]));
     }
-    let mut order_entry = Raw::connect(cluster.nodes[first].clients);
+    let mut order_entry = Raw::connect(leader(&cluster).clients);
     order_entry.send(&login_packet(&Login::new("DEMODC", PASSWORD, 1).expect("a login")));
     assert_eq!(order_entry.receive_until_closed(), [Packet::Rejected(b'A')]);
 
-    cluster.kill(first).expect("an exit");
-    let second = await_leader(&cluster);
-    let directory = cluster.nodes[second].directory.clone();
-    roll(&directory);
-    trade(&cluster, second, 2);
+    let first = kill_leader(&mut cluster);
+    roll(&leader(&cluster).directory);
+    trade(&cluster, 2);
     seen.extend(receive(&mut subscribe(&cluster, standby, "DEMODC", 4), 3));
     assert_eq!(outline(&seen), "1s 2A:DEMO 3E:DEMO 4s 5A:DEMO 6E:DEMO");
 
@@ -134,6 +130,7 @@ fn stream_resumes_by_number_on_any_node_and_only_for_its_user() {
     assert_eq!(receive(&mut restarted, 6), seen);
 
     let mut risk = subscribe(&cluster, standby, "RISK", 0);
+    let directory = leader(&cluster).directory.clone();
     define(&directory, ["DEMODC", "DEMO", "firms"], "changed");
     good(&directory, &["define", "session", "--user", "RISK", "--drop-copy", "off"]);
     for (client, at, user) in [(&mut restarted, first, "DEMODC"), (&mut risk, standby, "RISK")] {

@@ -135,12 +135,12 @@ impl Scenario {
             ..plan()
         };
         let cluster = start_cluster(path, &plan);
+        let is_live = |node: &ClusterNode| node.counter(CounterId::FeedLive) == 1;
+        wait_until("live feeds", || cluster.nodes.iter().all(is_live));
         let leader = await_leader(&cluster);
         let order = [0, 1, 2].map(|after| (leader + after) % NODES);
         let nodes = order.map(|at| cluster.nodes[at].feed).to_vec();
         let groups = [order[0], order[1]].map(|at| format!("{prefix}.{}:{port}", at + 1).parse().expect("a group"));
-        let is_live = |node: &ClusterNode| node.counter(CounterId::FeedLive) == 1;
-        wait_until("live feeds", || cluster.nodes.iter().all(is_live));
         let mut receivers = vec![
             Receiver::new("A and B", &nodes, &groups, 1),
             Receiver::new("B only", &nodes, &groups[1..], 2),

@@ -2,7 +2,7 @@
 
 use crate::support::admin::good;
 use crate::support::calendar::{continuous, roll};
-use crate::support::cluster::{NODES, await_leader, start_cluster};
+use crate::support::cluster::{NODES, SHORT_TIMEOUT, await_leader, leader, start_cluster_with};
 use crate::support::fixture::{Fixture, stop_cleanly, with_feed};
 use crate::support::process::{binary, run};
 use crate::support::raw::{Raw, order};
@@ -109,22 +109,24 @@ fn is_ready(address: &str) -> bool {
 fn subscribers_notice_neither_the_death_of_their_upstream_leader_nor_a_roll() {
     let temporary = tempfile::tempdir().expect("temporary directory");
     let plan = continuous(with_feed());
-    let mut cluster = start_cluster(temporary.path(), &plan);
-    let first = await_leader(&cluster);
+    // If the last node is the leader, it detects the loss of its quorum by timeout.
+    let mut cluster = start_cluster_with(temporary.path(), &plan, SHORT_TIMEOUT);
+    await_leader(&cluster);
     cluster.await_converged(TIMEOUT).expect("equal logs");
+    let first = await_leader(&cluster);
     // The other upstream node is down, so the gateway follows the leader.
     let spare = (first + 1) % NODES;
     cluster.stop(spare).expect("an exit");
     let mut gateway = Gateway::start(&[cluster.nodes[spare].feed, cluster.nodes[first].feed], &[]);
-    let node = &cluster.nodes[await_leader(&cluster)];
+    let node = leader(&cluster);
     gateway.trade(node.clients, &node.directory, 1);
 
     cluster.start(spare).expect("a node listens");
     cluster.kill(first).expect("an exit");
-    let second = await_leader(&cluster);
-    let node = &cluster.nodes[second];
+    let node = leader(&cluster);
     gateway.trade(node.clients, &node.directory, 2);
-    roll(&node.directory);
+    roll(&leader(&cluster).directory);
+    let node = leader(&cluster);
     gateway.trade(node.clients, &node.directory, 3);
 
     // The spare node stays up, but has no quorum.

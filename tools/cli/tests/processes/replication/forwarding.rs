@@ -1,7 +1,7 @@
 //! Commands and load on a follower, with real processes.
 
 use crate::support::admin::read_frame;
-use crate::support::cluster::{NODES, cluster_command, status, three_nodes};
+use crate::support::cluster::{NODES, await_follower, await_leader, cluster_command, kill_leader, status, three_nodes};
 use crate::support::process::{binary, succeed};
 use crate::support::wait::{wait_for, wait_until};
 use crate::venue::VenueDir;
@@ -37,7 +37,8 @@ fn relay(client: &mut UnixStream, node: &VenueDir) -> Vec<u8> {
 #[test]
 fn follower_forwards_commands_and_a_retry_takes_effect_once() {
     let temporary = tempfile::tempdir().expect("temporary directory");
-    let (mut cluster, leader) = three_nodes(temporary.path());
+    let mut cluster = three_nodes(temporary.path());
+    let leader = await_leader(&cluster);
     let at = (leader + 1) % NODES;
     let follower = cluster.nodes[at].directory.clone();
     let symbol = follower.plan.symbols[0].as_str();
@@ -59,7 +60,7 @@ fn follower_forwards_commands_and_a_retry_takes_effect_once() {
     cluster.kill(leader).expect("an exit");
     wait_until("a new leader", || status(&follower).leader.is_some_and(|id| id != leader as u64 + 1));
     // A command waits only 3 s for the takeover.
-    crate::support::cluster::await_leader(&cluster);
+    await_leader(&cluster);
     json(&mut lockstep(&follower, &["admin", "resume", symbol]));
     drop(first);
     let mut second = accept();
@@ -82,7 +83,7 @@ fn follower_forwards_commands_and_a_retry_takes_effect_once() {
 #[test]
 fn cluster_status_is_complete_on_every_node() {
     let temporary = tempfile::tempdir().expect("temporary directory");
-    let (cluster, _) = crate::support::cluster::backed_up_cluster(temporary.path());
+    let cluster = crate::support::cluster::backed_up_cluster(temporary.path());
     for node in &cluster.nodes {
         let print = |arguments: &[&str]| {
             let output = cluster_command(&node.directory, arguments).output_in_time();
@@ -105,8 +106,8 @@ fn cluster_status_is_complete_on_every_node() {
 #[test]
 fn bench_order_follows_a_redirect_and_a_failover() {
     let temporary = tempfile::tempdir().expect("temporary directory");
-    let (mut cluster, leader) = three_nodes(temporary.path());
-    let follower = &cluster.nodes[(leader + 1) % NODES];
+    let mut cluster = three_nodes(temporary.path());
+    let follower = &cluster.nodes[await_follower(&cluster)];
     let login = format!("{}:{}", VenueDir::user(1), follower.directory.password);
     let mut bench = Command::new(binary());
     bench.args(["bench", "order", "--json", "--warm-up", "0s", "--duration", "8s"]);
@@ -116,7 +117,7 @@ fn bench_order_follows_a_redirect_and_a_failover() {
     let bench = bench.args(["--address", &follower.clients.to_string()]).start();
     let mut bench = bench.expect("the binary runs");
     wait_until("load", || follower.counter(CounterId::AppliedIndex) > before + 20);
-    cluster.kill(leader).expect("an exit");
+    kill_leader(&mut cluster);
     let output = bench.finish().expect("an exit");
     assert!(output.status.success(), "{output:?}");
     let report: Value = serde_json::from_slice(&output.stdout).expect("a report");

@@ -2,7 +2,7 @@
 
 use crate::cluster::{Cluster, write_key};
 use crate::flow::Flow;
-use crate::support::cluster::{CLUSTER, NODES, status};
+use crate::support::cluster::{NODES, SHORT_TIMEOUT, await_follower, status};
 use crate::support::fixture::plan;
 use crate::support::process::binary;
 use crate::support::wait::{TIMEOUT, wait_until};
@@ -36,7 +36,7 @@ fn key_rotates_as_documented_while_clients_trade() {
         panic!("the section must have three blocks of commands");
     };
     let temporary = tempfile::tempdir().expect("temporary directory");
-    let cluster = Cluster::create(binary(), temporary.path(), NODES, &plan(), CLUSTER);
+    let cluster = Cluster::create(binary(), temporary.path(), NODES, &plan(), SHORT_TIMEOUT);
     let mut cluster = cluster.expect("three nodes");
     let directories: Vec<_> = cluster.nodes.iter().map(|n| n.directory.clone()).collect();
     for (at, directory) in directories.iter().enumerate() {
@@ -81,7 +81,7 @@ fn key_rotates_as_documented_while_clients_trade() {
     }
 
     // The journal does not depend on the key with which it was formatted.
-    let follower = (leader + 1) % NODES;
+    let follower = await_follower(&cluster);
     cluster.stop(follower).expect("an exit");
     cluster.start(follower).expect("the node listens");
     wait_until("its return", || cluster.nodes[follower].counter(CounterId::PeersConnected) == 2);

@@ -1,8 +1,9 @@
 //! Cluster commands poll the leader until their change is complete. Whatever happens between two requests, they cause
 //! one change.
 
+use crate::cluster::Cluster;
 use crate::support::admin::read_frame;
-use crate::support::cluster::{NODES, cluster_command, status, three_nodes};
+use crate::support::cluster::{NODES, cluster_command, leader, status, three_nodes};
 use crate::support::process::{binary, succeed};
 use crate::support::wait::{wait_for, wait_until};
 use crate::venue::VenueDir;
@@ -38,7 +39,8 @@ fn run_stepped(leader: &VenueDir, arguments: &[&str], mut between: impl FnMut())
 }
 
 /// The ids of all nodes, once the changes that were requested so far are committed.
-fn nodes(leader: &VenueDir) -> Vec<u64> {
+fn nodes(cluster: &Cluster) -> Vec<u64> {
+    let leader = &leader(cluster).directory;
     // It changes nothing, and waits while another change is in progress.
     succeed(&mut cluster_command(leader, &["policy", "durable"]));
     let members = status(leader).members;
@@ -51,19 +53,19 @@ fn nodes(leader: &VenueDir) -> Vec<u64> {
 fn add_adds_one_node_even_if_it_catches_up_between_two_requests() {
     for add in [&["add", "--standby"][..], &["add"]] {
         let temporary = tempfile::tempdir().expect("temporary directory");
-        let (mut cluster, leader) = three_nodes(temporary.path());
-        let leader = cluster.nodes[leader].directory.clone();
-        let output = run_stepped(&leader, add, || {
-            let nodes = nodes(&leader);
+        let mut cluster = three_nodes(temporary.path());
+        let proxied = leader(&cluster).directory.clone();
+        let output = run_stepped(&proxied, add, || {
+            let nodes = nodes(&cluster);
             assert!(nodes.len() <= NODES + 1, "{add:?} added {:?}", &nodes[NODES..]);
             if nodes.len() > cluster.nodes.len() {
                 let at = cluster.create_additional(4).expect("a new node");
                 cluster.start(at).expect("the node listens");
-                succeed(cluster_command(&leader, add).arg("4"));
+                succeed(cluster_command(&leader(&cluster).directory, add).arg("4"));
             }
         });
         assert!(output.status.success(), "{output:?}");
-        assert_eq!(nodes(&leader), [1, 2, 3, 4]);
+        assert_eq!(nodes(&cluster), [1, 2, 3, 4]);
     }
 }
 
@@ -72,36 +74,35 @@ fn add_adds_one_node_even_if_it_catches_up_between_two_requests() {
 #[test]
 fn add_does_not_undo_the_removal_of_its_node() {
     let temporary = tempfile::tempdir().expect("temporary directory");
-    let (cluster, leader) = three_nodes(temporary.path());
-    let leader = &cluster.nodes[leader].directory;
+    let cluster = three_nodes(temporary.path());
     let mut is_removed = false;
-    let output = run_stepped(leader, &["add", "4"], || {
-        if nodes(leader).contains(&4) {
+    let output = run_stepped(&leader(&cluster).directory, &["add", "4"], || {
+        if nodes(&cluster).contains(&4) {
             assert!(!is_removed, "node 4 was added again");
-            succeed(&mut cluster_command(leader, &["remove", "4", "--yes"]));
+            succeed(&mut cluster_command(&leader(&cluster).directory, &["remove", "4", "--yes"]));
             is_removed = true;
         }
     });
     let error = String::from_utf8_lossy(&output.stderr);
     let refusal = "node id 4 is taken or was removed, and ids are never reused";
     assert!(error.contains(refusal), "{output:?}");
-    assert_eq!(nodes(leader), [1, 2, 3]);
+    assert_eq!(nodes(&cluster), [1, 2, 3]);
 }
 
 /// Regression: two operators set opposite policies. Each poll of one command reverted the change of the other.
 #[test]
 fn policy_does_not_undo_a_later_change() {
     let temporary = tempfile::tempdir().expect("temporary directory");
-    let (cluster, leader) = three_nodes(temporary.path());
-    let leader = &cluster.nodes[leader].directory;
-    let output = run_stepped(leader, &["policy", "replicated"], || {
-        succeed(&mut cluster_command(leader, &["policy", "durable"]));
-        let log = std::fs::read_to_string(leader.log()).expect("the log");
+    let cluster = three_nodes(temporary.path());
+    let proxied = &leader(&cluster).directory;
+    let output = run_stepped(proxied, &["policy", "replicated"], || {
+        succeed(&mut cluster_command(&leader(&cluster).directory, &["policy", "durable"]));
+        let log = std::fs::read_to_string(proxied.log()).expect("the log");
         let is_change = |line: &&str| line.contains("policy change started") && line.contains("Replicated");
         let changes = log.lines().filter(is_change).count();
         assert!(changes <= 1, "the policy was changed again");
     });
     let error = String::from_utf8_lossy(&output.stderr);
     assert!(error.contains("another command changed it"), "{output:?}");
-    assert_eq!(status(leader).policy, ClusterPolicy::Durable);
+    assert_eq!(status(&leader(&cluster).directory).policy, ClusterPolicy::Durable);
 }

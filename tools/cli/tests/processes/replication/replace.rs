@@ -4,7 +4,10 @@
 use crate::cluster::Cluster;
 use crate::flow::Flow;
 use crate::support::admin::good;
-use crate::support::cluster::{CLUSTER, NODES, await_leader, cluster_command, start_cluster, status};
+use crate::support::cluster::{
+    CLUSTER, NODES, await_follower, await_leader, cluster_command, kill_leader, leader, leader_client, start_cluster,
+    status,
+};
 use crate::support::fixture::{plan, segments};
 use crate::support::process::{assert_succeeds, binary};
 use crate::support::raw::{Raw, bid};
@@ -36,15 +39,15 @@ fn replacement_under_load_restores_fault_tolerance() {
         let address = flow.find_leader(&cluster.addresses(), TIMEOUT).expect("a leader");
         cluster.node_at(address).expect("one of the nodes")
     };
-    let leader = find_leader(&mut flow, &cluster);
+    find_leader(&mut flow, &cluster);
     trade(&mut flow);
-    let lost = (leader + 1) % NODES;
+    let lost = await_follower(&cluster);
     cluster.kill(lost).expect("an exit");
     std::fs::remove_dir_all(cluster.nodes[lost].directory.data()).expect("a lost disk");
 
     let number = (lost + 1).to_string();
     let arguments = ["replace", &number, "--yes"];
-    let replace = cluster_command(&cluster.nodes[leader].directory, &arguments).start();
+    let replace = cluster_command(&leader(&cluster).directory, &arguments).start();
     let replace = replace.expect("the binary runs");
     let has_printed = |flow: &mut Flow, text: &str| {
         trade(flow);
@@ -58,7 +61,7 @@ fn replacement_under_load_restores_fault_tolerance() {
 
     // One of the two remaining nodes is the new one. No acknowledgement is lost.
     trade(&mut flow);
-    cluster.kill(leader).expect("an exit");
+    kill_leader(&mut cluster);
     flow.wait_down(TIMEOUT).expect("lost connections");
     let next = find_leader(&mut flow, &cluster);
     trade(&mut flow);
@@ -80,31 +83,26 @@ fn new_node_syncs_from_snapshot_before_current_day() {
     let temporary = tempfile::tempdir().expect("temporary directory");
     let plan = small_segments();
     let mut cluster = start_cluster(temporary.path(), &plan);
-    let leader = await_leader(&cluster);
-    let (directory, address) = {
-        let node = &cluster.nodes[leader];
-        (node.directory.clone(), node.clients)
-    };
     // The first day fills more than a segment.
-    let mut client = Raw::logged_in(address, &directory, 1, 1);
+    let mut client = leader_client(&cluster, 1, 1);
     fill_a_segment(&mut client);
     take_on_all(&cluster);
-    good(&directory, &["--yes", "close-day"]);
-    good(&directory, &["reopen-day"]);
-    let mut client = Raw::logged_in(address, &directory, 1, 1);
+    good(&leader(&cluster).directory, &["--yes", "close-day"]);
+    good(&leader(&cluster).directory, &["reopen-day"]);
+    let mut client = leader_client(&cluster, 1, 1);
     for user_ref in 1..=100 {
         client.message(&bid(user_ref));
         client.receive_for(b'A', user_ref);
     }
     take_on_all(&cluster);
 
-    let lost = (leader + 1) % NODES;
+    let lost = await_follower(&cluster);
     cluster.kill(lost).expect("an exit");
     let number = (lost + 1).to_string();
-    let replace = cluster_command(&directory, &["replace", &number, "--yes"]).start();
+    let replace = cluster_command(&leader(&cluster).directory, &["replace", &number, "--yes"]).start();
     let replace = replace.expect("the binary runs");
     wait_until("node 4 is added", || {
-        let members = status(&directory).members;
+        let members = status(&leader(&cluster).directory).members;
         members.iter().any(|member| member.node == 4)
     });
     let new = cluster.create_replacement(lost, 4).expect("a new node");
@@ -120,6 +118,7 @@ fn new_node_syncs_from_snapshot_before_current_day() {
     assert!(!oldest.ends_with("0000000000000000.segment"), "{oldest}");
 
     // It becomes leader and retransmits the whole day.
+    let directory = leader(&cluster).directory.clone();
     let transferred = cluster_command(&directory, &["transfer", "4"]).output_in_time();
     let transferred = transferred.expect("the binary runs");
     assert!(transferred.status.success(), "{transferred:?}");

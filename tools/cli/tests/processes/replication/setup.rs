@@ -1,12 +1,12 @@
-//! Runs the pages on set-up, replacement and fail-back as they are written, with no edit of any file. Each test has
-//! loopback addresses of its own, and a bootstrapped cluster is small and tolerates a stalled host. All other settings
-//! are the defaults.
+//! Runs the pages on set-up, replacement and fail-back as they are written, with no edit of a node's file. Each test
+//! has loopback addresses of its own, and a bootstrapped cluster is small and tolerates a stalled host. All other
+//! settings are the defaults.
 
 use crate::cluster::free_addresses;
 use crate::support::calendar::set_noon_zone;
-use crate::support::cluster::join_command;
+use crate::support::cluster::{cluster_settings, join_command};
 use crate::support::fixture::init_settings;
-use crate::support::gateway::Plain;
+use crate::support::gateway::{LONG_GRACE, Plain};
 use crate::support::guides::Page;
 use crate::support::process::{assert_succeeds, shell, succeed};
 use crate::support::raw::{Packet, Raw, bid, login_packet, packet};
@@ -72,9 +72,10 @@ impl Machines {
     fn page(&self, heading: &'static str) -> Page {
         // By default, a disk that stalls for 300 ms makes its nodes unhealthy for 10 s, and a site switch to them is
         // refused.
-        let timeout = sized("--set cluster.election_timeout=1s", "");
+        let timeout = sized(cluster_settings(), String::new());
         Page::open(heading)
             .replacing("init --hosts 10.0.0.1,", &format!("init {} {timeout} --hosts 10.0.0.1,", init_settings()))
+            .replacing("init --hosts 10.0.0.1 ", &format!("init {timeout} --hosts 10.0.0.1 "))
             .replacing("10.0.0.", &format!("{}.", self.network))
             .replacing("10.0.1.", &format!("{}.1", self.network))
     }
@@ -255,7 +256,7 @@ fn the_clients_of_one_partition_notice_nothing_of_the_other() {
     write("common.toml", sample.split("[[instrument]]").next().expect("a start"));
     write("instruments-1.toml", "[[instrument]]\nid = 2\nsymbol = \"MSFT\"\n");
     write("instruments-2.toml", "[[instrument]]\nid = 1\nsymbol = \"AAPL\"\n");
-    let options = format!("{} {} --template", init_settings(), sized("--set cluster.election_timeout=1s", ""));
+    let options = format!("{} {} --template", init_settings(), sized(cluster_settings(), String::new()));
     let page = machines.page("Create two partitions").replacing("--template", &options);
     let mut page = page.replacing("/opt/lockstep/new", &binaries.next_release());
     succeed(&mut page.next_in("any machine", &root));
@@ -432,6 +433,11 @@ fn the_gateways_of_the_guide_survive_the_loss_of_the_leader() {
     let mut page = machines.page("Start a gateway");
     let start = page.next_text("the gateway's host");
     page.close();
+    // A split vote costs an election timeout. The default grace period suffices only if that is the default too.
+    let file = machines.at("gateway-1/gateway.toml");
+    let text = fs::read_to_string(&file).expect("its file");
+    let section = format!("\n[gateway]\n{}\n", sized(LONG_GRACE, ""));
+    fs::write(file, text.replace("\n[gateway]\n", &section)).expect("its file");
     machines.start("gateway-1", &start);
 
     let mut page = machines.page("Several gateways");

@@ -3,7 +3,10 @@
 use crate::cluster::Cluster;
 use crate::flow::Flow;
 use crate::support::admin;
-use crate::support::cluster::{NODES, cluster_command, join_command, loss, start_cluster, status};
+use crate::support::cluster::{
+    NODES, SHORT_TIMEOUT, await_follower, await_leader, cluster_command, join_command, leader, loss,
+    start_cluster_with, status,
+};
 use crate::support::fixture::{assert_exit, plan};
 use crate::support::guides::Page;
 use crate::support::process::{assert_succeeds, binary, shell, succeed};
@@ -46,16 +49,15 @@ struct Sites {
     _temporary: TempDir,
     cluster: Cluster,
     flow: Flow,
-    /// Its index in [`Cluster::nodes`].
-    leader: usize,
 }
 
 impl Sites {
     fn new() -> Self {
         let temporary = tempfile::tempdir().expect("temporary directory");
-        let cluster = start_cluster(temporary.path(), &plan());
+        // The frozen standby may detect the loss of its leader only by timeout.
+        let cluster = start_cluster_with(temporary.path(), &plan(), SHORT_TIMEOUT);
         let flow = Flow::new(&cluster.nodes[0].directory, 7).expect("clients");
-        let mut sites = Self { _temporary: temporary, cluster, flow, leader: 0 };
+        let mut sites = Self { _temporary: temporary, cluster, flow };
         sites.find_leader();
         sites
     }
@@ -64,10 +66,15 @@ impl Sites {
         self.cluster.nodes[at].directory.clone()
     }
 
-    fn find_leader(&mut self) {
+    fn leading(&self) -> &VenueDir {
+        &leader(&self.cluster).directory
+    }
+
+    /// Logs the clients in at the leader, and returns its index.
+    fn find_leader(&mut self) -> usize {
         let address = self.flow.find_leader(&self.cluster.addresses(), TIMEOUT);
         let leader = self.cluster.node_at(address.expect("a leader"));
-        self.leader = leader.expect("its node");
+        leader.expect("its node")
     }
 
     /// Trades briefly and waits for all responses. Returns the total number of messages received.
@@ -81,9 +88,8 @@ impl Sites {
 
     /// Waits until the standbys have no replication lag.
     fn await_converged(&self) {
-        let leading = self.directory(self.leader);
         wait_until("the standbys", || {
-            let members = status(&leading).members;
+            let members = status(self.leading()).members;
             let mut standbys = members.iter().filter(|member| member.standby);
             standbys.all(|member| member.connected && member.lag_records == Some(0))
         });
@@ -91,11 +97,10 @@ impl Sites {
 
     fn add_standby(&mut self) {
         let mut page = Page::open("Set up a standby site");
-        let leading = self.directory(self.leader);
-        let follower = self.directory((self.leader + 1) % STANDBY);
+        let follower = self.directory(await_follower(&self.cluster));
         let mut adding = page.next("any node", &follower);
         let adding = adding.start().expect("bash");
-        wait_until("the standby is added", || status(&leading).members.iter().any(|member| member.standby));
+        wait_until("the standby is added", || status(self.leading()).members.iter().any(|member| member.standby));
         // `setup.rs` runs the printed command. This node needs the small tables of the others.
         let at = self.cluster.create_additional(4).expect("a new node");
         assert_eq!(at, STANDBY);
@@ -104,26 +109,25 @@ impl Sites {
         self.await_converged();
         // The command ends when the standby has the log, which may be before it reports that it is healthy.
         wait_until("a healthy standby", || {
-            let view = status(&leading);
+            let view = status(self.leading());
             view.members[STANDBY].problems.is_empty() && view.switch_refused.is_none()
         });
-        let printed = succeed(&mut page.next("the leader", &leading));
+        let printed = succeed(&mut page.next("the leader", self.leading()));
         let ready = "If this site were lost now and standby 4 were promoted: ";
         assert!(printed.contains(ready), "{printed}");
         page.close();
-        assert_eq!(diagnosis(&leading, "standby 4"), "pass");
+        assert_eq!(diagnosis(self.leading(), "standby 4"), "pass");
         // Regression: a follower had no verdict on the quorum, so `doctor` passed there while nothing could commit.
-        assert_eq!(diagnosis(&self.directory((self.leader + 1) % STANDBY), "cluster"), "pass");
-        assert_eq!(diagnosis(&leading, "site switchover"), "pass");
-        assert_eq!(diagnosis(&leading, "switchover drill"), "warn");
+        assert_eq!(diagnosis(&self.directory(await_follower(&self.cluster)), "cluster"), "pass");
+        assert_eq!(diagnosis(self.leading(), "site switchover"), "pass");
+        assert_eq!(diagnosis(self.leading(), "switchover drill"), "warn");
     }
 
     fn move_there_and_back(&mut self) {
         let mut page = Page::open("Planned switchover");
         succeed(&mut page.next("any node", &self.directory(STANDBY)));
         self.flow.wait_down(TIMEOUT).expect("the old leader disconnects");
-        self.find_leader();
-        assert_eq!(self.leader, STANDBY);
+        assert_eq!(self.find_leader(), STANDBY);
         let repeated = succeed(&mut cluster_command(&self.directory(STANDBY), &["switch-site", "4"]));
         assert!(repeated.contains("nothing was changed"), "{repeated}");
         for at in 0..NODES {
@@ -135,18 +139,17 @@ impl Sites {
         succeed(&mut page.next("node 4", &self.directory(STANDBY)));
         page.close();
         self.flow.wait_down(TIMEOUT).expect("the old leader disconnects");
-        self.find_leader();
-        assert_ne!(self.leader, STANDBY);
-        let leading = self.directory(self.leader);
-        assert_eq!(diagnosis(&leading, "switchover drill"), "pass");
+        assert_ne!(self.find_leader(), STANDBY);
+        assert_eq!(diagnosis(self.leading(), "switchover drill"), "pass");
     }
 
     /// Breaks the link between the sites, then destroys site A. Returns the number of messages that
-    /// clients received but the standby does not have.
-    fn burn_site_a(&mut self) -> u64 {
+    /// clients received but the standby does not have, and the index of site A's last leader.
+    fn burn_site_a(&mut self) -> (u64, usize) {
         let before = self.trade();
         self.await_converged();
-        let leading = self.directory(self.leader);
+        let last_leader = await_leader(&self.cluster);
+        let leading = self.directory(last_leader);
         let node = &self.cluster.nodes[STANDBY];
         let process = node.process.as_ref().expect("a running process");
         process.freeze().expect("a signal");
@@ -157,7 +160,7 @@ impl Sites {
         let node = &self.cluster.nodes[STANDBY];
         let process = node.process.as_ref().expect("a running process");
         process.thaw().expect("a signal");
-        lost
+        (lost, last_leader)
     }
 }
 
@@ -169,12 +172,12 @@ fn two_site_runbooks_work_as_written() {
     let mut sites = Sites::new();
     sites.add_standby();
     sites.move_there_and_back();
-    let lost = sites.burn_site_a();
+    let (lost, last_leader) = sites.burn_site_a();
     assert!(lost > 0);
 
     let mut page = Page::open("Site A is lost");
     let promoted = sites.directory(STANDBY);
-    let old = sites.directory(sites.leader);
+    let old = sites.directory(last_leader);
     wait_until("the standby loses its leader", || status(&promoted).leader.is_none());
     let printed = succeed(&mut page.next("node 4", &promoted));
     assert!(printed.contains("node 4 is promoted") && printed.contains("admin enable --venue"), "{printed}");
@@ -199,7 +202,7 @@ fn two_site_runbooks_work_as_written() {
     assert!(listed.contains("\n1 commands from operators"), "{listed}");
     assert!(listed.starts_with("Firm DEMO, session T"), "{listed}");
 
-    let other = sites.directory((sites.leader + 1) % NODES);
+    let other = sites.directory((last_leader + 1) % NODES);
     for (old, new, why) in [
         (&promoted.data(), &copy, "swap the two directories"),
         (&copy, &old.data(), "the same journal"),
@@ -249,6 +252,6 @@ fn two_site_runbooks_work_as_written() {
     assert!(printed.contains("nothing was changed"), "{printed}");
 
     // The journal that was set aside gives the same report as the copy.
-    let aside = old.data().join(format!("journal.aside-{}", sites.leader + 1));
+    let aside = old.data().join(format!("journal.aside-{}", last_leader + 1));
     assert_eq!(succeed(loss(&aside).arg("--new").arg(promoted.data())), listed);
 }

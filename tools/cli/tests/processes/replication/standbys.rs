@@ -2,11 +2,14 @@
 
 use crate::cluster::Cluster;
 use crate::support::admin::good;
-use crate::support::cluster::{NODES, add_standby, cluster_command, loss, promote, status, three_nodes};
-use crate::support::fixture::assert_exit;
+use crate::support::cluster::{
+    NODES, SHORT_TIMEOUT, add_standby, await_leader, cluster_command, leader, leader_client, loss, promote,
+    start_cluster_with, status, three_nodes,
+};
+use crate::support::fixture::{assert_exit, plan};
 use crate::support::process::succeed;
 use crate::support::raw::{Raw, bid};
-use crate::support::wait::{TIMEOUT, wait_until};
+use crate::support::wait::{TIMEOUT, wait_for, wait_until};
 use lockstep_api::admin::protocol::ClusterPolicy;
 use lockstep_testkit::child::WithDeadline;
 
@@ -15,13 +18,12 @@ use lockstep_testkit::child::WithDeadline;
 #[test]
 fn the_orders_of_the_standby_that_was_promoted_later_are_listed() {
     let temporary = tempfile::tempdir().expect("temporary directory");
-    let (mut cluster, leader) = three_nodes(temporary.path());
-    let standbys = [4, 5].map(|number| add_standby(&mut cluster, leader, number));
-    let directory = cluster.nodes[leader].directory.clone();
-    let mut client = Raw::logged_in(cluster.nodes[leader].clients, &directory, 1, 1);
+    let mut cluster = three_nodes(temporary.path());
+    let standbys = [4, 5].map(|number| add_standby(&mut cluster, number));
+    let mut client = leader_client(&cluster, 1, 1);
     client.message(&bid(1));
     client.receive_for(b'A', 1);
-    good(&directory, &["define", "firm", "--code", "BETA"]);
+    good(&leader(&cluster).directory, &["define", "firm", "--code", "BETA"]);
     cluster.await_converged(TIMEOUT).expect("equal states");
     (0..NODES).for_each(|at| cluster.kill(at).expect("an exit"));
 
@@ -71,13 +73,13 @@ fn the_orders_of_the_standby_that_was_promoted_later_are_listed() {
 #[test]
 fn loss_lists_orders_of_lagging_old_site_that_kept_trading() {
     let temporary = tempfile::tempdir().expect("temporary directory");
-    let (mut cluster, leader) = three_nodes(temporary.path());
-    let standby = add_standby(&mut cluster, leader, 4);
-    let directory = cluster.nodes[leader].directory.clone();
-    let mut client = Raw::logged_in(cluster.nodes[leader].clients, &directory, 1, 1);
+    let mut cluster = three_nodes(temporary.path());
+    let standby = add_standby(&mut cluster, 4);
+    let mut client = leader_client(&cluster, 1, 1);
     client.message(&bid(1));
     client.receive_for(b'A', 1);
     cluster.await_converged(TIMEOUT).expect("equal states");
+    let leader = await_leader(&cluster);
     let followers: Vec<_> = (0..NODES).filter(|at| *at != leader).collect();
     for at in &followers {
         cluster.kill(*at).expect("an exit");
@@ -97,11 +99,10 @@ fn loss_lists_orders_of_lagging_old_site_that_kept_trading() {
     for at in &followers {
         cluster.start(*at).expect("the node listens");
     }
-    let old = cluster.nodes[followers[0]].directory.clone();
-    wait_until("the old site", || status(&old).leader.is_some());
-    let leader = status(&old).leader.expect("a leader") as usize - 1;
+    // `await_leader` would query the frozen standby.
+    let serves = |at: &usize| status(&cluster.nodes[*at].directory).serving;
+    let leader = wait_for("the old site to serve", || followers.iter().copied().find(serves));
     let leading = cluster.nodes[leader].directory.clone();
-    wait_until("the leader serves", || status(&leading).serving);
     let mut client = Raw::logged_in(cluster.nodes[leader].clients, &leading, 1, 0);
     for order in 3..6 {
         client.message(&bid(order));
@@ -124,9 +125,11 @@ fn loss_lists_orders_of_lagging_old_site_that_kept_trading() {
 #[test]
 fn a_promotion_announces_that_it_changes_the_policy() {
     let temporary = tempfile::tempdir().expect("temporary directory");
-    let (mut cluster, leader) = three_nodes(temporary.path());
+    // The leader refuses a promotion until it has detected the loss of its quorum by timeout.
+    let mut cluster = start_cluster_with(temporary.path(), &plan(), SHORT_TIMEOUT);
+    succeed(&mut cluster_command(&leader(&cluster).directory, &["policy", "replicated"]));
+    let leader = await_leader(&cluster);
     let directory = cluster.nodes[leader].directory.clone();
-    succeed(&mut cluster_command(&directory, &["policy", "replicated"]));
     for at in (0..NODES).filter(|at| *at != leader) {
         cluster.kill(at).expect("an exit");
     }

@@ -2,10 +2,9 @@
 
 use crate::cluster::Cluster;
 use crate::support::admin::good;
-use crate::support::cluster::{NODES, await_leader, cluster_command, start_cluster, status};
+use crate::support::cluster::{NODES, cluster_command, leader, leader_client, start_cluster, status};
 use crate::support::fixture::{assert_exit, segments};
 use crate::support::process::{assert_succeeds, binary};
-use crate::support::raw::Raw;
 use crate::support::snapshots::{fill_a_segment, small_segments, take_on_all};
 use crate::support::wait::{TIMEOUT, wait_until};
 use crate::venue::{VenueDir, VenueProcess};
@@ -20,25 +19,22 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-/// Three nodes that have traded on two days, more than a segment on each, and have snapshots. Also
-/// returns the leader's index.
-fn venue(path: &std::path::Path) -> (Cluster, usize) {
+/// Three nodes that have traded on two days, more than a segment on each, and have snapshots.
+fn venue(path: &std::path::Path) -> Cluster {
     let plan = small_segments();
     let cluster = start_cluster(path, &plan);
-    let leader = await_leader(&cluster);
-    let node = &cluster.nodes[leader];
     let trade = || {
-        let mut client = Raw::logged_in(node.clients, &node.directory, 1, 1);
+        let mut client = leader_client(&cluster, 1, 1);
         fill_a_segment(&mut client);
     };
     // Without an earlier day, a new node gets the log from its beginning.
     trade();
     take_on_all(&cluster);
-    good(&node.directory, &["--yes", "close-day"]);
-    good(&node.directory, &["reopen-day"]);
+    good(&leader(&cluster).directory, &["--yes", "close-day"]);
+    good(&leader(&cluster).directory, &["reopen-day"]);
     trade();
     take_on_all(&cluster);
-    (cluster, leader)
+    cluster
 }
 
 fn has_printed(process: &VenueProcess, text: &str) -> bool {
@@ -94,12 +90,11 @@ fn forward(mut from: TcpStream, mut to: TcpStream, left: Option<&AtomicU64>) {
 #[test]
 fn interrupted_state_sync_never_serves_a_partial_log() {
     let temporary = tempfile::tempdir().expect("temporary directory");
-    let (mut cluster, leader) = venue(temporary.path());
-    let leading = cluster.nodes[leader].directory.clone();
-    let adding = cluster_command(&leading, &["add", "4"]).start();
+    let mut cluster = venue(temporary.path());
+    let adding = cluster_command(&leader(&cluster).directory, &["add", "4"]).start();
     let adding = adding.expect("the binary runs");
     wait_until("node 4 is added", || {
-        let members = status(&leading).members;
+        let members = status(&leader(&cluster).directory).members;
         members.iter().any(|member| member.node == 4)
     });
     let new = cluster.create_additional(4).expect("a new node");
@@ -165,8 +160,8 @@ fn recording_proxy(to: SocketAddr, recorded: &Arc<Mutex<Vec<u8>>>) -> SocketAddr
 #[test]
 fn state_sync_is_encrypted() {
     let temporary = tempfile::tempdir().expect("temporary directory");
-    let (mut cluster, leader) = venue(temporary.path());
-    let adding = cluster_command(&cluster.nodes[leader].directory, &["add", "4"]).start();
+    let mut cluster = venue(temporary.path());
+    let adding = cluster_command(&leader(&cluster).directory, &["add", "4"]).start();
     let adding = adding.expect("the binary runs");
     let new = cluster.create_additional(4).expect("a new node");
     let directory = cluster.nodes[new].directory.clone();
@@ -200,15 +195,14 @@ fn state_sync_is_encrypted() {
 #[test]
 fn new_node_may_start_before_it_is_added() {
     let temporary = tempfile::tempdir().expect("temporary directory");
-    let (mut cluster, leader) = venue(temporary.path());
-    let leading = cluster.nodes[leader].directory.clone();
+    let mut cluster = venue(temporary.path());
     let new = cluster.create_additional(4).expect("a new node");
     let directory = cluster.nodes[new].directory.clone();
     let process = VenueProcess::spawn(binary(), &directory, &[]).expect("a process");
     wait_until("its hint", || has_printed(&process, "Run `lockstep cluster add 4` on a running node"));
     let hint = "If it is new, run `lockstep cluster add 4` on a running node";
     wait_until("the hint in a peer's log", || cluster.nodes[..NODES].iter().any(|node| log_has(&node.directory, hint)));
-    let added = cluster_command(&leading, &["add", "4"]).output_in_time();
+    let added = cluster_command(&leader(&cluster).directory, &["add", "4"]).output_in_time();
     let added = added.expect("the binary runs");
     assert!(added.status.success(), "{added:?}");
     assert!(has_printed(&process, "only the rest of the log is replicated"));
@@ -221,7 +215,7 @@ fn new_node_may_start_before_it_is_added() {
 #[test]
 fn joining_node_waits_for_its_peers() {
     let temporary = tempfile::tempdir().expect("temporary directory");
-    let (mut cluster, _) = venue(temporary.path());
+    let mut cluster = venue(temporary.path());
     let new = cluster.create_additional(4).expect("a new node");
     let directory = cluster.nodes[new].directory.clone();
     let journal = DirectStorage::open(&directory.journal()).expect("a journal");
@@ -234,8 +228,7 @@ fn joining_node_waits_for_its_peers() {
     let process = VenueProcess::spawn(binary(), &directory, &[]).expect("a process");
     wait_until("its reason to wait", || has_printed(&process, "state sync waits: no peer responds (node "));
     (0..NODES).for_each(|at| cluster.start(at).expect("a node listens"));
-    let leader = await_leader(&cluster);
-    let adding = cluster_command(&cluster.nodes[leader].directory, &["add", "4"]).start();
+    let adding = cluster_command(&leader(&cluster).directory, &["add", "4"]).start();
     assert_succeeds(adding.expect("the binary runs"));
     assert!(has_printed(&process, "only the rest of the log is replicated"));
     cluster.nodes[new].process = Some(process);

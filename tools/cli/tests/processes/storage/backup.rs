@@ -5,15 +5,16 @@ use crate::cluster::{Cluster, ClusterNode};
 use crate::flow::Flow;
 use crate::support::admin::good;
 use crate::support::cluster::{
-    CLUSTER, NODES, add_standby, backed_up_cluster, cluster_command, status, trade_and_back_up,
+    CLUSTER, NODES, SHORT_TIMEOUT, add_standby, await_leader, backed_up_cluster, cluster_command, start_cluster_with,
+    status, trade_and_back_up, with_backup,
 };
-use crate::support::fixture::{Fixture, LAYOUT, assert_exit, plan, stop_cleanly};
+use crate::support::fixture::{Fixture, assert_exit, stop_cleanly};
 use crate::support::guides::{Page, run_page};
 use crate::support::process::{binary, shell, succeed};
 use crate::support::raw::{Raw, bid};
 use crate::support::snapshots::take;
 use crate::support::wait::{TIMEOUT, wait_until};
-use crate::venue::{VenueDir, VenueOptions, VenueProcess};
+use crate::venue::{VenueDir, VenueProcess};
 use lockstep_journal::archive::MANIFEST_NAME;
 use lockstep_runtime::counters::CounterId;
 use lockstep_testkit::child::WithDeadline;
@@ -25,10 +26,7 @@ use std::process::Command;
 /// segment, which held the whole day.
 #[test]
 fn venue_restores_from_backup() {
-    let (fixture, venue) = Fixture::serving(VenueOptions {
-        more: format!("{LAYOUT}\n[archive]\ndirectory = \"copy\"\ncontinuous = true\n"),
-        ..plan()
-    });
+    let (fixture, venue) = Fixture::serving(with_backup());
     let directory = &fixture.directory;
     let mut client = Raw::logged_in(venue.address, directory, 1, 1);
     for user_ref in 1..=50 {
@@ -94,7 +92,8 @@ fn files(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 #[test]
 fn drill_with_production_files_affects_neither_cluster_nor_backup() {
     let temporary = tempfile::tempdir().expect("temporary directory");
-    let (mut cluster, leader) = backed_up_cluster(temporary.path());
+    let mut cluster = backed_up_cluster(temporary.path());
+    let leader = await_leader(&cluster);
     trade_and_back_up(&cluster.nodes[leader]);
     // The drill reuses a node's configuration, key, addresses and archive.
     cluster.stop(leader).expect("an exit");
@@ -137,11 +136,14 @@ fn drill_with_production_files_affects_neither_cluster_nor_backup() {
 
 fn restore_cluster(has_snapshot: bool) {
     let temporary = tempfile::tempdir().expect("temporary directory");
-    let (mut cluster, leader) = backed_up_cluster(temporary.path());
+    // The leader detects the loss of its quorum by timeout.
+    let mut cluster = start_cluster_with(temporary.path(), &with_backup(), SHORT_TIMEOUT);
+    // No file of the first three nodes has its address.
+    let added = add_standby(&mut cluster, NODES + 1);
+    // The cluster is restored from this node's backup.
+    let leader = await_leader(&cluster);
     let directory = cluster.nodes[leader].directory.clone();
     let mut flow = Flow::new(&directory, 7).expect("clients");
-    // No file of the first three nodes has its address.
-    let added = add_standby(&mut cluster, leader, NODES + 1);
     wait_until("its address in the backup", || {
         let addresses = std::fs::read_to_string(directory.path.join("copy/addresses"));
         addresses.is_ok_and(|text| text.contains(&cluster.nodes[added].clients.to_string()))
@@ -207,10 +209,8 @@ fn restore_cluster(has_snapshot: bool) {
 #[test]
 fn loss_lists_the_orders_of_a_standby_that_is_ahead_of_a_restored_voter() {
     let temporary = tempfile::tempdir().expect("temporary directory");
-    let plan =
-        VenueOptions { more: format!("{LAYOUT}\n[archive]\ndirectory = \"copy\"\ncontinuous = true\n"), ..plan() };
     let section = format!("{CLUSTER}\nstandbys = [2]");
-    let cluster = Cluster::create(binary(), temporary.path(), 2, &plan, &section);
+    let cluster = Cluster::create(binary(), temporary.path(), 2, &with_backup(), &section);
     let mut cluster = cluster.expect("two nodes");
     (0..2).for_each(|at| cluster.start(at).expect("a node listens"));
     let voter = cluster.nodes[0].directory.clone();

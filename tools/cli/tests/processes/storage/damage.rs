@@ -2,7 +2,7 @@
 //! which it must not truncate.
 
 use crate::audit::replay;
-use crate::support::cluster::{NODES, backed_up_cluster, cluster_command, status, trade_and_back_up};
+use crate::support::cluster::{await_follower, backed_up_cluster, cluster_command, leader, status, trade_and_back_up};
 use crate::support::fixture::{Fixture, assert_exit, plan, segments, stop_cleanly};
 use crate::support::process::{binary, run, succeed};
 use crate::support::raw::{Raw, bid};
@@ -171,10 +171,10 @@ fn the_last_batch_before_a_clean_stop_is_not_a_torn_tail() {
 #[test]
 fn follower_with_damaged_tail_repairs_it() {
     let temporary = tempfile::tempdir().expect("temporary directory");
-    let (mut cluster, leader) = backed_up_cluster(temporary.path());
-    trade_and_back_up(&cluster.nodes[leader]);
+    let mut cluster = backed_up_cluster(temporary.path());
+    trade_and_back_up(leader(&cluster));
     cluster.await_converged(TIMEOUT).expect("equal states");
-    let follower = (leader + 1) % NODES;
+    let follower = await_follower(&cluster);
     cluster.stop(follower).expect("an exit");
     let directory = cluster.nodes[follower].directory.clone();
     flip(&directory, batches(&directory).iter().nth_back(10).expect("batches"));

@@ -1,7 +1,7 @@
 //! Nodes repair damaged and missing files without an operator.
 
 use crate::cluster::Cluster;
-use crate::support::cluster::{NODES, await_leader, cluster_command, start_cluster, status};
+use crate::support::cluster::{NODES, await_leader, cluster_command, leader, start_cluster, status};
 use crate::support::fixture::{Fixture, LAYOUT, plan, segments, stop_cleanly};
 use crate::support::process::{binary, succeed};
 use crate::support::raw::{Raw, bid};
@@ -40,7 +40,7 @@ fn scrubbing(more: &str) -> VenueOptions {
 
 fn traded(path: &Path) -> Cluster {
     let cluster = start_cluster(path, &scrubbing(""));
-    let node = &cluster.nodes[await_leader(&cluster)];
+    let node = leader(&cluster);
     trade(node.clients, &node.directory);
     cluster.await_converged(TIMEOUT).expect("equal states");
     assert!(segments(&cluster.nodes[0].directory).len() >= 5, "fewer than three full segments");
@@ -110,7 +110,7 @@ fn damage_segments(cluster: &Cluster) -> Vec<Damaged> {
 
 /// The client gets every response again and can go on, and each journal verifies.
 fn assert_nothing_lost(mut cluster: Cluster) {
-    let node = &cluster.nodes[await_leader(&cluster)];
+    let node = leader(&cluster);
     let mut client = Raw::logged_in(node.clients, &node.directory, 1, 1);
     (1..=ORDERS).for_each(|user_ref| drop(client.receive_for(b'C', user_ref)));
     client.message(&bid(ORDERS + 1));
@@ -276,10 +276,11 @@ fn the_remedy_for_deleted_last_segments_works() {
 fn a_promotion_beside_a_waiting_peer_is_refused_before_the_command_ends() {
     let temporary = tempfile::tempdir().expect("temporary directory");
     let mut cluster = start_cluster(temporary.path(), &scrubbing(""));
+    await_leader(&cluster);
+    cluster.await_converged(TIMEOUT).expect("equal states");
     let damaged = await_leader(&cluster);
     let stale = (damaged + 1) % NODES;
     let intact = (damaged + 2) % NODES;
-    cluster.await_converged(TIMEOUT).expect("equal states");
     cluster.stop(stale).expect("an exit");
     let node = &cluster.nodes[damaged];
     fill(&mut Raw::logged_in(node.clients, &node.directory, 1, 1), 1);

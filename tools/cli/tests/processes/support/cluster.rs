@@ -13,7 +13,17 @@ use std::path::Path;
 use std::process::Command;
 
 pub const NODES: usize = 3;
-pub const CLUSTER: &str = "heartbeat = \"50ms\"\nelection_timeout = \"1s\"";
+/// The election timeout outlasts a pause of the host. A killed leader is still replaced at once, because its
+/// connections are reset.
+pub const CLUSTER: &str = "heartbeat = \"50ms\"\nelection_timeout = \"10s\"";
+/// Replaces [`CLUSTER`] only in tests of failure detection by timeout, or of the absence of elections.
+pub const SHORT_TIMEOUT: &str = "heartbeat = \"50ms\"\nelection_timeout = \"1s\"";
+
+/// [`CLUSTER`] as arguments for `lockstep init --hosts`.
+pub fn cluster_settings() -> String {
+    let argument = |line: &str| format!("--set cluster.{}", line.replace([' ', '"'], ""));
+    Vec::from_iter(CLUSTER.lines().map(argument)).join(" ")
+}
 
 pub fn cluster_command(directory: &VenueDir, arguments: &[&str]) -> Command {
     let mut command = Command::new(binary());
@@ -34,21 +44,51 @@ pub fn await_leader(cluster: &Cluster) -> usize {
     wait_for("a leader that serves", || cluster.nodes.iter().position(serves))
 }
 
+/// The node that serves now. The lookup queries the running nodes, so none of them may be frozen.
+pub fn leader(cluster: &Cluster) -> &ClusterNode {
+    &cluster.nodes[await_leader(cluster)]
+}
+
+/// Returns the index of one of the first [`NODES`] nodes that is not the leader now.
+pub fn await_follower(cluster: &Cluster) -> usize {
+    (await_leader(cluster) + 1) % NODES
+}
+
+/// Kills the current leader, and returns its index.
+pub fn kill_leader(cluster: &mut Cluster) -> usize {
+    let at = await_leader(cluster);
+    cluster.kill(at).expect("an exit");
+    at
+}
+
+/// Logs in at the current leader, and requests the messages from number `from`.
+pub fn leader_client(cluster: &Cluster, session: u32, from: u64) -> Raw {
+    let node = leader(cluster);
+    Raw::logged_in(node.clients, &node.directory, session, from)
+}
+
 /// Creates and starts [`NODES`] nodes, without waiting for a leader.
 pub fn start_cluster(path: &Path, plan: &VenueOptions) -> Cluster {
-    let mut cluster = Cluster::create(binary(), path, NODES, plan, CLUSTER).expect("three nodes");
+    start_cluster_with(path, plan, CLUSTER)
+}
+
+/// Like [`start_cluster`]. `timeouts` is [`CLUSTER`] or [`SHORT_TIMEOUT`].
+pub fn start_cluster_with(path: &Path, plan: &VenueOptions, timeouts: &str) -> Cluster {
+    let mut cluster = Cluster::create(binary(), path, NODES, plan, timeouts).expect("three nodes");
     (0..NODES).for_each(|at| cluster.start(at).expect("a node listens"));
     cluster
 }
 
-/// Starts three nodes with their initial membership and a continuous backup. Returns them and the
-/// leader's index.
-pub fn backed_up_cluster(path: &Path) -> (Cluster, usize) {
-    let plan =
-        VenueOptions { more: format!("{LAYOUT}\n[archive]\ndirectory = \"copy\"\ncontinuous = true\n"), ..plan() };
-    let cluster = start_cluster(path, &plan);
-    let leader = await_leader(&cluster);
-    (cluster, leader)
+/// A venue with a continuous backup in the directory `copy`.
+pub fn with_backup() -> VenueOptions {
+    VenueOptions { more: format!("{LAYOUT}\n[archive]\ndirectory = \"copy\"\ncontinuous = true\n"), ..plan() }
+}
+
+/// Starts three nodes with a continuous backup, and waits for a leader.
+pub fn backed_up_cluster(path: &Path) -> Cluster {
+    let cluster = start_cluster(path, &with_backup());
+    await_leader(&cluster);
+    cluster
 }
 
 /// Enters the orders 1 to 50, and waits until the backup has them.
@@ -68,10 +108,11 @@ pub fn loss(old: &Path) -> Command {
     command
 }
 
-pub fn three_nodes(path: &Path) -> (Cluster, usize) {
+/// Starts three nodes, and waits for a leader.
+pub fn three_nodes(path: &Path) -> Cluster {
     let cluster = start_cluster(path, &plan());
-    let leader = await_leader(&cluster);
-    (cluster, leader)
+    await_leader(&cluster);
+    cluster
 }
 
 /// Force-promotes the node at index `at`, and resumes trading.
@@ -84,13 +125,12 @@ pub fn promote(cluster: &Cluster, at: usize) {
     });
 }
 
-pub fn add_standby(cluster: &mut Cluster, leader: usize, number: usize) -> usize {
-    let leading = cluster.nodes[leader].directory.clone();
+pub fn add_standby(cluster: &mut Cluster, number: usize) -> usize {
     let arguments = ["add", "--standby", &number.to_string()];
-    let adding = cluster_command(&leading, &arguments).start();
+    let adding = cluster_command(&leader(cluster).directory, &arguments).start();
     let adding = adding.expect("the binary runs");
     wait_until("the standby is added", || {
-        let members = status(&leading).members;
+        let members = status(&leader(cluster).directory).members;
         members.iter().any(|member| member.node == number as u64)
     });
     let at = cluster.create_additional(number).expect("a new node");

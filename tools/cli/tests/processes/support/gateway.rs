@@ -2,7 +2,6 @@
 
 use crate::cluster::Cluster;
 use crate::support::admin;
-use crate::support::cluster::CLUSTER;
 use crate::support::raw::{Packet, Raw, bid, cancel, login_packet, user_ref_of};
 use crate::support::wait::{wait_for, wait_until};
 use crate::venue::{VenueDir, VenueOptions, VenueProcess};
@@ -168,14 +167,15 @@ pub fn cancel_on_disconnect(venue: &VenueDir, user: &str) {
     admin::good(venue, &["define", "session", "--user", user, flag]);
 }
 
-/// A running cluster with a gateway. Its client has cancel-on-disconnect.
+/// A running cluster with a gateway. Its client has cancel-on-disconnect. `timeouts` holds lines for `[cluster]`.
 pub fn cluster_with_client(
     binary: &Path,
     path: &Path,
     nodes: usize,
     plan: &VenueOptions,
+    timeouts: &str,
 ) -> (Cluster, GatewayDir, VenueProcess, Plain) {
-    let mut cluster = Cluster::create(binary, path, nodes, plan, CLUSTER).expect("nodes");
+    let mut cluster = Cluster::create(binary, path, nodes, plan, timeouts).expect("nodes");
     let gateway = GatewayDir::for_cluster(&path.join("gateway"), &cluster, LONG_GRACE);
     let gateway = gateway.expect("its files");
     let process = gateway.start(binary).expect("the gateway listens");

@@ -6,7 +6,7 @@
 use crate::cluster::Cluster;
 use crate::flow::Flow;
 use crate::support::admin::{good, json};
-use crate::support::cluster::{CLUSTER, NODES, await_leader, cluster_command, status};
+use crate::support::cluster::{CLUSTER, NODES, SHORT_TIMEOUT, await_leader, cluster_command, leader, status};
 use crate::support::fixture::plan;
 use crate::support::process::{binary, succeed};
 use crate::support::restart::{Binaries, executable, node_process};
@@ -38,9 +38,9 @@ struct Venue {
 }
 
 impl Venue {
-    fn start() -> Self {
+    fn start(timeouts: &str) -> Self {
         let temporary = tempfile::tempdir().expect("temporary directory");
-        let mut cluster = Cluster::create(binary(), temporary.path(), NODES, &plan(), CLUSTER).expect("nodes");
+        let mut cluster = Cluster::create(binary(), temporary.path(), NODES, &plan(), timeouts).expect("nodes");
         let gateway = GatewayDir::for_cluster(&temporary.path().join("gateway"), &cluster, "grace = \"2m\"");
         let gateway = gateway.expect("its files");
         let process = gateway.start(binary()).expect("the gateway listens");
@@ -48,14 +48,14 @@ impl Venue {
         let mut flow = Flow::new(&cluster.nodes[0].directory, 7).expect("clients");
         flow.find_leader(&[gateway.address], TIMEOUT).expect("logins");
         flow.take_responses();
-        let first = await_leader(&cluster);
-        let order = [0, 1, 2].map(|step| (first + step) % NODES);
+        let order = [0, 1, 2];
         let mut this =
             Self { cluster, gateway, _gateway: process, flow, order, binaries: Binaries::new(), _temporary: temporary };
         this.trade_until("every node can be spared", |this| {
-            let members = status(&this.cluster.nodes[first].directory).members;
+            let members = status(&leader(&this.cluster).directory).members;
             members.iter().all(|it| it.quorum_survives == Some(true))
         });
+        this.order.rotate_left(await_leader(&this.cluster));
         this
     }
 
@@ -106,8 +106,8 @@ impl Venue {
 }
 
 /// Makes one attempt with each of the `faults` of `engine/runtime/src/injected.rs`. Each must fail with the `whys`.
-fn assert_survived(faults: &[(&str, [&str; 2])], changes_leader: bool) {
-    let mut venue = Venue::start();
+fn assert_survived(faults: &[(&str, [&str; 2])], changes_leader: bool, timeouts: &str) {
+    let mut venue = Venue::start(timeouts);
     for (fault, whys) in faults {
         let Some(release) = venue.binaries.faulty_release(fault) else { return };
         let node = venue.cluster.nodes[venue.order[1]].directory.clone();
@@ -131,30 +131,30 @@ fn a_release_that_misreads_requests_is_refused_before_any_client_meets_it() {
         ("ignores-cancels", ["(type X) has become the record", "nothing was changed"]),
         ("disconnects", ["failed its self-test", "nothing was changed"]),
     ];
-    assert_survived(&faults, false);
+    assert_survived(&faults, false, CLUSTER);
 }
 
 /// Regression: it passed, killed all nodes at the day roll, and also crashed in the snapshot of its own rollback.
 #[test]
 fn a_release_that_crashes_while_it_writes_a_snapshot_is_refused() {
-    assert_survived(&[("crashes-at-snapshot", ["injected a crash", "nothing was changed"])], false);
+    assert_survived(&[("crashes-at-snapshot", ["injected a crash", "nothing was changed"])], false, CLUSTER);
 }
 
 #[test]
 fn a_release_that_crashes_only_as_leader_is_rolled_back() {
-    assert_survived(&[("crashes", ["SIGABRT", "runs again"])], true);
+    assert_survived(&[("crashes", ["SIGABRT", "runs again"])], true, CLUSTER);
 }
 
 #[test]
 fn a_release_whose_order_entry_hangs_is_rolled_back() {
-    assert_survived(&[("hangs", ["failed its probation", "runs again"])], true);
+    assert_survived(&[("hangs", ["failed its probation", "runs again"])], true, SHORT_TIMEOUT);
 }
 
 /// Regression: the node was killed at its start timeout although the quorum needed it, and a repeated command erased
 /// the reason.
 #[test]
 fn a_node_that_fails_while_a_voter_is_down_stays_until_the_quorum_can_spare_it() {
-    let mut venue = Venue::start();
+    let mut venue = Venue::start(CLUSTER);
     let [previous, first, second] = venue.order;
     let node = venue.cluster.nodes[first].directory.clone();
     let new = venue.binaries.next_release();
@@ -178,7 +178,7 @@ fn a_node_that_fails_while_a_voter_is_down_stays_until_the_quorum_can_spare_it()
 
 #[test]
 fn a_frozen_leader_is_rolled_back() {
-    let mut venue = Venue::start();
+    let mut venue = Venue::start(SHORT_TIMEOUT);
     let command = venue.upgrade(venue.order[1], &venue.binaries.next_release(), PROBATION);
     venue.await_takeover();
     signals::freeze(node_process(&venue.cluster.nodes[venue.order[1]].directory)).expect("SIGSTOP");
@@ -187,7 +187,7 @@ fn a_frozen_leader_is_rolled_back() {
 
 #[test]
 fn the_next_upgrade_waits_for_the_verdict_and_the_leader_changes_once() {
-    let mut venue = Venue::start();
+    let mut venue = Venue::start(SHORT_TIMEOUT);
     let [previous, first, second] = venue.order;
     let new = venue.binaries.next_release();
     let mut command = venue.upgrade(first, &new, "15s");
@@ -213,7 +213,7 @@ fn the_next_upgrade_waits_for_the_verdict_and_the_leader_changes_once() {
 
 #[test]
 fn rejects_and_the_loss_of_the_old_leader_cause_no_rollback() {
-    let mut venue = Venue::start();
+    let mut venue = Venue::start(CLUSTER);
     let [previous, first, _] = venue.order;
     let command = venue.upgrade(first, &venue.binaries.next_release(), "3s");
     venue.await_takeover();
@@ -226,7 +226,7 @@ fn rejects_and_the_loss_of_the_old_leader_cause_no_rollback() {
 
 #[test]
 fn an_idle_venue_passes_and_admin_restart_does_not_lead() {
-    let mut venue = Venue::start();
+    let mut venue = Venue::start(CLUSTER);
     let [previous, first, second] = venue.order;
     let new = venue.binaries.next_release();
     venue.flow.log_out(TIMEOUT).expect("logout");

@@ -1,6 +1,6 @@
 //! Upgrades a trading cluster to another build and back. `cargo xtask nightly upgrade` builds the other binaries.
 
-use crate::support::cluster::{NODES, await_leader, cluster_command};
+use crate::support::cluster::{CLUSTER, NODES, await_leader, cluster_command};
 use crate::support::fixture::plan;
 use crate::support::gateway::cluster_with_client;
 use crate::support::handover::EndGateways;
@@ -140,7 +140,8 @@ fn a_release_is_upgraded_downgraded_and_gets_a_rule_and_funds_behind_a_gateway_w
     let old = other_build(&binaries);
     let new = binaries.install("this", binary());
     let plan = VenueOptions { feed: Some(String::new()), ..plan() };
-    let (cluster, gateway, _process, mut client) = cluster_with_client(old.as_ref(), temporary.path(), NODES, &plan);
+    let (cluster, gateway, _process, mut client) =
+        cluster_with_client(old.as_ref(), temporary.path(), NODES, &plan, CLUSTER);
     // The successors of the gateway are not children of the test.
     let _successors = EndGateways(&gateway);
     let downgrade = format!("admin restart {old} --probation 100ms");

@@ -1,7 +1,7 @@
 //! The same `lockstep upgrade` on all hosts of a site at once, and the probation of a gateway.
 
 use crate::cluster::Cluster;
-use crate::support::cluster::{NODES, add_standby, await_leader, status};
+use crate::support::cluster::{CLUSTER, NODES, add_standby, status};
 use crate::support::fixture::plan;
 use crate::support::gateway::{Plain, cluster_with_client};
 use crate::support::handover::EndGateways;
@@ -55,11 +55,11 @@ fn misbehave(gateway: &GatewayDir, venue: &VenueDir) -> bool {
 fn a_site_is_upgraded_from_all_hosts_at_once_while_a_firm_misbehaves() {
     let binaries = Binaries::new();
     let temporary = tempfile::tempdir().expect("temporary directory");
-    let (mut cluster, gateway, _process, mut client) = cluster_with_client(binary(), temporary.path(), NODES, &plan());
+    let (mut cluster, gateway, _process, mut client) =
+        cluster_with_client(binary(), temporary.path(), NODES, &plan(), CLUSTER);
     let _successors = EndGateways(&gateway);
     client.through(|| {
-        let leader = await_leader(&cluster);
-        let standby = add_standby(&mut cluster, leader, NODES + 1);
+        let standby = add_standby(&mut cluster, NODES + 1);
         gateway.authorize(&cluster.nodes[standby].directory).expect("its key");
     });
     let releases = [binaries.next_release(), binaries.install("this", binary())];
@@ -103,7 +103,8 @@ fn a_failure_ends_the_commands_that_wait_and_a_timeout_changes_nothing() {
     let binaries = Binaries::new();
     let Some(release) = binaries.faulty_release("crashes") else { return };
     let temporary = tempfile::tempdir().expect("temporary directory");
-    let (cluster, gateway, _process, mut client) = cluster_with_client(binary(), temporary.path(), NODES, &plan());
+    let (cluster, gateway, _process, mut client) =
+        cluster_with_client(binary(), temporary.path(), NODES, &plan(), CLUSTER);
     let _successors = EndGateways(&gateway);
     client.through(|| {
         await_redundancy(&cluster);
@@ -129,7 +130,7 @@ fn a_gateway_that_crashes_at_a_login_is_refused_or_rolled_back() {
     let Some(always) = binaries.faulty_release("gateway-crashes") else { return };
     let Some(in_service) = binaries.faulty_release("gateway-crashes-in-service") else { return };
     let temporary = tempfile::tempdir().expect("temporary directory");
-    let (cluster, gateway, _process, mut client) = cluster_with_client(binary(), temporary.path(), 1, &plan());
+    let (cluster, gateway, _process, mut client) = cluster_with_client(binary(), temporary.path(), 1, &plan(), CLUSTER);
     let _successors = EndGateways(&gateway);
     let hand_over = |release: &str| {
         let mut command = Command::new(binary());

@@ -2,7 +2,7 @@
 
 use crate::cluster::Cluster;
 use crate::flow::Flow;
-use crate::support::cluster::CLUSTER;
+use crate::support::cluster::{CLUSTER, await_leader, leader};
 use crate::support::fixture::plan;
 use crate::support::process::{binary, run};
 use crate::support::wait::{TIMEOUT, wait_until};
@@ -34,11 +34,10 @@ fn the_procedure_works_as_written_under_load() {
     let mut cluster = cluster.expect("three nodes");
     (0..NODES).for_each(|at| cluster.start(at).expect("a node listens"));
     let mut flow = Flow::new(&cluster.nodes[0].directory, 7).expect("clients");
-    let address = flow.find_leader(&cluster.addresses(), TIMEOUT).expect("a leader");
-    let leader = cluster.node_at(address).expect("one of the nodes");
+    flow.find_leader(&cluster.addresses(), TIMEOUT).expect("a leader");
     let supports_all = |member: &Value| member["since"].is_u64() && member.get("unsupported").is_none();
     wait_until("the reports of all nodes", || {
-        let members = members(&cluster, leader);
+        let members = members(&cluster, await_leader(&cluster));
         members.len() == NODES && members.iter().all(supports_all)
     });
 
@@ -52,7 +51,7 @@ fn the_procedure_works_as_written_under_load() {
         flow.trade(load, RATE_PER_S, &mut |_| true).expect("trading");
         let output = Command::new("bash")
             .args(["-e", "-c", block])
-            .current_dir(&cluster.nodes[leader].directory.path)
+            .current_dir(&leader(&cluster).directory.path)
             .env("PATH", format!("{bin}:{path}"))
             .output_in_time()
             .expect("bash");

@@ -3,7 +3,9 @@
 use crate::cluster::Cluster;
 use crate::support::admin::{good, json};
 use crate::support::calendar::{continuous, roll};
-use crate::support::cluster::{NODES, add_standby, await_leader, cluster_command, start_cluster, status};
+use crate::support::cluster::{
+    NODES, add_standby, await_leader, cluster_command, leader_client, start_cluster, status,
+};
 use crate::support::fixture::{Fixture, assert_exit, plan};
 use crate::support::gateway::{LONG_GRACE, Plain};
 use crate::support::guides::Page;
@@ -124,8 +126,7 @@ impl Venue {
     }
 
     fn client(&self, session: u32, from: u64) -> Raw {
-        let leader = await_leader(&self.cluster);
-        Raw::logged_in(self.cluster.nodes[leader].clients, self.node(leader), session, from)
+        leader_client(&self.cluster, session, from)
     }
 
     fn begin_back_out(&self, at: usize, more: &str) -> Running {
@@ -227,8 +228,7 @@ fn a_release_that_differs_on_modifies_is_backed_out_a_day_later_and_a_power_cut_
     assert_eq!(executable(venue.node(0)), Path::new(&venue.previous));
     assert!(venue.session() == session && venue.stream() == stream && !status(venue.leader()).suspended);
 
-    let leader = await_leader(&venue.cluster);
-    let standby = add_standby(&mut venue.cluster, leader, NODES + 1);
+    let standby = add_standby(&mut venue.cluster, NODES + 1);
     let mut client = venue.client(2, 0);
     assert_eq!([1, 2, 4].map(|user_ref| cancelled_quantity(&mut client, user_ref)), [100, 100, 40]);
     venue.assert_equal_states();

@@ -5,6 +5,7 @@
 //!
 //! A test goes through its terminations once. With `LOCKSTEP_SOAK_SECONDS=N` the tests share about N seconds, and
 //! continue with random terminations from their lists. `LOCKSTEP_SOAK_SEED` repeats the choices of a printed seed.
+//! The default seed is fixed, except that a long run takes it from the clock.
 
 mod audit;
 mod journal;
@@ -68,7 +69,7 @@ fn days_with_disconnects_and_slow_consumers_are_exactly_once() {
 
 fn run(plan: &VenueOptions, terminations: &[Termination]) {
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).expect("a clock");
-    let seed = from_environment("LOCKSTEP_SOAK_SEED", u64::from(now.subsec_nanos()));
+    let seed = from_environment("LOCKSTEP_SOAK_SEED", sized(1, u64::from(now.subsec_nanos())));
     let seconds = from_environment("LOCKSTEP_SOAK_SECONDS", sized(0, 100));
     println!("LOCKSTEP_SOAK_SEED={seed}");
     // One loop at a time, so that the total does not depend on the number of test threads.

@@ -108,8 +108,6 @@ class Cluster:
             "firms_max = 4", "price_levels_max = 10000",
             "[cluster]", f"node = {node.number}", 'key_file = "../cluster.key"',
             f"nodes = [\n  {members},\n]",
-            # One host runs all nodes, so a healthy leader may be descheduled for a while.
-            'heartbeat = "20ms"', 'election_timeout = "300ms"',
             "[[thread]]", 'idle = "park"', 'agents = ["consensus", "journal"]',
             "[[thread]]", 'idle = "park"', 'agents = ["order_entry", "sequencer", "engine", "stream"]',
         ]
@@ -251,8 +249,7 @@ class PresetCluster(Cluster):
         template.write_text(text + self._drop_copy_session())
         roles = [word for option, numbers in (("--hosts", voters), ("--standbys", standbys)) for n in numbers
                  for word in (option, f"{prefix}.1.{n}/{prefix}.2.{n}")]
-        # One host runs all nodes, so a healthy leader may be descheduled for a while.
-        self._init("--template", template, *roles, "--set", "cluster.election_timeout=1s", "--set", "admin.socket=SOCKET")
+        self._init("--template", template, *roles, "--set", "admin.socket=SOCKET")
         for number in [*voters, *standbys]:
             node = self.nodes[number] = Node(number, directory / f"node-{number}")
             text = node.config.read_text().replace('"SOCKET"', f'"{self.socket(number)}"')

@@ -1,6 +1,6 @@
 //! Ten thousand instruments and a thousand sessions in one state, with limits, positions and protections.
 //!
-//! Instruments are added, changed and removed meanwhile. The test prints how much memory this needs.
+//! Instruments are added, changed and removed meanwhile.
 
 use common::*;
 use lockstep_core::StateMachine;
@@ -22,13 +22,6 @@ fn symbol(instrument: u32) -> [u8; 8] {
 
 fn user(session: u32) -> [u8; 6] {
     format!("U{session:<5}").into_bytes().try_into().unwrap()
-}
-
-/// Resident memory of this process in KiB, or `None` if it is unavailable.
-fn resident_kib() -> Option<u64> {
-    let status = std::fs::read_to_string("/proc/self/status").ok()?;
-    let line = status.lines().find(|line| line.starts_with("VmRSS:"))?;
-    line.split_whitespace().nth(1)?.parse().ok()
 }
 
 /// Applies many commands in batches. The whole state is checked once at the end.
@@ -113,19 +106,10 @@ impl ImageSink for Captured {
 
 #[test]
 fn ten_thousand_instruments_and_a_thousand_sessions_trade() {
-    let before = resident_kib();
     let mut driver = Driver::default();
     send_in_batches(&mut driver, &definitions());
     assert_eq!(driver.machine.counters().refused, 0);
     assert_eq!(driver.machine.instruments().count(), INSTRUMENTS as usize);
-    match (before, resident_kib()) {
-        (Some(before), Some(after)) => println!(
-            "resident: {} MiB for {INSTRUMENTS} instruments, {SESSIONS} sessions, 100,000 orders, \
-             100,000 positions, 50,000 trades",
-            (after - before) / 1024
-        ),
-        _ => println!("SKIP: /proc/self/status does not report resident memory"),
-    }
     let orders: Vec<Command> = (1..=SESSIONS).flat_map(bids).collect();
     let output = send_in_batches(&mut driver, &orders);
     assert_eq!(output.len(), orders.len());

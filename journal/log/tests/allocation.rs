@@ -4,7 +4,7 @@ use lockstep_journal::directory::{AcknowledgementPolicy, FormatOptions, OpenOpti
 use lockstep_journal::recovery::CommitMode;
 use lockstep_journal::storage::DirectStorage;
 use lockstep_journal::{Journal, LogTail, RING_LENGTH_MIN, SealFields, StartOptions};
-use lockstep_testkit_base::process_allocations;
+use lockstep_testkit_base::thread_allocations;
 
 #[test]
 fn append_read_and_write_allocate_nothing() {
@@ -59,11 +59,11 @@ fn append_read_and_write_allocate_nothing() {
     };
     // Warm up: create the ring of completions, and let an idle cycle open the next segment.
     (0..100).for_each(|_| cycle(3, true));
-    let before = process_allocations();
+    let before = thread_allocations();
     for round in 0..1000 {
         cycle(round % 50, false);
     }
-    assert_eq!(process_allocations() - before, 0);
+    assert_eq!(thread_allocations() - before, 0);
     assert!(journal.buffer.published_position().0 > RING_LENGTH_MIN, "more than a lap");
     assert!(journal.buffer.published_position().0 < length, "no rotation: that may allocate");
 }

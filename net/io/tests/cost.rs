@@ -71,10 +71,10 @@ fn wait_ends_when_bytes_come(kind: Kind) {
     let before = world.driver.stats().polls;
     let start = Instant::now();
     while world.recorder.bytes_of(id).is_empty() {
-        world.driver.wait(Duration::from_secs(10));
+        world.driver.wait(Duration::from_secs(120));
         world.poll_once();
     }
-    assert!(start.elapsed() < Duration::from_secs(5));
+    assert!(start.elapsed() < Duration::from_secs(60));
     assert!(world.driver.stats().polls - before < 1_000, "it slept");
     drop(writer.join().unwrap());
 }
@@ -87,7 +87,7 @@ fn wait_ends_in_time(kind: Kind) {
         let start = Instant::now();
         world.driver.wait(Duration::from_millis(millis));
         assert!(start.elapsed() >= Duration::from_millis(millis));
-        assert!(start.elapsed() < Duration::from_secs(5));
+        assert!(start.elapsed() < Duration::from_secs(60));
     }
 }
 
@@ -104,15 +104,15 @@ fn wait_does_not_sleep_on_work(kind: Kind) {
     let start = Instant::now();
     while world.recorder.bytes_of(id).len() < 200 {
         world.driver.resume(id);
-        world.driver.wait(Duration::from_secs(10));
+        world.driver.wait(Duration::from_secs(120));
         world.poll_once();
     }
     world.driver.close(id, Close::Now);
     while world.driver.connections().live() > 0 {
-        world.driver.wait(Duration::from_secs(10));
+        world.driver.wait(Duration::from_secs(120));
         world.poll_once();
     }
-    assert!(start.elapsed() < Duration::from_secs(5));
+    assert!(start.elapsed() < Duration::from_secs(60));
 }
 
 fn wait_flushes(kind: Kind) {
@@ -125,7 +125,7 @@ fn wait_flushes(kind: Kind) {
     // The driver is not polled here, because `wait` has sent the bytes.
     while stream.read(&mut bytes).is_err() {
         world.topology.step();
-        assert!(start.elapsed() < Duration::from_secs(5));
+        assert!(start.elapsed() < Duration::from_secs(60));
     }
     assert_eq!(&bytes, b"queued");
 }

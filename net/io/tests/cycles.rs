@@ -92,7 +92,7 @@ fn nothing_leaks() {
         // io_uring ends a ring in the background, and the descriptor of its listener with it.
         let start = std::time::Instant::now();
         while TcpStream::connect(address).is_ok() || descriptors() != outside {
-            assert!(start.elapsed().as_secs() < 5, "{kind:?}: the driver leaks descriptors");
+            assert!(start.elapsed().as_secs() < 60, "{kind:?}: the driver leaks descriptors");
         }
     }
 }

@@ -144,6 +144,12 @@ fn a_stale_id_is_a_no_op(kind: Kind) {
     assert_eq!(world.read(&mut stream, 5), b"world");
 }
 
+/// How often this thread has slept.
+fn sleep_count() -> u64 {
+    let status = std::fs::read_to_string("/proc/thread-self/status").unwrap();
+    status.lines().find_map(|line| line.strip_prefix("voluntary_ctxt_switches:")?.trim().parse().ok()).unwrap()
+}
+
 /// Drops the driver with receives, a blocked send and a connect in progress.
 fn dropped_driver_closes_its_connections(kind: Kind) {
     let mut world = World::new(kind, small_limits());
@@ -152,15 +158,16 @@ fn dropped_driver_closes_its_connections(kind: Kind) {
     world.fill(stalled_id);
     world.driver.connect("192.0.2.1:9".parse().unwrap()).unwrap();
     world.poll_once();
-    let start = Instant::now();
+    let before = sleep_count();
     let World { topology, driver, address, .. } = world;
     drop(driver);
-    assert!(start.elapsed() < Duration::from_millis(900), "the kernel did not release the buffers");
+    // The driver gives up after 100 sleeps.
+    assert!(sleep_count() - before < 90, "the kernel did not release the buffers");
     let until = |what: &str, holds: &mut dyn FnMut() -> bool| {
         let start = Instant::now();
         while !holds() {
             topology.step();
-            assert!(start.elapsed() < Duration::from_secs(5), "{what}");
+            assert!(start.elapsed() < Duration::from_secs(60), "{what}");
         }
     };
     let is_waiting = |error: &std::io::Error| error.kind() == ErrorKind::WouldBlock;

@@ -356,14 +356,17 @@ mod tests {
     }
 
     fn start(passwords: &Passwords) -> Verifier {
-        let parts = VerifierParts {
+        on_threads(parts(passwords))
+    }
+
+    fn parts(passwords: &Passwords) -> VerifierParts {
+        VerifierParts {
             passwords: passwords.clone(),
             cache: LoginCache::ephemeral(ThisMachine::shared()).unwrap(),
             connections_max: 100,
             hash_threads: 1,
             waker: None,
-        };
-        on_threads(parts)
+        }
     }
 
     fn request(slot: u64, user: &str, password: &str) -> Request {
@@ -422,41 +425,24 @@ mod tests {
         const CLIENTS: u64 = 60;
         let user = |client: u64| format!("M{client}");
         let all = (0..CLIENTS).map(|c| credential(&user(c), "x", c as u32 + 1));
-        let mut verifier = start(&Passwords::new(all.collect()));
+        let (mut verifier, mut cache_worker, mut hashing) = Verifier::new(parts(&Passwords::new(all.collect())));
+        let now = Now { monotonic_ns: 0 };
         let mut is_in = [false; CLIENTS as usize];
-        let mut rounds = 0;
-        while is_in.contains(&false) {
-            rounds += 1;
-            assert!(rounds <= 2 * CLIENTS, "the storm does not end: {is_in:?}");
-            let mut waiting = Vec::new();
-            for client in (0..CLIENTS).filter(|c| !is_in[*c as usize]) {
-                let mut request = request(client, &user(client), "x");
-                request.connection = rounds << 32 | client;
-                while !verifier.request(request.clone()) {
-                    std::thread::yield_now();
-                }
-                waiting.push(request.connection);
+        for round in 1..=CLIENTS + 1 {
+            let waiting = Vec::from_iter((0..CLIENTS).filter(|client| !is_in[*client as usize]));
+            for client in &waiting {
+                let connection = round << 32 | client;
+                assert!(verifier.request(Request { connection, ..request(*client, &user(*client), "x") }));
+                cache_worker.do_work(now);
             }
-            // One login is served, and all other clients time out. If that verdict was for a client
-            // of the previous round, wait a little longer: on a busy machine, the cache worker may
-            // not have run yet.
-            let mut next = Some(verdict(&mut verifier));
-            let mut may_wait = true;
-            while let Some(verdict) = next {
+            while let Some(verdict) = verifier.poll() {
                 assert_ne!(verdict.finding, Finding::Wrong);
-                if waiting.contains(&verdict.connection) {
-                    is_in[verdict.connection as u32 as usize] = true;
-                    may_wait = false;
-                }
-                next = verifier.poll();
-                if next.is_none() && std::mem::take(&mut may_wait) {
-                    std::thread::sleep(Duration::from_millis(1));
-                    next = verifier.poll();
-                }
+                is_in[verdict.connection as u32 as usize] |= verdict.connection >> 32 == round;
             }
-            for connection in waiting {
-                verifier.cancel(ConnectionId(connection));
-            }
+            assert_eq!(is_in.iter().filter(|is_in| **is_in).count() as u64, round - 1);
+            // One password is hashed, and all clients time out before its verdict is read.
+            hashing[0].do_work(now);
+            waiting.iter().for_each(|client| verifier.cancel(ConnectionId(round << 32 | client)));
         }
     }
 

@@ -67,10 +67,14 @@ fn login_flood_does_not_lock_out_participant() {
         harness.feed(slot, &login_packet("nobody", "wrong", 1));
     }
     harness.accept_from(8, "192.0.2.2:1");
+    // The simulated time must not pass while the cache worker's thread waits for a core.
+    while !harness.order_entry.verifier.is_cache_miss(id(0)) {
+        harness.work();
+        std::thread::yield_now();
+    }
     while harness.out.holds_newcomers {
         harness.now_ns += 1_000_000;
         harness.work();
-        std::thread::yield_now();
     }
     assert_eq!(harness.closed(), [0]);
     harness.feed(8, &login_packet("alice", "secret", 1));

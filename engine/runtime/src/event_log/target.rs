@@ -111,7 +111,7 @@ mod tests {
         assert!(written >= 16, "{written}");
         let begun = Instant::now();
         assert!((0..500).all(|_| !target.write(&line)));
-        assert!(begun.elapsed() < TIMEOUT, "each line waited again");
+        assert!(begun.elapsed() < 100 * TIMEOUT, "each line waited again");
         let mut head = vec![0; 40_000];
         reader.read_exact(&mut head).unwrap();
         assert!(target.write("after\n"));

@@ -73,14 +73,14 @@ const SCENARIOS: &[(&str, u64, Group)] = &[
     ("membership", 3, Group::Membership),
 ];
 
+/// The seeds are fixed, so that the result depends only on the code.
 pub fn ci(sh: &Shell) -> Result<()> {
     let dev = dev_binary(sh)?;
-    let first = commit_number(sh)?.to_string();
     check_table(sh, &dev)?;
     let mut failed = Vec::new();
     for (scenario, seeds, _) in SCENARIOS {
         let seeds = seeds.to_string();
-        let command = cmd!(sh, "timeout 10m {dev} sim --scenario {scenario} --seed {first} --seeds {seeds} --report");
+        let command = cmd!(sh, "timeout 10m {dev} sim --scenario {scenario} --seed 1 --seeds {seeds} --report");
         // A release build cannot inject poison records, and must fail instead of passing without them.
         let passed = if scenario.contains("poison") {
             let output = command.ignore_status().output()?;
@@ -129,14 +129,6 @@ pub fn membership(sh: &Shell, budget: &mut Budget) -> Result<()> {
 /// Builds the simulator with debug assertions and overflow checks, and returns its path.
 pub fn simulator(sh: &Shell) -> Result<PathBuf> {
     Ok(sim_executable(sh, "engine/sim", "--example sim")?.path)
-}
-
-/// A number derived from the commit id, so that each commit tests new seeds and a rerun repeats
-/// them.
-fn commit_number(sh: &Shell) -> Result<u64> {
-    let commit = cmd!(sh, "git rev-parse HEAD").read()?;
-    let prefix = commit.get(..7).context("git printed no commit id")?;
-    Ok(u64::from_str_radix(prefix, 16)?)
 }
 
 /// Runs consecutive seeds for about `length`. Returns their number.

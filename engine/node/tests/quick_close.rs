@@ -48,6 +48,7 @@ fn a_process_to_be_killed() {
 /// io_uring kept the client sockets open. Here another process holds the socket, and the connection
 /// must still close.
 #[test]
+#[ignore = "depends on the host: kills a process"]
 fn connections_of_killed_process_close_at_once() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let part = ["--exact", "quick_close::a_process_to_be_killed", "--ignored"];
@@ -71,6 +72,7 @@ fn connections_of_killed_process_close_at_once() {
 /// Regression: a supervisor restarted a killed node at once. The `quick_close` process still held
 /// the journal lock, and the start failed with exit code 12: "already running as" a dead process.
 #[test]
+#[ignore = "depends on the host: kills a process"]
 fn startup_waits_only_for_lock_of_dead_process() {
     let data = tempfile::tempdir().unwrap();
     let mut config = Config::parse(&config_text(Ipv4Addr::LOCALHOST.into(), "")).unwrap();

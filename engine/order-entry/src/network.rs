@@ -317,6 +317,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "depends on the host: opens a socket"]
     fn missing_nic_falls_back_on_auto_and_fails_early_on_required() {
         let address = "127.0.0.1:0".parse().unwrap();
         let directory = tempfile::tempdir().unwrap();

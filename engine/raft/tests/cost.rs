@@ -157,6 +157,7 @@ fn thousand_batches() {
 }
 
 #[test]
+#[ignore = "depends on the host: valgrind"]
 fn a_batch_for_two_followers_costs_the_leader_few_instructions() {
     let this = std::env::current_exe().unwrap();
     let mut command = std::process::Command::new("timeout");

@@ -197,17 +197,20 @@ fn cycles(name: &str, policy: AcknowledgementPolicy, keep_ring: bool) {
 }
 
 #[test]
+#[ignore = "depends on the host: kills a process"]
 fn local_acknowledgements_survive_kill_9() {
     cycles("local", AcknowledgementPolicy::Local, true);
 }
 
 #[test]
+#[ignore = "depends on the host: kills a process"]
 fn durable_acknowledgements_survive_kill_9_and_the_loss_of_the_log_buffer() {
     cycles("durable", AcknowledgementPolicy::Durable, false);
     cycles("durable", AcknowledgementPolicy::Durable, true);
 }
 
 #[test]
+#[ignore = "depends on the host: /dev/shm"]
 fn a_clean_stop_leaves_nothing_to_do() {
     let fixture = Fixture::new();
     for _ in 0..3 {

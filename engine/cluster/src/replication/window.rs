@@ -110,6 +110,7 @@ mod tests {
     /// Regression: during the first 16 MiB of log after a start, orders waited while the kernel zeroed the window's
     /// pages.
     #[test]
+    #[ignore = "depends on the host: counts page faults"]
     fn is_prefaulted() {
         const PAGES: u64 = 1024;
         let mut window = Window::new(PAGES as usize * 4096);

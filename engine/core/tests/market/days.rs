@@ -184,6 +184,7 @@ fn times_before_a_clock_change_have_their_own_origin() {
 /// Regression: each instrument that began to trade searched the list of all of them, which took 643 ms for 40,000.
 #[test]
 #[allow(clippy::disallowed_methods)] // a comparison of two measurements
+#[ignore = "depends on the host: compares two measured times"]
 fn opening_many_instruments_costs_about_as_much_as_their_pre_open() {
     const COUNT: u32 = 30_000;
     let mut driver = Driver::default();

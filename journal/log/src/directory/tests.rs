@@ -102,6 +102,7 @@ fn format_is_atomic() {
 }
 
 #[test]
+#[ignore = "depends on the host: /dev/shm"]
 fn durable_on_a_volatile_file_system_is_refused_unless_allowed() {
     let Ok(directory) = tempfile::tempdir_in("/dev/shm") else {
         println!("SKIP: no /dev/shm");
@@ -129,6 +130,7 @@ fn lock_holder_child() {
 }
 
 #[test]
+#[ignore = "depends on the host: starts a process"]
 fn two_processes_contend_for_the_lock() {
     use std::io::{BufRead, BufReader};
     let directory = tempfile::tempdir().unwrap();

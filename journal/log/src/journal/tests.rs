@@ -103,6 +103,7 @@ fn acknowledge(journal: &Journal<DirectStorage>, count: u64) {
 /// first. The log buffer's path was derived from the journal id, which both share, so the copy took
 /// the last trades and the original lost them.
 #[test]
+#[ignore = "depends on the host: /dev/shm"]
 fn copy_does_not_take_original_log_buffer() {
     let host = Host::new();
     let original = host.crashed("original", 5);
@@ -123,6 +124,7 @@ fn copy_does_not_take_original_log_buffer() {
 /// Regression: recovery wrote batches from the log buffer to a disk that flipped a bit. The replay
 /// treated them as verified, skipped their checksums, and applied the damaged bytes.
 #[test]
+#[ignore = "depends on the host: /dev/shm"]
 fn the_replay_verifies_batches_that_recovery_has_written() {
     use std::os::unix::fs::FileExt;
     let host = Host::new();
@@ -138,6 +140,7 @@ fn the_replay_verifies_batches_that_recovery_has_written() {
 }
 
 #[test]
+#[ignore = "depends on the host: /dev/shm"]
 fn two_copies_of_a_running_directory_run_beside_it() {
     let host = Host::new();
     let original = host.crashed("original", 3);
@@ -151,6 +154,7 @@ fn two_copies_of_a_running_directory_run_beside_it() {
 }
 
 #[test]
+#[ignore = "depends on the host: /dev/shm"]
 fn a_renamed_directory_finds_its_log_buffer() {
     let host = Host::new();
     let before = host.crashed("before", 5);
@@ -164,6 +168,7 @@ fn a_renamed_directory_finds_its_log_buffer() {
 /// Regression: after a crash, the data was moved to a new disk. The last trades were only in
 /// memory, and the start silently ignored them.
 #[test]
+#[ignore = "depends on the host: /dev/shm"]
 fn move_after_crash_requires_log_buffer_decision() {
     let host = Host::new();
     let old_disk = host.crashed("old-disk", 5);
@@ -181,6 +186,7 @@ fn move_after_crash_requires_log_buffer_decision() {
 }
 
 #[test]
+#[ignore = "depends on the host: /dev/shm"]
 fn a_moved_directory_starts_without_the_log_buffer_when_the_operator_removes_it() {
     let host = Host::new();
     let old_disk = host.crashed("old-disk", 5);
@@ -193,6 +199,7 @@ fn a_moved_directory_starts_without_the_log_buffer_when_the_operator_removes_it(
 }
 
 #[test]
+#[ignore = "depends on the host: /dev/shm"]
 fn take_fails_while_owner_exists() {
     let host = Host::new();
     let original = host.crashed("original", 5);
@@ -205,6 +212,7 @@ fn take_fails_while_owner_exists() {
 
 /// Regression: the copy's configuration still named the original's log buffer.
 #[test]
+#[ignore = "depends on the host: /dev/shm"]
 fn rejects_copy_naming_original_log_buffer() {
     let host = Host::new();
     let original = host.crashed("original", 0);
@@ -225,6 +233,7 @@ fn rejects_copy_naming_original_log_buffer() {
 /// Regression: a backup was copied over the files of a crashed directory. Then the hard state is the same file, but
 /// names no log buffer.
 #[test]
+#[ignore = "depends on the host: /dev/shm"]
 fn stale_hard_state_does_not_hide_last_batches() {
     let host = Host::new();
     let directory = host.crashed("directory", 0);

@@ -451,6 +451,7 @@ fn huge_bytes(path: &Path) -> u64 {
 /// twice as long as from other memory. Now both halves of the doubled ring are in huge pages, a
 /// later start keeps them, and the content survives a kill.
 #[test]
+#[ignore = "depends on the host: huge pages in /dev/shm"]
 fn shared_memory_ring_uses_huge_pages() {
     let shm = Path::new("/dev/shm");
     let Ok(directory) = tempfile::tempdir_in(shm) else {

@@ -115,10 +115,13 @@ fn every_lane_and_mode_writes_the_same_bytes() {
         let driver = check_lane(&DirectStorage::open(directory.path()).unwrap(), mode);
         println!("{mode:?}: {driver}");
     }
-    if std::path::Path::new("/dev/shm").is_dir() {
-        let directory = tempfile::tempdir_in("/dev/shm").unwrap();
-        check_lane(&DirectStorage::open(directory.path()).unwrap(), WriteMode::DirectSync);
-    }
+}
+
+#[test]
+#[ignore = "depends on the host: /dev/shm"]
+fn direct_writes_work_on_tmpfs() {
+    let directory = tempfile::tempdir_in("/dev/shm").unwrap();
+    check_lane(&DirectStorage::open(directory.path()).unwrap(), WriteMode::DirectSync);
 }
 
 #[test]
@@ -137,6 +140,7 @@ fn the_blocking_lane_writes_ring_memory_without_a_copy_too() {
 }
 
 #[test]
+#[ignore = "depends on the host: /sys"]
 fn reports_read_only_directory() {
     // Not even root can create files in this directory.
     let Ok(storage) = DirectStorage::open(std::path::Path::new("/sys/kernel")) else {

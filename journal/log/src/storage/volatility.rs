@@ -65,6 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[ignore = "depends on the host: /dev/shm"]
     fn detects_tmpfs_as_volatile() {
         if Path::new("/dev/shm").is_dir() {
             assert_eq!(Volatility::of(Path::new("/dev/shm")).unwrap(), Volatility::Volatile("tmpfs"));

@@ -36,10 +36,13 @@ pub fn dev_binary(sh: &Shell) -> Result<PathBuf> {
     Ok(profile_dir(sh, "release")?.join("lockstep-dev"))
 }
 
-/// Builds the tests of the README's test command. With fewer packages, cargo would compile the dependencies again with
-/// other features.
+/// Builds all test executables. With fewer packages, cargo would compile the dependencies again with other features.
 pub fn dev_tests(sh: &Shell) -> Result<Vec<Executable>> {
-    build(sh, "test --workspace --no-run", |artifact| artifact["profile"]["test"] == true)
+    let is_test = |artifact: &Value| artifact["profile"]["test"] == true;
+    let mut all = build(sh, "test --workspace --no-run", is_test)?;
+    // The targets of `tools/cli` have `test = false`, so they must be named.
+    all.extend(build(sh, "test --package lockstep --no-run --bins --test *", is_test)?);
+    Ok(all)
 }
 
 /// Builds a target of the package in `directory`, such as `--test machine`, with the profile `sim`. The selected

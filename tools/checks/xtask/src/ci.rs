@@ -7,7 +7,7 @@ use crate::cargo::{dev_binary, dev_tests, release_binary, target_dir};
 use crate::interop::{interop_python, run_interop};
 use crate::step::{Outcome, Selection, Step, check_each, run_all, summarise};
 use crate::transcript::{Transcript, expected_skips};
-use crate::{dist, lines, mutants, ratchet, sim, upgrade};
+use crate::{dist, lines, mutants, ratchet, rust_tests, sim, upgrade};
 use anyhow::{Context, Result, ensure};
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -29,11 +29,10 @@ const STATIC: &[Step] = &[
     Step { name: "lines", about: "lines of Rust, and their change since $LOCKSTEP_BASE or HEAD~", run: lines::ci },
 ];
 
-const TEST_BUILD: Step =
-    Step { name: "test-build", about: "compiles the README's test command", run: |sh| dev_tests(sh).map(drop) };
+const TEST_BUILD: Step = Step { name: "test-build", about: "compiles the tests", run: |sh| dev_tests(sh).map(drop) };
 
 const TESTS: &[Step] = &[
-    Step { name: "test", about: "the README's test command", run: test },
+    Step { name: "test", about: "the README's test command, then all other Rust tests", run: rust_tests::run },
     Step { name: "bypass", about: "the network tests again, with kernel bypass", run: bypass },
 ];
 
@@ -146,15 +145,6 @@ fn clippy(sh: &Shell) -> Result<()> {
     Ok(command.env("CUSTOM_LIBFUZZER_PATH", "/unused/libfuzzer.a").run()?)
 }
 
-fn test(sh: &Shell) -> Result<()> {
-    // --show-output prints the output of passing tests, which is where they report a skip.
-    let command = cmd!(sh, "cargo test --workspace --locked --no-fail-fast -- --show-output");
-    let mut expected = expected_skips(sh)?;
-    // The next step runs these.
-    expected.push("LOCKSTEP_BYPASS=1");
-    Transcript::of(command)?.check_tests(&expected)
-}
-
 fn bypass(sh: &Shell) -> Result<()> {
     let _variable = sh.push_env("LOCKSTEP_BYPASS", "1");
     let expected = expected_skips(sh)?;
@@ -183,7 +173,10 @@ fn release(sh: &Shell) -> Result<()> {
 fn demos(sh: &Shell) -> Result<()> {
     let lockstep = release_binary(sh)?;
     for variant in [None, Some("--cluster"), Some("--upgrade"), Some("--bypass")] {
-        Transcript::of(cmd!(sh, "timeout 10m {lockstep} demo {variant...} --duration 4s"))?.check_skips(&[])?;
+        let demo = Transcript::of(cmd!(sh, "timeout 10m {lockstep} demo {variant...} --duration 4s"))?;
+        demo.check_skips(&[])?;
+        let rows: usize = demo.text().lines().map(|line| line.chars().count().div_ceil(80).max(1)).sum();
+        ensure!(rows <= 24, "the demo fills {rows} rows of 80 columns, and a screen has 24");
     }
     // Every ignored test runs here, unless it is named as one of the nightly task.
     let nightly = ["--skip", "releases::", "--skip", "benches::feed_bench_counts_instructions"];

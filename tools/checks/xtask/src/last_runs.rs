@@ -92,7 +92,7 @@ mod tests {
     #[test]
     fn a_part_is_due_unless_what_it_covers_is_known_to_be_unchanged() -> Result<()> {
         let sh = Shell::new()?;
-        // The README's test command needs only a Rust toolchain.
+        // The unit tests need only a Rust toolchain.
         if cmd!(sh, "git --version").output().is_err() {
             println!("SKIP: git is not installed");
             return Ok(());

@@ -1,8 +1,10 @@
 //! Runs the test executables that do more with `LOCKSTEP_LONG=1`: those with a source file that uses
-//! `lockstep_testkit_base::sized`.
+//! `lockstep_testkit_base::sized`. Also runs those that have property tests, with fresh seeds.
 
 use crate::budget::Budget;
 use crate::cargo::{Executable, dev_tests, sim_executable};
+use crate::rust_tests::run_host_tests;
+use crate::seed::fresh_seed;
 use crate::transcript::expected_skips;
 use anyhow::{Context, Result, ensure};
 use std::path::PathBuf;
@@ -47,11 +49,23 @@ pub fn soak(sh: &Shell, budget: &mut Budget) -> Result<()> {
     result
 }
 
+pub fn properties(sh: &Shell, budget: &mut Budget) -> Result<()> {
+    let all = with_source(sh, |source| source.lines().any(|line| line.ends_with("proptest! {")))?;
+    budget.run_units("executables", &all, |tests, _| {
+        let seed = fresh_seed()?.to_string();
+        println!("PROPTEST_RNG_SEED={seed}");
+        let _seed = sh.push_env("PROPTEST_RNG_SEED", seed);
+        tests.test(sh, &[])?.check_tests(&expected_skips(sh)?)
+    })
+}
+
 fn run(sh: &Shell, tests: &Executable, arguments: &[&str]) -> Result<()> {
     let _long = sh.push_env("LOCKSTEP_LONG", "1");
     // `cargo xtask ci bypass` runs the tests that need this variable.
     let expected = [expected_skips(sh)?, vec!["LOCKSTEP_BYPASS=1"]].concat();
-    tests.test(sh, arguments)?.check_tests(&expected)
+    let transcript = tests.test(sh, arguments)?;
+    transcript.check_tests(&expected)?;
+    run_host_tests(sh, tests, transcript.text(), &expected)
 }
 
 fn is_of_engine(tests: &Executable) -> bool {
@@ -65,14 +79,18 @@ fn find(sh: &Shell) -> Result<Vec<Executable>> {
         users.lines().count() == 1,
         "lockstep-testkit-base may only be a dev-dependency, because no library is searched for `sized`:\n{users}"
     );
-    let mut long = Vec::new();
+    with_source(sh, uses_sized)
+}
+
+fn with_source(sh: &Shell, is_wanted: fn(&str) -> bool) -> Result<Vec<Executable>> {
+    let mut found = Vec::new();
     for executable in dev_tests(sh)? {
         let sources = sources(sh, &executable)?.into_iter().map(|path| sh.read_file(path));
-        if sources.collect::<Result<Vec<_>, _>>()?.iter().any(|source| uses_sized(source)) {
-            long.push(executable);
+        if sources.collect::<Result<Vec<_>, _>>()?.iter().any(|source| is_wanted(source)) {
+            found.push(executable);
         }
     }
-    Ok(long)
+    Ok(found)
 }
 
 /// The Rust files that rustc's dependency file names.

@@ -15,6 +15,7 @@ mod mutants;
 mod nightly;
 mod qemu;
 mod ratchet;
+mod rust_tests;
 mod seed;
 mod sim;
 mod step;

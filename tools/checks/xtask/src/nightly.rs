@@ -1,6 +1,6 @@
 //! `cargo xtask nightly`: the long checks, in parts that can run separately (decision 0140).
 //!
-//! Parts share the release binary, the build of the README's test command, and one build with the profile `sim`.
+//! Parts share the release binary, the build of the tests, and one build with the profile `sim`.
 
 use crate::budget::Budget;
 use crate::cargo::{dev_binary, release_binary, target_dir};
@@ -81,6 +81,7 @@ const PARTS: &[Part] = &[
     part("fuzz", "every fuzz target", TwoCores, Repeated(20, fuzz::nightly)),
     part("differential", "the state machine against its oracle, and the engine's other long tests",
         TwoCores, Once(long_tests::differential)),
+    part("properties", "the property tests, with fresh seeds", Processes, Once(long_tests::properties)),
     part("sim-membership", "every aimed fault at each step of each cluster command", OneCore, Once(sim::membership)),
     part("mutants", "the simulator kills each mutant", Alone, Once(mutants::nightly)),
     part("upgrade", "a trading cluster is upgraded to the trial build and from the previous release, and back",

@@ -34,6 +34,10 @@ impl Transcript {
         Ok(Self(text))
     }
 
+    pub fn text(&self) -> &str {
+        &self.0
+    }
+
     pub fn contains(&self, text: &str) -> bool {
         self.0.contains(text)
     }

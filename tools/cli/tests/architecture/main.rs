@@ -291,6 +291,13 @@ fn no_manifest_hides_a_test() {
                 checked += usize::from(is_off(key));
             }
         }
+        // `cargo xtask ci test` names the binary `lockstep`.
+        let binaries = manifest.get("bin").and_then(|it| it.as_array()).filter(|_| *directory != "tools/cli");
+        for binary in binaries.into_iter().flatten().filter(|it| it.get("test") == Some(&false.into())) {
+            let path = root().join(directory).join(binary["path"].as_str().unwrap());
+            let has_test = std::fs::read_to_string(&path).unwrap().contains("#[test]");
+            assert!(!has_test, "{}: remove `test = false` from {directory}/Cargo.toml", path.display());
+        }
     }
     assert!(checked > 100, "only {checked} files were checked");
 }

@@ -39,6 +39,7 @@ fn recover_after<S: Storage>(harness: &Harness<S>, storage: &S, is_clean: bool, 
 
 /// Regression: every start read both preallocated segments, and delayed the writes of other nodes on that disk.
 #[test]
+#[ignore = "depends on the host: counts reads from a disk"]
 fn only_a_start_after_a_power_loss_reads_all_unused_space() {
     let directory = disk_directory();
     let harness = one_batch(DirectStorage::open(directory.path()).unwrap(), 64 << 20);

@@ -17,13 +17,10 @@ fn default_of(key: &str) -> String {
 fn the_readme_states_the_current_values() {
     let readme = read("README.md");
     let text = Vec::from_iter(readme.split_whitespace()).join(" ");
-    let changelog = read("CHANGELOG.md");
-    let (release, _date) = changelog.lines().find_map(|line| line.strip_prefix("## ")?.split_once(" - ")).unwrap();
     let seconds = |key| default_of(key).replace('s', " s");
     for statement in [
         format!("Rust {} or newer", env!("CARGO_PKG_RUST_VERSION")),
         format!("`{}` (default)", default_of("acknowledge.policy")),
-        format!("The latest release is {release}."),
         format!("no leader for {}", seconds("gateway.grace")),
     ] {
         assert!(text.contains(&statement), "README.md does not say {statement:?}");

@@ -17,13 +17,11 @@ from contextlib import closing
 import fix_trial
 from checker import check
 from nodes import DROP_COPY_USER
-from upgrade.checker import check_fills, check_orders, short
+from upgrade.checker import check_fills, check_orders
 from upgrade.clients import PARKED_PRICE, SYMBOL, CcxtClient, FixClient, OuchClient
 from upgrade.site import DOCS, GATEWAY, NEW, NODES, PREVIOUS, Site, guide
 from upgrade.treasury import Treasury
 
-#: The correction of this release.
-CORRECTION = "corrections_0_4"
 RULE = "version 2\nstate bought: number = 0 per firm\non trade bought = if is_buy then bought + quantity else bought\n"
 PACKAGE = DOCS.parent / "net/python"
 CUSTOMERS = {101: "ANN", 102: "BEN"}
@@ -33,8 +31,8 @@ BACK_OUT_SECONDS_MAX = 60
 
 
 class Trial(Site):
-    def __init__(self, arguments):
-        super().__init__(arguments.earlier, arguments.binary, arguments.directory)
+    def __init__(self, arguments, **options):
+        super().__init__(arguments.earlier, arguments.binary, arguments.directory, **options)
         self.seed, self.earlier_package = arguments.seed, arguments.earlier_python.absolute()
         self.treasury = Treasury(self, self.seed)
         self.traders.append(self.treasury)
@@ -51,20 +49,21 @@ class Trial(Site):
         return [client for client in self.clients.values() if isinstance(client, kinds)]
 
     def issue_key(self, user, *options):
-        return json.loads(self.admin("issue-key", user, "--json", *options))
+        return json.loads(self.admin("issue-key", user, "--json", "--trading-api", "trading.toml", *options))
 
     def await_logon(self, user):
         self.logons[user] = self.logons.get(user, 0) + 1
         self.wait(f"the logon of {user}", lambda: self.clients[user].logons >= self.logons[user])
 
     def move_fix_clients(self):
-        """Two clients move to the translator's newest process. CAROL stays with its first."""
-        self.lockstep("fix", "disconnect", "ALICE")
+        """Three clients move to the translator's newest process. CAROL stays with its first."""
+        for user in ["ALICE", "BACK01"]:
+            self.lockstep("fix", "disconnect", user)
         self.clients["BOB"].reconnecting.set()
-        self.await_logon("ALICE")
-        self.await_logon("BOB")
+        for user in ["ALICE", "BACK01", "BOB"]:
+            self.await_logon(user)
         self.wait("the end of the drained translator", lambda: {(it["state"], it["connections"]) for it in self.translators()}
-                  == {("draining", 1), ("serving", 2)})
+                  == {("draining", 1), ("serving", 3)})
 
     def trade(self):
         """Waits until every client has fills of orders that it enters from now on."""
@@ -77,6 +76,8 @@ class Trial(Site):
         self.trade()
         self.treasury.settle()
         self.check_release(binary)
+        shown = self.admin("show", "instrument", SYMBOL)
+        check("price band" in shown and "drift limits" in shown, f"the pair is not protected: {shown}")
         for client in self.clients.values():
             # DAVE keeps its one connection to the gateway until the end.
             if client.user != "DAVE":
@@ -108,13 +109,15 @@ class Trial(Site):
             check_fills(clients, executions)
             check_orders(clients, self.rows(number, "orders"))
             transfers = self.treasury.check(self.cluster.export(number, "ledger"))
-        firms = {row["firm"] for row in executions if row["user"] == "BACK01"}
-        check(firms == set(CUSTOMERS.values()), f"the broker has traded for {firms}")
+        for broker in filter(lambda client: client.customers, self.of_kind(FixClient)):
+            firms = {row["firm"] for row in executions if row["user"] == broker.user}
+            check(firms == set(broker.customers), f"the broker has traded for {firms}")
         return f"{sum(len(it.order_ids) for it in clients)} orders, {len(executions)} fills, {transfers}"
 
 
 def open_the_venue(trial):
     trial.start()
+    trial.start_translators()
     trial.treasury.run_wallet(trial.earlier_package)
     trial.treasury.fund(1, 2)
     trial.treasury.start()
@@ -126,9 +129,18 @@ def open_the_venue(trial):
     for user in ["ALICE", "BOB", "CAROL", "DAVE"]:
         trial.await_logon(user)
     for user, firm in [("BOT1", "ALFA"), ("BOT2", "BETA")]:
-        trial.add(CcxtClient(trial.issue_key(user, "--firm", firm, "--key-file", "trading.key"), firm, seed))
+        trial.add(CcxtClient(trial.issue_key(user, "--firm", firm), firm, seed))
     trial.wait("parked orders", lambda: all(len(client.parked) >= 4 for client in trial.of_kind(FixClient, CcxtClient)))
     fix_trial.roll(trial)
+
+
+def add_a_broker(trial):
+    for firm_id, code in CUSTOMERS.items():
+        trial.admin("define", "firm", "--id", str(firm_id), "--code", code)
+    trial.treasury.fund(*CUSTOMERS)
+    trial.define_session("BACK01", "ALFA", "--broker")
+    trial.add(FixClient("BACK01", None, trial.seed, list(CUSTOMERS.values())))
+    trial.await_logon("BACK01")
 
 
 def change_release(trial, binary, page, command):
@@ -164,34 +176,22 @@ def roll_back_the_wallet(trial):
 
 
 def activate_the_correction(trial):
-    check(CORRECTION not in trial.active_features(), f"{CORRECTION} is active before its activation")
-    for word in ["feature check", "feature activate"]:
-        trial.on_a_node(guide("reference/corrections.md", word).replace("feature activate", "feature activate --yes"))
-    check(CORRECTION in trial.active_features(), f"{CORRECTION} is not active")
-    for client in trial.of_kind(FixClient, CcxtClient):
-        client.hashed = set(client.orders)
-    for word in ["set-reference-price", "band.toml"]:
-        trial.on_a_node(guide("how-to/price-band.md", word))
-    shown = trial.admin("show", "instrument", SYMBOL)
-    check("price band" in shown and "drift limits" in shown, f"the pair is not protected: {shown}")
+    """A release has at most one, which is named after it (decision 0129)."""
+    major, minor, _ = trial.release().split(".")
+    correction = f"corrections_{major}_{minor}"
+    if correction in trial.features():
+        check(correction not in trial.active_features(), f"{correction} is active before its activation")
+        for verb in ["check", "activate"]:
+            commands = guide("reference/corrections.md", f"feature {verb} {correction}")
+            trial.on_a_node(commands.replace("feature activate", "feature activate --yes"))
+    inactive = [name for name, value in trial.features().items() if name.startswith("corrections_") and value != "on"]
+    check(not inactive, f"these corrections are not active: {inactive}")
 
 
-def add_a_broker(trial):
-    """The earlier translator must drain first."""
-    carol = trial.clients["CAROL"]
+def drain_the_first_translator(trial):
     trial.lockstep("fix", "disconnect", "CAROL")
     trial.await_logon("CAROL")
-    # The earlier translator has sent no long ids.
-    carol.hashed = set(carol.orders)
     trial.wait("the end of the earlier translator", lambda: len(trial.translators()) == 1)
-    for firm_id, code in CUSTOMERS.items():
-        trial.admin("define", "firm", "--id", str(firm_id), "--code", code)
-    trial.treasury.fund(*CUSTOMERS)
-    trial.define_session("BACK01", "ALFA", "--broker")
-    broker = FixClient("BACK01", None, trial.seed, list(CUSTOMERS.values()))
-    broker.hashed = set()
-    trial.add(broker)
-    trial.await_logon("BACK01")
 
 
 def replace_the_wallet_and_a_key(trial):
@@ -201,7 +201,7 @@ def replace_the_wallet_and_a_key(trial):
     bot = trial.clients["BOT1"]
     with bot.lock:
         trial.admin("revoke-key", "BOT1")
-        bot.use(trial.issue_key("BOT1", "--trading-api", "trading.toml"))
+        bot.use(trial.issue_key("BOT1"))
 
 
 def deploy_a_rule_and_fail_over(trial):
@@ -230,7 +230,7 @@ def fill_the_oldest_orders(trial):
         client.parked.clear()
         client.audit(trial)
         filled = {fill.client_id for fill in list(client.executions.values())}
-        check(filled >= set(map(short, names)), f"{client.user} lacks the fills of {names}")
+        check(filled >= set(names), f"{client.user} lacks the fills of {names}")
 
 
 def lose_the_translators_state(trial):
@@ -255,13 +255,14 @@ def lose_the_translators_state(trial):
 #: Each step, with the binary that runs after it.
 STEPS = [
     (open_the_venue, PREVIOUS),
+    (add_a_broker, PREVIOUS),
     (upgrade, NEW),
     (upgrade_the_wallet, NEW),
     (roll_back, PREVIOUS),
     (roll_back_the_wallet, PREVIOUS),
     (upgrade, NEW),
     (activate_the_correction, NEW),
-    (add_a_broker, NEW),
+    (drain_the_first_translator, NEW),
     (replace_the_wallet_and_a_key, NEW),
     (deploy_a_rule_and_fail_over, NEW),
     (fill_the_oldest_orders, NEW),
@@ -272,7 +273,7 @@ STEPS = [
 def run(arguments):
     began = time.monotonic()
     with closing(Trial(arguments)) as trial:
-        earlier = trial.lockstep("--version").split()[1]
+        earlier = trial.release()
         for step, binary in STEPS:
             step(trial)
             trial.verify(binary)

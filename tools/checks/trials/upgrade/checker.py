@@ -1,14 +1,10 @@
 """What each client has seen, and its comparison with the export. It shares no code with the venue."""
 
-import base64
-import hashlib
 from collections import Counter
 from decimal import Decimal
 from typing import NamedTuple
 
 from checker import check
-
-SHORT_ID_BYTES = 14
 
 
 class Fill(NamedTuple):
@@ -18,7 +14,6 @@ class Fill(NamedTuple):
     quantity: Decimal
     price: Decimal
     order_id: int
-    #: In the short form.
     client_id: str
 
 
@@ -33,17 +28,10 @@ class Facts(dict):
         check(first == value, f"{self.subject} {key} was {first}, and is now {value}")
 
 
-def short(client_id):
-    """The form in which an order without LongClOrdID has its id (docs/reference/corrections.md)."""
-    if len(client_id) <= SHORT_ID_BYTES:
-        return client_id
-    return ("#" + base64.urlsafe_b64encode(hashlib.sha256(client_id.encode()).digest()).decode())[:SHORT_ID_BYTES]
-
-
 def check_fills(clients, executions):
     """Each fill of the export has reached its client, under one id, and with the ids of its order. There is no other."""
     exported = Counter((row["user"], Fill(row["firm"], int(row["match_number"]), row["side"], Decimal(row["quantity"]),
-                                          Decimal(row["price"]), int(row["order_reference"]), short(row["client_order_id"])))
+                                          Decimal(row["price"]), int(row["order_reference"]), row["client_order_id"]))
                        for row in executions)
     seen = Counter((client.user, fill) for client in clients for fill in client.executions.values())
     lost, surplus = list(exported - seen), list(seen - exported)
@@ -52,8 +40,8 @@ def check_fills(clients, executions):
 
 def check_orders(clients, events):
     """The venue has accepted exactly the orders that the clients know, so no retry has entered one again."""
-    exported = Counter((row["user"], short(row["client_order_id"]), int(row["order_reference"]))
+    exported = Counter((row["user"], row["client_order_id"], int(row["order_reference"]))
                        for row in events if row["event"] in ("accepted", "replaced"))
-    seen = Counter((client.user, short(name), order_id) for client in clients for name, order_id in client.order_ids.items())
+    seen = Counter((client.user, name, order_id) for client in clients for name, order_id in client.order_ids.items())
     unknown, lost = list(exported - seen), list(seen - exported)
     check(exported == seen, f"{len(unknown)} orders are unknown to their clients: {unknown[:3]}; {len(lost)} are lost: {lost[:3]}")

@@ -17,7 +17,7 @@ from fix_traders import FixTrader
 from fix_trial import FIX_PORT, WAIT_SECONDS_MAX
 from nodes import PASSWORD
 from traders import Trader
-from upgrade.checker import Facts, Fill, short
+from upgrade.checker import Facts, Fill
 
 SYMBOL, MARKET = "BTC-USD", "BTC/USD"
 TICK, LOT = Decimal("0.01"), Decimal("0.00001")
@@ -36,8 +36,6 @@ class Client:
         self.order_ids, self.executions = Facts(f"{self.user}: the id of order"), Facts(f"{self.user}: fill")
         #: The client order ids of the parked orders that were accepted and not cancelled.
         self.parked = []
-        #: The orders whose long ids the log lacks. None: all of them.
-        self.hashed = None
         #: Held by whoever uses the connection.
         self.lock = threading.Lock()
 
@@ -48,9 +46,6 @@ class Client:
             return name, "sell", 100 * LOT, PARKED_PRICE, "GTC"
         choose = self.random.choice
         return name, choose(["buy", "sell"]), choose([100, 200]) * LOT, choose(PRICES), choose(["GTC", "GTC", "IOC"])
-
-    def may_be_hashed(self, name):
-        return short(name) != name and (self.hashed is None or name in self.hashed)
 
     def sample(self):
         """The first orders, and some of the later ones."""
@@ -72,21 +67,23 @@ class OuchClient(Client, Trader):
         self.pause = 0.01
         self.stream, self.orders = Facts(f"{user}: message"), {}
         self.logons, self.is_trading = 0, True
+        self.timeline = 0
 
     def note(self, event, number=None, message=None, **_):
         """Takes the place of the History."""
         self.logons += event == "login"
         if event not in ("receive", "again"):
             return
-        self.stream.note(number, message)
+        key = (self.timeline, number)
+        self.stream.note(key, message)
         message = ouch50.decode(bytes.fromhex(message))
         if message.kind in "AU":
             self.orders[message.ref] = message
             self.order_ids.note(message.client_order_id, message.reference)
         elif message.kind == "E":
             order = self.orders[message.ref]
-            self.executions.note(number, Fill(self.firm, message.match, order.side, message.quantity * LOT, message.price * TICK,
-                                              order.reference, order.client_order_id))
+            self.executions.note(key, Fill(self.firm, message.match, order.side, message.quantity * LOT, message.price * TICK,
+                                           order.reference, order.client_order_id))
 
     def trade(self):
         with self.lock:
@@ -97,6 +94,11 @@ class OuchClient(Client, Trader):
         """The whole stream must have the same bytes. This takes another login."""
         with self.lock:
             self.read_again()
+
+    def begin_timeline(self):
+        """After a promotion, a new session begins with number 1. The client must have read all of the earlier one."""
+        self.timeline += 1
+        self.next_number = 1
 
 
 class FixClient(Client, FixTrader):
@@ -113,7 +115,6 @@ class FixClient(Client, FixTrader):
         self.reports = Facts(f"{user}: report")
         #: By ClOrdID, the fields by which a later request names the order.
         self.orders = {}
-        self.long_ids = {}
         self.requests, self.next_order_at = deque(), 0
         #: What an audit still waits for: the keys of `reports`, and pairs of ExecType and ClOrdID.
         self.awaited = set()
@@ -134,7 +135,6 @@ class FixClient(Client, FixTrader):
     def order(self, name, side, quantity, price, time_in_force):
         account = f"1={self.random.choice(self.customers)}|" if self.customers else ""
         self.orders[name] = f"{account}55={SYMBOL}|54={1 if side == 'buy' else 2}"
-        self.long_ids[short(name)] = name
         self.unanswered.add(name)
         terms = f"38={quantity}|40=2|44={price}|59={1 if time_in_force == 'GTC' else 3}"
         self.requests.append(("D", f"11={name}|{self.orders[name]}|{terms}"))
@@ -150,9 +150,7 @@ class FixClient(Client, FixTrader):
     def _handle_report(self, message):
         # A cancelled order has the ClOrdID of its cancel.
         kind, name = message[150], message[11].removeprefix("cancel-")
-        if name not in self.orders:
-            name = self.long_ids.get(name, name)
-            check(self.resets and name in self.orders and self.may_be_hashed(name), f"an unknown ClOrdID: {message}")
+        check(name in self.orders, f"an unknown ClOrdID: {message}")
         if kind != "8":
             check(message[39] != "8", f"the translator has lost an order: {message}")
             if name not in self.order_ids and message[54] == "2" and Decimal(message[44]) == PARKED_PRICE:
@@ -161,7 +159,7 @@ class FixClient(Client, FixTrader):
         if kind == "F":
             check(message[17] not in self.executions or message.get(97) == "Y", f"a repeat is not marked: {message}")
             self.executions.note(message[17], Fill(message.get(1, self.firm), int(message[527]), "B" if message[54] == "1" else "S",
-                                                   Decimal(message[32]), Decimal(message[31]), int(message[37]), short(name)))
+                                                   Decimal(message[32]), Decimal(message[31]), int(message[37]), name))
             self.deliveries[message[17]] += 1
         self.awaited.discard((kind, name))
         super()._handle_report(message)
@@ -197,7 +195,7 @@ class CcxtClient(Client, threading.Thread):
 
     def run(self):
         try:
-            # Release 0.3.0 keeps only a key's last 1,000 orders. The pause grows, so that a slow run stays below that.
+            # A key may have 1,000 open orders. The pause grows, so that a slow run stays below that.
             while not self.stopping.wait(0.3 + len(self.orders) / 400):
                 with self.lock:
                     if self.is_trading:
@@ -233,8 +231,7 @@ class CcxtClient(Client, threading.Thread):
     def note_order(self, order):
         check(order["id"] in self.names, f"{self.user} has never seen the id of {order['info']}")
         name = self.names[order["id"]]
-        check(order["clientOrderId"] == name or order["clientOrderId"] is None and self.may_be_hashed(name),
-              f"{self.user}: order {name} is listed as {order['info']}")
+        check(order["clientOrderId"] == name, f"{self.user}: order {name} is listed as {order['info']}")
         self.order_ids.note(name, int(order["id"]))
         self.details.note(("order", name), [order[it] for it in ("timestamp", "side", "price", "timeInForce")])
         if order["status"] != "open":
@@ -248,7 +245,7 @@ class CcxtClient(Client, threading.Thread):
             check(trade["order"] in self.names, f"{self.user} has never seen the order of {row}")
             keys.append((trade["id"], row["side"]))
             self.executions.note(keys[-1], Fill(self.firm, int(trade["id"]), row["side"][0].upper(), Decimal(row["size"]),
-                                                Decimal(row["price"]), int(trade["order"]), short(self.names[trade["order"]])))
+                                                Decimal(row["price"]), int(trade["order"]), self.names[trade["order"]]))
             self.details.note(("fill", *keys[-1]), [trade[it] for it in ("timestamp", "side", "takerOrMaker", "fee")])
         return keys
 

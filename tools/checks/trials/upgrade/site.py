@@ -38,14 +38,14 @@ def edit(path, pattern, replacement):
 
 
 class Site(fix_trial.Trial):
-    def __init__(self, previous, new, directory):
+    def __init__(self, previous, new, directory, standbys=(STANDBY,)):
         RELEASES.mkdir(0o755)
         shutil.copy(previous, PREVIOUS)
         shutil.copy(new, NEW)
         self.binary, self.directory = RELEASES / "lockstep", directory
         self.select(PREVIOUS)
-        self.network = Network([*VOTERS, STANDBY])
-        self.cluster = PresetCluster(self.binary, directory, self.network, VOTERS, [STANDBY])
+        self.network = Network([*VOTERS, *standbys])
+        self.cluster = PresetCluster(self.binary, directory, self.network, VOTERS, standbys)
         self.traders, self.processes = [], {}
 
     def select(self, binary):
@@ -53,12 +53,15 @@ class Site(fix_trial.Trial):
         self.binary.unlink(missing_ok=True)
         self.binary.symlink_to(binary)
 
+    def release(self):
+        """The selected binary's version, without `-dev`."""
+        return self.lockstep("--version").split()[1].removesuffix("-dev")
+
     def start(self):
         # `init` has written the services' files for a single node on this host, and the cluster's key into gateway-1.
         shutil.copy(self.directory / "gateway-1/gateway.key", self.directory)
         # A slow host must not disconnect a client.
         edit(self.directory / "gateway.toml", "^nodes = .*", f'nodes = {[f"{host}:{port}" for host, port in NODES]}\ngrace = "2m"')
-        edit(self.directory / "fix.toml", r"\A", 'gateway_timeout = "2m"\nstall_timeout = "2m"\n')
         for number, node in self.cluster.nodes.items():
             # One host has the state machines of all nodes and shadows.
             edit(node.config, "^open_orders_max = 1_?048_?576", "open_orders_max = 65536")
@@ -67,6 +70,9 @@ class Site(fix_trial.Trial):
             self.cluster.start(number)
         self.cluster.leader()
         self.spawn("gateway")
+
+    def start_translators(self):
+        edit(self.directory / "fix.toml", r"\A", 'gateway_timeout = "2m"\nstall_timeout = "2m"\n')
         self.spawn("fix")
         upstream = ",".join(f"{host}:9100" for host, _ in NODES)
         self.spawn("feed", "--state-file", "feed.state", "--trading-api", "trading.toml", "--upstream", upstream)
@@ -105,6 +111,10 @@ class Site(fix_trial.Trial):
     def on_the_gateway_host(self, script):
         self.shell({self.directory: script})
 
+    def node_pid(self, number):
+        """After an upgrade, the process that was started is only the node's supervisor."""
+        return json.loads(self.cluster.run(number, "admin", "status", "--json"))["pid"]
+
     def gateway_pids(self):
         """After a handover, the gateway is no child of this process."""
         listeners = subprocess.check_output(["ss", "-Hltnp", f"sport = :{GATEWAY[1]}"], text=True)
@@ -112,8 +122,7 @@ class Site(fix_trial.Trial):
 
     def check_release(self, binary):
         """Every process that accepts connections must execute `binary`."""
-        pids = {f"node {number}": json.loads(self.cluster.run(number, "admin", "status", "--json"))["pid"]
-                for number in self.cluster.nodes}
+        pids = {f"node {number}": self.node_pid(number) for number in self.cluster.nodes}
         self.wait("the end of the old gateway", lambda: len(self.gateway_pids()) == 1)
         [pids["the gateway"]] = self.gateway_pids()
         feeds = json.loads(self.lockstep("feed", "status", "--json", "--state-file", "feed.state"))["processes"]
@@ -122,11 +131,19 @@ class Site(fix_trial.Trial):
         for name, pid in pids.items():
             assert binary.samefile(f"/proc/{pid}/exe"), f"{name} does not run {binary}"
         versions = [member["version"] for member in self.cluster.view(self.cluster.leader())["members"]]
-        expected = self.lockstep("--version").split()[1].removesuffix("-dev")
+        expected = self.release()
         assert [it.removesuffix("-dev") for it in versions] == [expected] * len(NODES), f"the status has the releases {versions}"
+        self.wait("the gateway's release in the status", lambda: self.gateway_releases() == [expected])
+
+    def gateway_releases(self):
+        view = self.cluster.view(self.cluster.leader()) or {}
+        return [it.get("release") for it in view.get("gateway_releases", [])]
+
+    def features(self):
+        return {it["name"]: it["value"] for it in json.loads(self.at_leader("feature", "list", "--json"))}
 
     def active_features(self):
-        return {it["name"] for it in json.loads(self.at_leader("feature", "list", "--json")) if it["value"] == "on"}
+        return {name for name, value in self.features().items() if value == "on"}
 
     def rows(self, number, table):
         """A table of the export of a stopped node."""

@@ -15,7 +15,7 @@ from ledger import read_ledger, units
 from nodes import DROP_COPY_PORT, DROP_COPY_USER, PASSWORD
 from upgrade.site import NODES, STANDBY
 
-#: The wallet of release 0.3.0 syncs after each message, and falls behind on a busy disk.
+#: The wallet syncs each transaction, and the disk is busy with four nodes.
 DATABASE = Path("/dev/shm/wallet.db")
 PAUSE_SECONDS = 0.3
 #: More than any firm has.
@@ -27,6 +27,7 @@ class Treasury(threading.Thread):
         super().__init__(daemon=True)
         self.site, self.random = site, random.Random(seed)
         self.stopping, self.failure = threading.Event(), None
+        #: Whoever holds it pauses the random requests.
         self.lock = threading.RLock()
         self.package, self.restarts = None, 0
         (site.directory / "wallet.db").symlink_to(DATABASE)
@@ -35,7 +36,8 @@ class Treasury(threading.Thread):
         """Kills the wallet, and starts that of a release's Python package on the standby's host."""
         site = self.site
         nodes = ",".join(f"{host}:{DROP_COPY_PORT}" for host, _ in reversed(NODES))
-        words = [sys.executable, "-B", package / "examples/wallet.py", site.cluster.socket(STANDBY), nodes, DROP_COPY_USER]
+        words = [*site.network.inside(STANDBY), sys.executable, "-B", package / "examples/wallet.py",
+                 site.cluster.socket(STANDBY), nodes, DROP_COPY_USER]
         environment = os.environ | {"LOCKSTEP_PASSWORD": PASSWORD, "PYTHONPATH": str(package / "src")}
         with self.lock, open(site.directory / "wallet.log", "a") as log:
             self.package = package
@@ -61,7 +63,8 @@ class Treasury(threading.Thread):
             while not self.stopping.wait(PAUSE_SECONDS):
                 payer, payee = self.random.sample([None, 1, 2], 2)
                 amount = TOO_MUCH if payer and self.random.random() < 0.1 else f"{self.random.randint(1, 9999)}e-2"
-                self.request(payer, payee, amount, self.random.choice(["BTC", "USD"]))
+                with self.lock:
+                    self.request(payer, payee, amount, self.random.choice(["BTC", "USD"]))
                 self.supervise()
         except Exception as failure:    # the trial raises it
             self.failure = failure

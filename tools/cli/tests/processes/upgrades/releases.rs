@@ -114,8 +114,8 @@ fn a_release_is_upgraded_to_this_build_and_back() {
     trading.verify();
 }
 
-/// Regression: a node of release 0.3.0 has no such check, so `admin restart` let it skip a release. It could then
-/// follow only some of its peers, and the cluster did not survive the loss of its leader.
+/// A node that skipped a release could follow only some of its peers, and the cluster would not survive the loss of its
+/// leader. The node itself refuses that, whichever release sends the request.
 #[test]
 #[ignore = "needs the build of a release commit: cargo xtask nightly upgrade"]
 fn a_release_is_restarted_only_with_an_adjacent_minor_release() {
@@ -124,11 +124,15 @@ fn a_release_is_restarted_only_with_an_adjacent_minor_release() {
     let new = binaries.install("this", binary());
     let mut trading = Trading::start(old.as_ref());
     let [follower, ..] = trading.order();
-    let check = |candidate: &str| run(&new, trading.node(follower), &format!("admin restart {candidate} --dry-run"));
-    let why = check(&binaries.other_minor_release(1)).expect_err("a skipped release");
-    assert!(why.contains("must go through release"), "{why}");
-    wait_until("a restart with the next release", || check(&new).is_ok());
-    check(&old).expect("a restart with the same release");
+    let too_new = binaries.other_minor_release(1);
+    let node = trading.node(follower);
+    for client in [&old, &new] {
+        let check = |candidate: &str| run(client, node, &format!("admin restart {candidate} --dry-run"));
+        let why = check(&too_new).expect_err("a skipped release");
+        assert!(why.contains("must go through release"), "{why}");
+        wait_until("a restart with the next release", || check(&new).is_ok());
+        check(&old).expect("a restart with the same release");
+    }
 }
 
 /// The client has one TCP connection for the whole test, never resends, and checks the response to every request.
@@ -224,6 +228,10 @@ fn the_trial_build_can_be_rolled_back_until_its_feature_is_active() {
     roll(&mut trading, &[last], &new);
     wait_until("the activation", || run(&new, trading.node(last), ACTIVATE).is_ok());
     run(&new, trading.node(last), NEW_RECORD).expect("the new record");
+    wait_until("the refusal of a back-out", || {
+        let why = run(&new, trading.node(last), &format!("rollback {old} --wait 1s")).unwrap_err();
+        why.contains("features: orders_max. First run")
+    });
 
     // The old binary's shadow finds the feature in the log, and its start in the snapshot that a restart takes.
     let why = run(&old, trading.node(last), "shadow --duration 0s").unwrap_err();

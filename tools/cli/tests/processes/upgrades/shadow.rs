@@ -249,7 +249,7 @@ fn an_upgrade_that_skips_a_minor_release_names_a_member_that_is_down_but_not_a_r
     };
     let upgrade = format!("{UPGRADE} --binary");
     assert!([follower, down, leader].into_iter().all(|at| names(&upgrade, at)));
-    // A node of release 0.3.0 has no such check, so `upgrade` must refuse before it sends any request for a restart.
+    // `upgrade` refuses before it sends any request for a restart.
     let restart: Value = serde_json::from_str(&good(node, &["show", "restart", "--json"])).expect("JSON");
     assert!(restart["ready"].is_boolean() && restart["last"].is_null(), "{restart}");
     assert!(names("admin restart", down));

@@ -14,6 +14,8 @@ use crate::support::raw::{Raw, bid, cancel, gtc};
 use crate::support::restart::{Binaries, await_redundancy, executable, finish_all, node_process};
 use crate::support::wait::{TIMEOUT, wait_until};
 use crate::venue::{VenueDir, VenueOptions, VenueProcess};
+use lockstep_cluster::BuildVersion;
+use lockstep_core::Feature;
 use lockstep_journal::snapshot;
 use lockstep_journal::storage::DirectStorage;
 use lockstep_runtime::process::signals;
@@ -372,10 +374,19 @@ fn a_single_node_is_backed_out_unless_it_uses_a_feature_that_the_previous_releas
     let feature = |words: &str| {
         succeed(Command::new(binary()).arg("feature").args(words.split(' ')).arg("--config").arg(node.config()))
     };
-    feature("activate corrections_0_3=on --yes");
-    feature("activate corrections_0_4=on --yes");
-    let outcome = finish_all(vec![back_out(node, &running, &binaries.other_minor_release(-1), "")]).remove(0);
-    assert!(outcome.as_ref().is_err_and(|why| why.contains("features: corrections_0_4. First run")), "{outcome:?}");
+    let assert_refused = |steps: i16, reason: &str| {
+        let outcome = finish_all(vec![back_out(node, &running, &binaries.other_minor_release(steps), "")]).remove(0);
+        assert!(outcome.as_ref().is_err_and(|why| why.contains(reason)), "{outcome:?}");
+    };
+    assert_refused(-2, "must go through release");
+    let this = BuildVersion::of_this_binary().minor_release();
+    for Feature { name, release, .. } in Feature::corrections() {
+        feature(&format!("activate {name}=on --yes"));
+        // While this release has no correction, only the test of the trial build in releases.rs has this refusal.
+        if BuildVersion::parse(release).expect("a release").minor_release() == this {
+            assert_refused(-1, &format!("features: {name}. First run"));
+        }
+    }
 
     let previous = binaries.next_release();
     let outcomes = finish_all(vec![back_out(node, &running, &previous, "")]);

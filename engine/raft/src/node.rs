@@ -567,6 +567,11 @@ impl RaftNode {
         self.transfer_term
     }
 
+    /// Whether a batch of the current term is known to be committed, which proves that its leader has a quorum.
+    pub fn has_commit_in_term(&self) -> bool {
+        self.raft.commit_to_current_term()
+    }
+
     /// The leader, if it is known.
     pub fn leader(&self) -> Option<NodeId> {
         (self.raft.leader_id != 0).then_some(NodeId(self.raft.leader_id))

@@ -16,7 +16,7 @@ impl<D: Driver> Replica<D> {
         let membership = *raft.membership();
         let latest = raft.pending_membership().unwrap_or(membership);
         if latest.voters.contains(to) {
-            let has_moved = membership.voters.contains(to) && !membership.leaving_stay;
+            let has_moved = membership.voters.contains(to) && !membership.leaving_stay && raft.has_commit_in_term();
             let leader = raft.leader().filter(|leader| has_moved && membership.voters.contains(*leader));
             return Ok(leader.map_or(SwitchProgress::Changing, |leader| SwitchProgress::Done {
                 leader,

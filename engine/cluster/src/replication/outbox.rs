@@ -1,6 +1,7 @@
 //! The messages to one peer. A Raft message is dropped if the send buffer is full, as a network may
-//! do. Only appends are queued, in order: they wait for buffer space, or for batches that must be
-//! read from disk.
+//! do. Appends are queued, in order: they wait for buffer space, or for batches that must be read from disk.
+//!
+//! **Invariant:** `TimeoutNow` never overtakes an append. Every other message may.
 
 use super::catch_up::{BatchRange, ReadBatches, ReadChunk};
 use super::log::ReplicatedLog;
@@ -57,6 +58,8 @@ pub struct Outbox {
     sent_ns: u64,
     now_ns: u64,
     waiting: VecDeque<(Term, Append)>,
+    /// A `TimeoutNow` that follows the waiting appends. The last of them may commit the successor's membership.
+    timeout_now: Option<Message>,
     budget: SendBudget,
     /// Batches that were read from disk.
     from_disk: ReadBatches,
@@ -86,6 +89,7 @@ impl Outbox {
         self.sent_ns = now_ns;
         self.now_ns = now_ns;
         self.waiting.clear();
+        self.timeout_now = None;
         self.from_disk = ReadBatches::default();
         self.retry_ns = 0;
         self.wanted.clear();
@@ -103,12 +107,15 @@ impl Outbox {
                     self.waiting.push_back((message.term, append));
                 }
             }
-            _ => {
-                if wire.capacity() >= HEAD_LENGTH {
-                    self.sent_ns = self.now_ns;
-                    wire.begin_frame(&Content::Message(*message), 0);
-                }
-            }
+            Body::TimeoutNow => self.timeout_now = Some(*message),
+            _ => self.send_now(message, wire),
+        }
+    }
+
+    fn send_now(&mut self, message: &Message, wire: &mut Wire<'_>) {
+        if wire.capacity() >= HEAD_LENGTH {
+            self.sent_ns = self.now_ns;
+            wire.begin_frame(&Content::Message(*message), 0);
         }
     }
 
@@ -217,6 +224,12 @@ impl Outbox {
                     break;
                 }
             }
+            work += 1;
+        }
+        if self.waiting.is_empty()
+            && let Some(message) = self.timeout_now.take()
+        {
+            self.send_now(&message, wire);
             work += 1;
         }
         work

@@ -415,10 +415,10 @@ impl RaftNode {
             commit_term: Term(message.commit_term),
             is_transfer: message.context == CAMPAIGN_TRANSFER,
         };
-        let reply = || VoteReply {
-            granted: !message.reject,
-            commit: LogIndex(message.commit),
-            commit_term: Term(message.commit_term),
+        // `raft` omits the commit from a granted vote. A candidate needs it to learn of a committed membership.
+        let reply = || {
+            let (commit, commit_term) = self.raft.raft_log.commit_info();
+            VoteReply { granted: !message.reject, commit: LogIndex(commit), commit_term: Term(commit_term) }
         };
         match message.get_msg_type() {
             MessageType::MsgRequestPreVote => Some(Body::PreVote(request())),

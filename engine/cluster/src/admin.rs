@@ -104,6 +104,8 @@ pub struct ClusterStatus {
     pub is_bootstrapping: bool,
     /// The journal was restored for a drill.
     pub is_drill: bool,
+    /// The leader, if another voter reaches a quorum much sooner.
+    pub slow_leader: Option<NodeId>,
     pub election_wait: Option<ElectionWait>,
     /// The clock of `consensus.peers[].last_contact_ns`.
     pub now_ns: u64,
@@ -125,14 +127,6 @@ impl ClusterStatus {
         let positions = self.peer_reports.iter().filter_map(|other| other.position);
         let leading = positions.filter(|p| p.leader != 0 && p.term >= self.consensus.term.0);
         leading.max_by_key(|position| position.term).map(|position| position.leader)
-    }
-
-    /// Whether the cluster would keep its quorum without `node`. `None` unless this node is the
-    /// leader.
-    pub fn survives_loss_of(&self, node: NodeId) -> Option<bool> {
-        let now_ns = self.now_ns;
-        let silence_ns = self.silence_ns;
-        self.consensus.survives_loss_of(node, now_ns, silence_ns)
     }
 }
 

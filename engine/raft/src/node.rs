@@ -2,9 +2,11 @@
 //!
 //! `elections.rs` has timers and votes, `follower.rs` and `leader.rs` the two sides of replication,
 //! `round.rs` the catch-up test, `change.rs` membership changes, and `restriction.rs` elections
-//! after possible data loss. `states.rs` has the state machines that all roles share.
+//! after possible data loss. `states.rs` has the state machines that all roles share, and `distance.rs` adapts
+//! the timeouts to round trips.
 
 mod change;
+mod distance;
 mod elections;
 mod follower;
 mod leader;
@@ -33,7 +35,7 @@ pub struct Config {
     pub heartbeat_ns: u64,
     /// A follower campaigns after one to two times this time without a message from the leader. A
     /// leader steps down after this time without a quorum (CheckQuorum). It must be longer than
-    /// `heartbeat_ns`, preferably at least three times as long.
+    /// `heartbeat_ns`, preferably at least three times as long. For distant peers it is extended.
     pub election_timeout_ns: u64,
 }
 
@@ -177,6 +179,10 @@ pub struct RaftNode {
     incarnation: u64,
     now_ns: u64,
     ticked_ns: u64,
+    /// See [`RaftNode::stretch_timeout`].
+    tick_credit_ns: u64,
+    /// The round trips to this node itself and to its connected peers, in ns, ascending.
+    round_trips: Vec<(NodeId, u64)>,
     hard_state_requested: HardState,
     hard_state_stored: HardState,
     early_vote: Option<EarlyVote>,
@@ -229,6 +235,8 @@ impl RaftNode {
             incarnation,
             now_ns,
             ticked_ns: now_ns,
+            tick_credit_ns: 0,
+            round_trips: vec![(config.node, 0)],
             hard_state_requested: hard_state,
             hard_state_stored: hard_state,
             early_vote: None,

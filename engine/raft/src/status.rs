@@ -47,6 +47,10 @@ pub struct PeerStatus {
     pub needs_state_sync: bool,
     /// The peer responds, but lags and makes no progress. It is no redundancy.
     pub is_stalled: bool,
+    /// The peer responds, but is further behind than its distance explains. It is no redundancy.
+    pub lags: bool,
+    /// The peer responds, is unrestricted and keeps up, so that a quorum can rely on it if it is a voter.
+    pub supports_quorum: bool,
 }
 
 impl PeerStatus {
@@ -54,26 +58,18 @@ impl PeerStatus {
     pub fn is_healthy(&self) -> bool {
         self.health.is_healthy() && !self.is_stalled
     }
-
-    /// Whether the peer is responsive, unrestricted and makes progress, so that a quorum can rely on it if it is a
-    /// voter.
-    pub fn supports_quorum(&self, now_ns: u64, silence_ns: u64) -> bool {
-        let is_recent = |at_ns| now_ns.saturating_sub(at_ns) <= silence_ns;
-        !self.is_recovering && !self.is_stalled && self.health.counts() && self.last_contact_ns.is_some_and(is_recent)
-    }
 }
 
 impl Status {
     /// Whether the cluster would keep its quorum without `node`, counting only responsive,
-    /// unrestricted voters that make progress. `None` unless this node is the leader.
-    pub fn survives_loss_of(&self, node: NodeId, now_ns: u64, silence_ns: u64) -> Option<bool> {
+    /// unrestricted voters that keep up. `None` unless this node is the leader.
+    pub fn survives_loss_of(&self, node: NodeId) -> Option<bool> {
         if self.role != Role::Leader {
             return None;
         }
         let is_up = |member: NodeId| {
             member != node
-                && (member == self.node
-                    || self.peers.iter().any(|peer| peer.node == member && peer.supports_quorum(now_ns, silence_ns)))
+                && (member == self.node || self.peers.iter().any(|peer| peer.node == member && peer.supports_quorum))
         };
         let majority =
             |set: &crate::NodeSet| set.is_empty() || set.iter().filter(|n| is_up(*n)).count() > set.len() / 2;

@@ -99,6 +99,14 @@ impl ClusterTime {
         self.peers.retain(|peer| peer.node != node);
     }
 
+    /// Handles a report that may have been on its way for so long that a correct clock would seem skewed. It is only
+    /// better than having no cluster time at all.
+    pub(crate) fn handle_late_report(&self, report: ClockReport) {
+        if let Some(cluster_ns) = report.cluster_ns.filter(|_| !self.is_known()) {
+            self.clock.follow(cluster_ns);
+        }
+    }
+
     /// `sequences`: this node's sequencer runs, so its time must not step.
     pub(crate) fn handle_report(&mut self, node: NodeId, report: ClockReport, sequences: bool) {
         let ahead_ns = difference(report.host_ns, self.clock.host_ns());

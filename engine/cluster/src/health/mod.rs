@@ -7,3 +7,4 @@ pub mod feed;
 pub mod monitor;
 pub mod peer_reports;
 mod reference;
+pub mod slow_link;

@@ -9,6 +9,7 @@ use super::divergence::Comparison;
 use super::feed::FeedComparison;
 use super::peer_reports::{PeerReports, Verdict};
 use super::reference::{Reference, Reports};
+use super::slow_link::SlowLink;
 use crate::protocol::control::{ControlMessage, LogReport};
 use crate::replication::log::ReplicatedLog;
 use crate::transport::{PeerEvent, Peers};
@@ -19,6 +20,7 @@ use lockstep_net::Connections;
 use lockstep_pipeline::status::Status;
 use lockstep_raft::{Health, Membership, NodeId, Restriction};
 use lockstep_runtime::agent::Now;
+use lockstep_runtime::clock::SKEW_NS_MAX;
 use lockstep_runtime::counters::Counter;
 use lockstep_runtime::fatal::Fatal;
 use lockstep_runtime::platform::SharedPlatform;
@@ -33,8 +35,11 @@ const DIGEST_NS: u64 = 10 * MS;
 /// For this time after a leader change, digests are sent as soon as batches are applied: the new
 /// leader serves no clients until a quorum has confirmed its state.
 const NEW_TERM_NS: u64 = 100 * MS;
-/// The interval between reports of the log position and the clocks.
+/// The interval between reports of the log position and the clocks, and between pings.
 const POSITION_NS: u64 = 100 * MS;
+/// A report that may be older is stale.
+const REPORT_AGE_NS_MAX: u64 = 900 * MS;
+const _: () = assert!(REPORT_AGE_NS_MAX < SKEW_NS_MAX, "a late report would look like clock skew");
 /// How long a report waits for a Raft message to travel with. That is longer than the default heartbeat interval.
 const DEFERRAL_NS_MAX: u64 = 15 * MS;
 /// How long a sole voter waits at start-up for a standby to store its incarnation.
@@ -89,6 +94,9 @@ pub struct HealthMonitor {
     pub furthest: Option<LogReport>,
     /// When another voter last reported its log position.
     pub voter_report_ns: Option<u64>,
+    /// The freshest of those reports was sent after this time.
+    voter_sent_after_ns: u64,
+    pub slow_link: SlowLink,
 }
 
 /// The inputs of [`HealthMonitor::new`].
@@ -136,11 +144,13 @@ impl HealthMonitor {
             stalled: Vec::new(),
             furthest: None,
             voter_report_ns: None,
+            voter_sent_after_ns: 0,
+            slow_link: SlowLink::default(),
         }
     }
 
     /// Handles a peer's report, or a change of its connection.
-    pub fn handle(&mut self, reported: &PeerEvent) {
+    pub fn handle(&mut self, reported: &PeerEvent, peers: &Peers) {
         match *reported {
             PeerEvent::Connection(node) => {
                 self.peer_reports.reset_peer(node);
@@ -156,6 +166,7 @@ impl HealthMonitor {
                 self.check_held(from, &position);
                 if self.voters.contains(&from) {
                     self.voter_report_ns = Some(self.platform.monotonic_ns());
+                    self.voter_sent_after_ns = self.voter_sent_after_ns.max(peers.sent_after_ns(from));
                 }
                 self.peer_reports.handle_position(from, position);
                 let known = self.furthest.map(|furthest| furthest.order());
@@ -164,8 +175,14 @@ impl HealthMonitor {
                 }
             }
             PeerEvent::Control(from, ControlMessage::Clock(report)) => {
-                let sequences = self.status.leading().is_some();
-                self.time.handle_report(from, report, sequences);
+                if self.platform.monotonic_ns() > peers.sent_after_ns(from) + REPORT_AGE_NS_MAX {
+                    self.time.handle_late_report(report);
+                } else {
+                    self.time.handle_report(from, report, self.status.leading().is_some());
+                }
+            }
+            PeerEvent::Control(from, ControlMessage::QuorumRoundTrip(ns)) => {
+                self.peer_reports.handle_quorum_round_trip(from, ns)
             }
             PeerEvent::Control(from, ControlMessage::State(state)) => {
                 self.peer_reports.handle_state(from, state);
@@ -193,6 +210,11 @@ impl HealthMonitor {
             }
             PeerEvent::Control(..) | PeerEvent::Admin(..) | PeerEvent::FenceAcknowledged(_) => {}
         }
+    }
+
+    /// If even the freshest report of a voter was stale when the last one arrived: how old it may have been.
+    pub fn stale_ns(&self) -> Option<u64> {
+        Some(self.voter_report_ns?.saturating_sub(self.voter_sent_after_ns)).filter(|ns| *ns > REPORT_AGE_NS_MAX)
     }
 
     /// An operator may have made the peers skip the record before which this node is held. That
@@ -421,6 +443,10 @@ impl HealthMonitor {
                 let known_start = journals.start(node.0).id;
                 Some(ControlMessage::LogReport(LogReport { known_start, ..position }))
             });
+            let round_trip = ControlMessage::QuorumRoundTrip(log.raft.quorum_round_trip_ns().unwrap_or(u64::MAX));
+            peers.send_control(to, |_| members.is_voter(self.node).then_some(round_trip));
+            peers.send_control(to, |_| Some(ControlMessage::Ping(now_ns)));
+            self.slow_link.check(&log.raft, &self.peer_reports, now_ns);
         }
         self.feed.send(now_ns, &self.status.feed, peers, to);
         let term = log.raft.term().0;

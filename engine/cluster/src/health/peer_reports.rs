@@ -22,6 +22,8 @@ pub struct PeerReport {
     pub position: Option<LogReport>,
     /// The peer's last batch that is both committed and on its disk.
     pub acknowledged: Option<Acknowledged>,
+    /// The round trip within which it reaches a quorum. `None` if it reaches none, or its release does not report that.
+    pub quorum_round_trip_ns: Option<u64>,
     /// If the peer has no vote: the voters and standbys that it has never reached. `None`: not reported yet.
     unreached: Option<NodeIds>,
     /// The progress of its state sync; `None`: it is not in state sync.
@@ -73,6 +75,7 @@ impl PeerReport {
             node,
             position: None,
             acknowledged: None,
+            quorum_round_trip_ns: None,
             unreached: None,
             copied: None,
             pending: None,
@@ -170,6 +173,12 @@ impl PeerReports {
     pub fn handle_acknowledged(&mut self, from: NodeId, batch: Acknowledged) {
         if let Some(other) = self.find(from) {
             other.acknowledged = Some(batch);
+        }
+    }
+
+    pub fn handle_quorum_round_trip(&mut self, from: NodeId, ns: u64) {
+        if let Some(other) = self.find(from) {
+            other.quorum_round_trip_ns = (ns != u64::MAX).then_some(ns);
         }
     }
 

@@ -18,6 +18,8 @@ pub struct PromotionPreview {
     /// This node's lag behind the longest log that a peer has reported, in records and in time.
     pub lag_records: u64,
     pub lag_ns: u64,
+    /// Set if the voters' reports arrive late: by up to this time. `lag_ns` includes it, but `lag_records` cannot.
+    pub stale_ns: Option<u64>,
     /// False: any number of further records may be lost.
     pub is_loss_known: bool,
     /// The time since another voter last reported its log position, in which it may have

@@ -159,6 +159,8 @@ pub struct ClusterState {
     pub furthest: Option<LogReport>,
     /// When another voter last reported its log position.
     pub voter_report_ns: Option<u64>,
+    /// See [`HealthMonitor::stale_ns`].
+    pub stale_ns: Option<u64>,
     /// The other voters that are not connected.
     pub absent: NodeSet,
     /// The connected peers and their log positions.
@@ -193,6 +195,7 @@ impl ClusterState {
             own,
             furthest: health.furthest,
             voter_report_ns: health.voter_report_ns,
+            stale_ns: health.stale_ns(),
             absent,
             is_loss_known: loss::is_known(&log.raft, &connected),
             connected,
@@ -214,7 +217,8 @@ impl ClusterState {
             timestamp: own.timestamp,
             time_step: self.time_step,
             lag_records: lag_records(|position| position.sequence),
-            lag_ns: lag_records(|position| position.timestamp),
+            lag_ns: lag_records(|position| position.timestamp).saturating_add(self.stale_ns.unwrap_or(0)),
+            stale_ns: self.stale_ns,
             is_loss_known: self.is_loss_known,
             silent_ns: self.voter_report_ns.map(silent),
             absent: self.absent,

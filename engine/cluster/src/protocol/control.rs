@@ -85,6 +85,8 @@ pub enum ControlMessage {
     LossEvidence(LossEvidence),
     /// Whether the sender's feed has receivers. That is assumed of a publisher that has not sent this.
     FeedReceivers(bool),
+    /// The round trip within which the sender reaches a quorum, in ns; `u64::MAX` if it reaches none.
+    QuorumRoundTrip(u64),
 }
 
 /// What a candidate needs to know of the sender, beside its vote, to decide whether acknowledged batches may be lost.
@@ -261,6 +263,7 @@ enum Kind {
     Gateway = FIRST_IGNORABLE_KIND,
     LossEvidence = 193,
     FeedReceivers = 194,
+    QuorumRoundTrip = 195,
 }
 
 /// A control message on the wire. The meaning of `flags`, `extra` and `body` depends on the kind.
@@ -366,6 +369,7 @@ impl ControlMessage {
                 Layout::of_numbers(Kind::LossEvidence, &[it.truncated_end, it.commit_term, it.commit_index])
             }
             Self::FeedReceivers(has_receivers) => Layout::of_numbers(Kind::FeedReceivers, &[has_receivers.into()]),
+            Self::QuorumRoundTrip(ns) => Layout::of_numbers(Kind::QuorumRoundTrip, &[ns]),
             Self::Acknowledged(a) => Layout::of_numbers(Kind::Acknowledged, &[a.term, a.index]),
             Self::Damage(d) => {
                 let numbers = [d.damaged_files, d.repaired_files, d.control_is_stalled.into(), d.is_repairing.into()];
@@ -480,6 +484,7 @@ impl ControlMessage {
                 Self::LossEvidence(LossEvidence { truncated_end, commit_term, commit_index })
             }
             Kind::FeedReceivers => Self::FeedReceivers(words[0] == 1),
+            Kind::QuorumRoundTrip => Self::QuorumRoundTrip(words[0]),
             Kind::Acknowledged => Self::Acknowledged(Acknowledged { term: words[0], index: words[1] }),
             Kind::Damage => Self::Damage(DamageReport {
                 damaged_files: words[0],
@@ -580,6 +585,7 @@ pub(crate) mod tests {
             ControlMessage::Gateway(Fingerprint::decode(1)),
             ControlMessage::LossEvidence(LossEvidence { truncated_end: 1, commit_term: 2, commit_index: 3 }),
             ControlMessage::FeedReceivers(true),
+            ControlMessage::QuorumRoundTrip(150_000_000),
         ]
     }
 

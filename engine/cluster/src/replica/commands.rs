@@ -175,6 +175,7 @@ impl<D: Driver> Replica<D> {
                 },
                 segment_bytes: self.membership.meta.segment_data_length,
                 is_drill: self.peers.is_drill,
+                slow_leader: self.health.slow_link.leader(now.monotonic_ns),
                 election_wait: self.election_wait(),
                 feed_suspects: self.health.feed.suspects(&self.host.status.feed),
                 damage: [&self.repairs.reports[..], &[(self.node, self.damage_report())]].concat(),

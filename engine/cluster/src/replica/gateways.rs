@@ -36,8 +36,8 @@ impl<D: Driver> Replica<D> {
         };
         let is_restarting =
             |peer: &PeerStatus| self.health.peer_reports.restarting(raft.membership().voters).contains(peer.node);
-        let successor =
-            if own.is_none() { raft.peer_statuses().filter(may_succeed).min_by_key(is_restarting) } else { None };
+        let rank = |peer: &PeerStatus| (is_restarting(peer), raft.timeout_ns(peer.node));
+        let successor = if own.is_none() { raft.peer_statuses().filter(may_succeed).min_by_key(rank) } else { None };
         let Some(PeerStatus { node, .. }) = successor else {
             loss.since_ns = None;
             return;

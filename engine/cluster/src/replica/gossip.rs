@@ -39,7 +39,9 @@ impl<D: Driver> Replica<D> {
             ..self.health.position(&self.log)
         });
         let connections = self.driver.connections();
-        for control in [position, ControlMessage::Pong(number)] {
+        // The clock precedes every log report, because that may confirm the receiver's incarnation.
+        let clock = ControlMessage::Clock(self.health.time.report(self.log.raft.is_leader()));
+        for control in [clock, position, ControlMessage::Pong(number)] {
             self.peers.send_control(connections, |to| (to == node).then_some(control));
         }
     }
@@ -67,7 +69,7 @@ impl<D: Driver> Replica<D> {
                     self.admin.relay.handle_connection(node);
                     self.admin.waker.wake();
                     self.send_loss_evidence();
-                    self.health.handle(&event);
+                    self.health.handle(&event, &self.peers);
                     self.log.limit_uncommitted(self.peers.shortest_ring());
                     self.send_initial_gossip(node);
                     self.exchange_gateway_keys();
@@ -107,7 +109,7 @@ impl<D: Driver> Replica<D> {
                     {
                         self.peers.rely_on(node);
                     }
-                    self.health.handle(&event);
+                    self.health.handle(&event, &self.peers);
                 }
             }
         }

@@ -61,9 +61,7 @@ impl<D: Driver> Replica<D> {
         counters.quorum.set(members.voters.len() as u64 / 2 + 1);
         counters.standbys.set(members.standbys.len() as u64);
         let supports_quorum = |peer: &PeerStatus| {
-            members.voters.contains(peer.node)
-                && self.peers.is_up(peer.node)
-                && peer.supports_quorum(now.monotonic_ns, self.admin.silence_ns)
+            members.voters.contains(peer.node) && self.peers.is_up(peer.node) && peer.supports_quorum
         };
         let others = raft.peer_statuses().filter(supports_quorum).count() as u64;
         let healthy = others + u64::from(members.voters.contains(self.node));
@@ -74,6 +72,10 @@ impl<D: Driver> Replica<D> {
         let wall_ns = self.host.platform.wall_ns();
         counters.lag_records.set(self.lags().map(|(peer, lag)| (peer.node.0, lag.records)));
         counters.lag_ms.set(self.lags().map(|(peer, lag)| (peer.node.0, lag.age_ms(wall_ns))));
+        counters.round_trip_ns.set(self.peers.round_trips().map(|(node, ns)| (node.0, ns)));
+        counters.quorum_round_trip_ns.set_optional(raft.quorum_round_trip_ns().filter(|_| members.is_voter(self.node)));
+        let is_slow = self.health.slow_link.leader(now.monotonic_ns) == Some(self.node);
+        counters.leader_slow_link.set_optional(raft.is_leader().then_some(is_slow.into()));
         let Rpo { ready, lag } = self.rpo(now, wall_ns);
         counters.standbys_ready.set_optional(ready);
         counters.standby_lag_records.set_optional(lag.map(|(records, _)| records));
@@ -121,7 +123,7 @@ impl<D: Driver> Replica<D> {
             // Without a leader's reports, the lag would stay at its last value however much the cluster commits.
             let has_leader = raft.leader().is_some_and(|node| self.peers.is_up(node));
             return Rpo {
-                ready: Some(raft.health().is_healthy().into()),
+                ready: Some((raft.health().is_healthy() && preview.stale_ns.is_none()).into()),
                 lag: has_leader.then_some((preview.lag_records, preview.lag_ns / 1_000_000)),
             };
         }

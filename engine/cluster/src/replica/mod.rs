@@ -36,6 +36,7 @@ use lockstep_runtime::fatal::{ExitCode, Fatal};
 use metrics::ReplicaMetrics;
 use parts::{AdminLink, Fencing, Host, MembershipState, Persistence, ReplicaParts};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// The consensus of a node in a cluster, with its connections.
@@ -203,7 +204,15 @@ impl<D: Driver> Replica<D> {
         self.driver.poll(&mut Callbacks { peers: &mut self.peers, log: Some(&mut self.log) })
     }
 
+    /// Gives Raft the state of the connections.
+    fn check_links(&mut self) {
+        let raft = &mut self.log.raft;
+        raft.set_round_trips(self.peers.round_trips());
+        self.host.status.voters_timeout_ns.store(raft.voters_timeout_ns(), Ordering::Relaxed);
+    }
+
     fn check_health(&mut self, now: Now) -> Result<(), Fatal> {
+        self.check_links();
         self.update_timeline_rank();
         self.update_loss_evidence(now.monotonic_ns);
         self.check_missed_timeline();

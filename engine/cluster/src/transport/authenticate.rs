@@ -362,6 +362,7 @@ impl Peers {
         peer.ring_length = theirs.ring_length();
         peer.truncated_end = 0;
         peer.outbox.begin(self.now_ns);
+        peer.round_trip.sent_after_ns = self.now_ns;
         self.counters.up.set(self.up_count() as u64);
         tracing::info!(%node, %address, %key, encrypted = is_encrypted, release = %theirs.version(), protocol, "cluster: connected");
         // The loss term is the first message on every connection. A peer that has missed a loss would otherwise take

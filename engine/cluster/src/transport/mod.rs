@@ -11,6 +11,7 @@
 //! | `gateway_keys` | exchanges the fingerprints of the accepted gateway keys, and of a connected gateway |
 //! | `rotation` | moves connections to another cluster key, and retires the old one |
 //! | `probe` | checks that a peer is alive |
+//! | `round_trip` | measures the delay to each peer |
 //! | `status` | counters, errors and the view for `cluster status` |
 //!
 //! **Invariant:** an accepted connection belongs to no peer until its handshake is confirmed. Before that it changes
@@ -35,6 +36,7 @@ use lockstep_runtime::event_log::Warnings;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::platform::SharedPlatform;
 use rotation::LinkKeys;
+use round_trip::RoundTrip;
 use route::Route;
 use std::net::SocketAddr;
 
@@ -45,6 +47,7 @@ mod frames;
 mod gateway_keys;
 pub mod probe;
 mod rotation;
+mod round_trip;
 mod route;
 mod status;
 
@@ -167,6 +170,7 @@ struct Peer {
     /// Why the last handshake failed, and when.
     last_error: Option<(HandshakeError, u64)>,
     probe: Probe,
+    round_trip: RoundTrip,
 }
 
 /// When each step of a probe last happened, on this node's monotonic clock.
@@ -298,6 +302,7 @@ impl Peer {
             report: None,
             last_error: None,
             probe: Probe::default(),
+            round_trip: RoundTrip::default(),
         }
     }
 }

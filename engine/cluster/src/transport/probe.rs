@@ -39,6 +39,7 @@ impl Peers {
     pub fn handle_pong(&mut self, node: NodeId, pinged_ns: u64) {
         if let Some(at) = self.index_of(node) {
             self.peers[at].probe.responded_ns = Some(pinged_ns);
+            self.peers[at].round_trip.handle_pong(pinged_ns, self.now_ns);
         }
     }
 

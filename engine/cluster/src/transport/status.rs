@@ -16,6 +16,8 @@ use std::net::SocketAddr;
 pub struct LinkStatus {
     pub node: NodeId,
     pub is_up: bool,
+    /// `None` while the connection is down, and until the peer has answered a ping.
+    pub round_trip_ns: Option<u64>,
     /// The peer's release, if it was ever connected.
     pub version: Option<BuildVersion>,
     /// The peer's capabilities, if it was ever connected.
@@ -59,6 +61,9 @@ pub struct RoleCounters {
     pub peers_diverged: Counter,
     pub lag_records: PeerGauges,
     pub lag_ms: PeerGauges,
+    pub round_trip_ns: PeerGauges,
+    pub quorum_round_trip_ns: Counter,
+    pub leader_slow_link: Counter,
     pub standbys: Counter,
     pub standbys_ready: Counter,
     pub standby_lag_records: Counter,
@@ -76,6 +81,9 @@ impl LinkCounters {
                 faults: counters.family(CounterId::Unhealthy),
                 lag_records: counters.peers(CounterId::ReplicationLag),
                 lag_ms: counters.peers(CounterId::ReplicationLagMs),
+                round_trip_ns: counters.peers(CounterId::PeerRoundTrip),
+                quorum_round_trip_ns: counters.counter(CounterId::QuorumRoundTrip),
+                leader_slow_link: counters.counter(CounterId::LeaderSlowLink),
                 term: counters.counter(CounterId::Term),
                 transfer_term: counters.counter(CounterId::TransferTerm),
                 leader: counters.counter(CounterId::LeaderId),
@@ -128,6 +136,7 @@ impl Peers {
         let to_status = |peer: &Peer| LinkStatus {
             node: peer.node,
             is_up: peer.is_up,
+            round_trip_ns: self.round_trip_ns(peer.node),
             version: peer.version,
             report: peer.report,
             last_error: self.last_error_of(peer),

@@ -12,6 +12,7 @@ use lockstep_record::command::SetGrace;
 use lockstep_record::{LogIndex, Term, Timestamp};
 use lockstep_runtime::task::Steps;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// Poll interval while waiting for the engine to reach the term.
@@ -133,7 +134,7 @@ impl CommandContext {
     /// diverged node serves no client. If peers lag, the wait times out and their digests are
     /// compared while clients are served.
     async fn await_agreement(&mut self, term: Term, index: LogIndex, steps: &Steps) {
-        let timeout_ns = self.config.cluster.election_timeout_ms * 1_000_000;
+        let timeout_ns = self.status.voters_timeout_ns.load(Ordering::Relaxed);
         let until_ns = steps.now_ns() + timeout_ns;
         let agreed = || (self.status.confirmed_index() >= index || self.status.leading() != Some(term)).then_some(());
         let agreed = steps.wait_until(until_ns, ENGINE_PAUSE, agreed).await;

@@ -58,6 +58,8 @@ pub struct Status {
     pub repairs: Arc<Repairs>,
     /// Cluster only: the audit entry for an accepted data loss, until it is in the log.
     pub audit: PendingAudit,
+    /// How long to wait for the voters: the election timeout, or longer if one is far away.
+    pub voters_timeout_ns: CachePadded<AtomicU64>,
     /// Changes at least every 100 ms, unless the stream agent hangs.
     pub stream_progress: CachePadded<AtomicU64>,
     /// Changes at least once a second, unless the control thread is stuck.
@@ -93,6 +95,7 @@ impl Status {
             gateway_keys: GatewayKeys::default(),
             repairs: Arc::default(),
             audit: PendingAudit::default(),
+            voters_timeout_ns: CachePadded::default(),
             stream_progress: CachePadded::default(),
             control_pulse: Arc::default(),
             digests: ChecksumHistory::default(),

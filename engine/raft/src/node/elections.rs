@@ -12,8 +12,8 @@ use raft::{Raft, StateRole};
 use std::collections::VecDeque;
 
 /// `raft` counts time in ticks.
-const TICK_NS: u64 = 1_000_000;
-/// The maximum number of appends in flight to one peer. Further batches wait and are then sent
+pub(super) const TICK_NS: u64 = 1_000_000;
+/// The maximum number of appends that wait to be sent to one peer. Further batches wait in the log, and are then sent
 /// together.
 const APPENDS_IN_FLIGHT_MAX: usize = 256;
 /// Elections cannot raise a term by more than this.
@@ -75,7 +75,7 @@ impl RaftNode {
         }
         self.ticked_ns += passed * TICK_NS;
         // If the process was frozen for longer than this, the rest of the time changes nothing.
-        let enough = 2 * self.raft.election_timeout() as u64;
+        let enough = 2 * self.current_timeout_ns() / TICK_NS;
         for _ in 0..passed.min(enough) {
             self.tick_once();
             self.advance();
@@ -96,6 +96,7 @@ impl RaftNode {
     }
 
     fn tick_once(&mut self) {
+        self.stretch_timeout();
         let timeout = self.raft.randomized_election_timeout();
         if self.quick_attempts > 0
             && self.raft.state == StateRole::PreCandidate
@@ -162,11 +163,16 @@ impl RaftNode {
     /// another. Call it after handling the messages that arrived on this connection.
     pub fn handle_link_lost(&mut self, peer: NodeId) {
         self.reset_in_flight(peer);
+        self.round_trips.retain(|(node, _)| *node != peer);
         if self.raft.leader_id != peer.0 || self.is_leader() {
             return;
         }
-        let wait = 1 + self.rank() * RANK_TICKS;
+        let rank = self.rank();
         self.raft.leader_id = 0;
+        // Distant voters must be a round trip apart, to avoid a split vote.
+        let round_trip_ns = self.quorum_round_trip_ns().unwrap_or(0);
+        let round_trip_ticks = round_trip_ns * self.raft.election_timeout() as u64 / self.current_timeout_ns();
+        let wait = 1 + rank * RANK_TICKS.max(round_trip_ticks as usize);
         self.randomize_timeout();
         let timeout = self.raft.randomized_election_timeout();
         self.raft.election_elapsed = timeout.saturating_sub(wait);

@@ -1,18 +1,18 @@
 //! The leader's side of replication, and leadership transfer.
 
-use super::elections::raft_message;
+use super::elections::TICK_NS;
 use super::round::Rounds;
 use super::states::{Lifecycle, Sequencer, StorageKind};
 use super::{AcknowledgePolicy, RaftNode, Refused, RoleState};
 use crate::message::{APPEND_BATCHES_MAX, Append, AppendReply, Body, HeartbeatReply, Mismatch, NodeState};
 use crate::status::{PeerStatus, Role, Status};
 use crate::{LogIndex, NodeId, NodeSet, Term};
-use raft::eraftpb::MessageType;
 use raft::{ProgressState, StateRole};
+use std::cmp::Reverse;
 use thiserror::Error;
 
-/// The maximum number of unacknowledged batches in flight to a follower. This limits the bandwidth
-/// that a slow follower can use.
+const DISTANT_NS: u64 = 10 * TICK_NS;
+/// The maximum number of unacknowledged batches in flight to a follower.
 const UNACKNOWLEDGED_BATCHES_MAX: u64 = 4096;
 /// A peer that lags by more batches gets the commit index only with appends and heartbeats, because it is late anyway.
 const PROMPT_COMMIT_LAG_MAX: u64 = 64;
@@ -25,8 +25,8 @@ const LEADERSHIP_TRANSFER_LEAD_TIMEOUTS: u64 = 8;
 /// In heartbeat intervals: the same wait for a leader that is stopping or unhealthy. It may serve nobody, so it then
 /// transfers leadership without the votes.
 const URGENT_LEAD_HEARTBEATS: u64 = 2;
-/// In election timeouts: a peer that needs longer for a catch-up round is not caught up. During a
-/// membership change, clients may have to wait that long.
+/// In election timeouts, plus the round trip: a peer that needs longer for a catch-up round lags. If a quorum comes to
+/// depend on a peer that does not lag, clients wait at most that long.
 const ROUND_TIMEOUTS: u64 = 5;
 /// In election timeouts: a peer that responds and lags for this long without acknowledging another batch is stalled.
 const STALL_TIMEOUTS: u64 = 10;
@@ -44,7 +44,7 @@ pub enum TransferRefused {
     Unresponsive(NodeId),
     #[error("node {0} cannot lead yet: it is still catching up")]
     Recovering(NodeId),
-    #[error("node {0} cannot lead: it lags and makes no progress. `lockstep cluster status` shows its state")]
+    #[error("node {0} cannot lead: it lags too far. `lockstep cluster status` shows its state")]
     Stalled(NodeId),
 }
 
@@ -230,14 +230,12 @@ impl RaftNode {
             return Err(Refused::BeyondLog { index, last });
         }
         let policy = self.policy();
-        let now_ns = self.now_ns;
         let peer = &mut self.role.leader_mut().peers[at];
         peer.state = reply.state;
         // These may decrease: a peer may have lost batches in a restart.
         if reply.buffered.0 < peer.buffered {
             peer.rounds = Rounds::default();
         }
-        peer.rounds.record(reply.buffered.0, last, now_ns);
         peer.buffered = reply.buffered.0;
         peer.stored = reply.stored.0;
         peer.needs_state_sync = false;
@@ -294,9 +292,11 @@ impl RaftNode {
         if restarted {
             self.reset_in_flight(node);
         }
-        let mut response = raft_message(node, self.raft.term, MessageType::MsgHeartbeatResponse);
-        response.commit = reply.commit.0;
-        self.step(response);
+        // `raft` is not given the reply. It would allow one more append each time, however many wait to be sent.
+        if let Some(progress) = self.raft.mut_prs().get_mut(node.0) {
+            progress.recent_active = true;
+            progress.resume();
+        }
         self.probe_log_end(at);
         self.role.leader_mut().send_due = true;
     }
@@ -500,9 +500,10 @@ impl RaftNode {
         };
         let waited_ns = self.now_ns.saturating_sub(successor.chosen_ns);
         let is_urgent = self.lifecycle == Lifecycle::Stopping || !self.health.is_healthy();
+        let lead_ns = LEADERSHIP_TRANSFER_LEAD_TIMEOUTS * self.config.election_timeout_ns;
         if is_urgent && waited_ns >= URGENT_LEAD_HEARTBEATS * self.config.heartbeat_ns {
             self.begin_leadership_transfer(successor.node);
-        } else if waited_ns >= LEADERSHIP_TRANSFER_LEAD_TIMEOUTS * self.config.election_timeout_ns {
+        } else if waited_ns >= lead_ns + self.round_trip_ns(successor.node) {
             self.role.leader_mut().successor = None;
         } else if self.now_ns >= successor.announced_ns + self.config.heartbeat_ns {
             self.announce(Successor { announced_ns: self.now_ns, ..successor });
@@ -552,7 +553,7 @@ impl RaftNode {
             Ok(at)
         } else if !peer.counts() {
             Err(TransferRefused::Recovering(node))
-        } else if self.is_stalled(peer) {
+        } else if self.is_stalled(peer) || self.is_in_contact(peer) {
             Err(TransferRefused::Stalled(node))
         } else {
             Err(TransferRefused::Unresponsive(node))
@@ -570,13 +571,13 @@ impl RaftNode {
         self.membership.voters.contains(peer.node) && self.is_responsive(peer)
     }
 
-    /// Whether a peer counts towards a quorum, has replied within an election timeout, and is not stalled.
+    /// Whether a peer counts towards a quorum, has replied within its timeout, and keeps up with the log.
     fn is_responsive(&self, peer: &Peer) -> bool {
-        peer.counts() && self.is_in_contact(peer) && !self.is_stalled(peer)
+        peer.counts() && self.is_in_contact(peer) && !self.is_stalled(peer) && !self.lags(peer)
     }
 
     fn is_in_contact(&self, peer: &Peer) -> bool {
-        let silence_max = self.config.election_timeout_ns;
+        let silence_max = self.timeout_ns(peer.node);
         let is_recent = |at| self.now_ns.saturating_sub(at) <= silence_max;
         peer.last_contact_ns.is_some_and(is_recent)
     }
@@ -597,8 +598,20 @@ impl RaftNode {
             } else {
                 waited_ns
             };
-            self.role.leader_mut().peers[at].progress = (acknowledged, waited_ns);
+            let leader = self.role.leader_mut();
+            let peer = &mut leader.peers[at];
+            peer.progress = (acknowledged, waited_ns);
+            // The first round begins with the first reply, because a new leader must first find the end of its log.
+            if peer.last_contact_ns.is_some() {
+                peer.rounds.record(acknowledged, self.raft.raft_log.committed, self.now_ns);
+            }
         }
+    }
+
+    /// Whether the peer is further behind the quorum than its distance explains.
+    fn lags(&self, peer: &Peer) -> bool {
+        let round_ns_max = ROUND_TIMEOUTS * self.config.election_timeout_ns + self.round_trip_ns(peer.node);
+        peer.rounds.longest_ns(self.now_ns) > round_ns_max
     }
 
     fn is_stalled(&self, peer: &Peer) -> bool {
@@ -627,7 +640,8 @@ impl RaftNode {
         Some(self.role.peers()[at].node)
     }
 
-    /// The responsive voter with the longest log. Healthy voters come first, and among them those that are not avoided.
+    /// The responsive voter with the longest log. Healthy voters come first, among them those that are not avoided,
+    /// and then those that are near.
     fn successor(&self, only_healthy: bool) -> Option<usize> {
         let candidates = self.role.peers().iter().enumerate();
         candidates
@@ -635,7 +649,8 @@ impl RaftNode {
             .filter(|(_, peer)| !only_healthy || peer.state.health.is_healthy())
             .max_by_key(|(_, peer)| {
                 let is_preferred = self.avoided.map(|nodes| !nodes.contains(peer.node));
-                (peer.state.health.is_healthy(), is_preferred, peer.buffered, peer.stored)
+                let nearness = Reverse(self.round_trip_ns(peer.node).max(DISTANT_NS));
+                (peer.state.health.is_healthy(), is_preferred, nearness, peer.buffered, peer.stored)
             })
             .map(|(at, _)| at)
     }
@@ -675,6 +690,8 @@ impl RaftNode {
             // The peer's log is unknown until it replies: it may have completed a state sync.
             needs_state_sync: peer.needs_state_sync && peer.has_refused,
             is_stalled: self.is_stalled(peer),
+            lags: self.is_in_contact(peer) && self.lags(peer),
+            supports_quorum: self.is_responsive(peer),
         };
         let is_leader = self.role() == Role::Leader;
         self.role.peers().iter().filter(move |_| is_leader).map(to_status)
@@ -756,13 +773,13 @@ impl RaftNode {
     /// Whether a peer has replicated and applied the whole log, except for what is in flight.
     pub(super) fn peer_is_caught_up(&self, node: NodeId) -> bool {
         let peer = self.role.peers().iter().find(|peer| peer.node == node);
-        let round_ns = ROUND_TIMEOUTS * self.config.election_timeout_ns;
         peer.is_some_and(|peer| {
             let is_at_end = peer.buffered + APPEND_BATCHES_MAX >= self.log().last();
             peer.counts()
                 && !self.is_stalled(peer)
                 && !peer.state.health.engine_lags
-                && (is_at_end || peer.rounds.are_short(self.now_ns, round_ns))
+                && !self.lags(peer)
+                && (is_at_end || peer.rounds.has_completed())
                 && peer.last_contact_ns.is_some()
         })
     }

@@ -1,33 +1,37 @@
 //! Catch-up rounds: whether a peer keeps up with a log that grows continuously.
 //!
 //! A distant peer never reaches the end of such a log, because the log grows while batches are in
-//! flight. So the leader measures rounds: it records the last index, and how long the peer needs to
-//! reach it.
+//! flight. So the leader measures rounds: it records the commit index, and how long the peer needs to
+//! reach it. A voter that every commit waits for is therefore never behind.
 
 /// The catch-up rounds of one peer.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Rounds {
-    /// The last index at the beginning of the current round, and that time.
+    /// The commit index at the beginning of the current round, and that time.
     current: Option<(u64, u64)>,
     /// How long the last complete round took.
     last_ns: Option<u64>,
 }
 
 impl Rounds {
-    /// Records that the peer has the log up to `buffered`. `end`: the leader's last index.
-    pub fn record(&mut self, buffered: u64, end: u64, now_ns: u64) {
+    /// Records that the peer has the log up to `acknowledged`. `end`: the leader's commit index.
+    pub fn record(&mut self, acknowledged: u64, end: u64, now_ns: u64) {
         match self.current {
-            Some((goal, _)) if buffered < goal => return,
+            Some((goal, _)) if acknowledged < goal => return,
             Some((_, begun_ns)) => self.last_ns = Some(now_ns.saturating_sub(begun_ns)),
             None => {}
         }
         self.current = Some((end, now_ns));
     }
 
-    /// Whether both the last round and the current one have taken at most `longest_ns`.
-    pub fn are_short(&self, now_ns: u64, longest_ns: u64) -> bool {
-        let has_time = |(_, begun_ns)| now_ns.saturating_sub(begun_ns) <= longest_ns;
-        self.last_ns.is_some_and(|ns| ns <= longest_ns) && self.current.is_some_and(has_time)
+    /// The duration of the last round or of the current one, whichever is longer.
+    pub fn longest_ns(&self, now_ns: u64) -> u64 {
+        let current_ns = self.current.map(|(_, begun_ns)| now_ns.saturating_sub(begun_ns));
+        self.last_ns.max(current_ns).unwrap_or(0)
+    }
+
+    pub fn has_completed(&self) -> bool {
+        self.last_ns.is_some()
     }
 }
 
@@ -44,7 +48,7 @@ mod tests {
         for ms in (0..2_000).step_by(10) {
             rounds.record(reports(ms), 1_000_000 + 1_000 * ms, ms * MS);
         }
-        rounds.are_short(2_000 * MS, 400 * MS)
+        rounds.longest_ns(2_000 * MS) <= 400 * MS
     }
 
     #[test]

@@ -284,16 +284,19 @@ metrics! {
     // Replication
     Voters = 250, "cluster_voters", GAUGE, "Voters of the cluster; 1 on a single node";
     Quorum = 251, "cluster_quorum", GAUGE, "Voters that a commit needs";
-    VotersHealthy = 252, "voters_healthy", OPTIONAL, "Voters that are connected, make progress and count towards a quorum, including this one; on the leader";
+    VotersHealthy = 252, "voters_healthy", OPTIONAL, "Voters that are connected, keep up with the log and count towards a quorum, including this one; on the leader";
     PeersDiverged = 256, "peers_diverged", GAUGE, "Members whose digest or stream checksum last differed from this node's, also if they have exited since";
     PeersConnected = 31, "peers_connected", GAUGE, "Cluster peers currently connected";
     PeerRejections = 32, "peer_rejections_total", COUNTER, "Peer handshakes and messages rejected";
     ReplicationLag = 253, "replication_lag_records", OPTIONAL.by_peer(), "Records that a peer's log lacks; on the leader, for peers that have responded in its term";
     ReplicationLagMs = 254, "replication_lag_seconds", OPTIONAL.by_peer().milliseconds(), "Age of the oldest record that a peer's log lacks; as replication_lag_records";
+    PeerRoundTrip = 257, "peer_round_trip_seconds", OPTIONAL.by_peer().nanoseconds(), "Round trip to a connected peer, including the queues of its connection; the shortest of the last four pings";
+    QuorumRoundTrip = 258, "quorum_round_trip_seconds", OPTIONAL.nanoseconds(), "Round trip within which this node reaches a quorum, which each commit takes while it leads; on voters that reach one";
+    LeaderSlowLink = 259, "leader_slow_link", OPTIONAL, "1 if another voter reaches a quorum much sooner than this node; on the leader";
     Standbys = 255, "standbys", GAUGE, "Standbys of the cluster";
     StandbysReady = 33, "standbys_ready", OPTIONAL, "Standbys that could take over now; on the leader of a cluster with standbys, and on a standby for itself";
     StandbyLagRecords = 34, "standby_lag_records", OPTIONAL, "Records lost if the best connected standby were promoted now (RPO); on the leader, and on standbys that are connected to it";
-    StandbyLagMs = 35, "standby_lag_seconds", OPTIONAL.milliseconds(), "Age of the oldest of the records in standby_lag_records (RPO)";
+    StandbyLagMs = 35, "standby_lag_seconds", OPTIONAL.milliseconds(), "Age of the oldest of the records in standby_lag_records (RPO); on a standby whose information is stale, at least the age of that information";
     // Journal, snapshots and disks
     DurablePosition = 40, "journal_durable_position_bytes", GAUGE, "Log position up to which the journal is durable";
     JournalWrites = 41, "journal_writes_total", COUNTER, "Journal writes completed";

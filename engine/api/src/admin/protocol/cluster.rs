@@ -282,6 +282,10 @@ pub struct PromotionView {
     /// none has since this node started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_contact_ms: Option<u64>,
+    /// Set if the voters' reports reach this node late, as on a congested link: by up to this time. `lag_ms` includes
+    /// it, but `lag_records` is then too low.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stale_ms: Option<u64>,
     /// Batches that this node must apply before it serves clients.
     pub unapplied: u64,
     /// False if the node has not joined a cluster or not completed state sync. It then cannot be promoted.
@@ -477,6 +481,9 @@ pub struct MemberView {
     /// The time since the leader last received a message from it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_contact_ms: Option<u64>,
+    /// The round trip between it and the responding node, including the queues of their connection.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub round_trip_us: Option<u64>,
     /// Failed health checks, such as `engine lagging`, `disk stalled`, `disk nearly full`, `client interface down`,
     /// `no progress`, `control thread stalled`, `clock skew`, `no cluster time`, `catching up`, `waiting for peers`,
     /// `bootstrapping`, `possible data loss`, `log tail truncated`, `damaged files`, `repairing`, `feed differs`,
@@ -508,6 +515,10 @@ impl MemberView {
     pub const CLIENT_INTERFACE_DOWN: &str = "client interface down";
     /// The node responds, but lags and its log does not advance. It does not count as redundancy.
     pub const NO_PROGRESS: &str = "no progress";
+    /// Its log advances, but is further behind than its distance explains. It does not count as redundancy.
+    pub const LAGGING: &str = "replication lag";
+    /// It leads, although another voter reaches a quorum much sooner.
+    pub const SLOW_LINK: &str = "slow link";
     pub const CLOCK_SKEW: &str = "clock skew";
     pub const NO_CLUSTER_TIME: &str = "no cluster time";
     pub const CATCHING_UP: &str = "catching up";

@@ -27,6 +27,11 @@ use std::time::Duration;
 const TRANSFER_PAUSE: Duration = Duration::from_millis(1);
 /// How long to wait for a new leader, in election timeouts.
 const TRANSFER_TIMEOUTS: u64 = 10;
+/// How much longer to wait at a distance, in round trips. A site switch commits two membership changes, and then the
+/// new leader must find the end of this node's log.
+const TRANSFER_ROUND_TRIPS: u64 = 8;
+/// A longer round trip extends that wait no further, because other commands wait meanwhile.
+const ROUND_TRIP_NS_MAX: u64 = 500_000_000;
 /// Limit for probing connected nodes.
 const PROBE_TIMEOUT_NS: u64 = 5_000_000_000;
 /// Limit for probing lost nodes. A dead connection, a pending attempt, and a new attempt at each of up to eight
@@ -251,7 +256,7 @@ impl CommandContext {
                 }
             }
             request.may_begin &= changing_ns.is_none();
-            if changing_ns.is_some_and(|at_ns| now_ns >= at_ns + TRANSFER_TIMEOUTS * status.silence_ns) {
+            if changing_ns.is_some_and(|at_ns| now_ns >= at_ns + new_leader_timeout_ns(&status, Some(request.to))) {
                 return Err(switch_unconfirmed(to));
             }
             cluster.steps().pause(TRANSFER_PAUSE).await;
@@ -281,15 +286,15 @@ impl CommandContext {
             _ => return Err(timed_out()),
         }
         tracing::info!(to = requested.to, identity, "cluster: leadership transfer started");
-        self.successor(&status, begun_ns, starts).await
+        let timeout_ns = new_leader_timeout_ns(&status, requested.to.map(NodeId).or(status.successor));
+        self.successor(begun_ns, timeout_ns, starts).await
     }
 
-    /// Waits until another node is leader. `status` and `starts`, the count of sequencer starts, are from before the
-    /// transfer.
-    async fn successor(&mut self, status: &ClusterStatus, begun_ns: u64, starts: u64) -> Result<TransferView, Problem> {
-        let from = status.consensus.node.0;
+    /// Waits until another node is leader. `starts` is the count of sequencer starts before the transfer.
+    async fn successor(&mut self, begun_ns: u64, timeout_ns: u64, starts: u64) -> Result<TransferView, Problem> {
+        let from = self.config.cluster.node;
         let cluster = self.cluster.as_mut().ok_or_else(timed_out)?;
-        let until_ns = begun_ns + TRANSFER_TIMEOUTS * status.silence_ns;
+        let until_ns = begun_ns + timeout_ns;
         // If this node leads again, it serves no client before this command has ended.
         let leads_again = || self.status.leading().is_some() && self.status.sequencer_starts() != starts;
         let leader = || match self.status.leader() {
@@ -310,6 +315,12 @@ impl CommandContext {
         };
         Err(Problem::new(ProblemCode::TimedOut, what))
     }
+}
+
+/// How long to wait until `node` leads.
+fn new_leader_timeout_ns(status: &ClusterStatus, node: Option<NodeId>) -> u64 {
+    let round_trip_ns = status.links.iter().find(|link| Some(link.node) == node).and_then(|link| link.round_trip_ns);
+    TRANSFER_TIMEOUTS * status.silence_ns + TRANSFER_ROUND_TRIPS * round_trip_ns.unwrap_or(0).min(ROUND_TRIP_NS_MAX)
 }
 
 fn gateway_view((address, release): &(SocketAddr, Option<[u16; 3]>)) -> GatewayView {
@@ -402,6 +413,7 @@ fn promotion_view(preview: &PromotionPreview) -> PromotionView {
         clock_skew_ns: preview.time_step.skew_ns,
         lag_records: preview.lag_records,
         lag_ms: preview.lag_ns / 1_000_000,
+        stale_ms: preview.stale_ns.map(|ns| ns / 1_000_000),
         loss_known: preview.is_loss_known,
         unreachable: preview.absent.iter().map(|node| node.0).collect(),
         last_contact_ms: preview.silent_ns.map(|ns| ns / 1_000_000),
@@ -452,10 +464,11 @@ fn member_view(
         lag_records: None,
         lag_ms: None,
         last_contact_ms: None,
+        round_trip_us: None,
         problems: Vec::new(),
         repaired_files: 0,
         copied: None,
-        quorum_survives: status.survives_loss_of(node),
+        quorum_survives: consensus.survives_loss_of(node),
         digest: None,
         stream_checksum: None,
     };
@@ -485,6 +498,9 @@ fn add_faults(view: &mut MemberView, node: NodeId, status: &ClusterStatus) {
     if status.peer_reports.iter().chain(&status.stream_reports).any(|it| it.node == node && it.diverged_index != 0) {
         view.problems.push(MemberView::DIVERGED.to_owned());
     }
+    if status.slow_leader == Some(node) {
+        view.problems.push(MemberView::SLOW_LINK.to_owned());
+    }
     if status.feed_suspects.contains(&node) {
         view.problems.push(MemberView::FEED_DIFFERS.to_owned());
     }
@@ -513,6 +529,7 @@ fn add_peer_state(view: &mut MemberView, node: NodeId, status: &ClusterStatus, w
     view.connected = false;
     if let Some(link) = link {
         view.connected = link.is_up;
+        view.round_trip_us = link.round_trip_ns.map(|ns| ns / 1_000);
         view.protocol = link.protocol;
         view.encrypted = link.is_encrypted;
         view.key = link.key.map(|key| key.to_string());
@@ -577,6 +594,8 @@ fn add_peer_status(view: &mut MemberView, peer: &PeerStatus, status: &ClusterSta
     }
     if peer.is_stalled {
         view.problems.push(MemberView::NO_PROGRESS.to_owned());
+    } else if peer.lags {
+        view.problems.push(MemberView::LAGGING.to_owned());
     }
     if peer.needs_state_sync {
         let what = MemberView::BEHIND_RETENTION;

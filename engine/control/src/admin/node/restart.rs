@@ -80,7 +80,7 @@ impl Quorum {
         let is_present = |node: NodeId| {
             let is_up = status.links.iter().any(|it| it.node == node && it.is_up);
             let peer = consensus.peers.iter().find(|peer| peer.node == node);
-            let counts = peer.is_some_and(|it| it.supports_quorum(status.now_ns, status.silence_ns));
+            let counts = peer.is_some_and(|it| it.supports_quorum);
             node == consensus.node || is_up && counts
         };
         let members = membership.nodes();

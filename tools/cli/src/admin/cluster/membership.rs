@@ -66,8 +66,7 @@ impl Membership<'_, '_> {
         let Some(standby) = standbys.find(|member| member.node == node) else {
             return self.join_one(Role::Replacement(node), by, Some(node));
         };
-        let is_harmless = |problem: &String| problem.starts_with(MemberView::LACKS_GATEWAY_KEY);
-        if standby.connected && standby.problems.iter().all(is_harmless) {
+        if is_alive(standby) {
             return Err(refused(&format!(
                 "standby {node} is alive: stop it first, or use `lockstep cluster add --standby`, then `lockstep cluster remove {node}`"
             )));
@@ -303,6 +302,12 @@ fn earlier_successor(members: &[MemberView], fenced: &[u64], nodes: &[u64]) -> O
     (first > *nodes.last()? && (first..=last).zip(nodes).all(fits)).then_some(first)
 }
 
+/// Whether a standby still replicates, so that its removal would give up a usable copy of the log.
+fn is_alive(standby: &MemberView) -> bool {
+    let is_harmless = |it: &String| it == MemberView::LAGGING || it.starts_with(MemberView::LACKS_GATEWAY_KEY);
+    standby.connected && standby.problems.iter().all(is_harmless)
+}
+
 fn resume_hint(node: u64, arguments: &str) -> String {
     format!("the new node is node {node}. If this command is interrupted, resume with `lockstep cluster {arguments}`\n")
 }
@@ -336,5 +341,16 @@ mod tests {
         // A standby that has run and is down belongs to another machine.
         members[1].version = Some("0.1.0".to_owned());
         assert_eq!(earlier_successor(&members[..2], &[2], &[2]), None);
+    }
+
+    #[test]
+    fn a_lagging_standby_is_alive() {
+        for (problem, expected) in [(MemberView::LAGGING, true), (MemberView::NO_PROGRESS, false)] {
+            let standby = serde_json::json!({
+                "node": 4, "clients": "", "voter": false, "connected": true, "problems": [problem]
+            });
+            let standby: MemberView = serde_json::from_value(standby).unwrap();
+            assert_eq!(is_alive(&standby), expected, "{problem}");
+        }
     }
 }

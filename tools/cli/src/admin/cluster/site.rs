@@ -1,7 +1,7 @@
 //! `lockstep cluster promote` and `lockstep cluster switch-site`: site failover and switchover.
 
 use crate::admin::connection::NodeConnection;
-use crate::admin::table::site::{split_brain_warning, time_step};
+use crate::admin::table::site::{split_brain_warning, stale_warning, time_step};
 use crate::admin::{ClientOptions, print, table};
 use crate::prompt::{is_terminal, is_yes, prompt};
 use lockstep_api::admin::protocol::{
@@ -123,7 +123,7 @@ fn loss(view: &PromotionView) -> String {
     let end = Utc(view.timestamp);
     let lag = view.lag_records;
     let lag_ms = view.lag_ms;
-    if view.loss_known {
+    if view.loss_known && view.stale_ms.is_none() {
         let known = match lag {
             0 => "No record that a peer reported is lost".to_owned(),
             _ => format!("{lag} records ({lag_ms} ms) that peers reported are lost"),
@@ -139,8 +139,9 @@ fn loss(view: &PromotionView) -> String {
         }
         None => "This node has had no contact with a voter since it started".to_owned(),
     };
+    let stale = stale_warning(view).map(|warning| warning + ". ").unwrap_or_default();
     format!(
-        "{step}. THE LOSS IS UNKNOWN. {contact}. Everything acknowledged after its last record, which is from {end}, is lost: at least \
+        "{step}. THE LOSS IS UNKNOWN. {stale}{contact}. Everything acknowledged after its last record, which is from {end}, is lost: at least \
          {lag} records, and possibly many more"
     )
 }
@@ -195,7 +196,7 @@ mod tests {
     /// Regression: a disconnected standby began with "6 records that peers reported are lost", and 750 were.
     #[test]
     fn reported_lag_is_only_a_minimum_of_an_unknown_loss() {
-        let text = loss(&PromotionView {
+        let mut view = PromotionView {
             sequence: 9,
             timestamp: 0,
             time_step_ns: 0,
@@ -205,12 +206,21 @@ mod tests {
             loss_known: false,
             unreachable: vec![1, 2, 3],
             last_contact_ms: Some(7_500),
+            stale_ms: None,
             unapplied: 0,
             synced: true,
             becomes_durable: false,
-        });
+        };
+        let text = loss(&view);
         for part in ["UNKNOWN", "disconnected", "7500 ms ago", "at least 6 records"] {
             assert!(text.contains(part), "{text}");
         }
+
+        view.loss_known = true;
+        let text = loss(&view);
+        assert!(!text.contains("UNKNOWN") && !text.contains("stale"), "{text}");
+        view.stale_ms = Some(5_000);
+        let text = loss(&view);
+        assert!(text.contains("UNKNOWN") && text.contains("stale by up to 5000 ms"), "{text}");
     }
 }

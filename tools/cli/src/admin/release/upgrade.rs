@@ -7,6 +7,7 @@
 use super::restart;
 use super::upgrade_peers::{POLL_INTERVAL, Peers, Wait, is_busy, names};
 use crate::admin::connection::NodeConnection;
+use crate::admin::table::cluster::slow_link;
 use crate::admin::table::feature::{CORRECTIONS_REMEDY, corrections_off};
 use crate::admin::{ClientOptions, print};
 use crate::config_file::ConfigFile;
@@ -214,13 +215,14 @@ pub(crate) fn execute(
     executed
 }
 
-/// The nodes that have yet to be upgraded, or after the last one the corrections that are off.
+/// The nodes that have yet to be upgraded, or after the last one the corrections that are off. Also reports if the
+/// probation has left the leadership on a distant voter.
 fn what_remains(peers: &Peers) -> String {
     let upgraded = peers.upgraded().unwrap_or_default();
     let members = peers.ask::<ClusterView>(Command::ShowCluster).map(|view| view.members).unwrap_or_default();
     let remaining = members.iter().filter(|it| !upgraded.contains(&it.node));
     let (present, absent): (Vec<_>, Vec<_>) = remaining.partition(|it| it.connected);
-    let mut text = String::new();
+    let mut text = slow_link(&members);
     for (what, nodes) in [("still to be upgraded", &present), ("not connected, and not upgraded", &absent)] {
         if !nodes.is_empty() {
             text += &format!("{what}: {}\n", names(nodes.iter().map(|it| it.node)));

@@ -8,10 +8,13 @@ use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::notation::Table;
 use lockstep_runtime::notation::utc::Utc;
 
+/// A longer silence of a connected peer is shown. Distance causes none, because heartbeats do not wait for replies.
+const SILENCE_MS_MAX: u64 = 250;
+
 /// `leader_view` is the leader's report to another node. It has the lag and health of all nodes.
 pub fn status(view: &ClusterView, leader_view: Option<&ClusterView>) -> String {
-    let fullest = leader_view.unwrap_or(view);
-    let names = ["node", "role", "version", "last", "stored", "lag", "contact", "state", "if it fails"];
+    let fullest = &site::with_staleness(view, leader_view.unwrap_or(view));
+    let names = ["node", "role", "version", "last", "stored", "lag", "round trip", "state", "if it fails"];
     let mut table = Table::new(names).align_numbers();
     table.extend(fullest.members.iter().map(|member| row(fullest, member)));
     [
@@ -20,6 +23,8 @@ pub fn status(view: &ClusterView, leader_view: Option<&ClusterView>) -> String {
         table.to_string(),
         keys(view),
         gateway_keys(fullest),
+        slow_link(&fullest.members),
+        lagging_voters(fullest),
         repairs(view),
         site::lines(view, fullest),
         partitions(view, fullest),
@@ -143,6 +148,20 @@ fn gateway_keys(view: &ClusterView) -> String {
     lines.collect()
 }
 
+/// The remedy for a leader behind a slow link, if there is one.
+pub fn slow_link(members: &[MemberView]) -> String {
+    let remedy = site::remedy(MemberView::SLOW_LINK);
+    let leader = members.iter().find(|member| has_problem(member, MemberView::SLOW_LINK));
+    leader.map(|it| format!("THE LEADER, NODE {}, IS BEHIND A SLOW LINK. {remedy}.\n", it.node)).unwrap_or_default()
+}
+
+fn lagging_voters(view: &ClusterView) -> String {
+    let remedy = site::remedy(MemberView::LAGGING);
+    let voters = view.members.iter().filter(|it| it.voter && it.connected && has_problem(it, MemberView::LAGGING));
+    let lines = voters.map(|it| format!("NODE {} LAGS, and does not count as redundancy. {remedy}.\n", it.node));
+    lines.collect()
+}
+
 pub fn reaches(view: &ClusterView, node: u64) -> bool {
     let mut members = view.members.iter();
     members.any(|member| member.node == node && member.connected)
@@ -168,7 +187,7 @@ fn row(view: &ClusterView, member: &MemberView) -> Vec<String> {
         (false, false) if member.standby => "standby",
         (false, false) => "learner",
     };
-    let last_contact = member.last_contact_ms.map_or_else(|| "-".to_owned(), |ms| format!("{ms} ms"));
+    let round_trip = member.round_trip_us.map_or_else(|| "-".to_owned(), |us| format!("{:.2} ms", us as f64 / 1e3));
     vec![
         member.node.to_string(),
         role.to_owned(),
@@ -176,7 +195,7 @@ fn row(view: &ClusterView, member: &MemberView) -> Vec<String> {
         number(member.last),
         number(member.stored),
         number(member.lag_batches),
-        last_contact,
+        round_trip,
         state(member),
         match member.quorum_survives {
             None => "-".to_owned(),
@@ -192,19 +211,27 @@ pub fn mebibytes(copied: SyncProgress) -> String {
 }
 
 fn has_diverged(member: &MemberView) -> bool {
-    member.problems.iter().any(|it| it == MemberView::DIVERGED)
+    has_problem(member, MemberView::DIVERGED)
+}
+
+fn has_problem(member: &MemberView, problem: &str) -> bool {
+    member.problems.iter().any(|it| it == problem)
 }
 
 fn state(member: &MemberView) -> String {
     if let Some(copied) = member.copied.filter(|_| member.connected) {
         return format!("state sync: {}", mebibytes(copied));
     }
+    let mut problems = member.problems.clone();
+    if let Some(ms) = member.last_contact_ms.filter(|ms| *ms > SILENCE_MS_MAX) {
+        problems.push(format!("silent for {ms} ms"));
+    }
     match (member.connected, &member.error) {
         (false, Some(why)) => format!("NOT CONNECTED: {why}"),
         (false, None) if has_diverged(member) => "NOT CONNECTED: diverged".to_owned(),
         (false, None) => "NOT CONNECTED".to_owned(),
-        (true, _) if member.problems.is_empty() => "healthy".to_owned(),
-        (true, _) => member.problems.join(", "),
+        (true, _) if problems.is_empty() => "healthy".to_owned(),
+        (true, _) => problems.join(", "),
     }
 }
 
@@ -290,10 +317,9 @@ fn handshake_hint(view: &ClusterView) -> Option<String> {
 fn restriction_hints(view: &ClusterView) -> Vec<String> {
     let voters = || view.members.iter().filter(|member| member.voter);
     let hint = |member: &MemberView| {
-        let has = |name: &str| member.problems.iter().any(|problem| problem == name);
-        let why = if has(MemberView::TRUNCATED_TAIL) {
+        let why = if has_problem(member, MemberView::TRUNCATED_TAIL) {
             "it truncated its log tail at its start, and that may have been acknowledged data"
-        } else if has(MemberView::DATA_LOSS) {
+        } else if has_problem(member, MemberView::DATA_LOSS) {
             "it lost unsynced acknowledgements, or its disk was copied or rolled back"
         } else {
             return None;
@@ -413,6 +439,7 @@ mod tests {
             stored: Some(88),
             lag_batches: Some(0),
             last_contact_ms: Some(3),
+            round_trip_us: None,
             problems: Vec::new(),
             repaired_files: 0,
             copied: None,
@@ -688,5 +715,57 @@ mod tests {
         view.members[0].connected = true;
         let text = status(&view, None);
         assert!(text.contains("Node 2: fix the error above"), "{text}");
+    }
+
+    /// The view of `node` in a cluster of three voters and standby 4, whose nodes are all 300 ms apart.
+    fn distant_cluster(node: u64) -> ClusterView {
+        let mut members = [1, 2, 3, 4].map(|node| MemberView { round_trip_us: Some(300_000), ..member(node, true) });
+        (members[3].voter, members[3].standby, members[3].lag_records) = (false, true, Some(0));
+        let role = if node == 1 { "leader" } else { "learner" };
+        let view = serde_json::json!({
+            "node": node, "role": role, "term": 1, "leader": 1, "policy": "durable", "committed": 1, "applied": 1,
+            "members": members,
+        });
+        serde_json::from_value(view).unwrap()
+    }
+
+    /// Regression: a leader behind a slow link and a voter that was 13 s behind were both shown as healthy.
+    #[test]
+    fn delays_are_reported_but_distance_is_healthy() {
+        let mut view = distant_cluster(1);
+        let healthy = status(&view, None);
+        assert_eq!(healthy.matches("300.00 ms   healthy").count(), 4, "{healthy}");
+        assert_eq!(row(&view, &member(2, true))[6..8], ["-", "healthy"], "an earlier release reports no round trip");
+
+        view.members[0].problems = vec![MemberView::SLOW_LINK.to_owned()];
+        view.members[1].problems = vec![MemberView::LAGGING.to_owned()];
+        view.members[2].last_contact_ms = Some(700);
+        view.members[3].problems = vec![MemberView::LAGGING.to_owned()];
+        view.members[3].lag_ms = Some(900);
+        let text = status(&view, None);
+        for part in ["NODE 1, IS BEHIND", "cluster transfer", "NODE 2 LAGS", "silent for 700 ms", "4 IS NOT READY"] {
+            assert_eq!(text.matches(part).count(), 1, "{part}: {text}");
+            assert!(!healthy.contains(part), "{part}: {healthy}");
+        }
+        assert!(check_can_commit(&view, None).is_ok());
+    }
+
+    /// Regression: a standby that was 5 s behind on a congested line reported that nothing would be lost.
+    #[test]
+    fn a_stale_standby_promises_nothing() {
+        let leader = distant_cluster(1);
+        let mut standby = distant_cluster(4);
+        for stale_ms in [None, Some(5_000)] {
+            let promotion = serde_json::json!({
+                "sequence": 9, "timestamp": 0, "time_step_ns": 0, "lag_records": 0, "lag_ms": 0, "loss_known": true,
+                "stale_ms": stale_ms, "unapplied": 0, "synced": true, "becomes_durable": false,
+            });
+            standby.promotion = serde_json::from_value(promotion).unwrap();
+            for text in [status(&standby, None), status(&standby, Some(&leader))] {
+                assert_eq!(text.contains("would be lost"), stale_ms.is_none(), "{text}");
+                assert_eq!(text.contains("stale information"), stale_ms.is_some(), "{text}");
+                assert_eq!(text.contains("stale by up to 5000 ms"), stale_ms.is_some(), "{text}");
+            }
+        }
     }
 }

@@ -6,6 +6,8 @@ use lockstep_runtime::clock::{SKEW_NS_MAX, signed_span};
 
 /// A standby with more replication lag than this is not keeping up.
 const LAG_MS_MAX: u64 = 1_000;
+/// The problem that [`with_staleness`] adds.
+const STALE: &str = "stale information";
 
 /// A reason why a standby is not ready for failover, with its remedy.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -35,6 +37,18 @@ pub fn lines(view: &ClusterView, fullest: &ClusterView) -> String {
     let is_rejoining = fullest.members.iter().any(is_awaited);
     fullest.fenced.iter().for_each(|node| text += &fenced_node(node, is_rejoining));
     text
+}
+
+/// Returns `fullest`, with one more problem for the responding node of `view` if that is a standby whose information is
+/// stale. The leader does not report that.
+pub fn with_staleness(view: &ClusterView, fullest: &ClusterView) -> ClusterView {
+    let mut fullest = fullest.clone();
+    if view.promotion.as_ref().is_some_and(|promotion| promotion.stale_ms.is_some())
+        && let Some(own) = fullest.members.iter_mut().find(|member| member.standby && member.node == view.node)
+    {
+        own.problems.push(STALE.to_owned());
+    }
+    fullest
 }
 
 /// Whether this is a standby that has never connected to the responding node.
@@ -139,7 +153,9 @@ pub fn failover_blockers(view: &ClusterView, standby: &MemberView) -> Vec<Failov
         add(why, remedy);
         return all;
     }
-    for problem in &standby.problems {
+    // Replication lag is reported below, with its size.
+    let lags = standby.problems.iter().any(|it| it == MemberView::LAGGING);
+    for problem in standby.problems.iter().filter(|it| *it != MemberView::LAGGING) {
         add(problem.clone(), remedy(problem));
     }
     let mut members = view.members.iter();
@@ -150,9 +166,9 @@ pub fn failover_blockers(view: &ClusterView, standby: &MemberView) -> Vec<Failov
         let what = format!("it runs release {theirs}, and this node runs {ours}");
         add(what, "Install the same release on both (docs/how-to/upgrade.md)");
     }
-    if let Some(ms) = standby.lag_ms.filter(|ms| *ms > LAG_MS_MAX) {
+    if let Some(ms) = standby.lag_ms.filter(|ms| lags || *ms > LAG_MS_MAX) {
         let what = format!("its replication lag is {ms} ms");
-        add(what, "Check the load on its network link and its disk");
+        add(what, remedy(MemberView::LAGGING));
     }
     all
 }
@@ -168,6 +184,9 @@ pub fn remedy(problem: &str) -> &'static str {
             "Restore the address and the link of its interface for clients (`ip address` there)"
         }
         MemberView::NO_PROGRESS => "Its log does not advance: check its disk, its event log and the leader's",
+        MemberView::LAGGING => "Check the load on its network link and its disk",
+        MemberView::SLOW_LINK => "Another voter would commit orders much sooner: run `lockstep cluster transfer`",
+        STALE => "The voters' reports reach it late: check its line (docs/how-to/standby.md#tune-a-long-line)",
         MemberView::CLOCK_SKEW | MemberView::NO_CLUSTER_TIME => {
             "Correct its time synchronisation (`chronyc tracking` there)"
         }
@@ -215,8 +234,17 @@ pub fn time_step(promotion: &PromotionView) -> String {
     format!("Venue time steps by {step} from the last record to {source}")
 }
 
+/// The warning for a node that gets the voters' reports late, and so underestimates its lag.
+pub fn stale_warning(promotion: &PromotionView) -> Option<String> {
+    promotion.stale_ms.map(|ms| format!("This node's information is stale by up to {ms} ms"))
+}
+
 /// What is lost if the cluster continues from the responding node's log.
 pub fn lost(promotion: &PromotionView) -> String {
+    if let Some(stale) = stale_warning(promotion) {
+        let lag = promotion.lag_records;
+        return format!("THE LOSS IS UNKNOWN: at least {lag} records, and possibly many more. {stale}");
+    }
     match (promotion.loss_known, promotion.lag_records) {
         (true, 0) => "no acknowledged record would be lost".to_owned(),
         (true, lag) => format!("{lag} records ({} ms) would be lost", promotion.lag_ms),
@@ -279,6 +307,7 @@ mod tests {
             loss_known: true,
             unreachable: vec![1],
             last_contact_ms: None,
+            stale_ms: None,
             unapplied: 0,
             synced: true,
             becomes_durable: false,

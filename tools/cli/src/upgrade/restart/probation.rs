@@ -27,6 +27,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time limit of one admin request. Two requests fit into [`HANG_TIMEOUT`].
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
+/// The time limit of a leadership transfer. The leader waits up to 5 s for a distant successor, and forwarding adds to
+/// that.
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(8);
+const _: () = assert!(TRANSFER_TIMEOUT.as_secs() < HANG_TIMEOUT.as_secs());
 /// After this time without a poll the kernel kills the process, even if it is stopped.
 const HANG_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long the node tries to become a serving leader.
@@ -36,6 +40,8 @@ const TRANSFERS_MAX: u32 = 3;
 /// A running node of an earlier release refuses an unknown field in `restart_node`, but passes its note on in
 /// [`RestartView::by`].
 const NOTE_PREFIX: &str = "upgrade, leader probation in ms: ";
+/// The note of the probation's own admin requests.
+const REQUEST_NOTE: &str = "leader probation";
 
 /// The note with which a restart requests a probation as the leader.
 pub fn note(duration_ms: u32) -> String {
@@ -205,7 +211,7 @@ impl Probation<'_> {
             if transfers == TRANSFERS_MAX {
                 break;
             }
-            match self.transfer(Some(self.node)) {
+            match self.transfer(Some(self.node), timer) {
                 Ok(_) => {
                     transfers = TRANSFERS_MAX;
                     why = "it did not begin to serve, or lost the leadership at once".to_owned();
@@ -234,7 +240,7 @@ impl Probation<'_> {
                 continue;
             };
             if leader_view.node == self.node {
-                if self.transfer(None).is_err() {
+                if self.transfer(None, &timer).is_err() {
                     failures += 1;
                 }
                 continue;
@@ -264,12 +270,14 @@ impl Probation<'_> {
         self.ask(Command::ShowCluster).map_err(|why| format!("it hangs: {why}"))
     }
 
-    fn transfer(&self, to: Option<u64>) -> Result<TransferView, ClientError> {
-        self.ask(Command::TransferLeadership(TransferLeadership { to, force: false }))
+    fn transfer(&self, to: Option<u64>, timer: &KillTimer) -> Result<TransferView, ClientError> {
+        timer.set(HANG_TIMEOUT);
+        let command = Command::TransferLeadership(TransferLeadership { to, force: false });
+        AdminClient::connect_within(self.socket, TRANSFER_TIMEOUT)?.ask(command, Some(REQUEST_NOTE))
     }
 
     fn ask<T: TryFrom<Reply, Error = UnexpectedReply>>(&self, command: Command) -> Result<T, ClientError> {
-        AdminClient::connect_within(self.socket, REQUEST_TIMEOUT)?.ask(command, Some("leader probation"))
+        AdminClient::connect_within(self.socket, REQUEST_TIMEOUT)?.ask(command, Some(REQUEST_NOTE))
     }
 }
 

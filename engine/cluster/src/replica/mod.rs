@@ -208,6 +208,7 @@ impl<D: Driver> Replica<D> {
     fn check_links(&mut self) {
         let raft = &mut self.log.raft;
         raft.set_round_trips(self.peers.round_trips());
+        self.peers.without_waiting_appends().for_each(|node| raft.handle_appends_sent(node));
         self.host.status.voters_timeout_ns.store(raft.voters_timeout_ns(), Ordering::Relaxed);
     }
 

@@ -103,12 +103,22 @@ impl Outbox {
             Body::Append(append) => {
                 assert!(append.previous <= append.last, "an append ends before it begins");
                 assert!(append.batch_term <= message.term, "an append has batches of a later term");
-                if self.waiting.len() < WAITING_MAX {
-                    self.waiting.push_back((message.term, append));
-                }
+                self.queue(message.term, append);
             }
             Body::TimeoutNow => self.timeout_now = Some(*message),
             _ => self.send_now(message, wire),
+        }
+    }
+
+    fn queue(&mut self, term: Term, append: Append) {
+        // Each heartbeat causes a probe. On a congested link they would fill the queue, and displace batches.
+        if let Some((last_term, last)) = self.waiting.back_mut()
+            && append.batches() == 0
+            && (*last_term, last.last) == (term, append.previous)
+        {
+            last.commit = append.commit;
+        } else if self.waiting.len() < WAITING_MAX {
+            self.waiting.push_back((term, append));
         }
     }
 
@@ -117,6 +127,10 @@ impl Outbox {
             self.sent_ns = self.now_ns;
             wire.begin_frame(&Content::Message(*message), 0);
         }
+    }
+
+    pub fn has_waiting_appends(&self) -> bool {
+        !self.waiting.is_empty()
     }
 
     /// Sends a control message at once. Returns false if it is dropped, because the send buffer is full; a later one
@@ -220,7 +234,10 @@ impl Outbox {
                 Sent::BufferFull => break,
                 Sent::NotInMemory if self.now_ns < self.retry_ns => break,
                 Sent::NotInMemory => {
-                    log.read_batches(BatchRange { peer, first: append.previous.0 + 1, last: append.last.0 });
+                    // One append of small batches is too little for a read. Committed batches never change, so they
+                    // can be read ahead.
+                    let last = log.raft.acknowledged().map_or(append.last, |(_, committed)| committed.max(append.last));
+                    log.read_batches(BatchRange { peer, first: append.previous.0 + 1, last: last.0 });
                     break;
                 }
             }

@@ -86,6 +86,11 @@ impl Peers {
         work
     }
 
+    /// The connected peers to which every append has been sent.
+    pub fn without_waiting_appends(&self) -> impl Iterator<Item = NodeId> {
+        self.peers.iter().filter(|peer| peer.is_up && !peer.outbox.has_waiting_appends()).map(|peer| peer.node)
+    }
+
     /// Whether batches wait for the next budget period, see [`Outbox::awaits_budget`].
     pub fn awaits_budget(&self) -> bool {
         let mut peers = self.peers.iter();

@@ -198,6 +198,24 @@ fn nearby_voters_elect_soon_after_a_long_partition() {
     assert!(cluster.run("a leader", |cluster| cluster.leader().is_some()) < 2 * SECOND);
 }
 
+/// Regression: at most 4,096 batches were in flight, which is 27,000 a second at this distance.
+#[test]
+fn a_distant_standby_keeps_up_with_100_000_single_orders_a_second() {
+    const STEP: Duration = Duration::from_micros(10);
+    let mut cluster = two_sites(&[1], &[2], true, 150);
+    let mut load = Load::new(&mut cluster);
+    let applied = |cluster: &Cluster, at: usize| cluster.nodes[at].status().unwrap().applied().index.0;
+    load.run(&mut cluster, STEP, 10_000);
+    for _ in 0..sized(3, 50) {
+        let before = applied(&cluster, 0);
+        load.run(&mut cluster, STEP, 10_000);
+        assert!(applied(&cluster, 0) - before >= 9_990, "each order must have a batch of its own");
+        // 7,500 batches are on their way.
+        let lag = applied(&cluster, 0) - applied(&cluster, 1);
+        assert!(lag < 8_000, "{lag} batches");
+    }
+}
+
 #[test]
 fn a_slow_or_absent_standby_costs_no_latency() {
     let latencies = |fault: fn(&mut Cluster)| {

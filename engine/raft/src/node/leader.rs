@@ -11,9 +11,9 @@ use raft::{ProgressState, StateRole};
 use std::cmp::Reverse;
 use thiserror::Error;
 
+/// A learner with a longer round trip gets its batches once in each tick. No commit waits for it, and a packet for each
+/// order would cost the leader's time and the line's bandwidth.
 const DISTANT_NS: u64 = 10 * TICK_NS;
-/// The maximum number of unacknowledged batches in flight to a follower.
-const UNACKNOWLEDGED_BATCHES_MAX: u64 = 4096;
 /// A peer that lags by more batches gets the commit index only with appends and heartbeats, because it is late anyway.
 const PROMPT_COMMIT_LAG_MAX: u64 = 64;
 /// An unhealthy leader retries a leadership transfer after this many election timeouts, because
@@ -81,6 +81,10 @@ pub(super) struct Peer {
     state: NodeState,
     incarnation: u64,
     commit_sent: u64,
+    /// See [`DISTANT_NS`].
+    is_distant_learner: bool,
+    /// The tick in which it was last sent batches.
+    sent_ns: u64,
     needs_state_sync: bool,
     rounds: Rounds,
     /// Its acknowledged index at the last tick, and how long it has responded and lagged since that last rose.
@@ -101,6 +105,8 @@ impl Peer {
             state: NodeState::default(),
             incarnation: 0,
             commit_sent: 0,
+            is_distant_learner: false,
+            sent_ns: 0,
             needs_state_sync: false,
             rounds: Rounds::default(),
             progress: (0, 0),
@@ -314,6 +320,17 @@ impl RaftNode {
         }
     }
 
+    /// Reports that no append waits to be sent to `peer`. More may then follow without an acknowledgement, so that only
+    /// the connection limits what is in flight.
+    pub fn handle_appends_sent(&mut self, peer: NodeId) {
+        if self.is_leader()
+            && let Some(progress) = self.raft.mut_prs().get_mut(peer.0)
+        {
+            self.role.leader_mut().send_due |= progress.ins.full();
+            progress.ins.free_to(u64::MAX);
+        }
+    }
+
     /// Reports a new connection to `peer`. Messages on the old one may be lost.
     pub fn handle_messages_lost(&mut self, peer: NodeId) {
         self.reset_in_flight(peer);
@@ -373,9 +390,12 @@ impl RaftNode {
                 progress.pause();
                 return self.send_probe(at, next - 1);
             }
-            if next > last || next > self.role.peers()[at].buffered + UNACKNOWLEDGED_BATCHES_MAX {
+            let peer = &mut self.role.leader_mut().peers[at];
+            let awaits_tick = peer.is_distant_learner && peer.sent_ns == self.ticked_ns;
+            if next > last || awaits_tick && last - next < APPEND_BATCHES_MAX {
                 return;
             }
+            peer.sent_ns = self.ticked_ns;
             let end = self.log().end_of_term_of(next);
             let end = end.min(next - 1 + APPEND_BATCHES_MAX);
             let progress = self.raft.mut_prs().get_mut(node.0).expect("found above");
@@ -598,8 +618,10 @@ impl RaftNode {
             } else {
                 waited_ns
             };
+            let is_distant_learner = !self.membership.is_voter(peer.node) && self.round_trip_ns(peer.node) > DISTANT_NS;
             let leader = self.role.leader_mut();
             let peer = &mut leader.peers[at];
+            leader.send_due |= std::mem::replace(&mut peer.is_distant_learner, is_distant_learner);
             peer.progress = (acknowledged, waited_ns);
             // The first round begins with the first reply, because a new leader must first find the end of its log.
             if peer.last_contact_ns.is_some() {

@@ -204,12 +204,13 @@ impl<D: Driver> Replica<D> {
         self.driver.poll(&mut Callbacks { peers: &mut self.peers, log: Some(&mut self.log) })
     }
 
-    /// Gives Raft the state of the connections.
+    /// Gives Raft the state of the connections, and adapts their rates.
     fn check_links(&mut self) {
         let raft = &mut self.log.raft;
         raft.set_round_trips(self.peers.round_trips());
         self.peers.without_waiting_appends().for_each(|node| raft.handle_appends_sent(node));
         self.host.status.voters_timeout_ns.store(raft.voters_timeout_ns(), Ordering::Relaxed);
+        self.peers.pace_learners(&self.log, self.driver.connections());
     }
 
     fn check_health(&mut self, now: Now) -> Result<(), Fatal> {

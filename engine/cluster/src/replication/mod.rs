@@ -4,5 +4,6 @@ pub mod catch_up;
 pub mod hard_state;
 pub mod log;
 pub mod outbox;
+pub mod pace;
 pub mod window;
 pub mod wire;

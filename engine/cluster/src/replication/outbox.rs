@@ -5,6 +5,7 @@
 
 use super::catch_up::{BatchRange, ReadBatches, ReadChunk};
 use super::log::ReplicatedLog;
+use super::pace::Pace;
 use super::wire::Wire;
 use crate::protocol::control::{AdminFragment, ChunkHeader, ControlMessage};
 use crate::protocol::frame::{Content, HEAD_LENGTH, HEADER_LENGTH};
@@ -61,6 +62,8 @@ pub struct Outbox {
     /// A `TimeoutNow` that follows the waiting appends. The last of them may commit the successor's membership.
     timeout_now: Option<Message>,
     budget: SendBudget,
+    /// Set while the peer has no vote.
+    pub pace: Option<Pace>,
     /// Batches that were read from disk.
     from_disk: ReadBatches,
     /// When to repeat a read that found no batches.
@@ -90,6 +93,7 @@ impl Outbox {
         self.now_ns = now_ns;
         self.waiting.clear();
         self.timeout_now = None;
+        self.pace = None;
         self.from_disk = ReadBatches::default();
         self.retry_ns = 0;
         self.wanted.clear();
@@ -131,6 +135,22 @@ impl Outbox {
 
     pub fn has_waiting_appends(&self) -> bool {
         !self.waiting.is_empty()
+    }
+
+    /// Whether batches or chunks wait to be sent.
+    pub fn has_backlog(&self) -> bool {
+        self.has_waiting_appends() || self.chunk.is_some() || !self.wanted.is_empty()
+    }
+
+    /// How many bytes of batches or chunks the pace allows now. One batch or chunk may exceed it, unless it is 0.
+    fn credit_bytes(&self) -> usize {
+        self.pace.as_ref().map_or(usize::MAX, Pace::credit_bytes)
+    }
+
+    fn spend(&mut self, bytes: usize) {
+        if let Some(pace) = &mut self.pace {
+            pace.spend(bytes);
+        }
     }
 
     /// Sends a control message at once. Returns false if it is dropped, because the send buffer is full; a later one
@@ -185,7 +205,7 @@ impl Outbox {
 
     /// Sends the chunk that was read, if there is space. Returns the number of frames.
     pub fn send_chunk(&mut self, leads: bool, wire: &mut Wire<'_>) -> usize {
-        let capacity = wire.capacity();
+        let capacity = if self.credit_bytes() > 0 { wire.capacity() } else { 0 };
         let fits = |read: &mut ReadChunk| HEAD_LENGTH + read.chunk.bytes.len() + SHORT_MESSAGES_BYTES <= capacity;
         let read = self.chunk.take_if(fits);
         let Some(ReadChunk { chunk, checksum, .. }) = read else {
@@ -195,6 +215,7 @@ impl Outbox {
         self.sent_ns = self.now_ns;
         wire.begin_frame(&Content::Control(sent_part), chunk.bytes.len());
         wire.write(&chunk.bytes);
+        self.spend(chunk.bytes.len());
         1
     }
 
@@ -252,9 +273,9 @@ impl Outbox {
         work
     }
 
-    /// Whether appends wait only because the budget of this period is spent.
+    /// Whether something waits because the budget of this period or the credit of the pace is spent.
     pub fn awaits_budget(&self) -> bool {
-        self.budget.is_spent() && !self.waiting.is_empty()
+        self.budget.is_spent() && !self.waiting.is_empty() || self.credit_bytes() == 0 && self.has_backlog()
     }
 
     fn send_append(&mut self, term: Term, append: Append, log: &ReplicatedLog, wire: &mut Wire<'_>) -> Sent {
@@ -267,7 +288,7 @@ impl Outbox {
             let Some(next) = batch(last + 1) else { break };
             let capacity = match length {
                 0 => capacity,
-                _ => capacity.min(FRAME_BATCHES_BYTES),
+                _ => capacity.min(FRAME_BATCHES_BYTES).min(self.credit_bytes()),
             };
             if length + next.len() > capacity {
                 break;
@@ -292,6 +313,7 @@ impl Outbox {
         }
         self.sent_ns = self.now_ns;
         self.budget.bytes += length;
+        self.spend(length);
         if is_whole { Sent::Whole } else { Sent::UpTo(LogIndex(last)) }
     }
 

@@ -12,6 +12,7 @@
 //! | `rotation` | moves connections to another cluster key, and retires the old one |
 //! | `probe` | checks that a peer is alive |
 //! | `round_trip` | measures the delay to each peer |
+//! | `pacing` | limits the rate at which a node without a vote catches up |
 //! | `status` | counters, errors and the view for `cluster status` |
 //!
 //! **Invariant:** an accepted connection belongs to no peer until its handshake is confirmed. Before that it changes
@@ -45,6 +46,7 @@ mod connect;
 mod fetch;
 mod frames;
 mod gateway_keys;
+mod pacing;
 pub mod probe;
 mod rotation;
 mod round_trip;
@@ -234,6 +236,7 @@ pub struct Peers {
     is_duplicate: bool,
     events: Vec<PeerEvent>,
     fetch: Option<fetch::Fetch>,
+    pacing: pacing::Pacing,
     /// The peer that is served first. It rotates after each read request, so that no peer starves.
     first: usize,
     platform: SharedPlatform,
@@ -337,6 +340,7 @@ impl Peers {
             is_duplicate: false,
             events: Vec::new(),
             fetch: None,
+            pacing: pacing::Pacing::default(),
             first: 0,
             platform,
             now_ns: 0,

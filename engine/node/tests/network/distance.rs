@@ -229,6 +229,28 @@ fn a_slow_or_absent_standby_costs_no_latency() {
     assert!(latencies(|cluster| cluster.nodes[3].running = None) == usual);
 }
 
+/// Regression: the log that a standby had missed filled the queue of the leader's uplink, so that orders waited and the
+/// followers started an election.
+#[test]
+fn a_standby_that_catches_up_leaves_a_shared_link_to_the_voters() {
+    let mut cluster = two_sites(&[1, 2, 3], &[4], true, 150);
+    let mut load = Load::new(&mut cluster);
+    let term = cluster.view(0).term;
+    cluster.nodes[3].running = None;
+    load.run(&mut cluster, MS / 20, 12_000);
+    for (peer, delay) in [(2, MS / 100), (3, MS / 100), (4, 75 * MS)] {
+        let bytes_per_second = 5_000_000;
+        let link = Link { delay, bytes_per_second, is_shared: true, buffer_bytes: 4 << 20, ..Link::default() };
+        cluster.network.set_link(host_ip(1), host_ip(peer), link);
+    }
+    cluster.nodes[3].start();
+    let latency = load.latencies(&mut cluster, 6_400).into_iter().max().unwrap();
+    assert!(latency < 25 * MS, "{latency:?}");
+    // At the lowest rate of the pace, the standby would still be far behind.
+    let view = cluster.view(0);
+    assert!(view.term == term && view.members[3].lag_ms.is_some_and(|ms| ms < 200), "{view:?}");
+}
+
 /// Regression: any progress made a voter count, even 13 s behind.
 #[test]
 fn a_voter_is_no_redundancy_while_it_is_seconds_behind() {

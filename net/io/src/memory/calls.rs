@@ -204,10 +204,14 @@ impl World {
         };
         let link = self.link(from, to);
         let now: Duration = self.now();
+        let uplink = self.uplinks.get(&from).copied().filter(|_| link.is_shared).unwrap_or(now);
         let pipe = &mut self.end_mut(id.other()).inbound;
         push(pipe);
-        pipe.busy_until = pipe.busy_until.max(now) + link.transmission(length);
+        pipe.busy_until = pipe.busy_until.max(now).max(uplink) + link.transmission(length);
         let leaves = pipe.busy_until;
+        if link.is_shared {
+            self.uplinks.insert(from, leaves);
+        }
         let arrives = leaves + link.latency(&mut self.random);
         self.schedule(arrives, id.other(), Arrival::Segments(1));
     }

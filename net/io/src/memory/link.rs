@@ -15,6 +15,8 @@ pub struct Link {
     pub jitter: Duration,
     /// Highest rate of one connection; 0 = no limit.
     pub bytes_per_second: u64,
+    /// All connections that leave a host on such links wait in one queue, and so share that rate.
+    pub is_shared: bool,
     /// Bytes travel in segments of random length from 1 to this number. With 1, each byte is its own segment. With
     /// `u32::MAX`, a write is never split.
     pub segment_bytes_max: u32,
@@ -42,6 +44,7 @@ impl Default for Link {
             delay: Duration::from_micros(10),
             jitter: Duration::ZERO,
             bytes_per_second: 0,
+            is_shared: false,
             segment_bytes_max: u32::MAX,
             buffer_bytes: 256 * 1024,
             resets_per_million: 0,

@@ -149,6 +149,8 @@ pub(super) struct World {
     pub(super) ports: BTreeMap<IpAddr, u16>,
     links: BTreeMap<(IpAddr, IpAddr), Link>,
     default_link: Link,
+    /// Until when each host's queue for [shared links](Link::is_shared) is busy.
+    pub(super) uplinks: BTreeMap<IpAddr, Duration>,
     cuts: BTreeSet<(IpAddr, IpAddr)>,
     pub(super) listeners: BTreeMap<SocketAddr, Listener>,
     pub(super) ends: BTreeMap<EndId, End>,
@@ -177,6 +179,7 @@ impl World {
             ports: BTreeMap::new(),
             links: BTreeMap::new(),
             default_link: Link::default(),
+            uplinks: BTreeMap::new(),
             cuts: BTreeSet::new(),
             listeners: BTreeMap::new(),
             ends: BTreeMap::new(),

@@ -372,6 +372,7 @@ impl Peers {
         if let Some(log) = log {
             log.raft.handle_messages_lost(node);
         }
+        self.repeat_fetch(node, to);
         self.events.push(PeerEvent::Connection(node));
         Stage::Up
     }

@@ -47,6 +47,13 @@ impl Peers {
         self.fetch = Some(Fetch { node, at: request.at, until_ns: self.now_ns + TIMEOUT_NS, response: None });
     }
 
+    /// Repeats the outstanding request if it was for `node`, whose connection is new. The old one may have lost it.
+    pub(super) fn repeat_fetch(&mut self, node: NodeId, to: &mut Connections) {
+        if let Some(&Fetch { at, .. }) = self.fetch.as_ref().filter(|it| it.node == node && it.response.is_none()) {
+            self.send_control(to, |other| (other == node).then_some(ControlMessage::ChunkRequest(at)));
+        }
+    }
+
     #[cold]
     fn finish_fetch(&mut self, repairs: &Repairs) {
         let is_over = self

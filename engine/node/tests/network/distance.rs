@@ -1,6 +1,7 @@
 //! Nodes that are far apart, or behind a narrow link, with the default timeouts.
 
 use crate::support::client::Client;
+use crate::support::disks::lose_power_and_damage;
 use crate::support::harness::{Cluster, KEY, host_ip};
 use crate::support::leadership::{leads, serves, switch_to};
 use lockstep_api::admin::protocol::{Command, Outcome, TransferLeadership};
@@ -331,4 +332,25 @@ fn a_transfer_to_a_dead_nearby_node_stops_the_sequencer_for_one_election_timeout
     cluster.nodes[1].hanging = Some(AgentName::Consensus);
     let pause = cluster.run("its end", sequences);
     assert!((90 * MS..=105 * MS).contains(&pause), "{pause:?}");
+}
+
+/// Regression: at a distance both nodes often dial at once, and one connection replaces the other. A repair's request
+/// was lost with the first, and the node waited 10 s for the response.
+#[test]
+fn a_repair_survives_crossed_connections() {
+    for standby_boots_after in [400 * MS, 500 * MS, 600 * MS] {
+        let mut cluster = two_sites(&[1], &[2], true, 300);
+        let mut clients = cluster.log_in(Default::default());
+        cluster.trade(&mut clients, 1);
+        cluster.run_for(2 * SECOND);
+        lose_power_and_damage(&mut cluster.nodes[0], 1, 0);
+        cluster.nodes[1].lose_power();
+        cluster.run_for(SECOND);
+        cluster.nodes[0].start();
+        cluster.run_for(standby_boots_after);
+        assert!(cluster.nodes[0].repairing.is_some());
+        cluster.nodes[1].start();
+        let took = cluster.run("the repair", |cluster| cluster.nodes[0].running.is_some());
+        assert!(took < 6 * SECOND, "{standby_boots_after:?}: {took:?}");
+    }
 }

@@ -11,6 +11,7 @@ mod cluster;
 mod corrections;
 mod cpu;
 mod disk;
+mod distance;
 mod finding;
 mod kernel;
 mod memory;
@@ -167,7 +168,7 @@ fn check(host: &Host, plan: &Plan, placement: Option<&PlacementPlan>) -> Vec<Fin
         Err(why) => Finding::fail("feed", why, "correct that key, or bring the NIC up"),
     }));
     disk::check(host, plan, &mut findings);
-    cluster::check(plan.cluster.as_ref(), &mut findings);
+    cluster::check(host, plan.cluster.as_ref(), &mut findings);
     findings
 }
 

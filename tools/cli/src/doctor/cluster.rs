@@ -3,7 +3,9 @@
 //! Peer status comes from the running node. The time of the last site switchover comes from its
 //! journal.
 
+use super::distance;
 use super::finding::Finding;
+use super::host::Host;
 use crate::admin::cluster::leader_view;
 use crate::admin::table::site;
 use jiff::Timestamp;
@@ -50,7 +52,7 @@ impl ClusterPlan {
     }
 }
 
-pub fn check(plan: Option<&ClusterPlan>, findings: &mut Vec<Finding>) {
+pub fn check(host: &Host, plan: Option<&ClusterPlan>, findings: &mut Vec<Finding>) {
     let Some(plan) = plan else {
         return;
     };
@@ -61,12 +63,13 @@ pub fn check(plan: Option<&ClusterPlan>, findings: &mut Vec<Finding>) {
     let client = AdminClient::connect_within(&plan.socket, TIMEOUT);
     let view = client.and_then(|mut node| node.ask::<ClusterView>(Command::ShowCluster, None));
     let view = match view {
-        Ok(view) => view,
+        Ok(view) => site::with_staleness(&view, &view),
         Err(error) => {
             let message = format!("peer status requires a running node: {error}");
             return findings.push(Finding::unknown(CLUSTER, message));
         }
     };
+    distance::check(host, &view.members, findings);
     let leader_view = leader_view(&plan.socket, &view);
     findings.push(quorum(leader_view.as_ref().unwrap_or(&view)));
     let has_problems = |member: &&MemberView| !member.problems.is_empty();
@@ -120,7 +123,7 @@ fn quorum(view: &ClusterView) -> Finding {
         Finding::warn(
             CLUSTER,
             format!("quorum is lost if one of these nodes fails: {}", critical.join(", ")),
-            "start the nodes that are down, repair those that make no progress, or add nodes (`lockstep cluster add`)",
+            "start the nodes that are down, repair those that lag or make no progress, or add nodes (`lockstep cluster add`)",
         )
     }
 }
@@ -219,6 +222,23 @@ mod tests {
         assert_eq!(quorum(&of_three).status, Status::Warn);
         let finding = format!("{:?}", unhealthy(&stalled.members[1]));
         assert!(finding.contains("does not advance"), "{finding}");
+    }
+
+    #[test]
+    fn a_lagging_voter_is_no_redundancy_but_a_distant_one_is() {
+        for (problems, status) in [(vec![MemberView::LAGGING], Status::Warn), (vec![], Status::Pass)] {
+            let survives = problems.is_empty();
+            let view = serde_json::json!({
+                "node": 1, "role": "leader", "term": 1, "leader": 1, "policy": "durable", "committed": 1, "applied": 1,
+                "members": [
+                    { "node": 1, "clients": "", "voter": true, "connected": true, "quorum_survives": survives },
+                    { "node": 2, "clients": "", "voter": true, "connected": true, "quorum_survives": survives },
+                    { "node": 3, "clients": "", "voter": true, "connected": true, "round_trip_us": 300_000, "problems": problems },
+                ],
+            });
+            let view: ClusterView = serde_json::from_value(view).unwrap();
+            assert_eq!(quorum(&view).status, status);
+        }
     }
 
     /// Regression (Tokyo, 1 October 2020): a standby existed, but failover had been disabled for

@@ -2,6 +2,7 @@
 //! interfaces.
 
 use super::Plan;
+use super::distance::{DISTANT_MS, GUIDE};
 use super::finding::Finding;
 use super::host::Host;
 use crate::tuning::nic::NET;
@@ -31,13 +32,17 @@ pub fn check(host: &Host, plan: &Plan, findings: &mut Vec<Finding>) {
     }
 }
 
+/// The remedy always mentions distant nodes, because the round trip to a node that is down cannot be measured.
 fn congestion_control(host: &Host) -> Finding {
     const NAME: &str = "TCP congestion control";
     match host.text("/proc/sys/net/ipv4/tcp_congestion_control") {
         Some(name) if name == "bbr" => Finding::warn(
             NAME,
             "bbr paces packets, which delays bursts to clients",
-            "sysctl -w net.ipv4.tcp_congestion_control=cubic",
+            format!(
+                "first set `congctl bbr` on the route to any node that is {DISTANT_MS} ms or more away ({GUIDE}); then \
+                 sysctl -w net.ipv4.tcp_congestion_control=cubic"
+            ),
         ),
         Some(name) => Finding::pass(NAME, name),
         None => Finding::unknown(NAME, "not reported by the kernel"),
@@ -152,6 +157,8 @@ mod tests {
             ("/proc/sys/net/core/busy_poll", "0"),
         ]);
         assert_eq!(congestion_control(&host).status, Status::Warn);
+        // Regression: the remedy also took BBR off the line to a distant standby, which then fell behind.
+        assert!(congestion_control(&host).remedy.unwrap().starts_with("first set `congctl bbr`"));
         assert_eq!(idle_restart(&host).status, Status::Warn);
         // Regression: spinning venues got this advice too, although the setting has no effect for
         // them.

@@ -252,6 +252,14 @@ groups:
           summary: "{{ $labels.cluster }}: the leader has changed {{ $value | printf \"%.0f\" }} times in 15 minutes"
           runbook: docs/reference/alerts.md#lockstepfrequentelections
 
+      - alert: LockstepLeaderSlowLink
+        expr: lockstep_leader_slow_link == 1
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.cluster }}: the leader {{ $labels.instance }} is behind a slow link, which delays every order"
+          runbook: docs/reference/alerts.md#lockstepleaderslowlink
+
       - alert: LockstepReplicationLag
         expr: max by (cluster, peer) (lockstep_replication_lag_seconds) > 10
         for: 10m
@@ -335,8 +343,14 @@ groups:
 
       - alert: LockstepHighLatency
         # Replace 0.05 s with your venue's objective. Below one request a second, the p99 is only the slowest request.
+        # A commit takes one round trip to a quorum. The rule allows two, because the buckets overstate a latency by up to half.
+        # The `or` supplies 0 for a node that reports no round trip.
         expr: |
-          histogram_quantile(0.99, sum by (cluster, le) (rate(lockstep_order_latency_seconds_bucket{stage="total"}[5m]))) > 0.05
+          histogram_quantile(0.99, sum by (cluster, le) (rate(lockstep_order_latency_seconds_bucket{stage="total"}[5m])))
+          > 0.05 + 2 * (
+            max by (cluster) (clamp_max(lockstep_quorum_round_trip_seconds, 0.3) and lockstep_serving == 1)
+            or 0 * group by (cluster) (lockstep_order_latency_seconds_count)
+          )
           and sum by (cluster) (rate(lockstep_order_latency_seconds_count{stage="total"}[5m])) > 1
         for: 10m
         labels: { severity: ticket }

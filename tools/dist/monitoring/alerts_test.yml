@@ -369,6 +369,19 @@ tests:
         exp_samples:
           - { labels: '{cluster="bad"}', value: 1 }
 
+  - name: LockstepLeaderSlowLink
+    interval: 15s
+    input_series:
+      - { series: 'lockstep_leader_slow_link{cluster="bad",instance="bad-2",job="lockstep"}', values: 1x60 }
+      - { series: 'lockstep_leader_slow_link{cluster="evenly-distant",instance="evenly-distant-1",job="lockstep"}', values: 0x60 }
+      - { series: 'lockstep_leader_slow_link{cluster="transferred",instance="transferred-1",job="lockstep"}', values: 1x16 stale }
+      - { series: 'lockstep_leader_slow_link{cluster="transferred",instance="transferred-2",job="lockstep"}', values: _x17 0x43 }
+    promql_expr_test:
+      - expr: group by (instance) (max_over_time(ALERTS{alertname="LockstepLeaderSlowLink",alertstate="firing"}[1h]))
+        eval_time: 15m
+        exp_samples:
+          - { labels: '{instance="bad-2"}', value: 1 }
+
   - name: LockstepReplicationLag
     interval: 15s
     input_series:
@@ -532,6 +545,36 @@ tests:
         eval_time: 15m
         exp_samples:
           - { labels: '{cluster="bad"}', value: 1 }
+
+  - name: LockstepHighLatency allows for distance
+    interval: 15s
+    input_series:
+      - { series: 'lockstep_serving{cluster="evenly-distant",instance="evenly-distant-1",job="lockstep"}', values: 1x60 }
+      - { series: 'lockstep_quorum_round_trip_seconds{cluster="evenly-distant",instance="evenly-distant-1",job="lockstep"}', values: 0.3x60 }
+      - { series: 'lockstep_order_latency_seconds_bucket{cluster="evenly-distant",instance="evenly-distant-1",job="lockstep",stage="total",le="0.268"}', values: 0x60 }
+      - { series: 'lockstep_order_latency_seconds_bucket{cluster="evenly-distant",instance="evenly-distant-1",job="lockstep",stage="total",le="0.403"}', values: 0+1000x60 }
+      - { series: 'lockstep_order_latency_seconds_bucket{cluster="evenly-distant",instance="evenly-distant-1",job="lockstep",stage="total",le="+Inf"}', values: 0+1000x60 }
+      - { series: 'lockstep_order_latency_seconds_count{cluster="evenly-distant",instance="evenly-distant-1",job="lockstep",stage="total"}', values: 0+1000x60 }
+      - { series: 'lockstep_serving{cluster="bad-congested",instance="bad-congested-1",job="lockstep"}', values: 1x60 }
+      - { series: 'lockstep_quorum_round_trip_seconds{cluster="bad-congested",instance="bad-congested-1",job="lockstep"}', values: 2x60 }
+      - { series: 'lockstep_order_latency_seconds_bucket{cluster="bad-congested",instance="bad-congested-1",job="lockstep",stage="total",le="1.611"}', values: 0x60 }
+      - { series: 'lockstep_order_latency_seconds_bucket{cluster="bad-congested",instance="bad-congested-1",job="lockstep",stage="total",le="2.147"}', values: 0+1000x60 }
+      - { series: 'lockstep_order_latency_seconds_bucket{cluster="bad-congested",instance="bad-congested-1",job="lockstep",stage="total",le="+Inf"}', values: 0+1000x60 }
+      - { series: 'lockstep_order_latency_seconds_count{cluster="bad-congested",instance="bad-congested-1",job="lockstep",stage="total"}', values: 0+1000x60 }
+      - { series: 'lockstep_serving{cluster="bad-near",instance="bad-near-1",job="lockstep"}', values: 1x60 }
+      - { series: 'lockstep_quorum_round_trip_seconds{cluster="bad-near",instance="bad-near-1",job="lockstep"}', values: 0.001x60 }
+      - { series: 'lockstep_order_latency_seconds_bucket{cluster="bad-near",instance="bad-near-1",job="lockstep",stage="total",le="0.268"}', values: 0x60 }
+      - { series: 'lockstep_order_latency_seconds_bucket{cluster="bad-near",instance="bad-near-1",job="lockstep",stage="total",le="0.403"}', values: 0+1000x60 }
+      - { series: 'lockstep_order_latency_seconds_bucket{cluster="bad-near",instance="bad-near-1",job="lockstep",stage="total",le="+Inf"}', values: 0+1000x60 }
+      - { series: 'lockstep_order_latency_seconds_count{cluster="bad-near",instance="bad-near-1",job="lockstep",stage="total"}', values: 0+1000x60 }
+      # No commit waits for this distant follower.
+      - { series: 'lockstep_quorum_round_trip_seconds{cluster="bad-near",instance="bad-near-3",job="lockstep"}', values: 0.3x60 }
+    promql_expr_test:
+      - expr: group by (cluster) (max_over_time(ALERTS{alertname="LockstepHighLatency",alertstate="firing"}[1h]))
+        eval_time: 15m
+        exp_samples:
+          - { labels: '{cluster="bad-congested"}', value: 1 }
+          - { labels: '{cluster="bad-near"}', value: 1 }
 
   - name: routine operation raises no alert at all
     interval: 15s

@@ -37,7 +37,8 @@ function memberRow(cluster, member) {
   const isLeader = member.node === cluster.leader;
   const peerRole = member.voter ? "follower" : "learner";
   const role = isLeader ? "leader" : member.standby ? "standby" : isSelf ? cluster.role : peerRole;
-  const problems = member.problems ?? [];
+  const problems = [...(member.problems ?? [])];
+  if (isSelf && member.standby && cluster.promotion?.stale_ms) problems.push("stale information");
   let health = ["● healthy", "wide good"];
   if (!isSelf && !member.connected) health = [`✕ ${member.error ?? "unreachable"}`, "wide bad"];
   else if (problems.length) health = [`! ${problems.join(", ")}`, "wide warn"];

@@ -5,8 +5,10 @@ use crate::reading::Reading;
 use lockstep_runtime::counters::CounterId as Id;
 use lockstep_runtime::health::Health;
 
-/// A 99th percentile above this is reported, under any acknowledgement policy.
+/// A 99th percentile above this, plus two round trips to a quorum, is reported under any acknowledgement policy.
 const SLOW_NS: u64 = 100_000_000;
+/// The longest supported distance. A longer round trip excuses no further latency.
+const ROUND_TRIP_NS_MAX: u64 = 300_000_000;
 /// The use of a capacity that is reported, in percent.
 const CAPACITY_PERCENT: u128 = 90;
 /// Every venue rejects a few invalid orders, so a reason is reported only from this percentage of the requests.
@@ -23,9 +25,10 @@ const STAGES: [(Id, Id, &str); 3] = [
 ];
 /// Gauges that should be 0. `{}` stands for the value.
 #[rustfmt::skip]
-const GAUGES: [(Id, Side, &str); 6] = [
+const GAUGES: [(Id, Side, &str); 7] = [
     (Id::TradingSuspended, Side::Venue, "Only cancels are accepted after possible data loss, until `lockstep admin enable --venue`"),
     (Id::DiskCancelOnly, Side::Venue, "The disk is nearly full, so only cancels are accepted"),
+    (Id::LeaderSlowLink, Side::Venue, "This leader is behind a slow link: run `lockstep cluster transfer`"),
     (Id::DiskLow, Side::Venue, "Disk space is low"),
     (Id::DamagedFiles, Side::Venue, "Damaged files: {}"),
     (Id::BypassRefused, Side::Venue, "Kernel bypass is configured, but unavailable"),
@@ -113,6 +116,10 @@ fn conditions(now: &Reading, recent: Option<&Reading>, mut add: impl FnMut(Strin
     if now.role() == Some("leader") && is(Id::StandbysReady, 0) {
         add("No standby could take over".to_owned());
     }
+    // Nothing else makes a healthy standby report itself as not ready.
+    if now.role() == Some("standby") && is(Id::StandbysReady, 0) && now.labels_set(Id::Unhealthy).next().is_none() {
+        add("This standby's information is stale: the voters' reports reach it late".to_owned());
+    }
     if is(Id::FeedEnabled, 1) && is(Id::FeedLive, 0) {
         add("This node's market data is not live".to_owned());
     }
@@ -130,7 +137,8 @@ fn conditions(now: &Reading, recent: Option<&Reading>, mut add: impl FnMut(Strin
 fn events(now: &Reading, earlier: &Reading, mut add: impl FnMut(Side, String)) {
     let total = now.latency_since(earlier, "total");
     let p99 = total.and_then(|it| it.quantile_ns(0.99));
-    if let Some(ns) = p99.filter(|ns| *ns > SLOW_NS) {
+    let round_trip_ns = now.value(Id::QuorumRoundTrip).unwrap_or(0).min(ROUND_TRIP_NS_MAX);
+    if let Some(ns) = p99.filter(|ns| *ns > SLOW_NS + 2 * round_trip_ns) {
         add(Side::Venue, format!("The 99th percentile of latency was {} ms in the last minute", ns / 1_000_000));
     }
     let mut count = |side, what: &str, count: u64| {
@@ -179,6 +187,7 @@ fn words(label: &str) -> String {
 mod tests {
     use super::*;
     use crate::reading::tests::TestNode;
+    use lockstep_runtime::counters::histogram;
 
     #[test]
     fn only_recent_events_count_and_the_venue_comes_first() {
@@ -259,5 +268,40 @@ mod tests {
         }
         let found = findings(&node.read(), &earlier, None);
         assert!(found.iter().map(|it| it.side).eq([Side::Venue, Side::Client]));
+    }
+
+    #[test]
+    fn latency_allows_for_the_round_trip_to_a_quorum() {
+        const MS: u64 = 1_000_000;
+        for (round_trip_ns, latency_ns, count) in [
+            (None, 50 * MS, 0),
+            (None, 310 * MS, 1),
+            (Some(MS), 310 * MS, 1),
+            (Some(300 * MS), 310 * MS, 0),
+            (Some(2_000 * MS), 2_000 * MS, 1),
+        ] {
+            let node = TestNode::new();
+            node.counters.counter(Id::QuorumRoundTrip).set_optional(round_trip_ns);
+            let total = node.counters.histogram("total");
+            let earlier = node.read();
+            histogram::record(total.cells(), latency_ns, 100);
+            assert_eq!(findings(&node.read(), &earlier, None).len(), count, "{round_trip_ns:?} {latency_ns}");
+        }
+    }
+
+    #[test]
+    fn reports_a_slow_link_and_a_stale_standby() {
+        for (role, id, bad_value, text) in
+            [("leader", Id::LeaderSlowLink, 1, "slow link"), ("standby", Id::StandbysReady, 0, "stale")]
+        {
+            let node = TestNode::new();
+            node.counters.labelled(Id::Role, role).set(1);
+            for value in [None, Some(0), Some(1)] {
+                node.counters.counter(id).set_optional(value);
+                let now = node.read();
+                let is_reported = findings(&now, &now, None).iter().any(|it| it.text.contains(text));
+                assert_eq!(is_reported, value == Some(bad_value), "{role} {value:?}");
+            }
+        }
     }
 }

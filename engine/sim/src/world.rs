@@ -7,6 +7,7 @@ mod addresses;
 mod cluster;
 mod commands;
 mod disks;
+mod distance;
 pub mod faults;
 mod feed;
 mod finish;
@@ -80,6 +81,7 @@ pub struct World {
     has_dead_hosts: bool,
     has_sites: bool,
     pub(crate) sites: sites::Sites,
+    pub(crate) distance: distance::Distance,
     addresses: addresses::Addresses,
     has_lost_power: bool,
     rotten: Vec<disks::rot::Rotten>,
@@ -136,6 +138,7 @@ impl World {
         let mut world = Self {
             feed: scenario.has_feed(seed).then(|| feed::FeedWorld::new(&network, &machines, &chosen)),
             gateways: scenario.has_gateways.then(|| gateways::Gateways::new(seed, &network, &machines, &chosen)),
+            distance: distance::Distance::draw(seed, scenario.hosts(seed).0, machines.len() as u8),
             now_ns: 0,
             start_ns: vec![0; machines.len()],
             is_stopping: vec![false; machines.len()],
@@ -176,6 +179,7 @@ impl World {
         };
         world.prepare_clients(scenario, &chosen);
         world.prepare_hosts(seed, scenario, &chosen);
+        world.place_hosts()?;
         Ok(world)
     }
 

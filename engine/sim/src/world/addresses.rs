@@ -60,6 +60,7 @@ impl World {
         self.kill(at);
         self.addresses.interface_failures.retain(|(failed, _)| *failed != at);
         self.machines[at].host = new;
+        self.lay_links(at);
         let moved = self.machines[at].configure(|config| {
             config.network.listen = SocketAddr::new(new, 7000);
             crate::venue::bind_feed(config, at as u8 + 1, new);

@@ -366,12 +366,13 @@ fn change_network(world: &mut World, random: &mut Random) {
                 0 => 1 + random.below(12),
                 _ => 30 + random.below(400),
             };
+            let usual = world.usual_link(node, client);
             let link = Link {
-                delay: Duration::from_micros(random.below(20_000)),
+                delay: usual.delay + Duration::from_micros(random.below(20_000)),
                 jitter: Duration::from_micros(random.below(20_000)),
                 segment_bytes_max: segment_bytes_max as u32,
                 resets_per_million: random.below(5_000) as u32,
-                ..Link::default()
+                ..usual
             };
             world.network.set_link(node, client, link);
             world.network.set_link(client, node, link);
@@ -405,7 +406,7 @@ pub fn end(world: &mut World) {
     let hosts: Vec<_> = nodes.chain(world.clients.iter().map(|m| m.host)).collect();
     for from in &hosts {
         for to in hosts.iter().filter(|to| *to != from) {
-            world.network.set_link(*from, *to, Link::default());
+            world.network.set_link(*from, *to, world.usual_link(*from, *to));
         }
     }
 }

@@ -262,8 +262,12 @@ impl World {
 
     /// May schedule a crash of one of these hosts during the command that was just sent.
     fn plan_failure(&mut self, hosts: &[usize]) {
+        // A join is polled until it is done, which takes about eight round trips. A distant one gets as many crashes as
+        // a nearby one, instead of so many that no connection lasts long enough.
+        let is_join = matches!(self.sites.step, Step::Join { .. } | Step::Exchange { .. });
+        let polls = if is_join { 1 + 8 * self.distance.round_trip_ns() / POLL_INTERVAL.as_nanos() as u64 } else { 1 };
         let random = &mut self.sites.random;
-        if random.happens(40) {
+        if random.below(100 * polls) < 40 {
             let within_ns = *random.pick(&[1_000_000, 10_000_000, 200_000_000]);
             let at_ns = self.now_ns + random.below(within_ns);
             self.sites.failure = Some((*random.pick(hosts), at_ns));

@@ -2,12 +2,15 @@
 
 The whole trial runs in one new network namespace (`unshare --net`), and each node in another. So nothing on the host changes,
 and everything is gone when the trial ends. Nodes are connected by one bridge, and clients reach them over a second. A
-partition moves the links of one side to a third bridge.
+partition moves the links of one side to a third bridge. A distant node reaches both bridges through delay lines.
 """
 
 import os
 import subprocess
+import sys
 import time
+
+from delay_line import DelayLine
 
 LINKS, PARTITION, CLIENTS = "links", "partition", "clients"
 # Packets to this MAC address are dropped.
@@ -23,6 +26,7 @@ class Network:
 
     def __init__(self, nodes):
         self.holders = {}
+        self.delay_lines = {}
         self.muted = []
         ip("link", "set", "lo", "up")
         for bridge in (LINKS, PARTITION, CLIENTS):
@@ -32,7 +36,8 @@ class Network:
         for node in nodes:
             self.add(node)
 
-    def add(self, node):
+    def add(self, node, is_distant=False):
+        """Only a distant node supports `set_round_trip`."""
         # The namespace lives as long as this process, which ends with ours: it waits for input.
         holder = subprocess.Popen(["unshare", "--net", "cat"], stdin=subprocess.PIPE,
                                   stdout=subprocess.DEVNULL)
@@ -41,7 +46,11 @@ class Network:
         ends = [("node", LINKS, f"10.87.1.{node}/24"), ("client", CLIENTS, f"10.87.2.{node}/24")]
         for name, bridge, address in ends:
             outer = f"{name}{node}"
-            ip("link", "add", outer, "type", "veth", "peer", "name", name, "netns", str(holder.pid))
+            if is_distant:
+                self.delay_lines.setdefault(node, []).append(DelayLine(outer, name))
+                ip("link", "set", "dev", name, "netns", str(holder.pid))
+            else:
+                ip("link", "add", outer, "type", "veth", "peer", "name", name, "netns", str(holder.pid))
             ip("link", "set", "dev", outer, "master", bridge, "up")
             self.run(node, "ip", "address", "add", address, "dev", name)
             self.run(node, "ip", "link", "set", "dev", name, "up")
@@ -59,6 +68,17 @@ class Network:
 
     def run(self, node, *words):
         subprocess.run([*self.inside(node), *words], check=True, capture_output=True, text=True)
+
+    def set_round_trip(self, node, seconds):
+        """Sets a distant node's round trip to the clients and the nearby nodes. Between two distant nodes, the times add up."""
+        for line in self.delay_lines[node]:
+            line.set_delay(seconds / 2)
+
+    def measure_round_trip(self, node, peer):
+        """The seconds in which the kernel of `peer` refuses a TCP connection from `node`. The first attempt may include ARP."""
+        connect = f"lambda: socket.socket().connect_ex(('10.87.1.{peer}', 1))"
+        script = f"import socket, timeit; print(min(timeit.repeat({connect}, number=1, repeat=5)))"
+        return float(subprocess.check_output([*self.inside(node), sys.executable, "-c", script]))
 
     def partition(self, nodes):
         """Partitions `nodes` from the rest of the cluster. Clients still reach all nodes."""
@@ -80,6 +100,9 @@ class Network:
             ip("link", "set", "dev", f"node{node}", "master", LINKS)
 
     def close(self):
+        for lines in self.delay_lines.values():
+            for line in lines:
+                line.close()
         for holder in self.holders.values():
             holder.stdin.close()
             holder.wait()

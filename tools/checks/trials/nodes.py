@@ -3,6 +3,7 @@
 import json
 import os
 import re
+import shlex
 import signal
 import string
 import subprocess
@@ -20,11 +21,14 @@ PORT = 9001
 DROP_COPY_PORT = 9200
 DROP_COPY_USER = "BOOKS"
 WAIT_SECONDS_MAX = 30
+JOIN_SECONDS_MAX = 180
 
 
 class Node:
-    def __init__(self, number, directory):
+    def __init__(self, number, directory, host=None):
         self.number, self.directory = number, directory
+        #: Its number in the Network. After a fail-back, a host has a node with a new id.
+        self.host = host or number
         self.process = None
         self.config = directory / "venue.toml"
         self.log = directory / "serve.log"
@@ -87,6 +91,32 @@ class Cluster:
         self._command(node, "format").check_returncode()
         return node.number
 
+    def add_standby(self, at, number, *options, files=()):
+        """Follows docs/how-to/standby.md, and also copies `files` from node `at`. `options` are for `lockstep join`."""
+        node = Node(number, self.directory / f"node-{number}")
+        node.directory.mkdir()
+        subprocess.run(["cp", "-a", "cluster.key", "gateway-keys", *files, node.directory], cwd=self.nodes[at].directory, check=True)
+        self.join(at, ["cluster", "add", "--standby"], [node], "--host", f"10.87.1.{number}/10.87.2.{number}", *options)
+
+    def join(self, at, words, nodes, *options):
+        """Runs a command on node `at`, and starts each of the new `nodes` after the `lockstep join` that the command prints."""
+        words = ["timeout", str(JOIN_SECONDS_MAX), self.binary, *words]
+        with subprocess.Popen(words, cwd=self.nodes[at].directory, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as command:
+            output = ""
+            for node in nodes:
+                while not (printed := re.search(f"lockstep (join {node.number} .*)", output)):
+                    line = command.stdout.readline()
+                    assert line, f"{words} has printed no command for node {node.number}:\n{output}"
+                    output += line
+                join = [*shlex.split(printed[1]), *options, "--no-start", "--set", f"admin.socket={self.socket(node.number)}"]
+                done = subprocess.run([*self.network.inside(node.host), self.binary, *join], cwd=node.directory,
+                                      capture_output=True, text=True)
+                assert done.returncode == 0, f"{join}: {done.stderr}"
+                self.nodes[node.number] = node
+                self.start(node.number)
+            output += command.stdout.read()
+        assert command.returncode == 0, f"{words} has exited with {command.returncode}:\n{output}"
+
     def decommission(self, number):
         """Kills a node and removes it from all configurations."""
         self.kill(number)
@@ -148,7 +178,7 @@ class Cluster:
         with open(node.log, "a") as log:
             node.log_start = log.tell()
             node.process = subprocess.Popen(
-                [*self.network.inside(number), self.binary, "serve", "--end-with-parent",
+                [*self.network.inside(node.host), self.binary, "serve", "--end-with-parent",
                  "--config", str(node.config)],
                 stdout=log, stderr=subprocess.STDOUT)
 

@@ -11,7 +11,6 @@ import json
 import os
 import random
 import re
-import shlex
 import shutil
 import sqlite3
 import subprocess
@@ -26,7 +25,7 @@ from pathlib import Path
 from checker import check
 from ledger import read_ledger, units
 from network import Network
-from nodes import DROP_COPY_PORT, DROP_COPY_USER, PASSWORD, PORT, Node, PresetCluster
+from nodes import DROP_COPY_PORT, DROP_COPY_USER, PASSWORD, PORT, PresetCluster
 
 PACKAGE = Path(__file__).absolute().parents[3] / "net/python"
 sys.path.insert(0, str(PACKAGE / "src"))
@@ -294,25 +293,10 @@ def lose_the_site(trial):
 
 
 def add_standby(trial):
-    """Follows docs/how-to/standby.md. The new node has no drop copy."""
-    cluster = trial.cluster
-    promoted = cluster.nodes[STANDBY]
+    """The new node has no drop copy."""
     trial.network.heal()
     trial.network.add(NEW_STANDBY)
-    node = cluster.nodes[NEW_STANDBY] = Node(NEW_STANDBY, trial.directory / f"node-{NEW_STANDBY}")
-    node.directory.mkdir()
-    subprocess.run(["cp", "-a", "cluster.key", "gateway-keys", node.directory], cwd=promoted.directory, check=True)
-    add = ["timeout", "90", cluster.binary, "cluster", "add", "--standby", "--config", promoted.config]
-    with subprocess.Popen(add, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as adding:
-        printed = next(line for line in adding.stdout if "lockstep join" in line)
-        join = [*shlex.split(printed)[1:], "--host", f"10.87.1.{NEW_STANDBY}/10.87.2.{NEW_STANDBY}", "--no-start",
-                "--set", f"admin.socket={cluster.socket(NEW_STANDBY)}"]
-        done = subprocess.run([*trial.network.inside(NEW_STANDBY), cluster.binary, *join], cwd=node.directory,
-                              capture_output=True, text=True)
-        assert done.returncode == 0, f"{join}: {done.stderr}"
-        cluster.start(NEW_STANDBY)
-        printed, _ = adding.communicate()
-        assert adding.returncode == 0, printed
+    trial.cluster.add_standby(STANDBY, NEW_STANDBY)
 
 
 def wallet_on_disk(trial):

@@ -86,6 +86,8 @@ const PARTS: &[Part] = &[
     part("mutants", "the simulator kills each mutant", Alone, Once(mutants::nightly)),
     part("upgrade", "a trading cluster is upgraded to the trial build and from the previous release, and back",
         Alone, Plain(upgrade::nightly)),
+    part("distance", "upgrades, site switches, a promotion and a fail-back with the standby 150 ms away",
+        Alone, Plain(upgrade::distance)),
     part("trading-load", "measures the trading API with 1,000 keys, and with a million fills",
         Alone, Plain(|sh| run_interop(sh, &interop_python(sh)?, "trading_load", &[]))),
     part("trading-attack", "measures the latency of orders while clients without a key flood the trading API",

@@ -1,5 +1,5 @@
 //! Builds other versions of the binary, and upgrades a cluster between each of them and this one
-//! (tools/cli/tests/processes/upgrades/releases.rs, tools/checks/trials/upgrade_trial.py).
+//! (tools/cli/tests/processes/upgrades/releases.rs, tools/checks/trials/upgrade_trial.py and distance_trial.py).
 
 use crate::cargo::{host, release_binary, target_dir};
 use crate::interop::interop_python;
@@ -20,6 +20,18 @@ pub fn ci(sh: &Shell) -> Result<()> {
 
 pub fn nightly(sh: &Shell) -> Result<()> {
     test(sh, &build(sh, "HEAD", Some(TRIAL_PATCH))?, "the_trial_build")?;
+    let (binary, commit) = build_previous_release(sh)?;
+    test(sh, &binary, "a_release")?;
+    trial(sh, "upgrade", &binary, commit)
+}
+
+pub fn distance(sh: &Shell) -> Result<()> {
+    let (binary, commit) = build_previous_release(sh)?;
+    trial(sh, "distance", &binary, commit)
+}
+
+/// Returns the binary and the commit of the previous minor release.
+fn build_previous_release(sh: &Shell) -> Result<(PathBuf, &'static str)> {
     let (version, commit) = previous_minor_release(RELEASES, env!("CARGO_PKG_VERSION"))?;
     let binary = cached_build(sh, commit)?;
     let printed = cmd!(sh, "{binary} --version").read()?;
@@ -27,12 +39,11 @@ pub fn nightly(sh: &Shell) -> Result<()> {
         printed.split(' ').nth(1) == Some(version),
         "commit {commit} is not release {version}: it prints {printed}"
     );
-    test(sh, &binary, "a_release")?;
-    trial(sh, &binary, commit)
+    Ok((binary, commit))
 }
 
-/// Runs the trial with the binary of an earlier commit, and with its Python package for the example wallet.
-fn trial(sh: &Shell, earlier: &Path, commit: &str) -> Result<()> {
+/// Runs a trial with the binary of an earlier commit, and with its Python package for the example wallet.
+fn trial(sh: &Shell, name: &str, earlier: &Path, commit: &str) -> Result<()> {
     let temporary = sh.create_temp_dir()?;
     let package = temporary.path();
     let archive = package.join("tar");
@@ -40,9 +51,9 @@ fn trial(sh: &Shell, earlier: &Path, commit: &str) -> Result<()> {
     cmd!(sh, "tar --extract --file {archive} --directory {package}").run()?;
     let python = interop_python(sh)?;
     let lockstep = release_binary(sh)?;
-    let output = target_dir(sh).join("trials/upgrade");
+    let output = target_dir(sh).join("trials").join(name);
     let seed = fresh_seed()?.to_string();
-    let script = "tools/checks/trials/upgrade_trial.py";
+    let script = format!("tools/checks/trials/{name}_trial.py");
     let command = cmd!(sh, "timeout 1800 {python} {script} {lockstep} {output} --earlier {earlier} --seed {seed}");
     Transcript::of(command.arg("--earlier-python").arg(package))?.check_skips(&[])
 }

@@ -19,6 +19,7 @@ use lockstep_journal::segment::segment_name;
 use lockstep_journal::storage::{MemoryStorage, Storage};
 use lockstep_journal::{LogPosition, LogTail};
 use lockstep_runtime::fatal::ExitCode;
+use std::cmp::Ordering;
 use std::time::Duration;
 
 /// Shorter than the default of `cluster.peer_wait`.
@@ -396,10 +397,12 @@ fn ending_the_wait_by_command_also_skips_terms() {
     assert!(newest_batches(&cluster.nodes[leader])[0].term > known_term + 1_000);
 }
 
-/// The same for a sole voter, which elects itself for a new term at each start.
+/// The same for a sole voter, which elects itself for a new term at each start. That term is random. If it is lower than
+/// the lost one and has no orders, the voter leaves the choice to the operator, because the standby's log is longer.
 #[test]
-fn a_late_standby_of_a_rolled_back_term_suspends_trading() {
-    for later_orders in LATER_ORDERS {
+fn a_late_standby_of_a_rolled_back_term_stops_trading() {
+    let cases = [Ordering::Greater, Ordering::Less].map(|term| LATER_ORDERS.map(|orders| (orders, term)));
+    for (later_orders, later_term) in cases.concat() {
         let (mut cluster, _) = sole_voter_with_a_lagging_standby();
         cluster.nodes.iter_mut().for_each(Node::start);
         cluster.await_leader();
@@ -410,15 +413,27 @@ fn a_late_standby_of_a_rolled_back_term_suspends_trading() {
         cluster.nodes[STANDBY].start();
         let _connected = enter(&mut cluster, LOST_ORDERS, b'B');
         let last = last_batch(&cluster.nodes[STANDBY]);
-        cluster.nodes.iter_mut().for_each(Node::lose_power);
-        cluster.nodes[STANDBY].disk = image;
+        let lost_term = cluster.view(STANDBY).term;
+        let rolls_back = |_| {
+            cluster.nodes.iter_mut().for_each(Node::lose_power);
+            cluster.nodes[STANDBY].disk = image.power_cut(|| true);
+            cluster.nodes[STANDBY].start();
+            cluster.await_leader();
+            cluster.view(STANDBY).term.cmp(&lost_term) == later_term
+        };
+        assert!((0..1_000).any(rolls_back), "no term was {later_term:?} than {lost_term}");
 
-        cluster.nodes[STANDBY].start();
         let _connected = enter(&mut cluster, later_orders, b'S');
         assert_eq!(outcome(&mut cluster, &last), (Trading::Continues, false));
         cluster.nodes[0].may_exit = true;
         cluster.nodes[0].start();
-        assert_eq!(outcome(&mut cluster, &last), (Trading::Suspended, false), "{later_orders} orders");
+        if later_term == Ordering::Greater || later_orders > 0 {
+            assert_eq!(outcome(&mut cluster, &last), (Trading::Suspended, false), "{later_orders} orders");
+        } else {
+            cluster.run_for(LONG);
+            assert_eq!(cluster.leader(), None);
+            assert!(cluster.view(STANDBY).waiting.is_some_and(|why| why.contains("standby 1 may have")));
+        }
     }
 }
 

@@ -189,6 +189,14 @@ impl<S: Storage, D: Driver> FileExchange<S, D> {
         self.holders.is_enough(asked, has_later_batch, may_wait)
     }
 
+    /// Whether this node and the peers `asked` are a quorum.
+    pub fn has_asked_quorum(&self, asked: &[u64]) -> bool {
+        let Holders { node, membership, .. } = &self.holders;
+        let is_asked = |voter: &NodeId| voter == node || asked.contains(&voter.0);
+        let has_quorum = |set: NodeSet| set.is_empty() || set.iter().filter(is_asked).count() > set.len() / 2;
+        has_quorum(membership.voters) && has_quorum(membership.leaving_voters)
+    }
+
     /// Whether the cluster continued without this node. It then learns the end of the log through Raft, or learns that
     /// it was removed or fenced.
     pub fn has_cluster_moved_on(&self) -> bool {

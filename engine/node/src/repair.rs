@@ -19,7 +19,7 @@ use lockstep_runtime::counters::{CounterId, Counters};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::health::WAITING;
 use lockstep_storage::recovery::{Recovered, RecoveryFailure};
-use lockstep_storage::repair::{Missing, RepairParts, RepairProgress, StartupRepair};
+use lockstep_storage::repair::{Asked, Missing, RepairParts, RepairProgress, StartupRepair};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -219,7 +219,11 @@ impl<S: Storage, D: Driver> RepairingNode<S, D> {
         let is_expendable = !may_wait && self.repair.ambiguous_tail().is_some_and(|tail| tail.is_torn);
         self.repair.step(&|asked, has_later_batch| {
             let has_later_batch = has_later_batch && !is_expendable;
-            self.peers.as_ref().is_none_or(|peers| peers.has_asked_enough(asked, has_later_batch, may_wait))
+            match &self.peers {
+                Some(peers) if !peers.has_asked_enough(asked, has_later_batch, may_wait) => Asked::TooFew,
+                Some(peers) if peers.has_asked_quorum(asked) => Asked::Quorum,
+                _ => Asked::Enough,
+            }
         })
     }
 

@@ -410,6 +410,7 @@ fn tail_to_continue<S: Storage>(
         truncated_end: recovery.truncated_end,
         is_torn: recovery.is_torn,
         has_later_batch: recovery.has_later_batch,
+        presumed_commit: recovery.presumed_commit,
     };
     if tail.needs_copies(state, has_backup) { Some(tail) } else { None }
 }

@@ -3,6 +3,7 @@
 use crate::support::client::Client;
 use crate::support::disks::{drop_writes, first_segment, journal, last_batch, lose_power_and_streams, newest_batches};
 use crate::support::harness::{Cluster, Node};
+use crate::support::leadership::fail_over;
 use crate::support::loss::{LONG, Trading, outcome, trading, trading_after};
 use crate::support::site::{STANDBY, Venue};
 use lockstep_api::config::STREAM_DIRECTORY;
@@ -77,6 +78,41 @@ fn two_voters_of_three_trade_after_one_has_a_torn_write() {
     tear(&mut cluster.nodes[torn]);
     [leader, torn].into_iter().for_each(|at| cluster.nodes[at].start());
     assert_eq!(outcome(&mut cluster, &last), (Trading::Continues, true));
+}
+
+/// Regression: a torn write began a term, so the term of the commit index in its last batch was unknown, and that index
+/// was dropped. Both disks had lost the committed batches, and trading continued.
+#[test]
+fn a_torn_write_that_begins_a_term_still_proves_a_commit() {
+    for has_leader_lost_them in [false, true] {
+        let (mut cluster, clients, [dead, ..]) = trading(Cluster::new());
+        let leader = fail_over(&mut cluster);
+        let torn = 3 - dead - leader;
+        cluster.nodes.iter_mut().for_each(|node| node.hanging_worker = Some("hard-state"));
+        let mut clients = cluster.log_in(clients.map(|client| client.messages));
+        cluster.trade(&mut clients, 2);
+        cluster.await_convergence();
+        let last = last_batch(&cluster.nodes[leader]);
+        cluster.nodes.iter_mut().for_each(|node| node.hanging_worker = None);
+        cluster.nodes.iter_mut().for_each(lose_power_and_streams);
+        let batches = newest_batches(&cluster.nodes[torn]);
+        let count = batches.iter().take_while(|batch| batch.term == batches[0].term).count();
+        let [begin, end] = [batches[count - 1], batches[0]].map(|batch| (BLOCK_LENGTH + batch.position.0) as usize);
+        assert!(end - begin >= SECTOR && batches[0].commit_index >= batches[count - 1].index);
+        let mut bytes = first_segment(&cluster.nodes[torn]);
+        bytes[begin..end].fill(0);
+        journal(&cluster.nodes[torn]).put(&segment_name(0), &bytes);
+        if has_leader_lost_them {
+            drop_writes(&cluster.nodes[leader], count);
+        }
+        [leader, torn].into_iter().for_each(|at| cluster.nodes[at].start());
+        if has_leader_lost_them {
+            cluster.run_for(PEER_WAIT + LONG);
+            cluster.nodes[dead].start();
+        }
+        let expected = if has_leader_lost_them { (Trading::Suspended, false) } else { (Trading::Continues, true) };
+        assert_eq!(outcome(&mut cluster, &last), expected);
+    }
 }
 
 /// Regression: the voters waited for the standby, and then as long again for the third voter.

@@ -14,7 +14,7 @@ mod rebuild;
 mod startup;
 mod worker;
 
-pub use startup::{Missing, RepairProgress, StartupRepair};
+pub use startup::{Asked, Missing, RepairProgress, StartupRepair};
 pub use worker::{RepairWorker, RunFiles};
 
 use lockstep_core::Capacity;

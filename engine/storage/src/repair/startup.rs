@@ -36,6 +36,17 @@ pub enum RepairProgress {
     Failed(String),
 }
 
+/// How many nodes are known to have no copy of the log's end.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Asked {
+    /// Others must be awaited.
+    TooFew,
+    /// The others need not be awaited.
+    Enough,
+    /// The same, and these nodes are a quorum of the voters.
+    Quorum,
+}
+
 /// A segment before the first one is complete when it is chained to the next.
 const NO_END: LogEnd = LogEnd::Stopped { index: u64::MAX, position: LogPosition(u64::MAX), is_final: true };
 
@@ -105,9 +116,8 @@ impl<S: Storage> StartupRepair<S> {
         Ok(RepairProgress::NoContinuation)
     }
 
-    /// `is_enough` gets the peers that have no copy of the log's end, and whether intact batches follow the damage. It
-    /// returns whether the remaining peers need not be awaited.
-    pub fn step(&mut self, is_enough: &dyn Fn(&[u64], bool) -> bool) -> Result<RepairProgress, HardStateError> {
+    /// `judge` gets the peers that have no copy of the log's end, and whether intact batches follow the damage.
+    pub fn step(&mut self, judge: &dyn Fn(&[u64], bool) -> Asked) -> Result<RepairProgress, HardStateError> {
         let Some(mut job) = self.job.take() else {
             return Ok(self.begin_job()?);
         };
@@ -131,7 +141,7 @@ impl<S: Storage> StartupRepair<S> {
                 // starts over.
                 self.plan = None;
                 let failed = RepairProgress::Failed(format!("{}: {why}", job.file));
-                return Ok(self.escalate(job.peers_without_copy(), is_enough)?.unwrap_or(failed));
+                return Ok(self.escalate(job.peers_without_copy(), judge)?.unwrap_or(failed));
             }
             Outcome::Intact => RepairProgress::Busy,
             Outcome::Repaired(source) => {
@@ -177,7 +187,7 @@ impl<S: Storage> StartupRepair<S> {
     fn escalate(
         &mut self,
         asked: Option<Vec<u64>>,
-        is_enough: &dyn Fn(&[u64], bool) -> bool,
+        judge: &dyn Fn(&[u64], bool) -> Asked,
     ) -> Result<Option<RepairProgress>, HardStateError> {
         let was_last_resort = std::mem::take(&mut self.is_last_resort);
         let has_later_batch = match &self.missing {
@@ -189,16 +199,22 @@ impl<S: Storage> StartupRepair<S> {
             Missing::Log { end: LogEnd::Unknown { .. }, .. } => true,
             Missing::Log { .. } | Missing::StartPoint => return Ok(None),
         };
-        if !asked.is_some_and(|asked| is_enough(&asked, has_later_batch)) {
+        let asked = asked.map_or(Asked::TooFew, |asked| judge(&asked, has_later_batch));
+        if asked == Asked::TooFew {
             return Ok(None);
         }
         if self.parts.is_clustered && !was_last_resort {
             self.is_last_resort = true;
             return Ok(Some(RepairProgress::Busy));
         }
-        if self.ambiguous_tail().is_none() {
+        let Some(tail) = self.ambiguous_tail() else {
             // A batch that is known to be committed is missing, and only an operator may give it up.
             return Ok(None);
+        };
+        // Every quorum has a copy of a committed batch, so a disk has lost it. The next leader must have it, or suspend.
+        if let Some(commit) = tail.presumed_commit.filter(|_| asked == Asked::Quorum) {
+            let proven = |state: HardState| HardState { torn_commit: state.torn_commit.max(commit), ..state };
+            HardStateFile::update(&self.parts.journal, &self.parts.meta, proven)?;
         }
         Ok(Some(self.stop_asking()?))
     }

@@ -28,6 +28,9 @@ pub struct AmbiguousTail {
     pub is_torn: bool,
     /// Whether `cut` includes an intact batch that may belong to the log. This disk may have its only copy.
     pub has_later_batch: bool,
+    /// A batch of a torn write that is known to be committed, but whose term no intact batch shows. This is the latest
+    /// term that it can have. A wrong term would look like a loss, so it counts only if a quorum lacks the batch.
+    pub presumed_commit: Option<crate::directory::Acknowledged>,
 }
 
 impl AmbiguousTail {

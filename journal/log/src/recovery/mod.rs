@@ -104,6 +104,8 @@ pub struct Recovery {
     pub is_end_proven: bool,
     /// See [`AmbiguousTail::has_later_batch`].
     pub(crate) has_later_batch: bool,
+    /// See [`AmbiguousTail::presumed_commit`].
+    pub(crate) presumed_commit: Option<Acknowledged>,
     /// The last run did not stop cleanly, and its log buffer is gone. Batches that only the log buffer had are lost.
     pub has_lost_log_buffer: bool,
     /// All findings, in the order of their discovery. After a clean stop without incidents there is only
@@ -332,6 +334,7 @@ fn witness(
             if let Some(committed) = remains.last_committed(&recovery.tail) {
                 recovery.torn_commit = recovery.torn_commit.max(committed);
             }
+            recovery.presumed_commit = remains.presumed_commit();
             (None, 0)
         }
         (_, later) => (later, 0),

@@ -37,6 +37,8 @@ pub(super) struct Remains {
     /// The valid batch with the highest commit index, if that index is past the tail. Even a stale
     /// batch counts, because committed batches are never truncated.
     pub(super) witness: Option<Witness>,
+    /// The term of that batch.
+    witness_term: u64,
     /// A later segment begins with a valid batch, and batches are missing before it.
     pub(super) has_later_segment: bool,
     /// A valid batch would continue the log if the missing ones before it were restored.
@@ -121,6 +123,15 @@ impl Remains {
         Some(Acknowledged { term: *term, index })
     }
 
+    /// See [`super::AmbiguousTail::presumed_commit`].
+    pub(super) fn presumed_commit(&self) -> Option<Acknowledged> {
+        let Some(Witness::LaterBatch { commit_index: index, .. }) = self.witness else {
+            return None;
+        };
+        let is_term_known = self.terms.iter().any(|(_, indices)| indices.contains(&index));
+        (!is_term_known).then_some(Acknowledged { term: self.witness_term, index })
+    }
+
     /// Adds a valid batch to `terms`, unless it is stale: of an earlier term, or not after the last known index.
     fn note_term(&mut self, term: u64, index: u64) {
         match self.terms.last_mut() {
@@ -175,6 +186,7 @@ impl Remains {
                 self.has_later_batch |= index > tail.index + 1 && view.header.term >= tail.term;
                 if commit_index > *proven_index {
                     *proven_index = commit_index;
+                    self.witness_term = view.header.term;
                     self.witness = Some(Witness::LaterBatch { position, index, commit_index });
                 }
             }

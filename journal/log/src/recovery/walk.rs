@@ -196,6 +196,7 @@ impl<'a, S: Storage> Walk<'a, S> {
             torn_commit: Acknowledged::default(),
             is_end_proven: false,
             has_later_batch: false,
+            presumed_commit: None,
             has_lost_log_buffer: false,
             findings,
             pending_batches: self.taken,

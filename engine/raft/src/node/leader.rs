@@ -44,8 +44,10 @@ pub enum TransferRefused {
     Unresponsive(NodeId),
     #[error("node {0} cannot lead yet: it is still catching up")]
     Recovering(NodeId),
-    #[error("node {0} cannot lead: it lags too far. `lockstep cluster status` shows its state")]
+    #[error("node {0} cannot lead: it lags and makes no progress. `lockstep cluster status` shows its state")]
     Stalled(NodeId),
+    #[error("node {0} cannot lead: it lags too far. `lockstep cluster status` shows its state")]
+    Lagging(NodeId),
 }
 
 /// The state of a leader. It starts afresh with each election that this node wins.
@@ -573,8 +575,10 @@ impl RaftNode {
             Ok(at)
         } else if !peer.counts() {
             Err(TransferRefused::Recovering(node))
-        } else if self.is_stalled(peer) || self.is_in_contact(peer) {
+        } else if self.is_stalled(peer) {
             Err(TransferRefused::Stalled(node))
+        } else if self.is_in_contact(peer) {
+            Err(TransferRefused::Lagging(node))
         } else {
             Err(TransferRefused::Unresponsive(node))
         }
@@ -797,11 +801,16 @@ impl RaftNode {
         let peer = self.role.peers().iter().find(|peer| peer.node == node);
         peer.is_some_and(|peer| {
             let is_at_end = peer.buffered + APPEND_BATCHES_MAX >= self.log().last();
+            // The rounds of a silent peer say nothing about its speed. The check of the quorum reports its silence.
+            let keeps_up = if self.lags(peer) {
+                is_at_end && !self.is_in_contact(peer)
+            } else {
+                is_at_end || peer.rounds.has_completed()
+            };
             peer.counts()
                 && !self.is_stalled(peer)
                 && !peer.state.health.engine_lags
-                && !self.lags(peer)
-                && (is_at_end || peer.rounds.has_completed())
+                && keeps_up
                 && peer.last_contact_ns.is_some()
         })
     }

@@ -342,6 +342,7 @@ fn problem(refused: TransferRefused) -> Problem {
         TransferRefused::NoSuccessor
         | TransferRefused::Unresponsive(_)
         | TransferRefused::Stalled(_)
+        | TransferRefused::Lagging(_)
         | TransferRefused::Recovering(_) => ProblemCode::Refused,
     };
     Problem::new(code, format!("{refused}; nothing was done"))

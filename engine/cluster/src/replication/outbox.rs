@@ -115,6 +115,10 @@ impl Outbox {
     }
 
     fn queue(&mut self, term: Term, append: Append) {
+        // Raft has gone back, as after a restart of the peer. It will repeat all that waits.
+        if self.waiting.back().is_some_and(|(_, last)| append.previous < last.last) {
+            self.waiting.clear();
+        }
         // Each heartbeat causes a probe. On a congested link they would fill the queue, and displace batches.
         if let Some((last_term, last)) = self.waiting.back_mut()
             && append.batches() == 0

@@ -238,7 +238,7 @@ fn a_standby_that_catches_up_leaves_a_shared_link_to_the_voters() {
     let mut load = Load::new(&mut cluster);
     let term = cluster.view(0).term;
     cluster.nodes[3].running = None;
-    load.run(&mut cluster, MS / 20, 12_000);
+    load.run(&mut cluster, MS / 2, 12_000);
     for (peer, delay) in [(2, MS / 100), (3, MS / 100), (4, 75 * MS)] {
         let bytes_per_second = 5_000_000;
         let link = Link { delay, bytes_per_second, is_shared: true, buffer_bytes: 4 << 20, ..Link::default() };
@@ -247,7 +247,7 @@ fn a_standby_that_catches_up_leaves_a_shared_link_to_the_voters() {
     cluster.nodes[3].start();
     let latency = load.latencies(&mut cluster, 6_400).into_iter().max().unwrap();
     assert!(latency < 25 * MS, "{latency:?}");
-    // At the lowest rate of the pace, the standby would still be far behind.
+    // The standby would still be far behind at the lowest rate of the pace, or if it got its backlog twice.
     let view = cluster.view(0);
     assert!(view.term == term && view.members[3].lag_ms.is_some_and(|ms| ms < 200), "{view:?}");
 }

@@ -9,6 +9,7 @@ use super::pace::Pace;
 use super::wire::Wire;
 use crate::protocol::control::{AdminFragment, ChunkHeader, ControlMessage};
 use crate::protocol::frame::{Content, HEAD_LENGTH, HEADER_LENGTH};
+use lockstep_journal::repair::FileName;
 use lockstep_journal::state_sync::ChunkPosition;
 use lockstep_raft::message::{Append, Body};
 use lockstep_raft::{LogIndex, Message, Term};
@@ -209,7 +210,9 @@ impl Outbox {
 
     /// Sends the chunk that was read, if there is space. Returns the number of frames.
     pub fn send_chunk(&mut self, leads: bool, wire: &mut Wire<'_>) -> usize {
-        let capacity = if self.credit_bytes() > 0 { wire.capacity() } else { 0 };
+        // A repair has one chunk in flight, so it fills no queue. It would only take the credit of the appends.
+        let is_paced = self.chunk.as_ref().is_some_and(|read| FileName::of(read.requested).is_none());
+        let capacity = if is_paced && self.credit_bytes() == 0 { 0 } else { wire.capacity() };
         let fits = |read: &mut ReadChunk| HEAD_LENGTH + read.chunk.bytes.len() + SHORT_MESSAGES_BYTES <= capacity;
         let read = self.chunk.take_if(fits);
         let Some(ReadChunk { chunk, checksum, .. }) = read else {
@@ -219,7 +222,9 @@ impl Outbox {
         self.sent_ns = self.now_ns;
         wire.begin_frame(&Content::Control(sent_part), chunk.bytes.len());
         wire.write(&chunk.bytes);
-        self.spend(chunk.bytes.len());
+        if is_paced {
+            self.spend(chunk.bytes.len());
+        }
         1
     }
 

@@ -395,7 +395,7 @@ impl RaftNode {
     /// Stores a vote in advance.
     fn store_vote_early(&mut self, term: u64, node: NodeId) {
         let state = HardState { term: Term(term), vote: Some(node) };
-        let until_ns = self.now_ns + self.config.election_timeout_ns;
+        let until_ns = self.now_ns + self.current_timeout_ns().max(self.timeout_ns(node));
         self.early_vote = (term > self.raft.term).then_some(EarlyVote { state, until_ns });
     }
 

@@ -190,6 +190,13 @@ fn distant_nodes_do_not_delay_a_failover_between_nearby_voters() {
 }
 
 #[test]
+fn nearby_voters_replace_a_distant_leader_as_quickly_as_a_near_one() {
+    // It leads until the last heartbeat has arrived, which takes 150 ms.
+    let took = fail_leader(&mut two_sites(&[1], &[2, 3], false, 300), true);
+    assert!(took < 150 * MS + 160 * MS, "{took:?}");
+}
+
+#[test]
 fn nearby_voters_elect_soon_after_a_long_partition() {
     let mut cluster = two_sites(&[1, 2, 3], &[4], true, 300);
     cluster.network.partition(&[1, 2, 3].map(host_ip), &[1, 2, 3, 4].map(host_ip));

@@ -62,11 +62,10 @@ impl RaftNode {
             // A nearby voter that has just failed still seems connected, so any voter may be needed.
             StateRole::Candidate => self.voters_timeout_ns(),
             StateRole::Leader if !self.raft.commit_to_current_term() => self.voters_timeout_ns(),
-            StateRole::Leader | StateRole::PreCandidate => of_quorum(),
-            StateRole::Follower => match self.leader() {
-                Some(leader) => self.timeout_ns(leader),
-                None => of_quorum().max(self.timeout_ns(NodeId(self.raft.vote))),
-            },
+            // The first heartbeat follows a vote after one round trip.
+            StateRole::Follower if self.leader().is_none() => of_quorum().max(self.timeout_ns(NodeId(self.raft.vote))),
+            // Later heartbeats arrive at the same interval from any distance.
+            StateRole::Leader | StateRole::Follower | StateRole::PreCandidate => of_quorum(),
         }
     }
 

@@ -8,7 +8,6 @@ use crate::message::{APPEND_BATCHES_MAX, Append, AppendReply, Body, HeartbeatRep
 use crate::status::{PeerStatus, Role, Status};
 use crate::{LogIndex, NodeId, NodeSet, Term};
 use raft::{ProgressState, StateRole};
-use std::cmp::Reverse;
 use thiserror::Error;
 
 /// A learner with a longer round trip gets its batches once in each tick. No commit waits for it, and a packet for each
@@ -669,14 +668,15 @@ impl RaftNode {
     /// The responsive voter with the longest log. Healthy voters come first, among them those that are not avoided,
     /// and then those that are near.
     fn successor(&self, only_healthy: bool) -> Option<usize> {
-        let candidates = self.role.peers().iter().enumerate();
+        let is_candidate = |peer: &Peer| self.may_succeed(peer) && (!only_healthy || peer.state.health.is_healthy());
+        let candidates = self.role.peers().iter().enumerate().filter(|(_, peer)| is_candidate(peer));
+        let nearest_ns = candidates.clone().map(|(_, peer)| self.round_trip_ns(peer.node)).min()?;
         candidates
-            .filter(|(_, peer)| self.may_succeed(peer))
-            .filter(|(_, peer)| !only_healthy || peer.state.health.is_healthy())
             .max_by_key(|(_, peer)| {
                 let is_preferred = self.avoided.map(|nodes| !nodes.contains(peer.node));
-                let nearness = Reverse(self.round_trip_ns(peer.node).max(DISTANT_NS));
-                (peer.state.health.is_healthy(), is_preferred, nearness, peer.buffered, peer.stored)
+                // Jitter must not outweigh a longer log.
+                let is_near = self.round_trip_ns(peer.node) <= 2 * nearest_ns + DISTANT_NS;
+                (peer.state.health.is_healthy(), is_preferred, is_near, peer.buffered, peer.stored)
             })
             .map(|(at, _)| at)
     }
@@ -818,6 +818,10 @@ impl RaftNode {
     /// Sends `TimeoutNow` to the best successor of a leader that loses its vote.
     pub(super) fn notify_successor(&mut self) {
         if let Some(at) = self.successor(false) {
+            // It needs the commit of its membership, even if it has not acknowledged that batch yet.
+            if self.role.peers()[at].commit_sent < self.raft.raft_log.committed {
+                self.send_commit_probe(at);
+            }
             self.raft.send_timeout_now(self.role.peers()[at].node.0);
         }
     }

@@ -276,7 +276,12 @@ impl RaftNode {
         is_pre_vote: bool,
         reply: &VoteReply,
     ) {
+        let role = self.raft.state;
         self.learn_commit(reply.commit.0, reply.commit_term.0);
+        if self.raft.state != role {
+            // A new membership has ended the campaign. The next one begins at the next tick.
+            self.raft.election_elapsed = 2 * self.raft.election_timeout();
+        }
         if reply.granted {
             self.skip_rolled_back_terms();
         }

@@ -2,7 +2,8 @@
 
 use crate::node::{Disk, MS};
 use crate::world::World;
-use lockstep_raft::{AcknowledgePolicy, MembershipChange, NodeId};
+use lockstep_raft::message::{Body, VoteReply};
+use lockstep_raft::{AcknowledgePolicy, MembershipChange, Message, NodeId, Role};
 
 const SEEDS: u64 = 20;
 
@@ -74,4 +75,25 @@ fn site_switch_is_atomic_when_leader_dies() {
         assert!(left.iter().all(|node| voters(&world, *node) == now));
         assert_eq!(now == [4, 5, 6], is_replicated, "seed {seed}");
     }
+}
+
+/// A leader of release 0.4.0 can send `TimeoutNow` before the commit of the new membership.
+#[test]
+fn a_successor_that_learns_its_membership_from_a_vote_campaigns_again_at_once() {
+    let (mut world, leader, _) = two_sites(0);
+    let successor = NodeId(4);
+    world.change(MembershipChange::SwitchSite).unwrap();
+    world.run_until(100 * MS, "the last membership", |world| {
+        world.raft(successor).pending_membership().is_some_and(|pending| !pending.is_joint())
+    });
+    world.isolate(successor);
+    world.run_until(50 * MS, "its commit", |world| !world.raft(leader).membership().is_joint());
+    let (term, commit) = (world.raft(successor).term(), world.raft(successor).last_index());
+    let vote = Body::VoteReply(VoteReply { granted: true, commit, commit_term: term });
+    let raft = &mut world.node_mut(successor).process.as_mut().unwrap().raft;
+    raft.handle_message(leader, &Message { term, body: Body::TimeoutNow }, 0).unwrap();
+    assert!(raft.role() == Role::Candidate && raft.membership().is_joint());
+    raft.handle_message(NodeId(5), &Message { term: raft.term(), body: vote }, 0).unwrap();
+    assert!(raft.role() == Role::Follower && !raft.membership().is_joint());
+    world.run_until(5 * MS, "the next campaign", |world| world.raft(successor).role() == Role::Candidate);
 }

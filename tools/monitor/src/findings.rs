@@ -116,9 +116,10 @@ fn conditions(now: &Reading, recent: Option<&Reading>, mut add: impl FnMut(Strin
     if now.role() == Some("leader") && is(Id::StandbysReady, 0) {
         add("No standby could take over".to_owned());
     }
-    // Nothing else makes a healthy standby report itself as not ready.
+    // An unhealthy standby has its own finding.
     if now.role() == Some("standby") && is(Id::StandbysReady, 0) && now.labels_set(Id::Unhealthy).next().is_none() {
-        add("This standby's information is stale: the voters' reports reach it late".to_owned());
+        add("This standby is not ready, for example because its information is stale: see `lockstep cluster status`"
+            .to_owned());
     }
     if is(Id::FeedEnabled, 1) && is(Id::FeedLive, 0) {
         add("This node's market data is not live".to_owned());

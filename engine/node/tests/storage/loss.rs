@@ -397,8 +397,9 @@ fn ending_the_wait_by_command_also_skips_terms() {
     assert!(newest_batches(&cluster.nodes[leader])[0].term > known_term + 1_000);
 }
 
-/// The same for a sole voter, which elects itself for a new term at each start. That term is random. If it is lower than
-/// the lost one and has no orders, the voter leaves the choice to the operator, because the standby's log is longer.
+/// The same for a sole voter, which elects itself for a new term at each start. That term is random. If it is lower
+/// than the lost one and has no orders, the voter leaves the choice to the operator, because the standby's log is
+/// longer.
 #[test]
 fn a_late_standby_of_a_rolled_back_term_stops_trading() {
     let cases = [Ordering::Greater, Ordering::Less].map(|term| LATER_ORDERS.map(|orders| (orders, term)));

@@ -211,7 +211,8 @@ impl<S: Storage> StartupRepair<S> {
             // A batch that is known to be committed is missing, and only an operator may give it up.
             return Ok(None);
         };
-        // Every quorum has a copy of a committed batch, so a disk has lost it. The next leader must have it, or suspend.
+        // Every quorum has a copy of a committed batch, so a disk has lost it. The next leader must have it, or
+        // suspend.
         if let Some(commit) = tail.presumed_commit.filter(|_| asked == Asked::Quorum) {
             let proven = |state: HardState| HardState { torn_commit: state.torn_commit.max(commit), ..state };
             HardStateFile::update(&self.parts.journal, &self.parts.meta, proven)?;

@@ -185,7 +185,7 @@ fn transfers_that_are_repeated_after_a_failover_pay_once() {
 /// The nodes of these seeds also publish drop copy.
 #[test]
 fn customers_of_one_broker_trade_with_each_other_across_restarts() {
-    let mut runs = [2, 4, 6, 8].into_iter().map(|seed| run(seed, "brokers", 8_000));
+    let mut runs = [12, 14, 16, 18].into_iter().map(|seed| run(seed, "brokers", 8_000));
     assert!(runs.any(|summary| summary.broker_trades >= 3 && summary.starts > 3), "too few trades, or no restart");
 }
 

@@ -191,10 +191,7 @@ impl<S: Storage, D: Driver> FileExchange<S, D> {
 
     /// Whether this node and the peers `asked` are a quorum.
     pub fn has_asked_quorum(&self, asked: &[u64]) -> bool {
-        let Holders { node, membership, .. } = &self.holders;
-        let is_asked = |voter: &NodeId| voter == node || asked.contains(&voter.0);
-        let has_quorum = |set: NodeSet| set.is_empty() || set.iter().filter(is_asked).count() > set.len() / 2;
-        has_quorum(membership.voters) && has_quorum(membership.leaving_voters)
+        self.holders.membership.has_quorum(|voter| voter == self.holders.node || asked.contains(&voter.0))
     }
 
     /// Whether the cluster continued without this node. It then learns the end of the log through Raft, or learns that

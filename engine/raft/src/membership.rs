@@ -233,6 +233,13 @@ impl Membership {
         self.voters.contains(node) || self.leaving_voters.contains(node)
     }
 
+    /// Whether the nodes for which `counts` is true are a majority of the voters. A joint configuration also needs a
+    /// majority of the leaving voters.
+    pub fn has_quorum(&self, counts: impl Fn(NodeId) -> bool) -> bool {
+        let has_majority = |set: &NodeSet| set.iter().filter(|node| counts(*node)).count() > set.len() / 2;
+        [self.voters, self.leaving_voters].iter().all(|set| set.is_empty() || has_majority(set))
+    }
+
     pub fn is_member(&self, node: NodeId) -> bool {
         self.is_voter(node) || self.learners.contains(node)
     }

@@ -71,8 +71,6 @@ impl Status {
             member != node
                 && (member == self.node || self.peers.iter().any(|peer| peer.node == member && peer.supports_quorum))
         };
-        let majority =
-            |set: &crate::NodeSet| set.is_empty() || set.iter().filter(|n| is_up(*n)).count() > set.len() / 2;
-        Some(majority(&self.membership.voters) && majority(&self.membership.leaving_voters))
+        Some(self.membership.has_quorum(is_up))
     }
 }

@@ -547,6 +547,11 @@ impl MemberView {
     /// The remedy for [`Self::LACKS_GATEWAY_KEY`].
     pub const GATEWAY_KEY_REMEDY: &str = "Copy the key from a node that has it to the same directory (`logins.gateway_keys`) on the one that lacks it; \
         `sha256sum` of the file begins with the fingerprint. If the key is revoked, remove it on every node";
+
+    /// Whether `problems` includes `problem`, which is one of the constants above.
+    pub fn has_problem(&self, problem: &str) -> bool {
+        self.problems.iter().any(|it| it == problem)
+    }
 }
 
 /// The event digest or stream checksum that a node last reported.

@@ -151,13 +151,13 @@ fn gateway_keys(view: &ClusterView) -> String {
 /// The remedy for a leader behind a slow link, if there is one.
 pub fn slow_link(members: &[MemberView]) -> String {
     let remedy = site::remedy(MemberView::SLOW_LINK);
-    let leader = members.iter().find(|member| has_problem(member, MemberView::SLOW_LINK));
+    let leader = members.iter().find(|member| member.has_problem(MemberView::SLOW_LINK));
     leader.map(|it| format!("THE LEADER, NODE {}, IS BEHIND A SLOW LINK. {remedy}.\n", it.node)).unwrap_or_default()
 }
 
 fn lagging_voters(view: &ClusterView) -> String {
     let remedy = site::remedy(MemberView::LAGGING);
-    let voters = view.members.iter().filter(|it| it.voter && it.connected && has_problem(it, MemberView::LAGGING));
+    let voters = view.members.iter().filter(|it| it.voter && it.connected && it.has_problem(MemberView::LAGGING));
     let lines = voters.map(|it| format!("NODE {} LAGS, and does not count as redundancy. {remedy}.\n", it.node));
     lines.collect()
 }
@@ -211,11 +211,7 @@ pub fn mebibytes(copied: SyncProgress) -> String {
 }
 
 fn has_diverged(member: &MemberView) -> bool {
-    has_problem(member, MemberView::DIVERGED)
-}
-
-fn has_problem(member: &MemberView, problem: &str) -> bool {
-    member.problems.iter().any(|it| it == problem)
+    member.has_problem(MemberView::DIVERGED)
 }
 
 fn state(member: &MemberView) -> String {
@@ -317,9 +313,9 @@ fn handshake_hint(view: &ClusterView) -> Option<String> {
 fn restriction_hints(view: &ClusterView) -> Vec<String> {
     let voters = || view.members.iter().filter(|member| member.voter);
     let hint = |member: &MemberView| {
-        let why = if has_problem(member, MemberView::TRUNCATED_TAIL) {
+        let why = if member.has_problem(MemberView::TRUNCATED_TAIL) {
             "it truncated its log tail at its start, and that may have been acknowledged data"
-        } else if has_problem(member, MemberView::DATA_LOSS) {
+        } else if member.has_problem(MemberView::DATA_LOSS) {
             "it lost unsynced acknowledgements, or its disk was copied or rolled back"
         } else {
             return None;
@@ -365,7 +361,7 @@ fn hint(view: &ClusterView) -> String {
             };
             let hint = match member.error {
                 Some(_) => format!("Node {node}: fix the error above{}.", after_fix(&[member])),
-                None if member.problems.iter().any(|p| p == MemberView::UNRESOLVED) => format!(
+                None if member.has_problem(MemberView::UNRESOLVED) => format!(
                     "Node {node}: the host in {} does not resolve here: correct DNS or /etc/hosts.",
                     member.address
                 ),

@@ -71,7 +71,7 @@ pub const NO_QUORUM_WITH_PROGRESS_REMEDY: &str =
 /// unlike one that reaches no quorum. Only the leader's view has those problems.
 pub fn lacks_quorum_with_progress(view: &ClusterView) -> bool {
     let is_stuck = |member: &&MemberView| {
-        member.problems.iter().any(|it| it == MemberView::BEHIND_RETENTION || it == MemberView::NO_PROGRESS)
+        member.has_problem(MemberView::BEHIND_RETENTION) || member.has_problem(MemberView::NO_PROGRESS)
     };
     let voters = || view.members.iter().filter(|member| member.voter);
     let (stuck, advancing): (Vec<_>, Vec<_>) = voters().filter(|member| member.connected).partition(is_stuck);
@@ -154,7 +154,7 @@ pub fn failover_blockers(view: &ClusterView, standby: &MemberView) -> Vec<Failov
         return all;
     }
     // Replication lag is reported below, with its size.
-    let lags = standby.problems.iter().any(|it| it == MemberView::LAGGING);
+    let lags = standby.has_problem(MemberView::LAGGING);
     for problem in standby.problems.iter().filter(|it| *it != MemberView::LAGGING) {
         add(problem.clone(), remedy(problem));
     }

@@ -135,6 +135,7 @@ impl CommandContext {
     /// compared while clients are served.
     async fn await_agreement(&mut self, term: Term, index: LogIndex, steps: &Steps) {
         let timeout_ns = self.status.voters_timeout_ns.load(Ordering::Relaxed);
+        debug_assert!(timeout_ns > 0, "the replica publishes its timeout before a term's first batch is applied");
         let until_ns = steps.now_ns() + timeout_ns;
         let agreed = || (self.status.confirmed_index() >= index || self.status.leading() != Some(term)).then_some(());
         let agreed = steps.wait_until(until_ns, ENGINE_PAUSE, agreed).await;

@@ -16,7 +16,10 @@ impl RaftNode {
     pub fn set_round_trips(&mut self, round_trips: impl Iterator<Item = (NodeId, u64)>) {
         self.round_trips.clear();
         self.round_trips.push((self.config.node, 0));
-        self.round_trips.extend(round_trips);
+        for (node, ns) in round_trips {
+            debug_assert!(self.round_trips.iter().all(|(other, _)| *other != node), "node {node} would count twice");
+            self.round_trips.push((node, ns));
+        }
         self.round_trips.sort_unstable_by_key(|(_, ns)| *ns);
     }
 

@@ -92,6 +92,8 @@ pub struct HealthMonitor {
     /// The most advanced log that a peer has reported. The loss of a promotion is measured against
     /// it.
     pub furthest: Option<LogReport>,
+    /// Each peer's last report of its log, and when it arrived. It outlives the connection.
+    pub last_reports: Vec<(NodeId, LogReport, u64)>,
     /// When another voter last reported its log position.
     pub voter_report_ns: Option<u64>,
     /// The freshest of those reports was sent after this time.
@@ -143,6 +145,7 @@ impl HealthMonitor {
             voters: Vec::new(),
             stalled: Vec::new(),
             furthest: None,
+            last_reports: Vec::new(),
             voter_report_ns: None,
             voter_sent_after_ns: 0,
             slow_link: SlowLink::default(),
@@ -169,6 +172,8 @@ impl HealthMonitor {
                     self.voter_sent_after_ns = self.voter_sent_after_ns.max(peers.sent_after_ns(from));
                 }
                 self.peer_reports.handle_position(from, position);
+                self.last_reports.retain(|(node, ..)| *node != from);
+                self.last_reports.push((from, position, self.platform.monotonic_ns()));
                 let known = self.furthest.map(|furthest| furthest.order());
                 if known.is_none_or(|known| position.order() >= known) {
                     self.furthest = Some(position);

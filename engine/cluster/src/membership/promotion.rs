@@ -74,7 +74,10 @@ pub enum PromotionRefused {
          loses what no running node has"
     )]
     HasQuorum { reached: usize, voters: usize },
-    #[error("node {node} is connected and has {records} more records, which would be lost: run the command there")]
+    #[error(
+        "node {node} has {records} more records, which would be lost: run the command there. If that node has just failed and cannot \
+         be started, repeat the command here"
+    )]
     PeerHasLongerLog { node: NodeId, records: u64 },
     #[error(
         "this node is still catching up: its clients' streams do not reach back to the day's first message, so today's messages could \
@@ -157,6 +160,8 @@ pub struct ClusterState {
     pub time_step: TimeStep,
     /// The most advanced log that a peer has reported.
     pub furthest: Option<LogReport>,
+    /// See [`HealthMonitor::last_reports`].
+    pub last_reports: Vec<(NodeId, LogReport, u64)>,
     /// When another voter last reported its log position.
     pub voter_report_ns: Option<u64>,
     /// See [`HealthMonitor::stale_ns`].
@@ -194,6 +199,7 @@ impl ClusterState {
         Self {
             own,
             furthest: health.furthest,
+            last_reports: health.last_reports.clone(),
             voter_report_ns: health.voter_report_ns,
             stale_ns: health.stale_ns(),
             absent,
@@ -292,7 +298,10 @@ impl ClusterState {
         if !self.is_synced || raft.health().is_catching_up {
             return Err(PromotionRefused::NotCaughtUp);
         }
-        let longest = self.connected.iter().max_by_key(|(_, position)| position.order());
+        // The probes take a second. A peer that has crashed in that time may come back with its log.
+        let recent = self.last_reports.iter().filter(|(.., arrived_ns)| *arrived_ns >= request.since_ns);
+        let peers = Vec::from_iter(recent.map(|(node, position, _)| (*node, *position)).chain(self.connected.clone()));
+        let longest = peers.iter().max_by_key(|(_, position)| position.order());
         if let Some((node, position)) = longest.filter(|(_, p)| p.order() > self.own.order()) {
             let records = position.sequence.saturating_sub(self.own.sequence);
             return Err(PromotionRefused::PeerHasLongerLog { node: *node, records });

@@ -5,7 +5,7 @@ use crate::support::leadership::{leads, serves};
 use crate::support::membership::repeat_until;
 use crate::support::recovery::{fenced_nodes, promote_with_any_loss};
 use crate::support::site::{STANDBY, Venue};
-use lockstep_api::admin::protocol::{AddNode, ChangeState, Command};
+use lockstep_api::admin::protocol::{AcceptedLoss, AddNode, ChangeState, Command, Outcome, PromoteNode};
 use lockstep_api::config::JOURNAL_DIRECTORY;
 use lockstep_journal::directory::{HardStateLoad, read_meta};
 use lockstep_journal::storage::Storage;
@@ -56,6 +56,32 @@ fn stray_copy_of_standby_is_not_promoted() {
     assert!(reason.contains("does not accept this one"), "{reason}");
     assert!(reason.contains("another node with this id is already connected"), "{reason}");
     venue.trade();
+}
+
+/// Regression: the longer log was looked at only after the probes of the lost site. If its node crashed in that second,
+/// the promotion gave up records that a restart would have saved.
+#[test]
+fn a_longer_log_refuses_a_promotion_even_if_its_node_crashes_during_the_command() {
+    let mut venue = Venue::with_standby();
+    venue.cluster.network.partition(&[1, 2, 3].map(host_ip), &[host_ip(4)]);
+    venue.trade();
+    let cluster = &mut venue.cluster;
+    cluster.run_for(LONG);
+    cluster.network.heal_all();
+    cluster.network.partition(&[1, 2].map(host_ip), &[3, 4].map(host_ip));
+    (0..STANDBY).for_each(|at| cluster.nodes[at].running = None);
+    cluster.nodes[2].start();
+    cluster.run_for(2 * LONG);
+    let request =
+        PromoteNode { fenced_by: "a test".to_owned(), accept_loss: AcceptedLoss::Unknown, ..PromoteNode::default() };
+    let reply = cluster.nodes[STANDBY].running.as_ref().unwrap().commands.give(Command::PromoteNode(request), "a test");
+    cluster.run_for(Duration::from_millis(200));
+    cluster.nodes[2].running = None;
+    cluster.run_for(2 * LONG);
+    let outcome = reply.try_recv().unwrap();
+    assert!(matches!(&outcome, Outcome::Error(it) if it.message.contains("node 3 has")), "{outcome:?}");
+    // If that node stays down, the operator must still get a leader.
+    assert_eq!(promote_with_any_loss(cluster, STANDBY), None);
 }
 
 fn timeline_id(cluster: &Cluster, at: usize) -> u64 {

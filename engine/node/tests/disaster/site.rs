@@ -411,8 +411,8 @@ fn only_node_with_longest_log_is_promoted() {
     venue.cluster.network.heal_all();
     venue.cluster.run_for(LONG);
     let refused = venue.promote("the peers are powered off").unwrap_err();
-    let expected = format!("node {} is connected and has", survivor + 1);
-    assert!(refused.contains(&expected), "{refused}");
+    let expected = format!("node {} has", survivor + 1);
+    assert!(refused.contains(&expected) && refused.contains("more records"), "{refused}");
 
     // The promotion fences the standby, which exits.
     venue.cluster.nodes[STANDBY].may_exit = true;

@@ -175,19 +175,23 @@ impl ClusterTime {
         }
     }
 
-    /// Why this node has no cluster time, and the remedy.
-    pub(crate) fn why_unknown(&self, log_ns: u64) -> String {
+    /// Which clock keeps this node from having cluster time, and the remedy. `None` if no clock is to blame: the node
+    /// then waits for other voters.
+    pub(crate) fn why_unknown(&self, log_ns: u64) -> Option<String> {
         if let Err(refusal) = compare_with_log(self.clock.host_ns(), log_ns, self.accept_clock) {
-            return refusal.to_string();
+            return Some(refusal.to_string());
+        }
+        if self.peers.iter().all(|peer| peer.is_host_within(OFFSET_NS_MAX)) {
+            return None;
         }
         let describe = |peer: &PeerClock| format!("node {}: {}", peer.node, signed_span(peer.ahead_ns()));
         let peers: Vec<_> = self.peers.iter().map(describe).collect();
-        format!(
+        Some(format!(
             "no quorum of host clocks agrees within {} s (relative to this one, {}). Correct the wrong clock (`timedatectl`, \
              `chronyc tracking`), which needs no restart, or start another voter",
             OFFSET_NS_MAX / 1_000_000_000,
-            if peers.is_empty() { "no peer has reported its time".to_owned() } else { peers.join(", ") }
-        )
+            peers.join(", ")
+        ))
     }
 
     /// `log_ns`: the time of the last batch.
@@ -203,4 +207,25 @@ impl ClusterTime {
 
 fn difference(minuend_ns: u64, subtrahend_ns: u64) -> i64 {
     minuend_ns.wrapping_sub(subtrahend_ns).cast_signed()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use lockstep_runtime::platform::SimulatedMachine;
+
+    /// Regression: after a power loss in a site switch, the log said "Correct the wrong clock" of clocks that agreed.
+    #[test]
+    fn only_a_clock_that_differs_is_blamed() {
+        const HOUR_NS: u64 = 3_600_000_000_000;
+        let now_ns = 100 * HOUR_NS;
+        let machine = Arc::new(SimulatedMachine::new(1, now_ns, "none".as_ref()));
+        let mut time = ClusterTime::new(Arc::new(SteadyClock::new(machine)), false);
+        let report = |host_ns| ClockReport { host_ns, cluster_ns: None, leads: false };
+        time.handle_report(NodeId(2), report(now_ns), false);
+        assert_eq!(time.why_unknown(now_ns), None);
+        assert!(time.why_unknown(now_ns + HOUR_NS).is_some());
+        time.handle_report(NodeId(3), report(now_ns + HOUR_NS), false);
+        assert!(time.why_unknown(now_ns).is_some_and(|why| why.contains("node 3: +")));
+    }
 }

@@ -527,11 +527,11 @@ impl HealthMonitor {
                 %reported_by,
                 "cluster: this node cannot reach the leader: check the network between them"
             );
-        } else if log.raft.health().lacks_cluster_time && own.restriction.is_none() {
-            tracing::error!(
-                "cluster: this node cannot lead, because no peer has cluster time and {}",
-                self.time.why_unknown(own.timestamp)
-            );
+        } else if log.raft.health().lacks_cluster_time
+            && own.restriction.is_none()
+            && let Some(why) = self.time.why_unknown(own.timestamp)
+        {
+            tracing::error!("cluster: this node cannot lead, because no peer has cluster time and {why}");
         } else if !missing.is_empty() && any_is(Restriction::TruncatedTail) {
             tracing::error!(
                 missing,

@@ -758,7 +758,8 @@ mod tests {
             });
             standby.promotion = serde_json::from_value(promotion).unwrap();
             for text in [status(&standby, None), status(&standby, Some(&leader))] {
-                assert_eq!(text.contains("would be lost"), stale_ms.is_none(), "{text}");
+                // Regression: the standby's own figure followed the leader's, and contradicted it.
+                assert_eq!(text.matches("would be lost").count(), usize::from(stale_ms.is_none()), "{text}");
                 assert_eq!(text.contains("stale information"), stale_ms.is_some(), "{text}");
                 assert_eq!(text.contains("stale by up to 5000 ms"), stale_ms.is_some(), "{text}");
             }

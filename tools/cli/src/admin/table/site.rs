@@ -20,13 +20,18 @@ pub struct FailoverBlocker {
 pub fn lines(view: &ClusterView, fullest: &ClusterView) -> String {
     let is_standby = view.members.iter().any(|member| member.standby && member.node == view.node);
     let mut text = String::new();
-    if fullest.leader == Some(fullest.node) {
+    let has_leaders_view = fullest.leader == Some(fullest.node);
+    if has_leaders_view {
         let site = if is_standby && view.node != fullest.node { "the leader's site" } else { "this site" };
         let standbys = fullest.members.iter().filter(|member| member.standby);
         text.extend(standbys.map(|member| standby_lines(fullest, member, site)));
     }
     if is_standby && let Some(promotion) = &view.promotion {
-        text += &promotion_preview(promotion, view.leader);
+        // The leader also counts the records that are on their way. This node's lower figure would contradict it.
+        text += &match has_leaders_view && promotion.synced && promotion.stale_ms.is_none() {
+            true => format!("If this node were promoted now: {}.\n", readiness(promotion)),
+            false => promotion_preview(promotion, view.leader),
+        };
     }
     if let Some(why) = &fullest.switch_refused {
         text += &format!("`lockstep cluster switch-site` WOULD BE REFUSED NOW: {why}.\n");
@@ -267,11 +272,15 @@ fn promotion_preview(promotion: &PromotionView, leader: Option<u64>) -> String {
         Some(ms) => format!("last contact with a voter {ms} ms ago"),
         None => "no contact with a voter since it started".to_owned(),
     };
-    let ready = match promotion.unapplied {
+    let ready = readiness(promotion);
+    format!("{split_brain_warning}If this node were promoted now: {lost} ({last_contact}); {ready}.\n")
+}
+
+fn readiness(promotion: &PromotionView) -> String {
+    match promotion.unapplied {
         0 => "its state is ready, so clients could log in within milliseconds".to_owned(),
         batches => format!("it would have to apply {batches} batches first"),
-    };
-    format!("{split_brain_warning}If this node were promoted now: {lost} ({last_contact}); {ready}.\n")
+    }
 }
 
 #[cfg(test)]

@@ -50,7 +50,7 @@ pub struct ClusterConfig {
     #[serde(rename = "heartbeat", with = "Milliseconds")]
     pub heartbeat_ms: u64,
     /// A follower starts an election after one to two times this period without contact with the leader. At least
-    /// three heartbeats.
+    /// three heartbeats. A node that is far from the other voters waits longer, so distance needs no change here.
     #[serde(rename = "election_timeout", with = "Milliseconds")]
     pub election_timeout_ms: u64,
     /// After a power loss, how long a node waits in all for absent voters, standbys and its backup, in case a disk has

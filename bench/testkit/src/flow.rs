@@ -329,7 +329,7 @@ impl Flow {
             } else if (self.stop)() {
                 break Err(FlowError::Interrupted);
             } else if Instant::now() >= until {
-                let what = "the cluster has no leader";
+                let what = "the clients have reached no leader";
                 let state = self.state();
                 break Err(FlowError::Timeout { what, timeout, state });
             }

@@ -248,13 +248,13 @@ async def the_demos_commands_work_when_pasted(binary, directory):
     with Processes(binary, directory) as venue:
         demo = venue.start("demo", binary, "demo", "--cluster", "--stay", "--duration", "2s", "--dir", "demo")
         await eventually(lambda: expect("console of node 1" in venue.log("demo"), True, venue.log("demo")))
-        script = re.search(r"# Buy.*?\nEND\n", venue.log("demo"), re.DOTALL)[0]
-        assert f"http://{API}" in script and "127.0.0.1:9002" in script, script
+        cd, buy, look = re.search(r"\n(cd .*?)(# Buy.*?)(# See.*?)# Kill", venue.log("demo"), re.DOTALL).groups()
+        assert f"http://{API}" in await venue.run("sh", "-ec", cd + "cat bot.py") and "127.0.0.1:9002" in buy, buy
         environment = os.environ | {"PATH": f"{os.path.dirname(sys.executable)}:/bin"}
         for balance in ["10.02", "10.04"]:
-            output = await venue.run("sh", "-ec", script, env=environment)
+            output = await venue.run("sh", "-ec", cd + buy, env=environment)
             assert re.search(rf"bought 0.01 at \d+.* and have {balance}\n", output), output
-        output = await venue.run("sh", "-ec", re.search(r"# See.*?\n\n", venue.log("demo"), re.DOTALL)[0])
+        output = await venue.run("sh", "-ec", cd + look)
         assert "BTC-USD trading" in output and "post_only_reprice is on" in output, output
         demo.terminate()
         expect(await asyncio.to_thread(demo.wait), 0, "the demo's exit code")

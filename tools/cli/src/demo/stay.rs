@@ -46,7 +46,8 @@ enum State {
 pub fn run(binary: &Path, path: &Path, node_count: usize) -> Result<(), DemoError> {
     let layout = Layout::create(binary, &path.join("live"), node_count)?;
     let mut services = start_nodes(&layout)?;
-    let key = fund_and_issue_key(&layout)?;
+    let written = write_shortcuts(&layout, &fund_and_issue_key(&layout)?);
+    written.map_err(|error| DemoError::Directory { what: "cannot write to", path: layout.path.clone(), error })?;
     // The front ends start after the funding, so that the consoles' charts do not mark the seeding of the venue.
     services.extend(start_front_ends(&layout)?);
     let mut market = Market::new(&layout.market_password, layout.gateway, SEED)?;
@@ -66,7 +67,7 @@ pub fn run(binary: &Path, path: &Path, node_count: usize) -> Result<(), DemoErro
         if leader.is_some() {
             print_line(&format!("node {} is the new leader", at + 1));
         } else if (0..node_count).all(|at| has(at, CounterId::FeedLive)) && layout.services().all(is_listening) {
-            print_instructions(&layout, &services, at, &key);
+            print_instructions(&layout, &services, at);
         } else {
             continue;
         }
@@ -181,7 +182,22 @@ impl Service {
     }
 }
 
-fn print_instructions(layout: &Layout, services: &[Service], leader: usize, key: &ApiKey) {
+/// Puts `./lockstep` and `bot.py` into the venue's directory, so that the instructions fit one screen.
+fn write_shortcuts(layout: &Layout, ApiKey { key, secret, passphrase }: &ApiKey) -> std::io::Result<()> {
+    let trading = layout.trading;
+    let bot = format!(
+        r#"import ccxt
+venue = ccxt.coinbaseexchange({{"apiKey": "{key}", "secret": "{secret}", "password": "{passphrase}"}})
+venue.urls["api"] = {{"public": "http://{trading}", "private": "http://{trading}"}}
+order = venue.create_order("BTC/USD", "market", "buy", 0.01)
+print("bought", order["filled"], "at", order["average"], "and have", venue.fetch_balance()["BTC"]["total"])
+"#
+    );
+    std::fs::write(layout.path.join("bot.py"), bot)?;
+    std::os::unix::fs::symlink(&layout.binary, layout.path.join("lockstep"))
+}
+
+fn print_instructions(layout: &Layout, services: &[Service], leader: usize) {
     let pid = |at: usize| services[at].pid().expect("its feed is live");
     let console = |at: usize| {
         let role = if at == leader { "leader" } else { "follower" };
@@ -189,35 +205,29 @@ fn print_instructions(layout: &Layout, services: &[Service], leader: usize, key:
     };
     let consoles = Vec::from_iter((0..layout.nodes.len()).map(console)).join("\n");
     // A follower, if there is one, still answers after the leader was killed.
-    let config = layout.nodes[(leader + 1) % layout.nodes.len()].config.display();
-    let Layout { gateway, fix, json_feed, trading, passwords: [alfa, beta], .. } = layout;
-    let ApiKey { key, secret, passphrase } = key;
-    let binary = layout.binary.display();
+    let config = format!("node-{}/venue.toml", (leader + 1) % layout.nodes.len() + 1);
+    let Layout { gateway, fix, json_feed, passwords: [alfa, beta], .. } = layout;
+    let directory = layout.path.display();
     let down_s = RESTART_DELAY.as_secs();
     let leader_pid = pid(leader);
     print_line(&format!(
-        r#"
+        r"
 A funded 24/7 venue now trades until Ctrl-C. Paste these into another terminal.
-# Buy some bitcoin:
-LOCKSTEP_PASSWORD={alfa} {binary} order --address {gateway} --user ALFA01 buy 0.01 BTC-USD --market
-# The same as a bot, after `pip install ccxt`:
-python3 - <<'END'
-import ccxt
-venue = ccxt.coinbaseexchange({{"apiKey": "{key}", "secret": "{secret}", "password": "{passphrase}"}})
-venue.urls["api"] = {{"public": "http://{trading}", "private": "http://{trading}"}}
-order = venue.create_order("BTC/USD", "market", "buy", 0.01)
-print("bought", order["filled"], "at", order["average"], "and have", venue.fetch_balance()["BTC"]["total"])
-END
+cd '{directory}'
+# Buy some bitcoin, and then again as a bot, which needs `pip install ccxt`:
+LOCKSTEP_PASSWORD={alfa} ./lockstep order --address {gateway} \
+  --user ALFA01 buy 0.01 BTC-USD --market
+python3 bot.py
 # See the order book, and change a matching rule:
-{binary} admin --config {config} show book BTC-USD
-{binary} feature --config {config} activate post_only_reprice=on
-
+./lockstep admin --config {config} show book BTC-USD
+./lockstep feature --config {config} activate post_only_reprice=on
 # Kill the leader, which restarts after {down_s} s:
 kill -9 {leader_pid}
 
-FIX 4.4 (docs/reference/fix.md): address {fix}, SenderCompID BETA01, TargetCompID LOCKSTEP, Password {beta}
+FIX 4.4 (docs/reference/fix.md): address {fix},
+  SenderCompID BETA01, TargetCompID LOCKSTEP, Password {beta}
 market data: http://{json_feed}/products, and ITCH at {}
-{consoles}"#,
+{consoles}",
         layout.nodes[0].feed
     ));
 }

@@ -56,9 +56,14 @@ fn demo_with_stay_shows_a_book_and_stops_cleanly() {
     let address = address.trim_end_matches('/');
     std::net::TcpStream::connect(address).expect("the monitor listens");
     let text = demo.stdout();
+    let (_, instructions) = text.split_once("another terminal.\n").expect("instructions");
+    let (change_directory, commands) = instructions.split_once('\n').expect("commands");
+    assert!(commands.lines().count() < 22 && commands.lines().all(|line| line.len() <= 80), "{commands}");
+    let commands = commands.replace("\\\n", "");
     for (part, expected) in [("show book", "bid"), (" order --address ", "executed: ")] {
-        let line = text.lines().find(|line| line.contains(part)).expect("a command");
-        let output = Command::new("sh").args(["-c", line]).output_in_time().expect("the command runs");
+        let line = commands.lines().find(|line| line.contains(part)).expect("a command");
+        let script = format!("{change_directory} && {line}");
+        let output = Command::new("sh").args(["-c", &script]).output_in_time().expect("the command runs");
         assert!(String::from_utf8_lossy(&output.stdout).contains(expected), "{line}: {output:?}");
     }
     let (_, fix) = text.split_once("fix.md): ").expect("how to connect with FIX");

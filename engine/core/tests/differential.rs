@@ -436,6 +436,7 @@ fn matches_oracle_with_funds() {
 }
 
 #[test]
+#[ignore = "slow: CI runs it"]
 fn detects_each_injected_fault_of_funds() {
     for fault in FUNDS_FAULTS.into_iter().chain(CORRECTED_FUNDS_FAULTS) {
         let has_market_buys = CORRECTED_FUNDS_FAULTS.contains(&fault);
@@ -680,6 +681,7 @@ fn detects_each_injected_fault_of_expiry() {
 /// Each fault changes one line of the oracle. A comparison that missed it would also miss the same
 /// bug in the machine.
 #[test]
+#[ignore = "slow: CI runs it"]
 fn detects_each_injected_fault() {
     for fault in FAULTS {
         // Allocations among several orders at one price are rare in the other mix.
@@ -748,6 +750,7 @@ fn matches_oracle_with_large_batches() {
 
 /// These faults are invisible with one record in each batch.
 #[test]
+#[ignore = "slow: CI runs it"]
 fn detects_each_injected_fault_within_batches() {
     for fault in BATCH_FAULTS {
         let fails = |longest: usize| {

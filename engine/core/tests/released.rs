@@ -150,6 +150,7 @@ fn logs(are_written: bool) -> Vec<Log> {
 /// Ensures that no rule can change without changing the result of some day. Regression: the test had its own list of
 /// the faults, which lacked those of brokers and of market buys.
 #[test]
+#[ignore = "slow: CI runs it"]
 fn released_days_detect_every_fault() {
     let logs = logs(false);
     assert!(logs.iter().all(|log| !shows(log, Fault::None)));

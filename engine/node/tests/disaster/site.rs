@@ -260,6 +260,7 @@ fn empty_node_is_never_promoted() {
 /// Regression: a crash interrupted the promotion of a voter. Its log ended with a batch of a later
 /// term, so it won the next election, and orders that the other two had acknowledged were lost.
 #[test]
+#[ignore = "slow: CI runs it"]
 fn interrupted_promotion_does_not_win_election() {
     let mut venue = Venue::with_standby();
     venue.cluster.nodes[STANDBY].running = None;

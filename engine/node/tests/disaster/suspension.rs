@@ -188,6 +188,7 @@ fn a_suspension_outlasts_the_day() {
 /// Regression: 1,030 deposits evicted the suspension from the cache of admin commands. The status then showed an
 /// ordinary stop, and the instrument stayed halted when the venue was enabled.
 #[test]
+#[ignore = "slow: CI runs it"]
 fn routine_commands_do_not_end_a_suspension() {
     let corrections = ["corrections_0_3", "corrections_0_4"];
     for (features, day_every) in [(&[][..], usize::MAX), (&[], 200), (&corrections, usize::MAX)] {

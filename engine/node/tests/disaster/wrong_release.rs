@@ -109,6 +109,7 @@ fn start(cluster: &mut Cluster, at: usize, is_wrong: bool) {
 }
 
 #[test]
+#[ignore = "slow: CI runs it"]
 fn two_wrong_followers_that_outvote_the_leader_suspend_the_venue_and_all_three_roll_back() {
     let mut venue = Venue::new([false, true, true]);
     let [old, ..] = venue.nodes;

@@ -71,6 +71,7 @@ fn restart_all(cluster: &mut Cluster) {
 /// Regression: the first address that a node knew won. Node 1 stayed disconnected after a move until all others had
 /// restarted, and clients were sent to the old address of any other node.
 #[test]
+#[ignore = "slow: CI runs it"]
 fn every_node_moves_by_an_edit_of_its_own_file() {
     let mut cluster = Cluster::new();
     let mut clients = cluster.log_in(Default::default());
@@ -206,6 +207,7 @@ fn promotion_tries_every_address_of_a_peer() {
 
 /// Regression: a removed node that knew none of the present voters ran on for ever, without a word.
 #[test]
+#[ignore = "slow: CI runs it"]
 fn removed_node_says_that_it_is_isolated_until_it_is_given_a_member() {
     let mut cluster = Cluster::new();
     cluster.await_leader();

@@ -100,6 +100,7 @@ impl Load {
 /// Regression: `TimeoutNow` overtook the commit of the membership, and the standby then lost every election. The
 /// command sometimes reported success all the same.
 #[test]
+#[ignore = "slow: CI runs it"]
 fn a_site_switch_ends_with_a_leader_that_has_committed() {
     for (far, round_trip_ms) in [(&[4][..], 104), (&[4], 300), (&[4, 5, 6], 300)] {
         let mut cluster = two_sites(&[1, 2, 3], far, true, round_trip_ms);
@@ -140,6 +141,7 @@ fn fail_leader(cluster: &mut Cluster, is_frozen: bool) -> Duration {
 
 /// Regression: no election outlasted a round trip above the election timeout.
 #[test]
+#[ignore = "slow: CI runs it"]
 fn a_distant_voter_is_redundancy() {
     for (round_trip_ms, is_frozen) in [(110, true), (300, true), (300, false)] {
         let mut cluster = two_sites(&[1, 2], &[3], false, round_trip_ms);
@@ -180,6 +182,7 @@ fn an_evenly_distant_cluster_keeps_its_leader_and_reports_no_problem() {
 }
 
 #[test]
+#[ignore = "slow: CI runs it"]
 fn distant_nodes_do_not_delay_a_failover_between_nearby_voters() {
     for (near, are_standbys) in [(&[1, 2, 3][..], true), (&[1, 2, 3, 4], false)] {
         for (is_frozen, limit) in [(false, 40 * MS), (true, 160 * MS)] {
@@ -208,6 +211,7 @@ fn nearby_voters_elect_soon_after_a_long_partition() {
 
 /// Regression: at most 4,096 batches were in flight, which is 27,000 a second at this distance.
 #[test]
+#[ignore = "slow: CI runs it"]
 fn a_distant_standby_keeps_up_with_100_000_single_orders_a_second() {
     const STEP: Duration = Duration::from_micros(10);
     let mut cluster = two_sites(&[1], &[2], true, 150);
@@ -225,6 +229,7 @@ fn a_distant_standby_keeps_up_with_100_000_single_orders_a_second() {
 }
 
 #[test]
+#[ignore = "slow: CI runs it"]
 fn a_slow_or_absent_standby_costs_no_latency() {
     let latencies = |fault: fn(&mut Cluster)| {
         let mut cluster = two_sites(&[1, 2, 3], &[4], true, 0);
@@ -240,6 +245,7 @@ fn a_slow_or_absent_standby_costs_no_latency() {
 /// Regression: the log that a standby had missed filled the queue of the leader's uplink, so that orders waited and the
 /// followers started an election.
 #[test]
+#[ignore = "slow: CI runs it"]
 fn a_standby_that_catches_up_leaves_a_shared_link_to_the_voters() {
     let mut cluster = two_sites(&[1, 2, 3], &[4], true, 150);
     let mut load = Load::new(&mut cluster);
@@ -310,6 +316,7 @@ fn a_wrong_clock_is_still_found_at_a_distance() {
 
 /// Regression: every node was healthy while each order took 400 ms, and a transfer failed.
 #[test]
+#[ignore = "slow: CI runs it"]
 fn a_leader_behind_a_slow_link_is_reported_and_can_be_moved() {
     let mut cluster = two_sites(&[1], &[2, 3], false, 2);
     for round_trip_ms in (20..=400).step_by(20) {
@@ -344,6 +351,7 @@ fn a_transfer_to_a_dead_nearby_node_stops_the_sequencer_for_one_election_timeout
 /// Regression: at a distance both nodes often dial at once, and one connection replaces the other. A repair's request
 /// was lost with the first, and the node waited 10 s for the response.
 #[test]
+#[ignore = "slow: CI runs it"]
 fn a_repair_survives_crossed_connections() {
     for standby_boots_after in [400 * MS, 500 * MS, 600 * MS] {
         let mut cluster = two_sites(&[1], &[2], true, 300);

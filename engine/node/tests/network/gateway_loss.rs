@@ -76,6 +76,7 @@ impl Venue {
 /// Regression: one link between the only gateway and the leader broke. All nodes stayed healthy, the leader stayed, and
 /// the gateway disconnected its clients after its grace period.
 #[test]
+#[ignore = "slow: CI runs it"]
 fn leader_without_a_gateway_hands_over_to_a_follower_with_one_and_does_not_flap() {
     let mut venue = Venue::new();
     let first = venue.leader;
@@ -90,6 +91,7 @@ fn leader_without_a_gateway_hands_over_to_a_follower_with_one_and_does_not_flap(
 }
 
 #[test]
+#[ignore = "slow: CI runs it"]
 fn leader_stays_when_the_gateway_stops_restarts_or_is_revoked() {
     let mut venue = Venue::new();
     let leader = venue.leader;

@@ -74,6 +74,7 @@ fn stalled_follower_is_no_redundancy() {
 
 /// Regression: a leader whose NIC for clients was gone kept leading, and the followers kept redirecting clients to it.
 #[test]
+#[ignore = "slow: CI runs it"]
 fn leader_without_client_interface_hands_over() {
     for (has_address, is_up) in [(false, true), (true, false)] {
         let (mut cluster, lost) = with_interfaces();
@@ -123,6 +124,7 @@ fn leader_whose_stream_writes_hang_hands_over() {
 /// Regression: a new standby counted as caught up once it had replicated the log, while its engine still allocated the
 /// state. The site switch that `cluster rejoin` requested next was refused.
 #[test]
+#[ignore = "slow: CI runs it"]
 fn new_node_has_caught_up_only_when_it_has_applied_the_log() {
     for standby in [true, false] {
         let mut cluster = Cluster::new();
@@ -195,6 +197,7 @@ fn backup_does_not_fail_while_the_node_waits_for_a_quorum() {
 /// Regression: a node whose control thread was stuck counted as healthy, although it could neither roll a day nor
 /// execute a command.
 #[test]
+#[ignore = "slow: CI runs it"]
 fn leader_with_a_stuck_control_thread_hands_over() {
     let mut cluster = Cluster::new();
     let stuck = cluster.await_leader();

@@ -401,6 +401,7 @@ fn ending_the_wait_by_command_also_skips_terms() {
 /// than the lost one and has no orders, the voter leaves the choice to the operator, because the standby's log is
 /// longer.
 #[test]
+#[ignore = "slow: CI runs it"]
 fn a_late_standby_of_a_rolled_back_term_stops_trading() {
     let cases = [Ordering::Greater, Ordering::Less].map(|term| LATER_ORDERS.map(|orders| (orders, term)));
     for (later_orders, later_term) in cases.concat() {

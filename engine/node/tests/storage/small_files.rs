@@ -65,6 +65,7 @@ fn with_stopped_follower() -> (Cluster, usize) {
 /// Regression: one flipped bit in `journal.meta`, in the seals or in `streams.life` ended every start with a code after
 /// which systemd does not restart the node.
 #[test]
+#[ignore = "slow: CI runs it"]
 fn a_node_starts_with_any_small_file_damaged() {
     let (mut cluster, at) = with_stopped_follower();
     let disk = cluster.nodes[at].disk.clone();

@@ -3,7 +3,7 @@
 
 use crate::budget::Budget;
 use crate::cargo::{Executable, dev_tests, sim_executable};
-use crate::rust_tests::run_host_tests;
+use crate::rust_tests::run_ignored_tests;
 use crate::seed::fresh_seed;
 use crate::transcript::expected_skips;
 use anyhow::{Context, Result, ensure};
@@ -65,7 +65,7 @@ fn run(sh: &Shell, tests: &Executable, arguments: &[&str]) -> Result<()> {
     let expected = [expected_skips(sh)?, vec!["LOCKSTEP_BYPASS=1"]].concat();
     let transcript = tests.test(sh, arguments)?;
     transcript.check_tests(&expected)?;
-    run_host_tests(sh, tests, transcript.text(), &expected)
+    run_ignored_tests(sh, tests, transcript.text(), &expected)
 }
 
 fn is_of_engine(tests: &Executable) -> bool {

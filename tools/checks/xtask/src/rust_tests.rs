@@ -10,6 +10,8 @@ use xshell::{Shell, cmd};
 
 /// How the test harness reports a test with `#[ignore = "depends on the host: …"]`.
 const HOST_TEST: &str = " ... ignored, depends on the host";
+/// How it reports a test that the README's command leaves out only to save time.
+const SLOW_TEST: &str = " ... ignored, slow: CI runs it";
 
 pub fn run(sh: &Shell) -> Result<()> {
     // The output is parsed.
@@ -31,24 +33,28 @@ pub fn run(sh: &Shell) -> Result<()> {
     // The step `bypass` runs the tests that need this variable.
     let expected = [expected_skips(sh)?, vec!["LOCKSTEP_BYPASS=1"]].concat();
     let rest = check_each(&executables, |tests| match outputs.iter().find(|(path, _)| tests.path.ends_with(path)) {
-        Some((_, output)) => run_host_tests(sh, tests, output, &expected),
+        Some((_, output)) => run_ignored_tests(sh, tests, output, &expected),
         None => {
             let transcript = tests.test(sh, &[])?;
             transcript.check_skips(&expected)?;
-            run_host_tests(sh, tests, transcript.text(), &expected)
+            run_ignored_tests(sh, tests, transcript.text(), &expected)
         }
     });
     rest.and(run_other_doctests(sh, &targets, &readme))
 }
 
-/// Runs the tests that `output` reports as ignored because they depend on the host.
-pub fn run_host_tests(sh: &Shell, tests: &Executable, output: &str, expected_skips: &[&str]) -> Result<()> {
-    let names = host_tests(output);
+/// Runs the tests that `output` reports as ignored because they are slow or depend on the host.
+pub fn run_ignored_tests(sh: &Shell, tests: &Executable, output: &str, expected_skips: &[&str]) -> Result<()> {
+    let slow = run_named(sh, tests, &marked_tests(output, SLOW_TEST), &[], expected_skips);
+    // One at a time, because the child process of one test would briefly hold the file locks of another.
+    slow.and(run_named(sh, tests, &marked_tests(output, HOST_TEST), &["--test-threads=1"], expected_skips))
+}
+
+fn run_named(sh: &Shell, tests: &Executable, names: &[&str], options: &[&str], expected_skips: &[&str]) -> Result<()> {
     if names.is_empty() {
         return Ok(());
     }
-    // One at a time, because the child process of one test would briefly hold the file locks of another.
-    let transcript = tests.test(sh, &[&["--ignored", "--exact", "--test-threads=1"], &names[..]].concat())?;
+    let transcript = tests.test(sh, &[&["--ignored", "--exact"], options, names].concat())?;
     ensure!(transcript.contains(&format!("ok. {} passed", names.len())), "not all of {names:?} ran");
     transcript.check_skips(expected_skips)
 }
@@ -103,8 +109,8 @@ fn outputs_by_executable(output: &str) -> Vec<(&str, &str)> {
     output.split("     Running ").skip(1).filter_map(|part| part.split_once(" (")?.1.split_once(")\n")).collect()
 }
 
-fn host_tests(output: &str) -> Vec<&str> {
-    output.lines().filter_map(|line| Some(line.split_once(HOST_TEST)?.0.trim_start_matches("test "))).collect()
+fn marked_tests<'a>(output: &'a str, mark: &str) -> Vec<&'a str> {
+    output.lines().filter_map(|line| Some(line.split_once(mark)?.0.trim_start_matches("test "))).collect()
 }
 
 #[cfg(test)]
@@ -126,7 +132,8 @@ mod tests {
     fn host_tests_are_found_for_each_executable() {
         let output = "     Running unittests src/lib.rs (target/a-1)\ntest x ... ok\ntest y ... ignored, a child\n     \
                       Running tests/b.rs (target/b-2)\ntest m::z ... ignored, depends on the host: valgrind\n";
-        let found = outputs_by_executable(output).into_iter().map(|(path, output)| (path, host_tests(output)));
+        let found =
+            outputs_by_executable(output).into_iter().map(|(path, output)| (path, marked_tests(output, HOST_TEST)));
         assert_eq!(Vec::from_iter(found), [("target/a-1", vec![]), ("target/b-2", vec!["m::z"])]);
     }
 }

@@ -3,7 +3,6 @@
 use super::lane::LogBytes;
 use super::{StorageError, StorageFile, WriteMode, write_back};
 use crate::BLOCK_LENGTH;
-use crate::primitives::aligned::AlignedBuffer;
 use std::fs::File;
 use std::io;
 use std::os::fd::{AsRawFd, RawFd};
@@ -79,8 +78,12 @@ impl StorageFile for DirectFile {
     }
 
     fn write_log(&self, offset: u64, bytes: LogBytes<'_>) -> Result<(), StorageError> {
-        let mut last_block = AlignedBuffer::new(BLOCK_LENGTH as usize);
-        let (parts, count) = bytes.gather(&mut last_block);
+        /// Aligned for direct I/O. It is on the stack, because the journal's writer must not allocate.
+        #[repr(align(4096))]
+        struct Block([u8; BLOCK_LENGTH as usize]);
+        const { assert!(align_of::<Block>() as u64 == BLOCK_LENGTH) };
+        let mut last_block = Block([0; BLOCK_LENGTH as usize]);
+        let (parts, count) = bytes.gather(&mut last_block.0);
         let result = crate::host::os::write_memory(&self.file, &parts[..count], offset);
         let written = self.check("write", result)?;
         self.whole(offset, bytes.length() as usize, written)

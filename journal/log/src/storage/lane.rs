@@ -2,7 +2,6 @@
 #![allow(unsafe_code)]
 
 use super::{StorageError, StorageFile};
-use crate::primitives::aligned::AlignedBuffer;
 use crate::{BLOCK_LENGTH, LogBuffer, LogPosition};
 use std::collections::VecDeque;
 use std::os::fd::BorrowedFd;
@@ -33,8 +32,8 @@ impl<'a> LogBytes<'a> {
 
     /// The memory of one vectored write, and how many of its parts are used: the full blocks in the ring, then a copy
     /// of the rest in `last_block`. The ring's own last block may get the next batch while the write waits for the
-    /// disk, and after a power loss that unfinished batch would look like damage.
-    pub(super) fn gather(&self, last_block: &mut AlignedBuffer) -> ([libc::iovec; 2], usize) {
+    /// disk, and after a power loss that unfinished batch would look like damage. `last_block` is one aligned block.
+    pub(super) fn gather(&self, last_block: &mut [u8]) -> ([libc::iovec; 2], usize) {
         let rest = self.length % BLOCK_LENGTH;
         let full = self.length - rest;
         let part = |base: *const u8, length| libc::iovec { iov_base: base.cast_mut().cast(), iov_len: length as usize };
@@ -42,11 +41,10 @@ impl<'a> LogBytes<'a> {
         if rest == 0 {
             return ([ring; 2], 1);
         }
-        let block = last_block.get_mut();
-        let (used, unused) = block.split_at_mut(rest as usize);
+        let (used, unused) = last_block.split_at_mut(rest as usize);
         self.copy(full, used);
         unused.fill(0);
-        let copy = part(block.as_ptr(), BLOCK_LENGTH);
+        let copy = part(last_block.as_ptr(), BLOCK_LENGTH);
         if full == 0 { ([copy; 2], 1) } else { ([ring, copy], 2) }
     }
 

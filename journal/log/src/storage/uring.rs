@@ -135,7 +135,7 @@ impl WriteLane for UringLane {
         assert!(bytes.is_of(&self.source), "the bytes belong to another log buffer");
         let slot = self.free_slot(file.path())?;
         let memory = &mut self.memory[slot];
-        let (parts, count) = bytes.gather(&mut memory.last_block);
+        let (parts, count) = bytes.gather(memory.last_block.get_mut());
         memory.parts = parts;
         let descriptor = types::Fd(file.descriptor());
         let entry = opcode::Writev::new(descriptor, memory.parts.as_ptr(), count as u32).offset(offset).build();

@@ -3,10 +3,10 @@
 
 use crate::support::admin::{admin, bad, good, json};
 use crate::support::fixture::{Fixture, plan, stop_cleanly};
-use crate::support::process::run;
+use crate::support::process::{binary, run};
 use crate::support::raw::{Packet, Raw, bid, login_packet, order};
 use crate::support::wait::wait_until;
-use crate::venue::VenueOptions;
+use crate::venue::{VenueOptions, VenueProcess};
 use lockstep_record::Side;
 use lockstep_runtime::counters::CounterId;
 use std::os::unix::net::UnixStream;
@@ -220,12 +220,15 @@ fn capacity_error_names_key_value_and_remedy() {
 /// response was too long. Halting one of them fetched all.
 #[test]
 fn commands_on_20_000_instruments_report_success() {
-    let (fixture, venue) = Fixture::serving(VenueOptions {
+    let fixture = Fixture::formatted(VenueOptions {
         symbols: (1..=20_000).map(|id| format!("C{id}")).collect(),
         bounds: "instruments_max = 20000".to_owned(),
         ..plan()
     });
     let directory = &fixture.directory;
+    // The first start lists each instrument, which takes a debug build up to half a minute of processor time.
+    let mut venue = VenueProcess::spawn(binary(), directory, &[]).expect("the binary runs");
+    venue.wait_listening_for(std::time::Duration::from_secs(300)).expect("the venue listens");
     let with_long_timeout = |arguments: &[&str]| good(directory, &[&["--timeout", "200s"], arguments].concat());
     for (command, state) in [("halt", "halted"), ("resume", "trading")] {
         let printed = with_long_timeout(&[command, "--all"]);

@@ -28,10 +28,11 @@ pub fn lines(view: &ClusterView, fullest: &ClusterView) -> String {
     }
     if is_standby && let Some(promotion) = &view.promotion {
         // The leader also counts the records that are on their way. This node's lower figure would contradict it.
-        text += &match has_leaders_view && promotion.synced && promotion.stale_ms.is_none() {
-            true => format!("If this node were promoted now: {}.\n", readiness(promotion)),
-            false => promotion_preview(promotion, view.leader),
-        };
+        if has_leaders_view && promotion.synced && promotion.stale_ms.is_none() {
+            text += &format!("If this node were promoted now: {}.\n", readiness(promotion));
+        } else {
+            text += &promotion_preview(promotion, view.leader);
+        }
     }
     if let Some(why) = &fullest.switch_refused {
         text += &format!("`lockstep cluster switch-site` WOULD BE REFUSED NOW: {why}.\n");

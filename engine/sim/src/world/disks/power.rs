@@ -13,6 +13,9 @@ use std::time::Duration;
 
 /// After `cluster.peer_wait` from the last boot, the venue has this long to serve again.
 const RECOVERY_NS: u64 = 5_000_000_000;
+/// Distant voters get this many round trips more, which one successful election can take: a timeout of up to six, the
+/// PreVote, the vote, the search for the end of the follower's log, and the first commit.
+const ELECTION_ROUND_TRIPS: u64 = 10;
 /// The most steps for which the failure waits until a disk has a write in flight.
 const STEPS_MAX: u32 = 200;
 
@@ -40,10 +43,9 @@ impl World {
             self.trace.count_fault(FaultKind::DeadHost);
             self.start_ns[dead] = u64::MAX;
         }
-        self.await_trading(
-            committed,
-            boot_ns + self.machines[0].config.cluster.peer_wait_ms * 1_000_000 + RECOVERY_NS,
-        )?;
+        let peer_wait_ns = self.machines[0].config.cluster.peer_wait_ms * 1_000_000;
+        let election_ns = ELECTION_ROUND_TRIPS * self.distance.round_trip_ns();
+        self.await_trading(committed, boot_ns + peer_wait_ns + RECOVERY_NS + election_ns)?;
         if let Some(dead) = dead {
             self.start_ns[dead] = self.now_ns;
         }

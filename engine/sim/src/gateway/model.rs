@@ -169,8 +169,13 @@ impl ConnectionModel {
         } else if (record.body::<SkipRecord>()).is_some_and(|it| it.sequence == sequence.0) {
             self.void_all();
         }
+        let is_stale = record.parts().find(PartTag::STALE).is_some();
         let live = self.live.get_mut(&session);
         let Some(live) = live.filter(|live| live.epoch == Some(source.epoch)) else {
+            // A skipped record voids the tokens, but the requests that follow it in the log are still applied.
+            if is_stale {
+                self.current = Current::Request { session, kind, is_stale };
+            }
             return;
         };
         let left = Entry::Left { requests: live.requests, is_logout: kind == Kind::LOGOUT };
@@ -184,7 +189,6 @@ impl ConnectionModel {
             Some(_) => self.end(session, left),
             None if kind == Kind::LOGOUT => self.end(session, left),
             None if (16..64).contains(&kind.0) => {
-                let is_stale = record.parts().find(PartTag::STALE).is_some();
                 let applied = Applied {
                     index: live.requests,
                     fingerprint: record_fingerprint(record),

@@ -69,18 +69,19 @@ pub struct LoadArgs {
     /// Socket driver: auto, io_uring or epoll.
     #[arg(long, default_value = "auto")]
     pub driver: DriverKind,
-    /// Symbol to trade; if repeated, symbols are assigned to sessions round-robin.
-    #[arg(long = "symbol", value_name = "SYMBOL", default_value = "LKST", value_parser = parse_symbol)]
+    /// Symbols to trade, separated by commas. Every session trades all of them
+    #[arg(long = "symbol", value_name = "SYMBOL", default_value = "LKST", value_delimiter = ',', value_parser = parse_symbol)]
     pub symbols: Vec<Symbol>,
-    /// Price around which orders are entered. No other order may rest within 50 ticks of it, or cross it
-    #[arg(long, value_name = "PRICE", default_value = "100")]
-    pub price: Decimal,
-    /// Distance between the prices of the orders [default: the instrument's tick size]
-    #[arg(long, value_name = "PRICE")]
-    pub tick_size: Option<Decimal>,
-    /// Quantity of every order [default: 100 of the instrument's smallest unit, rounded up to whole lots]
-    #[arg(long, value_name = "QUANTITY")]
-    pub quantity: Option<Decimal>,
+    /// Price at which the load trades, for all symbols or for each. No other client may trade within 50 ticks of it
+    #[arg(long, value_name = "PRICE", default_value = "100", value_delimiter = ',')]
+    pub price: Vec<Decimal>,
+    /// Distance between the prices of the orders, for all symbols or for each [default: the instrument's tick size]
+    #[arg(long, value_name = "PRICE", value_delimiter = ',')]
+    pub tick_size: Vec<Decimal>,
+    /// Quantity of every order, for all symbols or for each [default: 100 of the instrument's smallest unit, rounded up
+    /// to whole lots]
+    #[arg(long, value_name = "QUANTITY", value_delimiter = ',')]
+    pub quantity: Vec<Decimal>,
     /// Write the raw histograms to files PREFIX-CLASS.hgrm.
     #[arg(long, value_name = "PREFIX")]
     pub hgrm: Option<PathBuf>,
@@ -108,7 +109,8 @@ pub struct OrderArgs {
     /// OUCH address of the venue, or of any nodes of a cluster, separated by commas; sessions follow the leader.
     #[arg(long = "address", value_name = "ADDRESS", required = true, value_delimiter = ',', value_parser = parse_address)]
     pub addresses: Vec<SocketAddr>,
-    /// USER:PASSWORD of a session that sends; can be repeated.
+    /// USER:PASSWORD of a session that sends; can be repeated. The first, third, fifth … session buys and the others
+    /// sell, so give sessions of two firms in turn.
     #[arg(long = "login", value_name = "USER:PASSWORD", required_unless_present = "sessions", value_parser = parse_login)]
     pub logins: Vec<Login>,
     /// Number of sessions that send, with names from --login-pattern.
@@ -222,9 +224,23 @@ fn parse_address(text: &str) -> Result<SocketAddr, ArgumentError> {
 impl LoadArgs {
     /// The market of each symbol, in the units of its entry in `terms`.
     pub fn markets(&self, terms: &[TradingTerms]) -> anyhow::Result<Vec<Market>> {
-        let values = Values { price: self.price, tick_size: self.tick_size, quantity: self.quantity };
-        let market = |Symbol(symbol): &Symbol| values.market(*symbol, terms.iter().find(|it| it.symbol == *symbol));
-        self.symbols.iter().map(market).collect()
+        let symbols = self.symbols.len();
+        for (option, values) in
+            [("--price", &self.price), ("--tick-size", &self.tick_size), ("--quantity", &self.quantity)]
+        {
+            let count = values.len();
+            anyhow::ensure!(
+                count <= 1 || count == symbols,
+                "{option} has {count} values for {symbols} symbol(s): give one value, or one for each symbol"
+            );
+        }
+        let market = |(index, Symbol(symbol)): (usize, &Symbol)| {
+            let own = |values: &[Decimal]| values.get(index).or(values.first()).copied();
+            let price = own(&self.price).expect("the option has a default");
+            let values = Values { price, tick_size: own(&self.tick_size), quantity: own(&self.quantity) };
+            values.market(*symbol, terms.iter().find(|it| it.symbol == *symbol))
+        };
+        self.symbols.iter().enumerate().map(market).collect()
     }
 
     /// The options for a load on `address`, without [`Self::markets`].

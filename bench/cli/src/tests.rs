@@ -63,6 +63,17 @@ fn parses_order_options() {
 }
 
 #[test]
+fn each_symbol_can_have_its_own_price_and_quantity() {
+    let markets = |options: &str| match parse(&format!("echo --symbol A,B {options}")).map(|args| args.command) {
+        Ok(BenchCommand::Echo(args)) => args.load.markets(&[]).map_err(|error| error.to_string()),
+        other => panic!("{other:?}"),
+    };
+    let own = markets("--price 1,2 --quantity 7").expect("valid");
+    assert!(own.iter().map(|it| (it.price, it.quantity.0)).eq([(10_000, 7), (20_000, 7)]), "{own:?}");
+    assert!(markets("--quantity 1,2,3").is_err_and(|error| error.contains("--quantity has 3 values for 2")));
+}
+
+#[test]
 fn invalid_options_report_expected_form() {
     let cases = [
         ("order --address 127.0.0.1:9000", "--login"),

@@ -295,9 +295,8 @@ fn the_load_generator_trades_with_a_matching_engine() {
         assert_eq!((counts.sent, counts.completed), (2_000, 2_000), "{report}");
         assert_eq!((counts.unfilled, counts.rejected, counts.out_of_order), (0, 0, 0), "{report}");
         assert_eq!(report.classes.len(), 4, "{report}");
-        // The resting orders are cancelled. Each session may have at most one bait order left.
-        let left = durable.lock().expect("lock").venue.machine().open_order_count();
-        assert!(left <= 3, "{left} orders left");
+        assert!(counts.executions > 100, "{report}");
+        assert_eq!(durable.lock().expect("lock").venue.machine().open_order_count(), 0);
         let again = run_load(&options).expect("run").report;
         assert_eq!((again.counts.sent, again.counts.completed), (2_000, 2_000), "{again}");
         assert_eq!(

@@ -5,10 +5,11 @@
 //! of the venue itself. It must never do other work or respond with other sizes.
 //!
 //! ```text
-//! O day → A (64)          O IOC → A (64), E (36), E (36): both sides of a trade; the resting side has UserRefNum 0
+//! O → A (64)              O that the load has marked as a cross → A (64), E (36)
 //! X → C (18)              U → U (68)          Q → Q (13)          L → A          R → H
 //! ```
 
+use crate::load::stream::{CROSS_MARK, CROSS_MARK_AT};
 use crate::measure::thread::{Idle, PinError, pin};
 use lockstep_net::{
     AnyDriver, Close, CloseReason, ConnectionId, Connections, Driver, DriverKind, Handler, Limits, ListenerId, NetError,
@@ -34,7 +35,7 @@ use thiserror::Error;
 /// Length of the longest response, with its packet header.
 pub(crate) const RESPONSE_LENGTH_MAX: usize = FRAME_HEADER_LENGTH + Replaced::FIXED_LENGTH;
 /// Maximum length of all responses to one request.
-const RESPONSES_LENGTH_MAX: usize = 3 * RESPONSE_LENGTH_MAX;
+const RESPONSES_LENGTH_MAX: usize = 2 * RESPONSE_LENGTH_MAX;
 const LISTEN_BACKLOG: u32 = 1024;
 /// How long a parked server sleeps between checks of its stop flag.
 const PARK_MAX: Duration = Duration::from_millis(20);
@@ -44,8 +45,6 @@ const REPLACE_USER_REF_AT: usize = 5;
 /// Offset of the UserRefNum in a framed response.
 const RESPONSE_USER_REF_AT: usize = FRAME_HEADER_LENGTH + 9;
 const REPLACED_USER_REF_AT: usize = FRAME_HEADER_LENGTH + 13;
-/// Offset of the time in force in `O`.
-const TIME_IN_FORCE_AT: usize = 26;
 
 /// The options of the server.
 #[derive(Clone, Copy, Debug)]
@@ -223,8 +222,7 @@ impl Echo {
             Some(&inbound::EnterOrder::TYPE) => {
                 let user_ref = number(USER_REF_AT);
                 send(self.accepted.number(user_ref));
-                if request.get(TIME_IN_FORCE_AT) == Some(&tif::IOC) {
-                    send(self.executed.number([0; 4]));
+                if request.get(CROSS_MARK_AT) == Some(&CROSS_MARK) {
                     send(self.executed.number(user_ref));
                 }
             }
@@ -294,7 +292,7 @@ impl Handler for Echo {
     fn closed(&mut self, _: &mut Connections, _: ConnectionId, _: CloseReason) {}
 }
 
-const ACCEPTED: Accepted = Accepted {
+pub(crate) const ACCEPTED: Accepted = Accepted {
     timestamp: 1,
     user_ref_num: 0,
     side: side::BUY,
@@ -311,7 +309,7 @@ const ACCEPTED: Accepted = Accepted {
     client_order_id: [b' '; 14],
 };
 
-const EXECUTED: Executed = Executed {
+pub(crate) const EXECUTED: Executed = Executed {
     timestamp: 1,
     user_ref_num: 0,
     quantity: 100,
@@ -320,7 +318,8 @@ const EXECUTED: Executed = Executed {
     match_number: MatchNumber(1),
 };
 
-const CANCELED: Canceled = Canceled { timestamp: 1, user_ref_num: 0, quantity: 100, reason: CancelReason::User as u8 };
+pub(crate) const CANCELED: Canceled =
+    Canceled { timestamp: 1, user_ref_num: 0, quantity: 100, reason: CancelReason::User as u8 };
 
 const REPLACED: Replaced = Replaced {
     timestamp: 1,
@@ -367,7 +366,7 @@ mod tests {
             .collect()
     }
 
-    fn enter(is_immediate: bool) -> impl FnOnce(&mut [u8]) -> usize {
+    fn enter(is_cross: bool) -> impl FnOnce(&mut [u8]) -> usize {
         move |out| {
             let order = LimitOrder {
                 user_ref: 77,
@@ -375,9 +374,13 @@ mod tests {
                 quantity: Quantity(1),
                 symbol: *b"TEST    ",
                 price: Price(100),
-                time_in_force: TimeInForce::ioc_if(is_immediate),
+                time_in_force: TimeInForce::Day,
             };
-            encode_enter(&order, out)
+            let length = encode_enter(&order, out);
+            if is_cross {
+                out[CROSS_MARK_AT] = CROSS_MARK;
+            }
+            length
         }
     }
 
@@ -387,9 +390,8 @@ mod tests {
         assert_eq!(got.iter().map(Vec::len).collect::<Vec<_>>(), [64]);
         assert!(matches!(Outbound::parse(&got[0]), Ok(Outbound::Accepted(a)) if a.user_ref_num() == 77));
         let got = responses(enter(true));
-        assert_eq!(got.iter().map(Vec::len).collect::<Vec<_>>(), [64, 36, 36]);
-        assert!(matches!(Outbound::parse(&got[1]), Ok(Outbound::Executed(e)) if e.user_ref_num() == 0));
-        assert!(matches!(Outbound::parse(&got[2]), Ok(Outbound::Executed(e)) if e.user_ref_num() == 77));
+        assert_eq!(got.iter().map(Vec::len).collect::<Vec<_>>(), [64, 36]);
+        assert!(matches!(Outbound::parse(&got[1]), Ok(Outbound::Executed(e)) if e.user_ref_num() == 77));
         let got = responses(|out| encode_cancel(78, Quantity::ZERO, out));
         assert_eq!(got.iter().map(Vec::len).collect::<Vec<_>>(), [18]);
         assert!(matches!(Outbound::parse(&got[0]), Ok(Outbound::Canceled(c)) if c.user_ref_num() == 78));

@@ -4,8 +4,7 @@
 use super::counts::{Count, RequestCounts};
 use super::{Feed, ONE_AT_A_TIME, Policy, Route, SATURATED, Scenario};
 use crate::html::Curves;
-use lockstep_bench::load::recorder::Counts;
-use lockstep_bench::load::report::{LoadOutcome, response_faults};
+use lockstep_bench::load::report::LoadOutcome;
 use lockstep_bench::load::stream::Class;
 use lockstep_bench::measure::latency::{CurvePoint, Latency, Summary};
 use lockstep_bench::measure::pauses::{Pauses, Spoiled};
@@ -47,7 +46,7 @@ pub(super) struct Run {
     latency: Latency,
     send_delay: Summary,
     completed_per_s: u64,
-    counts: Counts,
+    faults: Vec<String>,
     pauses: Pauses,
     spoiled: Spoiled,
 }
@@ -61,7 +60,7 @@ impl Run {
             latency,
             send_delay: report.send_delay,
             completed_per_s: report.completed_per_s,
-            counts: report.counts,
+            faults: report.faults.clone(),
             pauses: report.pauses,
             spoiled: report.spoiled.clone(),
         }
@@ -189,7 +188,7 @@ impl Case {
         let [venue, baseline] = sides.map(|runs| Vec::from_iter(runs.iter().map(|run| run.completed_per_s)));
         let mut faults = Vec::new();
         for (side, runs) in ["venue", "baseline"].into_iter().zip(sides) {
-            let of_runs = runs.iter().flat_map(|run| response_faults(&run.counts, run.latency.count()));
+            let of_runs = runs.iter().flat_map(|run| &run.faults);
             faults.extend(of_runs.map(|fault| format!("{side}: {fault}")));
         }
         Self {

@@ -98,10 +98,14 @@ fn pair(completions: &[Completion], arrivals: &[Arrival]) -> Result<Vec<Traced>>
     let messages = arrivals.len();
     ensure!(requests == messages, "{requests} requests caused {messages} ITCH messages");
     let mut traced = Vec::new();
+    let mut crosses = 0;
     for (completion, arrival) in completions.iter().zip(arrivals) {
         let class = completion.request.class;
+        // A lone session's crosses rest and trade in turn.
+        crosses += u64::from(class == Class::Cross);
         let kind = match class {
             Class::Enter => itch::AddOrder::TYPE,
+            Class::Cross if crosses % 2 == 1 => itch::AddOrder::TYPE,
             Class::Cancel => itch::OrderDelete::TYPE,
             Class::Replace => itch::OrderReplace::TYPE,
             Class::Cross => itch::OrderExecuted::TYPE,

@@ -3,13 +3,11 @@
 use super::cluster::{CLIENT_PORT, Cluster, FEED_PORT, PASSWORD, SESSIONS, user};
 use anyhow::{Result, anyhow};
 use lockstep_bench::load::session::{InFlight, Outcome, Pending};
-use lockstep_bench::load::stream::{Class, Market, Mix, RequestStream, Written};
-use lockstep_client::request::{LimitOrder, TimeInForce, encode_enter};
+use lockstep_bench::load::stream::{Market, Mix, Requests};
 use lockstep_client::{Client, Listener, Login, SessionEnd, TimeSource};
 use lockstep_net::{Limits, MemoryDriver, MemoryNetwork};
-use lockstep_record::{Price, Quantity, Side, StreamNumber};
-use lockstep_testkit::random::Random;
-use lockstep_wire::ouch::{INBOUND_LENGTH_MAX, Inbound, Outbound};
+use lockstep_record::{Quantity, StreamNumber};
+use lockstep_wire::ouch::{INBOUND_LENGTH_MAX, Outbound};
 use serde::Serialize;
 
 /// Orders of 0.001 BTC around the preset's reference price of 100,000 USD.
@@ -22,7 +20,7 @@ const SUBSCRIBER: usize = SESSIONS;
 
 pub struct Clients {
     client: Client<MemoryDriver, NetworkClock>,
-    streams: Vec<RequestStream>,
+    requests: Requests,
     responses: Responses,
 }
 
@@ -53,14 +51,14 @@ impl Clients {
             client.add(Login::new(&user(session), PASSWORD, 0)?);
             client.connect(session, (cluster.leader().host, port).into())?;
         }
-        let stream = |session| RequestStream::new(Mix::default(), MARKET, RESTING_MAX, Random::part(1, session));
+        let requests = Requests::new(Mix::default(), &[MARKET], RESTING_MAX, 1, &[1; SESSIONS]);
         let responses = Responses {
             logins: 0,
             in_flight: std::array::from_fn(|_| InFlight::new(WINDOW)),
             tally: Tally::default(),
             failure: None,
         };
-        let mut clients = Self { client, streams: (0..SESSIONS as u64).map(stream).collect(), responses };
+        let mut clients = Self { client, requests, responses };
         cluster.wait_for("the logins", |_| {
             clients.receive()?;
             clients.client.flush();
@@ -98,19 +96,9 @@ impl Clients {
 
     fn send(&mut self, session: usize) -> Result<()> {
         let mut message = [0; INBOUND_LENGTH_MAX];
-        let Written { mut class, user_ref, mut length } = self.streams[session].next(&mut message);
-        // The generator trades with itself, which the preset prevents. So at the only price that trades, one firm
-        // always buys and the other always sells.
-        let price = Price(MARKET.price.cast_signed());
-        if matches!(Inbound::parse(&message[..length]), Ok(Inbound::EnterOrder(order)) if order.price() == price) {
-            let side = [Side::Buy, Side::Sell][session % 2];
-            let Market { symbol, quantity, .. } = MARKET;
-            let order = LimitOrder { user_ref, side, quantity, symbol, price, time_in_force: TimeInForce::Day };
-            length = encode_enter(&order, &mut message);
-            class = Class::Enter;
-        }
-        self.responses.in_flight[session].push(Pending { class, user_ref, due_ns: 0 });
-        Ok(self.client.send(session, &message[..length], self.client.now_ns())?)
+        let written = self.requests.next(session, &mut message);
+        self.responses.in_flight[session].push(Pending::new(written, 0));
+        Ok(self.client.send(session, &message[..written.length], self.client.now_ns())?)
     }
 }
 
@@ -128,7 +116,7 @@ impl Listener for Responses {
             (Outcome::Completed(_), Ok(Outbound::Accepted(_))) => self.tally.accepted += 1,
             (Outcome::Completed(_), Ok(Outbound::Canceled(_))) => self.tally.canceled += 1,
             (Outcome::Completed(_), Ok(Outbound::Replaced(_))) => self.tally.replaced += 1,
-            (Outcome::Informational, Ok(Outbound::Executed(_))) => self.tally.executions += 1,
+            (Outcome::Executed, _) => self.tally.executions += 1,
             (Outcome::Informational, _) => {}
             (outcome, message) => {
                 self.failure.get_or_insert(anyhow!("{}: unexpected response: {outcome:?}, {message:?}", user(session)));

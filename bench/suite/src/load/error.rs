@@ -1,5 +1,6 @@
 //! The errors that end a load run.
 
+use super::refusal::Refusal;
 use crate::measure::thread::PinError;
 use lockstep_client::SessionEnd;
 use lockstep_net::NetError;
@@ -17,11 +18,8 @@ pub enum LoadError {
     Pin(#[from] PinError),
     #[error("session {session} (user {user}) ended: {why:?}; see the venue's log")]
     Ended { session: usize, user: String, why: SessionEnd },
-    #[error(
-        "the venue rejected the first request of session {session} (user {user}) with reason {reason:#04x}: \
-         check that {symbol} is defined, the day is open, and the price is within its limits"
-    )]
-    Rejected { session: usize, user: String, reason: u16, symbol: String },
+    #[error("the first request of session {session} (user {user}) was {refusal}")]
+    Refused { session: usize, user: String, refusal: Refusal },
     #[error("cannot read the venue's counters: {0}")]
     Counters(io::Error),
     #[error("cannot read the venue's thread statistics: {0}")]

@@ -2,8 +2,9 @@
 //!
 //! ```text
 //! options     what to send, to which venue, at which pace
-//! stream      a session's requests, determined by mix and seed
+//! stream      the requests, determined by mix and seed
 //! session     requests in flight and their responses
+//! refusal     rejects and cancels, with their remedies
 //! recorder    histograms, counts, send delay
 //! schedule    when requests are due
 //! entry       connecting and logging in
@@ -29,6 +30,7 @@ pub mod intervals;
 pub mod options;
 pub mod recorder;
 mod recovery;
+pub mod refusal;
 pub mod report;
 pub mod run;
 pub mod schedule;

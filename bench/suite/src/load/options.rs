@@ -39,7 +39,7 @@ pub struct LoadOptions {
     pub logins: Vec<Login>,
     /// Sessions that are logged in and only exchange heartbeats.
     pub idle_logins: Vec<Login>,
-    /// Session *i* trades in market *i* modulo the number of markets. At least one.
+    /// Every session trades in all of these. At least one.
     pub markets: Vec<Market>,
     pub pace: Pace,
     pub profile: Profile,

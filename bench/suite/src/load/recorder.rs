@@ -1,11 +1,13 @@
-//! Records the responses during a run. It reads no clock, and allocates only if a trace outgrows its capacity.
+//! Records the responses during a run. It reads no clock, and allocates only after a refusal or in a long backlog.
 
 use super::intervals::Intervals;
+use super::refusal::Refusal;
 use super::session::{InFlight, Outcome, Pending};
 use super::stream::Class;
 use crate::measure::latency::Latency;
 use lockstep_client::{Listener, SessionEnd};
 use lockstep_record::StreamNumber;
+use lockstep_record::ouch::side;
 use lockstep_wire::ouch::Outbound;
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -16,7 +18,11 @@ pub struct Counts {
     pub sent: u64,
     pub completed: u64,
     pub rejected: u64,
-    /// Number of aggressors that found no order to trade with.
+    /// Number of cancels and replaces that the venue ignored, because their order had already ended.
+    pub ignored: u64,
+    /// A trade between two sessions of the load is two executions.
+    pub executions: u64,
+    /// Number of pairs of crosses that were still open at the end of the run, although they should have traded.
     pub unfilled: u64,
     /// Number of responses that match no request in flight.
     pub out_of_order: u64,
@@ -84,13 +90,15 @@ pub struct Recorder {
     send_delay: Latency,
     intervals: Intervals,
     pub(super) counts: Counts,
+    /// How often each refusal has occurred.
+    pub(super) refusals: BTreeMap<Refusal, u64>,
     /// Every request, after [`run_traced`](super::run::run_traced) with one session.
     pub trace: Option<Vec<Completion>>,
     span: Span,
     /// Number of requests in flight over all sessions.
     outstanding: usize,
     ended: Option<(usize, SessionEnd)>,
-    rejected: Option<(usize, u16)>,
+    refused: Option<(usize, Refusal)>,
 }
 
 impl Recorder {
@@ -105,11 +113,12 @@ impl Recorder {
             send_delay: Latency::new(),
             intervals: Intervals::new(duration_ns),
             counts: Counts::default(),
+            refusals: BTreeMap::new(),
             trace: None,
             span: Span::default(),
             outstanding: 0,
             ended: None,
-            rejected: None,
+            refused: None,
         }
     }
 
@@ -124,8 +133,17 @@ impl Recorder {
 
     /// Session and reason if the venue rejected a request before accepting any, in which case it
     /// will accept none.
-    pub fn rejected(&self) -> Option<(usize, u16)> {
-        self.rejected
+    pub fn refused(&self) -> Option<(usize, Refusal)> {
+        self.refused
+    }
+
+    /// The number of trades that the open crosses should have made with each other.
+    pub(super) fn unfilled(&self) -> u64 {
+        let mut open = BTreeMap::<_, [u64; 2]>::new();
+        for cross in self.in_flight.iter().flat_map(InFlight::open_crosses) {
+            open.entry(cross.symbol).or_default()[usize::from(cross.side == side::BUY)] += 1;
+        }
+        open.values().map(|[sells, buys]| sells.min(buys)).sum()
     }
 
     pub fn latency(&self, class: Class) -> &Latency {
@@ -173,6 +191,16 @@ impl Recorder {
         if self.span.holds(pending.due_ns) {
             self.send_delay.record(now_ns.saturating_sub(pending.due_ns));
         }
+        self.skip_ignored(session);
+    }
+
+    /// Ends the session's oldest requests as long as they get no response. They have no latency.
+    #[inline]
+    fn skip_ignored(&mut self, session: usize) {
+        while self.in_flight[session].pop_ignored().is_some() {
+            self.counts.ignored += 1;
+            self.outstanding -= 1;
+        }
     }
 
     #[inline]
@@ -208,7 +236,7 @@ impl Listener for Recorder {
     fn response(&mut self, session: usize, _: StreamNumber, payload: &[u8], now_ns: u64) {
         if !matches!(self.ready[session], Ready::At(_)) {
             self.handle_early(session, payload);
-            if self.in_flight[session].is_empty() {
+            if !self.recovering.contains_key(&session) {
                 return;
             }
         }
@@ -217,21 +245,21 @@ impl Listener for Recorder {
                 self.counts.completed += 1;
                 self.end(pending, now_ns);
             }
-            Outcome::Informational => {}
-            Outcome::Rejected(pending, reason) => {
+            Outcome::Refused(pending, refusal) => {
                 self.counts.rejected += 1;
+                *self.refusals.entry(refusal).or_default() += 1;
                 if self.counts.completed == 0 {
-                    self.rejected.get_or_insert((session, reason));
+                    self.refused.get_or_insert((session, refusal));
                 }
                 self.end(pending, now_ns);
             }
-            Outcome::Unfilled(pending) => {
-                self.counts.unfilled += 1;
-                self.end(pending, now_ns);
-            }
+            Outcome::Executed => self.counts.executions += 1,
+            Outcome::Canceled(reason) => *self.refusals.entry(Refusal::Canceled(reason)).or_default() += 1,
+            Outcome::Informational => {}
             Outcome::OutOfOrder => self.counts.out_of_order += 1,
             Outcome::Unreadable => self.counts.unreadable += 1,
         }
+        self.skip_ignored(session);
     }
 
     fn reconnecting(&mut self, session: usize, _: SessionEnd) {

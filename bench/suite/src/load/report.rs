@@ -3,6 +3,7 @@
 use super::intervals::IntervalSummary;
 use super::options::{LoadOptions, Pace};
 use super::recorder::{Counts, Recorder};
+use super::refusal::Refusal;
 use super::schedule::Profile;
 use super::server::ServerReport;
 use super::stream::{Class, Mix};
@@ -62,6 +63,9 @@ pub struct LoadReport {
     pub driver_enters: u64,
     pub driver_bytes_sent: u64,
     pub driver_bytes_received: u64,
+    /// The responses that were missing, refusals or unexpected. They are also in `invalid`.
+    #[serde(skip)]
+    pub faults: Vec<String>,
     /// Why the figures are not valid; empty for a valid run.
     pub invalid: Vec<String>,
     /// Hash of the sent requests. It is the same for the same seed, mix and number of requests.
@@ -117,6 +121,8 @@ impl LoadReport {
                 pauses.in_closed_loop((requests * options.logins.len()) as u64, recorder.counts.sent)
             }
         };
+        let faults = faults(&recorder.counts, &recorder.refusals, options.logins.len(), all.count);
+        let late = late_generator(options.pace, &recorder.counts, &all, &send_delay, &spoiled);
         Self {
             setting,
             pace: options.pace,
@@ -135,7 +141,8 @@ impl LoadReport {
             driver_enters: stats.enters,
             driver_bytes_sent: stats.bytes_sent,
             driver_bytes_received: stats.bytes_received,
-            invalid: invalid(options.pace, &recorder.counts, &all, &send_delay, &spoiled),
+            invalid: faults.iter().cloned().chain(late).collect(),
+            faults,
             pauses,
             spoiled,
             request_hash,
@@ -151,6 +158,15 @@ impl LoadReport {
 
     pub fn is_valid(&self) -> bool {
         self.invalid.is_empty()
+    }
+
+    /// A line that explains why nothing has traded in a run with one session. Otherwise empty.
+    pub(super) fn trading_note(&self) -> &'static str {
+        if self.sessions == 1 && self.counts.executions == 0 && self.classes.contains_key(&Class::Cross) {
+            "nothing has traded: the venue prevents self-trades, so trades need the sessions of two firms\n"
+        } else {
+            ""
+        }
     }
 }
 
@@ -191,9 +207,14 @@ fn write_one(prefix: &Path, name: &str, latency: &Latency) -> io::Result<PathBuf
     Ok(path)
 }
 
-/// Why the figures are not valid.
-fn invalid(pace: Pace, counts: &Counts, all: &Summary, send_delay: &Summary, spoiled: &Spoiled) -> Vec<String> {
-    let mut why = response_faults(counts, all.count);
+/// Says so if the generator's own delay is a large part of the latency.
+fn late_generator(
+    pace: Pace,
+    counts: &Counts,
+    all: &Summary,
+    send_delay: &Summary,
+    spoiled: &Spoiled,
+) -> Option<String> {
     let is_open = matches!(pace, Pace::Rate { .. });
     // A pause delays the generator too, so its send delay is checked at a percentile that pauses have not spoiled.
     let (name, delay_ns, latency_ns) = if !spoiled.contains("p99") {
@@ -204,26 +225,31 @@ fn invalid(pace: Pace, counts: &Counts, all: &Summary, send_delay: &Summary, spo
         ("p50", send_delay.p50, all.p50)
     };
     // During a failover, requests wait for the cluster, not for the generator.
-    if is_open && counts.failovers == 0 && delay_ns.saturating_mul(10) > latency_ns {
-        why.push(format!(
+    (is_open && counts.failovers == 0 && delay_ns.saturating_mul(10) > latency_ns).then(|| {
+        format!(
             "the generator's {name} send delay of {delay_ns} ns exceeds a tenth of the {name} of {latency_ns} ns: \
              give it a dedicated core or lower the rate"
-        ));
-    }
-    why
+        )
+    })
 }
 
-/// The responses that were missing or unexpected in a run that measured `measured` requests.
-pub fn response_faults(counts: &Counts, measured: u64) -> Vec<String> {
+/// The responses that were missing, refusals or unexpected, in a run that measured `measured` requests.
+fn faults(counts: &Counts, refusals: &BTreeMap<Refusal, u64>, sessions: usize, measured: u64) -> Vec<String> {
     let mut why = Vec::from_iter((measured == 0).then(|| "nothing was measured".to_owned()));
+    for (refusal, count) in refusals {
+        // A lone session has no other firm to trade with, and the report says that nothing has traded.
+        let is_expected = *refusal == Refusal::DAY_ENDED || (*refusal == Refusal::SELF_TRADE && sessions == 1);
+        if !is_expected {
+            why.push(format!("{count} orders were {refusal}"));
+        }
+    }
     for (count, what) in [
         (counts.timed_out, "requests got no response"),
-        (counts.rejected, "requests were rejected"),
         (counts.out_of_order, "responses were out of order or unsolicited"),
         (counts.unreadable, "responses could not be parsed"),
         (
             counts.unfilled,
-            "marketable orders were not filled: another client trades in this market, or the venue prevents self-trades (firm_defaults.self_trade_mode)",
+            "pairs of orders did not trade: the instrument is in an auction, or --price is outside its band",
         ),
     ] {
         if count > 0 {
@@ -255,7 +281,7 @@ impl fmt::Display for LoadReport {
             }
             Pace::Window { requests } => write!(f, "closed loop, {requests} in flight per session")?,
         }
-        let Counts { sent, completed, stalls, .. } = self.counts;
+        let Counts { sent, completed, stalls, executions, ignored, .. } = self.counts;
         writeln!(
             f,
             " · {} session(s), {} idle · {} ms measured after {} ms · seed {}",
@@ -274,9 +300,16 @@ impl fmt::Display for LoadReport {
         write!(f, "{}{}", latency_table(classes.chain(totals)), self.pauses.explain(&self.spoiled))?;
         writeln!(
             f,
-            "{sent} sent, {completed} completed, {}/s · {stalls} stalls · {} driver calls · request hash {}",
-            self.completed_per_s, self.driver_enters, self.request_hash
+            "{sent} sent, {completed} completed, {}/s · {} trades · {stalls} stalls · {} driver calls · request hash {}",
+            self.completed_per_s,
+            executions / 2,
+            self.driver_enters,
+            self.request_hash
         )?;
+        if ignored > 0 {
+            writeln!(f, "{ignored} cancels and replaces got no response, because their orders had already ended")?;
+        }
+        write!(f, "{}", self.trading_note())?;
         if let Some(server) = &self.server {
             writeln!(f, "{server}")?;
         }
@@ -300,35 +333,33 @@ mod tests {
         Summary { count: 1, p99, ..Summary::default() }
     }
 
-    fn invalid(pace: Pace, counts: &Counts, all: &Summary, send_delay: &Summary) -> Vec<String> {
-        super::invalid(pace, counts, all, send_delay, &Spoiled::default())
-    }
-
     #[test]
     fn the_send_delay_is_checked_below_the_spoiled_percentiles() {
         let spoiled = Pauses { observed_ns: 100, total_ns: 1, ..Pauses::default() }.in_open_loop();
-        for (p90, reasons) in [(10, 0), (11, 1)] {
+        for (p90, is_late) in [(10, false), (11, true)] {
             let all = Summary { p90: 100, ..summary(1000) };
             let send_delay = Summary { p90, ..summary(900) };
-            assert_eq!(super::invalid(PACE, &Counts::default(), &all, &send_delay, &spoiled).len(), reasons);
+            assert_eq!(late_generator(PACE, &Counts::default(), &all, &send_delay, &spoiled).is_some(), is_late);
         }
     }
 
     #[test]
-    fn a_late_generator_makes_a_run_invalid() {
-        let counts = Counts::default();
-        assert!(invalid(PACE, &counts, &summary(1000), &summary(100)).is_empty());
-        let why = invalid(PACE, &counts, &summary(1000), &summary(101));
-        assert!(why.len() == 1 && why[0].contains("send delay of 101 ns"), "{why:?}");
-        let closed = Pace::Window { requests: 1 };
-        assert!(invalid(closed, &counts, &summary(1000), &summary(101)).is_empty());
+    fn a_late_generator_makes_an_open_loop_invalid() {
+        let late = |pace, delay| {
+            late_generator(pace, &Counts::default(), &summary(1000), &summary(delay), &Spoiled::default())
+        };
+        assert_eq!(late(PACE, 100), None);
+        assert!(late(PACE, 101).is_some_and(|why| why.contains("send delay of 101 ns")));
+        assert_eq!(late(Pace::Window { requests: 1 }, 101), None);
     }
 
     #[test]
-    fn everything_unexpected_makes_a_run_invalid() {
-        let counts =
-            Counts { rejected: 1, unfilled: 2, out_of_order: 3, unreadable: 4, timed_out: 5, ..Counts::default() };
-        assert_eq!(invalid(PACE, &counts, &summary(1000), &summary(1)).len(), 5);
-        assert_eq!(invalid(PACE, &Counts::default(), &Summary::default(), &summary(0)), ["nothing was measured"]);
+    fn everything_unexpected_is_a_fault() {
+        let counts = Counts { unfilled: 2, out_of_order: 3, unreadable: 4, timed_out: 5, ..Counts::default() };
+        let refusals = [Refusal::Rejected(2), Refusal::Canceled(b'S'), Refusal::SELF_TRADE, Refusal::DAY_ENDED];
+        let refusals = BTreeMap::from(refusals.map(|refusal| (refusal, 1)));
+        assert_eq!(faults(&counts, &refusals, 2, 1).len(), 7);
+        assert_eq!(faults(&counts, &refusals, 1, 1).len(), 6, "a lone session cannot avoid self-trade prevention");
+        assert_eq!(faults(&Counts::default(), &BTreeMap::new(), 2, 0), ["nothing was measured"]);
     }
 }

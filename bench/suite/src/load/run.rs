@@ -14,7 +14,7 @@ use super::report::{LoadOutcome, LoadReport, Observed};
 use super::schedule::Schedule;
 use super::server::{ServerReport, ServerSampler};
 use super::session::Pending;
-use super::stream::RequestStream;
+use super::stream::{Requests, Written};
 use super::threads::ThreadSampler;
 use crate::measure::clock::Clock;
 use crate::measure::pauses::{PauseMeter, Pauses};
@@ -23,7 +23,6 @@ use crate::measure::thread::{Idle, describe, pin};
 use lockstep_client::request::REQUEST_LENGTH_MAX;
 use lockstep_client::{Client, SendError};
 use lockstep_net::{AnyDriver, Driver, Limits};
-use lockstep_testkit::random::Random;
 use std::time::Duration;
 
 /// Send budget between two polls for responses, in a closed loop.
@@ -93,7 +92,7 @@ fn run_on(
 struct Load {
     client: Client<AnyDriver>,
     recorder: Recorder,
-    streams: Vec<RequestStream>,
+    requests: Requests,
     clock: Clock,
     /// Requests that were encoded but could not be sent yet.
     held: Vec<Option<Held>>,
@@ -120,13 +119,18 @@ impl Load {
         let logins = &options.logins;
         let mut recorder = Recorder::new(logins.len(), options.in_flight_max, nanos(options.duration));
         entry::enter(&mut client, &mut recorder, logins, options)?;
-        let streams =
-            (0..options.logins.len()).map(|session| new_stream(options, session, recorder.ready[session])).collect();
+        let first_user_ref = |ready: &Ready| match ready {
+            Ready::At(user_ref) => *user_ref,
+            _ => unreachable!("`enter` waits until every session is ready"),
+        };
+        let first_user_refs = Vec::from_iter(recorder.ready.iter().map(first_user_ref));
+        let requests =
+            Requests::new(options.mix, &options.markets, options.resting_max, options.seed, &first_user_refs);
         let held = vec![None; options.logins.len()];
         Ok(Self {
             client,
             recorder,
-            streams,
+            requests,
             clock,
             held,
             sent: SentRequests::new(logins.len(), options.in_flight_max),
@@ -155,7 +159,10 @@ impl Load {
         self.own_threads.sample_after().map_err(LoadError::Threads)?;
         self.drain(options)?;
         mark();
+        // The resting side of the last trade may be another session, whose execution arrives later.
+        self.poll_while(options, |recorder| recorder.outstanding() == 0 && recorder.unfilled() > 0)?;
         self.recorder.counts.timed_out = self.recorder.outstanding() as u64;
+        self.recorder.counts.unfilled = self.recorder.unfilled();
         let counts = self.recorder.counts;
         if counts.timed_out == 0 {
             self.clean_up(options)?;
@@ -164,30 +171,32 @@ impl Load {
         Ok(())
     }
 
-    /// Cancels resting orders, so that the next run starts from the same book. (One target bid per
-    /// session remains, and the next crosses take it.) This is not measured.
+    /// Cancels all orders, so that the next run starts from the same book. This is not measured.
     fn clean_up(&mut self, options: &LoadOptions) -> Result<(), LoadError> {
         self.recorder.end_measuring();
-        let mut message = [0; REQUEST_LENGTH_MAX];
-        for session in 0..self.streams.len() {
-            // The stream counts this order as resting, and nothing responds to the cancel of an order that was never
-            // sent.
+        // The stream counts a held order as resting, and nothing responds to the cancel of one that was never sent.
+        for session in 0..options.logins.len() {
             if self.held[session].is_some() {
                 let now_ns = self.clock.now_ns();
                 self.send(session, now_ns, now_ns)?;
             }
-            while let Some(written) = self.streams[session].next_clean_up(&mut message) {
-                if !self.recorder.in_flight[session].has_capacity() {
+        }
+        self.drain(options)?;
+        let mut message = [0; REQUEST_LENGTH_MAX];
+        for session in 0..options.logins.len() {
+            let left_over = self.recorder.in_flight[session].take_left_over();
+            for user_ref in [left_over, self.requests.take_resting(session)].concat() {
+                if !self.recorder.in_flight[session].has_capacity() || self.recorder.outstanding() >= CLEAN_UP_WINDOW {
                     self.drain(options)?;
+                    if self.recorder.outstanding() > 0 {
+                        return Ok(());
+                    }
                 }
+                let written = Written::cancel(user_ref, &mut message);
                 let now_ns = self.clock.now_ns();
-                let pending = Pending { class: written.class, user_ref: written.user_ref, due_ns: now_ns };
-                let request = Held { pending, length: written.length, message };
+                let request = Held { pending: Pending::new(written, now_ns), length: written.length, message };
                 if self.transmit(session, &request, now_ns).is_err() {
                     return self.drain(options);
-                }
-                if self.recorder.outstanding() >= CLEAN_UP_WINDOW {
-                    self.drain(options)?;
                 }
             }
         }
@@ -197,7 +206,7 @@ impl Load {
     fn run_open(&mut self, options: &LoadOptions, start_ns: u64, per_s: u64) -> Result<(), LoadError> {
         let mut schedule = Schedule::new(options.profile, per_s, options.seed);
         let Span { from_ns, to_ns } = self.recorder.span();
-        let sessions = self.streams.len() as u64;
+        let sessions = options.logins.len() as u64;
         loop {
             self.sample_before(from_ns)?;
             let mut sends = 0;
@@ -244,7 +253,7 @@ impl Load {
         loop {
             self.sample_before(from_ns)?;
             let mut sends = 0;
-            for session in 0..self.streams.len() {
+            for session in 0..options.logins.len() {
                 while self.recorder.in_flight[session].len() < window && sends < SENDS_PER_CYCLE_MAX {
                     let now_ns = self.clock.now_ns();
                     if now_ns >= self.recorder.span().to_ns {
@@ -277,8 +286,12 @@ impl Load {
 
     /// Waits for the outstanding responses.
     fn drain(&mut self, options: &LoadOptions) -> Result<(), LoadError> {
+        self.poll_while(options, |recorder| recorder.outstanding() > 0)
+    }
+
+    fn poll_while(&mut self, options: &LoadOptions, is_waiting: fn(&Recorder) -> bool) -> Result<(), LoadError> {
         let deadline_ns = self.clock.now_ns() + DRAIN_NS_MAX;
-        while self.recorder.outstanding() > 0 && self.clock.now_ns() < deadline_ns {
+        while is_waiting(&self.recorder) && self.clock.now_ns() < deadline_ns {
             self.poll(options, 0, PARK_MAX)?;
         }
         Ok(())
@@ -300,14 +313,8 @@ impl Load {
             let user = user_of(options, session);
             return Err(LoadError::Ended { session, user, why });
         }
-        if let Some((session, reason)) = self.recorder.rejected() {
-            let market = options.markets[session % options.markets.len()];
-            return Err(LoadError::Rejected {
-                session,
-                user: user_of(options, session),
-                reason,
-                symbol: String::from_utf8_lossy(&market.symbol).trim_end().to_owned(),
-            });
+        if let Some((session, refusal)) = self.recorder.refused() {
+            return Err(LoadError::Refused { session, user: user_of(options, session), refusal });
         }
         if work == 0 && sends == 0 {
             match options.idle {
@@ -326,12 +333,10 @@ impl Load {
         if !self.recorder.in_flight[session].has_capacity() {
             return Ok(false);
         }
-        let stream = &mut self.streams[session];
         let mut held = self.held[session].take().unwrap_or_else(|| {
             let mut message = [0; REQUEST_LENGTH_MAX];
-            let written = stream.next(&mut message);
-            let pending = Pending { class: written.class, user_ref: written.user_ref, due_ns };
-            Held { pending, length: written.length, message }
+            let written = self.requests.next(session, &mut message);
+            Held { pending: Pending::new(written, due_ns), length: written.length, message }
         });
         held.pending.due_ns = due_ns;
         match self.transmit(session, &held, now_ns) {
@@ -368,13 +373,12 @@ impl Load {
             idle.leave();
         }
         self.client.log_out_all(&mut self.recorder);
-        let fingerprints = self.streams.iter().map(RequestStream::fingerprint);
         let report = LoadReport::new(
             options,
             setting,
             &self.recorder,
             Observed {
-                fingerprints: fingerprints.collect(),
+                fingerprints: self.requests.fingerprints(),
                 stats: *self.client.driver().stats(),
                 server,
                 threads: self.threads.finish(),
@@ -390,16 +394,6 @@ impl Load {
 fn user_of(options: &LoadOptions, session: usize) -> String {
     let login = options.logins.get(session);
     login.map(entry::user_name).unwrap_or_default()
-}
-
-fn new_stream(options: &LoadOptions, session: usize, ready: Ready) -> RequestStream {
-    let market = options.markets[session % options.markets.len()];
-    let random = Random::part(options.seed, session as u64);
-    let mut stream = RequestStream::new(options.mix, market, options.resting_max, random);
-    if let Ready::At(user_ref) = ready {
-        stream.begin_at(user_ref);
-    }
-    stream
 }
 
 fn nanos(duration: Duration) -> u64 {

@@ -35,8 +35,7 @@ pub struct LoadArgs {
     /// How the requests are spread: even, bursts:N (N at once), market (as on a recorded day).
     #[arg(long, default_value = "even", conflicts_with = "in_flight")]
     pub profile: Profile,
-    /// Sweep the rate from FROM to TO requests per second, in steps of 50 %, until the venue
-    /// saturates.
+    /// Find the highest rate that the venue sustains, between FROM and TO requests per second.
     #[arg(long, value_name = "FROM:TO", conflicts_with_all = ["in_flight", "rate"])]
     pub sweep: Option<Range>,
     /// Use a closed loop instead, with this many requests in flight per session.

@@ -27,6 +27,10 @@ pub(super) fn order(args: &OrderArgs, out: &mut Output<'_>) -> Result<Verdict> {
     options.venue_pid = args.venue_pid;
     let symbols = Vec::from_iter(args.load.symbols.iter().map(|symbol| symbol.0));
     options.markets = args.load.markets(&terms::query(&options, &symbols)?)?;
+    if args.baseline_rounds == 0 {
+        // Ctrl-C now ends the measurement, cancels the load's orders and prints the results so far.
+        signals::install()?;
+    }
     if let Some(range) = args.load.sweep {
         ensure!(args.baseline_rounds == 0, "--sweep measures one server: omit --baseline-rounds");
         let report = sweep(&options, range, &mut |options| run_load(options).map(|outcome| outcome.report))?;

@@ -239,7 +239,7 @@ fn replay<R: Recording>(
     })
 }
 
-/// Runs a replay and shows its progress, if standard error is a terminal.
+/// Runs a replay and shows its progress.
 fn replay_through<R: Recording, L: VenueLink>(
     args: &ReplayMarketArgs,
     recording: R,

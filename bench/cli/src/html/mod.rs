@@ -11,7 +11,7 @@ use anyhow::Result;
 use chart::{Axis, Chart, Mark, Scale, Series};
 use lockstep_bench::load::baseline::BaselineReport;
 use lockstep_bench::load::report::LoadReport;
-use lockstep_bench::load::sweep::SweepReport;
+use lockstep_bench::load::sweep::{Step, SweepReport};
 use lockstep_bench::measure::latency::{CurvePoint, Summary};
 use lockstep_bench::measure::setting::Setting;
 use lockstep_bench::runner::{Document, Report};
@@ -174,7 +174,7 @@ fn dots(name: &str, points: impl Iterator<Item = (f64, f64)>, mark: Mark) -> Ser
 fn interval_dots(name: &str, run: &LoadReport) -> Vec<Series> {
     let rate = |count: u64, ns: u64| count as f64 * 1e9 / ns.max(1) as f64;
     let of = |suffix: &str, pick: fn(&Summary) -> u64| {
-        let points = run.intervals.iter().map(|i| (rate(i.summary.count, i.length_ns), pick(&i.summary) as f64));
+        let points = run.intervals.iter().map(|i| (rate(i.responses, i.length_ns), pick(&i.summary) as f64));
         dots(&format!("{name} {suffix}"), points, Mark::Dots)
     };
     vec![of("p50", |s| s.p50), of("p99", |s| s.p99)]
@@ -224,26 +224,29 @@ fn p99_by_rate(name: &str, runs: &[LoadReport]) -> Series {
 
 impl Page for SweepReport {
     fn title(&self) -> String {
-        format!("Sweep: knee at {} requests/s", self.knee_per_s)
+        let limit = if self.is_knee_found { "" } else { "at least " };
+        format!("Sweep: the venue sustains {limit}{} requests/s", self.knee_per_s)
     }
 
-    /// The highest valid rate comes first.
+    /// The highest sustained rate comes first.
     fn runs(&self) -> Vec<(String, &LoadReport)> {
-        let mut steps: Vec<_> = self.steps.iter().collect();
-        steps.sort_by_key(|step| step.offered_per_s != self.knee_per_s);
+        let knee_per_s = self.knee().map(|knee| knee.offered_per_s);
+        let mut steps = plotted(self);
+        steps.sort_by_key(|step| Some(step.offered_per_s) != knee_per_s);
         steps.into_iter().map(|step| (format!("{}/s", step.offered_per_s), &step.report)).collect()
     }
 
     fn throughput(&self) -> Vec<Series> {
         let of = |name: &str, pick: fn(&LoadReport) -> u64| {
-            let points = self.steps.iter().map(|step| {
-                let report = &step.report;
-                (report.completed_per_s as f64, pick(report) as f64)
-            });
-            dots(name, points, Mark::Line)
+            let steps = plotted(self).into_iter().filter(|step| !step.report.spoiled.contains(name));
+            dots(name, steps.map(|step| (step.report.completed_per_s as f64, pick(&step.report) as f64)), Mark::Line)
         };
         vec![of("p50", |r| r.all.p50), of("p99", |r| r.all.p99), of("p99.9", |r| r.all.p99_9)]
     }
+}
+
+fn plotted(sweep: &SweepReport) -> Vec<&Step> {
+    sweep.steps.iter().filter(|step| step.has_latency()).collect()
 }
 
 #[cfg(test)]

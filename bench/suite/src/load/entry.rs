@@ -3,9 +3,9 @@
 use super::error::LoadError;
 use super::options::LoadOptions;
 use super::recorder::{Ready, Recorder};
-use lockstep_client::Client;
 use lockstep_client::request::encode_account_query;
-use lockstep_net::AnyDriver;
+use lockstep_client::{Client, TimeSource};
+use lockstep_net::Driver;
 use lockstep_wire::soup::Login;
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ const PARK_MAX: Duration = Duration::from_millis(1);
 /// Adds `logins` as the client's sessions, in order. Waits until each has received its next user
 /// reference. The sessions follow the leader.
 pub(super) fn enter(
-    client: &mut Client<AnyDriver>,
+    client: &mut Client<impl Driver, impl TimeSource>,
     recorder: &mut Recorder,
     logins: &[Login],
     options: &LoadOptions,
@@ -27,8 +27,7 @@ pub(super) fn enter(
         let session = client.add(*login);
         client.connect(session, options.address)?;
     }
-    let clock = client.clock();
-    let deadline_ns = clock.now_ns() + LOGIN_NS_MAX;
+    let deadline_ns = client.now_ns() + LOGIN_NS_MAX;
     let mut queried = vec![false; logins.len()];
     loop {
         client.flush();
@@ -41,7 +40,7 @@ pub(super) fn enter(
         if waiting == 0 {
             return Ok(());
         }
-        if clock.now_ns() > deadline_ns {
+        if client.now_ns() > deadline_ns {
             let sessions = logins.len();
             return Err(LoadError::Login { waiting, sessions });
         }
@@ -56,10 +55,14 @@ pub(super) fn user_name(login: &Login) -> String {
 }
 
 /// Sends one account query for each logged-in session. Returns how many sessions are not ready.
-fn query_user_refs(client: &mut Client<AnyDriver>, recorder: &Recorder, queried: &mut [bool]) -> usize {
+fn query_user_refs(
+    client: &mut Client<impl Driver, impl TimeSource>,
+    recorder: &Recorder,
+    queried: &mut [bool],
+) -> usize {
     let mut query = [0; 8];
     let length = encode_account_query(&mut query);
-    let now_ns = client.clock().now_ns();
+    let now_ns = client.now_ns();
     let mut waiting = 0;
     for (session, queried) in queried.iter_mut().enumerate() {
         *queried &= recorder.ready[session] != Ready::No;

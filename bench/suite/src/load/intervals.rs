@@ -1,7 +1,8 @@
 //! Latency over time: the measurement is split into equal intervals, each with its own histogram.
 //!
 //! All histograms are allocated and prefaulted before the run, so recording causes no allocation or
-//! page fault. A request counts in the interval in which it was due.
+//! page fault. A latency counts in the interval in which its request was due, and a response in the one in which it
+//! arrived.
 
 use crate::measure::latency::{Latency, Summary};
 use serde::Serialize;
@@ -17,6 +18,7 @@ pub struct Intervals {
     from_ns: u64,
     length_ns: u64,
     latencies: Vec<Latency>,
+    responses: Vec<u64>,
 }
 
 /// Results of one interval.
@@ -26,6 +28,8 @@ pub struct IntervalSummary {
     pub from_ns: u64,
     pub length_ns: u64,
     pub summary: Summary,
+    /// The responses that arrived in the interval.
+    pub responses: u64,
 }
 
 impl Intervals {
@@ -38,7 +42,12 @@ impl Intervals {
             latency.clear();
             latency
         };
-        Self { from_ns: 0, length_ns, latencies: (0..count).map(|_| touched()).collect() }
+        Self {
+            from_ns: 0,
+            length_ns,
+            latencies: (0..count).map(|_| touched()).collect(),
+            responses: vec![0; count as usize],
+        }
     }
 
     pub(super) fn begin(&mut self, from_ns: u64) {
@@ -54,6 +63,22 @@ impl Intervals {
         }
     }
 
+    /// Counts a response that has arrived within the measurement.
+    #[inline]
+    pub(super) fn count_response(&mut self, now_ns: u64) {
+        let at = now_ns.saturating_sub(self.from_ns) / self.length_ns.max(1);
+        if let Some(responses) = self.responses.get_mut(at as usize) {
+            *responses += 1;
+        }
+    }
+
+    /// Drops the intervals that end after `to_ns`.
+    pub(super) fn truncate(&mut self, to_ns: u64) {
+        let count = (to_ns.saturating_sub(self.from_ns) / self.length_ns.max(1)) as usize;
+        self.latencies.truncate(count);
+        self.responses.truncate(count);
+    }
+
     pub fn length_ns(&self) -> u64 {
         self.length_ns
     }
@@ -65,10 +90,12 @@ impl Intervals {
 
     pub fn summaries(&self) -> Vec<IntervalSummary> {
         self.iter()
-            .map(|(from_ns, latency)| IntervalSummary {
+            .zip(&self.responses)
+            .map(|((from_ns, latency), &responses)| IntervalSummary {
                 from_ns,
                 length_ns: self.length_ns,
                 summary: latency.summary(),
+                responses,
             })
             .collect()
     }

@@ -16,13 +16,16 @@
 //! threads     context switches and page faults of the venue's threads
 //! report      figures, their setting, and whether they are valid
 //! baseline    a venue against the echo server, interleaved
-//! sweep       increasing rates, up to the knee
+//! sweep       the highest sustained rate
+//! calibration tests against a server whose capacity, delay and stalls are known
 //! ```
 //! Latency runs from the time at which a request was *due*, so a stalled venue or generator cannot
 //! hide its queue (no coordinated omission). The generator also measures its own send delay, and
 //! marks a run invalid if that may have affected the figures.
 
 pub mod baseline;
+#[cfg(test)]
+mod calibration;
 mod entry;
 pub mod error;
 mod idle;

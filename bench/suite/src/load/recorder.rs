@@ -35,7 +35,8 @@ pub struct Counts {
     pub failovers: u64,
 }
 
-/// The measurement window, in ns of the run's clock. Only requests that are due in it are measured.
+/// The measurement window, in ns of the run's clock. Latency is measured for the requests that are due in it, and
+/// throughput for the responses that arrive in it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Span {
     pub from_ns: u64,
@@ -44,8 +45,8 @@ pub struct Span {
 
 impl Span {
     #[inline]
-    pub fn holds(&self, due_ns: u64) -> bool {
-        (self.from_ns..self.to_ns).contains(&due_ns)
+    pub fn holds(&self, at_ns: u64) -> bool {
+        (self.from_ns..self.to_ns).contains(&at_ns)
     }
 }
 
@@ -90,6 +91,14 @@ pub struct Recorder {
     send_delay: Latency,
     intervals: Intervals,
     pub(super) counts: Counts,
+    /// The requests that were completed or ignored within the span, whenever they were due.
+    pub(super) answered: u64,
+    /// How long the generator has waited for the venue to accept requests, since it was last on schedule.
+    pub(super) blocked_ns: u64,
+    /// The longest send delay since the span began, also of requests that were due before it.
+    send_delay_ns_max: u64,
+    /// The longest time between two polls of an open loop since the span began.
+    pub(super) cycle_ns_max: u64,
     /// How often each refusal has occurred.
     pub(super) refusals: BTreeMap<Refusal, u64>,
     /// Every request, after [`run_traced`](super::run::run_traced) with one session.
@@ -113,6 +122,10 @@ impl Recorder {
             send_delay: Latency::new(),
             intervals: Intervals::new(duration_ns),
             counts: Counts::default(),
+            answered: 0,
+            blocked_ns: 0,
+            send_delay_ns_max: 0,
+            cycle_ns_max: 0,
             refusals: BTreeMap::new(),
             trace: None,
             span: Span::default(),
@@ -165,13 +178,20 @@ impl Recorder {
         self.span = span;
     }
 
-    /// Ends the measurement.
-    pub(super) fn end_measuring(&mut self) {
-        self.span = Span::default();
+    /// Ends the span early.
+    pub(super) fn interrupt(&mut self, now_ns: u64) {
+        self.span.to_ns = now_ns.clamp(self.span.from_ns, self.span.to_ns);
+        self.intervals.truncate(self.span.to_ns);
     }
 
     pub fn send_delay(&self) -> &Latency {
         &self.send_delay
+    }
+
+    /// The most time that the generator itself may have added to a request. After its send delay, a request waits up to
+    /// one cycle for the flush, and its response another one for the poll.
+    pub(super) fn own_delay_ns_max(&self) -> u64 {
+        self.send_delay_ns_max + 2 * self.cycle_ns_max
     }
 
     /// Records that a request was passed to the driver at `now_ns`.
@@ -188,18 +208,31 @@ impl Recorder {
                 is_measured: self.span.holds(pending.due_ns),
             });
         }
+        let delay_ns = now_ns.saturating_sub(pending.due_ns + self.blocked_ns);
         if self.span.holds(pending.due_ns) {
-            self.send_delay.record(now_ns.saturating_sub(pending.due_ns));
+            self.send_delay.record(delay_ns);
         }
-        self.skip_ignored(session);
+        if now_ns >= self.span.from_ns {
+            self.send_delay_ns_max = self.send_delay_ns_max.max(delay_ns);
+        }
+        self.skip_ignored(session, now_ns);
     }
 
     /// Ends the session's oldest requests as long as they get no response. They have no latency.
     #[inline]
-    fn skip_ignored(&mut self, session: usize) {
+    fn skip_ignored(&mut self, session: usize, now_ns: u64) {
         while self.in_flight[session].pop_ignored().is_some() {
             self.counts.ignored += 1;
             self.outstanding -= 1;
+            self.count_answer(now_ns);
+        }
+    }
+
+    #[inline]
+    fn count_answer(&mut self, now_ns: u64) {
+        if self.span.holds(now_ns) {
+            self.answered += 1;
+            self.intervals.count_response(now_ns);
         }
     }
 
@@ -243,6 +276,7 @@ impl Listener for Recorder {
         match self.in_flight[session].handle_response(payload) {
             Outcome::Completed(pending) => {
                 self.counts.completed += 1;
+                self.count_answer(now_ns);
                 self.end(pending, now_ns);
             }
             Outcome::Refused(pending, refusal) => {
@@ -259,7 +293,7 @@ impl Listener for Recorder {
             Outcome::OutOfOrder => self.counts.out_of_order += 1,
             Outcome::Unreadable => self.counts.unreadable += 1,
         }
-        self.skip_ignored(session);
+        self.skip_ignored(session, now_ns);
     }
 
     fn reconnecting(&mut self, session: usize, _: SessionEnd) {

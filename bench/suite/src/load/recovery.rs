@@ -4,9 +4,9 @@
 //! that are still in flight after its response were lost. They keep their due times, so the outage counts as latency.
 
 use super::recorder::{Ready, Recorder, Recovery};
-use lockstep_client::Client;
 use lockstep_client::request::{REQUEST_LENGTH_MAX, encode_account_query};
-use lockstep_net::AnyDriver;
+use lockstep_client::{Client, TimeSource};
+use lockstep_net::Driver;
 use std::collections::VecDeque;
 
 /// The bytes of each session's requests in flight, newest last.
@@ -28,7 +28,7 @@ impl SentRequests {
 
     /// Takes the next steps of all recovering sessions.
     #[cold]
-    pub(super) fn recover(&self, client: &mut Client<AnyDriver>, recorder: &mut Recorder) {
+    pub(super) fn recover(&self, client: &mut Client<impl Driver, impl TimeSource>, recorder: &mut Recorder) {
         let now_ns = client.now_ns();
         let mut query = [0; REQUEST_LENGTH_MAX];
         let query_length = encode_account_query(&mut query);

@@ -4,7 +4,7 @@ use super::intervals::IntervalSummary;
 use super::options::{LoadOptions, Pace};
 use super::recorder::{Counts, Recorder};
 use super::refusal::Refusal;
-use super::schedule::Profile;
+use super::schedule::{Profile, requests_in};
 use super::server::ServerReport;
 use super::stream::{Class, Mix};
 use super::threads::{OwnThreads, VenueThreads};
@@ -36,6 +36,18 @@ pub struct LoadOutcome {
 /// Latencies above which a response counts as slow, in ns.
 pub const SLOW_NS: [u64; 6] = [50_000, 100_000, 200_000, 500_000, 1_000_000, 5_000_000];
 
+/// An open loop has kept up if the responses within the measurement are at most this far below its requests.
+const SHORTFALL_PERCENT_MAX: u64 = 1;
+
+/// What has kept an open loop's throughput below its rate.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Bottleneck {
+    Venue,
+    /// The generator's own delay can explain the missing responses, so the run says nothing about the venue.
+    Generator,
+}
+
 /// Results of a run. Latencies are in ns, from the time at which a request was due to its response.
 #[derive(Clone, Debug, Serialize)]
 pub struct LoadReport {
@@ -48,13 +60,23 @@ pub struct LoadReport {
     pub sessions: usize,
     pub idle_sessions: usize,
     pub warm_up_ns: u64,
+    /// Shorter than requested if `is_interrupted`.
     pub duration_ns: u64,
-    /// Response rate during the measurement.
+    pub is_interrupted: bool,
+    /// The rate at which responses arrived during the measurement, without rejects.
     pub completed_per_s: u64,
+    /// `None` for a closed loop, and for an open loop that has kept up.
+    pub bottleneck: Option<Bottleneck>,
+    /// Whether the send delay is a large part of the latency.
+    pub is_generator_late: bool,
+    /// Whether the only fault is that a session's throttle has rejected requests.
+    #[serde(skip)]
+    pub(super) is_only_throttled: bool,
     pub counts: Counts,
     pub all: Summary,
     pub classes: BTreeMap<Class, Summary>,
-    /// Send delay: from when a request was due until it was passed to the driver.
+    /// The generator's own delay: from when a request was due until it was passed to the driver, without the time in
+    /// which the venue accepted no requests.
     pub send_delay: Summary,
     /// The host's pauses of the generator, including those in the warm-up.
     pub pauses: Pauses,
@@ -90,6 +112,9 @@ pub(super) struct Observed {
     pub fingerprints: Vec<u64>,
     pub stats: DriverStats,
     pub pauses: Pauses,
+    /// The requests that were due within the measurement, but were never sent.
+    pub unsent: u64,
+    pub is_interrupted: bool,
     pub server: Option<ServerReport>,
     pub threads: Option<VenueThreads>,
     pub own_threads: Option<VenueThreads>,
@@ -107,14 +132,14 @@ impl LoadReport {
             }
         }
         let mut request_hash = ResultHash::default();
-        let Observed { fingerprints, stats, pauses, server, threads, own_threads } = observed;
+        let Observed { fingerprints, stats, pauses, unsent, is_interrupted, server, threads, own_threads } = observed;
         fingerprints.into_iter().for_each(|fingerprint| request_hash.number(fingerprint));
         let curve = all.curve();
         let buckets = all.buckets();
         let slower = SLOW_NS.map(|ns| all.count_above(ns));
         let all = all.summary();
         let send_delay = recorder.send_delay().summary();
-        let duration_ns = ns(options.duration);
+        let duration_ns = recorder.span().to_ns - recorder.span().from_ns;
         let spoiled = match options.pace {
             Pace::Rate { .. } => pauses.in_open_loop(),
             Pace::Window { requests } => {
@@ -122,7 +147,21 @@ impl LoadReport {
             }
         };
         let faults = faults(&recorder.counts, &recorder.refusals, options.logins.len(), all.count);
-        let late = late_generator(options.pace, &recorder.counts, &all, &send_delay, &spoiled);
+        let late = late_generator(options.pace, &all, &send_delay, &spoiled);
+        let due = send_delay.count + unsent;
+        let bottleneck = bottleneck(options, recorder, due);
+        let [due_per_s, completed_per_s] = [due, recorder.answered].map(|count| per_second(count, duration_ns));
+        let behind = bottleneck.map(|bottleneck| match bottleneck {
+            Bottleneck::Venue => format!(
+                "the venue completed only {completed_per_s} of {due_per_s} requests/s, so the latency grows with the \
+                 duration: lower the rate, or find the highest one with --sweep"
+            ),
+            Bottleneck::Generator => format!(
+                "the generator fell up to {} ms behind, so only {completed_per_s} of {due_per_s} requests/s were \
+                 completed: give it a dedicated core or lower the rate",
+                recorder.own_delay_ns_max() / 1_000_000
+            ),
+        });
         Self {
             setting,
             pace: options.pace,
@@ -133,7 +172,11 @@ impl LoadReport {
             idle_sessions: options.idle_logins.len(),
             warm_up_ns: ns(options.warm_up),
             duration_ns,
-            completed_per_s: per_second(all.count, duration_ns),
+            is_interrupted,
+            completed_per_s,
+            bottleneck,
+            is_generator_late: late.is_some(),
+            is_only_throttled: faults.len() == 1 && recorder.refusals.contains_key(&Refusal::THROTTLED),
             counts: recorder.counts,
             all,
             classes,
@@ -141,7 +184,7 @@ impl LoadReport {
             driver_enters: stats.enters,
             driver_bytes_sent: stats.bytes_sent,
             driver_bytes_received: stats.bytes_received,
-            invalid: faults.iter().cloned().chain(late).collect(),
+            invalid: faults.iter().cloned().chain(behind.or(late)).collect(),
             faults,
             pauses,
             spoiled,
@@ -207,14 +250,26 @@ fn write_one(prefix: &Path, name: &str, latency: &Latency) -> io::Result<PathBuf
     Ok(path)
 }
 
+/// Compares the responses of an open loop with the `due` requests of its measurement.
+fn bottleneck(options: &LoadOptions, recorder: &Recorder, due: u64) -> Option<Bottleneck> {
+    let Pace::Rate { per_s } = options.pace else {
+        return None;
+    };
+    // The responses to the last request or burst may arrive just after the end.
+    let burst = if let Profile::Bursts { requests } = options.profile { requests } else { 1 };
+    let tolerated = due * SHORTFALL_PERCENT_MAX / 100 + burst;
+    let missing = due.saturating_sub(recorder.answered);
+    if missing <= tolerated {
+        None
+    } else if missing <= tolerated.saturating_add(requests_in(recorder.own_delay_ns_max(), per_s)) {
+        Some(Bottleneck::Generator)
+    } else {
+        Some(Bottleneck::Venue)
+    }
+}
+
 /// Says so if the generator's own delay is a large part of the latency.
-fn late_generator(
-    pace: Pace,
-    counts: &Counts,
-    all: &Summary,
-    send_delay: &Summary,
-    spoiled: &Spoiled,
-) -> Option<String> {
+fn late_generator(pace: Pace, all: &Summary, send_delay: &Summary, spoiled: &Spoiled) -> Option<String> {
     let is_open = matches!(pace, Pace::Rate { .. });
     // A pause delays the generator too, so its send delay is checked at a percentile that pauses have not spoiled.
     let (name, delay_ns, latency_ns) = if !spoiled.contains("p99") {
@@ -224,8 +279,7 @@ fn late_generator(
     } else {
         ("p50", send_delay.p50, all.p50)
     };
-    // During a failover, requests wait for the cluster, not for the generator.
-    (is_open && counts.failovers == 0 && delay_ns.saturating_mul(10) > latency_ns).then(|| {
+    (is_open && delay_ns.saturating_mul(10) > latency_ns).then(|| {
         format!(
             "the generator's {name} send delay of {delay_ns} ns exceeds a tenth of the {name} of {latency_ns} ns: \
              give it a dedicated core or lower the rate"
@@ -291,6 +345,9 @@ impl fmt::Display for LoadReport {
             self.warm_up_ns / 1_000_000,
             self.seed
         )?;
+        if self.is_interrupted {
+            writeln!(f, "interrupted: these are the results so far")?;
+        }
         if self.counts.failovers > 0 {
             let count = self.counts.failovers;
             writeln!(f, "sessions followed a new leader {count} time(s); the latencies include the outage")?;
@@ -339,15 +396,13 @@ mod tests {
         for (p90, is_late) in [(10, false), (11, true)] {
             let all = Summary { p90: 100, ..summary(1000) };
             let send_delay = Summary { p90, ..summary(900) };
-            assert_eq!(late_generator(PACE, &Counts::default(), &all, &send_delay, &spoiled).is_some(), is_late);
+            assert_eq!(late_generator(PACE, &all, &send_delay, &spoiled).is_some(), is_late);
         }
     }
 
     #[test]
     fn a_late_generator_makes_an_open_loop_invalid() {
-        let late = |pace, delay| {
-            late_generator(pace, &Counts::default(), &summary(1000), &summary(delay), &Spoiled::default())
-        };
+        let late = |pace, delay| late_generator(pace, &summary(1000), &summary(delay), &Spoiled::default());
         assert_eq!(late(PACE, 100), None);
         assert!(late(PACE, 101).is_some_and(|why| why.contains("send delay of 101 ns")));
         assert_eq!(late(Pace::Window { requests: 1 }, 101), None);

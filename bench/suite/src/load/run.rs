@@ -3,6 +3,8 @@
 //! Open loop: request *i* is due at `start + i / rate`, regardless of the venue. Closed loop: a
 //! session sends while it has fewer than `window` requests in flight, and a request is due when it
 //! is sent.
+//!
+//! The loop takes its network and its clock as arguments, so that `calibration.rs` runs it in simulated time.
 
 use super::entry;
 use super::error::LoadError;
@@ -11,18 +13,19 @@ use super::options::{LoadOptions, Pace};
 use super::recorder::{Completion, Ready, Recorder, Span};
 use super::recovery::SentRequests;
 use super::report::{LoadOutcome, LoadReport, Observed};
-use super::schedule::Schedule;
-use super::server::{ServerReport, ServerSampler};
+use super::schedule::{Schedule, requests_in};
+use super::server::ServerSampler;
 use super::session::Pending;
 use super::stream::{Requests, Written};
 use super::threads::ThreadSampler;
 use crate::measure::clock::Clock;
-use crate::measure::pauses::{PauseMeter, Pauses};
+use crate::measure::pauses::{Backlog, PauseMeter, Pauses};
 use crate::measure::setting::Setting;
 use crate::measure::thread::{Idle, describe, pin};
 use lockstep_client::request::REQUEST_LENGTH_MAX;
-use lockstep_client::{Client, SendError};
+use lockstep_client::{Client, SendError, TimeSource};
 use lockstep_net::{AnyDriver, Driver, Limits};
+use lockstep_runtime::process::signals;
 use std::time::Duration;
 
 /// Send budget between two polls for responses, in a closed loop.
@@ -31,8 +34,15 @@ const SENDS_PER_CYCLE_MAX: usize = 32;
 /// about ten requests, so a small budget would make the generator the bottleneck instead of the
 /// venue.
 const OPEN_SENDS_PER_CYCLE_MAX: usize = 256;
-/// How long a run waits for the last responses.
-const DRAIN_NS_MAX: u64 = 5_000_000_000;
+/// A run stops waiting for its last responses when none has arrived for this long.
+const SILENCE_NS_MAX: u64 = 5_000_000_000;
+/// An open loop that is behind at the end of the measurement sends for at most this much longer.
+const OVERTIME_NS_MAX: u64 = 1_000_000_000;
+/// After Ctrl-C, the last responses and the clean-up may take this long.
+const INTERRUPT_NS_MAX: u64 = 3_000_000_000;
+/// The bytes that all sessions together may receive in one cycle. That is more than the responses to a cycle's
+/// requests. Otherwise a busy generator would leave responses unread, and count that time as the venue's latency.
+const RECEIVE_BYTES_PER_CYCLE: u32 = 64 << 10;
 /// Time between the last login and the first request.
 const LEAD_IN_NS: u64 = 2_000_000;
 /// The venue's threads are sampled this long before the measurement.
@@ -42,7 +52,8 @@ const CLEAN_UP_WINDOW: usize = 256;
 /// Longest sleep of a parked generator.
 const PARK_MAX: Duration = Duration::from_millis(1);
 
-/// Runs the load on the calling thread, and returns the report.
+/// Runs the load on the calling thread, and returns the report. If the process has installed its signal handlers,
+/// SIGINT or SIGTERM ends the measurement early.
 pub fn run(options: &LoadOptions) -> Result<LoadOutcome, LoadError> {
     run_on(Clock::start(), options, None, &mut || {})
 }
@@ -72,28 +83,38 @@ fn run_on(
     if let Some(core) = options.core {
         pin(core)?;
     }
-    let limits = Limits { connections_max: options.logins.len().max(1) as u32, ..Limits::default() };
-    let driver = AnyDriver::new(options.driver, &limits)?;
-    let driver_name = driver.kind().name();
-    let mut load = Load::log_in(options, driver, clock)?;
+    let driver = AnyDriver::new(options.driver, &limits(options))?;
+    let layout = format!("client {} · server {}", describe(options.core, options.idle), options.server_layout);
+    let setting = Setting::new(driver.name(), &options.policy, &layout);
+    let mut load = Load::log_in(options, driver, clock, &signals::stop_requested)?;
     load.recorder.trace = trace;
     if !options.idle_logins.is_empty() {
         load.idle = Some(IdleSessions::enter(options)?);
     }
     let sampler = options.counters.as_deref().map(ServerSampler::start);
     load.server = sampler.transpose().map_err(LoadError::Counters)?;
+    mark();
+    load.pause_meter = PauseMeter::start();
     load.run(options, mark)?;
-    let server = load.server.take().map(ServerSampler::finish);
-    let layout = format!("client {} · server {}", describe(options.core, options.idle), options.server_layout);
-    let setting = Setting::new(driver_name, &options.policy, &layout);
-    load.finish(options, setting, server)
+    Ok(load.finish(options, setting))
 }
 
-struct Load {
-    client: Client<AnyDriver>,
+pub(super) fn limits(options: &LoadOptions) -> Limits {
+    let sessions = options.logins.len() as u32;
+    let budget = (RECEIVE_BYTES_PER_CYCLE / sessions).max(Limits::default().receive_budget_bytes);
+    Limits { connections_max: sessions, receive_budget_bytes: budget, short_budget_bytes: budget, ..Limits::default() }
+}
+
+pub(super) struct Load<'a, D, C> {
+    client: Client<D, C>,
     recorder: Recorder,
     requests: Requests,
-    clock: Clock,
+    clock: C,
+    is_interrupted: &'a dyn Fn() -> bool,
+    /// When the run gives up after an interrupt.
+    deadline_ns: Option<u64>,
+    /// The requests of an open loop that were due within the span, but not sent.
+    unsent: u64,
     /// Requests that were encoded but could not be sent yet.
     held: Vec<Option<Held>>,
     sent: SentRequests,
@@ -113,8 +134,13 @@ struct Held {
     message: [u8; REQUEST_LENGTH_MAX],
 }
 
-impl Load {
-    fn log_in(options: &LoadOptions, driver: AnyDriver, clock: Clock) -> Result<Self, LoadError> {
+impl<'a, D: Driver, C: TimeSource + Copy> Load<'a, D, C> {
+    pub(super) fn log_in(
+        options: &LoadOptions,
+        driver: D,
+        clock: C,
+        is_interrupted: &'a dyn Fn() -> bool,
+    ) -> Result<Self, LoadError> {
         let mut client = Client::new(driver, clock);
         let logins = &options.logins;
         let mut recorder = Recorder::new(logins.len(), options.in_flight_max, nanos(options.duration));
@@ -132,20 +158,22 @@ impl Load {
             recorder,
             requests,
             clock,
+            is_interrupted,
+            deadline_ns: None,
+            unsent: 0,
             held,
             sent: SentRequests::new(logins.len(), options.in_flight_max),
             idle: None,
             server: None,
             threads: ThreadSampler::new(options.venue_pid, options.counters.as_deref()),
             own_threads: ThreadSampler::new(options.core.map(|_| std::process::id()), None),
-            pause_meter: PauseMeter::start(),
+            pause_meter: PauseMeter::default(),
             pauses: Pauses::default(),
         })
     }
 
-    fn run(&mut self, options: &LoadOptions, mark: &mut dyn FnMut()) -> Result<(), LoadError> {
-        mark();
-        self.pause_meter = PauseMeter::start();
+    /// Calls `mark` after the last measured response.
+    pub(super) fn run(&mut self, options: &LoadOptions, mark: &mut dyn FnMut()) -> Result<(), LoadError> {
         let start_ns = self.clock.now_ns() + LEAD_IN_NS;
         let from_ns = start_ns + nanos(options.warm_up);
         let to_ns = from_ns + nanos(options.duration);
@@ -163,6 +191,11 @@ impl Load {
         self.poll_while(options, |recorder| recorder.outstanding() == 0 && recorder.unfilled() > 0)?;
         self.recorder.counts.timed_out = self.recorder.outstanding() as u64;
         self.recorder.counts.unfilled = self.recorder.unfilled();
+        // An open loop's last response may arrive before the span ends. The clean-up must not be measured.
+        let to_ns = self.recorder.span().to_ns;
+        while self.deadline_ns.is_none() && self.clock.now_ns() < to_ns {
+            self.poll(options, 0, PARK_MAX)?;
+        }
         let counts = self.recorder.counts;
         if counts.timed_out == 0 {
             self.clean_up(options)?;
@@ -173,7 +206,6 @@ impl Load {
 
     /// Cancels all orders, so that the next run starts from the same book. This is not measured.
     fn clean_up(&mut self, options: &LoadOptions) -> Result<(), LoadError> {
-        self.recorder.end_measuring();
         // The stream counts a held order as resting, and nothing responds to the cancel of one that was never sent.
         for session in 0..options.logins.len() {
             if self.held[session].is_some() {
@@ -207,15 +239,19 @@ impl Load {
         let mut schedule = Schedule::new(options.profile, per_s, options.seed);
         let Span { from_ns, to_ns } = self.recorder.span();
         let sessions = options.logins.len() as u64;
+        let mut backlog = Backlog::default();
+        let mut polled_ns = start_ns;
         loop {
             self.sample_before(from_ns)?;
             let mut sends = 0;
+            let mut is_blocked = false;
             let mut due_ns = start_ns + schedule.due_ns();
             let mut now_ns = self.clock.now_ns();
             while due_ns <= now_ns && due_ns < to_ns && sends < OPEN_SENDS_PER_CYCLE_MAX {
                 let session = (schedule.number() % sessions) as usize;
                 if !self.send(session, due_ns, now_ns)? {
                     self.recorder.counts.stalls += 1;
+                    is_blocked = true;
                     break;
                 }
                 sends += 1;
@@ -223,14 +259,39 @@ impl Load {
                 due_ns = start_ns + schedule.due_ns();
                 now_ns = self.clock.now_ns();
             }
-            // A venue that has stopped responding does not accept requests either.
-            if due_ns >= to_ns || now_ns >= to_ns.saturating_add(DRAIN_NS_MAX) {
+            if now_ns >= from_ns {
+                self.recorder.cycle_ns_max = self.recorder.cycle_ns_max.max(now_ns - polled_ns);
+            }
+            polled_ns = now_ns;
+            if due_ns >= to_ns || now_ns >= to_ns.saturating_add(OVERTIME_NS_MAX) || self.check_interrupt() {
+                let unsent_ns = self.recorder.span().to_ns.saturating_sub(due_ns.max(from_ns));
+                self.unsent = requests_in(unsent_ns, per_s);
                 return Ok(());
             }
             let ahead_ns = due_ns.saturating_sub(now_ns);
-            self.poll(options, sends, Duration::from_nanos(ahead_ns).min(PARK_MAX))?;
+            let in_flight = (ahead_ns > 0).then(|| self.recorder.outstanding());
+            backlog.cycle(&mut self.pause_meter.pauses, in_flight, now_ns);
+            let park = if is_blocked { PARK_MAX } else { Duration::from_nanos(ahead_ns).min(PARK_MAX) };
+            let was_idle = self.poll(options, sends, park)?;
+            // A window is also full if the generator is slow to read. The venue is the cause only if nothing is unread.
+            if is_blocked && was_idle {
+                self.recorder.blocked_ns += self.clock.now_ns() - now_ns;
+            } else if ahead_ns > 0 {
+                self.recorder.blocked_ns = 0;
+            }
             self.poll_idle(options, ahead_ns)?;
         }
+    }
+
+    /// Returns whether the run is interrupted, and if so ends the measurement.
+    #[inline]
+    fn check_interrupt(&mut self) -> bool {
+        if self.deadline_ns.is_none() && (self.is_interrupted)() {
+            let now_ns = self.clock.now_ns();
+            self.recorder.interrupt(now_ns);
+            self.deadline_ns = Some(now_ns + INTERRUPT_NS_MAX);
+        }
+        self.deadline_ns.is_some()
     }
 
     /// Samples the threads' statistics once, shortly before the measurement. This takes about 0.1
@@ -266,7 +327,7 @@ impl Load {
                     sends += 1;
                 }
             }
-            if sends == 0 && self.clock.now_ns() >= self.recorder.span().to_ns {
+            if self.check_interrupt() || (sends == 0 && self.clock.now_ns() >= self.recorder.span().to_ns) {
                 return Ok(());
             }
             self.poll(options, sends, PARK_MAX)?;
@@ -290,16 +351,25 @@ impl Load {
     }
 
     fn poll_while(&mut self, options: &LoadOptions, is_waiting: fn(&Recorder) -> bool) -> Result<(), LoadError> {
-        let deadline_ns = self.clock.now_ns() + DRAIN_NS_MAX;
-        while is_waiting(&self.recorder) && self.clock.now_ns() < deadline_ns {
+        let mut progress_ns = self.clock.now_ns();
+        while is_waiting(&self.recorder) {
+            let outstanding = self.recorder.outstanding();
             self.poll(options, 0, PARK_MAX)?;
+            self.check_interrupt();
+            let now_ns = self.clock.now_ns();
+            if self.recorder.outstanding() < outstanding {
+                progress_ns = now_ns;
+            }
+            if now_ns - progress_ns >= SILENCE_NS_MAX || self.deadline_ns.is_some_and(|it| now_ns >= it) {
+                break;
+            }
         }
         Ok(())
     }
 
-    /// Flushes, reads responses, and idles if there was nothing to do.
+    /// Flushes, reads responses, and idles if there was nothing to do. Returns whether it has idled.
     #[inline]
-    fn poll(&mut self, options: &LoadOptions, sends: usize, park: Duration) -> Result<(), LoadError> {
+    fn poll(&mut self, options: &LoadOptions, sends: usize, park: Duration) -> Result<bool, LoadError> {
         self.client.flush();
         let work = self.client.poll(&mut self.recorder);
         self.pause_meter.cycle();
@@ -316,14 +386,15 @@ impl Load {
         if let Some((session, refusal)) = self.recorder.refused() {
             return Err(LoadError::Refused { session, user: user_of(options, session), refusal });
         }
-        if work == 0 && sends == 0 {
+        let is_idle = work == 0 && sends == 0;
+        if is_idle {
             match options.idle {
                 Idle::Spin => std::hint::spin_loop(),
                 Idle::Yield => std::thread::yield_now(),
                 Idle::Park => self.client.wait(park),
             }
         }
-        Ok(())
+        Ok(is_idle)
     }
 
     /// Sends the session's next request, which was due at `due_ns`. Returns false if the window or
@@ -363,12 +434,8 @@ impl Load {
         Ok(())
     }
 
-    fn finish(
-        mut self,
-        options: &LoadOptions,
-        setting: Setting,
-        server: Option<ServerReport>,
-    ) -> Result<LoadOutcome, LoadError> {
+    pub(super) fn finish(mut self, options: &LoadOptions, setting: Setting) -> LoadOutcome {
+        let server = self.server.take().map(ServerSampler::finish);
         if let Some(idle) = self.idle.take() {
             idle.leave();
         }
@@ -384,9 +451,11 @@ impl Load {
                 threads: self.threads.finish(),
                 own_threads: self.own_threads.finish(),
                 pauses: self.pauses,
+                unsent: self.unsent,
+                is_interrupted: self.deadline_ns.is_some(),
             },
         );
-        Ok(LoadOutcome { report, recorder: self.recorder })
+        LoadOutcome { report, recorder: self.recorder }
     }
 }
 
@@ -420,7 +489,8 @@ mod tests {
         let pace = Pace::Rate { per_s: 1 };
         let options = LoadOptions::parked(&[echo.address()], logins, *b"TEST    ", pace, Duration::from_secs(1));
         let mut load =
-            Load::log_in(&options, AnyDriver::new(driver, &Limits::default()).unwrap(), Clock::start()).unwrap();
+            Load::log_in(&options, AnyDriver::new(driver, &Limits::default()).unwrap(), Clock::start(), &|| false)
+                .unwrap();
         // Nothing is sent while a session recovers.
         load.recorder.recovering.insert(0, Recovery::SendQuery);
         assert!(!load.send(0, 0, 0).unwrap() && load.held[0].is_some());

@@ -61,6 +61,11 @@ impl fmt::Display for Profile {
     }
 }
 
+/// The mean number of requests that are due in this time.
+pub(super) fn requests_in(ns: u64, per_s: u64) -> u64 {
+    u64::try_from(u128::from(ns) * u128::from(per_s) / 1_000_000_000).unwrap_or(u64::MAX)
+}
+
 /// Calculates when requests are due, one after the other.
 #[derive(Clone, Debug)]
 pub struct Schedule {

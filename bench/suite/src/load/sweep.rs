@@ -1,11 +1,12 @@
-//! Increases the rate in steps of 50 % to find the highest rate that the venue sustains.
+//! Finds the highest rate that the venue sustains, which is called the *knee* (decision 0164).
 //!
-//! The venue *sustains* a rate if the run is valid, at least 99 % of the offered rate completes
-//! within the measured time, and p99 is at most ten times the lowest p99 so far. The sweep ends two
-//! steps after this limit, or when the generator itself is too slow; the report shows which.
+//! The rate rises in steps of 50 % until the venue falls behind. The last interval is then halved until it is small.
+//!
+//! **Invariant:** the knee is never above the rate at which responses have arrived. A step in which the generator was
+//! late never counts against the venue.
 
-use super::options::{LoadOptions, Pace};
-use super::report::LoadReport;
+use super::options::{LoadOptions, Pace, RATE_PER_S_MAX};
+use super::report::{Bottleneck, LoadReport};
 use crate::measure::latency::us;
 use crate::measure::setting::Setting;
 use crate::runner::table::{cells, report_table};
@@ -15,14 +16,10 @@ use std::fmt;
 use std::str::FromStr;
 use thiserror::Error;
 
-/// Ratio of two successive rates.
-const FACTOR_PER_MILLE: u64 = 1_500;
-/// A rate is not sustained if its p99 exceeds this multiple of the lowest.
-const P99_FACTOR_MAX: u64 = 10;
-/// Minimum proportion of completed requests, per mille.
-const COMPLETED_PER_MILLE_MIN: u64 = 990;
-/// Number of steps after the highest sustained rate, to show what happens there.
-const SATURATED_STEPS_MAX: usize = 2;
+/// The sweep ends when the lowest rate that has failed is at most this far above the highest sustained one.
+const PRECISION_PERCENT: u64 = 5;
+/// One stall at the end of a step can cost this much of its throughput, so such a step is repeated.
+const DOUBTFUL_PERCENT: u64 = 10;
 
 /// First and last rate, in requests per second.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
@@ -32,7 +29,7 @@ pub struct Range {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
-#[error("a sweep is FROM:TO, in requests per second, with FROM at most TO")]
+#[error("a sweep is FROM:TO, in requests per second, with FROM at most TO, and TO at most 50000000")]
 pub struct ParseRangeError;
 
 impl FromStr for Range {
@@ -41,7 +38,7 @@ impl FromStr for Range {
     fn from_str(text: &str) -> Result<Self, ParseRangeError> {
         let parsed = text.split_once(':').and_then(|(from, to)| Some((from.parse().ok()?, to.parse().ok()?)));
         match parsed {
-            Some((from_per_s, to_per_s)) if from_per_s >= 1 && to_per_s >= from_per_s => {
+            Some((from_per_s, to_per_s)) if from_per_s >= 1 && (from_per_s..=RATE_PER_S_MAX).contains(&to_per_s) => {
                 Ok(Self { from_per_s, to_per_s })
             }
             _ => Err(ParseRangeError),
@@ -49,39 +46,51 @@ impl FromStr for Range {
     }
 }
 
-impl Range {
-    /// The rates, lowest first. The last is `to_per_s`.
-    pub fn rates(self) -> Vec<u64> {
-        let mut rates = Vec::new();
-        let mut rate = self.from_per_s;
-        while rate < self.to_per_s {
-            rates.push(rate);
-            rate = (rate.saturating_mul(FACTOR_PER_MILLE) / 1000).max(rate + 1);
-        }
-        rates.push(self.to_per_s);
-        rates
-    }
-}
-
-/// Why the venue did not sustain a rate.
+/// What a step has shown.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Saturation {
-    /// Fewer requests completed than were offered.
-    Throughput,
-    /// p99 rose too far.
-    Latency,
-    /// The run is not valid. Its report has the reasons.
-    Invalid,
+pub enum Finding {
+    /// The responses have kept up with the requests.
+    Sustained,
+    /// The venue has fallen behind, or has throttled the sessions.
+    Saturated,
+    /// The generator has fallen behind.
+    GeneratorLate,
+    /// Requests were rejected or lost. This ends the sweep.
+    Failed,
+}
+
+impl Finding {
+    fn of(report: &LoadReport) -> Self {
+        match report.bottleneck {
+            _ if report.is_only_throttled => Self::Saturated,
+            _ if !report.faults.is_empty() => Self::Failed,
+            Some(Bottleneck::Venue) => Self::Saturated,
+            Some(Bottleneck::Generator) => Self::GeneratorLate,
+            None => Self::Sustained,
+        }
+    }
 }
 
 /// One rate.
 #[derive(Clone, Debug, Serialize)]
 pub struct Step {
     pub offered_per_s: u64,
-    /// `None` if the venue sustained the rate.
-    pub saturation: Option<Saturation>,
+    pub finding: Finding,
     pub report: LoadReport,
+}
+
+impl Step {
+    /// Whether its latency is the venue's. In an overloaded step, the latency also depends on the duration.
+    pub fn has_latency(&self) -> bool {
+        matches!(self.finding, Finding::Sustained | Finding::Saturated) && !self.report.is_generator_late
+    }
+
+    /// Whether one hiccup of either host may have caused its finding.
+    fn is_doubtful(&self) -> bool {
+        let is_close = self.report.completed_per_s * 100 >= self.offered_per_s * (100 - DOUBTFUL_PERCENT);
+        self.finding == Finding::GeneratorLate || (self.finding == Finding::Saturated && is_close)
+    }
 }
 
 /// A whole sweep.
@@ -90,54 +99,75 @@ pub struct SweepReport {
     pub range: Range,
     /// Highest sustained rate; 0 if there was none.
     pub knee_per_s: u64,
-    /// False if the venue sustained every rate, so the limit may be higher.
+    /// Whether the venue was saturated at a higher rate. If not, `knee_per_s` is only a lower limit.
     pub is_knee_found: bool,
+    pub is_interrupted: bool,
+    /// By rising rate.
     pub steps: Vec<Step>,
 }
 
-/// Compares a run with the lowest p99 of the runs before it.
-pub fn judge(report: &LoadReport, offered_per_s: u64, p99_min_ns: u64) -> Option<Saturation> {
-    let completed_min = u128::from(offered_per_s) * u128::from(COMPLETED_PER_MILLE_MIN) / 1000;
-    if u128::from(report.completed_per_s) < completed_min || report.counts.timed_out > 0 {
-        Some(Saturation::Throughput)
-    } else if report.all.p99 > p99_min_ns.saturating_mul(P99_FACTOR_MAX) && !report.spoiled.contains("p99") {
-        Some(Saturation::Latency)
-    } else if !report.is_valid() {
-        Some(Saturation::Invalid)
-    } else {
-        None
-    }
-}
-
-/// Runs `options` with one rate after another.
+/// Runs `options` with one rate after another. After an interrupted run, it returns the steps before that one.
 pub fn sweep<E>(
     options: &LoadOptions,
     range: Range,
     run: &mut dyn FnMut(&LoadOptions) -> Result<LoadReport, E>,
 ) -> Result<SweepReport, E> {
-    let mut steps: Vec<Step> = Vec::new();
-    let mut knee_per_s = 0;
-    let mut p99_min_ns = u64::MAX;
-    for offered_per_s in progress::track("rates", range.rates().into_iter()) {
-        let pace = Pace::Rate { per_s: offered_per_s };
-        let report = run(&LoadOptions { pace, ..options.clone() })?;
-        let saturation = judge(&report, offered_per_s, p99_min_ns);
-        if saturation.is_none() {
-            knee_per_s = offered_per_s;
-            p99_min_ns = p99_min_ns.min(report.all.p99);
-        }
-        steps.push(Step { offered_per_s, saturation, report });
-        let is_over = |steps: &[Step]| steps.iter().all(|step| step.saturation.is_some());
-        if steps.len() > SATURATED_STEPS_MAX && is_over(&steps[steps.len() - SATURATED_STEPS_MAX..]) {
-            break;
+    let mut sweep =
+        SweepReport { range, knee_per_s: 0, is_knee_found: false, is_interrupted: false, steps: Vec::new() };
+    while let Some(offered_per_s) = sweep.next_rate() {
+        let options = LoadOptions { pace: Pace::Rate { per_s: offered_per_s }, ..options.clone() };
+        for is_repeated in [false, true] {
+            progress::status(format!(
+                "offering {offered_per_s} requests/s for {:?}; sustained so far: {} requests/s",
+                options.warm_up + options.duration,
+                sweep.knee_per_s
+            ));
+            let report = run(&options)?;
+            if report.is_interrupted {
+                return Ok(SweepReport { is_interrupted: true, ..sweep });
+            }
+            let step = Step { offered_per_s, finding: Finding::of(&report), report };
+            if is_repeated || !step.is_doubtful() {
+                sweep.add(step);
+                break;
+            }
         }
     }
-    Ok(SweepReport {
-        range,
-        knee_per_s,
-        is_knee_found: steps.last().is_some_and(|step| step.saturation.is_some()),
-        steps,
-    })
+    Ok(sweep)
+}
+
+impl SweepReport {
+    /// The step with the highest sustained rate. All steps below it are sustained too.
+    pub fn knee(&self) -> Option<&Step> {
+        self.steps.iter().rfind(|step| step.finding == Finding::Sustained)
+    }
+
+    fn lowest(&self, finding: Finding) -> Option<&Step> {
+        self.steps.iter().find(|step| step.finding == finding)
+    }
+
+    fn add(&mut self, step: Step) {
+        self.steps.push(step);
+        self.steps.sort_by_key(|step| step.offered_per_s);
+        self.knee_per_s = self.knee().map_or(0, |knee| knee.offered_per_s.min(knee.report.completed_per_s));
+        self.is_knee_found = self.knee().is_some() && self.lowest(Finding::Saturated).is_some();
+    }
+
+    fn next_rate(&self) -> Option<u64> {
+        if self.steps.is_empty() {
+            return Some(self.range.from_per_s);
+        }
+        if self.lowest(Finding::Failed).is_some() {
+            return None;
+        }
+        let low = self.knee()?.offered_per_s;
+        let next = match self.steps.iter().map(|step| step.offered_per_s).find(|rate| *rate > low) {
+            None => low.saturating_add(low.div_ceil(2)).min(self.range.to_per_s),
+            Some(high) if (high - low) * 100 <= low * PRECISION_PERCENT => return None,
+            Some(high) => low.midpoint(high),
+        };
+        (next > low).then_some(next)
+    }
 }
 
 impl Report for SweepReport {
@@ -146,40 +176,58 @@ impl Report for SweepReport {
     }
 
     fn invalid_reasons(&self) -> Vec<String> {
-        Vec::from_iter((self.knee_per_s == 0).then(|| "the server sustained none of the rates".to_owned()))
+        let why = if let Some(step) = self.lowest(Finding::Failed) {
+            format!("at {} requests/s, {}", step.offered_per_s, step.report.faults.join("; "))
+        } else if self.is_knee_found {
+            return Vec::new();
+        } else if let Some(step) = self.lowest(Finding::GeneratorLate) {
+            let rate = step.offered_per_s;
+            format!("the generator cannot send {rate} requests/s: give it a dedicated core with --core")
+        } else if let Some(step) = self.lowest(Finding::Saturated) {
+            let rate = step.report.completed_per_s;
+            format!("the venue completed only {rate} requests/s of the first rate: begin --sweep below that")
+        } else if self.steps.is_empty() {
+            "interrupted before the first step had ended".to_owned()
+        } else {
+            return Vec::new();
+        };
+        vec![why]
     }
 }
 
 impl fmt::Display for SweepReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if let Some(Step { report, .. }) = self.steps.first() {
-            writeln!(f, "{} session(s), {}", report.sessions, report.profile)?;
+        if let Some(Step { report, .. }) = self.steps.last() {
+            write!(f, "{} session(s), {}\n{}", report.sessions, report.profile, report.trading_note())?;
         }
         let mut table =
             report_table(["offered/s", "completed/s", "p50 µs", "p99", "p99.9", "max", "spoiled by host pauses", ""]);
         for step in &self.steps {
-            let all = &step.report.all;
-            let note = match step.saturation {
-                None => String::new(),
-                Some(Saturation::Throughput) => "responses lag".to_owned(),
-                Some(Saturation::Latency) => {
-                    format!("p99 is over {P99_FACTOR_MAX} times its minimum")
-                }
-                Some(Saturation::Invalid) => format!("invalid: {}", step.report.invalid.join("; ")),
+            let LoadReport { all, completed_per_s, spoiled, .. } = &step.report;
+            let note = match step.finding {
+                Finding::Sustained if step.has_latency() => "",
+                Finding::Sustained => "the latency includes the generator's delay",
+                Finding::Saturated => "the venue fell behind",
+                Finding::GeneratorLate => "the generator fell behind",
+                Finding::Failed => "failed",
             };
-            table.row(cells![
-                step.offered_per_s,
-                step.report.completed_per_s,
-                us(all.p50),
-                us(all.p99),
-                us(all.p99_9),
-                us(all.max),
-                step.report.spoiled,
-                note
-            ]);
+            let [p50, p99, p99_9, max] = [all.p50, all.p99, all.p99_9, all.max].map(us);
+            table.row(cells![step.offered_per_s, completed_per_s, p50, p99, p99_9, max, spoiled, note]);
         }
-        let knee = if self.is_knee_found { "knee:" } else { "no knee up to" };
-        writeln!(f, "{table}{knee} {} requests/s", self.knee_per_s)
+        write!(f, "{table}")?;
+        if self.is_interrupted {
+            writeln!(f, "interrupted: these are the results so far")?;
+        }
+        let rate = self.knee_per_s;
+        match (self.knee(), self.lowest(Finding::Saturated)) {
+            (Some(_), Some(above)) => writeln!(
+                f,
+                "knee: {rate} requests/s. That is the highest rate that the venue sustained; at {} it fell behind",
+                above.offered_per_s
+            ),
+            (Some(_), None) => writeln!(f, "no knee up to {rate} requests/s: the venue may sustain more"),
+            (None, _) => Ok(()),
+        }
     }
 }
 
@@ -188,12 +236,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rates_rise_by_half_up_to_the_limit() {
-        let range: Range = "1000:5000".parse().expect("valid");
-        assert_eq!(range.rates(), [1000, 1500, 2250, 3375, 5000]);
-        assert_eq!("1:3".parse::<Range>().expect("valid").rates(), [1, 2, 3]);
-        assert_eq!("7:7".parse::<Range>().expect("valid").rates(), [7]);
-        for wrong in ["", "5", "5:4", "0:4", "a:b"] {
+    fn a_range_has_two_rising_rates() {
+        assert_eq!("7:9".parse(), Ok(Range { from_per_s: 7, to_per_s: 9 }));
+        for wrong in ["", "5", "5:4", "0:4", "a:b", "1:50000001"] {
             assert!(wrong.parse::<Range>().is_err(), "{wrong}");
         }
     }

@@ -26,6 +26,8 @@ pub struct Pauses {
     pub count: u64,
     pub total_ns: u64,
     pub longest_ns: u64,
+    /// In an open loop, the time that it took to work off the requests that were due during the pauses.
+    pub backlog_ns: u64,
     /// Gaps in which other threads had the core. They spoil nothing, because the venue may have caused them.
     pub run_queue_waits: u64,
 }
@@ -50,14 +52,15 @@ impl Pauses {
             observed_ns: sum.observed_ns + it.observed_ns,
             count: sum.count + it.count,
             total_ns: sum.total_ns + it.total_ns,
+            backlog_ns: sum.backlog_ns + it.backlog_ns,
             longest_ns: sum.longest_ns.max(it.longest_ns),
             run_queue_waits: sum.run_queue_waits + it.run_queue_waits,
         })
     }
 
-    /// In an open loop, a pause delays every request that is due during it.
+    /// In an open loop, a pause delays every request that is due during it, or while its backlog lasts.
     pub fn in_open_loop(&self) -> Spoiled {
-        Spoiled::of(self.total_ns, self.observed_ns)
+        Spoiled::of(self.total_ns + self.backlog_ns, self.observed_ns)
     }
 
     /// In a closed loop, a pause delays only the requests in flight.
@@ -136,8 +139,33 @@ impl fmt::Display for Spoiled {
     }
 }
 
-/// Observes the thread that started it.
-#[derive(Debug)]
+/// Measures [`Pauses::backlog_ns`]. A backlog that never ends is not counted, because the server is then overloaded.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Backlog {
+    pauses_seen: u64,
+    /// The requests in flight in the last cycle before a pause.
+    usual: usize,
+    since_ns: Option<u64>,
+}
+
+impl Backlog {
+    /// Call this in every cycle. `in_flight` is `None` while requests are due but not sent.
+    #[inline]
+    pub fn cycle(&mut self, pauses: &mut Pauses, in_flight: Option<usize>, now_ns: u64) {
+        if pauses.count != self.pauses_seen {
+            self.pauses_seen = pauses.count;
+            self.since_ns.get_or_insert(now_ns);
+        } else if let Some(in_flight) = in_flight
+            && (self.since_ns.is_none() || in_flight <= self.usual)
+        {
+            pauses.backlog_ns += self.since_ns.take().map_or(0, |since_ns| now_ns - since_ns);
+            self.usual = in_flight;
+        }
+    }
+}
+
+/// Observes the thread that started it. The default meter observes nothing.
+#[derive(Debug, Default)]
 pub struct PauseMeter {
     schedstat: Option<File>,
     clock: Clock,
@@ -184,6 +212,23 @@ fn run_queue_ns(schedstat: &File) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Regression: at 80 % of the capacity, a pause of 10 ms in 3 s delayed 1.7 % of the requests, but counted as
+    /// 0.3 %. So p99 was attributed to the server.
+    #[test]
+    fn the_backlog_of_a_pause_spoils_percentiles_too() {
+        let mut pauses = Pauses::default();
+        let mut backlog = Backlog::default();
+        let mut in_flight = 2;
+        for ms in (0..1_000).chain(1_010..3_000) {
+            pauses.record(if ms == 1_010 { 10_000_000 } else { 1_000_000 }, 0);
+            backlog.cycle(&mut pauses, Some(in_flight), ms * 1_000_000);
+            // Eight requests are due in each ms, and the server responds to ten.
+            in_flight = if ms == 1_010 { 82 } else { (in_flight - 2).max(2) };
+        }
+        assert_eq!((pauses.total_ns, pauses.backlog_ns), (10_000_000, 41_000_000));
+        assert!(pauses.in_open_loop().contains("p99") && !pauses.in_open_loop().contains("p90"));
+    }
 
     const MS: u64 = 1_000_000;
 

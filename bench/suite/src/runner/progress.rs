@@ -1,13 +1,17 @@
-//! The progress bar of all benches, on standard error and only if that is a terminal.
+//! The progress bar of all benches, on standard error. Unless that is a terminal, only status lines are printed.
 //!
 //! Drawing allocates, makes system calls and needs a core, so it must not overlap a measurement.
 //! The bar therefore has its own thread and no timer. It is redrawn only when a bench reports a
 //! step between two timed sections, and the bench waits until that is done.
 
 use indicatif::{ProgressBar, ProgressStyle};
-use std::io::IsTerminal;
+use std::io::{IsTerminal, Write};
 use std::sync::OnceLock;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+use std::time::{Duration, Instant};
+
+/// Status lines that follow each other more quickly would flood a log file.
+const LINE_INTERVAL_MIN: Duration = Duration::from_secs(1);
 
 static DRAWER: OnceLock<SyncSender<Update>> = OnceLock::new();
 
@@ -26,7 +30,7 @@ enum Update {
 /// Starts the drawing thread. Call it before pinning the calling thread, whose core a new thread inherits.
 pub(crate) fn enable() {
     let (sender, receiver) = sync_channel(0);
-    if std::io::stderr().is_terminal() && DRAWER.set(sender).is_ok() {
+    if DRAWER.set(sender).is_ok() {
         // Without the thread, every update fails and the bench runs without a bar.
         let thread = std::thread::Builder::new().name("progress".to_owned());
         let _ = thread.spawn(move || draw(&receiver));
@@ -61,6 +65,7 @@ fn send(update: Update) {
 fn draw(updates: &Receiver<Update>) {
     let style = |template| ProgressStyle::with_template(template).expect("the template is valid");
     let mut bar = ProgressBar::no_length();
+    let mut printed: Option<Instant> = None;
     for update in updates {
         match update {
             Update::Steps { unit, done, total } => {
@@ -70,6 +75,12 @@ fn draw(updates: &Receiver<Update>) {
                     state.set_pos(done as u64);
                 });
                 bar.set_message(unit);
+            }
+            Update::Status(text) if !std::io::stderr().is_terminal() => {
+                if printed.is_none_or(|at| at.elapsed() >= LINE_INTERVAL_MIN) {
+                    printed = Some(Instant::now());
+                    let _ = writeln!(std::io::stderr(), "{text}");
+                }
             }
             Update::Status(text) => {
                 bar.set_style(style("{msg}"));

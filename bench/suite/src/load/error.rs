@@ -4,6 +4,7 @@ use super::refusal::Refusal;
 use crate::measure::thread::PinError;
 use lockstep_client::SessionEnd;
 use lockstep_net::NetError;
+use lockstep_wire::soup::reject_code;
 use std::io;
 use thiserror::Error;
 
@@ -16,14 +17,27 @@ pub enum LoadError {
     Net(#[from] NetError),
     #[error(transparent)]
     Pin(#[from] PinError),
-    #[error("session {session} (user {user}) ended: {why:?}; see the venue's log")]
+    #[error("session {session} (user {user}) ended: {}", explain(.why))]
     Ended { session: usize, user: String, why: SessionEnd },
-    #[error("the first request of session {session} (user {user}) was {refusal}")]
-    Refused { session: usize, user: String, refusal: Refusal },
+    #[error("the first request of session {session} (user {user}, symbols {symbols}) was {refusal}")]
+    Refused { session: usize, user: String, symbols: String, refusal: Refusal },
     #[error("cannot read the venue's counters: {0}")]
     Counters(io::Error),
     #[error("cannot read the venue's thread statistics: {0}")]
     Threads(io::Error),
     #[error("{waiting} of {sessions} sessions were not logged in after 20 s")]
     Login { waiting: usize, sessions: usize },
+}
+
+fn explain(why: &SessionEnd) -> String {
+    match why {
+        SessionEnd::LoginRejected(reject_code::NOT_AUTHORIZED) => {
+            "wrong user or password. Each run of `lockstep admin prepare-load` sets a new password".to_owned()
+        }
+        SessionEnd::ConnectFailed(error) => {
+            format!("cannot connect: {error}. Check --address and the venue's `network.listen`")
+        }
+        SessionEnd::EndOfSession => "the day has closed, or another client has logged in as this user".to_owned(),
+        other => format!("{other:?}; see the venue's log"),
+    }
 }

@@ -384,7 +384,10 @@ impl<'a, D: Driver, C: TimeSource + Copy> Load<'a, D, C> {
             return Err(LoadError::Ended { session, user, why });
         }
         if let Some((session, refusal)) = self.recorder.refused() {
-            return Err(LoadError::Refused { session, user: user_of(options, session), refusal });
+            let symbols =
+                options.markets.iter().map(|market| market.symbol.trim_ascii_end().escape_ascii().to_string());
+            let symbols = Vec::from_iter(symbols).join(",");
+            return Err(LoadError::Refused { session, user: user_of(options, session), symbols, refusal });
         }
         let is_idle = work == 0 && sends == 0;
         if is_idle {

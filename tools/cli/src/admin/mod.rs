@@ -20,6 +20,7 @@ mod feature;
 mod keys;
 mod outcome;
 mod pages;
+mod prepare_load;
 mod rule;
 mod rule_state;
 
@@ -129,6 +130,12 @@ enum Subcommands {
     IssueKey(keys::IssueKey),
     /// Revoke a key of the trading API, and close its connections
     RevokeKey(keys::RevokeKey),
+    /// Create and fund firms for a load test on a staging venue, and print the command that runs it
+    ///
+    /// It refuses if any other firm has a balance, a pending transfer or an open order. It is safe to repeat: that
+    /// changes the password, and cancels the orders of earlier runs. If deposits need a second operator, that operator
+    /// runs the same command (docs/how-to/measure.md).
+    PrepareLoad(prepare_load::PrepareLoad),
     /// Show how a file differs from the venue's definition, and apply it entirely or not at all
     Apply(apply::ApplyArguments),
     /// Print the venue's definition as a file for `apply`, without password hashes
@@ -192,6 +199,7 @@ fn admin(arguments: &AdminArguments) -> Result<(), Fatal> {
         Subcommands::Apply(apply) => apply.run(options, &mut connection),
         Subcommands::IssueKey(issue) => issue.run(options, &mut connection),
         Subcommands::RevokeKey(revoke) => revoke.run(options, &mut connection),
+        Subcommands::PrepareLoad(prepare) => prepare.run(options, &mut connection),
         Subcommands::Export => apply::export(options, &mut connection),
         Subcommands::Show(show) => show_view(options, show.clone().into(), &mut connection),
         Subcommands::Status => show_view(options, Command::ShowStatus, &mut connection),

@@ -6,6 +6,7 @@ mod continuous;
 mod denial_of_service;
 mod fix_session;
 mod gateway;
+mod load_test;
 mod login_storm;
 mod logins;
 mod market_buy;

@@ -4,7 +4,8 @@
 //! There are two tests. *Stream* appends batches of one size as fast as possible. *One at a time*
 //! appends a batch only when the previous one is durable. The baseline writes the same bytes with
 //! `pwrite` (O_DIRECT and O_DSYNC, one thread per write in flight) to a zero-filled file, like a
-//! segment. Rounds of both sides are interleaved, and the report shows how much of each side's
+//! segment. In the stream, the journal merges waiting batches, so the raw writes get the mean size of its writes.
+//! Rounds of both sides are interleaved, and the report shows how much of each side's
 //! memory is in huge pages.
 
 use crate::measure::setting::Setting;
@@ -63,7 +64,8 @@ pub struct JournalArgs {
     #[command(flatten)]
     pub dir: DirArgs,
     /// Core of the writer, and of the raw writes.
-    #[arg(long, value_name = "CORE")]
+    // Otherwise the appending thread would inherit this core, and both would spin on it.
+    #[arg(long, value_name = "CORE", requires = "worker_core")]
     pub core: Option<usize>,
     /// Core of the thread that appends in the stream, like a sequencer on its own core.
     #[arg(long, value_name = "CORE")]
@@ -75,6 +77,8 @@ pub struct JournalArgs {
 pub struct StreamRow {
     pub batch_bytes: usize,
     pub depth: u32,
+    /// The mean size of the journal's writes, which the raw writes have too.
+    pub write_bytes: usize,
     pub raw_bytes_per_s: u64,
     pub journal_bytes_per_s: u64,
     /// Journal throughput divided by raw throughput.
@@ -85,6 +89,8 @@ pub struct StreamRow {
 #[derive(Clone, Debug, Serialize)]
 pub struct SingleRow {
     pub batch_bytes: usize,
+    /// The number of writes of each side. Below 100, p99 is the maximum.
+    pub writes: usize,
     pub raw_p50_ns: u64,
     pub journal_p50_ns: u64,
     pub raw_p99_ns: u64,
@@ -129,14 +135,20 @@ fn measure(arguments: &JournalArgs, dir: &Path) -> Result<JournalReport> {
         for &depth in &arguments.depths {
             let mut raws = Vec::new();
             let mut journals = Vec::new();
+            let mut write_sizes = Vec::new();
             for _ in 0..arguments.rounds {
-                raws.push(raw.stream(size, depth, arguments.size)?);
                 let mut journal = TestJournal::create(arguments, dir, depth)?;
                 journals.push(journal.stream(size, arguments)?);
                 report.driver = journal.writer.driver().unwrap_or("none").to_owned();
                 report.journal_memory = journal.buffer.memory().to_string();
+                let counts = journal.writer.counts();
+                drop(journal);
+                let write_size =
+                    ((counts.bytes / counts.writes).min(arguments.size) as usize / BLOCK * BLOCK).max(BLOCK);
+                raws.push(raw.stream(write_size, depth, arguments.size)?);
+                write_sizes.push(write_size);
             }
-            report.stream.push(stream_row(size, depth, &raws, &journals));
+            report.stream.push(stream_row(size, depth, median(write_sizes), &raws, &journals));
         }
         let mut raws = Vec::new();
         let mut journals = Vec::new();
@@ -150,12 +162,13 @@ fn measure(arguments: &JournalArgs, dir: &Path) -> Result<JournalReport> {
     Ok(report)
 }
 
-fn stream_row(batch_bytes: usize, depth: u32, raws: &[u64], journals: &[u64]) -> StreamRow {
+fn stream_row(batch_bytes: usize, depth: u32, write_bytes: usize, raws: &[u64], journals: &[u64]) -> StreamRow {
     let raw = median(raws.iter().copied());
     let journal = median(journals.iter().copied());
     StreamRow {
         batch_bytes,
         depth,
+        write_bytes,
         raw_bytes_per_s: raw,
         journal_bytes_per_s: journal,
         ratio: journal as f64 / raw.max(1) as f64,
@@ -167,6 +180,7 @@ fn single_row(batch_bytes: usize, raws: &[u64], journals: &[u64]) -> SingleRow {
     let journal = percentile(journals.iter().copied(), 50);
     SingleRow {
         batch_bytes,
+        writes: journals.len(),
         raw_p50_ns: raw,
         journal_p50_ns: journal,
         raw_p99_ns: percentile(raws.iter().copied(), 99),
@@ -259,7 +273,7 @@ impl Raw {
                 threads.into_iter().try_for_each(join)
             })?;
         }
-        Ok(rate(bytes, begun))
+        Ok(rate(bytes - bytes % size as u64, begun))
     }
 
     fn singles(&self, size: usize, count: u32, times_ns: &mut Vec<u64>) -> Result<()> {
@@ -447,21 +461,30 @@ impl fmt::Display for JournalReport {
             self.raw_memory_bytes >> 20,
             self.raw_huge_bytes >> 20
         )?;
-        let mut stream = report_table(["batch bytes", "depth", "raw MB/s", "journal MB/s", "ratio"]);
+        let mut stream = report_table(["batch bytes", "depth", "write bytes", "raw MB/s", "journal MB/s", "ratio"]);
         for row in &self.stream {
             stream.row(cells![
                 row.batch_bytes,
                 row.depth,
+                row.write_bytes,
                 row.raw_bytes_per_s / 1_000_000,
                 row.journal_bytes_per_s / 1_000_000,
                 decimal(row.ratio)
             ]);
         }
-        let mut single =
-            report_table(["batch bytes", "raw p50 ns", "journal p50 ns", "ratio", "raw p99 ns", "journal p99 ns"]);
+        let mut single = report_table([
+            "batch bytes",
+            "writes",
+            "raw p50 ns",
+            "journal p50 ns",
+            "ratio",
+            "raw p99 ns",
+            "journal p99 ns",
+        ]);
         for row in &self.single {
             single.row(cells![
                 row.batch_bytes,
+                row.writes,
                 row.raw_p50_ns,
                 row.journal_p50_ns,
                 decimal(row.ratio),
@@ -494,6 +517,8 @@ mod tests {
         assert_eq!(report.stream.len(), 2 * SIZES.len());
         assert_eq!(report.single.len(), SIZES.len());
         assert!(report.stream.iter().all(|row| row.journal_bytes_per_s > 0));
+        // Regression: the raw side wrote each batch alone, so the ratio showed the merging instead of the overhead.
+        assert!(report.stream.iter().any(|row| row.write_bytes > row.batch_bytes), "{report}");
         assert!(report.single.iter().all(|row| row.journal_p50_ns > 0));
         assert!(!report.driver.is_empty());
         assert!(report.to_string().contains("1048576"));

@@ -93,8 +93,17 @@ impl Report for BypassReport {
     }
 
     fn invalid_reasons(&self) -> Vec<String> {
-        let is_empty = self.kernel.count == 0 || self.bypass.count == 0;
-        Vec::from_iter(is_empty.then(|| "the connection was never bypassed".to_owned()))
+        if self.kernel.count == 0 || self.bypass.count == 0 {
+            vec!["the connection was never bypassed".to_owned()]
+        } else if self.uncounted * 10 > self.bypass.count {
+            // The round trips that stayed bypassed are then a selection of the good ones.
+            vec![format!(
+                "{} round trips took the wrong data path, and only {} were bypassed",
+                self.uncounted, self.bypass.count
+            )]
+        } else {
+            Vec::new()
+        }
     }
 }
 
@@ -124,9 +133,6 @@ impl fmt::Display for BypassReport {
 
 /// Measures, or runs the echo server until `stop` is set and returns `None`.
 pub fn run(args: &BypassArgs, out: &mut dyn Write, stop: &AtomicBool) -> Result<Option<BypassReport>> {
-    if let Some(core) = args.core {
-        pin(core)?;
-    }
     let interface = args.interface.as_deref();
     match (args.peer, interface) {
         (Some(peer), _) => {
@@ -134,6 +140,7 @@ pub fn run(args: &BypassArgs, out: &mut dyn Write, stop: &AtomicBool) -> Result<
             measure(address, interface, args).map(Some)
         }
         (None, Some(interface)) => {
+            args.core.map(pin).transpose()?;
             let any = SocketAddr::from(([0, 0, 0, 0], args.port));
             let mut server = Server::new(interface, any)?;
             let line = server.describe();
@@ -192,6 +199,8 @@ fn on_this_machine(args: &BypassArgs) -> Result<BypassReport> {
 }
 
 fn measure(address: SocketAddr, interface: Option<&str>, args: &BypassArgs) -> Result<BypassReport> {
+    // Not earlier: a server thread on this machine would inherit the core, and both would spin on it.
+    args.core.map(pin).transpose()?;
     let mut client = Client::connect(address, interface)?;
     let mut times = [Latency::new(), Latency::new()];
     let mut changes = Latency::new();
@@ -229,7 +238,7 @@ fn measure(address: SocketAddr, interface: Option<&str>, args: &BypassArgs) -> R
         kernel: times[0].summary(),
         bypass: times[1].summary(),
         pauses,
-        spoiled: pauses.in_closed_loop(1, times[0].count() + times[1].count()),
+        spoiled: pauses.in_closed_loop(1, times[0].count().min(times[1].count())),
         change_ns_max: changes.summary().max,
         uncounted,
         reason: client.reason(),
@@ -281,7 +290,11 @@ mod tests {
             let measured = measured.unwrap().unwrap();
             assert!(measured.nic.starts_with(nic), "{measured}");
             report = measured.to_string();
-            if measured.invalid_reasons().is_empty() {
+            if measured.kernel.count > 0 && measured.bypass.count > 0 {
+                // Regression: one bypassed round trip made a run valid, however many had fallen back.
+                let fallen_back = BypassReport { uncounted: measured.bypass.count, ..measured.clone() };
+                assert!(!fallen_back.invalid_reasons().is_empty());
+                assert!(BypassReport { uncounted: 0, ..measured }.invalid_reasons().is_empty());
                 return assert!(report.contains("bypass / kernel"), "{report}");
             }
         }

@@ -9,6 +9,7 @@ use super::output::{log_line, print_line, print_table};
 use super::{BUILD_NOTE, DemoError, SEED, SESSIONS, TIMEOUT, TempLogBuffer, Verified};
 use lockstep_api::admin::client::AdminClient;
 use lockstep_api::admin::protocol::{BypassStatus, Command, SetBypass};
+use lockstep_bench::load::report::LoadReport;
 use lockstep_bench::measure::latency::{Summary, us};
 use lockstep_bench::measure::stats::median;
 use lockstep_runtime::notation::Table;
@@ -86,6 +87,7 @@ impl Demo {
         log_line(&format!("{}; median of {ROUNDS} rounds", self.cores.describe()));
         let mut rounds: [Vec<Summary>; 2] = Default::default();
         let mut sent = 0;
+        let mut responses = 0;
         for _ in 0..ROUNDS {
             for (permitted, summaries) in [false, true].into_iter().zip(&mut rounds) {
                 if signals::stop_requested() {
@@ -94,7 +96,11 @@ impl Demo {
                 let set = SetBypass { permitted, session: None, all: true };
                 let before: BypassStatus = self.admin.ask(Command::SetBypass(set), None)?;
                 match self.measure(each) {
-                    Ok(summary) => summaries.push(summary),
+                    Ok(report) => {
+                        summaries.push(report.all);
+                        // Like the packets, these include the warm-up.
+                        responses += if permitted { report.counts.completed } else { 0 };
+                    }
                     Err(error) => log_line(&format!("round not measured: {error}")),
                 }
                 sent += self.status()?.packets_sent - before.packets_sent;
@@ -115,7 +121,6 @@ impl Demo {
             table.row(row(name, kernel, bypass));
         }
         print_table(&table);
-        let responses: u64 = bypass.iter().map(|summary| summary.count).sum();
         if sent < responses / 2 {
             print_line("   These times are unreliable: on this busy host, the kernel sent most replies.");
         }
@@ -123,13 +128,13 @@ impl Demo {
         Ok(())
     }
 
-    fn measure(&self, each: Duration) -> Result<Summary, LatencyError> {
+    fn measure(&self, each: Duration) -> Result<LoadReport, LatencyError> {
         let directory = &self.directory;
         let address = self.venue.address;
         let load = || latency::load(directory, address, SESSIONS + 1, self.cores, each);
         let loaded = self.wire.as_client(load);
         let failed = |error| LatencyError::Invalid(vec![format!("namespace: {error}")]);
-        Ok(loaded.map_err(failed)??.all)
+        loaded.map_err(failed)?
     }
 
     /// Drops packets in both directions while all sessions trade, then verifies every response.

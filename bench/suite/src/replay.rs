@@ -7,7 +7,7 @@ pub mod builder;
 pub mod flow;
 
 use crate::measure::setting::Setting;
-use crate::measure::stats::per_second;
+use crate::measure::stats::{median, per_second};
 use crate::measure::thread::pin;
 use crate::runner::options::DirArgs;
 use crate::runner::table::{cells, list, report_table};
@@ -45,7 +45,7 @@ pub struct ReplayArgs {
     /// Number of records in the journal.
     #[arg(long, value_name = "N", default_value_t = 5_000_000, value_parser = clap::value_parser!(u64).range(1..=RECORDS_MAX))]
     pub records: u64,
-    /// Number of rounds of both passes. The best of each pass counts; all are printed.
+    /// Number of rounds of both passes. The median of each pass counts; all are printed.
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=ROUNDS_MAX as i64))]
     pub rounds: u32,
     /// Approximate number of resting orders. Reaching it takes at least as many records.
@@ -67,7 +67,7 @@ pub struct Pass {
     pub rounds_ns: Vec<u64>,
     /// CPU time of the applying thread in each round. Other threads verify the log and write the stream files.
     pub rounds_cpu_ns: Vec<u64>,
-    pub best_ns: u64,
+    pub median_ns: u64,
     pub records_per_s: u64,
     /// Rate for the used bytes of the segments.
     pub bytes_per_s: u64,
@@ -77,13 +77,13 @@ impl Pass {
     fn of(rounds: &[Elapsed], records: u64, bytes: u64) -> Self {
         let rounds_ns: Vec<u64> = rounds.iter().map(|elapsed| elapsed.wall_ns).collect();
         let rounds_cpu_ns = rounds.iter().map(|elapsed| elapsed.cpu_ns).collect();
-        let best_ns = rounds_ns.iter().copied().min().unwrap_or(0);
+        let median_ns = median(rounds_ns.iter().copied());
         Self {
-            records_per_s: per_second(records, best_ns),
-            bytes_per_s: per_second(bytes, best_ns),
+            records_per_s: per_second(records, median_ns),
+            bytes_per_s: per_second(bytes, median_ns),
             rounds_ns,
             rounds_cpu_ns,
-            best_ns,
+            median_ns,
         }
     }
 }
@@ -184,6 +184,9 @@ fn run_in(arguments: &ReplayArgs, directory: &Path) -> Result<ReplayReport> {
     }
     let records = expected.last_sequence().0;
     let bytes = tail.position.0;
+    // The other two threads inherit the core.
+    let cores = arguments.core.map(|core| format!(", all on core {core}")).unwrap_or_default();
+    let layout = format!("one thread each verifies, applies, and writes stream files{cores}");
     Ok(ReplayReport {
         records,
         batches: tail.index,
@@ -198,7 +201,7 @@ fn run_in(arguments: &ReplayArgs, directory: &Path) -> Result<ReplayReport> {
         restart: Pass::of(&restart, records, bytes),
         state_hash: hex::encode(expected.state_hash()),
         digest: format!("{:016x}", expected.digest()),
-        setting: Setting::new("none", "local", "one thread each verifies, applies, and writes stream files"),
+        setting: Setting::new("none", "local", &layout),
     })
 }
 
@@ -288,7 +291,7 @@ impl fmt::Display for ReplayReport {
         for (name, pass) in [("rebuild", &self.rebuild), ("restart", &self.restart)] {
             let rounds = pass.rounds_ns.iter().zip(&pass.rounds_cpu_ns);
             let rounds = rounds.map(|(wall, cpu)| format!("{} ({})", wall / 1_000_000, cpu / 1_000_000));
-            let ns_per_record = pass.best_ns.checked_div(self.records).unwrap_or(0);
+            let ns_per_record = pass.median_ns.checked_div(self.records).unwrap_or(0);
             table.row(cells![name, pass.records_per_s, pass.bytes_per_s >> 20, ns_per_record, list(rounds)]);
         }
         writeln!(f, "{table}state hash {}  digest {}", self.state_hash, self.digest)

@@ -5,11 +5,12 @@
 //! load twice: before and during the catch-up. An echo server under the same load shows whether the
 //! host was quiet in that round.
 
-use anyhow::{Result, bail};
+use anyhow::{Result, bail, ensure};
 use clap::Args;
 use lockstep_bench::echo::EchoOptions;
 use lockstep_bench::load::baseline::run_baseline;
 use lockstep_bench::load::options::{LoadOptions, Pace};
+use lockstep_bench::load::report::LoadReport;
 use lockstep_bench::load::run::run as run_load;
 use lockstep_bench::load::schedule::Profile;
 use lockstep_bench::load::stream::{Market, Mix};
@@ -87,6 +88,8 @@ struct Round {
     echo_p99_ns: u64,
     /// Whether the catch-up outlasted the load. If not, the round's other figures are unreliable.
     covers_load: bool,
+    /// Whether host pauses or a late generator have affected p99, before or during the catch-up.
+    is_disturbed: bool,
 }
 
 #[derive(Debug, Serialize)]
@@ -94,7 +97,7 @@ pub struct CatchUpReport {
     setting: Setting,
     rate: u64,
     rounds: Vec<Round>,
-    /// Medians over the rounds. `p99_ratio` uses only quiet rounds, and is `None` if there was
+    /// Medians over the rounds that cover the load. `p99_ratio` uses only the quiet ones, and is `None` if there was
     /// none.
     records_per_s: u64,
     leader_percent: f64,
@@ -150,6 +153,7 @@ struct Run<'a> {
 /// Results of a light load.
 struct Light {
     p99_ns: u64,
+    is_disturbed: bool,
     /// The fraction of a core that the leader's agents used.
     leader_share: f64,
 }
@@ -207,6 +211,7 @@ impl Run<'_> {
             during_p99_ns: during.p99_ns,
             echo_p99_ns,
             covers_load,
+            is_disturbed: before.is_disturbed || during.is_disturbed,
         })
     }
 
@@ -247,9 +252,15 @@ impl Run<'_> {
         let process = process.map_or(0, |process| process.id());
         let before_ns = agents_ns(process);
         let begun = Instant::now();
-        let p99_ns = load(&self.light_options()?)?;
+        let report = load(&self.light_options()?)?;
         let used_ns = agents_ns(process).saturating_sub(before_ns);
-        Ok(Light { p99_ns, leader_share: used_ns as f64 / begun.elapsed().as_nanos() as f64 })
+        ensure!(used_ns > 0, "cannot read the leader's CPU time from /proc/{process}/task/*/schedstat");
+        let is_disturbed = report.is_generator_late || report.spoiled.contains("p99");
+        Ok(Light {
+            p99_ns: report.all.p99,
+            is_disturbed,
+            leader_share: used_ns as f64 / begun.elapsed().as_nanos() as f64,
+        })
     }
 
     fn light_options(&self) -> Result<LoadOptions> {
@@ -303,10 +314,11 @@ impl Run<'_> {
     }
 }
 
-/// Returns the p99 of all responses, in ns.
-fn load(options: &LoadOptions) -> Result<u64> {
-    let outcome = in_own_thread(|| run_load(options));
-    Ok(outcome?.report.all.p99)
+/// Fails unless every request succeeds.
+fn load(options: &LoadOptions) -> Result<LoadReport> {
+    let report = in_own_thread(|| run_load(options))?.report;
+    ensure!(report.faults.is_empty(), "the load on the leader failed: {}", report.faults.join("; "));
+    Ok(report)
 }
 
 /// CPU time of a node's agent threads, in ns.
@@ -327,12 +339,12 @@ impl CatchUpReport {
         let best_ns = rounds.iter().map(|round| round.echo_p99_ns).min();
         let quiet_ns = best_ns.unwrap_or(0) as f64 * QUIET_RATIO_MAX;
         let whole = || rounds.iter().filter(|round| round.covers_load);
-        let quiet = whole().filter(|round| round.echo_p99_ns as f64 <= quiet_ns);
+        let quiet = whole().filter(|round| !round.is_disturbed && round.echo_p99_ns as f64 <= quiet_ns);
         let ratios = quiet.map(|r| r.during_p99_ns as f64 / r.before_p99_ns.max(1) as f64);
         let ratios: Vec<f64> = ratios.collect();
         let p99_ratio = (!ratios.is_empty()).then(|| median(ratios));
-        let records_per_s = median(rounds.iter().map(|round| round.records_per_s));
-        let leader_percent = median(rounds.iter().map(|round| round.leader_percent));
+        let records_per_s = median(whole().map(|round| round.records_per_s));
+        let leader_percent = median(whole().map(|round| round.leader_percent));
         let layout = match arguments.cores[..] {
             [leader, standby] => {
                 format!("leader and clients on core {leader}, standby on core {standby}, parked")
@@ -355,7 +367,15 @@ impl Report for CatchUpReport {
         Some(&self.setting)
     }
 
+    fn invalid_reasons(&self) -> Vec<String> {
+        let is_too_short = !self.rounds.iter().any(|round| round.covers_load);
+        Vec::from_iter(is_too_short.then(|| "every catch-up ended before the load: increase --records".to_owned()))
+    }
+
     fn targets(&self) -> Vec<Target> {
+        if !self.invalid_reasons().is_empty() {
+            return Vec::new();
+        }
         let mut targets = vec![
             Target::at_least("records/s", self.records_per_s as f64, RECORDS_PER_S_MIN as f64),
             Target::at_most("leader's extra CPU, % of a core", self.leader_percent, LEADER_PERCENT_MAX),
@@ -381,7 +401,13 @@ impl fmt::Display for CatchUpReport {
             "",
         ]);
         for it in &self.rounds {
-            let note = if it.covers_load { "" } else { "caught up before the load ended: increase --records" };
+            let note = if !it.covers_load {
+                "caught up before the load ended: increase --records"
+            } else if it.is_disturbed {
+                "p99 shows host pauses or a late generator"
+            } else {
+                ""
+            };
             table.row(cells![
                 it.records,
                 it.catch_up_ms,
@@ -398,5 +424,37 @@ impl fmt::Display for CatchUpReport {
             writeln!(f, "the p99 figures are not valid: no quiet round lasted as long as the load")?;
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use clap::{Command, FromArgMatches};
+    use lockstep_bench::runner::Verdict;
+
+    const WHOLE: Round = Round {
+        records: 10_000_000,
+        catch_up_ms: 2_000,
+        records_per_s: 5_000_000,
+        leader_percent: 20.0,
+        before_p99_ns: 100,
+        during_p99_ns: 120,
+        echo_p99_ns: 50,
+        covers_load: true,
+        is_disturbed: false,
+    };
+
+    /// Regression: short catch-ups diluted the leader's CPU share, and a host pause was blamed on the catch-up.
+    #[test]
+    fn only_undisturbed_rounds_that_outlast_the_load_count() {
+        let matches = CatchUpArgs::augment_args(Command::new("catch-up")).get_matches_from(["catch-up"]);
+        let report =
+            |rounds: &[Round]| CatchUpReport::new(&CatchUpArgs::from_arg_matches(&matches).unwrap(), rounds.to_vec());
+        let short = Round { leader_percent: 4.0, covers_load: false, ..WHOLE };
+        let paused = Round { during_p99_ns: 5_000, is_disturbed: true, ..WHOLE };
+        let mixed = report(&[short.clone(), short.clone(), short.clone(), paused, WHOLE]);
+        assert_eq!((mixed.leader_percent, mixed.p99_ratio, mixed.verdict()), (20.0, Some(1.2), Verdict::TargetMissed));
+        assert_eq!(report(&[short]).verdict(), Verdict::Invalid);
     }
 }

@@ -10,7 +10,7 @@ use std::process::Command;
 use std::sync::mpsc;
 use std::time::Duration;
 
-/// Returns the report. The bench may fail only because the busy host leaves no figure of so short a run valid.
+/// Returns the report. The bench may fail only because no figure of so short a run is valid.
 fn bench(arguments: &[&str]) -> Value {
     let temporary = tempfile::tempdir().expect("temporary directory");
     let mut command = Command::new(binary());
@@ -19,7 +19,8 @@ fn bench(arguments: &[&str]) -> Value {
     let output = command.output_in_time().expect("the bench ends");
     let report = serde_json::from_slice::<Value>(&output.stdout);
     let report = report.unwrap_or_else(|error| panic!("{error}: {output:?}"));
-    let code = i32::from(report["invalid_reasons"] == json!(["no figure is valid"]));
+    let too_short = ["no figure is valid", "every catch-up ended before the load: increase --records"];
+    let code = i32::from(too_short.iter().any(|reason| report["invalid_reasons"] == json!([reason])));
     assert_eq!(output.status.code(), Some(code), "{output:?}");
     report
 }
@@ -46,11 +47,9 @@ fn dev_bench(arguments: &[&str]) -> Value {
     report
 }
 
-/// It misses a target on every machine: with so few records, the standby's start keeps the rate far below 3 million a
-/// second.
 #[test]
 #[ignore = "starts full-size nodes; `cargo xtask ci demos` runs it with the release binary"]
-fn catch_up_bench_reports_a_missed_target_without_failing() {
+fn catch_up_bench_runs() {
     let few = ["--records", "5000", "--rounds", "1"];
     // Regression: with `--cores` no node started, because each of its threads had the same core.
     let light = ["--rate", "100", "--duration", "100ms", "--cores", "0", "0"];
@@ -58,7 +57,7 @@ fn catch_up_bench_reports_a_missed_target_without_failing() {
     let round = &report["rounds"][0];
     assert!(round["records"].as_u64() >= Some(4_000), "{report}");
     assert!(round["before_p99_ns"].as_u64() > Some(0), "{report}");
-    assert_eq!(report["verdict"], "target_missed", "{report}");
+    assert_eq!(report["verdict"] == "invalid", round["covers_load"] == false, "{report}");
 }
 
 #[test]

@@ -15,13 +15,14 @@ use lockstep_api::admin::client::AdminClient;
 use lockstep_api::admin::protocol::{Command, TransferLeadership, TransferView};
 use lockstep_bench::measure::latency::{Latency, Summary};
 use lockstep_bench::measure::setting::Setting;
+use lockstep_bench::measure::thread::join;
 use lockstep_bench::runner::options::DirArgs;
 use lockstep_bench::runner::table::{cells, decimal, report_table};
 use lockstep_bench::runner::{Report, Target, file_error, progress};
 use lockstep_journal::storage::Volatility;
 use lockstep_runtime::counters::CounterId;
 use lockstep_testkit::cluster::{Cluster, LAYOUT};
-use lockstep_testkit::reconnect::ReconnectingClients;
+use lockstep_testkit::reconnect::{ReconnectError, ReconnectingClients};
 use lockstep_testkit::venue::VenueOptions;
 use serde::Serialize;
 use std::fmt;
@@ -30,6 +31,9 @@ use std::time::{Duration, Instant};
 
 const NODES: usize = 3;
 const TIMEOUT: Duration = Duration::from_secs(60);
+const POLL: Duration = Duration::from_millis(1);
+/// With fewer samples, p99 is only their maximum, and has no target.
+const P99_SAMPLES_MIN: u64 = 100;
 /// Minimum trading time between a node's recovery and the next event. Jitter is added, so that
 /// events do not always hit the same phase of heartbeats and writes.
 const CALM_MS: u64 = 250;
@@ -256,7 +260,9 @@ impl Run {
         self.signal(leader)?;
         if let Some(operator) = &mut operator {
             let command = Command::TransferLeadership(TransferLeadership { to: None, force: false });
-            let _: TransferView = operator.ask(command, None)?;
+            let (transferred, traded) = self.trade_during(|| operator.ask::<TransferView>(command, None));
+            transferred?;
+            traded?;
         }
         let next = self.clients.await_leader("after the event", Some(leader), TIMEOUT)?;
         let lost_ns = self.clients.lost_ns().unwrap_or(begun_ns);
@@ -266,6 +272,19 @@ impl Run {
         self.passwords_hashed += self.hashed(next).saturating_sub(hashed_before[next]);
         self.restore(leader, next)?;
         Ok(next)
+    }
+
+    /// Runs an operator's command on another thread. On this one it would stop the clients, which would then timestamp
+    /// the old leader's last responses late. Returns its result, and that of the trading.
+    fn trade_during<T: Send>(&mut self, command: impl FnOnce() -> T + Send) -> (T, Result<(), ReconnectError>) {
+        std::thread::scope(|scope| {
+            let command = scope.spawn(command);
+            let mut traded = Ok(());
+            while traded.is_ok() && !command.is_finished() {
+                traded = self.clients.trade(POLL);
+            }
+            (join(command), traded)
+        })
     }
 
     fn signal(&mut self, leader: usize) -> Result<()> {
@@ -375,9 +394,10 @@ impl Report for FailoverReport {
         if !is_login_storm(self.event, self.sessions) {
             let (p50_ms, p99_ms) = self.event.target_ms();
             targets.push(target(&format!("{name}, p50"), judged.p50, p50_ms));
+            let p99_ms = p99_ms.filter(|_| judged.count >= P99_SAMPLES_MIN);
             targets.extend(p99_ms.map(|ms| target(&format!("{name}, p99"), judged.p99, ms)));
         }
-        if self.event == Event::Kill {
+        if self.event == Event::Kill && self.session_recovery.count >= P99_SAMPLES_MIN {
             targets.push(target("session recovery, p99", self.session_recovery.p99, SESSION_RECOVERY_MS_MAX));
         }
         targets

@@ -7,7 +7,7 @@
 
 use crate::venue::VenueDir;
 use lockstep_client::request::{LimitOrder, REQUEST_LENGTH_MAX, TimeInForce, encode_enter, symbol};
-use lockstep_client::{Client, Clock, Listener, SessionEnd};
+use lockstep_client::{Client, Clock, Listener, RejectReason, SessionEnd};
 use lockstep_net::{AnyDriver, DriverKind, Limits, NetError};
 use lockstep_record::{Price, Quantity, Side, StreamNumber};
 use lockstep_wire::ouch::Outbound;
@@ -56,8 +56,10 @@ struct Session {
     tried: usize,
     /// When the order with the latest response was sent.
     responded_sent_ns: u64,
-    /// The longest wait for a response since [`ReconnectingClients::begin`], and when it ended.
-    slowest_ns: (u64, u64),
+    /// The longest wait for a response since [`ReconnectingClients::begin`].
+    slowest_ns: u64,
+    /// When the first response arrived to an order that was sent after [`ReconnectingClients::order_now`].
+    recovered_ns: Option<u64>,
 }
 
 #[derive(Debug)]
@@ -70,6 +72,8 @@ struct Sessions {
     acknowledged_ns: u64,
     gap_ns: Option<u64>,
     now_ns: u64,
+    /// The time of the last [`ReconnectingClients::order_now`].
+    ordered_ns: u64,
     /// The pause when no node has accepted the login.
     retry_ns: u64,
     /// Time between a response and the next order.
@@ -108,7 +112,8 @@ impl ReconnectingClients {
             avoids_ns: vec![0; nodes.len()],
             tried: 0,
             responded_sent_ns: 0,
-            slowest_ns: (0, 0),
+            slowest_ns: 0,
+            recovered_ns: Some(0),
         };
         let sessions = Sessions {
             all: (0..count).map(one).collect(),
@@ -116,6 +121,7 @@ impl ReconnectingClients {
             acknowledged_ns: 0,
             gap_ns: None,
             now_ns: 0,
+            ordered_ns: 0,
             // Without a pause, many retrying clients would starve the nodes of CPU time.
             retry_ns: u64::from(count).max(20) * 50_000,
             pace_ns: u64::from(count).max(2) * 500_000,
@@ -153,11 +159,18 @@ impl ReconnectingClients {
         }
     }
 
-    /// Makes each session without an outstanding order send one now, as it does after a login.
+    /// Makes each session send an order now, or as soon as its outstanding one has a response.
     pub fn order_now(&mut self) {
+        self.sessions.ordered_ns = self.now_ns();
         for one in &mut self.sessions.all {
             one.due_ns = 0;
+            one.recovered_ns = None;
         }
+    }
+
+    /// For each session that has it, the time of the response to the order of [`Self::order_now`].
+    pub fn recovered_ns(&self) -> impl Iterator<Item = u64> {
+        self.sessions.all.iter().filter_map(|one| one.recovered_ns)
     }
 
     /// The clock of [`Self::first_ack_ns`].
@@ -175,13 +188,13 @@ impl ReconnectingClients {
         self.sessions.lost_ns = None;
         self.sessions.gap_ns = None;
         for one in &mut self.sessions.all {
-            one.slowest_ns = (0, 0);
+            one.slowest_ns = 0;
         }
         self.client.now_ns()
     }
 
-    /// For each session, its longest wait for a response since [`Self::begin`], and when that ended.
-    pub fn slowest_ns(&self) -> impl Iterator<Item = (u64, u64)> {
+    /// For each session, its longest wait for a response since [`Self::begin`].
+    pub fn slowest_ns(&self) -> impl Iterator<Item = u64> {
         self.sessions.all.iter().map(|one| one.slowest_ns)
     }
 
@@ -343,12 +356,17 @@ impl Listener for Sessions {
         let is_mine = match Outbound::parse(payload) {
             Ok(Outbound::Accepted(accepted)) => accepted.user_ref_num() == one.user_ref,
             // After a long outage, the order is stale.
-            Ok(Outbound::Rejected(rejected)) if self.has_gateway => rejected.user_ref_num() == one.user_ref,
+            Ok(Outbound::Rejected(rejected)) if self.has_gateway && rejected.reason() == RejectReason::Stale as u16 => {
+                rejected.user_ref_num() == one.user_ref
+            }
             _ => false,
         };
         if is_mine && let Some(sent_ns) = one.sent_ns {
             one.responded_sent_ns = sent_ns;
-            one.slowest_ns = one.slowest_ns.max((now_ns.saturating_sub(sent_ns), now_ns));
+            one.slowest_ns = one.slowest_ns.max(now_ns.saturating_sub(sent_ns));
+            if sent_ns >= self.ordered_ns {
+                one.recovered_ns.get_or_insert(now_ns);
+            }
             if one.first_ack_ns.is_none() {
                 one.first_ack_ns = Some(now_ns);
                 if self.lost_ns.is_some() {
@@ -358,7 +376,7 @@ impl Listener for Sessions {
             }
             self.acknowledged_ns = now_ns;
             one.sent_ns = None;
-            one.due_ns = now_ns + self.pace_ns;
+            one.due_ns = if one.recovered_ns.is_some() { now_ns + self.pace_ns } else { now_ns };
         }
     }
 
@@ -384,5 +402,38 @@ impl Listener for Sessions {
         one.first_ack_ns = None;
         one.due_ns = self.now_ns + pause_ns;
         one.next_node(self.now_ns);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::venue::VenueOptions;
+    use lockstep_wire::ouch::Appendage;
+    use lockstep_wire::ouch::outbound::Rejected;
+
+    /// Regression: a response that the old leader had already sent counted as the session's recovery, and so did a
+    /// reject for any reason.
+    #[test]
+    fn only_the_response_to_a_later_order_is_a_recovery() {
+        let directory = tempfile::tempdir().unwrap();
+        let directory = VenueDir::create(directory.path(), VenueOptions { sessions: 1, ..VenueOptions::default() });
+        let address = "127.0.0.1:1".parse().unwrap();
+        let mut clients = ReconnectingClients::new(&directory.unwrap(), vec![address]).unwrap();
+        clients.set_gateway(address);
+        clients.order_now();
+        let event_ns = clients.sessions.ordered_ns;
+        let mut reject = |sent_ns, reason: RejectReason, now_ns| {
+            let message =
+                Rejected { timestamp: 1, user_ref_num: 0, reason: reason as u16, client_order_id: [b' '; 14] };
+            let mut bytes = [0; 64];
+            let length = message.encode(Appendage::ABSENT, &mut bytes);
+            clients.sessions.all[0].sent_ns = Some(sent_ns);
+            clients.sessions.response(0, StreamNumber(1), &bytes[..length], now_ns);
+            (clients.recovered_ns().next(), clients.sessions.all[0].due_ns)
+        };
+        assert_eq!(reject(event_ns - 1, RejectReason::Stale, event_ns + 1), (None, event_ns + 1));
+        assert_eq!(reject(event_ns + 1, RejectReason::Halted, event_ns + 2).0, None);
+        assert_eq!(reject(event_ns + 1, RejectReason::Stale, event_ns + 9).0, Some(event_ns + 9));
     }
 }

@@ -1,7 +1,7 @@
 //! `--gateway` and `--event upgrade`: the clients stay connected to a gateway, and an event shows only as a slow
 //! response.
 
-use super::{Run, TIMEOUT};
+use super::{POLL, Run, TIMEOUT};
 use anyhow::{Result, ensure};
 use lockstep_gateway_process::request_upgrade;
 use lockstep_runtime::counters::CounterId;
@@ -14,7 +14,6 @@ use std::time::{Duration, Instant};
 
 /// The time between two orders of all sessions together during an upgrade: 10,000 orders per second at most.
 const UPGRADE_PACE: Duration = Duration::from_micros(100);
-const POLL: Duration = Duration::from_millis(1);
 
 pub(super) struct Gateway {
     /// Dropping it waits for all successors, because they inherit its standard output.
@@ -40,7 +39,7 @@ impl Drop for Gateway {
 }
 
 impl Run {
-    /// As [`Run::change_leader`]. A session's slowest response is its first from the new leader.
+    /// As [`Run::change_leader`]. The response to an earlier order may be the old leader's, so it does not count.
     pub(super) fn change_leader_behind(&mut self, gateway: &Gateway) -> Result<usize> {
         let leader = self.await_followed(gateway, None)?;
         let begun_ns = self.clients.begin();
@@ -48,8 +47,7 @@ impl Run {
         // Otherwise the result includes the wait until a session's next order is due: up to 500 ms with 1,000 sessions.
         self.clients.order_now();
         self.clients.await_responses(TIMEOUT)?;
-        let acknowledged = self.clients.slowest_ns().map(|(_, at_ns)| at_ns);
-        self.record_recovery(begun_ns, acknowledged.collect());
+        self.record_recovery(begun_ns, self.clients.recovered_ns().collect());
         let next = self.await_followed(gateway, Some(leader))?;
         self.restore(leader, next)?;
         Ok(next)
@@ -77,20 +75,13 @@ impl Run {
         self.clients.begin();
         let config = gateway.directory.config();
         let timeout_ms = TIMEOUT.as_millis() as u32;
-        let (traded, upgraded) = std::thread::scope(|scope| {
-            let command = scope.spawn(|| request_upgrade(&config, binary.to_owned(), timeout_ms));
-            let mut traded = Ok(());
-            while traded.is_ok() && !command.is_finished() {
-                traded = self.clients.trade(POLL);
-            }
-            (traded, command.join().expect("the request does not panic"))
-        });
+        let (upgraded, traded) = self.trade_during(|| request_upgrade(&config, binary.to_owned(), timeout_ms));
         let upgraded = upgraded?;
         gateway.successor = Some(upgraded.pid);
         traded?;
         self.clients.await_responses(TIMEOUT)?;
         self.handover.record(upgraded.pause_us * 1_000);
-        let slowest_ns = self.clients.slowest_ns().map(|(wait_ns, _)| wait_ns).max();
+        let slowest_ns = self.clients.slowest_ns().max();
         self.slowest_response.record(slowest_ns.unwrap_or_default());
         Ok(())
     }

@@ -5,7 +5,7 @@
 
 use super::gateway::Gateway;
 use super::{NODES, TIMEOUT};
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use lockstep_api::admin::client::AdminClient;
 use lockstep_api::admin::protocol::{Command as Admin, TransferLeadership};
 use lockstep_bench::measure::latency::Latency;
@@ -79,8 +79,11 @@ pub(super) fn measure(binary: &Path, disk: &Path, plan: &VenueOptions, rounds: u
         let output = command.finish()?;
         let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
         ensure!(output.status.success() && text.contains("passed its probation"), "upgrade {}: {text}", round + 1);
+        // The slowest order may still wait for its response.
+        flow.drain(TIMEOUT)?;
         let took = flow.take_responses().iter().map(|response| response.took).max();
-        slowest.record(took.unwrap_or_default().as_nanos() as u64);
+        let took = took.with_context(|| format!("upgrade {}: no order got a response", round + 1))?;
+        slowest.record(took.as_nanos() as u64);
     }
     flow.drain(TIMEOUT)?;
     let disconnects = flow.totals().disconnects - disconnects;

@@ -137,7 +137,7 @@ pub struct OrderArgs {
     #[arg(long, value_name = "N", default_value_t = 0)]
     pub baseline_rounds: usize,
     /// Number of additional open-loop runs at half of the venue's median throughput.
-    #[arg(long, value_name = "N", default_value_t = 0, requires = "baseline_rounds")]
+    #[arg(long, value_name = "N", default_value_t = 0, requires_all = ["baseline_rounds", "in_flight"])]
     pub half_rounds: usize,
     /// Process id of the venue, which is stopped (SIGSTOP) while the echo server is measured.
     #[arg(long, value_name = "PID")]

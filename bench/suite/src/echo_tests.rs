@@ -3,7 +3,7 @@
 //! The runs are short and measure nothing. They check that every request completes and is counted.
 
 use crate::echo::{EchoOptions, EchoServer};
-use crate::load::baseline::{Subject, against_baseline};
+use crate::load::baseline::{BaselineReport, Subject, against_baseline};
 use crate::load::error::LoadError;
 use crate::load::options::{LoadOptions, Pace};
 use crate::load::run::run;
@@ -133,6 +133,10 @@ fn venue_and_baseline_are_interleaved() {
         let row = format!("over {} µs", share.slower_than_ns / 1000);
         assert!(text.contains(&row), "{text}");
     }
+    // Regression: a host pause in one round made all slow responses "the venue's share".
+    let mut paused = report.venue.clone();
+    paused.iter_mut().for_each(|run| run.pauses.count = 1);
+    assert_eq!(BaselineReport::new(paused, report.baseline.clone()).tail, []);
     assert_eq!(report.segment_changes, None);
     serde_json::to_value(&report).expect("json").get("p99_9").expect("ratios");
 }

@@ -4,7 +4,7 @@
 use super::counts::{Count, RequestCounts};
 use super::{Feed, ONE_AT_A_TIME, Policy, Route, SATURATED, Scenario};
 use crate::html::Curves;
-use lockstep_bench::load::report::LoadOutcome;
+use lockstep_bench::load::report::{Bottleneck, LoadOutcome};
 use lockstep_bench::load::stream::Class;
 use lockstep_bench::measure::latency::{CurvePoint, Latency, Summary};
 use lockstep_bench::measure::pauses::{Pauses, Spoiled};
@@ -46,6 +46,7 @@ pub(super) struct Run {
     latency: Latency,
     send_delay: Summary,
     completed_per_s: u64,
+    bottleneck: Option<Bottleneck>,
     faults: Vec<String>,
     pauses: Pauses,
     spoiled: Spoiled,
@@ -60,6 +61,7 @@ impl Run {
             latency,
             send_delay: report.send_delay,
             completed_per_s: report.completed_per_s,
+            bottleneck: report.bottleneck,
             faults: report.faults.clone(),
             pauses: report.pauses,
             spoiled: report.spoiled.clone(),
@@ -91,6 +93,10 @@ impl Rounds {
 pub(super) enum Validity {
     Valid,
     TooFewSamples,
+    /// One side did not keep up with the rate, so its latency depends on the duration.
+    Overloaded,
+    /// The generator could not saturate the baseline. The venue's own rate is valid, but the ratio is too high.
+    UnsaturatedBaseline,
     /// The percentile shows the host's pauses.
     Spoiled,
     NoisyBaseline,
@@ -139,11 +145,16 @@ impl Figure {
             rounds.venue.iter().zip(&rounds.baseline).map(|(venue, baseline)| [&venue.spoiled, &baseline.spoiled]);
         let validity = if samples().any(|it| it < at.one_in) || samples().sum::<u64>() < TAIL_SAMPLES_MIN * at.one_in {
             Validity::TooFewSamples
+        } else if sides.iter().any(|runs| is_limited_by(Bottleneck::Venue, runs)) {
+            Validity::Overloaded
         } else if Spoiled::in_median(at.name, spoiled) {
             Validity::Spoiled
         } else if is_noisy(&baseline) {
             Validity::NoisyBaseline
-        } else if 2 * venue_delay_ns > venue_ns || 2 * send_delay_ns > baseline_ns {
+        } else if 2 * venue_delay_ns > venue_ns
+            || 2 * send_delay_ns > baseline_ns
+            || sides.iter().any(|runs| is_limited_by(Bottleneck::Generator, runs))
+        {
             Validity::LateGenerator
         } else {
             Validity::Valid
@@ -155,6 +166,11 @@ impl Figure {
         let ratio = Ratio::of(&venue, &baseline);
         Self { venue_ns, baseline_ns, send_delay_ns, ratio, validity, stages_ns: stages.collect() }
     }
+}
+
+/// Whether this was the bottleneck in most rounds.
+fn is_limited_by(bottleneck: Bottleneck, runs: &[Run]) -> bool {
+    median(runs.iter().map(|run| run.bottleneck == Some(bottleneck)))
 }
 
 fn is_noisy(baseline: &[u64]) -> bool {
@@ -197,7 +213,15 @@ impl Case {
             pauses: Pauses::sum(sides.into_iter().flatten().map(|run| run.pauses)),
             percentiles: PERCENTILES.iter().map(|at| (at.name, Figure::new(at, rounds))).collect(),
             throughput_ratio: Ratio::of(&venue, &baseline),
-            throughput_validity: if is_noisy(&baseline) { Validity::NoisyBaseline } else { Validity::Valid },
+            throughput_validity: if is_limited_by(Bottleneck::Generator, &rounds.venue) {
+                Validity::LateGenerator
+            } else if is_noisy(&baseline) {
+                Validity::NoisyBaseline
+            } else if is_limited_by(Bottleneck::Generator, &rounds.baseline) {
+                Validity::UnsaturatedBaseline
+            } else {
+                Validity::Valid
+            },
             venue_per_s: median(venue),
             baseline_per_s: median(baseline),
             elections,
@@ -217,7 +241,7 @@ impl Case {
 
     fn has_valid_figure(&self) -> bool {
         if self.is_saturated() {
-            return self.throughput_validity == Validity::Valid;
+            return matches!(self.throughput_validity, Validity::Valid | Validity::UnsaturatedBaseline);
         }
         self.percentiles.values().any(|figure| figure.validity == Validity::Valid)
     }
@@ -409,6 +433,21 @@ mod tests {
             report.cases.get_mut("case").unwrap().scenario.pace = SATURATED;
             assert_eq!(report.verdict(), verdict);
         }
+    }
+
+    /// Regression: an overloaded venue was reported as a late generator, and a generator at its limit not at all.
+    #[test]
+    fn a_figure_names_its_bottleneck() {
+        let case = |venue, baseline| {
+            let runs = |bottleneck| Vec::from([(); 3].map(|()| Run { bottleneck, ..run(400, 100) }));
+            report_of(Rounds { venue: runs(venue), baseline: runs(baseline), ..Rounds::default() })
+                .cases
+                .remove("case")
+                .unwrap()
+        };
+        assert_eq!(case(Some(Bottleneck::Venue), None).percentiles["p50"].validity, Validity::Overloaded);
+        assert_eq!(case(Some(Bottleneck::Generator), None).throughput_validity, Validity::LateGenerator);
+        assert_eq!(case(None, Some(Bottleneck::Generator)).throughput_validity, Validity::UnsaturatedBaseline);
     }
 
     #[test]

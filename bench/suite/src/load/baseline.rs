@@ -87,7 +87,7 @@ pub struct HalfReport {
 }
 
 impl BaselineReport {
-    fn new(venue: Vec<LoadReport>, baseline: Vec<LoadReport>) -> Self {
+    pub(crate) fn new(venue: Vec<LoadReport>, baseline: Vec<LoadReport>) -> Self {
         let against = |pick: fn(&LoadReport) -> u64| against(&venue, &baseline, pick);
         let rate = |report: &LoadReport| report.completed_per_s;
         let venue_per_s = median(venue.iter().map(rate));
@@ -198,15 +198,21 @@ pub fn run_baseline(options: &LoadOptions, echo: &EchoOptions) -> Result<LoadOut
     Ok(run(&options)?)
 }
 
-/// The venue's own share of the slow responses, for each threshold.
+/// The venue's own share of the slow responses, for each threshold. A host pause hits only one side, so its round is
+/// left out. Empty if that leaves none.
 fn tail(venue: &[LoadReport], baseline: &[LoadReport]) -> Vec<TailShare> {
-    let ppm = |reports: &[LoadReport], at: usize| {
+    let pairs = venue.iter().zip(baseline).filter(|(venue, baseline)| venue.pauses.count + baseline.pauses.count == 0);
+    let (venue, baseline): (Vec<_>, Vec<_>) = pairs.unzip();
+    if venue.is_empty() {
+        return Vec::new();
+    }
+    let ppm = |reports: &[&LoadReport], at: usize| {
         let slow: u64 = reports.iter().map(|report| report.slower[at]).sum();
         let all: u64 = reports.iter().map(|report| report.all.count).sum();
         slow.saturating_mul(1_000_000) / all.max(1)
     };
     let thresholds = SLOW_NS.into_iter().enumerate();
-    thresholds.map(|(at, ns)| TailShare::new(ns, ppm(venue, at), ppm(baseline, at))).collect()
+    thresholds.map(|(at, ns)| TailShare::new(ns, ppm(&venue, at), ppm(&baseline, at))).collect()
 }
 
 impl TailShare {
@@ -269,7 +275,11 @@ impl fmt::Display for BaselineReport {
             let name = format!("over {} µs", it.slower_than_ns / 1000);
             tail.row(cells![name, it.venue_ppm, it.baseline_ppm, decimal(it.own_per_mille as f64 / 10.0)]);
         }
-        writeln!(f, "{medians}\n{tail}")?;
+        if self.tail.is_empty() {
+            writeln!(f, "{medians}\nthe slow responses cannot be attributed: the host paused in every round")?;
+        } else {
+            writeln!(f, "{medians}\n{tail}")?;
+        }
         if let Some(half) = &self.half {
             writeln!(
                 f,

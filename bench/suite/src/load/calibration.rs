@@ -256,6 +256,7 @@ fn throughput_counts_responses_when_they_arrive() {
     assert_eq!((report.bottleneck, report.verdict()), (Some(Bottleneck::Venue), Verdict::Invalid));
     let closed = bench.run(&options(Pace::Window { requests: 256 })).unwrap();
     assert_near(closed.completed_per_s, 1_000, 1, &closed);
+    assert!(closed.is_valid(), "{closed}");
 }
 
 /// Regression: the wait for a full window counted as the generator's delay.
@@ -275,6 +276,8 @@ fn a_slow_generator_is_not_blamed_on_the_server() {
         let report = bench.run(&LoadOptions { in_flight_max, ..options(Pace::Rate { per_s }) }).unwrap();
         assert_eq!(report.bottleneck, Some(Bottleneck::Generator), "{report}");
     }
+    let closed = bench.run(&options(Pace::Window { requests: 256 })).unwrap();
+    assert!(closed.bottleneck == Some(Bottleneck::Generator) && !closed.is_valid(), "{closed}");
 }
 
 #[test]

@@ -39,7 +39,10 @@ pub const SLOW_NS: [u64; 6] = [50_000, 100_000, 200_000, 500_000, 1_000_000, 5_0
 /// An open loop has kept up if the responses within the measurement are at most this far below its requests.
 const SHORTFALL_PERCENT_MAX: u64 = 1;
 
-/// What has kept an open loop's throughput below its rate.
+/// A closed loop with fewer requests in flight is about latency, and does not try to saturate the venue.
+const SATURATING_WINDOW_MIN: u64 = 128;
+
+/// What has kept a run's throughput down.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Bottleneck {
@@ -65,7 +68,7 @@ pub struct LoadReport {
     pub is_interrupted: bool,
     /// The rate at which responses arrived during the measurement, without rejects.
     pub completed_per_s: u64,
-    /// `None` for a closed loop, and for an open loop that has kept up.
+    /// `None` if an open loop has kept up, or a closed loop has kept its window full.
     pub bottleneck: Option<Bottleneck>,
     /// Whether the send delay is a large part of the latency.
     pub is_generator_late: bool,
@@ -149,9 +152,22 @@ impl LoadReport {
         let faults = faults(&recorder.counts, &recorder.refusals, options.logins.len(), all.count);
         let late = late_generator(options.pace, &all, &send_delay, &spoiled);
         let due = send_delay.count + unsent;
-        let bottleneck = bottleneck(options, recorder, due);
         let [due_per_s, completed_per_s] = [due, recorder.answered].map(|count| per_second(count, duration_ns));
+        let bottleneck = match options.pace {
+            Pace::Rate { per_s } => open_bottleneck(options.profile, per_s, recorder, due),
+            Pace::Window { requests } => {
+                // Little's law gives the mean number of requests in flight.
+                let window = (requests * options.logins.len()) as u64;
+                let is_half_empty = requests_in(all.mean, completed_per_s) < window / 2;
+                (window >= SATURATING_WINDOW_MIN && is_half_empty).then_some(Bottleneck::Generator)
+            }
+        };
         let behind = bottleneck.map(|bottleneck| match bottleneck {
+            Bottleneck::Generator if matches!(options.pace, Pace::Window { .. }) => format!(
+                "the generator kept only {} requests in flight, so the server may complete more than \
+                 {completed_per_s} requests/s: give the generator a dedicated core",
+                requests_in(all.mean, completed_per_s)
+            ),
             Bottleneck::Venue => format!(
                 "the venue completed only {completed_per_s} of {due_per_s} requests/s, so the latency grows with the \
                  duration: lower the rate, or find the highest one with --sweep"
@@ -251,12 +267,9 @@ fn write_one(prefix: &Path, name: &str, latency: &Latency) -> io::Result<PathBuf
 }
 
 /// Compares the responses of an open loop with the `due` requests of its measurement.
-fn bottleneck(options: &LoadOptions, recorder: &Recorder, due: u64) -> Option<Bottleneck> {
-    let Pace::Rate { per_s } = options.pace else {
-        return None;
-    };
+fn open_bottleneck(profile: Profile, per_s: u64, recorder: &Recorder, due: u64) -> Option<Bottleneck> {
     // The responses to the last request or burst may arrive just after the end.
-    let burst = if let Profile::Bursts { requests } = options.profile { requests } else { 1 };
+    let burst = if let Profile::Bursts { requests } = profile { requests } else { 1 };
     let tolerated = due * SHORTFALL_PERCENT_MAX / 100 + burst;
     let missing = due.saturating_sub(recorder.answered);
     if missing <= tolerated {

@@ -83,12 +83,12 @@ fn validate(records: &[WorkRecord], expected: Option<TradeHash>) -> Result<Strea
     let ample = BookCapacity { orders_max: CHECK_ORDERS_MAX.min(records.len() as u32), levels_max: CHECK_LEVELS_MAX };
     let (book, checked) = check::<One>(records, ample, 1)?;
     same("the validation pass", checked.trades, expected.unwrap_or(checked.trades))?;
-    Ok(Stream {
-        operations: records.len() as u64,
-        checked,
-        final_book: final_book(&book.0),
-        capacity: BookCapacity { orders_max: round_up(checked.live_max), levels_max: round_up(levels(&book.0)) },
-    })
+    let mut capacity = BookCapacity { orders_max: round_up(checked.live_max), levels_max: round_up(levels(&book.0)) };
+    // The timed passes do not look at results, so a refused operation would count as a very fast one.
+    while capacity.levels_max < CHECK_LEVELS_MAX && check::<One>(records, capacity, 1).is_err() {
+        capacity.levels_max *= 2;
+    }
+    Ok(Stream { operations: records.len() as u64, checked, final_book: final_book(&book.0), capacity })
 }
 
 /// Returns the stream and, if it was generated, its expected trades.

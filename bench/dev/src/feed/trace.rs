@@ -24,7 +24,6 @@ const PARK_MAX: Duration = Duration::from_millis(20);
 /// A measured request. Times are in ns of the caller's clock.
 #[derive(Clone, Copy, Debug)]
 pub struct Traced {
-    pub due_ns: u64,
     pub sent_ns: u64,
     pub response_ns: u64,
     /// The number of its ITCH message, and when the subscriber delivered that.
@@ -114,7 +113,6 @@ fn pair(completions: &[Completion], arrivals: &[Arrival]) -> Result<Vec<Traced>>
         let found = char::from(arrival.kind);
         ensure!(arrival.kind == kind, "ITCH message {number} has type {found}, but its request is a {}", class.name());
         traced.extend(completion.is_measured.then_some(Traced {
-            due_ns: completion.request.due_ns,
             sent_ns: completion.sent_ns,
             response_ns: completion.response_ns,
             number,

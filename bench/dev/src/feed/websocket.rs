@@ -44,7 +44,7 @@ pub struct WebsocketReport {
     /// Readers that were disconnected, or did not get the last measured request.
     incomplete: usize,
     stalled: Vec<Stalled>,
-    /// From a request's intended send time to the first message that reflects it, for each reader.
+    /// From the sending of a request to the first message that reflects it, for each reader.
     level2: Summary,
     matches: Summary,
     /// Resident memory of `lockstep feed`: with all subscribers before the load, at its peak, and after the run.
@@ -160,10 +160,10 @@ fn latencies(readers: &[Subscriber], traced: &[Traced]) -> [Summary; 2] {
         for request in traced {
             let first = reader.updates.partition_point(|it| it.number < request.number);
             if let Some(update) = reader.updates.get(first) {
-                level2.record(update.at_ns.saturating_sub(request.due_ns));
+                level2.record(update.at_ns.saturating_sub(request.sent_ns));
             }
             if let Ok(at) = reader.matches.binary_search_by_key(&request.number, |it| it.number) {
-                matches.record(reader.matches[at].at_ns.saturating_sub(request.due_ns));
+                matches.record(reader.matches[at].at_ns.saturating_sub(request.sent_ns));
             }
         }
     }

@@ -27,8 +27,10 @@ use std::{fmt, fs};
 const RATIO_MAX: f64 = 1.35;
 /// The orders that the client sends at once while processor time is measured.
 const BURST: u32 = 100;
+/// The kernel counts processor time in ticks of 10 ms.
+const CPU_NS_MIN: u64 = 500_000_000;
 
-#[derive(Clone, Debug, Args)]
+#[derive(Debug, Args)]
 pub struct FixArgs {
     /// Orders for the processor time, sent in bursts of 100
     #[arg(long, value_name = "N", default_value_t = 500_000, value_parser = value_parser!(u32).range(100..=10_000_000))]
@@ -54,7 +56,7 @@ pub struct FixReport {
     /// The median of the rounds' ratios.
     ratio: f64,
     orders: u32,
-    orders_per_cpu_second: u64,
+    orders_per_cpu_second: Option<u64>,
 }
 
 pub fn run(args: &FixArgs) -> Result<FixReport> {
@@ -125,7 +127,7 @@ fn measure(args: &FixArgs, binary: &Path, directory: &VenueDir, gateway: SocketA
         fix_p50_ns,
         relay_p50_ns,
         orders: bursts * BURST,
-        orders_per_cpu_second: per_second((bursts * BURST).into(), cpu_ns.max(1)),
+        orders_per_cpu_second: (cpu_ns >= CPU_NS_MIN).then(|| per_second((bursts * BURST).into(), cpu_ns)),
     })
 }
 
@@ -149,7 +151,10 @@ impl Report for FixReport {
 
 impl fmt::Display for FixReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "{} orders: {} per processor second of the translator", self.orders, self.orders_per_cpu_second)?;
+        match self.orders_per_cpu_second {
+            Some(rate) => writeln!(f, "{} orders: {rate} per processor second of the translator", self.orders)?,
+            None => writeln!(f, "{} orders are too few to measure the processor time: raise --orders", self.orders)?,
+        }
         let mut table = report_table(["path", "p50 µs", "rounds"]);
         for (name, ns) in [("FIX, translator", &self.fix_p50_ns), ("OUCH, byte relay", &self.relay_p50_ns)] {
             let us = ns.iter().map(|ns| ns / 1_000);

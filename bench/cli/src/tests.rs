@@ -189,10 +189,9 @@ fn a_sweep_from_the_command_line() {
     let mut out = Vec::new();
     let verdict = run_to(&parse(&line).expect("valid"), &mut out).expect("run");
     let report: serde_json::Value = serde_json::from_slice(&out).expect("one JSON object");
-    let offered = |at: usize| report["steps"][at]["offered_per_s"].as_u64();
-    assert_eq!((offered(0), offered(1)), (Some(200), Some(300)));
-    let knee = report["knee_per_s"].as_u64().expect("a number");
-    assert_eq!(verdict == Verdict::Ok, knee > 0);
+    // The later steps depend on the host. `calibration.rs` tests them in simulated time.
+    assert_eq!(report["steps"][0]["offered_per_s"], 200);
+    assert!(verdict == Verdict::Invalid || report["knee_per_s"].as_u64() > Some(0), "{report}");
     assert_page(&std::fs::read_to_string(path("sweep.html")).expect("written"));
 }
 

@@ -11,7 +11,7 @@ use anyhow::Result;
 use chart::{Axis, Chart, Mark, Scale, Series};
 use lockstep_bench::load::baseline::BaselineReport;
 use lockstep_bench::load::report::LoadReport;
-use lockstep_bench::load::sweep::{Step, SweepReport};
+use lockstep_bench::load::sweep::SweepReport;
 use lockstep_bench::measure::latency::{CurvePoint, Summary};
 use lockstep_bench::measure::setting::Setting;
 use lockstep_bench::runner::{Document, Report};
@@ -231,22 +231,27 @@ impl Page for SweepReport {
     /// The highest sustained rate comes first.
     fn runs(&self) -> Vec<(String, &LoadReport)> {
         let knee_per_s = self.knee().map(|knee| knee.offered_per_s);
-        let mut steps = plotted(self);
+        let mut steps = Vec::from_iter(&self.steps);
         steps.sort_by_key(|step| Some(step.offered_per_s) != knee_per_s);
         steps.into_iter().map(|step| (format!("{}/s", step.offered_per_s), &step.report)).collect()
     }
 
+    /// The lines connect only points that show the venue.
     fn throughput(&self) -> Vec<Series> {
-        let of = |name: &str, pick: fn(&LoadReport) -> u64| {
-            let steps = plotted(self).into_iter().filter(|step| !step.report.spoiled.contains(name));
-            dots(name, steps.map(|step| (step.report.completed_per_s as f64, pick(&step.report) as f64)), Mark::Line)
-        };
-        vec![of("p50", |r| r.all.p50), of("p99", |r| r.all.p99), of("p99.9", |r| r.all.p99_9)]
+        type Pick = fn(&Summary) -> u64;
+        let picks: [(&str, Pick); 3] = [("p50", |s| s.p50), ("p99", |s| s.p99), ("p99.9", |s| s.p99_9)];
+        let mut all = Vec::new();
+        let mut spoiled = dots("spoiled by the generator or by host pauses", std::iter::empty(), Mark::Dots);
+        for (name, pick) in picks {
+            let mut line = dots(name, std::iter::empty(), Mark::Line);
+            for step in &self.steps {
+                let series = if step.shows_venue(name, pick) { &mut line } else { &mut spoiled };
+                series.points.push((step.report.completed_per_s as f64, pick(&step.report.all) as f64));
+            }
+            all.push(line);
+        }
+        all.into_iter().chain([spoiled]).filter(|series| !series.points.is_empty()).collect()
     }
-}
-
-fn plotted(sweep: &SweepReport) -> Vec<&Step> {
-    sweep.steps.iter().filter(|step| step.has_latency()).collect()
 }
 
 #[cfg(test)]

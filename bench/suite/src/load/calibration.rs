@@ -317,6 +317,8 @@ fn a_sweep_with_a_slow_generator_finds_no_knee() {
     let report = Bench { send_ns: MS, ..IDEAL }.sweep("400:9000");
     assert!(report.steps.iter().all(|step| step.finding != Finding::Saturated), "{report}");
     assert!(!report.is_knee_found && report.invalid_reasons()[0].contains("the generator cannot"), "{report}");
+    let plotted = |finding| report.steps.iter().any(|it| it.finding == finding && it.shows_venue("p50", |it| it.p50));
+    assert!(plotted(Finding::Sustained) && !plotted(Finding::GeneratorLate), "{report}");
     assert!((800..=1_000).contains(&report.knee_per_s), "{report}");
 }
 

@@ -281,6 +281,11 @@ fn open_bottleneck(profile: Profile, per_s: u64, recorder: &Recorder, due: u64) 
     }
 }
 
+/// Whether a percentile of the send delay is too large a part of the same percentile of the latency.
+pub(super) fn is_late(delay_ns: u64, latency_ns: u64) -> bool {
+    delay_ns.saturating_mul(10) > latency_ns
+}
+
 /// Says so if the generator's own delay is a large part of the latency.
 fn late_generator(pace: Pace, all: &Summary, send_delay: &Summary, spoiled: &Spoiled) -> Option<String> {
     let is_open = matches!(pace, Pace::Rate { .. });
@@ -292,7 +297,7 @@ fn late_generator(pace: Pace, all: &Summary, send_delay: &Summary, spoiled: &Spo
     } else {
         ("p50", send_delay.p50, all.p50)
     };
-    (is_open && delay_ns.saturating_mul(10) > latency_ns).then(|| {
+    (is_open && is_late(delay_ns, latency_ns)).then(|| {
         format!(
             "the generator's {name} send delay of {delay_ns} ns exceeds a tenth of the {name} of {latency_ns} ns: \
              give it a dedicated core or lower the rate"

@@ -6,8 +6,8 @@
 //! late never counts against the venue.
 
 use super::options::{LoadOptions, Pace, RATE_PER_S_MAX};
-use super::report::{Bottleneck, LoadReport};
-use crate::measure::latency::us;
+use super::report::{Bottleneck, LoadReport, is_late};
+use crate::measure::latency::{Summary, us};
 use crate::measure::setting::Setting;
 use crate::runner::table::{cells, report_table};
 use crate::runner::{Report, progress};
@@ -81,9 +81,12 @@ pub struct Step {
 }
 
 impl Step {
-    /// Whether its latency is the venue's. In an overloaded step, the latency also depends on the duration.
-    pub fn has_latency(&self) -> bool {
-        matches!(self.finding, Finding::Sustained | Finding::Saturated) && !self.report.is_generator_late
+    /// Whether a percentile, such as `p99`, is the venue's latency rather than the generator's or the host's.
+    pub fn shows_venue(&self, percentile: &str, pick: fn(&Summary) -> u64) -> bool {
+        let LoadReport { all, send_delay, spoiled, .. } = &self.report;
+        matches!(self.finding, Finding::Sustained | Finding::Saturated)
+            && !spoiled.contains(percentile)
+            && !is_late(pick(send_delay), pick(all))
     }
 
     /// Whether one hiccup of either host may have caused its finding.
@@ -205,8 +208,8 @@ impl fmt::Display for SweepReport {
         for step in &self.steps {
             let LoadReport { all, completed_per_s, spoiled, .. } = &step.report;
             let note = match step.finding {
-                Finding::Sustained if step.has_latency() => "",
-                Finding::Sustained => "the latency includes the generator's delay",
+                Finding::Sustained if step.report.is_generator_late => "the tail includes the generator's delay",
+                Finding::Sustained => "",
                 Finding::Saturated => "the venue fell behind",
                 Finding::GeneratorLate => "the generator fell behind",
                 Finding::Failed => "failed",

@@ -15,6 +15,8 @@ const MARKET: Market = Market { symbol: *b"BTC-USD ", price: 10_000_000, tick: 1
 /// The requests in flight and the resting orders of each session, as in a saturated `bench replicated`.
 const WINDOW: usize = 256;
 const RESTING_MAX: usize = 1_000;
+/// The requests in flight of all sessions.
+pub const SATURATED: usize = SESSIONS * WINDOW;
 /// The subscriber is the last session of the SoupBinTCP client.
 const SUBSCRIBER: usize = SESSIONS;
 
@@ -68,15 +70,20 @@ impl Clients {
     }
 
     /// Sends requests, and waits for their responses and their market data. Fails unless every request succeeds.
-    pub fn trade(&mut self, cluster: &mut Cluster, requests: u64) -> Result<Tally> {
+    pub fn trade(&mut self, cluster: &mut Cluster, requests: u64, in_flight_max: usize) -> Result<Tally> {
         self.responses.tally = Tally::default();
         let mut unsent = requests;
         cluster.wait_for("the responses and the market data", |_| {
             self.receive()?;
-            for session in (0..SESSIONS).cycle().take(SESSIONS * WINDOW) {
-                if unsent > 0 && self.responses.in_flight[session].has_capacity() {
+            let mut in_flight: usize = self.responses.in_flight.iter().map(InFlight::len).sum();
+            for session in (0..SESSIONS).cycle().skip(unsent as usize % SESSIONS).take(SATURATED) {
+                if unsent == 0 || in_flight == in_flight_max {
+                    break;
+                }
+                if self.responses.in_flight[session].has_capacity() {
                     self.send(session)?;
                     unsent -= 1;
+                    in_flight += 1;
                 }
             }
             self.client.flush();

@@ -39,10 +39,14 @@ pub const FEED_PORT: u16 = 9100;
 const BEGIN_NS: u64 = 1_797_501_600_000_000_000;
 /// About the duration of a saturated leader's duty cycle.
 const STEP: Duration = Duration::from_millis(1);
+/// The delay of a link. With longer steps, heartbeats would be a large part of a lone request's work.
+pub const LONE_STEP: Duration = Duration::from_micros(10);
 const STEPS_MAX: u32 = 20_000;
 
 pub struct Cluster {
     pub network: MemoryNetwork,
+    /// The time between two duty cycles.
+    pub step: Duration,
     /// The leader is the first.
     nodes: Vec<Node>,
 }
@@ -61,7 +65,7 @@ impl Cluster {
     pub fn start() -> Result<Self> {
         let network = MemoryNetwork::new(1);
         let nodes = NODES.iter().map(|id| Node::start(*id, &network)).collect::<Result<_>>()?;
-        let mut cluster = Self { network, nodes };
+        let mut cluster = Self { network, step: STEP, nodes };
         let leader = cluster.wait_for("a leader", |cluster| Ok(cluster.nodes.iter().position(Node::is_serving)))?;
         cluster.nodes.swap(0, leader);
         for firm in [1, 2] {
@@ -89,15 +93,13 @@ impl Cluster {
     }
 
     fn step(&mut self) -> Result<(), Fatal> {
-        self.network.advance(self.network.now() + STEP);
+        self.network.advance(self.network.now() + self.step);
         for node in &self.nodes {
-            node.machine.advance(STEP);
+            node.machine.advance(self.step);
         }
-        self.nodes[0].cycle_by_thread()?;
-        for node in &mut self.nodes[1..] {
-            node.stepped.cycle(node.machine.now())?;
-        }
-        Ok(())
+        cycle_leader(&mut self.nodes)?;
+        cycle_follower(&mut self.nodes)?;
+        self.nodes[2].cycle_by_thread()
     }
 
     fn execute(&mut self, command: &serde_json::Value) -> Result<()> {
@@ -173,6 +175,16 @@ impl Node {
         }
         Ok(())
     }
+}
+
+#[inline(never)]
+fn cycle_leader(nodes: &mut [Node]) -> Result<(), Fatal> {
+    nodes[0].cycle_by_thread()
+}
+
+#[inline(never)]
+fn cycle_follower(nodes: &mut [Node]) -> Result<(), Fatal> {
+    nodes[1].cycle_by_thread()
 }
 
 #[inline(never)]

@@ -145,7 +145,7 @@ fn compare(baseline: &Counts, counts: &Counts, tolerance_percent: f64) -> Result
         let before =
             before.with_context(|| format!("`{name}` is not in {RECORD}: run `cargo xtask ratchet --write`"))?;
         let change_percent = (now / before - 1.0) * 100.0;
-        println!("{name:<9} {now:>9.2} instructions per operation, {change_percent:+.2} % against {before:.2}");
+        println!("{name:<13} {now:>9.2} instructions per operation, {change_percent:+.2} % against {before:.2}");
         if change_percent > tolerance_percent {
             worse.push(name.as_str());
         } else if change_percent < -GAIN_PERCENT_MAX {

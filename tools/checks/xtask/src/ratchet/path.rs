@@ -6,10 +6,14 @@ use anyhow::{Context, Result, ensure};
 use xshell::{Shell, cmd};
 
 const REQUESTS: u32 = 10_000;
-/// Each row of the record, and the function that stands for its thread.
-const THREADS: [(&str, &str); 2] = [
-    ("leader", "lockstep_dev::path::cluster::order_thread"),
-    ("publisher", "lockstep_dev::path::cluster::publisher_thread"),
+const LONE_REQUESTS: u32 = 500;
+/// Each row of the record, its requests, and the functions of `lockstep_dev::path` that stand for its phase, its node
+/// and its thread.
+const ROWS: [(&str, u32, [&str; 3]); 4] = [
+    ("leader", REQUESTS, ["measure_batched", "cluster::cycle_leader", "cluster::order_thread"]),
+    ("publisher", REQUESTS, ["measure_batched", "cluster::cycle_leader", "cluster::publisher_thread"]),
+    ("lone-leader", LONE_REQUESTS, ["measure_lone", "cluster::cycle_leader", "cluster::order_thread"]),
+    ("lone-follower", LONE_REQUESTS, ["measure_lone", "cluster::cycle_follower", "cluster::order_thread"]),
 ];
 /// The simulated network and disk stand for the kernel, so these functions and their callees do not count.
 const SIMULATED: [&str; 5] = [
@@ -28,31 +32,33 @@ pub fn measure(sh: &Shell) -> Result<Counts> {
     let directory = sh.create_temp_dir()?;
     let file = directory.path().join("profile");
     cmd!(sh, "valgrind --quiet --tool=callgrind --callgrind-out-file={file}")
-        .args(["--toggle-collect=lockstep_dev::path::measure", "--separate-callers=100", "--compress-strings=no"])
+        .args(["--toggle-collect=lockstep_dev::path::measure_*", "--separate-callers=100", "--compress-strings=no"])
         .arg(binary)
-        .args(["bench", "path", "--requests", &REQUESTS.to_string()])
+        .args(["bench", "path", "--requests", &REQUESTS.to_string(), "--lone-requests", &LONE_REQUESTS.to_string()])
         .env("GLIBC_TUNABLES", GLIBC_TUNABLES)
         .quiet()
         .ignore_stdout()
         .run()?;
     let profile = sh.read_file(file)?;
     let mut counts = Counts::new();
-    for (row, function) in THREADS {
-        counts.insert(row.to_owned(), instructions_below(function, &profile)? / f64::from(REQUESTS));
+    for (row, requests, functions) in ROWS {
+        let functions = functions.map(|name| format!("lockstep_dev::path::{name}"));
+        counts.insert(row.to_owned(), instructions_below(&functions, &profile)? / f64::from(requests));
     }
     Ok(counts)
 }
 
-/// Sums the instructions of all stacks that contain `function`. In the profile, a line `fn=CALLEE'CALLER'…` precedes
+/// Sums the instructions of all stacks that contain all `functions`. In the profile, a line `fn=CALLEE'CALLER'…` precedes
 /// the lines `POSITION COUNT` of that stack.
-fn instructions_below(function: &str, profile: &str) -> Result<f64> {
+fn instructions_below(functions: &[String], profile: &str) -> Result<f64> {
     let is_simulated = |frame: &str| SIMULATED.iter().any(|prefix| frame.trim_start_matches('<').starts_with(prefix));
     let mut sum = 0.0;
     let mut is_counted = false;
     let mut lines = profile.lines();
     while let Some(line) = lines.next() {
         if let Some(stack) = line.strip_prefix("fn=") {
-            is_counted = stack.split('\'').any(|frame| frame == function) && !stack.split('\'').any(is_simulated);
+            let has = |function: &String| stack.split('\'').any(|frame| frame == function);
+            is_counted = functions.iter().all(has) && !stack.split('\'').any(is_simulated);
         } else if line.starts_with("calls=") {
             // The next line has the cost of the callee, which also appears under its own stack.
             lines.next();
@@ -62,7 +68,7 @@ fn instructions_below(function: &str, profile: &str) -> Result<f64> {
             sum += count.parse::<f64>()?;
         }
     }
-    ensure!(sum > 0.0, "callgrind counted nothing in `{function}`; was it renamed or inlined?");
+    ensure!(sum > 0.0, "callgrind counted nothing in {functions:?}; was one renamed or inlined?");
     Ok(sum)
 }
 
@@ -76,7 +82,9 @@ mod tests {
                        fn=memcpy'follower'main\n0 100\n\n\
                        fn=memcpy'<lockstep_net::memory::Memory as Transport>::send'leader'main\n0 1000\n\n\
                        fn=memcpy'leader'main\n17 10\n+2 15\n* 5\n\ntotals: 1133\n";
-        assert_eq!(instructions_below("leader", profile).unwrap(), 33.0);
-        assert!(instructions_below("lead", profile).is_err());
+        let below = |functions: [&str; 2]| instructions_below(&functions.map(str::to_owned), profile);
+        assert_eq!(below(["main", "leader"]).unwrap(), 33.0);
+        assert_eq!(below(["memcpy", "leader"]).unwrap(), 30.0);
+        assert!(below(["main", "lead"]).is_err());
     }
 }

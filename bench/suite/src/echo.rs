@@ -9,7 +9,6 @@
 //! X → C (18)              U → U (68)          Q → Q (13)          L → A          R → H
 //! ```
 
-use crate::load::stream::{CROSS_MARK, CROSS_MARK_AT};
 use crate::measure::thread::{Idle, PinError, pin};
 use lockstep_net::{
     AnyDriver, Close, CloseReason, ConnectionId, Connections, Driver, DriverKind, Handler, Limits, ListenerId, NetError,
@@ -45,6 +44,9 @@ const REPLACE_USER_REF_AT: usize = 5;
 /// Offset of the UserRefNum in a framed response.
 const RESPONSE_USER_REF_AT: usize = FRAME_HEADER_LENGTH + 9;
 const REPLACED_USER_REF_AT: usize = FRAME_HEADER_LENGTH + 13;
+/// An order with this first letter in its ClOrdID gets an execution. That field is the last before the options' length.
+pub(crate) const CROSS_MARK: u8 = b'X';
+pub(crate) const CROSS_MARK_AT: usize = inbound::EnterOrder::FIXED_LENGTH - 16;
 
 /// The options of the server.
 #[derive(Clone, Copy, Debug)]

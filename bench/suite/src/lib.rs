@@ -14,6 +14,7 @@ pub mod jitter;
 pub mod journal;
 pub mod load;
 pub mod measure;
+pub mod preset;
 pub mod replay;
 pub mod runner;
 pub mod subscriber;

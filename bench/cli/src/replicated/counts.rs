@@ -49,7 +49,7 @@ enum CallCountError<'a> {
 impl RequestCounts {
     /// Runs the load once, and counts from its first request to its last response. That includes the heartbeats.
     pub fn measure(venue: &Venue, options: &LoadOptions) -> Result<Self> {
-        let leader = venue.leader_process()?;
+        let leader = venue.leader()?.id();
         let hosts = venue.hosts();
         let counter = SystemCalls::start(leader);
         let mut threads = ThreadSampler::new(Some(leader), None);

@@ -2,7 +2,7 @@
 //! logic.
 //!
 //! ```text
-//! venue       the nodes and the gateway, as processes with default settings
+//! venue       the nodes and the gateway, as processes of the 24/7 preset
 //! counts      packets, system calls and context switches per request
 //! report      ratios, their validity, and the time per stage
 //! text        the summary and the details
@@ -16,20 +16,22 @@ mod text;
 mod venue;
 
 use crate::html::percentile_page;
-use anyhow::Result;
+use anyhow::{Context, Result};
 use clap::{Args, ValueEnum};
 use counts::RequestCounts;
 use lockstep_bench::cluster_baseline::{Baseline, Policy, Route};
-use lockstep_bench::load::options::{LoadOptions, Pace, RATE_PER_S_MAX};
+use lockstep_bench::load::options::{Pace, RATE_PER_S_MAX};
 use lockstep_bench::load::run::{run as run_load, run_marking};
 use lockstep_bench::measure::setting::Setting;
 use lockstep_bench::runner::options::{DAY, DirArgs, duration_in};
 use lockstep_bench::runner::{file_error, progress};
-use lockstep_bench::subscriber;
+use lockstep_bench::{preset, subscriber};
+use lockstep_runtime::process::signals;
 use report::{Case, ReplicatedReport, Rounds, Run};
 use serde::Serialize;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
+use std::process::Command;
 use std::time::Duration;
 use thiserror::Error;
 use venue::Venue;
@@ -40,7 +42,6 @@ const WINDOW: usize = 256;
 /// One session with one request in flight.
 const ONE_AT_A_TIME: Pace = Pace::Window { requests: 1 };
 const SATURATED: Pace = Pace::Window { requests: WINDOW };
-const SYMBOL: &str = "LKST";
 
 #[derive(Clone, Debug, Args)]
 pub struct ReplicatedArgs {
@@ -133,7 +134,10 @@ impl ReplicatedArgs {
 
 pub fn run(arguments: &ReplicatedArgs) -> Result<ReplicatedReport> {
     let binary = arguments.binary.as_ref().map_or_else(std::env::current_exe, std::path::absolute)?;
-    let nodes_version = venue::version(&binary)?;
+    let nodes_version = preset::run(Command::new(&binary).arg("--version"))?;
+    // Ctrl-C now stops the nodes and removes their files.
+    signals::install()?;
+    let mut changes = BTreeSet::new();
     let mut cases = BTreeMap::new();
     let mut empty_leader_mb = BTreeMap::new();
     let driver = arguments.dir.with(|dir| {
@@ -145,25 +149,26 @@ pub fn run(arguments: &ReplicatedArgs) -> Result<ReplicatedReport> {
             }
             let cluster = format!("{}{}", policy.name(), if has_feed { "" } else { "-no-feed" });
             let dir = dir.join(&cluster);
-            std::fs::create_dir(&dir).map_err(file_error(&dir))?;
+            progress::status(format!("{cluster}: starting the nodes"));
             let venue = Venue::start(&binary, &dir, policy, has_feed, arguments)?;
-            let baseline = Baseline::start(&dir, policy, venue.segment_bytes())?;
+            let baseline = Baseline::start(&dir, policy, venue.segment_bytes()?)?;
             empty_leader_mb.insert(cluster, venue.leader_resident_mb()?);
             let measure = |it: &Scenario| Ok((it.name(), measure_case(arguments, *it, &venue, &baseline)?));
             let measured = scenarios.iter().map(measure).collect::<Result<Vec<_>>>();
             // If a thread of the baseline has failed, that is the cause of the load's error.
             baseline.stop()?;
             cases.extend(measured?);
-            driver = venue.driver();
+            driver.clone_from(&venue.leader()?.driver);
+            changes.extend(venue.preset.changes().into_iter().filter(|it| !it.starts_with("acknowledge.policy")));
         }
         Ok(driver)
     })?;
     let policies = Vec::from_iter(arguments.policy.iter().map(|policy| policy.name())).join(", ");
-    let settings = if arguments.small { "small" } else { "default" };
-    let layout = format!("three nodes with {settings} settings and limits; all threads unpinned and parked");
+    let layout = "three nodes of the 24/7 preset; all threads unpinned and parked";
     let report = ReplicatedReport {
-        setting: Setting::new(&driver, &policies, &layout),
+        setting: Setting::new(&driver, &policies, layout),
         nodes_version,
+        changes,
         rounds: arguments.rounds,
         duration_ms: arguments.duration.as_millis() as u64,
         cases,
@@ -179,9 +184,7 @@ pub fn run(arguments: &ReplicatedArgs) -> Result<ReplicatedReport> {
 
 fn measure_case(arguments: &ReplicatedArgs, scenario: Scenario, venue: &Venue, baseline: &Baseline) -> Result<Case> {
     let Scenario { route, pace, feed, .. } = scenario;
-    let symbol = lockstep_client::request::symbol(SYMBOL).expect("the symbol is valid");
-    let logins = venue.logins(if pace == ONE_AT_A_TIME { 1 } else { SESSIONS })?;
-    let load = |addresses: &[_]| LoadOptions::parked(addresses, logins.clone(), symbol, pace, arguments.duration);
+    let load = |addresses: &[_]| venue.load(addresses, pace, arguments.duration);
     let measure = || {
         let mut rounds = Rounds::default();
         let first_term = venue.term();
@@ -202,7 +205,10 @@ fn measure_case(arguments: &ReplicatedArgs, scenario: Scenario, venue: &Venue, b
         let elections = venue.term().saturating_sub(first_term);
         Ok(Case::new(scenario, &rounds, counts, elections))
     };
-    if feed == Feed::Subscribed { subscriber::while_subscribed(venue.leader()?.feed, measure) } else { measure() }
+    if feed != Feed::Subscribed {
+        return measure();
+    }
+    subscriber::while_subscribed(venue.leader()?.feed().context("the leader has no feed")?, measure)
 }
 
 #[derive(Debug, Error)]

@@ -14,21 +14,21 @@ use lockstep_bench::runner::{Report, Target};
 use lockstep_runtime::counters::STAGES;
 use lockstep_runtime::counters::histogram::{CELLS, Distribution};
 use serde::Serialize;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 struct Percentile {
     name: &'static str,
     /// One in this many requests is slower.
     one_in: u64,
     pick: fn(&Summary) -> u64,
-    /// The target.
-    ratio_max: f64,
+    /// The target. The median has none, because shared cores put the nodes' work in series (decision 0165).
+    ratio_max: Option<f64>,
 }
 
 const PERCENTILES: [Percentile; 3] = [
-    Percentile { name: "p50", one_in: 2, pick: |it| it.p50, ratio_max: 1.25 },
-    Percentile { name: "p99", one_in: 100, pick: |it| it.p99, ratio_max: 2.0 },
-    Percentile { name: "p99.9", one_in: 1_000, pick: |it| it.p99_9, ratio_max: 3.0 },
+    Percentile { name: "p50", one_in: 2, pick: |it| it.p50, ratio_max: None },
+    Percentile { name: "p99", one_in: 100, pick: |it| it.p99, ratio_max: Some(2.0) },
+    Percentile { name: "p99.9", one_in: 1_000, pick: |it| it.p99_9, ratio_max: Some(3.0) },
 ];
 /// A percentile needs this many slower requests in all rounds together, and one in each round.
 const TAIL_SAMPLES_MIN: u64 = 10;
@@ -271,6 +271,8 @@ impl Case {
 pub struct ReplicatedReport {
     pub(super) setting: Setting,
     pub(super) nodes_version: String,
+    /// How the configurations differ from the preset, apart from the policy.
+    pub(super) changes: BTreeSet<String>,
     pub(super) rounds: u32,
     pub(super) duration_ms: u64,
     pub(super) cases: BTreeMap<String, Case>,
@@ -316,9 +318,9 @@ impl Report for ReplicatedReport {
             targets.extend(case.count_targets(name));
             for at in &PERCENTILES {
                 let figure = &case.percentiles[at.name];
-                if figure.validity == Validity::Valid {
+                if let (Validity::Valid, Some(ratio_max)) = (figure.validity, at.ratio_max) {
                     let ratio = figure.ratio.median;
-                    targets.push(Target::at_most(&format!("{name}, {} ratio", at.name), ratio, at.ratio_max));
+                    targets.push(Target::at_most(&format!("{name}, {} ratio", at.name), ratio, ratio_max));
                 }
             }
         }
@@ -363,6 +365,7 @@ mod tests {
         ReplicatedReport {
             setting: Setting::new("", "", ""),
             nodes_version: String::new(),
+            changes: BTreeSet::new(),
             rounds: 3,
             duration_ms: 1,
             cases: [("case".to_owned(), Case::new(SCENARIO, &rounds, counts, 0))].into(),
@@ -462,7 +465,7 @@ mod tests {
         use Validity::{LateGenerator, NoisyBaseline, TooFewSamples, Valid};
         for (report, validity, verdict) in [
             (report(400, [120; 3], [100; 3], 50), [Valid, Valid, TooFewSamples], Verdict::Ok),
-            (report(4_000, [130; 3], [100; 3], 0), [Valid; 3], Verdict::TargetMissed),
+            (report(4_000, [210; 3], [100; 3], 0), [Valid; 3], Verdict::TargetMissed),
             (report(4_000, [100; 3], [100, 100, 201], 0), [NoisyBaseline; 3], Verdict::Invalid),
             (report(4_000, [130; 3], [100; 3], 51), [LateGenerator, Valid, Valid], Verdict::Ok),
             (report(3, [100; 3], [100; 3], 0), [TooFewSamples; 3], Verdict::Invalid),

@@ -1,39 +1,42 @@
-//! Three nodes and a gateway as processes, with default settings, risk limits and, optionally, the feed.
+//! Three nodes and a gateway of the 24/7 preset, as processes, with the load's firms.
 
-use super::{Policy, ReplicatedArgs, Route, SESSIONS, SYMBOL};
-use anyhow::{Context, Result, ensure};
+use super::{Policy, ReplicatedArgs, Route, SESSIONS};
+use anyhow::{Context, Result};
+use lockstep_api::config::Config;
+use lockstep_bench::load::options::{LoadOptions, Pace};
+use lockstep_bench::load::stream::Market;
+use lockstep_bench::preset::{Preset, Service, wait_for};
 use lockstep_bench::runner::file_error;
-use lockstep_journal::storage::Volatility;
-use lockstep_journal::{RING_LENGTH_DEFAULT, SEGMENT_DATA_LENGTH_DEFAULT};
 use lockstep_runtime::counters::histogram::CELLS;
 use lockstep_runtime::counters::{CounterId, CountersView, STAGES};
-use lockstep_testkit::child::WithDeadline;
-use lockstep_testkit::cluster::{Cluster, ClusterNode};
-use lockstep_testkit::gateway::GatewayDir;
-use lockstep_testkit::venue::{START_MAX, VenueOptions, VenueProcess};
+use lockstep_testkit::cluster::free_addresses;
+use lockstep_testkit::venue::VenueProcess;
 use lockstep_wire::soup::Login;
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
-use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 const NODES: usize = 3;
-/// Every order is checked against these limits, and the load never reaches one.
-const SESSION_LIMITS: &str =
-    "limits = { open_orders_max = 100_000, order_quantity_max = 1_000, order_notional_max = \"1000000\" }";
-const FIRM_LIMITS: &str =
-    "limits = { open_notional_max = \"10000000000\", long_max = 100_000_000, short_max = 100_000_000 }";
+/// For `--small`.
+const SMALL: [(&str, &str); 6] = [
+    ("capacity.open_orders_max", "20000"),
+    ("capacity.price_levels_max", "1000"),
+    ("cluster.election_timeout", "\"1s\""),
+    ("cluster.heartbeat", "\"50ms\""),
+    ("journal.log_buffer_bytes", "\"4MiB\""),
+    ("journal.segment_bytes", "\"8MiB\""),
+];
 
 /// The processes stop when this is dropped.
 pub(super) struct Venue {
-    cluster: Cluster,
-    gateway: GatewayDir,
-    gateway_process: Option<VenueProcess>,
+    pub preset: Preset,
+    pub logins: Vec<Login>,
+    pub markets: Vec<Market>,
     has_feed: bool,
 }
 
 impl Venue {
-    /// Starts the processes in the existing directory `dir`, and waits until they serve clients.
+    /// Starts the processes in the new directory `dir`, and waits until they serve clients.
     pub fn start(
         binary: &Path,
         dir: &Path,
@@ -41,82 +44,68 @@ impl Venue {
         has_feed: bool,
         arguments: &ReplicatedArgs,
     ) -> Result<Self> {
-        let mut plan = VenueOptions {
-            policy: policy.name(),
-            sessions: SESSIONS,
-            symbols: vec![SYMBOL.to_owned()],
-            firm: FIRM_LIMITS.to_owned(),
-            session: SESSION_LIMITS.to_owned(),
-            feed: has_feed.then(String::new),
-            allow_volatile: Volatility::of(dir).map_err(file_error(dir))? != Volatility::Durable,
-            ..VenueOptions::default()
-        };
-        let mut timeouts = "";
-        if arguments.small {
-            plan.open_orders_max = 20_000;
-            plan.price_levels_max = 1_000;
-            timeouts = "heartbeat = \"50ms\"\nelection_timeout = \"1s\"";
-        } else {
-            plan.segment_bytes = SEGMENT_DATA_LENGTH_DEFAULT;
-            plan.log_buffer_bytes = RING_LENGTH_DEFAULT;
-            plan.default_log_buffer = true;
+        let addresses = free_addresses(2 * NODES + 1)?;
+        let hosts = Vec::from_iter(addresses.chunks_exact(2).map(|ports| format!("{}/{}", ports[0], ports[1])));
+        let mut preset = Preset::init(binary, dir, &hosts, &addresses[2 * NODES].to_string())?;
+        if policy != Policy::Durable {
+            preset.set("acknowledge.policy", &format!("{:?}", policy.name()))?;
         }
-        let cluster = Cluster::create(binary, dir, NODES, &plan, timeouts)?;
-        let gateway = GatewayDir::for_cluster(&dir.join("gateway"), &cluster, "")?;
-        let mut venue = Self { cluster, gateway, gateway_process: None, has_feed };
-        (0..NODES).try_for_each(|at| venue.cluster.start(at))?;
-        wait_for("a leader", || venue.counters(CounterId::Serving).any(|serving| serving == 1))?;
-        wait_for("the feed of each node", || !has_feed || venue.counters(CounterId::FeedLive).all(|live| live == 1))?;
+        // The limit is still checked, but the load does not reach it.
+        preset.set("network.requests_per_second_max", "1000000")?;
+        if has_feed {
+            preset.move_feed(addresses[0].ip())?;
+        } else {
+            preset.nodes.iter_mut().try_for_each(|node| node.remove("feed"))?;
+        }
+        if arguments.small {
+            SMALL.into_iter().try_for_each(|(key, value)| preset.set(key, value))?;
+        }
+        preset.nodes.iter_mut().try_for_each(Service::start)?;
+        let load = preset.prepare_load(&std::env::current_exe()?, SESSIONS)?;
+        let mut venue = Self { preset, logins: load.logins()?, markets: Vec::new(), has_feed };
+        venue.markets = load.markets(&venue.load(&venue.addresses(Route::Direct), super::SATURATED, Duration::ZERO))?;
+        let is_live = || !has_feed || venue.counters(CounterId::FeedLive).all(|live| live == 1);
+        wait_for("the feed of each node", || is_live().then_some(()))?;
         if arguments.path.contains(&Route::Gateway) {
-            venue.gateway_process = Some(venue.gateway.start(binary)?);
-            venue.gateway.await_leader()?;
+            let gateway = &mut venue.preset.gateway;
+            gateway.start()?;
+            wait_for("the gateway's link", || (gateway.counter(CounterId::GatewayHasLeader) == 1).then_some(()))?;
         }
         Ok(venue)
     }
 
+    /// The load for this venue or for its baseline.
+    pub fn load(&self, addresses: &[SocketAddr], pace: Pace, duration: Duration) -> LoadOptions {
+        let sessions = if pace == super::ONE_AT_A_TIME { 1 } else { self.logins.len() };
+        LoadOptions::parked(addresses, self.logins[..sessions].to_vec(), self.markets.clone(), pace, duration)
+    }
+
     pub fn addresses(&self, route: Route) -> Vec<SocketAddr> {
         match route {
-            Route::Direct => self.cluster.addresses(),
-            Route::Gateway => vec![self.gateway.address],
+            Route::Direct => self.preset.nodes.iter().map(|node| node.address).collect(),
+            Route::Gateway => vec![self.preset.gateway.address],
         }
     }
 
-    /// The loopback addresses of the nodes and the gateway. They are random, so no other process uses them.
+    /// The loopback address of the nodes and the gateway. It is random, so no other process uses it.
     pub fn hosts(&self) -> Vec<IpAddr> {
-        // A node's peer link has the same host as its client port.
-        let nodes = self.cluster.nodes.iter().flat_map(|node| [node.clients, node.feed]);
-        nodes.chain([self.gateway.address]).map(|address| address.ip()).collect()
+        vec![self.preset.gateway.address.ip()]
     }
 
-    pub fn leader(&self) -> Result<&ClusterNode> {
-        let find = || self.cluster.nodes.iter().find(|node| node.counter(CounterId::Serving) == 1);
-        wait_for("a leader", || find().is_some())?;
-        find().context("the leader has stepped down; see the nodes' logs")
-    }
-
-    pub fn leader_process(&self) -> Result<u32> {
-        Ok(self.leader()?.process.as_ref().expect("the nodes run until the venue is dropped").id())
+    pub fn leader(&self) -> Result<&VenueProcess> {
+        let leader = &self.preset.nodes[self.preset.await_leader()?];
+        Ok(leader.process.as_ref().expect("the nodes run until the venue is dropped"))
     }
 
     pub fn leader_resident_mb(&self) -> Result<u64> {
-        let path = format!("/proc/{}/status", self.leader_process()?);
+        let path = format!("/proc/{}/status", self.leader()?.id());
         let status = std::fs::read_to_string(&path).map_err(file_error(path.as_ref()))?;
         let kib = status.lines().find_map(|line| line.strip_prefix("VmRSS:")?.split_whitespace().next());
         Ok(kib.with_context(|| format!("{path} has no VmRSS"))?.parse::<u64>()? * 1024 / 1_000_000)
     }
 
-    pub fn logins(&self, sessions: u32) -> Result<Vec<Login>> {
-        let directory = &self.cluster.nodes[0].directory;
-        (1..=sessions).map(|session| Ok(directory.login(session, 0)?)).collect()
-    }
-
-    pub fn segment_bytes(&self) -> u64 {
-        self.cluster.nodes[0].directory.plan.segment_bytes
-    }
-
-    /// The nodes' network driver.
-    pub fn driver(&self) -> String {
-        self.cluster.nodes[0].process.as_ref().map(|process| process.driver.clone()).unwrap_or_default()
+    pub fn segment_bytes(&self) -> Result<u64> {
+        Ok(Config::load(&self.preset.nodes[0].config)?.journal.segment_bytes)
     }
 
     pub fn term(&self) -> u64 {
@@ -127,9 +116,9 @@ impl Venue {
     /// leader may change.
     pub fn stage_cells(&self) -> Result<Vec<u64>> {
         let mut sums = vec![0_u64; STAGES.len() * CELLS];
-        for node in &self.cluster.nodes {
-            let path = node.directory.counters();
-            let sample = CountersView::open(&path).and_then(|view| view.sample()).map_err(file_error(&path))?;
+        for node in &self.preset.nodes {
+            let path = &node.counters;
+            let sample = CountersView::open(path).and_then(|view| view.sample()).map_err(file_error(path))?;
             for (stage, sums) in STAGES.iter().zip(sums.chunks_mut(CELLS)) {
                 let cells = sample.series(CounterId::OrderLatency, stage).into_iter().flat_map(|series| &series.cells);
                 sums.iter_mut().zip(cells).for_each(|(sum, cell)| *sum = sum.wrapping_add(*cell));
@@ -141,38 +130,11 @@ impl Venue {
     /// Waits until every feed has caught up, so that this work does not slow the baseline.
     pub fn await_published(&self) -> Result<()> {
         let applied = self.counters(CounterId::AppliedIndex).max().unwrap_or(0);
-        wait_for("the feeds to catch up", || {
-            !self.has_feed || self.counters(CounterId::FeedIndex).all(|index| index >= applied)
-        })
+        let is_current = || !self.has_feed || self.counters(CounterId::FeedIndex).all(|index| index >= applied);
+        wait_for("the feeds to catch up", || is_current().then_some(()))
     }
 
     fn counters(&self, id: CounterId) -> impl Iterator<Item = u64> {
-        self.cluster.nodes.iter().map(move |node| node.counter(id))
+        self.preset.nodes.iter().map(move |node| node.counter(id))
     }
-}
-
-impl Drop for Venue {
-    /// Only a clean shutdown removes the log buffers. The leader stops last, so that no other node starts a term.
-    fn drop(&mut self) {
-        self.gateway_process = None;
-        let leader = self.counters(CounterId::Serving).position(|serving| serving == 1).unwrap_or(0);
-        for after in 1..=NODES {
-            let _ = self.cluster.stop((leader + after) % NODES);
-        }
-    }
-}
-
-/// The output of `binary --version`.
-pub(super) fn version(binary: &Path) -> Result<String> {
-    let output = Command::new(binary).arg("--version").output_in_time().map_err(file_error(binary))?;
-    Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
-}
-
-fn wait_for(what: &str, is_done: impl Fn() -> bool) -> Result<()> {
-    let until = Instant::now() + START_MAX;
-    while !is_done() {
-        ensure!(Instant::now() < until, "timed out after {START_MAX:?} waiting for {what}; see the nodes' logs");
-        std::thread::sleep(Duration::from_millis(10));
-    }
-    Ok(())
 }

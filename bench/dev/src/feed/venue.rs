@@ -6,6 +6,7 @@ use lockstep_api::admin::client::AdminClient;
 use lockstep_api::admin::protocol::{ClusterView, Command, TransferLeadership, TransferView};
 use lockstep_bench::load::options::{LoadOptions, Pace};
 use lockstep_bench::load::report::LoadOutcome;
+use lockstep_bench::load::stream::Market;
 use lockstep_bench::runner::file_error;
 use lockstep_journal::storage::Volatility;
 use lockstep_net::DriverKind;
@@ -125,7 +126,13 @@ impl Venue {
         let first = &self.nodes[0];
         let logins = sessions.map(|session| first.directory.login(session, 0));
         let addresses = Vec::from_iter(self.nodes.iter().map(|node| node.clients));
-        let options = LoadOptions::parked(&addresses, logins.collect::<Result<_, _>>()?, *SYMBOLS[0], pace, duration);
+        let options = LoadOptions::parked(
+            &addresses,
+            logins.collect::<Result<_, _>>()?,
+            vec![Market::plain(*SYMBOLS[0])],
+            pace,
+            duration,
+        );
         Ok(LoadOptions { driver: DriverKind::Epoll, policy: first.directory.plan.policy.to_owned(), ..options })
     }
 }

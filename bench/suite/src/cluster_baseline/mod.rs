@@ -214,7 +214,7 @@ mod tests {
             let options = LoadOptions::parked(
                 &[baseline.address(route)],
                 logins,
-                *b"LKST    ",
+                vec![crate::load::stream::Market::plain(*b"LKST    ")],
                 Pace::Rate { per_s: 5_000 },
                 Duration::from_millis(50),
             );

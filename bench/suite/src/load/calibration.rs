@@ -7,6 +7,7 @@ use super::options::{LoadOptions, Pace};
 use super::report::{Bottleneck, LoadReport};
 use super::run::{Load, limits};
 use super::schedule::Profile;
+use super::stream::Market;
 use super::sweep::{Finding, SweepReport, sweep};
 use crate::echo::Echo;
 use crate::measure::setting::Setting;
@@ -57,7 +58,8 @@ const IDEAL: Bench = Bench {
 fn options(pace: Pace) -> LoadOptions {
     let logins = vec![Login::new("LOAD", "SECRET", 0).unwrap()];
     let address = "10.0.0.1:9001".parse().unwrap();
-    let options = LoadOptions::parked(&[address], logins, *b"TEST    ", pace, Duration::from_secs(1));
+    let options =
+        LoadOptions::parked(&[address], logins, vec![Market::plain(*b"TEST    ")], pace, Duration::from_secs(1));
     LoadOptions { warm_up: Duration::from_millis(WARM_UP_MS), ..options }
 }
 

@@ -6,7 +6,6 @@ use super::stream::{Market, Mix};
 use crate::measure::thread::Idle;
 use lockstep_client::SESSIONS_MAX;
 use lockstep_net::DriverKind;
-use lockstep_record::Quantity;
 use lockstep_wire::soup::Login;
 use serde::Serialize;
 use std::net::SocketAddr;
@@ -64,7 +63,7 @@ pub struct LoadOptions {
 }
 
 impl LoadOptions {
-    /// The usual mix of requests in one instrument, from a generator that parks because it shares the cores with the
+    /// The usual mix of requests, from a generator that parks because it shares the cores with the
     /// servers.
     ///
     /// # Panics
@@ -72,7 +71,7 @@ impl LoadOptions {
     pub fn parked(
         addresses: &[SocketAddr],
         logins: Vec<Login>,
-        symbol: [u8; 8],
+        markets: Vec<Market>,
         pace: Pace,
         duration: Duration,
     ) -> Self {
@@ -82,7 +81,7 @@ impl LoadOptions {
             driver: DriverKind::Auto,
             logins,
             idle_logins: Vec::new(),
-            markets: vec![Market { symbol, price: 1_000_000, tick: 100, quantity: Quantity(100) }],
+            markets,
             pace,
             profile: Profile::Even,
             mix: Mix::default(),

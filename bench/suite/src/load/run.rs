@@ -477,6 +477,7 @@ mod tests {
     use super::*;
     use crate::echo::{EchoOptions, EchoServer};
     use crate::load::recorder::Recovery;
+    use crate::load::stream::Market;
     use lockstep_net::DriverKind;
     use lockstep_wire::soup::Login;
 
@@ -490,7 +491,13 @@ mod tests {
         let echo = EchoServer::start(echo).unwrap();
         let logins = vec![Login::new("LD1", "SECRET", 0).unwrap()];
         let pace = Pace::Rate { per_s: 1 };
-        let options = LoadOptions::parked(&[echo.address()], logins, *b"TEST    ", pace, Duration::from_secs(1));
+        let options = LoadOptions::parked(
+            &[echo.address()],
+            logins,
+            vec![Market::plain(*b"TEST    ")],
+            pace,
+            Duration::from_secs(1),
+        );
         let mut load =
             Load::log_in(&options, AnyDriver::new(driver, &Limits::default()).unwrap(), Clock::start(), &|| false)
                 .unwrap();

@@ -10,10 +10,10 @@
 //! Sessions have no common order of arrival, so either of two crosses may be the aggressor. Each session always crosses
 //! on the same side. A firm whose sessions are all on one side therefore never trades with itself.
 
+use crate::echo::{CROSS_MARK, CROSS_MARK_AT};
 use lockstep_client::request::{LimitOrder, TimeInForce, encode_cancel, encode_enter, encode_replace, user_ref_after};
 use lockstep_record::{Price, Quantity, Side};
 use lockstep_testkit::random::Random;
-use lockstep_wire::ouch::inbound::EnterOrder;
 use serde::Serialize;
 use std::collections::VecDeque;
 
@@ -75,15 +75,18 @@ pub struct Market {
     pub quantity: Quantity,
 }
 
+impl Market {
+    /// 100 shares at 100.00, for an instrument with the default scale and tick size.
+    pub const fn plain(symbol: [u8; 8]) -> Self {
+        Self { symbol, price: 1_000_000, tick: 100, quantity: Quantity(100) }
+    }
+}
+
 /// Number of ticks over which resting orders are spread.
-pub const SPREAD_TICKS: u64 = 50;
+const SPREAD_TICKS: u64 = 50;
 /// The most crosses of one side that wait for the other side, in each market. Otherwise faster sessions would pile up
 /// orders until they reach their firm's limit.
 const IMBALANCE_MAX: i32 = 32;
-/// The first letter of a cross's ClOrdID, which is the last field before the options' length. It tells the echo
-/// server to send an execution.
-pub(crate) const CROSS_MARK: u8 = b'X';
-pub(crate) const CROSS_MARK_AT: usize = EnterOrder::FIXED_LENGTH - 16;
 
 /// An encoded request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -5,6 +5,7 @@ use clap::Args;
 use lockstep_api::config::ValueError;
 use lockstep_api::config::values::units::{Bytes, Unit};
 use lockstep_runtime::notation::{self, NotationError};
+use lockstep_runtime::process::signals;
 use lockstep_testkit::venue::create_run_dir;
 use lockstep_wire::soup::{CredentialError, Login};
 use std::ops::RangeInclusive;
@@ -28,12 +29,14 @@ pub struct DirArgs {
 }
 
 impl DirArgs {
-    /// Creates the directory and calls `bench` with it. After an error the directory stays, with the nodes' logs.
+    /// Creates the directory and calls `bench` with it. After an error other than Ctrl-C, the directory
+    /// stays, with the nodes' logs.
     pub fn with<T>(&self, bench: impl FnOnce(&Path) -> Result<T>) -> Result<T> {
         let dir = create_run_dir(self.dir.as_deref(), "bench")?;
         let report = bench(&dir).map_err(|error| {
-            // This succeeds only if the bench has written nothing.
-            if std::fs::remove_dir(&dir).is_ok() {
+            // `remove_dir` succeeds only if the bench has written nothing.
+            let is_unwanted = signals::stop_requested() && !self.keep;
+            if (is_unwanted && std::fs::remove_dir_all(&dir).is_ok()) || std::fs::remove_dir(&dir).is_ok() {
                 error
             } else {
                 anyhow!("{error} (the files of this run are in {})", dir.display())

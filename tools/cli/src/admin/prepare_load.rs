@@ -102,7 +102,10 @@ impl PrepareLoad {
             return Err(Fatal::new(ExitCode::CheckFailed, message));
         }
         let command = self.command(&addresses, &password, &markets);
-        print(options, &json!({"command": command}), || self.describe(options, &command))
+        let logins = Vec::from_iter((1..=self.sessions).map(|number| format!("{}:{password}", user(number))));
+        print(options, &json!({"command": command, "logins": logins, "markets": markets}), || {
+            self.describe(options, &command)
+        })
     }
 
     /// The words of the command that runs the load.

@@ -48,8 +48,8 @@ pub fn measure(sh: &Shell) -> Result<Counts> {
     Ok(counts)
 }
 
-/// Sums the instructions of all stacks that contain all `functions`. In the profile, a line `fn=CALLEE'CALLER'…` precedes
-/// the lines `POSITION COUNT` of that stack.
+/// Sums the instructions of all stacks that contain all `functions`. In the profile, a line `fn=CALLEE'CALLER'…`
+/// precedes the lines `POSITION COUNT` of that stack.
 fn instructions_below(functions: &[String], profile: &str) -> Result<f64> {
     let is_simulated = |frame: &str| SIMULATED.iter().any(|prefix| frame.trim_start_matches('<').starts_with(prefix));
     let mut sum = 0.0;

@@ -4,6 +4,7 @@ use crate::admin::connection::NodeConnection;
 use lockstep_api::admin::protocol::{Command, InstrumentDetail, InstrumentView, ShowInstrument};
 use lockstep_runtime::fatal::Fatal;
 use lockstep_runtime::notation::Decimal;
+use serde::Serialize;
 
 /// More would make the printed command hard to read.
 const MARKETS_MAX: usize = 8;
@@ -12,6 +13,7 @@ const SIZE_FACTOR: f64 = 100.0;
 /// An instrument without a reference price trades at this many ticks.
 const DEFAULT_TICKS: f64 = 10_000.0;
 
+#[derive(Serialize)]
 pub struct Market {
     pub symbol: String,
     pub price: Decimal,

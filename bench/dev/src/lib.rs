@@ -18,6 +18,7 @@ mod replay_market;
 mod start;
 mod ticks;
 pub mod trial_client;
+mod wire;
 mod workload;
 
 pub use cost::count_allocations_with;
@@ -59,6 +60,8 @@ enum Command {
     ReplayMarket(replay_market::ReplayMarketArgs),
     /// Compare the start-up time from a snapshot of the previous release and of this one
     Start(start::StartArgs),
+    /// Measure how long a tuned node or gateway holds one order, from wire to wire; needs root
+    Wire(wire::WireArgs),
 }
 
 /// Runs a bench and writes its report.
@@ -74,6 +77,7 @@ pub fn run(arguments: &Arguments, stdout: &mut dyn Write) -> Result<Verdict> {
         Command::Pauses(args) => out.report("pauses", &pauses::run(args)?),
         Command::ReplayMarket(args) => replay_market::run(args, out),
         Command::Start(args) => out.report("start", &start::run(args)?),
+        Command::Wire(args) => out.report("wire", &wire::run(args)?),
     }
 }
 

@@ -94,6 +94,7 @@ const PARTS: &[Part] = &[
         Alone, Plain(|sh| run_interop(sh, &interop_python(sh)?, "trading_attack", &["latency"]))),
     part("scale", "a cluster with 1,500 pairs and 60,000 customers trades through faults", Alone, Plain(scale)),
     part("pauses", "in a large venue, only atomic operations stop matching for more than 2 ms", Alone, Plain(pauses)),
+    part("wire", "the wire-to-wire bench recognises the packets of every leg", Alone, Plain(wire)),
     part("doc", "rustdoc, warnings denied", Alone, Plain(doc)),
     part("systemd", "the packaged services under systemd: restarts, the watchdog, upgrades, a cluster",
         Processes, Conditional(&SYSTEMD, dist::check_systemd)),
@@ -331,6 +332,17 @@ fn scale(sh: &Shell) -> Result<()> {
 fn pauses(sh: &Shell) -> Result<()> {
     let dev = dev_binary(sh)?;
     Ok(cmd!(sh, "{dev} bench pauses --rounds 5").run()?)
+}
+
+/// Only the host's noise may make the run invalid.
+fn wire(sh: &Shell) -> Result<()> {
+    release_binary(sh)?;
+    let dev = dev_binary(sh)?;
+    let report: serde_json::Value =
+        serde_json::from_str(&cmd!(sh, "{dev} bench wire --rounds 10 --json").ignore_status().read()?)?;
+    let is_noise = |reason: &serde_json::Value| reason.as_str().is_some_and(|it| it.contains("too noisy"));
+    anyhow::ensure!(report["invalid_reasons"].as_array().is_some_and(|all| all.iter().all(is_noise)), "{report:#}");
+    Ok(())
 }
 
 fn gateway(sh: &Shell, budget: &mut Budget) -> Result<()> {

@@ -471,6 +471,7 @@ fn no_crate_is_built_differently_for_the_simulator() {
 /// 0066).
 const UNSAFE_MODULES: &[&str] = &[
     "bench/dev/src/ticks.rs",
+    "bench/dev/src/wire/tap.rs",
     "bench/suite/src/measure/system_calls.rs",
     "engine/prefetch/src/lib.rs",
     "engine/runtime/src/allocation/mod.rs",

@@ -30,6 +30,7 @@ pub(super) fn order(args: &OrderArgs, out: &mut Output<'_>) -> Result<Verdict> {
     if args.baseline_rounds == 0 {
         // Ctrl-C now ends the measurement, cancels the load's orders and prints the results so far.
         signals::install()?;
+        signals::stop_on_hangup()?;
     }
     if let Some(range) = args.load.sweep {
         ensure!(args.baseline_rounds == 0, "--sweep measures one server: omit --baseline-rounds");

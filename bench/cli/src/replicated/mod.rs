@@ -137,6 +137,7 @@ pub fn run(arguments: &ReplicatedArgs) -> Result<ReplicatedReport> {
     let nodes_version = preset::run(Command::new(&binary).arg("--version"))?;
     // Ctrl-C now stops the nodes and removes their files.
     signals::install()?;
+    signals::stop_on_hangup()?;
     let mut changes = BTreeSet::new();
     let mut cases = BTreeMap::new();
     let mut empty_leader_mb = BTreeMap::new();

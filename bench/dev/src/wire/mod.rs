@@ -61,6 +61,7 @@ pub fn run(args: &WireArgs) -> Result<WireReport> {
     let previous = args.previous.as_ref().map_or(Ok(binary.clone()), std::path::absolute)?;
     // Ctrl-C now thaws and stops the nodes, and removes their files.
     signals::install()?;
+    signals::stop_on_hangup()?;
     // The thread leaves the host's network namespace.
     args.dir.with(|dir| in_own_thread(|| measure(args, [&binary, &previous], dir)))
 }

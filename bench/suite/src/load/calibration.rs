@@ -351,3 +351,29 @@ fn an_interrupt_gives_the_results_so_far() {
     let report = sweep_with("100:9000", |run| if run == 2 { interrupted.clone() } else { IDEAL });
     assert!(report.is_interrupted && !report.is_knee_found && report.steps.len() == 2, "{report}");
 }
+
+/// Regression: the late steps bounded the search, and a rate far below the capacity was called the knee.
+#[test]
+fn late_steps_below_a_saturated_one_leave_the_knee_open() {
+    let bench = |run| Bench { capacity_per_s: 1_450, send_ns: if run < 3 { 0 } else { MS }, ..IDEAL };
+    let report = sweep_with("1000:9000", bench);
+    assert!(report.steps.iter().any(|step| step.finding == Finding::Saturated), "{report}");
+    assert!(!report.is_knee_found && report.verdict() == Verdict::Invalid, "{report}");
+}
+
+#[test]
+fn an_error_keeps_the_earlier_steps() {
+    let mut run = |options: &LoadOptions| match options.pace {
+        Pace::Rate { per_s: 100 } => IDEAL.run(options),
+        _ => Err(LoadError::Login { waiting: 1, sessions: 1 }),
+    };
+    let report = sweep(&options(Pace::Rate { per_s: 1 }), "100:900".parse().unwrap(), &mut run).unwrap();
+    assert!(report.steps.len() == 1 && report.invalid_reasons()[0].contains("not logged in"), "{report}");
+}
+
+#[test]
+fn an_interrupt_with_a_long_backlog_says_that_orders_are_left() {
+    assert!(!IDEAL.at_rate(1_000).has_left_orders);
+    let report = Bench { capacity_per_s: 100, interrupt_ms: 700, ..IDEAL }.sweep("2000:9000");
+    assert!(report.to_string().contains("orders are still open"), "{report}");
+}

@@ -91,8 +91,9 @@ pub struct Recorder {
     send_delay: Latency,
     intervals: Intervals,
     pub(super) counts: Counts,
-    /// The requests that were completed or ignored within the span, whenever they were due.
+    /// The requests that were completed within the span, whenever they were due, and those that were ignored in it.
     pub(super) answered: u64,
+    pub(super) skipped: u64,
     /// How long the generator has waited for the venue to accept requests, since it was last on schedule.
     pub(super) blocked_ns: u64,
     /// The longest send delay since the span began, also of requests that were due before it.
@@ -123,6 +124,7 @@ impl Recorder {
             intervals: Intervals::new(duration_ns),
             counts: Counts::default(),
             answered: 0,
+            skipped: 0,
             blocked_ns: 0,
             send_delay_ns_max: 0,
             cycle_ns_max: 0,
@@ -224,7 +226,7 @@ impl Recorder {
         while self.in_flight[session].pop_ignored().is_some() {
             self.counts.ignored += 1;
             self.outstanding -= 1;
-            self.count_answer(now_ns);
+            self.skipped += u64::from(self.span.holds(now_ns));
         }
     }
 
@@ -282,7 +284,7 @@ impl Listener for Recorder {
             Outcome::Refused(pending, refusal) => {
                 self.counts.rejected += 1;
                 *self.refusals.entry(refusal).or_default() += 1;
-                if self.counts.completed == 0 {
+                if self.counts.completed == 0 && !refusal.is_temporary() {
                     self.refused.get_or_insert((session, refusal));
                 }
                 self.end(pending, now_ns);

@@ -18,6 +18,12 @@ impl Refusal {
     pub const THROTTLED: Self = Self::Rejected(RejectReason::RiskPortMessageRate as u16);
     pub const SELF_TRADE: Self = Self::Canceled(CancelReason::SelfMatch as u8);
     pub const DAY_ENDED: Self = Self::Canceled(CancelReason::Closed as u8);
+
+    /// Whether the same request may succeed a little later.
+    pub fn is_temporary(self) -> bool {
+        let reasons = [RejectReason::RiskPortMessageRate, RejectReason::Stale, RejectReason::CancelOnly];
+        reasons.into_iter().any(|reason| self == Self::Rejected(reason as u16))
+    }
 }
 
 const USE_PREPARED: &str = "Use the command that `lockstep admin prepare-load` prints";

@@ -36,6 +36,9 @@ pub struct LoadOutcome {
 /// Latencies above which a response counts as slow, in ns.
 pub const SLOW_NS: [u64; 6] = [50_000, 100_000, 200_000, 500_000, 1_000_000, 5_000_000];
 
+pub(super) const LEFT_ORDERS: &str =
+    "some of the load's orders are still open: cancel them with `lockstep admin mass-cancel` or `prepare-load`";
+
 /// An open loop has kept up if the responses within the measurement are at most this far below its requests.
 const SHORTFALL_PERCENT_MAX: u64 = 1;
 
@@ -66,6 +69,8 @@ pub struct LoadReport {
     /// Shorter than requested if `is_interrupted`.
     pub duration_ns: u64,
     pub is_interrupted: bool,
+    /// Whether the run could not cancel all its orders.
+    pub has_left_orders: bool,
     /// The rate at which responses arrived during the measurement, without rejects.
     pub completed_per_s: u64,
     /// `None` if an open loop has kept up, or a closed loop has kept its window full.
@@ -118,6 +123,7 @@ pub(super) struct Observed {
     /// The requests that were due within the measurement, but were never sent.
     pub unsent: u64,
     pub is_interrupted: bool,
+    pub has_left_orders: bool,
     pub server: Option<ServerReport>,
     pub threads: Option<VenueThreads>,
     pub own_threads: Option<VenueThreads>,
@@ -135,7 +141,17 @@ impl LoadReport {
             }
         }
         let mut request_hash = ResultHash::default();
-        let Observed { fingerprints, stats, pauses, unsent, is_interrupted, server, threads, own_threads } = observed;
+        let Observed {
+            fingerprints,
+            stats,
+            pauses,
+            unsent,
+            is_interrupted,
+            has_left_orders,
+            server,
+            threads,
+            own_threads,
+        } = observed;
         fingerprints.into_iter().for_each(|fingerprint| request_hash.number(fingerprint));
         let curve = all.curve();
         let buckets = all.buckets();
@@ -189,6 +205,7 @@ impl LoadReport {
             warm_up_ns: ns(options.warm_up),
             duration_ns,
             is_interrupted,
+            has_left_orders,
             completed_per_s,
             bottleneck,
             is_generator_late: late.is_some(),
@@ -271,7 +288,7 @@ fn open_bottleneck(profile: Profile, per_s: u64, recorder: &Recorder, due: u64) 
     // The responses to the last request or burst may arrive just after the end.
     let burst = if let Profile::Bursts { requests } = profile { requests } else { 1 };
     let tolerated = due * SHORTFALL_PERCENT_MAX / 100 + burst;
-    let missing = due.saturating_sub(recorder.answered);
+    let missing = due.saturating_sub(recorder.answered + recorder.skipped);
     if missing <= tolerated {
         None
     } else if missing <= tolerated.saturating_add(requests_in(recorder.own_delay_ns_max(), per_s)) {
@@ -365,6 +382,9 @@ impl fmt::Display for LoadReport {
         )?;
         if self.is_interrupted {
             writeln!(f, "interrupted: these are the results so far")?;
+        }
+        if self.has_left_orders {
+            writeln!(f, "{LEFT_ORDERS}")?;
         }
         if self.counts.failovers > 0 {
             let count = self.counts.failovers;

@@ -115,6 +115,7 @@ pub(super) struct Load<'a, D, C> {
     deadline_ns: Option<u64>,
     /// The requests of an open loop that were due within the span, but not sent.
     unsent: u64,
+    is_cleaned_up: bool,
     /// Requests that were encoded but could not be sent yet.
     held: Vec<Option<Held>>,
     sent: SentRequests,
@@ -161,6 +162,7 @@ impl<'a, D: Driver, C: TimeSource + Copy> Load<'a, D, C> {
             is_interrupted,
             deadline_ns: None,
             unsent: 0,
+            is_cleaned_up: false,
             held,
             sent: SentRequests::new(logins.len(), options.in_flight_max),
             idle: None,
@@ -227,12 +229,19 @@ impl<'a, D: Driver, C: TimeSource + Copy> Load<'a, D, C> {
                 let written = Written::cancel(user_ref, &mut message);
                 let now_ns = self.clock.now_ns();
                 let request = Held { pending: Pending::new(written, now_ns), length: written.length, message };
-                if self.transmit(session, &request, now_ns).is_err() {
-                    return self.drain(options);
+                // The send buffer may be full, or the session may be following a new leader.
+                while self.transmit(session, &request, now_ns).is_err() {
+                    let until_ns = self.deadline_ns.unwrap_or(now_ns + SILENCE_NS_MAX);
+                    if self.clock.now_ns() >= until_ns {
+                        return Ok(());
+                    }
+                    self.poll(options, 0, PARK_MAX)?;
                 }
             }
         }
-        self.drain(options)
+        self.drain(options)?;
+        self.is_cleaned_up = self.recorder.outstanding() == 0;
+        Ok(())
     }
 
     fn run_open(&mut self, options: &LoadOptions, start_ns: u64, per_s: u64) -> Result<(), LoadError> {
@@ -455,6 +464,7 @@ impl<'a, D: Driver, C: TimeSource + Copy> Load<'a, D, C> {
                 own_threads: self.own_threads.finish(),
                 pauses: self.pauses,
                 unsent: self.unsent,
+                has_left_orders: !self.is_cleaned_up,
                 is_interrupted: self.deadline_ns.is_some(),
             },
         );

@@ -6,7 +6,7 @@
 //! late never counts against the venue.
 
 use super::options::{LoadOptions, Pace, RATE_PER_S_MAX};
-use super::report::{Bottleneck, LoadReport, is_late};
+use super::report::{Bottleneck, LEFT_ORDERS, LoadReport, is_late};
 use crate::measure::latency::{Summary, us};
 use crate::measure::setting::Setting;
 use crate::runner::table::{cells, report_table};
@@ -102,21 +102,31 @@ pub struct SweepReport {
     pub range: Range,
     /// Highest sustained rate; 0 if there was none.
     pub knee_per_s: u64,
-    /// Whether the venue was saturated at a higher rate. If not, `knee_per_s` is only a lower limit.
+    /// Whether the venue's limit is known to be close to `knee_per_s`. If not, that is only a lower limit.
     pub is_knee_found: bool,
     pub is_interrupted: bool,
+    pub has_left_orders: bool,
+    /// The error that has ended the sweep after its first step.
+    pub error: Option<String>,
     /// By rising rate.
     pub steps: Vec<Step>,
 }
 
-/// Runs `options` with one rate after another. After an interrupted run, it returns the steps before that one.
-pub fn sweep<E>(
+/// Runs `options` with one rate after another. After an interrupt or an error, it returns the earlier steps.
+pub fn sweep<E: fmt::Display>(
     options: &LoadOptions,
     range: Range,
     run: &mut dyn FnMut(&LoadOptions) -> Result<LoadReport, E>,
 ) -> Result<SweepReport, E> {
-    let mut sweep =
-        SweepReport { range, knee_per_s: 0, is_knee_found: false, is_interrupted: false, steps: Vec::new() };
+    let mut sweep = SweepReport {
+        range,
+        knee_per_s: 0,
+        is_knee_found: false,
+        is_interrupted: false,
+        has_left_orders: false,
+        error: None,
+        steps: Vec::new(),
+    };
     while let Some(offered_per_s) = sweep.next_rate() {
         let options = LoadOptions { pace: Pace::Rate { per_s: offered_per_s }, ..options.clone() };
         for is_repeated in [false, true] {
@@ -125,7 +135,14 @@ pub fn sweep<E>(
                 options.warm_up + options.duration,
                 sweep.knee_per_s
             ));
-            let report = run(&options)?;
+            let report = match run(&options) {
+                Ok(report) => report,
+                Err(error) if sweep.steps.is_empty() => return Err(error),
+                Err(error) => {
+                    return Ok(SweepReport { has_left_orders: true, error: Some(error.to_string()), ..sweep });
+                }
+            };
+            sweep.has_left_orders |= report.has_left_orders;
             if report.is_interrupted {
                 return Ok(SweepReport { is_interrupted: true, ..sweep });
             }
@@ -153,7 +170,11 @@ impl SweepReport {
         self.steps.push(step);
         self.steps.sort_by_key(|step| step.offered_per_s);
         self.knee_per_s = self.knee().map_or(0, |knee| knee.offered_per_s.min(knee.report.completed_per_s));
-        self.is_knee_found = self.knee().is_some() && self.lowest(Finding::Saturated).is_some();
+        // The steps between the knee and a saturated one may have failed only because of the generator.
+        let is_close =
+            |per_s: u64| per_s.abs_diff(self.knee_per_s) <= (self.knee_per_s * DOUBTFUL_PERCENT / 100).max(1);
+        let is_limit = |step: &Step| is_close(step.offered_per_s) || is_close(step.report.completed_per_s);
+        self.is_knee_found = self.knee().is_some() && self.lowest(Finding::Saturated).is_some_and(is_limit);
     }
 
     fn next_rate(&self) -> Option<u64> {
@@ -179,14 +200,16 @@ impl Report for SweepReport {
     }
 
     fn invalid_reasons(&self) -> Vec<String> {
-        let why = if let Some(step) = self.lowest(Finding::Failed) {
+        let why = if let Some(error) = &self.error {
+            error.clone()
+        } else if let Some(step) = self.lowest(Finding::Failed) {
             format!("at {} requests/s, {}", step.offered_per_s, step.report.faults.join("; "))
         } else if self.is_knee_found {
             return Vec::new();
         } else if let Some(step) = self.lowest(Finding::GeneratorLate) {
             let rate = step.offered_per_s;
             format!("the generator cannot send {rate} requests/s: give it a dedicated core with --core")
-        } else if let Some(step) = self.lowest(Finding::Saturated) {
+        } else if let (None, Some(step)) = (self.knee(), self.lowest(Finding::Saturated)) {
             let rate = step.report.completed_per_s;
             format!("the venue completed only {rate} requests/s of the first rate: begin --sweep below that")
         } else if self.steps.is_empty() {
@@ -221,14 +244,17 @@ impl fmt::Display for SweepReport {
         if self.is_interrupted {
             writeln!(f, "interrupted: these are the results so far")?;
         }
+        if self.has_left_orders {
+            writeln!(f, "{LEFT_ORDERS}")?;
+        }
         let rate = self.knee_per_s;
         match (self.knee(), self.lowest(Finding::Saturated)) {
-            (Some(_), Some(above)) => writeln!(
+            (Some(_), Some(above)) if self.is_knee_found => writeln!(
                 f,
                 "knee: {rate} requests/s. That is the highest rate that the venue sustained; at {} it fell behind",
                 above.offered_per_s
             ),
-            (Some(_), None) => writeln!(f, "no knee up to {rate} requests/s: the venue may sustain more"),
+            (Some(_), _) => writeln!(f, "no knee up to {rate} requests/s: the venue may sustain more"),
             (None, _) => Ok(()),
         }
     }

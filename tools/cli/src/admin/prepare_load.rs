@@ -71,12 +71,12 @@ impl PrepareLoad {
                 self.sessions
             ))?;
         }
-        let (password, hash) = password::generate()?;
         let mut sequence = 0;
         for number in 1..=self.sessions {
-            sequence = define(number, &hash, connection)?;
+            sequence = define_firm(number, connection)?;
         }
-        // The first check may have read the old state of a node that lags.
+        // The first check may have read the old state of a node that lags. The sessions come after this one, because
+        // they would make a customer with the same code look like the load.
         await_applied(sequence, connection)?;
         let participants = Participants::read(connection)?;
         participants.check(self.sessions).map_err(refused)?;
@@ -87,6 +87,8 @@ impl PrepareLoad {
                 connection,
             )?;
         }
+        let (password, hash) = password::generate()?;
+        (1..=self.sessions).try_for_each(|number| define_session(number, &hash, connection))?;
         let mut pending = 0;
         for number in 1..=self.sessions {
             for (id, asset) in (1..).zip(&assets) {
@@ -188,6 +190,15 @@ impl Participants {
             return live(format!("a transfer of {} {} is pending", transfer.amount, transfer.asset));
         }
         for number in 1..=sessions {
+            // Such a firm is from an interrupted run, unless another firm's session can trade for it.
+            if let Some(firm) = self.firms.iter().find(|firm| firm.code == firm_code(number) && !self.is_load(firm.id))
+                && let Some(agent) = self.sessions.iter().find(|it| it.broker || it.permitted_firms.contains(&firm.id))
+            {
+                return Err(format!(
+                    "{} trades for the firm {}, whose code the load needs: rename it",
+                    agent.user, firm.code
+                ));
+            }
             let is_taken =
                 |session: &&SessionView| session.user == user(number) || session.firm_code == firm_code(number);
             if let Some(SessionView { user, firm_code, .. }) =
@@ -202,17 +213,21 @@ impl Participants {
     }
 }
 
-/// Defines a firm and its session, and returns the sequence of the last record.
-fn define(number: u32, hash: &str, connection: &mut NodeConnection<'_>) -> Result<u64, Fatal> {
-    change(Command::DefineFirm(DefineFirm { id: None, rename: false, code: firm_code(number) }), connection)?;
+/// Returns the sequence of its record, which changes nothing if the firm exists.
+fn define_firm(number: u32, connection: &mut NodeConnection<'_>) -> Result<u64, Fatal> {
+    let result =
+        change(Command::DefineFirm(DefineFirm { id: None, rename: false, code: firm_code(number) }), connection)?;
+    result.records.last().map(|last| last.sequence).ok_or_else(|| refused("the node has reported no record"))
+}
+
+fn define_session(number: u32, hash: &str, connection: &mut NodeConnection<'_>) -> Result<(), Fatal> {
     let session = DefineSession {
         user: Some(user(number)),
         firm: Some(IdOrName::Name(firm_code(number))),
         password_argon2id: Some(hash.to_owned().into()),
         ..DefineSession::default()
     };
-    let result = change(Command::DefineSession(session), connection)?;
-    result.records.last().map(|last| last.sequence).ok_or_else(|| refused("the node has reported no record"))
+    change(Command::DefineSession(session), connection).map(drop)
 }
 
 fn await_applied(sequence: u64, connection: &mut NodeConnection<'_>) -> Result<(), Fatal> {
@@ -294,7 +309,7 @@ mod tests {
         let sessions = sessions.iter().map(|(user, code, open_orders)| {
             json!({"id": 1, "user": user, "firm": id(code), "firm_code": code, "permitted_firms": [],
                 "has_password": true, "connected": false, "epoch": 0, "next_outbound": 1, "open_orders": open_orders,
-                "order_entry": true, "entry": "enabled", "cancel_on_disconnect": false, "self_trade_group": 0,
+                "order_entry": true, "broker": *user == "BROKER", "entry": "enabled", "cancel_on_disconnect": false, "self_trade_group": 0,
                 "self_trade_mode": "none"})
         });
         let accounts = funded.iter().map(|code| {
@@ -329,6 +344,7 @@ mod tests {
             // A broker's customer has no session.
             (check(&[LOAD], &["L002"], &[]), "L002 has a balance"),
             (check(&[LOAD, ("BOB", "L001", 0)], &["L001"], &[]), "L001 has a balance"),
+            (check(&[LOAD, ("BROKER", "ALFA", 0)], &[], &[]), "BROKER trades for the firm L002"),
             (check(&[("BOB", "L002", 0)], &[], &[]), "BOB of the firm L002"),
             (check(&[("LT2", "ALFA", 0)], &[], &[]), "LT2 of the firm ALFA"),
         ] {

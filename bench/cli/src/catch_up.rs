@@ -21,7 +21,6 @@ use lockstep_bench::measure::thread::{in_own_thread, join};
 use lockstep_bench::runner::options::{DirArgs, duration_in};
 use lockstep_bench::runner::table::{cells, decimal, report_table};
 use lockstep_bench::runner::{Report, Target, file_error, progress};
-use lockstep_client::Quantity;
 use lockstep_journal::storage::Volatility;
 use lockstep_net::{DriverKind, Limits};
 use lockstep_runtime::counters::CounterId;
@@ -295,7 +294,7 @@ impl Run<'_> {
             driver: DriverKind::Epoll,
             logins,
             idle_logins: Vec::new(),
-            markets: vec![Market { symbol: *b"DEMO    ", price: 1_000_000, tick: 100, quantity: Quantity(100) }],
+            markets: vec![Market::plain(*b"DEMO    ")],
             pace,
             profile: Profile::Even,
             mix: Mix::default(),

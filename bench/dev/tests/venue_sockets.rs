@@ -266,7 +266,7 @@ fn load_options(address: SocketAddr, driver: DriverKind, logins: Vec<Login>) -> 
         driver,
         logins,
         idle_logins: Vec::new(),
-        markets: vec![Market { symbol: SYMBOL, price: 1_000_000, tick: 100, quantity: Quantity(100) }],
+        markets: vec![Market::plain(SYMBOL)],
         pace: Pace::Rate { per_s: 4_000 },
         profile: Profile::Even,
         mix: Mix::default(),

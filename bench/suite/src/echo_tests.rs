@@ -12,7 +12,6 @@ use crate::load::stream::{Class, Market, Mix};
 use crate::measure::thread::Idle;
 use lockstep_net::probe;
 use lockstep_net::{DriverKind, Limits};
-use lockstep_record::Quantity;
 use lockstep_wire::soup::Login;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -46,7 +45,7 @@ fn load_options(address: SocketAddr, driver: DriverKind, sessions: usize) -> Loa
         driver,
         logins: (0..sessions).map(|number| login("LD", number)).collect(),
         idle_logins: (0..2).map(|number| login("ID", number)).collect(),
-        markets: vec![Market { symbol: *b"TEST    ", price: 1_000_000, tick: 100, quantity: Quantity(100) }],
+        markets: vec![Market::plain(*b"TEST    ")],
         pace: Pace::Rate { per_s: 2_000 },
         profile: Profile::Even,
         mix: Mix::default(),

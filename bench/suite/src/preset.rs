@@ -133,16 +133,21 @@ impl Service {
     }
 
     fn write(&self, key: &str, value: &str) -> Result<()> {
-        let mut document: DocumentMut = fs::read_to_string(&self.config).map_err(file_error(&self.config))?.parse()?;
-        *key.split('.').fold(document.as_item_mut(), |item, name| &mut item[name]) = value.parse::<Value>()?.into();
-        fs::write(&self.config, document.to_string()).map_err(file_error(&self.config))
+        self.edit(|document| {
+            *key.split('.').fold(document.as_item_mut(), |item, name| &mut item[name]) = value.parse::<Value>()?.into();
+            Ok(())
+        })
     }
 
     /// Removes a table for the next start.
     pub fn remove(&mut self, table: &str) -> Result<()> {
-        let mut document: DocumentMut = fs::read_to_string(&self.config).map_err(file_error(&self.config))?.parse()?;
-        document.remove(table).with_context(|| format!("the preset has no [{table}]"))?;
         self.changes.insert(format!("no [{table}]"));
+        self.edit(|document| document.remove(table).map(drop).with_context(|| format!("the preset has no [{table}]")))
+    }
+
+    fn edit(&self, change: impl FnOnce(&mut DocumentMut) -> Result<()>) -> Result<()> {
+        let mut document = fs::read_to_string(&self.config).map_err(file_error(&self.config))?.parse()?;
+        change(&mut document)?;
         fs::write(&self.config, document.to_string()).map_err(file_error(&self.config))
     }
 

@@ -167,6 +167,7 @@ impl SweepReport {
     }
 
     fn add(&mut self, step: Step) {
+        assert!(self.knee().is_none_or(|knee| knee.offered_per_s < step.offered_per_s), "no step is below the knee");
         self.steps.push(step);
         self.steps.sort_by_key(|step| step.offered_per_s);
         self.knee_per_s = self.knee().map_or(0, |knee| knee.offered_per_s.min(knee.report.completed_per_s));

@@ -14,6 +14,7 @@ use lockstep_api::admin::protocol::{
     AccountView, ClusterView, Command, CommandResult, DefineFirm, DefineSession, FeatureOperators, FirmView, IdOrName,
     MassCancel, SessionView, ShowBalances, StatusView, TransferFunds, TransferOutcome,
 };
+use lockstep_record::FirmId;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use markets::Market;
 use serde_json::json;
@@ -178,8 +179,8 @@ impl Participants {
         let live = |what: String| Err(format!("{what}, so this venue may be live. Load-test a new venue instead"));
         let has_load = self.firms.iter().any(|firm| self.is_load(firm.id));
         for account in self.accounts.iter().filter(|account| !account.balances.is_empty()) {
-            // The fee account has the id 0, and collects the load's fees.
-            if !(self.is_load(account.firm) || (account.firm == 0 && has_load)) {
+            // The fee account collects the load's fees.
+            if !(self.is_load(account.firm) || (account.firm == FirmId::FEES.0 && has_load)) {
                 return live(format!("{} has a balance", account.firm_code));
             }
         }

@@ -13,7 +13,6 @@ use lockstep_bench::measure::latency::Summary;
 use lockstep_bench::measure::pauses::Pauses;
 use lockstep_bench::measure::thread::Idle;
 use lockstep_net::DriverKind;
-use lockstep_record::Quantity;
 use lockstep_testkit::venue::{VenueDir, VenueError, VenueOptions, VenueProcess, format};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -136,12 +135,7 @@ pub fn load(
         driver: DriverKind::Auto,
         logins: vec![directory.login(session, 0)?],
         idle_logins: Vec::new(),
-        markets: vec![Market {
-            symbol: *b"DEMO    ", // SYMBOL
-            price: 1_000_000,
-            tick: 100,
-            quantity: Quantity(100),
-        }],
+        markets: vec![Market::plain(*b"DEMO    ")], // SYMBOL
         pace: Pace::Window { requests: 1 },
         profile: Profile::Even,
         mix: Mix::default(),

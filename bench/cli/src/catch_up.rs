@@ -26,7 +26,7 @@ use lockstep_net::{DriverKind, Limits};
 use lockstep_runtime::counters::CounterId;
 use lockstep_testkit::cluster::{Cluster, LAYOUT};
 use lockstep_testkit::standby;
-use lockstep_testkit::venue::{VenueOptions, VenueProcess};
+use lockstep_testkit::venue::VenueOptions;
 use lockstep_wire::soup::Login;
 use serde::Serialize;
 use std::fmt;
@@ -184,7 +184,7 @@ impl Run<'_> {
         let node = &mut self.cluster.nodes[STANDBY];
         // Does not wait for the listener: the standby may already have a small log before it
         // listens.
-        node.process = Some(VenueProcess::spawn(self.binary, &node.directory, &[])?);
+        node.process = Some(node.directory.spawn(self.binary, &[])?);
         let run = &*self;
         // Excludes the standby's start-up and the replay of its own log.
         let (first, begun) = run.await_applied(had + 1)?;

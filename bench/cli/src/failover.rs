@@ -19,10 +19,10 @@ use lockstep_bench::measure::thread::join;
 use lockstep_bench::runner::options::DirArgs;
 use lockstep_bench::runner::table::{cells, decimal, report_table};
 use lockstep_bench::runner::{Report, Target, file_error, progress};
+use lockstep_harness::reconnect::{ReconnectError, ReconnectingClients};
 use lockstep_journal::storage::Volatility;
 use lockstep_runtime::counters::CounterId;
 use lockstep_testkit::cluster::{Cluster, LAYOUT};
-use lockstep_testkit::reconnect::{ReconnectError, ReconnectingClients};
 use lockstep_testkit::venue::VenueOptions;
 use serde::Serialize;
 use std::fmt;
@@ -163,7 +163,11 @@ fn measure(arguments: &FailoverArgs, path: &Path) -> Result<FailoverReport> {
     let mut gateway = gateway.transpose()?;
     (0..nodes).try_for_each(|at| cluster.start(at))?;
     lockstep_node::descriptors::raise(u64::from(arguments.sessions) + 256)?;
-    let mut clients = ReconnectingClients::new(&cluster.nodes[0].directory, cluster.addresses())?;
+    let mut clients = {
+        let logins = (1..=arguments.sessions).map(|session| cluster.nodes[0].directory.login(session, 1));
+        let order = (*b"AAPL    ", lockstep_client::Price(10_000), lockstep_client::Quantity(100));
+        ReconnectingClients::new(&logins.collect::<Result<Vec<_>, _>>()?, order, cluster.addresses())?
+    };
     if let Some(gateway) = &gateway {
         gateway.directory.await_leader()?;
         clients.set_gateway(gateway.directory.address);

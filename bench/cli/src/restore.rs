@@ -10,8 +10,9 @@ use lockstep_bench::generated::{call, counter, generate, venue};
 use lockstep_bench::measure::setting::Setting;
 use lockstep_bench::runner::options::DirArgs;
 use lockstep_bench::runner::{Report, file_error, progress};
+use lockstep_harness::process::VenueProcess;
 use lockstep_runtime::counters::CounterId;
-use lockstep_testkit::venue::{VenueDir, VenueProcess};
+use lockstep_testkit::venue::VenueDir;
 use serde::Serialize;
 use std::fmt;
 use std::fs;
@@ -94,7 +95,7 @@ fn measure(arguments: &RestoreArgs, path: &Path) -> Result<RestoreReport> {
 
 fn start(binary: &Path, directory: &VenueDir) -> Result<VenueProcess> {
     // The log's orders are from a past day.
-    let mut process = VenueProcess::spawn(binary, directory, &["--accept-clock"])?;
+    let mut process = directory.spawn(binary, &["--accept-clock"])?;
     process.wait_listening()?;
     Ok(process)
 }

@@ -15,7 +15,7 @@ use lockstep_bench::runner::options::DirArgs;
 use lockstep_bench::runner::table::{cells, list, report_table};
 use lockstep_bench::runner::{Report, Target, file_error, progress};
 use lockstep_runtime::counters::CounterId;
-use lockstep_testkit::venue::{VenueDir, VenueProcess};
+use lockstep_testkit::venue::VenueDir;
 use serde::Serialize;
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -126,7 +126,7 @@ fn copy(from: &Path, to: &Path) -> Result<()> {
 fn serve_once(binary: &Path, directory: &VenueDir) -> Result<(u64, u64, Vec<String>)> {
     let begun = Instant::now();
     // The log's orders are from a past day.
-    let mut process = VenueProcess::spawn(binary, directory, &["--accept-clock"])?;
+    let mut process = directory.spawn(binary, &["--accept-clock"])?;
     process.wait_listening()?;
     let ms = begun.elapsed().as_millis() as u64;
     let orders = counter(directory, CounterId::OpenOrders)?;

@@ -1,11 +1,11 @@
-//! Runs a cluster on this host, for the demo and for tests: one process and one directory per node.
+//! Runs a cluster on this host, for tests: one process and one directory per node.
 
-use crate::venue::{self, Ended, VenueDir, VenueError, VenueOptions, VenueProcess};
+use crate::venue::{self, VenueDir, VenueOptions};
+use lockstep_harness::process::{Ended, VenueError, VenueProcess, free_addresses};
 use lockstep_runtime::counters::{CounterId, read_counter};
 use std::fs;
-use std::hash::{BuildHasher, RandomState};
 use std::io::{self, Write};
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -160,7 +160,7 @@ impl Cluster {
     /// Starts a node and waits until it listens.
     pub fn start(&mut self, at: usize) -> Result<(), VenueError> {
         let node = &mut self.nodes[at];
-        node.process = Some(VenueProcess::start(&self.binary, &node.directory)?);
+        node.process = Some(node.directory.start(&self.binary)?);
         Ok(())
     }
 
@@ -211,14 +211,4 @@ impl Cluster {
             std::thread::sleep(Duration::from_millis(20));
         }
     }
-}
-
-/// Returns distinct free ports on a random loopback address. On 127.0.0.1, another process or an
-/// outgoing connection could take a port before its node listens, or while the node is down.
-pub fn free_addresses(count: usize) -> io::Result<Vec<SocketAddr>> {
-    let [a, b, c, ..] = RandomState::new().hash_one(()).to_le_bytes();
-    let host = Ipv4Addr::new(127, a.clamp(1, 254), b, c.clamp(1, 254));
-    let listeners = (0..count).map(|_| TcpListener::bind((host, 0)));
-    let listeners: Vec<_> = listeners.collect::<io::Result<_>>()?;
-    listeners.iter().map(TcpListener::local_addr).collect()
 }

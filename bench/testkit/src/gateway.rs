@@ -1,8 +1,9 @@
-//! Runs a gateway as a child process, with its own directory and key, for the demo and for tests.
+//! Runs a gateway as a child process, with its own directory and key, for tests.
 
-use crate::cluster::{Cluster, free_addresses, write_key};
-use crate::venue::{START_MAX, VenueDir, VenueError, VenueProcess};
+use crate::cluster::{Cluster, write_key};
+use crate::venue::VenueDir;
 use lockstep_api::config::GatewayConfig;
+use lockstep_harness::process::{START_MAX, VenueError, VenueProcess, free_addresses};
 use lockstep_runtime::counters::{CounterId, CountersView, is_in_use, read_counter};
 use lockstep_runtime::process::signals;
 use std::fmt::Display;

@@ -1,17 +1,9 @@
-//! The test harness shared by the process tests, the benches and `lockstep demo`.
+//! Small venues, clusters and gateways for the process tests, and the paths of test data.
 //!
-//! It runs the shipped binary as child processes and talks to them as clients and operators do. It never links a node
-//! into the test's own process; the simulator (`lockstep-sim`) does that.
+//! No binary contains this crate. Benches and demos start from the preset (`bench/suite/src/preset.rs`).
 
-pub mod audit;
-pub mod child;
 pub mod cluster;
-pub mod flow;
 pub mod gateway;
-pub mod model;
-pub mod random;
-pub mod reconnect;
 pub mod standby;
 pub mod test_data;
-pub mod time_zone;
 pub mod venue;

@@ -17,6 +17,10 @@ mod upgrade;
 use clap::Args;
 use lockstep_api::admin::client::ClientError;
 use lockstep_bench::measure::latency::us;
+use lockstep_harness::audit::{self, AuditError, Replayed};
+use lockstep_harness::flow::{Flow, FlowError, Totals};
+use lockstep_harness::process::{Ended, VenueError, VenueProcess};
+use lockstep_harness::standby::StandbyError;
 use lockstep_journal::storage::Volatility;
 use lockstep_order_entry::passwords::LoginCacheFile;
 use lockstep_runtime::counters::counters_path;
@@ -24,10 +28,7 @@ use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::notation::Table;
 use lockstep_runtime::notation::parse_duration;
 use lockstep_runtime::process::signals;
-use lockstep_testkit::audit::{self, AuditError, Replayed};
-use lockstep_testkit::flow::{Flow, FlowError, Totals};
-use lockstep_testkit::standby::StandbyError;
-use lockstep_testkit::venue::{self, Ended, VenueDir, VenueError, VenueOptions, VenueProcess};
+use lockstep_testkit::venue::{self, VenueDir, VenueOptions};
 use output::{LOG_NAME, Progress, log_line, print_line, print_table};
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
@@ -141,7 +142,7 @@ pub fn run(arguments: &DemoArguments) -> Result<(), Fatal> {
     signals::install().map_err(setup)?;
     signals::stop_on_hangup().map_err(setup)?;
     let binary = std::env::current_exe().map_err(setup)?;
-    let path = venue::create_run_dir(arguments.dir.as_deref(), "demo");
+    let path = lockstep_harness::process::create_run_dir(arguments.dir.as_deref(), "demo");
     let failed = |e: DemoError| Fatal::new(ExitCode::CheckFailed, format!("demo: {e}"));
     let path = path.map_err(|error| failed(error.into()))?;
     output::create_log(&path).map_err(setup)?;
@@ -239,7 +240,7 @@ impl<'a> Demo<'a> {
     fn run(mut self) -> Result<(), DemoError> {
         print_line(&format!("This demo kills a venue twice while {SESSIONS} clients trade on it.\n"));
         venue::format(self.binary, &self.directory)?;
-        let mut flow = Flow::new(&self.directory, SEED).map_err(DemoError::of_clients)?;
+        let mut flow = self.directory.flow(SEED).map_err(DemoError::of_clients)?;
         flow.stop_when(signals::stop_requested);
         print_line("1. Under the policy `durable`, an order is acknowledged once it is on disk.");
         let venue = self.start(&mut flow, "durable")?;
@@ -351,7 +352,7 @@ impl<'a> Demo<'a> {
     fn start(&mut self, flow: &mut Flow, policy: &'static str) -> Result<VenueProcess, DemoError> {
         self.directory.plan.policy = policy;
         self.directory.write_config()?;
-        let venue = VenueProcess::start(self.binary, &self.directory)?;
+        let venue = self.directory.start(self.binary)?;
         let password = &self.directory.password;
         log_line(&format!("pid {}, policy {policy}, users T1 to T{SESSIONS}, password {password}", venue.id()));
         log_line(&venue.lines().join("\n"));

@@ -7,15 +7,15 @@
 use clap::Parser;
 use lockstep_bench::runner::Verdict;
 use lockstep_core::{Capacity, StateMachine};
+use lockstep_harness::child::{Running, WithDeadline};
+use lockstep_harness::time_zone::noon_zone;
 use lockstep_journal::directory::read_meta;
 use lockstep_journal::reader::{JournalReader, ReadOptions};
 use lockstep_journal::storage::DirectStorage;
 use lockstep_record::event::NullSink;
 use lockstep_runtime::process::signals;
 use lockstep_storage::replay::Replayer;
-use lockstep_testkit::child::{Running, WithDeadline};
 use lockstep_testkit::test_data;
-use lockstep_testkit::time_zone::noon_zone;
 use lockstep_testkit_base::sized;
 use std::path::Path;
 use std::process::Command;

@@ -4,11 +4,11 @@
 use super::{POLL, Run, TIMEOUT};
 use anyhow::{Result, ensure};
 use lockstep_gateway_process::request_upgrade;
+use lockstep_harness::process::VenueProcess;
 use lockstep_runtime::counters::CounterId;
 use lockstep_runtime::process::signals;
 use lockstep_testkit::cluster::Cluster;
 use lockstep_testkit::gateway::GatewayDir;
-use lockstep_testkit::venue::VenueProcess;
 use std::path::Path;
 use std::time::{Duration, Instant};
 

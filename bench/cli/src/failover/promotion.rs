@@ -31,7 +31,7 @@ impl Run {
             // The clients keep trying to reconnect.
             self.clients.trade(PAUSE)?;
             let begun_ns = self.clients.now_ns();
-            if standby::promote(&mut operator)?.is_some() {
+            if lockstep_harness::standby::promote(&mut operator)?.is_some() {
                 break begun_ns;
             }
             if Instant::now() > until {

@@ -10,10 +10,9 @@ use lockstep_api::admin::client::AdminClient;
 use lockstep_api::admin::protocol::{Command as Admin, TransferLeadership};
 use lockstep_bench::measure::latency::Latency;
 use lockstep_bench::runner::progress;
+use lockstep_harness::child::WithDeadline;
 use lockstep_runtime::counters::CounterId;
-use lockstep_testkit::child::WithDeadline;
 use lockstep_testkit::cluster::Cluster;
-use lockstep_testkit::flow::Flow;
 use lockstep_testkit::venue::{self, VenueOptions};
 use std::fs::{self, File, Permissions};
 use std::io::Write;
@@ -55,7 +54,7 @@ pub(super) fn measure(binary: &Path, disk: &Path, plan: &VenueOptions, rounds: u
     gateway.directory.await_leader()?;
 
     let node = &cluster.nodes[0].directory;
-    let mut flow = Flow::new(node, 1)?;
+    let mut flow = node.flow(1)?;
     let rate = RATE_PER_SESSION * u64::from(plan.sessions);
     flow.find_leader(&[gateway.directory.address], TIMEOUT)?;
     let mut slowest = Latency::new();

@@ -13,8 +13,8 @@ use lockstep_bench::measure::setting::Setting;
 use lockstep_bench::measure::stats::median;
 use lockstep_bench::runner::table::{cells, list, report_table};
 use lockstep_bench::runner::{Report, Target, progress};
-use lockstep_testkit::child::WithDeadline;
-use lockstep_testkit::venue::{START_MAX, VenueProcess};
+use lockstep_harness::child::WithDeadline;
+use lockstep_harness::process::START_MAX;
 use serde::Serialize;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -77,7 +77,9 @@ impl Profiled {
             .args(["--tool=callgrind", "--separate-threads=yes", "--compress-strings=no", "--fair-sched=yes"])
             .arg(format!("--callgrind-out-file={}/profile", profiles.display()))
             .arg(&venue.binary);
-        let mut process = VenueProcess::spawn_command(command, &venue.nodes[0].directory, &[])
+        let mut process = venue.nodes[0]
+            .directory
+            .spawn_command(command, &[])
             .map_err(|error| anyhow::anyhow!("cannot run valgrind: {error}; install it"))?;
         // Under callgrind, a debug binary needs some 15 s of processor time to start.
         process.wait_listening_for(4 * START_MAX)?;

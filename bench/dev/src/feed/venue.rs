@@ -8,11 +8,12 @@ use lockstep_bench::load::options::{LoadOptions, Pace};
 use lockstep_bench::load::report::LoadOutcome;
 use lockstep_bench::load::stream::Market;
 use lockstep_bench::runner::file_error;
+use lockstep_harness::process::free_addresses;
 use lockstep_journal::storage::Volatility;
 use lockstep_net::DriverKind;
 use lockstep_runtime::counters::CounterId;
-use lockstep_testkit::cluster::{Cluster, ClusterNode, free_addresses};
-use lockstep_testkit::venue::{self, ONE_THREAD, VenueDir, VenueOptions, VenueProcess};
+use lockstep_testkit::cluster::{Cluster, ClusterNode};
+use lockstep_testkit::venue::{self, ONE_THREAD, VenueDir, VenueOptions};
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
@@ -84,7 +85,7 @@ impl Venue {
     /// Starts the nodes. In a cluster, the node at index `leader` leads.
     pub fn start(mut self, leader: usize) -> Result<Self> {
         for node in &mut self.nodes {
-            node.process = Some(VenueProcess::start(&self.binary, &node.directory)?);
+            node.process = Some(node.directory.start(&self.binary)?);
         }
         if self.nodes.len() > 1 {
             wait_for("a leader", || self.poll_leader(leader).unwrap_or(false))?;

@@ -13,11 +13,11 @@ use lockstep_bench::measure::stats::{median, per_second};
 use lockstep_bench::runner::options::DirArgs;
 use lockstep_bench::runner::table::{cells, list, report_table};
 use lockstep_bench::runner::{Report, Target, file_error, progress};
+use lockstep_harness::child::WithDeadline;
+use lockstep_harness::process::free_addresses;
 use lockstep_journal::storage::Volatility;
-use lockstep_testkit::child::WithDeadline;
-use lockstep_testkit::cluster::free_addresses;
 use lockstep_testkit::gateway::GatewayDir;
-use lockstep_testkit::venue::{self, ONE_THREAD, VenueDir, VenueOptions, VenueProcess};
+use lockstep_testkit::venue::{self, ONE_THREAD, VenueDir, VenueOptions};
 use serde::Serialize;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -77,7 +77,7 @@ pub fn run(args: &FixArgs) -> Result<FixReport> {
         let directory = VenueDir::create(dir, plan)?;
         venue::format(&binary, &directory)?;
         let gateway = GatewayDir::for_venue(&dir.join("gateway"), &directory, "stale_after = \"1m\"\ngrace = \"2m\"")?;
-        let node = VenueProcess::start(&binary, &directory)?;
+        let node = directory.start(&binary)?;
         let report = gateway.start(&binary).map_err(Into::into).and_then(|_process| {
             gateway.await_leader()?;
             measure(args, &binary, &directory, gateway.address)

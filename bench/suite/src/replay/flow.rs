@@ -4,6 +4,9 @@
 //! The output depends only on the seed. The number of live orders is bounded.
 
 use super::builder::{BuildError, JournalBuilder, Records};
+use lockstep_harness::model::options::{FlowOptions as ModelOptions, LIVE_ORDERS_MAX, SymbolOptions};
+use lockstep_harness::model::{Flow as Model, FlowAction, FlowEvent};
+use lockstep_harness::random::Random;
 use lockstep_record::batch::BatchKind;
 use lockstep_record::command::{
     CancelOrder, DayOpen, DefineFirm, DefineInstrument, DefineSession, EnterOrder, Login, ReplaceOrder, SetBounds,
@@ -11,9 +14,6 @@ use lockstep_record::command::{
 use lockstep_record::event::EventSink;
 use lockstep_record::ouch::{capacity, cross, display, flag, side, tif};
 use lockstep_record::{Body, ConnectionEpoch, Gateway, RecordWriter, SessionId, Side, Source};
-use lockstep_testkit::model::options::{FlowOptions as ModelOptions, LIVE_ORDERS_MAX, SymbolOptions};
-use lockstep_testkit::model::{Flow as Model, FlowAction, FlowEvent};
-use lockstep_testkit::random::Random;
 
 pub const SESSIONS_MAX: u32 = 64;
 pub const INSTRUMENTS_MAX: u32 = 16;

@@ -12,10 +12,10 @@ use lockstep_api::admin::protocol::{BypassStatus, Command, SetBypass};
 use lockstep_bench::load::report::LoadReport;
 use lockstep_bench::measure::latency::{Summary, us};
 use lockstep_bench::measure::stats::median;
+use lockstep_harness::process::{Ended, VenueError, VenueProcess};
 use lockstep_runtime::notation::Table;
 use lockstep_runtime::process::signals;
-use lockstep_testkit::flow::Flow;
-use lockstep_testkit::venue::{self, Ended, VenueDir, VenueError, VenueOptions, VenueProcess};
+use lockstep_testkit::venue::{self, VenueDir, VenueOptions};
 use lockstep_xdp::{PacketLoss, VirtualWire};
 use std::path::Path;
 use std::time::Duration;
@@ -54,7 +54,7 @@ pub fn run(binary: &Path, path: &Path, load: Duration) -> Result<(), DemoError> 
     };
     let directory = VenueDir::create(path, plan)?;
     venue::format(binary, &directory)?;
-    let venue = VenueProcess::start(binary, &directory)?;
+    let venue = directory.start(binary)?;
     let admin = AdminClient::connect_within(&directory.admin_socket(), TIMEOUT)?;
     let mut demo = Demo { wire, directory, venue, admin, cores };
     let status = demo.status()?;
@@ -145,7 +145,7 @@ impl Demo {
         directory.plan.symbols.retain(|symbol| symbol != latency::SYMBOL);
         let address = self.venue.address;
         let trade = || -> Result<_, DemoError> {
-            let mut flow = Flow::of_first(&directory, SESSIONS, SEED).map_err(DemoError::of_clients)?;
+            let mut flow = directory.flow_of_first(SESSIONS, SEED).map_err(DemoError::of_clients)?;
             flow.stop_when(signals::stop_requested);
             flow.connect(address, TIMEOUT).map_err(DemoError::of_clients)?;
             let loss = PacketLoss::new(VirtualWire::CLIENT_NIC, LOSS_PPM).map_err(DemoError::Wire)?;

@@ -3,16 +3,17 @@
 
 use super::output::{log_line, print_line};
 use super::{DemoArguments, DemoError, SEED, SESSIONS, TIMEOUT, verify_sessions, verify_streams};
+use lockstep_harness::audit;
+use lockstep_harness::flow::Flow;
+use lockstep_harness::process::{VenueError, VenueProcess};
+use lockstep_harness::standby::StandbyError;
 use lockstep_journal::log_buffer;
 use lockstep_journal::storage::Volatility;
 use lockstep_runtime::counters::CounterId;
 use lockstep_runtime::process::signals;
-use lockstep_testkit::audit;
 use lockstep_testkit::cluster::{Cluster, ClusterNode, LAYOUT};
-use lockstep_testkit::flow::Flow;
 use lockstep_testkit::gateway::GatewayDir;
-use lockstep_testkit::standby::StandbyError;
-use lockstep_testkit::venue::{VenueError, VenueOptions, VenueProcess};
+use lockstep_testkit::venue::VenueOptions;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -106,7 +107,7 @@ impl ClusterDemo {
             ..VenueOptions::default()
         };
         let cluster = Cluster::create(binary, path, NODES, &plan, CLUSTER)?;
-        let mut flow = Flow::new(&cluster.nodes[0].directory, SEED).map_err(DemoError::of_clients)?;
+        let mut flow = cluster.nodes[0].directory.flow(SEED).map_err(DemoError::of_clients)?;
         flow.stop_when(signals::stop_requested);
         let limits = if arguments.upgrade { GATEWAY } else { "" };
         let gateway = GatewayDir::for_cluster(&path.join("gateway"), &cluster, limits)?;

@@ -3,10 +3,10 @@
 use super::{DemoError, TempLogBuffer, market};
 use crate::password;
 use lockstep_api::config::GatewayConfig;
+use lockstep_harness::child::WithDeadline;
+use lockstep_harness::process::VenueError;
+use lockstep_harness::process::free_addresses;
 use lockstep_journal::storage::Volatility;
-use lockstep_testkit::child::WithDeadline;
-use lockstep_testkit::cluster::free_addresses;
-use lockstep_testkit::venue::{self, VenueError};
 use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -48,7 +48,7 @@ pub struct Layout {
 impl Layout {
     /// Writes a venue of up to three nodes into the new directory `path`.
     pub fn create(binary: &Path, path: &Path, node_count: usize) -> Result<Self, DemoError> {
-        venue::create_run_dir(Some(path), "live")?;
+        lockstep_harness::process::create_run_dir(Some(path), "live")?;
         let failed = |error| DemoError::Directory { what: "cannot set up", path: path.to_owned(), error };
         let (market_password, hash) = password::generate().map_err(|why| failed(io::Error::other(why.message)))?;
         let mut this = Self {

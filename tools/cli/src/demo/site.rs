@@ -4,8 +4,8 @@
 use super::cluster::{ClusterDemo, wait_for};
 use super::output::{log_line, print_line};
 use super::{DemoError, TIMEOUT};
+use lockstep_harness::child::WithDeadline;
 use lockstep_runtime::counters::CounterId;
-use lockstep_testkit::child::WithDeadline;
 use lockstep_testkit::standby;
 use serde_json::Value;
 use std::path::Path;
@@ -27,7 +27,7 @@ impl ClusterDemo {
         // The standby refuses until it has detected the failure.
         let (started, view) = wait_for("the promotion", || {
             let started = Instant::now();
-            Some((started, standby::promote(&mut operator).transpose()?))
+            Some((started, lockstep_harness::standby::promote(&mut operator).transpose()?))
         })?;
         let sequence = view?.sequence + 1;
         let down = self.flow.wait_down(TIMEOUT);
@@ -86,7 +86,7 @@ impl ClusterDemo {
         self.flow.drain(TIMEOUT).map_err(DemoError::of_clients)?;
         let mut operator = standby::operator(&self.cluster, standby)?;
         let before = self.flow.totals().disconnects;
-        let moved = standby::switch(&mut operator, back as u64 + 1)?;
+        let moved = lockstep_harness::standby::switch(&mut operator, back as u64 + 1)?;
         self.trade(self.load / 5)?;
         self.check_connected(before)?;
         print_line(&format!("4. Added node {} at the first site, and switched back to it.", back + 1));

@@ -52,6 +52,7 @@ const CRATES: &[Crate] = &[
     ("engine/node",           "lockstep-node",          "*"),
     ("engine/gateway-process", "lockstep-gateway-process", "*"),
     ("engine/sim",            "lockstep-sim",           "*"),
+    ("bench/harness",         "lockstep-harness",       "*"),
     ("bench/testkit",         "lockstep-testkit",       "*"),
     ("bench/suite",           "lockstep-bench",         "*"),
     ("bench/cli",             "lockstep-bench-cli",     "*"),

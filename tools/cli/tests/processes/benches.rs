@@ -4,7 +4,7 @@
 use crate::support::process::binary;
 use clap::Parser;
 use lockstep_bench::runner::Verdict;
-use lockstep_testkit::child::WithDeadline;
+use lockstep_harness::child::WithDeadline;
 use serde_json::{Value, json};
 use std::process::Command;
 use std::sync::mpsc;

@@ -2,8 +2,8 @@
 
 use crate::support::process::run;
 use crate::support::wait::wait_until;
+use lockstep_harness::child::WithDeadline;
 use lockstep_runtime::counters::{CountersView, counters_path};
-use lockstep_testkit::child::WithDeadline;
 use std::path::Path;
 use std::process::{Command, Stdio};
 

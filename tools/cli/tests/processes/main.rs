@@ -17,4 +17,5 @@ mod support;
 mod tutorial;
 mod upgrades;
 
-use lockstep_testkit::{audit, cluster, flow, venue};
+use lockstep_harness::{audit, flow};
+use lockstep_testkit::{cluster, venue};

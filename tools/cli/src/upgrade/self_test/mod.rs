@@ -17,7 +17,7 @@ use lockstep_runtime::injected::SELF_TEST_VARIABLE;
 use lockstep_runtime::notation::escaped;
 use lockstep_runtime::platform::ThisMachine;
 use lockstep_testkit::gateway::GatewayDir;
-use lockstep_testkit::venue::{ONE_THREAD, VenueDir, VenueOptions, VenueProcess};
+use lockstep_testkit::venue::{ONE_THREAD, VenueDir, VenueOptions};
 use lockstep_wire::ouch::outbound;
 use lockstep_wire::soup::{FRAME_HEADER_LENGTH, LOGOUT_REQUEST, encode_unsequenced, packet_type};
 use samples::Sample;
@@ -66,7 +66,7 @@ fn check(directory: &Path, samples: &[Sample]) -> Checked<()> {
     let venue = VenueDir::create(directory, options)?;
     let gateway = GatewayDir::for_venue(&directory.join("gateway"), &venue, "")?;
     lockstep_node::format_journal(&Config::load(&venue.config())?)?;
-    let mut node = VenueProcess::spawn_command(this_binary(), &venue, &[])?;
+    let mut node = venue.spawn_command(this_binary(), &[])?;
     node.wait_listening()?;
     // A busy host must not make the requests stale.
     let settings = format!("nodes = [\"{}\"]\nstale_after = \"20s\"\ngrace = \"30s\"", node.address);

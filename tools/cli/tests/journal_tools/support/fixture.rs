@@ -3,12 +3,12 @@
 use lockstep_bench::replay::builder::{BuildOptions, JournalBuilder};
 use lockstep_bench::replay::flow::{Flow, FlowOptions};
 use lockstep_core::StateMachine;
+use lockstep_harness::child::WithDeadline;
 use lockstep_journal::directory::{JournalMeta, read_meta};
 use lockstep_journal::reader::{JournalReader, ReadOptions};
 use lockstep_journal::storage::DirectStorage;
 use lockstep_journal::{BATCH_HEADER_LENGTH, BLOCK_LENGTH, BatchHeader, Checksum};
 use lockstep_record::event::{EventSink, NullSink};
-use lockstep_testkit::child::WithDeadline;
 use serde_json::Value;
 use std::fs;
 use std::os::unix::fs::MetadataExt;

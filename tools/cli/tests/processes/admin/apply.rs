@@ -6,10 +6,11 @@ use crate::support::admin::{admin, apply, good, json};
 use crate::support::fixture::{Fixture, plan, stop_cleanly};
 use crate::support::process::run;
 use crate::support::raw::{Packet, Raw, bid, login_packet};
-use crate::venue::{VenueDir, VenueProcess};
+use crate::venue::VenueDir;
 use lockstep_api::admin::client::AdminClient;
 use lockstep_api::admin::protocol::{Command, ExportedDefinition, Request};
 use lockstep_api::config::{HashCost, hash_password};
+use lockstep_harness::process::VenueProcess;
 use lockstep_wire::soup::{Login, Password};
 use std::net::SocketAddr;
 

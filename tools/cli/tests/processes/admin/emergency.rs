@@ -6,7 +6,7 @@ use crate::support::fixture::{Fixture, plan, stop_cleanly};
 use crate::support::process::{binary, run};
 use crate::support::raw::{Packet, Raw, bid, login_packet, order};
 use crate::support::wait::wait_until;
-use crate::venue::{VenueOptions, VenueProcess};
+use crate::venue::VenueOptions;
 use lockstep_record::Side;
 use lockstep_runtime::counters::CounterId;
 use std::os::unix::net::UnixStream;
@@ -227,7 +227,7 @@ fn commands_on_20_000_instruments_report_success() {
     });
     let directory = &fixture.directory;
     // The first start lists each instrument, which takes a debug build up to half a minute of processor time.
-    let mut venue = VenueProcess::spawn(binary(), directory, &[]).expect("the binary runs");
+    let mut venue = directory.spawn(binary(), &[]).expect("the binary runs");
     venue.wait_listening_for(std::time::Duration::from_secs(300)).expect("the venue listens");
     let with_long_timeout = |arguments: &[&str]| good(directory, &[&["--timeout", "200s"], arguments].concat());
     for (command, state) in [("halt", "halted"), ("resume", "trading")] {

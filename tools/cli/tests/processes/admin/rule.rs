@@ -3,7 +3,7 @@
 use crate::support::fixture::{Fixture, plan, stop_cleanly};
 use crate::support::guides::{blocks, run_page};
 use crate::support::process::{shell, succeed};
-use lockstep_testkit::child::WithDeadline;
+use lockstep_harness::child::WithDeadline;
 use serde_json::{Value, json};
 use std::path::Path;
 

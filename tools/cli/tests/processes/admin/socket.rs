@@ -7,7 +7,7 @@ use crate::support::raw::{Raw, Witness, bid};
 use crate::venue::{VenueDir, VenueOptions};
 use lockstep_api::admin::client::AdminClient;
 use lockstep_api::admin::protocol::{Command, InstrumentView, ShowOrders};
-use lockstep_testkit::child::WithDeadline;
+use lockstep_harness::child::WithDeadline;
 use serde_json::Value;
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;

@@ -1,17 +1,16 @@
 //! The keys of the trading API, with a real node and a real API.
 
-use crate::cluster::free_addresses;
 use crate::support::admin::{bad, good, json};
 use crate::support::fixture::{Fixture, with_feed};
 use crate::support::process::{binary, shell, succeed};
 use crate::support::raw::{Packet, Raw, bid, login_packet};
 use crate::support::wait::{TIMEOUT, wait_for, wait_until};
-use crate::venue::VenueProcess;
 use data_encoding::BASE64;
 use hmac::{Hmac, KeyInit, Mac};
 use lockstep_api::config::{HashCost, hash_password};
+use lockstep_harness::child::{Running, WithDeadline};
+use lockstep_harness::process::{VenueProcess, free_addresses};
 use lockstep_runtime::process::signals;
-use lockstep_testkit::child::{Running, WithDeadline};
 use lockstep_web::trading::{KeyKind, MasterKey};
 use lockstep_wire::soup::Login;
 use serde::Deserialize;

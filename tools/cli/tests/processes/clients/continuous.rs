@@ -1,6 +1,5 @@
 //! Clients of a venue that never closes: one connection across rolls, and a stream that was trimmed.
 
-use crate::flow::Flow;
 use crate::support::bypass::{bypass_plan, wire};
 use crate::support::calendar::{continuous, roll};
 use crate::support::fixture::{Fixture, plan, stop_cleanly};
@@ -87,7 +86,7 @@ fn a_trader_whose_messages_were_trimmed_has_its_orders_restated() {
         client.send(&login_packet(&directory.login(1, 1).expect("login")));
         matches!(client.next_packet(), Packet::Debug(text) if text.starts_with("first available"))
     });
-    let mut flow = Flow::of_first(directory, 1, 5).expect("a trader");
+    let mut flow = directory.flow_of_first(1, 5).expect("a trader");
     flow.connect(venue.address, TIMEOUT).expect("a login");
     let trader = &flow.traders().traders()[0];
     assert_eq!(trader.orders().live_count(), ORDERS as usize);

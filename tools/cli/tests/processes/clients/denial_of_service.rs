@@ -4,7 +4,7 @@ use crate::support::fixture::{Fixture, LAYOUT, assert_exit, plan, stop_cleanly};
 use crate::support::process::{binary, write_script};
 use crate::support::raw::{Packet, Raw, Witness, bid, login_packet};
 use crate::support::wait::TIMEOUT;
-use crate::venue::{VenueOptions, VenueProcess};
+use crate::venue::VenueOptions;
 use lockstep_runtime::counters::CounterId;
 use std::net::TcpStream;
 use std::path::PathBuf;
@@ -25,7 +25,7 @@ fn idle_connections_cannot_exhaust_descriptors() {
     let plan = VenueOptions { sessions: 30, network: "connections_max = 150".to_owned(), ..plan() };
     let fixture = Fixture::formatted(plan);
     let limited = with_open_files(&fixture, "-Sn 100");
-    let venue = VenueProcess::start(&limited, &fixture.directory).expect("the venue listens");
+    let venue = fixture.directory.start(&limited).expect("the venue listens");
     let mut witness = Witness::new(venue.address, &fixture.directory);
     let silent: Vec<_> = (0..300).map(|_| TcpStream::connect(venue.address).expect("connect")).collect();
     // For each session, the venue reads one stream file and writes another.
@@ -50,7 +50,7 @@ fn a_limit_of_open_files_that_is_too_low_is_reported_at_the_start() {
     let limited = with_open_files(&fixture, "-n 600");
     assert_exit(&fixture.serve_until_exit_with(&limited), 21, &["open files", "600", "LimitNOFILE="]);
     let limited = with_open_files(&fixture, "-n 900");
-    let venue = VenueProcess::start(&limited, &fixture.directory).expect("the venue listens");
+    let venue = fixture.directory.start(&limited).expect("the venue listens");
     let printed = venue.lines().join("\n");
     assert!(printed.contains("connections are served, not 1024"), "{printed}");
     Witness::new(venue.address, &fixture.directory).is_served();

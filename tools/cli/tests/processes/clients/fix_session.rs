@@ -1,6 +1,5 @@
 //! `lockstep fix` as a process: logons, sequence numbers, restarts, TLS, and clients that misbehave.
 
-use crate::cluster::free_addresses;
 use crate::support::admin::good;
 use crate::support::fix::{Setup, Translator, assert_logout, buy, fixed_address, tls_client, tls_settings};
 use crate::support::fixture::{Fixture, LAYOUT, plan, stop_cleanly};
@@ -9,6 +8,7 @@ use crate::support::raw::{Packet, Raw, login_packet, order};
 use crate::support::wait::{TIMEOUT, wait_until};
 use crate::venue::VenueOptions;
 use lockstep_fix::testing::{Client, connect};
+use lockstep_harness::process::free_addresses;
 use lockstep_record::Side;
 use lockstep_runtime::counters::CounterId;
 use lockstep_testkit::gateway::GatewayDir;

@@ -1,10 +1,10 @@
 //! `lockstep order` on the venue that `lockstep init --preset continuous` writes.
 
-use crate::cluster::free_addresses;
 use crate::support::cluster::cluster_settings;
 use crate::support::fixture::init_settings;
 use crate::support::guides::{blocks, free_port, run_as_written};
 use crate::support::process::{shell, succeed};
+use lockstep_harness::process::free_addresses;
 use parquet::file::reader::{FileReader, SerializedFileReader};
 use parquet::record::Field;
 use std::fs::File;

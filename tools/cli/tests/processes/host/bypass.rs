@@ -51,7 +51,7 @@ fn check_capture(fixture: &Fixture, flow: &mut Flow) {
 fn killed_venue_restarts_immediately() {
     let Some(wire) = wire() else { return };
     let (fixture, venue) = Fixture::serving(bypass_plan("required"));
-    let mut flow = Flow::new(&fixture.directory, 3).expect("traders");
+    let mut flow = fixture.directory.flow(3).expect("traders");
     let trade = |flow: &mut Flow, address| {
         let trade = || {
             flow.connect(address, TIMEOUT).expect("logins");
@@ -81,7 +81,7 @@ fn sessions_trade_bypassed_until_operator_disables_it() {
     let socket = fixture.directory.data().join("admin.sock");
     let mut admin = AdminClient::connect_within(&socket, TIMEOUT).expect("the admin socket");
     let trade = || {
-        let mut flow = Flow::new(&fixture.directory, 7).expect("traders");
+        let mut flow = fixture.directory.flow(7).expect("traders");
         flow.connect(venue.address, TIMEOUT).expect("logins");
         trade_until(&mut flow, &mut admin, "sessions are bypassed", |it| {
             assert_eq!(it.interface, VirtualWire::NIC);

@@ -1,7 +1,6 @@
 //! The preflight checks of kernel bypass at start-up and in `doctor`, and the capabilities that a
 //! venue needs and keeps. Needs root, `nft` and `setpriv`.
 
-use crate::flow::Flow;
 use crate::support::admin::{bad, good};
 use crate::support::bypass::{bypass_plan, trade_until};
 use crate::support::capabilities::{FOR_BYPASS, FOR_FALLBACK, LAYOUT, assert_capabilities, capabilities, threads};
@@ -9,10 +8,11 @@ use crate::support::fixture::{Fixture, assert_exit, stop_cleanly};
 use crate::support::process::{binary, succeed};
 use crate::support::restart::{AT_ONCE, Binaries, node_process, restart};
 use crate::support::wait::TIMEOUT;
-use crate::venue::{VenueOptions, VenueProcess};
+use crate::venue::VenueOptions;
 use lockstep_api::admin::client::AdminClient;
 use lockstep_api::admin::protocol::{BypassStatus, Command as Admin, SetBypass};
-use lockstep_testkit::child::WithDeadline;
+use lockstep_harness::child::WithDeadline;
+use lockstep_harness::process::VenueProcess;
 use lockstep_xdp::VirtualWire;
 use std::fs;
 use std::net::{TcpListener, TcpStream};
@@ -82,7 +82,7 @@ fn as_user(fixture: &Fixture, capabilities: &str) -> Command {
 }
 
 fn spawn(command: Command, fixture: &Fixture) -> VenueProcess {
-    VenueProcess::spawn_command(command, &fixture.directory, &[]).expect("a process")
+    fixture.directory.spawn_command(command, &[]).expect("a process")
 }
 
 fn start(command: Command, fixture: &Fixture) -> VenueProcess {
@@ -125,7 +125,7 @@ fn trade_and_fall_back(wire: &VirtualWire, fixture: &Fixture, venue: &VenueProce
     let socket = fixture.directory.admin_socket();
     let mut admin = AdminClient::connect_within(&socket, TIMEOUT).expect("the admin socket");
     let trade = || {
-        let mut flow = Flow::new(&fixture.directory, 11).expect("traders");
+        let mut flow = fixture.directory.flow(11).expect("traders");
         flow.connect(venue.address, TIMEOUT).expect("logins");
         trade_until(&mut flow, &mut admin, "bypassed orders", |view| view.bypassed > 0 && view.packets_sent > 20);
         let off = Admin::SetBypass(SetBypass { permitted: false, session: None, all: true });
@@ -147,7 +147,7 @@ fn the_documented_capabilities_suffice_and_are_dropped_after_start_up() {
     let Some(wire) = wire() else { return };
     let fixture = Fixture::formatted(plan("required"));
     let user = || as_user(&fixture, DOCUMENTED);
-    let venue = VenueProcess::spawn_command(user(), &fixture.directory, &["--accept-clock"]);
+    let venue = fixture.directory.spawn_command(user(), &["--accept-clock"]);
     let mut venue = venue.expect("a process");
     venue.wait_listening().expect("the venue listens");
     assert_capabilities(&venue, FOR_FALLBACK);

@@ -4,8 +4,9 @@ use crate::support::admin::{good, json};
 use crate::support::fixture::{Fixture, assert_exit, plan, stop_cleanly};
 use crate::support::process::binary;
 use crate::support::wait::{TIMEOUT, wait_until};
-use crate::venue::{VenueDir, VenueProcess};
+use crate::venue::VenueDir;
 use lockstep_api::config::Config;
+use lockstep_harness::process::VenueProcess;
 use lockstep_journal::SealFields;
 use lockstep_record::batch::BatchKind;
 use lockstep_runtime::platform::system_time_ns;
@@ -41,7 +42,7 @@ fn write_batch_at(directory: &VenueDir, timestamp: u64) {
 }
 
 fn serve(fixture: &Fixture, arguments: &[&str]) -> VenueProcess {
-    VenueProcess::spawn(binary(), &fixture.directory, arguments).expect("a process")
+    fixture.directory.spawn(binary(), arguments).expect("a process")
 }
 
 /// Regression: the clock was an hour behind the last batch at start-up, so venue time was frozen for an

@@ -7,7 +7,6 @@ use crate::support::monitor::{Monitor, Response, await_message};
 use crate::support::process::{binary, run};
 use crate::support::raw::{Packet, Raw, bid, login_packet, order};
 use crate::support::wait::wait_until;
-use crate::venue::VenueProcess;
 use lockstep_api::admin::frame::FrameReader;
 use lockstep_record::Side;
 use lockstep_runtime::counters::CounterId;
@@ -111,7 +110,7 @@ fn starting_node_is_up_but_not_ready() {
     let join = format!("{CLUSTER}\njoin = \"{}\"", "1".repeat(64));
     let cluster = Cluster::create(binary(), temporary.path(), NODES, &with_feed(), &join).expect("three nodes");
     let directory = &cluster.nodes[0].directory;
-    let _node = VenueProcess::spawn(binary(), directory, &[]).expect("a process");
+    let _node = directory.spawn(binary(), &[]).expect("a process");
     let samples = Monitor::beside(directory).expect("state_sync", true);
     for sample in [
         "lockstep_ready 0",

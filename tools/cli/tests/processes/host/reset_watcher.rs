@@ -1,7 +1,6 @@
 //! Bypassed clients of a killed venue. The tests need root and are skipped otherwise.
 
 use crate::cluster::Cluster;
-use crate::flow::Flow;
 use crate::support::bypass::{bypass_plan, wire};
 use crate::support::capabilities::{FOR_FALLBACK, LAYOUT, assert_capabilities};
 use crate::support::cluster::{CLUSTER, NODES};
@@ -9,11 +8,12 @@ use crate::support::fixture::{Fixture, plan, stop_cleanly};
 use crate::support::process::binary;
 use crate::support::raw::{Raw, bid};
 use crate::support::wait::{TIMEOUT, wait_for, wait_until};
-use crate::venue::{VenueDir, VenueOptions, VenueProcess};
+use crate::venue::{VenueDir, VenueOptions};
 use lockstep_api::admin::client::AdminClient;
 use lockstep_api::admin::protocol::{BypassStatus, Command};
+use lockstep_harness::child::{WithDeadline, children_of};
+use lockstep_harness::process::VenueProcess;
 use lockstep_runtime::process::signals;
-use lockstep_testkit::child::{WithDeadline, children_of};
 use lockstep_xdp::VirtualWire;
 use std::fs;
 use std::time::Duration;
@@ -113,7 +113,7 @@ fn a_quiet_bypassed_client_of_a_killed_leader_is_reset() {
         let venue = leader.process.take().expect("a running process");
         // A new leader refuses logins until it has committed its first batch.
         let await_service = || {
-            let mut flow = Flow::new(&leader.directory, 7).expect("clients");
+            let mut flow = leader.directory.flow(7).expect("clients");
             let found = flow.find_leader(&[venue.address], TIMEOUT);
             found.expect("it serves");
             flow.log_out(TIMEOUT).expect("logout");

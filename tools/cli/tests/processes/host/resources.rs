@@ -23,7 +23,7 @@ fn no_thread_of_serve_allocates_per_order() {
     let plan =
         VenueOptions { more: TWO_THREADS.to_owned(), segment_bytes: 16 << 20, log_buffer_bytes: 16 << 20, ..plan() };
     let (fixture, venue) = Fixture::serving(plan);
-    let mut flow = Flow::new(&fixture.directory, 21).expect("clients");
+    let mut flow = fixture.directory.flow(21).expect("clients");
     flow.connect(venue.address, TIMEOUT).expect("sessions");
     trade(&fixture, &mut flow, 20_000);
     wait_until("the next segment", || segments(&fixture.directory).len() >= 2);
@@ -62,7 +62,7 @@ fn resident_memory_does_not_grow() {
         ..plan()
     };
     let (fixture, venue) = Fixture::serving(plan);
-    let mut flow = Flow::new(&fixture.directory, 22).expect("clients");
+    let mut flow = fixture.directory.flow(22).expect("clients");
     flow.connect(venue.address, TIMEOUT).expect("sessions");
     trade(&fixture, &mut flow, operations / 2);
     let before = fixture.counter(CounterId::ResidentBytes);

@@ -10,13 +10,13 @@ use crate::support::process::binary;
 use crate::support::restart::{AT_ONCE, Binaries, begin, restart};
 use crate::support::systemd::{FEED, Manager};
 use crate::support::wait::{TIMEOUT, wait_until};
-use crate::venue::{VenueDir, VenueOptions, VenueProcess};
+use crate::venue::{VenueDir, VenueOptions};
 use lockstep_api::config::ClusterIds;
+use lockstep_harness::child::Running;
 use lockstep_journal::directory::read_meta;
 use lockstep_journal::storage::DirectStorage;
 use lockstep_runtime::counters::CountersView;
 use lockstep_runtime::health::{Health, NodeState};
-use lockstep_testkit::child::Running;
 use lockstep_testkit::gateway::GatewayDir;
 use std::fs;
 use std::process::{Command, Stdio};
@@ -176,7 +176,7 @@ fn a_restart_is_no_shutdown_and_keeps_feeding_the_watchdog() {
     let mut command = Command::new("sh");
     command.args(["-c", r#"WATCHDOG_PID=$$ exec "$0" "$@""#]).arg(binary());
     command.envs(manager.command().get_envs().filter_map(|(name, value)| Some((name, value?))));
-    let venue = VenueProcess::spawn_command(command, directory, &[]).expect("a process");
+    let venue = directory.spawn_command(command, &[]).expect("a process");
     manager.expect("READY=1");
 
     // This release never feeds the watchdog itself.

@@ -1,6 +1,5 @@
 //! Worker threads sleep until they are needed, because each wake-up can interrupt a client on their core.
 
-use crate::flow::Flow;
 use crate::support::fixture::{Fixture, plan, segments, stop_cleanly};
 use crate::support::wait::{TIMEOUT, wait_until};
 use std::collections::BTreeMap;
@@ -69,7 +68,7 @@ fn assert_workers_sleep(process: u32, what: &str, meanwhile: impl FnOnce()) {
 #[test]
 fn worker_threads_sleep_until_they_are_needed() {
     let (fixture, venue) = Fixture::serving(plan());
-    let mut flow = Flow::new(&fixture.directory, 16).expect("clients");
+    let mut flow = fixture.directory.flow(16).expect("clients");
     flow.connect(venue.address, TIMEOUT).expect("sessions");
     wait_until("the next segment is prepared", || segments(&fixture.directory).len() >= 2);
     assert_workers_sleep(venue.id(), "an idle venue", || std::thread::sleep(COUNTED));

@@ -8,10 +8,11 @@ use crate::support::fixture::{Fixture, plan};
 use crate::support::guides::{blocks, free_port, run_as_written};
 use crate::support::raw::{Packet, Raw, login_packet, order};
 use crate::support::wait::wait_until;
-use crate::venue::{VenueDir, VenueOptions, VenueProcess};
+use crate::venue::{VenueDir, VenueOptions};
 use lockstep_api::config::{HashCost, hash_password};
+use lockstep_harness::child::WithDeadline;
+use lockstep_harness::process::VenueProcess;
 use lockstep_record::Side;
-use lockstep_testkit::child::WithDeadline;
 use lockstep_wire::drop_copy::Message;
 use lockstep_wire::soup::{Login, Password};
 use std::process::Command;
@@ -148,7 +149,7 @@ fn guesses_on_the_drop_copy_port_do_not_limit_order_entry() {
     let (fixture, venue) = Fixture::serving(plan);
     let directory = &fixture.directory;
     define(directory, ["DEMODC", "DEMO", "firms"], PASSWORD);
-    venue.wait_feed_live(directory).expect("a live feed");
+    venue.wait_feed_live(&directory.counters()).expect("a live feed");
     let guess = Login::new(&VenueDir::user(1), "wrong", 1).expect("a login");
     let correct = Login::new("DEMODC", PASSWORD, 1).expect("a login");
     // The rejection of the correct password shows that this address has reached its limit.

@@ -3,7 +3,7 @@
 //!
 //! Multicast stays on the loopback interface, with a time to live of 0, so the test needs no root.
 
-use crate::cluster::{Cluster, ClusterNode, free_addresses};
+use crate::cluster::{Cluster, ClusterNode};
 use crate::support::cluster::{NODES, await_leader, start_cluster};
 use crate::support::fixture::plan;
 use crate::support::process::from_environment;
@@ -18,6 +18,8 @@ use lockstep_dev::market::replay::ReplayOptions;
 use lockstep_dev::market::rows::LobsterRecording;
 use lockstep_dev::market::run::run;
 use lockstep_dev::market::sockets::{SocketLink, SocketOptions};
+use lockstep_harness::process::free_addresses;
+use lockstep_harness::random::Random;
 use lockstep_journal::directory::read_meta;
 use lockstep_journal::reader::{JournalReader, ReadOptions};
 use lockstep_journal::storage::DirectStorage;
@@ -26,7 +28,6 @@ use lockstep_record::event::NullSink;
 use lockstep_record::{InstrumentId, Side};
 use lockstep_runtime::counters::CounterId;
 use lockstep_storage::replay::Replayer;
-use lockstep_testkit::random::Random;
 use lockstep_testkit::test_data;
 use lockstep_testkit_base::sized;
 use lockstep_wire::mold::PACKET_LENGTH_MAX;

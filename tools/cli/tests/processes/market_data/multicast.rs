@@ -32,7 +32,7 @@ fn a_receiver_on_another_host_gets_the_whole_session() {
     let socket = wire.as_client(|| DatagramSocket::bind(endpoint, 1 << 20));
     let socket = socket.expect("the namespace").expect("a receiver");
     let (fixture, venue) = Fixture::serving(multicast_from(VirtualWire::VENUE));
-    venue.wait_feed_live(&fixture.directory).expect("a live feed");
+    venue.wait_feed_live(&fixture.directory.counters()).expect("a live feed");
     let config = fixture.directory.config();
     let admin = |words: &[&str]| {
         let output = run(&[&["admin", "--config", config.to_str().expect("UTF-8")], words].concat());
@@ -74,7 +74,7 @@ fn the_rust_subscriber_joins_late_by_snapshot_and_by_retransmission() {
     let networks = format!("\nretransmit_networks = [\"{}/32\"]", VirtualWire::CLIENT);
     options.feed = options.feed.map(|lines| lines + &networks);
     let (fixture, venue) = Fixture::serving(options);
-    venue.wait_feed_live(&fixture.directory).expect("a live feed");
+    venue.wait_feed_live(&fixture.directory.counters()).expect("a live feed");
     let nodes = [venue.feed().expect("a feed")];
     let subscribe = |start| {
         let groups = [GROUP.parse().expect("a group")];

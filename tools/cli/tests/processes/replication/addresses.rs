@@ -1,13 +1,14 @@
 //! Host names, moves and lost interfaces, with the real resolver and the kernel's interfaces.
 
-use crate::cluster::{Cluster, LAYOUT, free_addresses};
+use crate::cluster::{Cluster, LAYOUT};
 use crate::support::cluster::{CLUSTER, NODES, cluster_command, status};
 use crate::support::fixture::plan;
 use crate::support::process::binary;
 use crate::support::wait::wait_until;
 use crate::venue::VenueOptions;
 use lockstep_api::admin::protocol::MemberView;
-use lockstep_testkit::child::WithDeadline;
+use lockstep_harness::child::WithDeadline;
+use lockstep_harness::process::free_addresses;
 use lockstep_xdp::VirtualWire;
 use std::path::Path;
 use std::process::Command;

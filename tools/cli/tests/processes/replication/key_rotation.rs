@@ -1,14 +1,13 @@
 //! Rotates the cluster key of real processes with the commands in docs/how-to/rotate-key.md.
 
 use crate::cluster::{Cluster, write_key};
-use crate::flow::Flow;
 use crate::support::cluster::{NODES, SHORT_TIMEOUT, await_follower, status};
 use crate::support::fixture::plan;
 use crate::support::process::binary;
 use crate::support::wait::{TIMEOUT, wait_until};
 use crate::venue::VenueDir;
+use lockstep_harness::child::WithDeadline;
 use lockstep_runtime::counters::CounterId;
-use lockstep_testkit::child::WithDeadline;
 use std::fs;
 use std::process::Command;
 use std::time::Duration;
@@ -43,7 +42,7 @@ fn key_rotates_as_documented_while_clients_trade() {
         shell(directory, "cp ../cluster.key .; sed -i 's|../cluster.key|cluster.key|' venue.toml");
         cluster.start(at).expect("a node listens");
     }
-    let mut flow = Flow::new(&directories[0], 7).expect("clients");
+    let mut flow = directories[0].flow(7).expect("clients");
     let address = flow.find_leader(&cluster.addresses(), TIMEOUT);
     let leader = cluster.node_at(address.expect("a leader")).expect("a node");
     let leading = &directories[leader];

@@ -14,8 +14,8 @@ use crate::support::raw::{Raw, bid};
 use crate::support::snapshots::{fill_a_segment, small_segments, take_on_all};
 use crate::support::wait::{TIMEOUT, wait_until};
 use crate::venue::VenueDir;
+use lockstep_harness::child::WithDeadline;
 use lockstep_runtime::counters::CounterId;
-use lockstep_testkit::child::WithDeadline;
 use std::process::Command;
 use std::time::Duration;
 
@@ -34,7 +34,7 @@ fn trade(flow: &mut Flow) {
 fn replacement_under_load_restores_fault_tolerance() {
     let temporary = tempfile::tempdir().expect("temporary directory");
     let mut cluster = start_cluster(temporary.path(), &plan());
-    let mut flow = Flow::new(&cluster.nodes[0].directory, 7).expect("clients");
+    let mut flow = cluster.nodes[0].directory.flow(7).expect("clients");
     let find_leader = |flow: &mut Flow, cluster: &Cluster| {
         let address = flow.find_leader(&cluster.addresses(), TIMEOUT).expect("a leader");
         cluster.node_at(address).expect("one of the nodes")

@@ -2,7 +2,6 @@
 //! has loopback addresses of its own, and a bootstrapped cluster is small and tolerates a stalled host. All other
 //! settings are the defaults.
 
-use crate::cluster::free_addresses;
 use crate::support::calendar::set_noon_zone;
 use crate::support::cluster::{cluster_settings, join_command};
 use crate::support::fixture::init_settings;
@@ -13,7 +12,8 @@ use crate::support::raw::{Packet, Raw, bid, login_packet, packet};
 use crate::support::restart::Binaries;
 use crate::support::wait::{TIMEOUT, wait_for, wait_until};
 use lockstep_api::admin::protocol::ClusterView;
-use lockstep_testkit::child::{Running, WithDeadline};
+use lockstep_harness::child::{Running, WithDeadline};
+use lockstep_harness::process::free_addresses;
 use lockstep_testkit_base::sized;
 use lockstep_wire::soup::Login;
 use serde_json::Value;

@@ -11,8 +11,8 @@ use crate::support::fixture::{assert_exit, plan};
 use crate::support::guides::Page;
 use crate::support::process::{assert_succeeds, binary, shell, succeed};
 use crate::support::wait::{TIMEOUT, wait_until};
-use crate::venue::{VenueDir, VenueProcess};
-use lockstep_testkit::child::WithDeadline;
+use crate::venue::VenueDir;
+use lockstep_harness::child::WithDeadline;
 use serde_json::Value;
 use std::fs;
 use std::process::Command;
@@ -56,7 +56,7 @@ impl Sites {
         let temporary = tempfile::tempdir().expect("temporary directory");
         // The frozen standby may detect the loss of its leader only by timeout.
         let cluster = start_cluster_with(temporary.path(), &plan(), SHORT_TIMEOUT);
-        let flow = Flow::new(&cluster.nodes[0].directory, 7).expect("clients");
+        let flow = cluster.nodes[0].directory.flow(7).expect("clients");
         let mut sites = Self { _temporary: temporary, cluster, flow };
         sites.find_leader();
         sites
@@ -215,7 +215,7 @@ fn two_site_runbooks_work_as_written() {
     // Regression: the old site was fenced and exited. Then the new site's host was restarted, and the
     // supervisor started the old site: it traded again, and those orders were lost.
     let end = |directory: &VenueDir| {
-        let process = VenueProcess::spawn(binary(), directory, &[]).expect("a process");
+        let process = directory.spawn(binary(), &[]).expect("a process");
         let ended = process.ended(TIMEOUT).expect("an exit");
         assert_exit(&ended, 29, &["is fenced", "cluster rejoin"]);
     };

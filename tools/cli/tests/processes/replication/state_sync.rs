@@ -7,11 +7,12 @@ use crate::support::fixture::{assert_exit, segments};
 use crate::support::process::{assert_succeeds, binary};
 use crate::support::snapshots::{fill_a_segment, small_segments, take_on_all};
 use crate::support::wait::{TIMEOUT, wait_until};
-use crate::venue::{VenueDir, VenueProcess};
+use crate::venue::VenueDir;
 use lockstep_api::config::ClusterIds;
+use lockstep_harness::child::WithDeadline;
+use lockstep_harness::process::VenueProcess;
 use lockstep_journal::directory::read_meta;
 use lockstep_journal::storage::DirectStorage;
-use lockstep_testkit::child::WithDeadline;
 use std::fs;
 use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -111,7 +112,7 @@ fn interrupted_state_sync_never_serves_a_partial_log() {
         }
     }
     fs::write(directory.config(), &slow).expect("its file");
-    let process = VenueProcess::spawn(binary(), &directory, &[]).expect("a process");
+    let process = directory.spawn(binary(), &[]).expect("a process");
     let part = directory.journal().join("filling");
     wait_until("the proxies stall", || part.exists() && left.load(Ordering::Relaxed) < 4096);
     let ended = process.stop().expect("an exit");
@@ -122,7 +123,7 @@ fn interrupted_state_sync_never_serves_a_partial_log() {
 
     let (single_node, _) = right.split_once("[cluster]").expect("its section");
     fs::write(directory.config(), single_node).expect("its file");
-    let process = VenueProcess::spawn(binary(), &directory, &[]).expect("a process");
+    let process = directory.spawn(binary(), &[]).expect("a process");
     let ended = process.ended(TIMEOUT).expect("an exit");
     assert_exit(&ended, 10, &["an incomplete state sync", "[cluster]"]);
 
@@ -198,7 +199,7 @@ fn new_node_may_start_before_it_is_added() {
     let mut cluster = venue(temporary.path());
     let new = cluster.create_additional(4).expect("a new node");
     let directory = cluster.nodes[new].directory.clone();
-    let process = VenueProcess::spawn(binary(), &directory, &[]).expect("a process");
+    let process = directory.spawn(binary(), &[]).expect("a process");
     wait_until("its hint", || has_printed(&process, "Run `lockstep cluster add 4` on a running node"));
     let hint = "If it is new, run `lockstep cluster add 4` on a running node";
     wait_until("the hint in a peer's log", || cluster.nodes[..NODES].iter().any(|node| log_has(&node.directory, hint)));
@@ -225,7 +226,7 @@ fn joining_node_waits_for_its_peers() {
     let joining = text.replace("[cluster]\n", &format!("[cluster]\njoin = \"{ids}\"\n"));
     fs::write(directory.config(), joining).expect("its file");
     (0..NODES).for_each(|at| drop(cluster.stop(at).expect("an exit")));
-    let process = VenueProcess::spawn(binary(), &directory, &[]).expect("a process");
+    let process = directory.spawn(binary(), &[]).expect("a process");
     wait_until("its reason to wait", || has_printed(&process, "state sync waits: no peer responds (node "));
     (0..NODES).for_each(|at| cluster.start(at).expect("a node listens"));
     let adding = cluster_command(&leader(&cluster).directory, &["add", "4"]).start();

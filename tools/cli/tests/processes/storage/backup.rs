@@ -2,7 +2,6 @@
 //! everything else is lost.
 
 use crate::cluster::{Cluster, ClusterNode};
-use crate::flow::Flow;
 use crate::support::admin::good;
 use crate::support::cluster::{
     CLUSTER, NODES, SHORT_TIMEOUT, add_standby, await_leader, backed_up_cluster, cluster_command, start_cluster_with,
@@ -14,10 +13,10 @@ use crate::support::process::{binary, shell, succeed};
 use crate::support::raw::{Raw, bid};
 use crate::support::snapshots::take;
 use crate::support::wait::{TIMEOUT, wait_until};
-use crate::venue::{VenueDir, VenueProcess};
+use crate::venue::VenueDir;
+use lockstep_harness::child::WithDeadline;
 use lockstep_journal::archive::MANIFEST_NAME;
 use lockstep_runtime::counters::CounterId;
-use lockstep_testkit::child::WithDeadline;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -143,7 +142,7 @@ fn restore_cluster(has_snapshot: bool) {
     // The cluster is restored from this node's backup.
     let leader = await_leader(&cluster);
     let directory = cluster.nodes[leader].directory.clone();
-    let mut flow = Flow::new(&directory, 7).expect("clients");
+    let mut flow = directory.flow(7).expect("clients");
     wait_until("its address in the backup", || {
         let addresses = std::fs::read_to_string(directory.path.join("copy/addresses"));
         addresses.is_ok_and(|text| text.contains(&cluster.nodes[added].clients.to_string()))
@@ -234,7 +233,7 @@ fn loss_lists_the_orders_of_a_standby_that_is_ahead_of_a_restored_voter() {
     run("lockstep cluster recover --yes --accept-loss unknown");
     wait_until("a leader", || status(&voter).serving);
 
-    let standby = VenueProcess::spawn(binary(), &cluster.nodes[1].directory, &[]);
+    let standby = cluster.nodes[1].directory.spawn(binary(), &[]);
     let ended = standby.expect("a process").ended(TIMEOUT).expect("an exit");
     assert_exit(&ended, 29, &["records that its cluster has lost"]);
     assert!(status(&voter).serving);

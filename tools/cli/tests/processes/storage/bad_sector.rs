@@ -6,9 +6,9 @@ use crate::support::process::succeed;
 use crate::support::raw::{Raw, bid};
 use crate::support::snapshots::fill;
 use crate::support::wait::wait_until;
-use crate::venue::{VenueOptions, VenueProcess};
+use crate::venue::VenueOptions;
+use lockstep_harness::child::WithDeadline;
 use lockstep_runtime::counters::CounterId;
-use lockstep_testkit::child::WithDeadline;
 use std::fs::File;
 use std::io::{Read, Write};
 use std::os::unix::fs::FileExt;
@@ -105,7 +105,7 @@ fn an_unreadable_sector_is_reported_and_repaired() {
         return;
     };
     crate::venue::format(&disk.wrapper, directory).expect("format");
-    let venue = VenueProcess::start(&disk.wrapper, directory).expect("listens");
+    let venue = directory.start(&disk.wrapper).expect("listens");
     fill(&mut Raw::logged_in(venue.address, directory, 1, 1), 1);
     wait_until("the backup", || directory.path.join("archive/0000000000000000.segment.lz4").exists());
     assert!(fixture.counter(CounterId::BackupSequence) > 0);
@@ -127,7 +127,7 @@ fn an_unreadable_sector_is_reported_and_repaired() {
     assert!(output.status.code().is_some_and(|code| code != 0), "{output:?}");
     assert_eq!(printed.matches("the block is unreadable").count(), 1, "{printed}");
 
-    let venue = VenueProcess::start(&disk.wrapper, directory).expect("listens");
+    let venue = directory.start(&disk.wrapper).expect("listens");
     assert_eq!(device.lock().expect("a device").bad_sector, None);
     let mut client = Raw::logged_in(venue.address, directory, 1, 1);
     client.receive_for(b'C', 22_000);

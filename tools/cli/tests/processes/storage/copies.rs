@@ -4,9 +4,10 @@
 use crate::support::fixture::{Fixture, plan, stop_cleanly};
 use crate::support::process::{binary, run};
 use crate::support::raw::{Packet, Raw, bid, login_packet};
-use crate::venue::{VenueDir, VenueOptions, VenueProcess};
+use crate::venue::{VenueDir, VenueOptions};
+use lockstep_harness::child::WithDeadline;
+use lockstep_harness::process::VenueProcess;
 use lockstep_journal::log_buffer::{DEFAULT_DIRECTORY, list};
-use lockstep_testkit::child::WithDeadline;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Command;
@@ -48,7 +49,7 @@ fn messages(address: SocketAddr, directory: &VenueDir) -> u64 {
 }
 
 fn start(directory: &VenueDir) -> VenueProcess {
-    VenueProcess::start(binary(), directory).expect("the venue listens")
+    directory.start(binary()).expect("the venue listens")
 }
 
 /// Returns the log buffers of all directories below `path`.
@@ -158,7 +159,7 @@ fn the_default_configuration_starts_with_64_mib_of_shared_memory() {
         println!("SKIP: no mount namespace here");
         return;
     };
-    let mut venue = VenueProcess::spawn(&wrapped, &fixture.directory, &[]).expect("a process");
+    let mut venue = fixture.directory.spawn(&wrapped, &[]).expect("a process");
     venue.wait_listening().expect("the venue listens");
     trade(venue.address, &fixture.directory, 1..4);
     let ended = stop_cleanly(venue);

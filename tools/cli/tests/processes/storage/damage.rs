@@ -7,13 +7,14 @@ use crate::support::fixture::{Fixture, assert_exit, plan, segments, stop_cleanly
 use crate::support::process::{binary, run, succeed};
 use crate::support::raw::{Raw, bid};
 use crate::support::wait::{TIMEOUT, wait_until};
-use crate::venue::{VenueDir, VenueOptions, VenueProcess};
+use crate::venue::{VenueDir, VenueOptions};
 use lockstep_api::admin::protocol::NodeRole;
+use lockstep_harness::child::WithDeadline;
+use lockstep_harness::process::VenueProcess;
 use lockstep_journal::directory::read_meta;
 use lockstep_journal::reader::{JournalReader, ReadOptions};
 use lockstep_journal::storage::DirectStorage;
 use lockstep_runtime::counters::CounterId;
-use lockstep_testkit::child::WithDeadline;
 use std::fs::OpenOptions;
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;

@@ -2,12 +2,12 @@
 //! acknowledged order is missing.
 
 use crate::audit::{compare_hashes, compare_sessions, replay};
-use crate::flow::Flow;
 use crate::support::fixture::{Fixture, LAYOUT, assert_exit, plan, stop_cleanly};
 use crate::support::mounts::SmallDisk;
 use crate::support::raw::{Raw, bid, cancel, user_ref_of};
 use crate::support::wait::{TIMEOUT, wait_until};
-use crate::venue::{VenueError, VenueOptions, VenueProcess};
+use crate::venue::VenueOptions;
+use lockstep_harness::process::VenueError;
 
 /// Regression: the venue exited with 15 instead of 14. The stream file write that filled the disk was a
 /// short write, and `ENOSPC` would only have come with the next one.
@@ -26,8 +26,8 @@ fn full_disk_exits_with_14_and_loses_nothing() {
         return;
     };
     crate::venue::format(&disk.wrapper, &fixture.directory).expect("format");
-    let start = || VenueProcess::start(&disk.wrapper, &fixture.directory).expect("listens");
-    let mut flow = Flow::new(&fixture.directory, 31).expect("clients");
+    let start = || fixture.directory.start(&disk.wrapper).expect("listens");
+    let mut flow = fixture.directory.flow(31).expect("clients");
     let venue = start();
     flow.connect(venue.address, TIMEOUT).expect("sessions");
     flow.trade(TIMEOUT, 1_000_000, &mut |_| true).expect("consistent responses");
@@ -38,7 +38,7 @@ fn full_disk_exits_with_14_and_loses_nothing() {
     assert!(recorded > 10_000, "only {recorded} acknowledgements before the disk was full");
     // The disk is still full: a restart either uses the remaining space or exits with the same
     // code. It corrupts nothing.
-    let mut again = VenueProcess::spawn(&disk.wrapper, &fixture.directory, &[]).expect("a process");
+    let mut again = fixture.directory.spawn(&disk.wrapper, &[]).expect("a process");
     match again.wait_listening() {
         Ok(()) => drop(again.kill().expect("an exit")),
         Err(VenueError::Ended { status, log }) => assert_eq!(status.code(), Some(14), "{log}"),
@@ -82,7 +82,7 @@ fn clients_can_cancel_while_disk_is_full() {
         return;
     };
     crate::venue::format(&disk.wrapper, directory).expect("format");
-    let venue = VenueProcess::start(&disk.wrapper, directory).expect("listens");
+    let venue = directory.start(&disk.wrapper).expect("listens");
     let mut client = Raw::logged_in(venue.address, directory, 1, 1);
     let mut user_ref = 0;
     for _ in 0..10 {

@@ -9,7 +9,8 @@ use crate::support::process::run;
 use crate::support::raw::{Raw, Witness, bid};
 use crate::support::restart::Binaries;
 use crate::support::wait::{TIMEOUT, wait_for, wait_until};
-use crate::venue::{Ended, VenueDir, VenueProcess};
+use crate::venue::VenueDir;
+use lockstep_harness::process::{Ended, VenueProcess};
 use serde_json::Value;
 use std::path::PathBuf;
 
@@ -61,7 +62,7 @@ fn single_node_skips_poison_record() {
     let Some(faulty) = binaries.faulty_release("poison").map(PathBuf::from) else { return };
     let fixture = Fixture::formatted(plan());
     let directory = &fixture.directory;
-    let start = || VenueProcess::start(&faulty, directory).expect("the venue listens");
+    let start = || directory.start(&faulty).expect("the venue listens");
     let venue = start();
     let mut client = Raw::logged_in(venue.address, directory, 1, 1);
     client.message(&bid(1));

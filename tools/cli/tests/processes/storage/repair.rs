@@ -7,9 +7,9 @@ use crate::support::process::{binary, succeed};
 use crate::support::raw::{Raw, bid};
 use crate::support::snapshots::{fill, take};
 use crate::support::wait::{TIMEOUT, wait_until};
-use crate::venue::{VenueDir, VenueOptions, VenueProcess};
+use crate::venue::{VenueDir, VenueOptions};
+use lockstep_harness::child::WithDeadline;
 use lockstep_runtime::counters::CounterId;
-use lockstep_testkit::child::WithDeadline;
 use std::fs;
 use std::net::SocketAddr;
 use std::os::unix::fs::FileExt;
@@ -126,7 +126,7 @@ fn assert_nothing_lost(mut cluster: Cluster) {
 }
 
 fn spawn(cluster: &mut Cluster, at: usize) {
-    let process = VenueProcess::spawn(binary(), &cluster.nodes[at].directory, &[]);
+    let process = cluster.nodes[at].directory.spawn(binary(), &[]);
     cluster.nodes[at].process = Some(process.expect("a process"));
 }
 

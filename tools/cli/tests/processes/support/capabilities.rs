@@ -1,8 +1,8 @@
 //! Checks the Linux capabilities of a venue's threads.
 
 use crate::support::wait::wait_until;
-use crate::venue::VenueProcess;
-use lockstep_testkit::child::children_of;
+use lockstep_harness::child::children_of;
+use lockstep_harness::process::VenueProcess;
 use std::fs;
 
 /// `CAP_NET_ADMIN` and `CAP_NET_RAW`.

@@ -1,15 +1,15 @@
 //! A FIX translator as a child process, and its clients.
 
-use crate::cluster::free_addresses;
 use crate::support::fixture::{Fixture, plan};
 use crate::support::process::binary;
 use crate::support::raw::{Raw, order};
-use crate::venue::{VenueOptions, VenueProcess};
+use crate::venue::VenueOptions;
 use lockstep_fix::testing::{Client, Received, connect};
 use lockstep_fix::time::{Now, format_timestamp};
+use lockstep_harness::child::{Running, WithDeadline};
+use lockstep_harness::process::{VenueProcess, free_addresses};
 use lockstep_record::Side;
 use lockstep_runtime::process::signals;
-use lockstep_testkit::child::{Running, WithDeadline};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use std::fs;

@@ -3,9 +3,10 @@
 use crate::support::calendar::set_noon_zone;
 use crate::support::process::{binary, shell, succeed};
 use crate::support::wait::{TIMEOUT, wait_until};
-use crate::venue::{Ended, VenueDir, VenueOptions, VenueProcess, format};
+use crate::venue::{VenueDir, VenueOptions, format};
+use lockstep_harness::process::{Ended, VenueProcess};
+use lockstep_harness::time_zone::noon_zone;
 use lockstep_runtime::counters::{CounterId, read_counter};
-use lockstep_testkit::time_zone::noon_zone;
 use lockstep_testkit_base::sized;
 use lockstep_wire::soup::Login;
 use std::path::{Path, PathBuf};
@@ -107,7 +108,7 @@ impl Fixture {
     }
 
     pub fn start(&self) -> VenueProcess {
-        VenueProcess::start(binary(), &self.directory).expect("the venue listens")
+        self.directory.start(binary()).expect("the venue listens")
     }
 
     /// Runs `serve` and expects it to exit on its own.
@@ -116,7 +117,7 @@ impl Fixture {
     }
 
     pub fn serve_until_exit_with(&self, binary: &Path) -> Ended {
-        let venue = VenueProcess::spawn(binary, &self.directory, &[]).expect("a process");
+        let venue = self.directory.spawn(binary, &[]).expect("a process");
         venue.ended(TIMEOUT).expect("an exit")
     }
 

@@ -1,14 +1,14 @@
 //! A node, a gateway whose process changes, and clients that check every response.
 
-use crate::cluster::free_addresses;
 use crate::support::fixture::{Fixture, plan};
 use crate::support::process::binary;
 use crate::support::raw::{Raw, bid, cancel, user_ref_of};
 use crate::support::wait::wait_until;
-use crate::venue::{VenueOptions, VenueProcess};
+use crate::venue::VenueOptions;
+use lockstep_harness::child::{Running, WithDeadline};
+use lockstep_harness::process::{VenueProcess, free_addresses};
 use lockstep_runtime::counters::is_in_use;
 use lockstep_runtime::process::signals;
-use lockstep_testkit::child::{Running, WithDeadline};
 use lockstep_testkit::gateway::GatewayDir;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;

@@ -9,7 +9,7 @@ use crate::support::process::{binary, succeed};
 use crate::support::wait::{TIMEOUT, wait_until};
 use crate::venue::VenueDir;
 use lockstep_cluster::BuildVersion;
-use lockstep_testkit::child::{Running, WithDeadline};
+use lockstep_harness::child::{Running, WithDeadline};
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -124,7 +124,7 @@ impl Trading {
         let mut cluster = cluster.expect("three nodes");
         (0..NODES).for_each(|at| cluster.start(at).expect("a node listens"));
         let mut trading = Self {
-            flow: Flow::new(&cluster.nodes[0].directory, 7).expect("clients"),
+            flow: cluster.nodes[0].directory.flow(7).expect("clients"),
             cluster,
             leader: 0,
             _temporary: temporary,

@@ -2,7 +2,8 @@
 
 use crate::support::process::binary;
 use crate::support::wait::TIMEOUT;
-use crate::venue::{VenueDir, VenueProcess};
+use crate::venue::VenueDir;
+use lockstep_harness::process::VenueProcess;
 use std::os::unix::net::UnixDatagram;
 use std::process::Command;
 use std::sync::mpsc::{Receiver, channel};
@@ -47,7 +48,7 @@ impl Manager {
     }
 
     pub fn serve(&self, directory: &VenueDir) -> VenueProcess {
-        VenueProcess::spawn_command(self.command(), directory, &[]).expect("a process")
+        directory.spawn_command(self.command(), &[]).expect("a process")
     }
 
     /// Waits for a notification, and returns those before it.

@@ -8,11 +8,11 @@ use crate::support::process::{binary, succeed};
 use crate::support::restart::{Binaries, Trading, executable};
 use crate::support::wait::{TIMEOUT, wait_until};
 use crate::venue::{VenueDir, VenueOptions};
+use lockstep_harness::child::WithDeadline;
 use lockstep_journal::directory::read_meta;
 use lockstep_journal::snapshot::{self, SnapshotFile};
 use lockstep_journal::storage::DirectStorage;
 use lockstep_runtime::counters::CounterId;
-use lockstep_testkit::child::WithDeadline;
 use std::path::Path;
 use std::process::Command;
 

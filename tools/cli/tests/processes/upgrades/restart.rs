@@ -10,11 +10,12 @@ use crate::support::raw::{Raw, bid};
 use crate::support::restart::{AT_ONCE, Binaries, Trading, begin, chmod, executable, node_process, restart};
 use crate::support::snapshots::SNAPSHOTS;
 use crate::support::wait::{TIMEOUT, wait_until};
-use crate::venue::{VenueDir, VenueProcess};
+use crate::venue::VenueDir;
 use lockstep_api::admin::client::AdminClient;
 use lockstep_api::admin::protocol::{Command as Admin, TakeRestartTurn};
+use lockstep_harness::child::{WithDeadline, children_of};
+use lockstep_harness::process::VenueProcess;
 use lockstep_runtime::process::signals;
-use lockstep_testkit::child::{WithDeadline, children_of};
 use std::fs;
 use std::os::unix::net::UnixDatagram;
 use std::path::Path;
@@ -23,9 +24,9 @@ use std::process::Command;
 /// A venue with one resting order, on a port that survives a restart.
 fn venue_with_order(binary: &Path) -> (Fixture, VenueProcess, Raw) {
     let mut plan = plan();
-    plan.listen = crate::cluster::free_addresses(1).expect("a port")[0].to_string();
+    plan.listen = lockstep_harness::process::free_addresses(1).expect("a port")[0].to_string();
     let fixture = Fixture::formatted(plan);
-    let venue = VenueProcess::start(binary, &fixture.directory).expect("the venue listens");
+    let venue = fixture.directory.start(binary).expect("the venue listens");
     let mut client = Raw::logged_in(venue.address, &fixture.directory, 1, 1);
     client.message(&bid(1));
     client.receive_for(b'A', 1);
@@ -226,7 +227,7 @@ fn a_node_whose_supervisor_has_died_does_not_start() {
     drop(UnixDatagram::bind(&socket).expect("a socket"));
     let mut command = Command::new(binary());
     command.envs([("LOCKSTEP_SUPERVISOR", "plain"), ("NOTIFY_SOCKET", &socket)]);
-    let venue = VenueProcess::spawn_command(command, &fixture.directory, &[]).expect("a process");
+    let venue = fixture.directory.spawn_command(command, &[]).expect("a process");
     assert_exit(&venue.ended(TIMEOUT).expect("an exit"), 21, &["supervisor"]);
 }
 

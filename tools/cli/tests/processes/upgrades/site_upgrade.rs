@@ -11,9 +11,9 @@ use crate::support::restart::{Binaries, await_redundancy, executable, finish_all
 use crate::support::wait::{TIMEOUT, wait_until};
 use crate::venue::VenueDir;
 use lockstep_cluster::BuildVersion;
+use lockstep_harness::child::{Running, WithDeadline};
 use lockstep_record::Side;
 use lockstep_runtime::counters::CountersView;
-use lockstep_testkit::child::{Running, WithDeadline};
 use lockstep_testkit::gateway::GatewayDir;
 use lockstep_testkit_base::sized;
 use std::path::{Path, PathBuf};

@@ -1,12 +1,11 @@
 //! Runs the procedure of docs/how-to/features.md on a cluster, as an operator would type it.
 
 use crate::cluster::Cluster;
-use crate::flow::Flow;
 use crate::support::cluster::{CLUSTER, await_leader, leader};
 use crate::support::fixture::plan;
 use crate::support::process::{binary, run};
 use crate::support::wait::{TIMEOUT, wait_until};
-use lockstep_testkit::child::WithDeadline;
+use lockstep_harness::child::WithDeadline;
 use serde_json::Value;
 use std::process::Command;
 use std::time::Duration;
@@ -33,7 +32,7 @@ fn the_procedure_works_as_written_under_load() {
     let cluster = Cluster::create(binary(), temporary.path(), NODES, &plan(), CLUSTER);
     let mut cluster = cluster.expect("three nodes");
     (0..NODES).for_each(|at| cluster.start(at).expect("a node listens"));
-    let mut flow = Flow::new(&cluster.nodes[0].directory, 7).expect("clients");
+    let mut flow = cluster.nodes[0].directory.flow(7).expect("clients");
     flow.find_leader(&cluster.addresses(), TIMEOUT).expect("a leader");
     let supports_all = |member: &Value| member["since"].is_u64() && member.get("unsupported").is_none();
     wait_until("the reports of all nodes", || {

@@ -13,13 +13,13 @@ use crate::support::process::{binary, succeed};
 use crate::support::raw::{Raw, bid, cancel, gtc};
 use crate::support::restart::{Binaries, await_redundancy, executable, finish_all, node_process};
 use crate::support::wait::{TIMEOUT, wait_until};
-use crate::venue::{VenueDir, VenueOptions, VenueProcess};
+use crate::venue::{VenueDir, VenueOptions};
 use lockstep_cluster::BuildVersion;
 use lockstep_core::Feature;
+use lockstep_harness::child::{Running, WithDeadline};
 use lockstep_journal::snapshot;
 use lockstep_journal::storage::DirectStorage;
 use lockstep_runtime::process::signals;
-use lockstep_testkit::child::{Running, WithDeadline};
 use lockstep_testkit::gateway::GatewayDir;
 use lockstep_wire::ouch::Outbound;
 use std::path::Path;
@@ -106,7 +106,7 @@ impl Venue {
     }
 
     fn start_wrong(&mut self, at: usize) {
-        let process = VenueProcess::start(self.wrong.as_ref(), self.node(at)).expect("the node listens");
+        let process = self.node(at).start(self.wrong.as_ref()).expect("the node listens");
         self.cluster.nodes[at].process = Some(process);
     }
 
@@ -287,7 +287,7 @@ fn a_power_cut_during_the_pause_delays_the_back_out_and_changes_no_message() {
     let (wrong, previous) = (wrong_release(&binaries, IGNORES_MODIFIES), binaries.install("previous", binary()));
     let fixture = Fixture::formatted(VenueOptions { policy: "durable", ..plan() });
     let node = &fixture.directory;
-    let start = || VenueProcess::start(wrong.as_ref(), node).expect("the node listens");
+    let start = || node.start(wrong.as_ref()).expect("the node listens");
     let process = start();
     let mut client = Raw::logged_in(process.address, node, 2, 0);
     enter_and_modify(&mut client, 1);
@@ -329,7 +329,7 @@ fn a_power_cut_during_the_pause_delays_the_back_out_and_changes_no_message() {
     // Regression: if an operator started the previous binary before the outcome, the wrong one could run again.
     process.stop().expect("an exit");
     std::fs::write(node.data().join("restart.json"), record().replace("\"done\"", "\"starting\"")).expect("write");
-    let process = VenueProcess::start(previous.as_ref(), node).expect("the node listens");
+    let process = node.start(previous.as_ref()).expect("the node listens");
     wait_until("the outcome", || record().contains("\"interrupted\""));
     process.stop().expect("an exit");
     let _process = start();

@@ -15,7 +15,7 @@ mod slow;
 use crate::support::fixture::{LAYOUT, TWO_THREADS, plan};
 use crate::support::process::from_environment;
 use crate::venue::VenueOptions;
-use lockstep_testkit::random::Random;
+use lockstep_harness::random::Random;
 use lockstep_testkit_base::sized;
 use runs::Termination::{BetweenDays, Load, LogOut, Login, Shutdown, StartUp, Stop, StopBetweenDays};
 use runs::{KillLoop, Termination};

@@ -6,10 +6,11 @@ use crate::flow::{Flow, FlowError};
 use crate::support::fixture::{Fixture, LAYOUT, TWO_THREADS, stop_cleanly};
 use crate::support::process::{binary, succeed};
 use crate::support::wait::TIMEOUT;
-use crate::venue::{VenueOptions, VenueProcess};
+use crate::venue::VenueOptions;
 use lockstep_client::{SessionEnd, Trader};
+use lockstep_harness::process::VenueProcess;
+use lockstep_harness::random::Random;
 use lockstep_runtime::counters::CounterId;
-use lockstep_testkit::random::Random;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
@@ -78,7 +79,7 @@ impl KillLoop {
         let fixture = Fixture::formatted(plan);
         let directory = &fixture.directory;
         Self {
-            flow: Flow::of_first(directory, TRADERS, seed).expect("clients"),
+            flow: directory.flow_of_first(TRADERS, seed).expect("clients"),
             slow: SlowReaders::new(directory, TRADERS + 1, directory.plan.sessions - TRADERS),
             report: JournalReport::default(),
             seed,
@@ -104,7 +105,7 @@ impl KillLoop {
         let delay = Duration::from_micros(self.random.below(40_000));
         let ended = match termination {
             Termination::StartUp => {
-                let venue = VenueProcess::spawn(binary(), &self.fixture.directory, &[]).expect("a process");
+                let venue = self.fixture.directory.spawn(binary(), &[]).expect("a process");
                 std::thread::sleep(2 * delay);
                 venue.kill().expect("an exit")
             }

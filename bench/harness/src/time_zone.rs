@@ -19,18 +19,9 @@ fn noon_zone_at(unix_s: u64) -> String {
     format!("Etc/GMT{hours_west:+}")
 }
 
-/// Sets `day.time_zone` in these tables of a configuration, unless they set it already.
-pub(crate) fn with_zone(tables: &str, zone: &str) -> String {
-    if tables.contains("time_zone") {
-        return tables.to_owned();
-    }
-    let (before, after) = tables.split_once("[day]\n").unwrap_or((tables, ""));
-    format!("{before}\n[day]\ntime_zone = \"{zone}\"\n{after}")
-}
-
 #[cfg(test)]
 mod tests {
-    use super::{noon_zone_at, with_zone};
+    use super::noon_zone_at;
     use lockstep_api::config::DayConfig;
     use lockstep_api::day::day_at;
 
@@ -47,12 +38,5 @@ mod tests {
             let left_s = day.ends_ns / SECOND_NS - now_s;
             assert!((11 * 3600..=12 * 3600).contains(&left_s), "{left_s} s are left at {now_s}");
         }
-    }
-
-    #[test]
-    fn the_zone_joins_an_existing_calendar() {
-        assert_eq!(with_zone("[a]", "Z"), "[a]\n[day]\ntime_zone = \"Z\"\n");
-        assert_eq!(with_zone("[day]\nb = 1", "Z"), "\n[day]\ntime_zone = \"Z\"\nb = 1");
-        assert_eq!(with_zone("[day]\ntime_zone = \"UTC\"", "Z"), "[day]\ntime_zone = \"UTC\"");
     }
 }

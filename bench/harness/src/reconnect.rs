@@ -5,13 +5,12 @@
 //! [`TIMEOUT_NS`], or a login within [`LOGIN_TIMEOUT_NS`], it disconnects and avoids that node
 //! until it trades again. At a gateway it has no timeouts.
 
-use crate::venue::VenueDir;
-use lockstep_client::request::{LimitOrder, REQUEST_LENGTH_MAX, TimeInForce, encode_enter, symbol};
+use lockstep_client::request::{LimitOrder, REQUEST_LENGTH_MAX, TimeInForce, encode_enter};
 use lockstep_client::{Client, Clock, Listener, RejectReason, SessionEnd};
 use lockstep_net::{AnyDriver, DriverKind, Limits, NetError};
 use lockstep_record::{Price, Quantity, Side, StreamNumber};
 use lockstep_wire::ouch::Outbound;
-use lockstep_wire::soup::CredentialError;
+use lockstep_wire::soup::Login;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 use thiserror::Error;
@@ -31,8 +30,6 @@ const WAIT_MAX: Duration = Duration::from_micros(500);
 pub enum ReconnectError {
     #[error(transparent)]
     Net(#[from] NetError),
-    #[error("login: {0}")]
-    Login(#[from] CredentialError),
     #[error("{what}: {missing} of {all} sessions still do not trade after {} s", timeout.as_secs())]
     Timeout { what: &'static str, missing: usize, all: usize, timeout: Duration },
 }
@@ -88,19 +85,24 @@ pub struct ReconnectingClients {
     client: Client<AnyDriver>,
     sessions: Sessions,
     nodes: Vec<SocketAddr>,
-    symbol: [u8; 8],
+    order: LimitOrder,
 }
 
 impl ReconnectingClients {
-    /// Creates one client for each session of the venue. `nodes` are the client addresses.
-    pub fn new(directory: &VenueDir, nodes: Vec<SocketAddr>) -> Result<Self, ReconnectError> {
-        let count = directory.plan.sessions;
+    /// Creates a client for each login. `nodes` are the client addresses. Every request is an IOC order that buys
+    /// `quantity` of `symbol` at `price`.
+    pub fn new(
+        logins: &[Login],
+        (symbol, price, quantity): ([u8; 8], Price, Quantity),
+        nodes: Vec<SocketAddr>,
+    ) -> Result<Self, ReconnectError> {
+        let count = logins.len() as u32;
         let limits =
             Limits { connections_max: 2 * count, send_buffer_bytes: 4096, receive_tail_max: 4096, ..Limits::default() };
         let driver = AnyDriver::new(DriverKind::Epoll, &limits)?;
         let mut client = Client::new(driver, Clock::start());
-        for session in 1..=count {
-            client.add(directory.login(session, 1)?);
+        for login in logins {
+            client.add(Login { number: 1, ..*login });
         }
         let one = |session: u32| Session {
             at: session as usize % nodes.len(),
@@ -128,8 +130,9 @@ impl ReconnectingClients {
             has_gateway: false,
             disconnects: 0,
         };
-        let symbol = directory.plan.symbols.first().and_then(|name| symbol(name));
-        Ok(Self { client, sessions, nodes, symbol: symbol.unwrap_or([b' '; 8]) })
+        let order =
+            LimitOrder { user_ref: 0, side: Side::Buy, quantity, symbol, price, time_in_force: TimeInForce::Ioc };
+        Ok(Self { client, sessions, nodes, order })
     }
 
     /// Replaces the client addresses. Sessions that are connected must be at the first of these
@@ -310,14 +313,7 @@ impl ReconnectingClients {
             one.sent_ns = Some(now_ns);
             if one.is_logged_in {
                 one.user_ref += 1;
-                let order = LimitOrder {
-                    user_ref: one.user_ref,
-                    side: Side::Buy,
-                    quantity: Quantity(100),
-                    symbol: self.symbol,
-                    price: Price(10_000),
-                    time_in_force: TimeInForce::Ioc,
-                };
+                let order = LimitOrder { user_ref: one.user_ref, ..self.order };
                 let mut message = [0; REQUEST_LENGTH_MAX];
                 let length = encode_enter(&order, &mut message);
                 // If the send fails, the request times out and the session disconnects.
@@ -408,7 +404,6 @@ impl Listener for Sessions {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::venue::VenueOptions;
     use lockstep_wire::ouch::Appendage;
     use lockstep_wire::ouch::outbound::Rejected;
 
@@ -416,10 +411,10 @@ mod tests {
     /// reject for any reason.
     #[test]
     fn only_the_response_to_a_later_order_is_a_recovery() {
-        let directory = tempfile::tempdir().unwrap();
-        let directory = VenueDir::create(directory.path(), VenueOptions { sessions: 1, ..VenueOptions::default() });
+        let login = Login::new("T1", "secret", 1).unwrap();
         let address = "127.0.0.1:1".parse().unwrap();
-        let mut clients = ReconnectingClients::new(&directory.unwrap(), vec![address]).unwrap();
+        let mut clients =
+            ReconnectingClients::new(&[login], (*b"AAPL    ", Price(1), Quantity(1)), vec![address]).unwrap();
         clients.set_gateway(address);
         clients.order_now();
         let event_ns = clients.sessions.ordered_ns;

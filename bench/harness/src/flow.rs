@@ -9,17 +9,15 @@ use crate::model::options::{FlowOptions, SymbolOptions};
 use crate::model::{Flow as Model, FlowAction, FlowEvent};
 use crate::random::Random;
 use lockstep_client::request::TimeInForce;
-use lockstep_client::request::symbol;
 use lockstep_client::{
     Cause, Change, NewOrder, Order, OrderId, RequestError, SendError, TraderError, TraderLimits, Traders,
 };
 use lockstep_net::{AnyDriver, DriverKind, Limits, NetError};
 use lockstep_record::{Price, Quantity, Side};
+use lockstep_wire::soup::Login;
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 use thiserror::Error;
-
-use crate::venue::{VenueDir, VenueOptions};
 
 /// Maximum number of outstanding requests per session.
 const WINDOW: usize = 64;
@@ -29,9 +27,6 @@ const OPEN_ORDERS_MAX: usize = 400;
 const BURST_MAX: usize = 64;
 /// Events per second of model time.
 const EVENTS_PER_S: u64 = 10_000;
-/// Price of the first symbol, and the difference from one symbol to the next, in 1/10,000.
-const PRICE: u64 = 1_000_000;
-const PRICE_STEP: u64 = 750_000;
 /// Maximum sleep when idle.
 const WAIT_MAX: Duration = Duration::from_millis(1);
 
@@ -54,6 +49,15 @@ pub enum FlowError {
     Model(#[from] crate::model::options::FlowError),
     #[error("interrupted")]
     Interrupted,
+}
+
+/// An instrument in which a flow trades.
+#[derive(Clone, Copy, Debug)]
+pub struct Instrument {
+    /// Its prices are in the instrument's units.
+    pub model: SymbolOptions,
+    /// The instrument's units of quantity for each share of the model, whose smallest order has one share.
+    pub unit: u32,
 }
 
 /// The two sides of one match, as far as they were reported.
@@ -141,7 +145,7 @@ struct Market {
     model: Model,
     /// The model's next event.
     next: FlowEvent,
-    symbols: Vec<[u8; 8]>,
+    instruments: Vec<Instrument>,
     /// The UserRefNum of the order in each model slot; 0 if it was not sent.
     user_refs: Vec<u32>,
     random: Random,
@@ -180,22 +184,18 @@ pub struct Flow {
 }
 
 impl Flow {
-    /// Creates a trader for every session of the directory. None is connected yet.
-    pub fn new(directory: &VenueDir, seed: u64) -> Result<Self, FlowError> {
-        Self::of_first(directory, directory.plan.sessions, seed)
-    }
-
-    /// Creates traders for the first `sessions` sessions.
-    pub fn of_first(directory: &VenueDir, sessions: u32, seed: u64) -> Result<Self, FlowError> {
+    /// Creates a trader for each login, which reads its session from the first message. None is connected yet.
+    pub fn new(logins: &[Login], instruments: &[Instrument], seed: u64) -> Result<Self, FlowError> {
+        let sessions = logins.len() as u32;
         let limits = Limits { connections_max: sessions * 4, ..Limits::default() };
         let driver = AnyDriver::new(DriverKind::Epoll, &limits)?;
         // The checks expect the venue to answer every order, however long an outage is.
         let limits = TraderLimits { stale_after: Duration::MAX, ..TraderLimits::default() };
         let mut traders = Traders::new(driver, limits, true);
-        for session in 1..=sessions {
-            traders.add(directory.login(session, 1)?);
+        for login in logins {
+            traders.add(Login { number: 1, ..*login });
         }
-        let market = Market::new(&directory.plan, sessions, seed)?;
+        let market = Market::new(instruments, sessions, seed)?;
         Ok(Self { traders, market, stop: || false })
     }
 
@@ -424,7 +424,7 @@ impl Flow {
         let mut text = String::new();
         for (i, trader) in self.traders.traders().iter().enumerate() {
             text += &format!(
-                "{}T{}: {:?}, {} outstanding, {} received, {} verified, last disconnect {:?}",
+                "{}trader {}: {:?}, {} outstanding, {} received, {} verified, last disconnect {:?}",
                 if i == 0 { "" } else { "; " },
                 i + 1,
                 trader.phase(),
@@ -439,11 +439,8 @@ impl Flow {
 }
 
 impl Market {
-    fn new(plan: &VenueOptions, sessions: u32, seed: u64) -> Result<Self, FlowError> {
-        let symbols: Vec<_> = plan.symbols.iter().map(|text| symbol(text).unwrap_or([b' '; 8])).collect();
-        let described =
-            (0..).zip(&symbols).map(|(i, symbol): (u64, _)| SymbolOptions::new(*symbol, PRICE + PRICE_STEP * i));
-        let mut options = FlowOptions::new(seed, described.collect());
+    fn new(instruments: &[Instrument], sessions: u32, seed: u64) -> Result<Self, FlowError> {
+        let mut options = FlowOptions::new(seed, instruments.iter().map(|it| it.model).collect());
         options.events_per_s = EVENTS_PER_S;
         options.traders = u16::try_from(sessions).unwrap_or(u16::MAX);
         let mut model = Model::new(&options)?;
@@ -451,7 +448,7 @@ impl Market {
             next: model.next_event(),
             user_refs: vec![0; model.slot_count() as usize],
             model,
-            symbols,
+            instruments: instruments.to_vec(),
             random: Random::part(seed, 1),
             open: (0..sessions).map(|_| OpenOrders::default()).collect(),
             trades: HashMap::new(),
@@ -491,9 +488,10 @@ impl Market {
         symbol: u16,
         action: FlowAction,
     ) -> Result<usize, RequestError> {
-        let order = |side, quantity, price: u64, is_immediate| NewOrder {
+        let Instrument { model, unit } = self.instruments[usize::from(symbol)];
+        let order = |side, shares: u32, price: u64, is_immediate| NewOrder {
             time_in_force: TimeInForce::ioc_if(is_immediate),
-            ..NewOrder::day(side, quantity, self.symbols[usize::from(symbol)], Price(price.cast_signed()))
+            ..NewOrder::day(side, Quantity(shares * unit), model.symbol, Price(price.cast_signed()))
         };
         match action {
             FlowAction::Enter { slot, side, price, quantity } => {
@@ -502,7 +500,7 @@ impl Market {
                 if self.open[trader].user_refs.len() >= OPEN_ORDERS_MAX {
                     return self.cancel_some(traders, trader);
                 }
-                let order = order(side, Quantity(quantity), price, false);
+                let order = order(side, quantity, price, false);
                 let user_ref = traders.enter(trader, &order)?;
                 self.user_refs[slot.0 as usize] = user_ref;
                 if let Some(timer) = &mut self.timer {
@@ -510,7 +508,7 @@ impl Market {
                 }
             }
             FlowAction::Aggress { side, price, quantity, .. } => {
-                let user_ref = traders.enter(trader, &order(side, Quantity(quantity), price, true))?;
+                let user_ref = traders.enter(trader, &order(side, quantity, price, true))?;
                 if let Some(timer) = &mut self.timer {
                     timer.record_order(trader, user_ref);
                 }
@@ -530,7 +528,7 @@ impl Market {
                 let State::Open(order) = state(traders, trader, user_ref) else {
                     return Ok(0);
                 };
-                let total = order.executed + Quantity(open);
+                let total = order.executed + Quantity(open * unit);
                 let replaced =
                     traders.replace(trader, user_ref, total, Price(price.cast_signed()), TimeInForce::Day)?;
                 self.user_refs[slot.0 as usize] = replaced;

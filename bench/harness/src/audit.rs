@@ -33,7 +33,9 @@ pub enum AuditError {
          {replay} at sequence {replay_sequence}"
     )]
     Hash { venue: String, venue_sequence: u64, replay: String, replay_sequence: u64 },
-    #[error("session T{session}: {what}")]
+    #[error("the state does not have the first client's session")]
+    NoSession,
+    #[error("session {session}: {what}")]
     Session { session: u32, what: String },
     #[error("only {compared} {what} were compared, but the audit requires at least {least}")]
     TooFew { what: &'static str, compared: u64, least: u64 },
@@ -132,7 +134,8 @@ type Open = BTreeMap<(u32, u64), (Side, Price, Quantity)>;
 /// Checks that the state matches what the clients received: every open order with its terms, and
 /// every session's next message number. No request may be outstanding.
 pub fn compare_sessions(flow: &Flow, machine: &StateMachine) -> Result<Compared, AuditError> {
-    compare_traders(1, flow.traders().traders(), machine)
+    let first = machine.find_session(flow.first_user()).ok_or(AuditError::NoSession)?;
+    compare_traders(first.0, flow.traders().traders(), machine)
 }
 
 /// Compares the traders' records with the state. The first trader has session `first`.

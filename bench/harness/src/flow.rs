@@ -179,6 +179,7 @@ pub struct Totals {
 pub struct Flow {
     traders: Traders<AnyDriver>,
     market: Market,
+    first_user: [u8; 6],
     /// Checked during each wait.
     stop: fn() -> bool,
 }
@@ -196,7 +197,7 @@ impl Flow {
             traders.add(Login { number: 1, ..*login });
         }
         let market = Market::new(instruments, sessions, seed)?;
-        Ok(Self { traders, market, stop: || false })
+        Ok(Self { traders, market, first_user: *logins[0].user.padded(), stop: || false })
     }
 
     /// Ends every wait with `Interrupted` when `stop` returns true.
@@ -212,6 +213,11 @@ impl Flow {
 
     pub fn order_counts(&self) -> OrderCounts {
         self.market.timer.as_ref().map(Timer::counts).unwrap_or_default()
+    }
+
+    /// The user name of the first trader, as on the wire.
+    pub fn first_user(&self) -> [u8; 6] {
+        self.first_user
     }
 
     pub fn traders(&self) -> &Traders<AnyDriver> {

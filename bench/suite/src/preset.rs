@@ -1,31 +1,45 @@
-//! A cluster of the 24/7 preset, made as an operator makes it: with `init --hosts` and `admin prepare-load`.
+//! A venue of the 24/7 preset, made as an operator makes it: with `init`, `join` and `admin prepare-load`. The demos
+//! and all benches that start nodes use it.
 //!
 //! **Invariant:** the measured binary writes its own configuration, and every later edit, other than of an
 //! address, is in [`Preset::changes`].
 
-use crate::load::options::LoadOptions;
-use crate::load::stream::Market;
-use crate::load::terms::{self, Values};
+mod load;
+mod service;
+
+pub use load::{Load, flow_instrument};
+pub use service::Service;
+
 use crate::runner::file_error;
-use crate::runner::options::parse_login;
 use anyhow::{Context, Result, bail, ensure};
-use lockstep_api::config::{Config, GatewayConfig};
-use lockstep_client::request::symbol;
+use lockstep_api::admin::protocol::{ChangeState, JoinView};
 use lockstep_harness::child::WithDeadline;
-use lockstep_harness::process::{START_MAX, VenueProcess};
+use lockstep_harness::process::{START_MAX, free_addresses};
+use lockstep_harness::standby;
+use lockstep_harness::time_zone::noon_zone;
 use lockstep_journal::storage::Volatility;
-use lockstep_runtime::counters::{CounterId, counters_path, read_counter};
-use lockstep_runtime::notation::Decimal;
+use lockstep_runtime::counters::CounterId;
 use lockstep_runtime::process::signals;
-use lockstep_wire::soup::Login;
-use serde::Deserialize;
 use std::collections::BTreeSet;
 use std::fs;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
-use toml_edit::{DocumentMut, Value};
+
+/// Settings with which a node needs far less memory and disk.
+pub const SMALL: [(&str, &str); 4] = [
+    ("capacity.open_orders_max", "100000"),
+    ("capacity.price_levels_max", "20000"),
+    ("journal.log_buffer_bytes", "\"8MiB\""),
+    ("journal.segment_bytes", "\"16MiB\""),
+];
+/// The rate limit is still checked, but a load does not reach it.
+pub const HIGH_RATE_LIMIT: (&str, &str) = ("network.requests_per_second_max", "1000000");
+/// For a load whose buys and sells come from one session.
+pub const SELF_TRADES: (&str, &str) = ("firm_defaults.self_trade_mode", "\"none\"");
+/// The value of `agents` for a thread that runs the whole path of an order.
+pub const ORDER_PATH: &str = r#"["order_entry", "sequencer", "consensus", "journal", "engine", "stream"]"#;
 
 /// The directories that `init` has written. Dropping this value stops their processes.
 #[derive(Debug)]
@@ -35,41 +49,41 @@ pub struct Preset {
     pub gateway: Service,
 }
 
-/// A node or a gateway.
-#[derive(Debug)]
-pub struct Service {
-    binary: PathBuf,
-    /// `serve` or `gateway`.
-    command: &'static str,
-    pub config: PathBuf,
-    /// Where clients connect.
-    pub address: SocketAddr,
-    pub counters: PathBuf,
-    /// `None` while it is stopped.
-    pub process: Option<VenueProcess>,
-    changes: BTreeSet<String>,
-}
-
 impl Preset {
-    /// Runs `binary init` in the new directory `dir`. The hosts are in the notation of its option `--hosts`.
+    /// Writes a cluster into the directory `dir`. The hosts are in the notation of `init --hosts`.
     pub fn init(binary: &Path, dir: &Path, hosts: &[String], gateway_host: &str) -> Result<Self> {
-        fs::create_dir(dir).map_err(file_error(dir))?;
-        let arguments = ["init", "--preset", "continuous", "--hosts", &hosts.join(","), "--gateways", gateway_host];
-        run(Command::new(binary).args(arguments).current_dir(dir).env_remove("LOCKSTEP_CONFIG"))?;
-        let service = |command, config, address, counters| {
-            let binary = binary.to_owned();
-            Service { binary, command, config, address, counters, process: None, changes: BTreeSet::new() }
-        };
-        let mut nodes = Vec::new();
-        for id in 1..=hosts.len() {
-            let path = dir.join(format!("node-{id}/venue.toml"));
-            let config = Config::load(&path)?;
-            nodes.push(service("serve", path, config.network.listen, counters_path(&config.data.directory, None)));
+        init(binary, dir, &["--preset", "continuous", "--hosts", &hosts.join(","), "--gateways", gateway_host])?;
+        let nodes = (1..=hosts.len()).map(|id| Service::node(binary, dir.join(format!("node-{id}/venue.toml"))));
+        Self::new(dir, nodes.collect::<Result<_>>()?, Service::gateway(binary, dir.join("gateway-1/gateway.toml"))?)
+    }
+
+    /// Writes a cluster of `count` voters with free loopback addresses.
+    pub fn cluster(binary: &Path, dir: &Path, count: usize) -> Result<Self> {
+        let addresses = free_addresses(3 * count + 1)?;
+        let hosts = Vec::from_iter(addresses.chunks_exact(3).map(|ports| format!("{}/{}", ports[0], ports[1])));
+        let mut preset = Self::init(binary, dir, &hosts, &addresses[3 * count].to_string())?;
+        for (node, ports) in preset.nodes.iter_mut().zip(addresses.chunks_exact(3)) {
+            node.move_feed(ports[2])?;
         }
-        let path = dir.join("gateway-1/gateway.toml");
-        let address = GatewayConfig::load(&path)?.network.listen;
-        let counters = GatewayConfig::metrics_file_of(&path);
-        let mut preset = Self { nodes, gateway: service("gateway", path, address, counters) };
+        Ok(preset)
+    }
+
+    /// Writes a node without a cluster, with free loopback addresses. It needs [`Service::format`], or a journal from
+    /// elsewhere.
+    pub fn single(binary: &Path, dir: &Path) -> Result<Self> {
+        let addresses = free_addresses(3)?;
+        init(binary, dir, &["--preset", "continuous"])?;
+        let mut node = Service::node(binary, dir.join("venue.toml"))?;
+        node.move_clients(addresses[0])?;
+        node.move_feed(addresses[1])?;
+        let mut gateway = Service::gateway(binary, dir.join("gateway.toml"))?;
+        gateway.move_clients(addresses[2])?;
+        gateway.write("gateway.nodes", &format!(r#"["{}"]"#, node.address))?;
+        Self::new(dir, vec![node], gateway)
+    }
+
+    fn new(dir: &Path, nodes: Vec<Service>, gateway: Service) -> Result<Self> {
+        let mut preset = Self { nodes, gateway };
         if Volatility::of(dir).map_err(file_error(dir))? != Volatility::Durable {
             preset.set("acknowledge.allow_volatile", "true")?;
         }
@@ -81,15 +95,42 @@ impl Preset {
         self.nodes.iter_mut().try_for_each(|node| node.set(key, value))
     }
 
-    /// Lets each feed listen on a free port of `host`. Like the addresses that `init` gets, this is not a change.
-    pub fn move_feed(&mut self, host: IpAddr) -> Result<()> {
-        let address = format!("\"{}\"", SocketAddr::new(host, 0));
-        self.nodes.iter().try_for_each(|node| node.write("feed.listen", &address))
+    pub fn set_all(&mut self, settings: &[(&str, &str)]) -> Result<()> {
+        settings.iter().try_for_each(|(key, value)| self.set(key, value))
+    }
+
+    /// Sets the policy, unless it is the preset's own.
+    pub fn set_policy(&mut self, policy: &str) -> Result<()> {
+        if policy == "durable" { Ok(()) } else { self.set("acknowledge.policy", &format!("{policy:?}")) }
+    }
+
+    /// Moves midnight hours away, for clients that cannot follow the roll of the day.
+    pub fn postpone_roll(&mut self) -> Result<()> {
+        self.set("day.time_zone", &format!("{:?}", noon_zone()))
     }
 
     /// How the files differ from what `init` wrote, each as `KEY = VALUE`.
     pub fn changes(&self) -> BTreeSet<String> {
-        self.nodes.iter().chain([&self.gateway]).flat_map(|service| service.changes.iter().cloned()).collect()
+        self.nodes.iter().chain([&self.gateway]).flat_map(|service| service.changes().cloned()).collect()
+    }
+
+    pub fn start_nodes(&mut self) -> Result<()> {
+        self.nodes.iter_mut().try_for_each(Service::start)
+    }
+
+    /// Starts the gateway, and waits until it follows a leader.
+    pub fn start_gateway(&mut self) -> Result<()> {
+        self.gateway.start()?;
+        wait_for("the gateway's link", || (self.gateway.counter(CounterId::GatewayHasLeader) == 1).then_some(()))
+    }
+
+    /// The client addresses of the running nodes.
+    pub fn addresses(&self) -> Vec<SocketAddr> {
+        self.running().map(|node| node.address).collect()
+    }
+
+    pub fn running(&self) -> impl Iterator<Item = &Service> {
+        self.nodes.iter().filter(|node| node.process.is_some())
     }
 
     /// The index of the node that serves clients.
@@ -102,112 +143,86 @@ impl Preset {
         wait_for("a leader", || self.leader())
     }
 
-    /// Creates and funds the load's firms. `tool` is a binary of this release, whichever release the nodes run.
-    pub fn prepare_load(&self, tool: &Path, sessions: u32) -> Result<PreparedLoad> {
-        let mut command = Command::new(tool);
-        command.args(["admin", "prepare-load", "--yes", "--json", "--sessions", &sessions.to_string(), "--config"]);
-        let reply = run(command.arg(&self.nodes[self.await_leader()?].config))?;
-        serde_json::from_str(&reply).context("the reply of `admin prepare-load`")
+    /// Transfers the leadership to the node at `index`, unless it has it.
+    pub fn lead(&self, index: usize) -> Result<()> {
+        wait_for("a transfer of the leadership", || {
+            let leader = self.leader()?;
+            if leader != index {
+                // The cluster refuses until the node has caught up.
+                let mut transfer = Command::new(&self.nodes[leader].binary);
+                transfer.args(["cluster", "transfer", &(index + 1).to_string(), "--config"]);
+                let _ = run(transfer.arg(&self.nodes[leader].config));
+            }
+            (leader == index).then_some(())
+        })
+    }
+
+    /// Waits until all running nodes have applied the same batches. The clients must be idle.
+    pub fn await_converged(&self) -> Result<()> {
+        let mut before = BTreeSet::new();
+        wait_for("the nodes to apply the same batches", || {
+            let now = BTreeSet::from_iter(self.running().map(|node| node.counter(CounterId::AppliedIndex)));
+            let has_converged = now.len() == 1 && now == before;
+            before = now;
+            has_converged.then_some(())
+        })
+    }
+
+    /// Adds a standby with the leader's settings, as docs/how-to/standby.md says, and waits until it has caught up.
+    /// Returns its index.
+    pub fn add_standby(&mut self) -> Result<usize> {
+        let leader = &self.nodes[self.await_leader()?];
+        let mut operator = leader.admin()?;
+        let id = self.nodes.len() as u64 + 1;
+        let change = standby::add_until(&mut operator, id, true, ChangeState::AwaitingNode)?;
+        let JoinView { cluster, timeline, peers, .. } = change.join.context("the leader has not said how to join")?;
+        let dir = leader.directory().with_file_name(format!("node-{id}"));
+        fs::create_dir_all(dir.join("gateway-keys")).map_err(file_error(&dir))?;
+        for name in ["venue.toml", "cluster.key", "gateway-keys/gateway-1.key"] {
+            fs::copy(leader.directory().join(name), dir.join(name)).map_err(file_error(&dir.join(name)))?;
+        }
+        let addresses = free_addresses(3)?;
+        let peers = Vec::from_iter(peers.iter().map(|peer| format!("{}={}/{}", peer.node, peer.address, peer.clients)));
+        let mut join = command_in(&leader.binary, &dir);
+        join.args(["join", &id.to_string(), "--no-start", "--peers", &peers.join(",")]);
+        join.args(["--cluster-id", &cluster, "--timeline", &timeline.to_string()]);
+        run(join.args(["--host", &format!("{}/{}", addresses[0], addresses[1])]))?;
+        let mut node = Service::node(&leader.binary, dir.join("venue.toml"))?;
+        node.move_feed(addresses[2])?;
+        node.start()?;
+        self.nodes.push(node);
+        standby::add_until(&mut operator, id, true, ChangeState::Done)?;
+        Ok(self.nodes.len() - 1)
+    }
+
+    /// Creates and funds a firm for each of `sessions` sessions. `tool` is a binary of this release, whichever release
+    /// the nodes run.
+    pub fn prepare_load(&self, tool: &Path, sessions: u32) -> Result<Load> {
+        Load::prepare(tool, &self.nodes[self.await_leader()?].config, sessions, &self.addresses())
     }
 }
 
 impl Drop for Preset {
-    /// Only a clean shutdown removes the log buffers. The leader stops last, so that no other node starts a term.
+    /// The leader stops last, so that no other node starts a term.
     fn drop(&mut self) {
         let leader = self.leader().unwrap_or(0);
         self.nodes.rotate_left(leader);
         for service in self.nodes.iter_mut().chain([&mut self.gateway]).rev() {
             let _ = service.stop();
         }
-        for service in self.nodes.iter().chain([&self.gateway]) {
-            let _ = fs::remove_file(&service.counters);
-        }
     }
 }
 
-impl Service {
-    /// Sets a key such as `network.bypass` for the next start. `value` is in TOML.
-    pub fn set(&mut self, key: &str, value: &str) -> Result<()> {
-        self.changes.insert(format!("{key} = {value}"));
-        self.write(key, value)
-    }
-
-    fn write(&self, key: &str, value: &str) -> Result<()> {
-        self.edit(|document| {
-            *key.split('.').fold(document.as_item_mut(), |item, name| &mut item[name]) = value.parse::<Value>()?.into();
-            Ok(())
-        })
-    }
-
-    /// Removes a table for the next start.
-    pub fn remove(&mut self, table: &str) -> Result<()> {
-        self.changes.insert(format!("no [{table}]"));
-        self.edit(|document| document.remove(table).map(drop).with_context(|| format!("the preset has no [{table}]")))
-    }
-
-    fn edit(&self, change: impl FnOnce(&mut DocumentMut) -> Result<()>) -> Result<()> {
-        let mut document = fs::read_to_string(&self.config).map_err(file_error(&self.config))?.parse()?;
-        change(&mut document)?;
-        fs::write(&self.config, document.to_string()).map_err(file_error(&self.config))
-    }
-
-    /// Starts the process, and waits until it listens. It has the calling thread's cores and network namespace, and is
-    /// killed when that thread ends.
-    pub fn start(&mut self) -> Result<()> {
-        let mut command = Command::new(&self.binary);
-        command.args([self.command, "--end-with-parent", "--config"]).arg(&self.config);
-        let mut process = VenueProcess::spawn_logged(&mut command, self.config.with_extension("log"))?;
-        process.wait_listening()?;
-        self.process = Some(process);
-        Ok(())
-    }
-
-    /// Stops the process cleanly, even if it is frozen.
-    pub fn stop(&mut self) -> Result<()> {
-        if let Some(process) = self.process.take() {
-            process.thaw()?;
-            process.stop()?;
-        }
-        Ok(())
-    }
-
-    /// 0 if it has no such counter yet.
-    pub fn counter(&self, id: CounterId) -> u64 {
-        read_counter(&self.counters, id).unwrap_or(0)
-    }
+fn init(binary: &Path, dir: &Path, arguments: &[&str]) -> Result<()> {
+    fs::create_dir_all(dir).map_err(file_error(dir))?;
+    run(command_in(binary, dir).arg("init").args(arguments)).map(drop)
 }
 
-/// The reply of `admin prepare-load`.
-#[derive(Debug, Deserialize)]
-pub struct PreparedLoad {
-    logins: Vec<String>,
-    markets: Vec<PreparedMarket>,
-}
-
-#[derive(Debug, Deserialize)]
-struct PreparedMarket {
-    symbol: String,
-    price: Decimal,
-    quantity: Decimal,
-}
-
-impl PreparedLoad {
-    pub fn logins(&self) -> Result<Vec<Login>> {
-        self.logins.iter().map(|login| Ok(parse_login(login)?)).collect()
-    }
-
-    /// Asks the venue of `options` for the units of the instruments.
-    pub fn markets(&self, options: &LoadOptions) -> Result<Vec<Market>> {
-        let symbols = self.markets.iter().map(|market| symbol(&market.symbol).context("invalid symbol"));
-        let symbols = symbols.collect::<Result<Vec<_>>>()?;
-        let terms = terms::query(options, &symbols)?;
-        ensure!(terms.len() == symbols.len(), "the venue has the terms of only {} instruments", terms.len());
-        let market = |(market, terms): (&PreparedMarket, _)| {
-            let values = Values { price: market.price, tick_size: None, quantity: Some(market.quantity) };
-            values.market(symbol(&market.symbol).expect("checked above"), Some(terms))
-        };
-        self.markets.iter().zip(&terms).map(market).collect()
-    }
+/// A command that finds the configuration in `dir`, and never that of a real venue.
+fn command_in(binary: &Path, dir: &Path) -> Command {
+    let mut command = Command::new(binary);
+    command.current_dir(dir).env_remove("LOCKSTEP_CONFIG");
+    command
 }
 
 /// Runs a command, and returns its standard output.

@@ -165,11 +165,10 @@ pub fn run(arguments: &ReplicatedArgs) -> Result<ReplicatedReport> {
         Ok(driver)
     })?;
     let policies = Vec::from_iter(arguments.policy.iter().map(|policy| policy.name())).join(", ");
-    let layout = "three nodes of the 24/7 preset; all threads unpinned and parked";
+    let layout = "three nodes; all threads unpinned and parked";
     let report = ReplicatedReport {
-        setting: Setting::new(&driver, &policies, layout),
+        setting: Setting::new(&driver, &policies, layout).with_changes(changes),
         nodes_version,
-        changes,
         rounds: arguments.rounds,
         duration_ms: arguments.duration.as_millis() as u64,
         cases,

@@ -14,7 +14,7 @@ use lockstep_bench::runner::{Report, Target};
 use lockstep_runtime::counters::STAGES;
 use lockstep_runtime::counters::histogram::{CELLS, Distribution};
 use serde::Serialize;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 struct Percentile {
     name: &'static str,
@@ -271,8 +271,6 @@ impl Case {
 pub struct ReplicatedReport {
     pub(super) setting: Setting,
     pub(super) nodes_version: String,
-    /// How the configurations differ from the preset, apart from the policy.
-    pub(super) changes: BTreeSet<String>,
     pub(super) rounds: u32,
     pub(super) duration_ms: u64,
     pub(super) cases: BTreeMap<String, Case>,
@@ -365,7 +363,6 @@ mod tests {
         ReplicatedReport {
             setting: Setting::new("", "", ""),
             nodes_version: String::new(),
-            changes: BTreeSet::new(),
             rounds: 3,
             duration_ms: 1,
             cases: [("case".to_owned(), Case::new(SCENARIO, &rounds, counts, 0))].into(),

@@ -13,8 +13,7 @@ const SUMMARY_PERCENTILES: [&str; 2] = ["p50", "p99"];
 
 impl fmt::Display for ReplicatedReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let changes = Vec::from_iter(self.changes.iter().map(String::as_str)).join(", ");
-        writeln!(f, "nodes: {}; changes to the preset: {changes}", self.nodes_version)?;
+        writeln!(f, "nodes: {}", self.nodes_version)?;
         writeln!(
             f,
             "medians of {} rounds of {} ms; the baseline replicates the same bytes, without any logic\n",

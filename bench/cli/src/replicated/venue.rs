@@ -4,34 +4,23 @@ use super::{Policy, ReplicatedArgs, Route, SESSIONS};
 use anyhow::{Context, Result};
 use lockstep_api::config::Config;
 use lockstep_bench::load::options::{LoadOptions, Pace};
-use lockstep_bench::load::stream::Market;
-use lockstep_bench::preset::{Preset, Service, wait_for};
+use lockstep_bench::preset::{HIGH_RATE_LIMIT, Load, Preset, SMALL, wait_for};
 use lockstep_bench::runner::file_error;
 use lockstep_harness::process::VenueProcess;
-use lockstep_harness::process::free_addresses;
 use lockstep_runtime::counters::histogram::CELLS;
 use lockstep_runtime::counters::{CounterId, CountersView, STAGES};
-use lockstep_wire::soup::Login;
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 use std::time::Duration;
 
 const NODES: usize = 3;
-/// For `--small`.
-const SMALL: [(&str, &str); 6] = [
-    ("capacity.open_orders_max", "20000"),
-    ("capacity.price_levels_max", "1000"),
-    ("cluster.election_timeout", "\"1s\""),
-    ("cluster.heartbeat", "\"50ms\""),
-    ("journal.log_buffer_bytes", "\"4MiB\""),
-    ("journal.segment_bytes", "\"8MiB\""),
-];
+/// With `--small`, a busy host must not cause an election.
+const PATIENT: [(&str, &str); 2] = [("cluster.election_timeout", "\"1s\""), ("cluster.heartbeat", "\"50ms\"")];
 
 /// The processes stop when this is dropped.
 pub(super) struct Venue {
     pub preset: Preset,
-    pub logins: Vec<Login>,
-    pub markets: Vec<Market>,
+    load: Load,
     has_feed: bool,
 }
 
@@ -44,45 +33,38 @@ impl Venue {
         has_feed: bool,
         arguments: &ReplicatedArgs,
     ) -> Result<Self> {
-        let addresses = free_addresses(2 * NODES + 1)?;
-        let hosts = Vec::from_iter(addresses.chunks_exact(2).map(|ports| format!("{}/{}", ports[0], ports[1])));
-        let mut preset = Preset::init(binary, dir, &hosts, &addresses[2 * NODES].to_string())?;
-        if policy != Policy::Durable {
-            preset.set("acknowledge.policy", &format!("{:?}", policy.name()))?;
-        }
-        // The limit is still checked, but the load does not reach it.
-        preset.set("network.requests_per_second_max", "1000000")?;
-        if has_feed {
-            preset.move_feed(addresses[0].ip())?;
-        } else {
+        let mut preset = Preset::cluster(binary, dir, NODES)?;
+        preset.set_policy(policy.name())?;
+        preset.set_all(&[HIGH_RATE_LIMIT])?;
+        if !has_feed {
             preset.nodes.iter_mut().try_for_each(|node| node.remove("feed"))?;
         }
         if arguments.small {
-            SMALL.into_iter().try_for_each(|(key, value)| preset.set(key, value))?;
+            preset.set_all(&[&SMALL[..], &PATIENT].concat())?;
         }
-        preset.nodes.iter_mut().try_for_each(Service::start)?;
+        preset.start_nodes()?;
         let load = preset.prepare_load(&std::env::current_exe()?, SESSIONS)?;
-        let mut venue = Self { preset, logins: load.logins()?, markets: Vec::new(), has_feed };
-        venue.markets = load.markets(&venue.load(&venue.addresses(Route::Direct), super::SATURATED, Duration::ZERO))?;
+        let mut venue = Self { preset, load, has_feed };
         let is_live = || !has_feed || venue.counters(CounterId::FeedLive).all(|live| live == 1);
         wait_for("the feed of each node", || is_live().then_some(()))?;
         if arguments.path.contains(&Route::Gateway) {
-            let gateway = &mut venue.preset.gateway;
-            gateway.start()?;
-            wait_for("the gateway's link", || (gateway.counter(CounterId::GatewayHasLeader) == 1).then_some(()))?;
+            venue.preset.start_gateway()?;
         }
         Ok(venue)
     }
 
     /// The load for this venue or for its baseline.
     pub fn load(&self, addresses: &[SocketAddr], pace: Pace, duration: Duration) -> LoadOptions {
-        let sessions = if pace == super::ONE_AT_A_TIME { 1 } else { self.logins.len() };
-        LoadOptions::parked(addresses, self.logins[..sessions].to_vec(), self.markets.clone(), pace, duration)
+        let mut options = self.load.options(addresses, pace, duration);
+        if pace == super::ONE_AT_A_TIME {
+            options.logins.truncate(1);
+        }
+        options
     }
 
     pub fn addresses(&self, route: Route) -> Vec<SocketAddr> {
         match route {
-            Route::Direct => self.preset.nodes.iter().map(|node| node.address).collect(),
+            Route::Direct => self.preset.addresses(),
             Route::Gateway => vec![self.preset.gateway.address],
         }
     }

@@ -90,11 +90,11 @@ fn measure(args: &WireArgs, binaries: [&Path; 2], dir: &Path) -> Result<WireRepo
     }
     let [version, previous_version] = binaries.map(|binary| preset::run(Command::new(binary).arg("--version")));
     let layout = format!("the measured process spins on core {}; all else is parked on core {SHARED_CORE}", args.core);
+    let changes = sites.iter().flat_map(|site| site.preset.changes());
     Ok(WireReport {
-        setting: Setting::new(&sites[0].driver(), "replicated", &layout),
+        setting: Setting::new(&sites[0].driver(), "replicated", &layout).with_changes(changes),
         version: version?,
         previous_version: args.previous.is_some().then_some(previous_version?),
-        changes: sites.iter().flat_map(|site| site.preset.changes()).collect(),
         rounds: args.rounds,
         rows,
     })

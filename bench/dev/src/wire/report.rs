@@ -7,7 +7,6 @@ use lockstep_bench::measure::stats::{median, percentile};
 use lockstep_bench::runner::Report;
 use lockstep_bench::runner::table::{cells, decimal, report_table};
 use serde::Serialize;
-use std::collections::BTreeSet;
 use std::fmt;
 
 /// A ratio must be known to within this fraction. So must that of a binary to itself be 1.
@@ -104,8 +103,6 @@ pub struct WireReport {
     pub version: String,
     /// `None` if the binary is compared with itself.
     pub previous_version: Option<String>,
-    /// How the configurations differ from the preset.
-    pub changes: BTreeSet<String>,
     pub rounds: u32,
     pub rows: Vec<Row>,
 }
@@ -125,12 +122,7 @@ impl Report for WireReport {
 impl fmt::Display for WireReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let previous = self.previous_version.as_deref().unwrap_or("a second cluster of the same binary");
-        writeln!(
-            f,
-            "measured: {}\nprevious: {previous}\nchanges to the preset, in some or all processes:",
-            self.version
-        )?;
-        self.changes.iter().try_for_each(|change| writeln!(f, "  {change}"))?;
+        writeln!(f, "measured: {}\nprevious: {previous}", self.version)?;
         writeln!(f, "\none request at a time, in {} interleaved rounds", self.rounds)?;
         let us = |ns: u64| format!("{:.1}", ns as f64 / 1e3);
         let mut table =

@@ -5,18 +5,15 @@ use super::client::LoneClient;
 use super::legs::{self, Role};
 use super::tap::Tap;
 use anyhow::{Context, Result, ensure};
-use lockstep_bench::load::options::{LoadOptions, Pace};
-use lockstep_bench::load::stream::Market;
 use lockstep_bench::measure::thread::pin;
-use lockstep_bench::preset::{self, Preset, Service, wait_for};
-use lockstep_client::Login;
+use lockstep_bench::preset::{self, Load, Preset, Service, wait_for};
 use lockstep_harness::process::VenueProcess;
 use lockstep_runtime::counters::CounterId;
 use lockstep_xdp::VirtualWire;
 use rustix::thread::{CpuSet, sched_setaffinity};
 use serde::Serialize;
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
@@ -53,11 +50,9 @@ impl DataPath {
 pub struct Site {
     pub preset: Preset,
     wire: VirtualWire,
-    binary: PathBuf,
     data_path: DataPath,
     core: usize,
-    logins: Vec<Login>,
-    markets: Vec<Market>,
+    load: Load,
 }
 
 /// One round of one site.
@@ -75,23 +70,19 @@ impl Site {
         let wire = VirtualWire::new(1).context("virtual NICs need root and `ip`")?;
         let hosts = [VirtualWire::VENUE, VirtualWire::CLIENT, VirtualWire::CLIENT].map(str::to_owned);
         let mut preset = Preset::init(binary, dir, &hosts, VirtualWire::VENUE)?;
-        CHANGES.into_iter().try_for_each(|(key, value)| preset.set(key, value))?;
+        preset.set_all(&CHANGES)?;
         if data_path == DataPath::Bypass {
             preset.nodes[0].set("network.bypass", "\"required\"")?;
             preset.gateway.set("network.bypass", "\"required\"")?;
         }
         // A new cluster has no leader until every voter has run once.
         preset.nodes[0].start()?;
-        let (logins, markets) = wire.as_client(|| {
+        let load = wire.as_client(|| {
             receive_on_shared_core()?;
             preset.nodes[1..].iter_mut().try_for_each(Service::start)?;
-            let load = preset.prepare_load(tool, SESSIONS)?;
-            let addresses = Vec::from_iter(preset.nodes.iter().map(|node| node.address));
-            let options =
-                LoadOptions::parked(&addresses, load.logins()?, Vec::new(), Pace::Window { requests: 1 }, WARM_UP);
-            anyhow::Ok((load.logins()?, load.markets(&options)?))
+            preset.prepare_load(tool, SESSIONS)
         })??;
-        let mut site = Self { preset, wire, binary: binary.to_owned(), data_path, core, logins, markets };
+        let mut site = Self { preset, wire, data_path, core, load };
         site.end()?;
         Ok(site)
     }
@@ -135,27 +126,14 @@ impl Site {
             });
         }
         wait_for("the feed", || (preset.nodes[0].counter(CounterId::FeedLive) == 1).then_some(()))?;
-        self.lead(leader_for(role))
+        self.preset.lead(leader_for(role))
     }
 
     /// Stops the process on the venue's side, and leaves node 2 as the leader.
     pub fn end(&mut self) -> Result<()> {
-        self.lead(1)?;
+        self.preset.lead(1)?;
         self.preset.gateway.stop()?;
-        self.preset.nodes[0].stop()
-    }
-
-    fn lead(&self, index: usize) -> Result<()> {
-        wait_for("a transfer of the leadership", || {
-            let leader = self.preset.leader()?;
-            if leader != index {
-                // The cluster refuses until the node has caught up.
-                let mut transfer = Command::new(&self.binary);
-                transfer.args(["cluster", "transfer", &(index + 1).to_string(), "--config"]);
-                let _ = preset::run(transfer.arg(&self.preset.nodes[leader].config));
-            }
-            (leader == index).then_some(())
-        })
+        self.preset.nodes[0].stop().map(drop)
     }
 
     fn measured(&self, role: Role) -> &Service {
@@ -168,7 +146,7 @@ impl Site {
     }
 
     pub fn log_in(&self, role: Role) -> Result<LoneClient> {
-        self.wire.as_client(|| LoneClient::log_in(self.entry(role), &self.logins, &self.markets))?
+        self.wire.as_client(|| LoneClient::log_in(self.entry(role), &self.load.logins, &self.load.markets))?
     }
 
     pub fn measure(&self, role: Role, client: &mut LoneClient, duration: Duration) -> Result<Round> {

@@ -2,6 +2,7 @@
 
 use super::clock::read_cost_ns;
 use serde::Serialize;
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::OnceLock;
 
@@ -57,6 +58,9 @@ pub struct Setting {
     pub policy: String,
     /// Threads, cores and idle strategies of both ends.
     pub layout: String,
+    /// How the venue differs from the 24/7 preset. `None` if the bench has not set up a venue.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub changes: Option<BTreeSet<String>>,
     pub machine: Machine,
     /// The commit of this binary.
     pub commit: &'static str,
@@ -74,12 +78,18 @@ impl Setting {
             driver: driver.to_owned(),
             policy: policy.to_owned(),
             layout: layout.to_owned(),
+            changes: None,
             machine: Machine::probe(),
             commit: build.commit,
             build: build.profile,
             target_cpu: build.target_cpu,
             clock_read_ns: read_cost_ns(),
         }
+    }
+
+    /// For a bench that has started from the preset.
+    pub fn with_changes(self, changes: impl IntoIterator<Item = String>) -> Self {
+        Self { changes: Some(changes.into_iter().collect()), ..self }
     }
 }
 
@@ -118,6 +128,10 @@ impl fmt::Display for Setting {
         let Machine { cpu_model, cores, kernel, clock_source, is_virtual } = &self.machine;
         let kind = if *is_virtual { "virtual" } else { "physical" };
         writeln!(f, "driver {} · policy {} · {}", self.driver, self.policy, self.layout)?;
+        if let Some(changes) = &self.changes {
+            let list = Vec::from_iter(changes.iter().map(String::as_str)).join(" · ");
+            writeln!(f, "changes to the 24/7 preset: {}", if list.is_empty() { "none" } else { &list })?;
+        }
         writeln!(
             f,
             "{cpu_model}, {cores} {kind} cores · Linux {kernel} · clock {clock_source}, {} ns per read",

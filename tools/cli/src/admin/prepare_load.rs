@@ -22,7 +22,7 @@ use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::time::{Duration, Instant};
 
-const SESSIONS_MAX: u32 = 999;
+const SESSIONS_MAX: u32 = 1_000;
 /// What each firm gets of each asset. It lasts for days, and the supply of all firms stays below its limit of 20
 /// digits.
 const AMOUNT: &str = "10000000000000000";
@@ -37,8 +37,9 @@ pub struct PrepareLoad {
     sessions: u32,
 }
 
+/// A code has four characters, so the last firm is L000.
 fn firm_code(number: u32) -> String {
-    format!("L{number:03}")
+    format!("L{:03}", number % SESSIONS_MAX)
 }
 
 fn user(number: impl Display) -> String {
@@ -170,7 +171,7 @@ impl Participants {
         let (Some(session), None) = (sessions.next(), sessions.next()) else {
             return false;
         };
-        let number = session.firm_code.strip_prefix('L').and_then(|digits| digits.parse().ok());
+        let number = session.user.strip_prefix("LT").and_then(|digits| digits.parse().ok());
         number.is_some_and(|number| session.firm_code == firm_code(number) && session.user == user(number))
     }
 

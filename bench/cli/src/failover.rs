@@ -1,7 +1,7 @@
 //! `bench failover`: measures how long clients wait when a cluster's leader dies, hangs or
 //! transfers leadership.
 //!
-//! Three nodes run as processes on this machine, with parked threads. Clients trade continuously.
+//! Three nodes of the 24/7 preset run on this machine, with parked threads. Clients trade continuously.
 //! They are not notified of the change, and must discover the new leader themselves, unless they use a gateway.
 
 mod gateway;
@@ -10,20 +10,20 @@ mod rolling;
 
 use anyhow::{Result, bail, ensure};
 use clap::{Args, ValueEnum};
-use gateway::Gateway;
-use lockstep_api::admin::client::AdminClient;
 use lockstep_api::admin::protocol::{Command, TransferLeadership, TransferView};
+use lockstep_api::config::Config;
+use lockstep_bench::load::stream::Market;
 use lockstep_bench::measure::latency::{Latency, Summary};
 use lockstep_bench::measure::setting::Setting;
 use lockstep_bench::measure::thread::join;
+use lockstep_bench::preset::{Load, Preset};
 use lockstep_bench::runner::options::DirArgs;
 use lockstep_bench::runner::table::{cells, decimal, report_table};
-use lockstep_bench::runner::{Report, Target, file_error, progress};
+use lockstep_bench::runner::{Report, Target, progress};
+use lockstep_client::Price;
 use lockstep_harness::reconnect::{ReconnectError, ReconnectingClients};
-use lockstep_journal::storage::Volatility;
 use lockstep_runtime::counters::CounterId;
-use lockstep_testkit::cluster::{Cluster, LAYOUT};
-use lockstep_testkit::venue::VenueOptions;
+use lockstep_runtime::process::signals;
 use serde::Serialize;
 use std::fmt;
 use std::path::Path;
@@ -31,6 +31,8 @@ use std::time::{Duration, Instant};
 
 const NODES: usize = 3;
 const TIMEOUT: Duration = Duration::from_secs(60);
+/// The first login of a session needs a password hash.
+const LOGIN_TIME_MAX: Duration = Duration::from_millis(200);
 const POLL: Duration = Duration::from_millis(1);
 /// With fewer samples, p99 is only their maximum, and has no target.
 const P99_SAMPLES_MIN: u64 = 100;
@@ -134,46 +136,31 @@ pub fn run(arguments: &FailoverArgs) -> Result<FailoverReport> {
 }
 
 fn measure(arguments: &FailoverArgs, path: &Path) -> Result<FailoverReport> {
+    // Ctrl-C now stops the nodes and removes their files.
+    signals::install()?;
+    signals::stop_on_hangup()?;
+    lockstep_node::descriptors::raise(u64::from(arguments.sessions) + 256)?;
     let binary = std::env::current_exe()?;
-    let plan = VenueOptions {
-        policy: match arguments.policy.as_str() {
-            "replicated" => "replicated",
-            _ => "durable",
-        },
-        sessions: arguments.sessions,
-        more: LAYOUT.to_owned(),
-        allow_volatile: Volatility::of(path).map_err(file_error(path))? != Volatility::Durable,
-        open_orders_max: 100_000,
-        price_levels_max: 10_000,
-        segment_bytes: 16 << 20,
-        log_buffer_bytes: 8 << 20,
-        default_log_buffer: true,
-        ..VenueOptions::default()
-    };
     if arguments.event == Event::UpgradeNode {
-        return measure_upgrades(arguments, &binary, path, &plan);
+        return measure_upgrades(arguments, &binary, path);
     }
     let nodes = match arguments.event {
         Event::Promote | Event::Upgrade => 1,
         _ => NODES,
     };
-    let mut cluster = Cluster::create(&binary, path, nodes, &plan, "")?;
+    let mut venue = Preset::cluster(&binary, path, nodes)?;
+    let load = start(&mut venue, arguments, &binary)?;
+    // Nobody sells, so each order is accepted and then cancelled.
+    let Market { symbol, price, quantity, .. } = load.markets[0];
+    let order = (symbol, Price(price.cast_signed()), quantity);
+    let mut clients = ReconnectingClients::new(&load.logins, order, venue.addresses())?;
     let has_gateway = arguments.gateway || arguments.event == Event::Upgrade;
-    let gateway = has_gateway.then(|| Gateway::start(&binary, path, &cluster));
-    let mut gateway = gateway.transpose()?;
-    (0..nodes).try_for_each(|at| cluster.start(at))?;
-    lockstep_node::descriptors::raise(u64::from(arguments.sessions) + 256)?;
-    let mut clients = {
-        let logins = (1..=arguments.sessions).map(|session| cluster.nodes[0].directory.login(session, 1));
-        let order = (*b"AAPL    ", lockstep_client::Price(10_000), lockstep_client::Quantity(100));
-        ReconnectingClients::new(&logins.collect::<Result<Vec<_>, _>>()?, order, cluster.addresses())?
-    };
-    if let Some(gateway) = &gateway {
-        gateway.directory.await_leader()?;
-        clients.set_gateway(gateway.directory.address);
+    if has_gateway {
+        venue.start_gateway()?;
+        clients.set_gateway(venue.gateway.address);
     }
     let mut run = Run {
-        cluster,
+        venue,
         clients,
         event: arguments.event,
         first_disconnect: Latency::new(),
@@ -184,45 +171,45 @@ fn measure(arguments: &FailoverArgs, path: &Path) -> Result<FailoverReport> {
         slowest_response: Latency::new(),
         passwords_hashed: 0,
     };
-    let mut leader = run.clients.await_leader("at the start", None, TIMEOUT)?;
+    progress::status("logging in".to_owned());
+    let mut leader = run.clients.await_leader("at the start", None, TIMEOUT + LOGIN_TIME_MAX * arguments.sessions)?;
     for number in progress::track("rounds", 0..arguments.rounds) {
+        ensure!(!signals::stop_requested(), "interrupted");
         if arguments.event == Event::Promote {
             leader = run.lose_site(leader, number)?;
             continue;
         }
         let calm = CALM_MS + u64::from(number) * 37 % 100;
         run.clients.trade(Duration::from_millis(calm))?;
-        leader = match &mut gateway {
-            Some(gateway) if arguments.event == Event::Upgrade => {
-                run.upgrade(gateway, &binary)?;
-                leader
-            }
-            Some(gateway) => run.change_leader_behind(gateway)?,
-            None => run.change_leader(run.clients.leader().unwrap_or(leader))?,
-        };
+        match arguments.event {
+            Event::Upgrade => run.upgrade_gateway(arguments.sessions)?,
+            _ if has_gateway => run.change_leader_behind_gateway()?,
+            _ => leader = run.change_leader(run.clients.leader().unwrap_or(leader))?,
+        }
     }
-    drop(gateway);
-    // A clean shutdown removes the log buffers. The leader stops last, so that no other node starts
-    // a term.
-    let nodes = run.cluster.nodes.len();
-    for after in 1..=nodes {
-        run.cluster.stop((leader + after) % nodes)?;
-    }
-    Ok(run.report(arguments, plan.policy, has_gateway))
+    Ok(run.report(arguments, has_gateway))
 }
 
-fn measure_upgrades(
-    arguments: &FailoverArgs,
-    binary: &Path,
-    path: &Path,
-    plan: &VenueOptions,
-) -> Result<FailoverReport> {
-    lockstep_node::descriptors::raise(u64::from(arguments.sessions) + 256)?;
-    let (slowest, disconnects) = rolling::measure(binary, path, plan, arguments.rounds)?;
+/// Starts the nodes, and creates the sessions.
+fn start(venue: &mut Preset, arguments: &FailoverArgs, binary: &Path) -> Result<Load> {
+    progress::status("starting the nodes".to_owned());
+    venue.set_policy(&arguments.policy)?;
+    venue.postpone_roll()?;
+    let config = Config::load(&venue.nodes[0].config)?;
+    let firms = arguments.sessions + config.firms.len() as u32;
+    if firms > config.capacity.firms_max {
+        venue.set("capacity.firms_max", &firms.to_string())?;
+    }
+    venue.start_nodes()?;
+    venue.prepare_load(binary, arguments.sessions)
+}
+
+fn measure_upgrades(arguments: &FailoverArgs, binary: &Path, path: &Path) -> Result<FailoverReport> {
+    let rolling::Measured { slowest, disconnects, changes } = rolling::measure(binary, path, arguments)?;
     let layout = "three nodes, of which two in memory, a gateway and the clients on one machine, parked threads";
     let none = || Latency::new().summary();
     Ok(FailoverReport {
-        setting: Setting::new("epoll", plan.policy, layout),
+        setting: Setting::new("epoll", &arguments.policy, layout).with_changes(changes),
         event: arguments.event,
         sessions: arguments.sessions,
         gateway: true,
@@ -239,7 +226,7 @@ fn measure_upgrades(
 }
 
 struct Run {
-    cluster: Cluster,
+    venue: Preset,
     clients: ReconnectingClients,
     event: Event,
     first_disconnect: Latency,
@@ -257,7 +244,7 @@ impl Run {
         let hashed_before: Vec<u64> = (0..NODES).map(|at| self.hashed(at)).collect();
         // Connects before the clock starts.
         let mut operator = match self.event {
-            Event::Transfer => Some(self.operator(leader)?),
+            Event::Transfer => Some(self.venue.nodes[leader].admin()?),
             _ => None,
         };
         let begun_ns = self.clients.begin();
@@ -292,7 +279,7 @@ impl Run {
     }
 
     fn signal(&mut self, leader: usize) -> Result<()> {
-        match (self.event, &mut self.cluster.nodes[leader].process) {
+        match (self.event, &mut self.venue.nodes[leader].process) {
             (Event::Kill, Some(process)) => process.kill_now()?,
             (Event::Freeze, Some(process)) => process.freeze()?,
             _ => {}
@@ -310,10 +297,10 @@ impl Run {
     }
 
     fn restore(&mut self, leader: usize, next: usize) -> Result<()> {
-        match (self.event, &mut self.cluster.nodes[leader].process) {
+        match (self.event, &mut self.venue.nodes[leader].process) {
             (Event::Kill, _) => {
-                self.cluster.kill(leader)?;
-                self.cluster.start(leader)?;
+                self.venue.nodes[leader].kill()?;
+                self.venue.nodes[leader].start()?;
             }
             (Event::Freeze, Some(process)) => process.thaw()?,
             _ => {}
@@ -322,20 +309,15 @@ impl Run {
     }
 
     fn hashed(&self, at: usize) -> u64 {
-        self.cluster.nodes[at].counter(CounterId::PasswordsHashed)
-    }
-
-    fn operator(&self, at: usize) -> Result<AdminClient> {
-        let directory = &self.cluster.nodes[at].directory;
-        Ok(AdminClient::connect(&directory.admin_socket())?)
+        self.venue.nodes[at].counter(CounterId::PasswordsHashed)
     }
 
     /// Trades until the node has caught up with the leader's current applied index.
     fn await_return(&mut self, node: usize, leader: usize) -> Result<()> {
-        let applied = |cluster: &Cluster, at: usize| cluster.nodes[at].counter(CounterId::AppliedIndex);
-        let goal = applied(&self.cluster, leader);
+        let applied = |venue: &Preset, at: usize| venue.nodes[at].counter(CounterId::AppliedIndex);
+        let goal = applied(&self.venue, leader);
         let until = Instant::now() + TIMEOUT;
-        while applied(&self.cluster, node) < goal {
+        while applied(&self.venue, node) < goal {
             if Instant::now() >= until {
                 bail!("node {} did not catch up within {TIMEOUT:?}", node + 1);
             }
@@ -344,21 +326,22 @@ impl Run {
         Ok(())
     }
 
-    fn report(&self, arguments: &FailoverArgs, policy: &str, gateway: bool) -> FailoverReport {
+    fn report(&self, arguments: &FailoverArgs, gateway: bool) -> FailoverReport {
         let first = self.first.summary();
         let session_recovery = self.session_recovery.summary();
         let gap = self.gap.summary();
         FailoverReport {
             setting: Setting::new(
                 "epoll",
-                policy,
+                &arguments.policy,
                 match self.event {
                     Event::Promote => "two nodes and the clients on one machine, parked threads",
                     Event::Upgrade => "a node, a gateway and the clients on one machine, parked threads",
                     _ if gateway => "three nodes, a gateway and the clients on one machine, parked threads",
                     _ => "three nodes and the clients on one machine, parked threads",
                 },
-            ),
+            )
+            .with_changes(self.venue.changes()),
             event: self.event,
             sessions: arguments.sessions,
             gateway,

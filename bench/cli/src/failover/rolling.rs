@@ -3,17 +3,16 @@
 //! Only the upgraded node stores its data in `--dir`. The others use memory, as if each had a disk of its own. They
 //! keep their binary, so every round is the first step of a rolling upgrade, which has the change of leader.
 
-use super::gateway::Gateway;
-use super::{NODES, TIMEOUT};
+use super::{FailoverArgs, LOGIN_TIME_MAX, NODES, TIMEOUT};
 use anyhow::{Context, Result, ensure};
-use lockstep_api::admin::client::AdminClient;
 use lockstep_api::admin::protocol::{Command as Admin, TransferLeadership};
 use lockstep_bench::measure::latency::Latency;
+use lockstep_bench::preset::Preset;
 use lockstep_bench::runner::progress;
 use lockstep_harness::child::WithDeadline;
 use lockstep_runtime::counters::CounterId;
-use lockstep_testkit::cluster::Cluster;
-use lockstep_testkit::venue::{self, VenueOptions};
+use lockstep_runtime::process::signals;
+use std::collections::BTreeSet;
 use std::fs::{self, File, Permissions};
 use std::io::Write;
 use std::os::unix::fs::{PermissionsExt, symlink};
@@ -26,9 +25,15 @@ const POLL: Duration = Duration::from_millis(50);
 /// The trading time before an upgrade, which is not measured.
 const CALM: Duration = Duration::from_secs(1);
 
-/// Returns the slowest response of each upgrade, and the number of disconnects. Fails if an upgrade is refused or
-/// rolled back.
-pub(super) fn measure(binary: &Path, disk: &Path, plan: &VenueOptions, rounds: u32) -> Result<(Latency, u64)> {
+pub(super) struct Measured {
+    /// The slowest response of each upgrade.
+    pub slowest: Latency,
+    pub disconnects: u64,
+    pub changes: BTreeSet<String>,
+}
+
+/// Fails if an upgrade is refused or rolled back.
+pub(super) fn measure(binary: &Path, disk: &Path, arguments: &FailoverArgs) -> Result<Measured> {
     let mut private = tempfile::Builder::new();
     private.permissions(Permissions::from_mode(0o700));
     let memory = private.tempdir_in("/dev/shm")?;
@@ -43,35 +48,38 @@ pub(super) fn measure(binary: &Path, disk: &Path, plan: &VenueOptions, rounds: u
         file.set_permissions(Permissions::from_mode(0o700))?;
         file.sync_all()?;
     }
-    let plan = VenueOptions { allow_volatile: true, ..plan.clone() };
-    let mut cluster = Cluster::create(binary, memory.path(), NODES, &plan, "")?;
-    let data = cluster.nodes[0].directory.data();
+    let mut venue = Preset::cluster(binary, memory.path(), NODES)?;
+    let data = venue.nodes[0].data();
+    // `init` has left the permission for the node's first start there.
+    for entry in fs::read_dir(&data)? {
+        let entry = entry?;
+        fs::copy(entry.path(), disk.join(entry.file_name()))?;
+    }
     fs::remove_dir_all(&data)?;
     symlink(fs::canonicalize(disk)?, &data)?;
-    venue::format(binary, &cluster.nodes[0].directory)?;
-    let gateway = Gateway::start(binary, memory.path(), &cluster)?;
-    (0..NODES).try_for_each(|at| cluster.start(at))?;
-    gateway.directory.await_leader()?;
+    let load = super::start(&mut venue, arguments, binary)?;
+    venue.start_gateway()?;
 
-    let node = &cluster.nodes[0].directory;
-    let mut flow = node.flow(1)?;
-    let rate = RATE_PER_SESSION * u64::from(plan.sessions);
-    flow.find_leader(&[gateway.directory.address], TIMEOUT)?;
+    let node = &venue.nodes[0];
+    let mut flow = load.flow(1)?;
+    let rate = RATE_PER_SESSION * u64::from(arguments.sessions);
+    flow.find_leader(&[venue.gateway.address], TIMEOUT + LOGIN_TIME_MAX * arguments.sessions)?;
     let mut slowest = Latency::new();
     let disconnects = flow.totals().disconnects;
-    for round in progress::track("rounds", 0..rounds) {
+    for round in progress::track("rounds", 0..arguments.rounds) {
+        ensure!(!signals::stop_requested(), "interrupted");
         let until = Instant::now() + TIMEOUT;
-        while gateway.directory.counter(CounterId::GatewayLeaderId) < 2 {
+        while venue.gateway.counter(CounterId::GatewayLeaderId) < 2 {
             ensure!(Instant::now() < until, "node 1 did not transfer the leadership within {TIMEOUT:?}");
             let transfer = Admin::TransferLeadership(TransferLeadership { to: Some(2), force: false });
             // A refusal leads to another attempt.
-            let _ = AdminClient::connect(&node.admin_socket())?.execute(transfer, None);
+            let _ = node.admin()?.execute(transfer, None);
             flow.trade(POLL, rate, &mut |_| true)?;
         }
         flow.trade(CALM, rate, &mut |_| true)?;
         flow.take_responses();
         let mut command = Command::new(&releases[round as usize % releases.len()]);
-        let mut command = command.args(["upgrade", "--duration", "1s", "--config"]).arg(node.config()).start()?;
+        let mut command = command.args(["upgrade", "--duration", "1s", "--config"]).arg(&node.config).start()?;
         while !command.has_ended()? {
             flow.trade(POLL, rate, &mut |_| true)?;
         }
@@ -86,7 +94,5 @@ pub(super) fn measure(binary: &Path, disk: &Path, plan: &VenueOptions, rounds: u
     }
     flow.drain(TIMEOUT)?;
     let disconnects = flow.totals().disconnects - disconnects;
-    // A clean shutdown removes the log buffers.
-    (0..NODES).try_for_each(|at| cluster.stop(at).map(drop))?;
-    Ok((slowest, disconnects))
+    Ok(Measured { slowest, disconnects, changes: venue.changes() })
 }

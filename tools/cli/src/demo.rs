@@ -1,12 +1,13 @@
 //! `lockstep demo`: trades over real sockets, kills the venue, restarts it, and verifies that no
 //! acknowledged order was lost or duplicated.
 //!
-//! The clients record every acknowledgement. The venue is a child process, and the only process
-//! that receives a signal (SIGKILL). The exit code is 1 if verification fails.
+//! Every demo starts from the 24/7 preset, and its log lists what it has changed. The clients record every
+//! acknowledgement. The venue is a child process, and the only process that receives a signal (SIGKILL). The exit code
+//! is 1 if verification fails.
 
 mod bypass;
 mod cluster;
-pub mod latency;
+mod latency;
 mod layout;
 mod market;
 mod output;
@@ -16,20 +17,17 @@ mod upgrade;
 
 use clap::Args;
 use lockstep_api::admin::client::ClientError;
-use lockstep_bench::measure::latency::us;
+use lockstep_bench::preset::{Preset, SMALL, Service};
 use lockstep_harness::audit::{self, AuditError, Replayed};
 use lockstep_harness::flow::{Flow, FlowError, Totals};
-use lockstep_harness::process::{Ended, VenueError, VenueProcess};
+use lockstep_harness::process::{Ended, VenueError, VenueProcess, create_run_dir};
 use lockstep_harness::standby::StandbyError;
 use lockstep_journal::storage::Volatility;
 use lockstep_order_entry::passwords::LoginCacheFile;
-use lockstep_runtime::counters::counters_path;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
-use lockstep_runtime::notation::Table;
 use lockstep_runtime::notation::parse_duration;
 use lockstep_runtime::process::signals;
-use lockstep_testkit::venue::{self, VenueDir, VenueOptions};
-use output::{LOG_NAME, Progress, log_line, print_line, print_table};
+use output::{LOG_NAME, Progress, log_line, print_line};
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
@@ -96,6 +94,8 @@ pub enum DemoError {
     #[error(transparent)]
     Venue(#[from] VenueError),
     #[error(transparent)]
+    Setup(anyhow::Error),
+    #[error(transparent)]
     Flow(#[from] FlowError),
     #[error("VERIFICATION FAILED: {0}")]
     Audit(#[from] AuditError),
@@ -125,6 +125,13 @@ pub enum DemoError {
     LostWithSite,
 }
 
+impl From<anyhow::Error> for DemoError {
+    /// Ctrl-C also ends the commands that set up the venue.
+    fn from(error: anyhow::Error) -> Self {
+        if signals::stop_requested() { Self::Interrupted } else { Self::Setup(error) }
+    }
+}
+
 impl DemoError {
     /// A mismatch between the clients' records and the venue is a verification failure. Other
     /// errors are environmental.
@@ -142,7 +149,7 @@ pub fn run(arguments: &DemoArguments) -> Result<(), Fatal> {
     signals::install().map_err(setup)?;
     signals::stop_on_hangup().map_err(setup)?;
     let binary = std::env::current_exe().map_err(setup)?;
-    let path = lockstep_harness::process::create_run_dir(arguments.dir.as_deref(), "demo");
+    let path = create_run_dir(arguments.dir.as_deref(), "demo");
     let failed = |e: DemoError| Fatal::new(ExitCode::CheckFailed, format!("demo: {e}"));
     let path = path.map_err(|error| failed(error.into()))?;
     output::create_log(&path).map_err(setup)?;
@@ -150,7 +157,7 @@ pub fn run(arguments: &DemoArguments) -> Result<(), Fatal> {
         _ if arguments.upgrade => upgrade::run(&binary, &path, arguments),
         (true, _) => cluster::run(&binary, &path, arguments),
         (_, true) => bypass::run(&binary, &path, arguments.duration),
-        _ => Demo::new(&binary, &path, arguments).and_then(|demo| demo.run()),
+        _ => Demo::run(&binary, &path, arguments.duration),
     };
     let result = match result {
         Ok(()) if arguments.stay => stay::run(&binary, &path, if arguments.cluster { cluster::NODES } else { 1 }),
@@ -173,96 +180,77 @@ pub fn run(arguments: &DemoArguments) -> Result<(), Fatal> {
     result.map_err(failed)
 }
 
-/// The paths of a log buffer, in `/dev/shm` if that exists, and of the metrics file beside it. Both are removed on
-/// drop.
-#[derive(Debug)]
-struct TempLogBuffer(PathBuf, PathBuf);
+/// Fits the preset to a host that it shares with the other nodes and the clients.
+fn adapt(venue: &mut Preset) -> Result<(), DemoError> {
+    venue.set_all(&SMALL)?;
+    Ok(venue.postpone_roll()?)
+}
 
-impl TempLogBuffer {
-    /// `path` is the directory of the node's configuration.
-    fn new(path: &Path, name: &str) -> Self {
-        let memory = Path::new("/dev/shm");
-        let file = format!("lockstep-demo-{}-{name}.log", std::process::id());
-        let log_buffer = if memory.is_dir() { memory } else { path }.join(file);
-        let metrics = counters_path(&path.join("data"), Some(&log_buffer));
-        Self(log_buffer, metrics)
+fn log_changes(venue: &Preset) {
+    log_line(&format!("changes to the 24/7 preset: {}", Vec::from_iter(venue.changes()).join(" · ")));
+}
+
+/// Writes and formats a node without a cluster, in the new directory `path`.
+fn single_node(binary: &Path, path: &Path) -> Result<Preset, DemoError> {
+    let mut venue = Preset::single(binary, path)?;
+    adapt(&mut venue)?;
+    venue.nodes[0].format()?;
+    Ok(venue)
+}
+
+/// Funds a firm for each client, and returns their flow.
+fn prepare_flow(venue: &Preset) -> Result<Flow, DemoError> {
+    log_changes(venue);
+    let mut flow = venue.prepare_load(&std::env::current_exe().map_err(VenueError::from)?, SESSIONS)?.flow(SEED)?;
+    flow.stop_when(signals::stop_requested);
+    Ok(flow)
+}
+
+/// Stops a running node. Fails unless it ends cleanly.
+fn stop(node: &mut Service) -> Result<Ended, DemoError> {
+    match node.stop()?.expect("the node runs") {
+        Ended { status, log, .. } if !status.success() => Err(VenueError::Ended { status, log }.into()),
+        ended => Ok(ended),
     }
 }
 
-impl Drop for TempLogBuffer {
-    fn drop(&mut self) {
-        // A clean stop has already removed it.
-        let _ = std::fs::remove_file(&self.0);
-        let _ = std::fs::remove_file(&self.1);
-    }
-}
-
-struct Demo<'a> {
-    binary: &'a Path,
-    path: &'a Path,
+struct Demo {
     load: Duration,
-    allow_volatile: bool,
-    directory: VenueDir,
-    // It must be dropped after the process that uses it, which `Demo::run` owns.
-    _log_buffer: TempLogBuffer,
+    venue: Preset,
+    flow: Flow,
 }
 
-impl<'a> Demo<'a> {
-    fn new(binary: &'a Path, path: &'a Path, arguments: &DemoArguments) -> Result<Self, DemoError> {
-        let what = "cannot determine the file system of";
-        let volatility =
-            Volatility::of(path).map_err(|error| DemoError::Directory { what, path: path.to_owned(), error })?;
-        let allow_volatile = volatility != Volatility::Durable;
-        if let Volatility::Volatile(file_system) = volatility {
+impl Demo {
+    fn run(binary: &Path, path: &Path, load: Duration) -> Result<(), DemoError> {
+        if let Ok(Volatility::Volatile(file_system)) = Volatility::of(path) {
             print_line(&format!("Note: the demo's files are on {file_system}, so they never reach a disk."));
         }
-        let log_buffer = TempLogBuffer::new(path, "venue");
-        let plan = VenueOptions {
-            sessions: SESSIONS,
-            symbols: ["AAPL", "AMZN", "GOOG", "INTC", "MSFT"].map(str::to_owned).into(),
-            more: venue::ONE_THREAD.to_owned(),
-            allow_volatile,
-            segment_bytes: 16 << 20,
-            log_buffer_bytes: 8 << 20,
-            log_buffer: Some(log_buffer.0.clone()),
-            ..VenueOptions::default()
-        };
-        Ok(Self {
-            binary,
-            path,
-            load: arguments.duration,
-            allow_volatile,
-            directory: VenueDir::create(path, plan)?,
-            _log_buffer: log_buffer,
-        })
-    }
-
-    fn run(mut self) -> Result<(), DemoError> {
         print_line(&format!("This demo kills a venue twice while {SESSIONS} clients trade on it.\n"));
-        venue::format(self.binary, &self.directory)?;
-        let mut flow = self.directory.flow(SEED).map_err(DemoError::of_clients)?;
-        flow.stop_when(signals::stop_requested);
+        let mut venue = single_node(binary, &path.join("venue"))?;
+        venue.start_nodes()?;
+        let mut demo = Self { load, flow: prepare_flow(&venue)?, venue };
         print_line("1. Under the policy `durable`, an order is acknowledged once it is on disk.");
-        let venue = self.start(&mut flow, "durable")?;
-        self.crash(&mut flow, venue)?;
-        let venue = self.restart(&mut flow, "local")?;
+        demo.connect()?;
+        demo.crash()?;
+        demo.restart("local")?;
         print_line("2. Under the policy `local`, it is acknowledged once it is in shared memory.");
-        self.crash(&mut flow, venue)?;
-        let venue = self.restart(&mut flow, "durable")?;
-        trade(&mut flow, self.load / 5, RATE_PER_S)?;
-        verify_streams(&mut flow, venue.address)?.print();
-        flow.log_out(TIMEOUT).map_err(DemoError::of_clients)?;
-        self.verify_state(&flow, &venue.stop()?)?;
-        self.latency();
+        demo.crash()?;
+        demo.restart("durable")?;
+        trade(&mut demo.flow, load / 5, RATE_PER_S)?;
+        verify_streams(&mut demo.flow, demo.venue.nodes[0].address)?.print();
+        demo.flow.log_out(TIMEOUT).map_err(DemoError::of_clients)?;
+        demo.verify_state()?;
+        latency::print(binary, &path.join("latency"))?;
         print_line("\nResult: passed. No acknowledged order was lost or duplicated.");
         Ok(())
     }
 
     /// Kills the venue with SIGKILL under load.
-    fn crash(&self, flow: &mut Flow, venue: VenueProcess) -> Result<(), DemoError> {
+    fn crash(&mut self) -> Result<(), DemoError> {
+        let flow = &mut self.flow;
         let started = Instant::now();
         let kill_at = self.load * 2 / 5;
-        let mut venue = Some(venue);
+        let mut venue = self.venue.nodes[0].process.take();
         let mut killed = None;
         let mut progress = Progress::start();
         let traded = flow.trade(self.load, RATE_PER_S, &mut |totals| {
@@ -293,17 +281,14 @@ impl<'a> Demo<'a> {
     }
 
     /// Compares the final state of the clients, the node and an independent replay.
-    fn verify_state(&self, flow: &Flow, ended: &Ended) -> Result<(), DemoError> {
-        if !ended.status.success() {
-            let status = ended.status;
-            let log = ended.log.clone();
-            return Err(VenueError::Ended { status, log }.into());
-        }
+    fn verify_state(&mut self) -> Result<(), DemoError> {
+        let node = &mut self.venue.nodes[0];
+        let ended = stop(node)?;
         let started = Instant::now();
-        let replayed = audit::replay(&self.directory.journal())?;
+        let replayed = audit::replay(&node.journal())?;
         let elapsed = started.elapsed();
         audit::compare_hashes(ended.state(), &replayed)?;
-        let in_child = audit::replay_in_child(self.binary, &self.directory.data())?;
+        let in_child = audit::replay_in_child(&node.binary, &node.data())?;
         audit::compare_hashes(Some(in_child), &replayed)?;
         log_line(&format!(
             "state hash {} at sequence {}; {} batches replayed in {} ms; {} digests in the log compared",
@@ -314,62 +299,28 @@ impl<'a> Demo<'a> {
             replayed.digests_compared
         ));
         print_line(&format!("  A replay of the journal's {} records gives the venue's final state.", replayed.records));
-        verify_sessions(flow, &replayed)
+        verify_sessions(&self.flow, &replayed)
     }
 
-    /// Prints the latency table. A failed measurement does not fail the demo.
-    fn latency(&self) {
-        let cores = latency::Cores::of_this_machine();
-        log_line(cores.describe());
-        print_line(&format!("\nRound trip of one order at a time, in microseconds{BUILD_NOTE}:"));
-        let header = ["policy", "driver", "orders/s", "p50", "p99", "p99.9", "max"];
-        let mut table = Table::new(header).align_numbers();
-        let mut rows = Vec::new();
-        for policy in ["durable", "local"] {
-            let path = self.path.join(format!("latency-{policy}"));
-            let temp = TempLogBuffer::new(&path, policy);
-            let row = std::fs::create_dir(&path)
-                .map_err(|error| VenueError::File { what: "create", path: path.clone(), error })
-                .map_err(latency::LatencyError::from)
-                .and_then(|()| {
-                    let log_buffer = temp.0.clone();
-                    latency::measure(self.binary, &path, policy, cores, log_buffer, self.allow_volatile)
-                });
-            match row {
-                Ok(row) => rows.push(row),
-                Err(error) => {
-                    print_line(&format!("  `{policy}` could not be measured. The detailed log says why."));
-                    log_line(&error.to_string());
-                }
-            }
-        }
-        rows.iter().for_each(|row| table.row(table_row(row)));
-        print_table(&table);
-        print_line(&format!("  {}", latency::explain(&rows)));
+    /// The clients log in, and resend the requests that have no response.
+    fn connect(&mut self) -> Result<(), DemoError> {
+        let process = self.venue.nodes[0].process.as_ref().expect("the node runs");
+        log_line(&format!("pid {}\n{}", process.id(), process.lines().join("\n")));
+        self.flow.connect(process.address, TIMEOUT).map_err(DemoError::of_clients)
     }
 
-    /// Starts the venue. The clients log in, and resend the requests that have no response.
-    fn start(&mut self, flow: &mut Flow, policy: &'static str) -> Result<VenueProcess, DemoError> {
-        self.directory.plan.policy = policy;
-        self.directory.write_config()?;
-        let venue = self.directory.start(self.binary)?;
-        let password = &self.directory.password;
-        log_line(&format!("pid {}, policy {policy}, users T1 to T{SESSIONS}, password {password}", venue.id()));
-        log_line(&venue.lines().join("\n"));
-        flow.connect(venue.address, TIMEOUT).map_err(DemoError::of_clients)?;
-        Ok(venue)
-    }
-
-    fn restart(&mut self, flow: &mut Flow, policy: &'static str) -> Result<VenueProcess, DemoError> {
+    fn restart(&mut self, policy: &str) -> Result<(), DemoError> {
         let started = Instant::now();
-        let resent = flow.totals().resent;
-        let venue = self.start(flow, policy)?;
+        let resent = self.flow.totals().resent;
+        self.venue.set("acknowledge.policy", &format!("{policy:?}"))?;
+        self.venue.start_nodes()?;
+        self.connect()?;
         print_line(&format!(
             "   It was back after {} ms, and the clients resent {} requests.",
             started.elapsed().as_millis(),
-            flow.totals().resent - resent
+            self.flow.totals().resent - resent
         ));
-        Ok(venue)
+        Ok(())
     }
 }
 
@@ -438,17 +389,4 @@ fn at_least(what: &'static str, compared: u64, least: u64) -> Result<(), DemoErr
         return Err(AuditError::TooFew { what, compared, least }.into());
     }
     Ok(())
-}
-
-fn table_row(row: &latency::Row) -> [String; 7] {
-    let s = &row.summary;
-    [
-        row.policy.to_string(),
-        row.driver.to_string(),
-        row.per_s.to_string(),
-        us(s.p50),
-        us(s.p99),
-        us(s.p99_9),
-        us(s.max),
-    ]
 }

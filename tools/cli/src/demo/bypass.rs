@@ -4,24 +4,26 @@
 //! Everything runs on two virtual NICs in private network namespaces, so the host is not modified.
 //! The kernel removes them when the demo exits, even if it is killed.
 
-use super::latency::{self, Cores, LatencyError};
+use super::latency::{self, Cores};
 use super::output::{log_line, print_line, print_table};
-use super::{BUILD_NOTE, DemoError, SEED, SESSIONS, TIMEOUT, TempLogBuffer, Verified};
+use super::{BUILD_NOTE, DemoError, SEED, SESSIONS, TIMEOUT, Verified, log_changes, single_node, stop};
 use lockstep_api::admin::client::AdminClient;
 use lockstep_api::admin::protocol::{BypassStatus, Command, SetBypass};
 use lockstep_bench::load::report::LoadReport;
 use lockstep_bench::measure::latency::{Summary, us};
 use lockstep_bench::measure::stats::median;
-use lockstep_harness::process::{Ended, VenueError, VenueProcess};
+use lockstep_bench::preset::{Load, Preset};
 use lockstep_runtime::notation::Table;
 use lockstep_runtime::process::signals;
-use lockstep_testkit::venue::{self, VenueDir, VenueOptions};
 use lockstep_xdp::{PacketLoss, VirtualWire};
+use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
 /// Kernel and bypass rounds are interleaved, so that a change in host load affects both.
 const ROUNDS: u32 = 4;
+/// Any port is free in the private namespace.
+const CLIENT_PORT: u16 = 9001;
 /// 1 % packet loss.
 const LOSS_PPM: u32 = 10_000;
 /// Requests per second across all sessions, during packet loss.
@@ -29,8 +31,11 @@ const RATE_PER_S: u64 = 600;
 
 struct Demo {
     wire: VirtualWire,
-    directory: VenueDir,
-    venue: VenueProcess,
+    venue: Preset,
+    address: SocketAddr,
+    /// The session whose latency is measured.
+    lone: Load,
+    traders: Load,
     admin: AdminClient,
     cores: Cores,
 }
@@ -38,40 +43,26 @@ struct Demo {
 pub fn run(binary: &Path, path: &Path, load: Duration) -> Result<(), DemoError> {
     print_line("This demo runs a venue with kernel bypass (AF_XDP) on a pair of virtual NICs.\n");
     let wire = VirtualWire::new(1).map_err(DemoError::Wire)?;
-    let log_buffer = TempLogBuffer::new(path, "bypass");
     let cores = Cores::of_this_machine();
-    let plan = VenueOptions {
-        policy: "local",
-        // An extra session for the latency measurement, which trades a separate symbol.
-        sessions: SESSIONS + 1,
-        symbols: ["AAPL", "MSFT", latency::SYMBOL].map(str::to_owned).into(),
-        more: cores.layout().to_owned(),
-        network: "bypass = \"required\"".to_owned(),
-        listen: format!("{}:0", VirtualWire::VENUE),
-        allow_volatile: true,
-        log_buffer: Some(log_buffer.0.clone()),
-        ..VenueOptions::default()
-    };
-    let directory = VenueDir::create(path, plan)?;
-    venue::format(binary, &directory)?;
-    let venue = directory.start(binary)?;
-    let admin = AdminClient::connect_within(&directory.admin_socket(), TIMEOUT)?;
-    let mut demo = Demo { wire, directory, venue, admin, cores };
+    let address = SocketAddr::new(VirtualWire::VENUE.parse().expect("an IP address"), CLIENT_PORT);
+    let mut venue = single_node(binary, &path.join("venue"))?;
+    venue.nodes[0].move_clients(address)?;
+    venue.set_policy("local")?;
+    venue.set("network.bypass", "\"required\"")?;
+    cores.tune(&mut venue)?;
+    log_changes(&venue);
+    venue.start_nodes()?;
+    let mut traders = wire.as_client(|| venue.prepare_load(binary, SESSIONS + 1)).map_err(DemoError::Wire)??;
+    let lone = Load { logins: traders.logins.split_off(SESSIONS as usize), markets: traders.markets.clone() };
+    let mut demo = Demo { wire, admin: venue.nodes[0].admin()?, venue, address, lone, traders, cores };
     let status = demo.status()?;
     log_line(&format!(
-        "venue on {} with kernel bypass on {} (native XDP: {}, zero copy: {}), pid {}",
-        demo.venue.address,
-        status.interface,
-        status.native,
-        status.zero_copy,
-        demo.venue.id()
+        "venue on {address} with kernel bypass on {} (native XDP: {}, zero copy: {})",
+        status.interface, status.native, status.zero_copy,
     ));
     demo.compare(load / (2 * ROUNDS))?;
     demo.trade_with_losses(load)?;
-    let Ended { status, log, .. } = demo.venue.stop()?;
-    if !status.success() {
-        return Err(VenueError::Ended { status, log }.into());
-    }
+    stop(&mut demo.venue.nodes[0])?;
     print_line("\nResult: passed. Every response arrived exactly once and in order.");
     Ok(())
 }
@@ -128,24 +119,17 @@ impl Demo {
         Ok(())
     }
 
-    fn measure(&self, each: Duration) -> Result<LoadReport, LatencyError> {
-        let directory = &self.directory;
-        let address = self.venue.address;
-        let load = || latency::load(directory, address, SESSIONS + 1, self.cores, each);
-        let loaded = self.wire.as_client(load);
-        let failed = |error| LatencyError::Invalid(vec![format!("namespace: {error}")]);
-        loaded.map_err(failed)?
+    fn measure(&self, each: Duration) -> anyhow::Result<LoadReport> {
+        self.wire.as_client(|| latency::measure(&self.lone, self.address, self.cores, each))?
     }
 
     /// Drops packets in both directions while all sessions trade, then verifies every response.
     fn trade_with_losses(&mut self, load: Duration) -> Result<(), DemoError> {
         print_line(&format!("2. Drop 1 % of the packets in both directions, while {SESSIONS} clients trade."));
         let before = self.status()?;
-        let mut directory = self.directory.clone();
-        directory.plan.symbols.retain(|symbol| symbol != latency::SYMBOL);
-        let address = self.venue.address;
+        let address = self.address;
         let trade = || -> Result<_, DemoError> {
-            let mut flow = directory.flow_of_first(SESSIONS, SEED).map_err(DemoError::of_clients)?;
+            let mut flow = self.traders.flow(SEED).map_err(DemoError::of_clients)?;
             flow.stop_when(signals::stop_requested);
             flow.connect(address, TIMEOUT).map_err(DemoError::of_clients)?;
             let loss = PacketLoss::new(VirtualWire::CLIENT_NIC, LOSS_PPM).map_err(DemoError::Wire)?;

@@ -3,38 +3,23 @@
 //! It shows only the order of magnitude. For real measurements use `lockstep bench`, which has an
 //! open-loop load and a baseline.
 
-use lockstep_bench::load::error::LoadError;
+use super::output::{log_line, print_line, print_table};
+use super::{BUILD_NOTE, DemoError, log_changes, single_node};
+use anyhow::{Result, ensure};
 use lockstep_bench::load::options::{LoadOptions, Pace};
 use lockstep_bench::load::report::LoadReport;
 use lockstep_bench::load::run::run;
-use lockstep_bench::load::schedule::Profile;
-use lockstep_bench::load::stream::{Market, Mix};
-use lockstep_bench::measure::latency::Summary;
+use lockstep_bench::measure::latency::us;
 use lockstep_bench::measure::pauses::Pauses;
-use lockstep_bench::measure::thread::Idle;
-use lockstep_harness::process::VenueError;
-use lockstep_net::DriverKind;
-use lockstep_testkit::venue::{VenueDir, VenueOptions, format};
+use lockstep_bench::measure::thread::{Idle, in_own_thread};
+use lockstep_bench::preset::{HIGH_RATE_LIMIT, Load, ORDER_PATH, Preset};
+use lockstep_runtime::notation::Table;
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
-use thiserror::Error;
 
 const WARM_UP: Duration = Duration::from_millis(300);
 const DURATION: Duration = Duration::from_millis(1000);
-pub const SYMBOL: &str = "DEMO";
-
-#[derive(Debug, Error)]
-pub enum LatencyError {
-    #[error(transparent)]
-    Venue(#[from] VenueError),
-    #[error(transparent)]
-    Load(#[from] LoadError),
-    #[error("login: {0}")]
-    Login(#[from] lockstep_wire::soup::CredentialError),
-    #[error("invalid measurement: {}", .0.join("; "))]
-    Invalid(Vec<String>),
-}
 
 /// Which cores the venue and the load use.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -53,15 +38,12 @@ impl Cores {
         }
     }
 
-    /// The venue's `[[thread]]` tables.
-    pub fn layout(self) -> &'static str {
-        match self {
-            Self::Two => {
-                "[[thread]]\ncore = 1\nidle = \"spin\"\n\
-                 agents = [\"order_entry\", \"sequencer\", \"consensus\", \"journal\", \"engine\", \"stream\"]"
-            }
-            Self::Shared => lockstep_testkit::venue::ONE_THREAD,
+    /// Sets the venue's threads, and a rate limit that one client does not reach.
+    pub fn tune(self, venue: &mut Preset) -> Result<()> {
+        if self == Self::Two {
+            venue.set("thread", &format!(r#"[{{ core = 1, idle = "spin", agents = {ORDER_PATH} }}]"#))?;
         }
+        venue.set_all(&[HIGH_RATE_LIMIT])
     }
 
     pub fn describe(self) -> &'static str {
@@ -72,94 +54,64 @@ impl Cores {
     }
 }
 
-/// One row of the table.
-#[derive(Clone, Debug)]
-pub struct Row {
-    pub policy: &'static str,
-    pub driver: String,
-    pub per_s: u64,
-    pub summary: Summary,
-    pub pauses: Pauses,
+/// Measures a separate venue in the new directory `path`, and prints the table. A failed measurement does not fail the
+/// demo.
+pub fn print(binary: &Path, path: &Path) -> Result<(), DemoError> {
+    let cores = Cores::of_this_machine();
+    log_line(cores.describe());
+    print_line(&format!("\nRound trip of one order at a time, in microseconds{BUILD_NOTE}:"));
+    let mut venue = single_node(binary, path)?;
+    let mut table = Table::new(["policy", "driver", "orders/s", "p50", "p99", "p99.9", "max"]).align_numbers();
+    let mut pauses = Vec::new();
+    for policy in ["durable", "local"] {
+        match measure_policy(&mut venue, policy, cores).map_err(DemoError::from) {
+            Ok((driver, report)) => {
+                let times = [report.all.p50, report.all.p99, report.all.p99_9, report.all.max].map(us);
+                table.row([policy.to_owned(), driver, report.completed_per_s.to_string()].into_iter().chain(times));
+                pauses.push(report.pauses);
+            }
+            Err(DemoError::Interrupted) => return Err(DemoError::Interrupted),
+            Err(error) => {
+                print_line(&format!("  `{policy}` could not be measured. The detailed log says why."));
+                log_line(&error.to_string());
+            }
+        }
+    }
+    print_table(&table);
+    print_line(&format!("  {}", explain(Pauses::sum(pauses.into_iter()))));
+    Ok(())
 }
 
-/// Runs a separate venue in `path` and measures it.
-pub fn measure(
-    binary: &Path,
-    path: &Path,
-    policy: &'static str,
-    cores: Cores,
-    log_buffer: PathBuf,
-    allow_volatile: bool,
-) -> Result<Row, LatencyError> {
-    let plan = VenueOptions {
-        policy,
-        sessions: 1,
-        symbols: vec![SYMBOL.to_owned()],
-        more: cores.layout().to_owned(),
-        allow_volatile,
-        log_buffer: Some(log_buffer),
-        ..VenueOptions::default()
-    };
-    let directory = VenueDir::create(path, plan)?;
-    format(binary, &directory)?;
-    let venue = directory.start(binary)?;
-    let report = load(&directory, venue.address, 1, cores, DURATION)?;
-    let driver = venue.driver.clone();
-    venue.stop()?;
-    Ok(Row { policy, driver, per_s: report.completed_per_s, summary: report.all, pauses: report.pauses })
+/// Restarts the venue with this policy. Returns its network driver, and the figures.
+fn measure_policy(venue: &mut Preset, policy: &str, cores: Cores) -> Result<(String, LoadReport)> {
+    venue.nodes[0].stop()?;
+    venue.set_policy(policy)?;
+    cores.tune(venue)?;
+    log_changes(venue);
+    venue.start_nodes()?;
+    let node = &venue.nodes[0];
+    let report = measure(&venue.prepare_load(&node.binary, 1)?, node.address, cores, DURATION)?;
+    Ok((node.process.as_ref().expect("it has started").driver.clone(), report))
 }
 
 /// One line that explains the table.
-pub fn explain(rows: &[Row]) -> String {
-    let pauses = Pauses::sum(rows.iter().map(|row| row.pauses));
+fn explain(pauses: Pauses) -> String {
     if pauses.count == 0 {
         return "Half of the orders took longer than p50, and 1 in 100 longer than p99.".to_owned();
     }
     format!("These times include pauses of up to {} ms that this host caused.", pauses.longest_ns.div_ceil(1_000_000))
 }
 
-/// Measures a running venue with one session, which trades in the symbol [`SYMBOL`].
-pub fn load(
-    directory: &VenueDir,
-    address: SocketAddr,
-    session: u32,
-    cores: Cores,
-    duration: Duration,
-) -> Result<LoadReport, LatencyError> {
-    let (core, idle) = match cores {
-        Cores::Two => (Some(0), Idle::Spin),
-        Cores::Shared => (None, Idle::Park),
+/// Measures a running venue with the one session of `load`. Nobody else may have an order.
+pub fn measure(load: &Load, address: SocketAddr, cores: Cores, duration: Duration) -> Result<LoadReport> {
+    let parked = load.options(&[address], Pace::Window { requests: 1 }, duration);
+    let parked = LoadOptions { warm_up: WARM_UP, in_flight_max: 64, ..parked };
+    let options = match cores {
+        Cores::Two => LoadOptions { core: Some(0), idle: Idle::Spin, ..parked },
+        Cores::Shared => parked,
     };
-    let options = LoadOptions {
-        address,
-        other_addresses: Vec::new(),
-        driver: DriverKind::Auto,
-        logins: vec![directory.login(session, 0)?],
-        idle_logins: Vec::new(),
-        markets: vec![Market::plain(*b"DEMO    ")], // SYMBOL
-        pace: Pace::Window { requests: 1 },
-        profile: Profile::Even,
-        mix: Mix::default(),
-        seed: 1,
-        warm_up: WARM_UP,
-        duration,
-        in_flight_max: 64,
-        resting_max: 1000,
-        core,
-        idle,
-        policy: directory.plan.policy.to_owned(),
-        server_layout: cores.describe().to_owned(),
-        counters: None,
-        venue_pid: None,
-    };
-    // Use a separate thread, so that the CPU affinity ends with the measurement.
-    let outcome = std::thread::scope(|scope| scope.spawn(|| run(&options)).join());
-    let report = match outcome {
-        Ok(outcome) => outcome?.report,
-        Err(panic) => std::panic::resume_unwind(panic),
-    };
-    if !report.is_valid() {
-        return Err(LatencyError::Invalid(report.invalid));
-    }
+    // The CPU affinity ends with that thread.
+    let report = in_own_thread(|| run(&options))?.report;
+    ensure!(report.is_valid(), "invalid measurement: {}", report.invalid.join("; "));
     Ok(report)
 }

@@ -1,12 +1,12 @@
 //! The files and addresses of `demo --stay`: what `lockstep init --preset continuous` writes, made to fit one host.
 
-use super::{DemoError, TempLogBuffer, market};
+use super::{DemoError, market};
 use crate::password;
 use lockstep_api::config::GatewayConfig;
 use lockstep_harness::child::WithDeadline;
-use lockstep_harness::process::VenueError;
-use lockstep_harness::process::free_addresses;
+use lockstep_harness::process::{VenueError, create_run_dir, free_addresses};
 use lockstep_journal::storage::Volatility;
+use lockstep_runtime::counters::counters_path;
 use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -32,6 +32,30 @@ pub struct Node {
     pub log_buffer: TempLogBuffer,
 }
 
+/// The paths of a log buffer, in `/dev/shm` if that exists, and of the metrics file beside it. Both are removed on
+/// drop.
+#[derive(Debug)]
+pub struct TempLogBuffer(PathBuf, pub PathBuf);
+
+impl TempLogBuffer {
+    /// `path` is the directory of the node's configuration.
+    fn new(path: &Path, name: &str) -> Self {
+        let memory = Path::new("/dev/shm");
+        let file = format!("lockstep-demo-{}-{name}.log", std::process::id());
+        let log_buffer = if memory.is_dir() { memory } else { path }.join(file);
+        let metrics = counters_path(&path.join("data"), Some(&log_buffer));
+        Self(log_buffer, metrics)
+    }
+}
+
+impl Drop for TempLogBuffer {
+    fn drop(&mut self) {
+        // A clean stop has already removed it.
+        let _ = fs::remove_file(&self.0);
+        let _ = fs::remove_file(&self.1);
+    }
+}
+
 pub struct Layout {
     pub binary: PathBuf,
     pub path: PathBuf,
@@ -48,7 +72,7 @@ pub struct Layout {
 impl Layout {
     /// Writes a venue of up to three nodes into the new directory `path`.
     pub fn create(binary: &Path, path: &Path, node_count: usize) -> Result<Self, DemoError> {
-        lockstep_harness::process::create_run_dir(Some(path), "live")?;
+        create_run_dir(Some(path), "live")?;
         let failed = |error| DemoError::Directory { what: "cannot set up", path: path.to_owned(), error };
         let (market_password, hash) = password::generate().map_err(|why| failed(io::Error::other(why.message)))?;
         let mut this = Self {

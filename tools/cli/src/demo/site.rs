@@ -1,12 +1,13 @@
 //! The second part of `lockstep demo --cluster`: all nodes of the primary site are killed, the
 //! standby at another site is force-promoted, and the cluster then fails back.
 
-use super::cluster::{ClusterDemo, wait_for};
+use super::cluster::ClusterDemo;
 use super::output::{log_line, print_line};
 use super::{DemoError, TIMEOUT};
+use lockstep_bench::preset::wait_for;
 use lockstep_harness::child::WithDeadline;
+use lockstep_harness::standby;
 use lockstep_runtime::counters::CounterId;
-use lockstep_testkit::standby;
 use serde_json::Value;
 use std::path::Path;
 use std::process;
@@ -14,20 +15,20 @@ use std::time::Instant;
 
 impl ClusterDemo {
     pub(super) fn fail_site(&mut self, binary: &Path) -> Result<(), DemoError> {
-        let site_of_leader = self.cluster.nodes.len();
-        let standby = self.add_standby(site_of_leader + 1)?;
+        let site_of_leader = self.venue.nodes.len();
+        let standby = self.add_standby()?;
         print_line(&format!("2. Added node {} as a standby for a second site, and let it catch up.", standby + 1));
         self.trade(self.load / 5)?;
         self.flow.drain(TIMEOUT).map_err(DemoError::of_clients)?;
         let old = self.find_leader()?;
-        standby::await_caught_up(&self.cluster, old, standby)?;
+        self.venue.await_converged()?;
         let before = self.flow.totals().disconnects;
-        let mut operator = standby::operator(&self.cluster, standby)?;
-        (0..site_of_leader).try_for_each(|at| self.cluster.kill(at))?;
+        let mut operator = self.venue.nodes[standby].admin()?;
+        (0..site_of_leader).try_for_each(|at| self.venue.nodes[at].kill())?;
         // The standby refuses until it has detected the failure.
         let (started, view) = wait_for("the promotion", || {
             let started = Instant::now();
-            Some((started, lockstep_harness::standby::promote(&mut operator).transpose()?))
+            Some((started, standby::promote(&mut operator).transpose()?))
         })?;
         let sequence = view?.sequence + 1;
         let down = self.flow.wait_down(TIMEOUT);
@@ -46,20 +47,18 @@ impl ClusterDemo {
         self.fail_back(standby)
     }
 
-    /// Adds a standby with this id, and waits until the gateway has learned of it. Returns its index.
-    fn add_standby(&mut self, node: usize) -> Result<usize, DemoError> {
-        let leader = self.find_leader()?;
-        let at = standby::add(&mut self.cluster, leader, node, true)?;
-        self.gateway.authorize(&self.cluster.nodes[at].directory)?;
-        let running = self.cluster.addresses().len() as u64;
-        wait_for("the gateway's connection to the standby", || {
-            (self.gateway.counter(CounterId::GatewayNodesConnected) == running).then_some(at)
-        })
+    /// Adds a standby, and waits until the gateway has learned of it. Returns its index.
+    fn add_standby(&mut self) -> Result<usize, DemoError> {
+        let at = self.venue.add_standby()?;
+        let running = self.venue.running().count() as u64;
+        Ok(wait_for("the gateway's connection to the standby", || {
+            (self.venue.gateway.counter(CounterId::GatewayNodesConnected) == running).then_some(at)
+        })?)
     }
 
     /// Checks that the new site has everything that the old site acknowledged, since the standby had caught up.
     fn check_loss(&self, binary: &Path, old: usize, new: usize) -> Result<(), DemoError> {
-        let data = |at: usize| self.cluster.nodes[at].directory.data();
+        let data = |at: usize| self.venue.nodes[at].data();
         let mut loss = process::Command::new(binary);
         loss.args(["cluster", "loss", "--json"]).arg(data(old));
         let output = loss.arg("--new").arg(data(new)).output_in_time();
@@ -81,12 +80,12 @@ impl ClusterDemo {
 
     /// Failback: a new node at the first site syncs the log, and the cluster switches over to it.
     fn fail_back(&mut self, standby: usize) -> Result<(), DemoError> {
-        let back = self.add_standby(standby + 2)?;
+        let back = self.add_standby()?;
         self.trade(self.load / 5)?;
         self.flow.drain(TIMEOUT).map_err(DemoError::of_clients)?;
-        let mut operator = standby::operator(&self.cluster, standby)?;
+        let mut operator = self.venue.nodes[standby].admin()?;
         let before = self.flow.totals().disconnects;
-        let moved = lockstep_harness::standby::switch(&mut operator, back as u64 + 1)?;
+        let moved = standby::switch(&mut operator, back as u64 + 1)?;
         self.trade(self.load / 5)?;
         self.check_connected(before)?;
         print_line(&format!("4. Added node {} at the first site, and switched back to it.", back + 1));

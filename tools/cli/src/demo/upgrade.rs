@@ -21,7 +21,7 @@ type Step = (&'static str, &'static str, fn(&mut Operator) -> Result<(), DemoErr
 const STEPS: &[Step] = &[
     (
         "Rehearse a limit on order size, by replaying the recorded orders with it.",
-        "What if orders were limited to a quantity of 300? The recorded orders are replayed with and without that limit,\n\
+        "What if orders were limited to 50 million SHIB? The recorded orders are replayed with and without that limit,\n\
          and the results are compared. The venue is not affected.",
         rehearse,
     ),
@@ -44,9 +44,9 @@ const STEPS: &[Step] = &[
         activate,
     ),
     (
-        "Set the limit far too low. The venue sees the rejects, and undoes the change.",
-        "The operator now sets the limit to 1, but with a guard: after more than 50 rejects in 10 s, every node restores the\n\
-         previous limit on its own.",
+        "Set a price limit far too low. The venue sees the rejects, and undoes that.",
+        "The operator now limits prices to 1,000, which is far below that of a bitcoin. But the change has a guard: after more\n\
+         than 50 rejects in 10 s, every node removes the limit on its own.",
         activate_mistake,
     ),
     (
@@ -67,9 +67,11 @@ const STEPS: &[Step] = &[
     ),
 ];
 
+const LIMIT: &str = "quantity_max=50000000 --symbol SHIBUSDT";
+
 const FIRST_RULE: &str = "\
 state volume: number = 0
-reject fat_finger if quantity > 100
+reject fat_finger if quantity > 20_000_000
 next volume = volume + quantity
 ";
 
@@ -79,11 +81,11 @@ const UPGRADED_RULE: &str = "\
 upgrades 1
 state volume: number = 0
 state is_liquid: bool = false
-let limit = if is_liquid then 200 else 100
+let limit = if is_liquid then 40_000_000 else 20_000_000
 reject fat_finger if quantity > limit
 next volume = volume + quantity
-next is_liquid = volume > 10_000
-migrate is_liquid = old.volume > 10_000
+next is_liquid = volume > 1_000_000
+migrate is_liquid = old.volume > 1_000_000
 ";
 
 pub fn run(binary: &Path, path: &Path, arguments: &DemoArguments) -> Result<(), DemoError> {
@@ -113,7 +115,7 @@ pub fn run(binary: &Path, path: &Path, arguments: &DemoArguments) -> Result<(), 
 }
 
 fn rehearse(operator: &mut Operator) -> Result<(), DemoError> {
-    operator.run_on_leader("feature rehearse quantity_max=300")
+    operator.run_on_leader(&format!("feature rehearse {LIMIT}"))
 }
 
 fn upgrade_nodes(operator: &mut Operator) -> Result<(), DemoError> {
@@ -143,13 +145,12 @@ fn upgrade_gateway(operator: &mut Operator) -> Result<(), DemoError> {
 }
 
 fn activate(operator: &mut Operator) -> Result<(), DemoError> {
-    operator.run_on_leader("feature activate quantity_max=300")?;
+    operator.run_on_leader(&format!("feature activate {LIMIT}"))?;
     operator.await_reject()
 }
 
 fn activate_mistake(operator: &mut Operator) -> Result<(), DemoError> {
-    // By default a guard needs rejects from three firms. All clients of the demo belong to one.
-    match operator.run_on_leader("feature activate quantity_max=1 --guard rejects=50/10s,firms=1") {
+    match operator.run_on_leader("feature activate price_max=1000 --guard rejects=50/10s") {
         // The guard can trip before the command has returned, which then fails.
         Err(DemoError::Command { output, .. }) if output.contains("reverted") => {}
         result => result?,

@@ -3,9 +3,16 @@
 use crate::support::process::run;
 use crate::support::wait::wait_until;
 use lockstep_harness::child::WithDeadline;
+use lockstep_journal::log_buffer;
 use lockstep_runtime::counters::{CountersView, counters_path};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+
+/// The log buffers in shared memory whose journal is, or was, below `directory`.
+fn log_buffers(directory: &Path) -> Vec<PathBuf> {
+    let all = log_buffer::list(Path::new(log_buffer::DEFAULT_DIRECTORY)).into_iter();
+    all.filter(|buffer| buffer.directory.starts_with(directory)).map(|buffer| buffer.path).collect()
+}
 
 fn read_log(directory: &Path) -> String {
     std::fs::read_to_string(directory.join("demo.log")).expect("the demo's log")
@@ -23,7 +30,13 @@ fn demo_passes_its_audit_and_names_its_files() {
     for part in ["Killed the venue", "gives the venue's final state", "p99", "Result: passed", "demo.log", directory] {
         assert!(text.contains(part), "{part:?} is missing: {text}");
     }
-    assert!(Path::new(directory).join("data/journal/journal.meta").exists());
+    // Regression: the demo verified a venue without the corrections that every new venue has.
+    let features = run(&["feature", "list", "--dir", &format!("{directory}/venue/data")]).stdout;
+    let features = String::from_utf8_lossy(&features);
+    let wanted =
+        Vec::from_iter(features.lines().filter(|line| line.starts_with("corrections_") || line.starts_with("funds ")));
+    assert!(wanted.len() >= 3 && wanted.iter().all(|line| line.split_whitespace().nth(1) == Some("on")), "{features}");
+    assert!(read_log(directory.as_ref()).contains("changes to the 24/7 preset: "));
     assert!(read_log(directory.as_ref()).contains("state hash"));
     // An existing directory is not changed.
     assert_eq!(run(&["demo", "--dir", directory]).status.code(), Some(1));
@@ -37,7 +50,7 @@ fn a_failed_demo_keeps_its_log() {
     let output = run(&["demo", "--upgrade", "--old-binary", "/bin/false", "--dir", path]);
     assert_eq!(output.status.code(), Some(1), "{output:?}");
     assert!(String::from_utf8_lossy(&output.stdout).contains(path), "{output:?}");
-    assert!(read_log(&directory).contains("Result: failed. `lockstep format` failed"));
+    assert!(read_log(&directory).contains("Result: failed. "));
 }
 
 /// The demo prints what to run next. That must work when pasted. tools/checks/interop/trading.py runs its bot.
@@ -90,15 +103,14 @@ fn interrupted_demo_stops_venue_and_removes_log_buffer() {
         .start()
         .expect("the binary runs");
     let id = demo.id();
-    wait_until("the venue runs", || counters_path(&directory.join("data"), None).exists());
+    wait_until("the venue runs", || !log_buffers(&directory).is_empty());
     lockstep_runtime::process::signals::terminate(id).expect("signal");
     let output = demo.finish().expect("an exit");
     let errors = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(1), "{errors}");
     assert!(errors.contains("interrupted"), "{errors}");
-    assert!(!counters_path(&directory.join("data"), None).exists());
-    let log_buffer = format!("/dev/shm/lockstep-demo-{id}-venue.log");
-    assert!(!Path::new(&log_buffer).exists(), "{log_buffer} was left behind");
+    assert!(!counters_path(&directory.join("venue/data"), None).exists());
+    assert_eq!(log_buffers(&directory), [] as [PathBuf; 0]);
     assert!(!directory.exists());
 }
 
@@ -112,7 +124,7 @@ fn venue_exits_when_demo_is_killed() {
         .stdout(Stdio::null())
         .spawn()
         .expect("the binary runs");
-    let counters = counters_path(&directory.join("data"), None);
+    let counters = counters_path(&directory.join("venue/data"), None);
     let pid = || {
         let sample = CountersView::open(&counters).and_then(|view| view.sample());
         Some(sample.ok()?.process)
@@ -128,10 +140,8 @@ fn venue_exits_when_demo_is_killed() {
         std::fs::read_to_string(&status).map_or(true, |s| s.contains("State:\tZ"))
     });
     std::fs::remove_file(&counters).expect("the metrics file outlives the node");
-    for name in std::fs::read_dir("/dev/shm").into_iter().flatten().flatten() {
-        if name.file_name().to_string_lossy().starts_with(&format!("lockstep-demo-{}-", demo.id())) {
-            std::fs::remove_file(name.path()).expect("remove what the killed demo could not");
-        }
+    for path in log_buffers(&directory) {
+        std::fs::remove_file(path).expect("remove what the killed demo could not");
     }
 }
 
@@ -154,14 +164,14 @@ fn upgrade_demo_replaces_every_binary_on_the_same_connections() {
         "the node runs",
         "the node runs",
         "took over",
-        "quantity_max activated: 999999 -> 300",
-        "reverted by its guard: 1 -> 300",
+        "quantity_max for SHIBUSDT is 50000000",
+        "reverted by its guard: 1000",
         "size.rule is stored as rule 1",
-        "symbol volume AAPL",
+        "symbol volume BTC-USD",
         "error: expected a number, found a bool --> mistake.rule:1:33",
         "liquid.rule is stored as rule 2",
         "with the state migrated from rule 1",
-        "symbol volume is_liquid AAPL",
+        "symbol volume is_liquid BTC-USD",
         "gives each node's final state",
         "orders was lost or duplicated",
         "No client was disconnected",

@@ -97,8 +97,8 @@ impl Operator {
     pub fn write_file(&self, name: &str, text: &str) -> Result<(), DemoError> {
         log_line(&format!("  $ cat {name}"));
         log_output(text);
-        self.demo.cluster.nodes.iter().try_for_each(|node| {
-            let path = node.directory.path.join(name);
+        self.demo.venue.nodes.iter().try_for_each(|node| {
+            let path = node.directory().join(name);
             fs::write(&path, text).map_err(|error| DemoError::Directory { what: "cannot write", path, error })
         })
     }
@@ -176,8 +176,8 @@ impl Operator {
     /// Returns standard output followed by standard error.
     fn execute(&mut self, host: Host, arguments: &str) -> Result<String, DemoError> {
         let directory = match host {
-            Host::Node(at) => &self.demo.cluster.nodes[at].directory.path,
-            Host::Gateway => &self.demo.gateway.path,
+            Host::Node(at) => self.demo.venue.nodes[at].directory(),
+            Host::Gateway => self.demo.venue.gateway.directory(),
         };
         let mut command = Command::new(self.binary.path());
         // The command must find the configuration in its directory, and never that of a real venue.

@@ -31,7 +31,7 @@ fn random_key() -> Result<Zeroizing<[[u8; 16]; 2]>, Fatal> {
 
 /// Writes a file that only its owner may read, and syncs it and its directory. It replaces whatever has that name, and
 /// never follows a link: root may run this in a directory of the node's user.
-fn write_private(path: &Path, content: &[u8]) -> Result<File, Fatal> {
+pub fn write_private(path: &Path, content: &[u8]) -> Result<File, Fatal> {
     let write = || {
         // If this fails, so does the creation.
         let _ = std::fs::remove_file(path);

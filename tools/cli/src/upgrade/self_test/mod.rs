@@ -6,8 +6,11 @@
 
 mod samples;
 
+use crate::setup::write_private;
 use crate::upgrade::scratch::Scratch;
-use lockstep_api::config::Config;
+use lockstep_api::config::{Config, GatewayConfig, HashCost, hash_password, journal_directory};
+use lockstep_harness::process::VenueProcess;
+use lockstep_harness::time_zone::noon_zone;
 use lockstep_journal::directory::read_meta;
 use lockstep_journal::reader::{JournalReader, ReadOptions};
 use lockstep_journal::storage::DirectStorage;
@@ -16,12 +19,11 @@ use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::injected::SELF_TEST_VARIABLE;
 use lockstep_runtime::notation::escaped;
 use lockstep_runtime::platform::ThisMachine;
-use lockstep_testkit::gateway::GatewayDir;
-use lockstep_testkit::venue::{ONE_THREAD, VenueDir, VenueOptions};
 use lockstep_wire::ouch::outbound;
-use lockstep_wire::soup::{FRAME_HEADER_LENGTH, LOGOUT_REQUEST, encode_unsequenced, packet_type};
+use lockstep_wire::soup::{FRAME_HEADER_LENGTH, LOGOUT_REQUEST, Password, encode_unsequenced, packet_type};
 use samples::Sample;
 use std::error::Error;
+use std::fs;
 use std::io::{self, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::os::unix::process::CommandExt;
@@ -51,37 +53,22 @@ pub fn run() -> Result<u64, Fatal> {
 }
 
 fn check(directory: &Path, samples: &[Sample]) -> Checked<()> {
-    let options = VenueOptions {
-        policy: "local",
-        allow_volatile: true,
-        sessions: CLIENTS.len() as u32,
-        open_orders_max: 1024,
-        price_levels_max: 1024,
-        segment_bytes: 2 << 20,
-        network: "connections_max = 16".to_owned(),
-        bounds: "instruments_max = 4".to_owned(),
-        more: format!("[disk]\nwarn_bytes = 0\ncancel_only_bytes = 0\n{ONE_THREAD}"),
-        ..VenueOptions::default()
-    };
-    let venue = VenueDir::create(directory, options)?;
-    let gateway = GatewayDir::for_venue(&directory.join("gateway"), &venue, "")?;
-    lockstep_node::format_journal(&Config::load(&venue.config())?)?;
-    let mut node = venue.spawn_command(this_binary(), &[])?;
-    node.wait_listening()?;
-    // A busy host must not make the requests stale.
-    let settings = format!("nodes = [\"{}\"]\nstale_after = \"20s\"\ngrace = \"30s\"", node.address);
-    std::fs::write(
-        gateway.config(),
-        format!("[network]\nlisten = \"127.0.0.1:0\"\nconnections_max = 16\n[gateway]\n{settings}\n"),
-    )?;
-    let mut relay = gateway.spawn(this_binary())?;
-    relay.wait_listening()?;
+    let password = write_node(directory)?;
+    let config = Config::load(&directory.join("venue.toml"))?;
+    lockstep_node::format_journal(&config)?;
+    let node = start(directory, "serve", "venue.toml")?;
+    fs::write(directory.join("gateway.toml"), include_str!("gateway.toml").replace("NODE", &node.address.to_string()))?;
+    let relay = start(directory, "gateway", "gateway.toml");
+    // The gateway keeps it open, but would leave it behind.
+    let _ = fs::remove_file(GatewayConfig::metrics_file_of(&directory.join("gateway.toml")));
+    let relay = relay?;
+    let journal = journal_directory(&config);
     for ((session, path), process) in CLIENTS.into_iter().zip([&node, &relay]) {
-        let login = format!("L{:6}{:10}{:10}{:>20}", VenueDir::user(session), venue.password, "", 1);
+        let login = format!("LT{session:<5}{password:10}{:10}{:>20}", "", 1);
         let responses = exchange(process.address, &login, samples);
         let responses =
             responses.map_err(|error| format!("a client that connects {path}: {error}; {}", process.log_tail()))?;
-        compare(samples, &records(&venue, SessionId(session), samples.len())?)
+        compare(samples, &records(&journal, SessionId(session), samples.len())?)
             .map_err(|why| format!("sent {path}, {why}"))?;
         if !responses.contains(&outbound::Accepted::TYPE) || !responses.contains(&outbound::Canceled::TYPE) {
             return Err(format!("an order and its cancel that were sent {path} were not acknowledged").into());
@@ -90,14 +77,33 @@ fn check(directory: &Path, samples: &[Sample]) -> Checked<()> {
     Ok(())
 }
 
-/// A command that runs this binary with a cleared environment, so that it cannot notify the service manager of the
+/// Writes the node's configuration and the gateway's key. Returns the password of both sessions.
+fn write_node(directory: &Path) -> Checked<String> {
+    let mut secret = [0; 37];
+    getrandom::fill(&mut secret).map_err(io::Error::from)?;
+    let (key, password) = secret.split_at(32);
+    let password = hex::encode(password);
+    let hash = hash_password(&Password::new(&password)?, HashCost::CHEAP)?;
+    let venue = include_str!("venue.toml").replace("ZONE", noon_zone()).replace("HASH", &hash);
+    fs::write(directory.join("venue.toml"), venue)?;
+    fs::create_dir(directory.join("gateway-keys"))?;
+    for name in ["gateway.key", "gateway-keys/gateway.key"] {
+        write_private(&directory.join(name), key)?;
+    }
+    Ok(password)
+}
+
+/// Runs this binary until it listens. Its environment is cleared, so that it cannot notify the service manager of the
 /// calling process.
-fn this_binary() -> Command {
+fn start(directory: &Path, subcommand: &str, config: &str) -> Checked<VenueProcess> {
     let mut command = Command::new("/proc/self/exe");
     command.arg0(std::env::args_os().next().unwrap_or_default()).env_clear().env(SELF_TEST_VARIABLE, "1");
+    command.args([subcommand, "--end-with-parent", "--config"]).arg(directory.join(config));
     // A Ctrl-C is for the caller alone.
     command.process_group(0);
-    command
+    let mut process = VenueProcess::spawn_logged(&mut command, directory.join(format!("{subcommand}.log")))?;
+    process.wait_listening()?;
+    Ok(process)
 }
 
 /// Logs in, sends every request, and logs out. Returns the type of each sequenced message.
@@ -144,8 +150,8 @@ fn exchange(address: SocketAddr, login: &str, samples: &[Sample]) -> io::Result<
 }
 
 /// The records of a session's requests, once the journal has `count` of them or the end of its connection.
-fn records(venue: &VenueDir, session: SessionId, count: usize) -> Checked<Vec<Vec<u8>>> {
-    let storage = DirectStorage::open(&venue.journal())?;
+fn records(journal: &Path, session: SessionId, count: usize) -> Checked<Vec<Vec<u8>>> {
+    let storage = DirectStorage::open(journal)?;
     let mut reader = JournalReader::concurrent(storage.clone(), &read_meta(&storage)?, ReadOptions::ALL);
     let until = Instant::now() + TIMEOUT;
     let mut records = Vec::new();

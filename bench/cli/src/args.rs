@@ -2,7 +2,6 @@
 
 use clap::Args;
 use clap::builder::RangedU64ValueParser;
-use lockstep_bench::echo::EchoOptions;
 use lockstep_bench::load::options::{IN_FLIGHT_MAX, LoadOptions, Pace, RATE_PER_S_MAX};
 use lockstep_bench::load::schedule::Profile;
 use lockstep_bench::load::stream::{Market, Mix};
@@ -11,7 +10,7 @@ use lockstep_bench::load::terms::Values;
 use lockstep_bench::measure::thread::Idle;
 use lockstep_bench::runner::options::{DAY, OptionError, duration_in, parse_login};
 use lockstep_client::request::symbol;
-use lockstep_net::{DriverKind, Limits};
+use lockstep_net::DriverKind;
 use lockstep_runtime::notation::Decimal;
 use lockstep_wire::ouch::outbound::TradingTerms;
 use lockstep_wire::soup::Login;
@@ -20,7 +19,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 use thiserror::Error;
 
-/// The load, for a venue or for the echo server.
+/// The load. `lockstep-dev` also sends it to an echo server.
 #[derive(Clone, Debug, Args)]
 pub struct LoadArgs {
     /// Requests per second over all sessions (open loop).
@@ -92,17 +91,6 @@ pub struct LoadArgs {
     pub html: Option<PathBuf>,
 }
 
-/// The echo server for the comparison.
-#[derive(Clone, Debug, Args)]
-pub struct ServerArgs {
-    /// Core of the echo server.
-    #[arg(long, value_name = "CORE")]
-    pub server_core: Option<usize>,
-    /// Idle strategy of the echo server.
-    #[arg(long, value_name = "IDLE", value_enum, default_value_t = Idle::Spin)]
-    pub server_idle: Idle,
-}
-
 #[derive(Clone, Debug, Args)]
 pub struct OrderArgs {
     /// OUCH address of the venue, or of any nodes of a cluster, separated by commas; sessions follow the leader.
@@ -124,45 +112,11 @@ pub struct OrderArgs {
     /// Number of additional sessions that only stay logged in. Their users are numbered after the senders.
     #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u64).range(0..=10_000))]
     pub idle_sessions: u64,
-    /// The venue's acknowledgement policy, for the report.
-    #[arg(long, default_value = "not stated")]
-    pub policy: String,
-    /// The venue's thread layout, for the report.
-    #[arg(long, value_name = "TEXT", default_value = "not stated")]
-    pub server_layout: String,
-    /// The venue's metrics file (/dev/shm/lockstep-*.metrics), to report its counters for the measurement.
-    #[arg(long, value_name = "FILE")]
-    pub counters: Option<PathBuf>,
-    /// Number of rounds in which venue and echo server are interleaved; 0 measures only the venue.
-    #[arg(long, value_name = "N", default_value_t = 0)]
-    pub baseline_rounds: usize,
-    /// Number of additional open-loop runs at half of the venue's median throughput.
-    #[arg(long, value_name = "N", default_value_t = 0, requires_all = ["baseline_rounds", "in_flight"])]
-    pub half_rounds: usize,
-    /// Process id of the venue, which is stopped (SIGSTOP) while the echo server is measured.
-    #[arg(long, value_name = "PID")]
-    pub venue_pid: Option<u32>,
-    #[command(flatten)]
-    pub server: ServerArgs,
     #[command(flatten)]
     pub load: LoadArgs,
 }
 
-#[derive(Clone, Debug, Args)]
-pub struct EchoArgs {
-    /// Sessions that send.
-    #[arg(long, value_name = "N", default_value_t = 1)]
-    pub sessions: usize,
-    /// Sessions that only stay logged in.
-    #[arg(long, value_name = "N", default_value_t = 0)]
-    pub idle_sessions: usize,
-    #[command(flatten)]
-    pub server: ServerArgs,
-    #[command(flatten)]
-    pub load: LoadArgs,
-}
-
-/// Why an option of `bench order` or `bench echo` is invalid.
+/// Why an option of `bench order` is invalid.
 #[derive(Debug, Error)]
 pub enum ArgumentError {
     #[error("numbered sessions require --sessions and --login-pattern")]
@@ -264,22 +218,10 @@ impl LoadArgs {
             resting_max: self.resting_max,
             core: self.core,
             idle: self.idle,
-            policy: String::new(),
-            server_layout: String::new(),
+            policy: "unknown".to_owned(),
+            server_layout: "unknown".to_owned(),
             counters: None,
             venue_pid: None,
-        }
-    }
-}
-
-impl ServerArgs {
-    pub(super) fn options(&self, driver: DriverKind, sessions: usize) -> EchoOptions {
-        EchoOptions {
-            address: SocketAddr::from(([127, 0, 0, 1], 0)),
-            driver,
-            core: self.server_core,
-            idle: self.server_idle,
-            limits: Limits { connections_max: u32::try_from(sessions.max(1)).unwrap_or(u32::MAX), ..Limits::default() },
         }
     }
 }

@@ -4,16 +4,14 @@
 //! **Invariant:** nothing here runs once per message, because this crate is optimised for size (decision 0106). Such
 //! loops belong in `bench/suite`.
 
-mod args;
-mod catch_up;
+pub mod args;
 mod failover;
-mod html;
-mod order;
+pub mod html;
+pub mod order;
 mod replicated;
-mod restore;
 
 use anyhow::Result;
-use args::{EchoArgs, OrderArgs};
+use args::OrderArgs;
 use clap::{Args, Subcommand};
 use lockstep_bench::runner::{Output, OutputArgs, Verdict, execute};
 use lockstep_bench::{bypass, jitter, journal, replay};
@@ -39,8 +37,6 @@ enum BenchCommand {
     Replicated(replicated::ReplicatedArgs),
     /// Measure the latency and throughput of a running venue under OUCH load
     Order(Box<OrderArgs>),
-    /// Measure an echo server under the same load, as a baseline
-    Echo(Box<EchoArgs>),
     /// Measure how much time the host steals from a spinning thread
     Jitter(jitter::JitterArgs),
     /// Compare the journal writer with raw writes of the same size and queue depth
@@ -49,10 +45,6 @@ enum BenchCommand {
     Bypass(bypass::BypassArgs),
     /// Measure the failover time that clients see when the leader dies, hangs or transfers leadership
     Failover(failover::FailoverArgs),
-    /// Measure how fast a standby catches up, and what that costs the leader and its clients
-    CatchUp(catch_up::CatchUpArgs),
-    /// Measure the time to restore a venue from its backup (RTO)
-    Restore(restore::RestoreArgs),
     /// Measure how fast a node recovers from its journal
     Replay(replay::ReplayArgs),
 }
@@ -73,14 +65,11 @@ fn ignore_targets(verdict: Verdict) -> Verdict {
 fn run_to(args: &BenchArgs, stdout: &mut dyn Write) -> Result<Verdict> {
     let out = &mut Output { args: &args.output, stdout };
     match &args.command {
-        BenchCommand::Order(args) => order::order(args, out),
-        BenchCommand::Echo(args) => order::echo(args, out),
+        BenchCommand::Order(args) => order::order(&order::options(args)?, &args.load, out),
         BenchCommand::Replicated(args) => out.report("replicated", &replicated::run(args)?),
         BenchCommand::Jitter(args) => out.report("jitter", &jitter::run(args)?),
         BenchCommand::Journal(args) => out.report("journal", &journal::run(args)?),
         BenchCommand::Failover(args) => out.report("failover", &failover::run(args)?),
-        BenchCommand::CatchUp(args) => out.report("catch-up", &catch_up::run(args)?),
-        BenchCommand::Restore(args) => out.report("restore", &restore::run(args)?),
         BenchCommand::Replay(args) => out.report("replay", &replay::run(args)?),
 
         // The echo side runs until Ctrl-C ends the process. The kernel then detaches the XDP program.

@@ -1,7 +1,5 @@
-use super::order::signal_venue;
 use super::*;
 use clap::Parser;
-use lockstep_bench::load::baseline::Subject;
 use lockstep_bench::load::options::Pace;
 use lockstep_bench::measure::thread::Idle;
 use lockstep_net::DriverKind;
@@ -13,6 +11,8 @@ struct Cli {
     #[command(flatten)]
     args: BenchArgs,
 }
+
+const ORDER: &str = "order --address 127.0.0.1:9000 --login a:b";
 
 fn parse(line: &str) -> Result<BenchArgs, String> {
     let words = std::iter::once("bench").chain(line.split_whitespace());
@@ -64,8 +64,8 @@ fn parses_order_options() {
 
 #[test]
 fn each_symbol_can_have_its_own_price_and_quantity() {
-    let markets = |options: &str| match parse(&format!("echo --symbol A,B {options}")).map(|args| args.command) {
-        Ok(BenchCommand::Echo(args)) => args.load.markets(&[]).map_err(|error| error.to_string()),
+    let markets = |options: &str| match parse(&format!("{ORDER} --symbol A,B {options}")).map(|args| args.command) {
+        Ok(BenchCommand::Order(args)) => args.load.markets(&[]).map_err(|error| error.to_string()),
         other => panic!("{other:?}"),
     };
     let own = markets("--price 1,2 --quantity 7").expect("valid");
@@ -75,26 +75,26 @@ fn each_symbol_can_have_its_own_price_and_quantity() {
 
 #[test]
 fn invalid_options_report_expected_form() {
-    let cases = [
+    let cases: [(&str, _); _] = [
         ("order --address 127.0.0.1:9000", "--login"),
         ("order --address 127.0.0.1:9000 --login a", "USER:PASSWORD"),
         ("order --address 127.0.0.1:9000 --login toolong:pw", "toolong:pw"),
         ("order --address nowhere --login a:b", "nowhere"),
-        ("echo --mix 1:2:3", "four weights"),
-        ("echo --mix 0:0:0:0", "not all 0"),
-        ("echo --mix 1:2:3:x", "four weights"),
-        ("echo --duration 2", "not a duration"),
-        ("echo --duration 25h", "from 1ms to 24h"),
+        (&format!("{ORDER} --mix 1:2:3"), "four weights"),
+        (&format!("{ORDER} --mix 0:0:0:0"), "not all 0"),
+        (&format!("{ORDER} --mix 1:2:3:x"), "four weights"),
+        (&format!("{ORDER} --duration 2"), "not a duration"),
+        (&format!("{ORDER} --duration 25h"), "from 1ms to 24h"),
         ("journal --size 1KiB", "from 1MiB to 512MiB"),
-        ("echo --driver kqueue", "choose auto, io_uring or epoll"),
-        ("echo --symbol TOOLONGSYMBOL", "1 to 8"),
-        ("echo --rate 1 --in-flight 1", "cannot be used with"),
-        ("echo --rate 0", "1..=50000000"),
-        ("echo --in-flight 0", "1..=1048576"),
-        ("echo --in-flight-max 0", "1..=1048576"),
-        ("echo --profile bursts:0", "bursts:N"),
-        ("echo --sweep 5:4", "FROM:TO"),
-        ("echo --sweep 1:2 --rate 5", "cannot be used with"),
+        (&format!("{ORDER} --driver kqueue"), "choose auto, io_uring or epoll"),
+        (&format!("{ORDER} --symbol TOOLONGSYMBOL"), "1 to 8"),
+        (&format!("{ORDER} --rate 1 --in-flight 1"), "cannot be used with"),
+        (&format!("{ORDER} --rate 0"), "1..=50000000"),
+        (&format!("{ORDER} --in-flight 0"), "1..=1048576"),
+        (&format!("{ORDER} --in-flight-max 0"), "1..=1048576"),
+        (&format!("{ORDER} --profile bursts:0"), "bursts:N"),
+        (&format!("{ORDER} --sweep 5:4"), "FROM:TO"),
+        (&format!("{ORDER} --sweep 1:2 --rate 5"), "cannot be used with"),
         ("order --address 127.0.0.1:9000 --sessions 2", "--login-pattern"),
         ("order --address 127.0.0.1:9000 --login-pattern A%:b", "--sessions"),
         ("jitter --duration 0s", "from 1ms to 24h"),
@@ -140,82 +140,4 @@ fn idle_sessions_are_numbered_after_the_senders() {
     };
     let error = args.idle().expect_err("no pattern").to_string();
     assert!(error.contains("--login-pattern"), "{error}");
-}
-
-/// Checks only the content of the files, not whether the run was valid.
-#[test]
-fn run_writes_html_report_and_interval_log() {
-    let directory = tempfile::tempdir().expect("temporary directory");
-    let path = |name: &str| directory.path().join(name);
-    let line = format!(
-        "echo --sessions 3 --rate 2000 --profile bursts:10 --warm-up 20ms --duration 200ms --idle park \
-         --server-idle park --html {} --hlog {}",
-        path("run.html").display(),
-        path("run.hlog").display()
-    );
-    run_to(&parse(&line).expect("valid"), &mut Vec::new()).expect("run");
-    let log = std::fs::read_to_string(path("run.hlog")).expect("written");
-    let lines = log.lines().filter(|line| line.contains("HISTFAAA"));
-    assert_eq!(lines.count(), 20, "{log}");
-    let page = std::fs::read_to_string(path("run.html")).expect("written");
-    assert_page(&page);
-    assert!(page.contains("in bursts of 10"), "{page}");
-}
-
-/// Checks that the page is complete, has four charts with content, and needs no other files or scripts.
-fn assert_page(page: &str) {
-    assert!(page.starts_with("<!DOCTYPE html>") && page.ends_with("</html>\n"));
-    assert_eq!(page.matches("<svg ").count(), 4);
-    for chart in page.split("<svg ").skip(1) {
-        // The legend has one mark in the first series' colour. Any other is data.
-        assert!(chart.matches("#1F5FA8").count() > 1, "an empty chart: {chart}");
-    }
-    let foreign = page.replace("http://www.w3.org/2000/svg", "");
-    for word in ["http", "<script", "<link", "<img", "src=", "url(", "@import"] {
-        assert!(!foreign.contains(word), "the page refers to {word}");
-    }
-}
-
-/// Regression: on a busy machine, a sweep over one echo server ended in a connection reset. The
-/// server allowed one connection, and had not yet detected that the previous step's was closed.
-#[test]
-fn a_sweep_from_the_command_line() {
-    let directory = tempfile::tempdir().expect("temporary directory");
-    let path = |name: &str| directory.path().join(name);
-    let line = format!(
-        "echo --sweep 200:450 --warm-up 20ms --duration 100ms --idle park --server-idle park --json --html {}",
-        path("sweep.html").display()
-    );
-    let mut out = Vec::new();
-    let verdict = run_to(&parse(&line).expect("valid"), &mut out).expect("run");
-    let report: serde_json::Value = serde_json::from_slice(&out).expect("one JSON object");
-    // The later steps depend on the host. `calibration.rs` tests them in simulated time.
-    assert_eq!(report["steps"][0]["offered_per_s"], 200);
-    assert!(verdict == Verdict::Invalid || report["knee_per_s"].as_u64() > Some(0), "{report}");
-    assert_page(&std::fs::read_to_string(path("sweep.html")).expect("written"));
-}
-
-#[test]
-fn an_echo_run_from_the_command_line_is_complete() {
-    let directory = tempfile::tempdir().expect("temporary directory");
-    let prefix = directory.path().join("baseline");
-    let line = format!(
-        "echo --sessions 2 --idle-sessions 1 --rate 1000 --warm-up 20ms --duration 100ms --idle park \
-         --server-idle park --json --hgrm {}",
-        prefix.display()
-    );
-    // Whether the run is valid depends on the machine's other load. It must run and write its files.
-    let mut out = Vec::new();
-    run_to(&parse(&line).expect("valid"), &mut out).expect("run");
-    let report: serde_json::Value = serde_json::from_slice(&out).expect("one JSON object");
-    assert_eq!(report["counts"]["sent"], 120);
-    assert_eq!(report["idle_sessions"], 1);
-    assert!(directory.path().join("baseline-all.hgrm").exists());
-}
-
-#[test]
-fn a_venue_that_cannot_be_stopped_is_an_error() {
-    assert!(signal_venue(None, Subject::Baseline).is_ok());
-    // Process ids are always far below this one.
-    assert!(signal_venue(Some(1 << 30), Subject::Baseline).is_err());
 }

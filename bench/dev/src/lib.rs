@@ -4,6 +4,7 @@
 
 mod binary;
 mod book;
+mod catch_up;
 mod codec;
 mod cost;
 mod engine;
@@ -12,10 +13,11 @@ mod fix;
 pub mod itch;
 pub mod local;
 pub mod market;
+mod order;
 mod path;
 mod pauses;
+mod recovery;
 mod replay_market;
-mod start;
 mod ticks;
 pub mod trial_client;
 mod wire;
@@ -26,6 +28,7 @@ pub use cost::count_allocations_with;
 use anyhow::Result;
 use clap::{Parser, Subcommand};
 use lockstep_bench::runner::{Output, OutputArgs, Verdict};
+use recovery::{restore, start};
 use std::io::Write;
 
 /// Benches for developers of Lockstep
@@ -44,20 +47,28 @@ pub struct Arguments {
 enum Command {
     /// Measure the order book in isolation
     Book(book::BookArgs),
+    /// Measure how fast a standby catches up, and what that costs the leader and its clients
+    CatchUp(catch_up::CatchUpArgs),
     /// Measure the encoding and decoding of one message
     Codec(codec::CodecArgs),
+    /// Measure an echo server under the load of `order`, as a baseline
+    Echo(Box<order::EchoArgs>),
     /// Measure the state machine, from records to OUCH messages
     Engine(engine::EngineArgs),
     /// Check the market data feed against its design targets
     Feed(feed::FeedArgs),
     /// Measure the FIX translator's processor time per order, and its latency against a byte relay
     Fix(fix::FixArgs),
+    /// Measure a running venue as `lockstep bench order` does, against an echo server or with its counters
+    Order(Box<order::OrderArgs>),
     /// Pass requests through a simulated cluster of the continuous preset, for the instruction ratchet
     Path(path::PathArgs),
     /// Measure how long each record, admin command and timer stops matching in a large venue
     Pauses(pauses::PausesArgs),
     /// Replay LOBSTER or ITCH files through a venue and check every response
     ReplayMarket(replay_market::ReplayMarketArgs),
+    /// Measure the time to restore a venue from its backup (RTO)
+    Restore(restore::RestoreArgs),
     /// Compare the start-up time from a snapshot of the previous release and of this one
     Start(start::StartArgs),
     /// Measure how long a tuned node or gateway holds one order, from wire to wire; needs root
@@ -69,13 +80,17 @@ pub fn run(arguments: &Arguments, stdout: &mut dyn Write) -> Result<Verdict> {
     let out = &mut Output { args: &arguments.output, stdout };
     match &arguments.command {
         Command::Book(args) => out.report("book", &book::run(args)?),
+        Command::CatchUp(args) => out.report("catch-up", &catch_up::run(args)?),
         Command::Codec(args) => out.report("codec", &codec::run(args)?),
+        Command::Echo(args) => order::echo(args, out),
         Command::Engine(args) => out.report("engine", &engine::run(args)?),
         Command::Feed(args) => feed::run(args, out),
         Command::Fix(args) => out.report("fix", &fix::run(args)?),
+        Command::Order(args) => order::order(args, out),
         Command::Path(args) => out.report("path", &path::run(args)?),
         Command::Pauses(args) => out.report("pauses", &pauses::run(args)?),
         Command::ReplayMarket(args) => replay_market::run(args, out),
+        Command::Restore(args) => out.report("restore", &restore::run(args)?),
         Command::Start(args) => out.report("start", &start::run(args)?),
         Command::Wire(args) => out.report("wire", &wire::run(args)?),
     }

@@ -9,7 +9,6 @@ pub mod cluster_baseline;
 pub mod echo;
 #[cfg(test)]
 mod echo_tests;
-pub mod generated;
 pub mod jitter;
 pub mod journal;
 pub mod load;

@@ -1,10 +1,11 @@
-//! `bench replay`: measures how fast a node recovers from a journal without a snapshot.
+//! `bench replay`: measures how fast a node of the 24/7 preset recovers from a journal without a snapshot.
 //!
 //! The journal is written first, by the real appender, log buffer, writer and segments. Each round then runs the node's
 //! own recovery twice: *rebuild* writes the stream files, as after a reboot, and *restart* continues them.
 
 pub mod builder;
 pub mod flow;
+mod seed;
 
 use crate::measure::setting::Setting;
 use crate::measure::stats::{median, per_second};
@@ -15,7 +16,7 @@ use crate::runner::{Report, file_error, progress};
 use anyhow::{Result, ensure};
 use builder::{BuildOptions, JournalBuilder};
 use clap::Args;
-use flow::{Flow, FlowOptions};
+use flow::Flow;
 use lockstep_api::config::{Config, JOURNAL_DIRECTORY};
 use lockstep_core::StateMachine;
 use lockstep_harness::model::options::LIVE_ORDERS_MAX;
@@ -59,6 +60,20 @@ pub struct ReplayArgs {
     /// Pin to this core.
     #[arg(long, value_name = "CORE")]
     pub core: Option<usize>,
+}
+
+impl ReplayArgs {
+    fn size(&self) -> JournalSize {
+        JournalSize { records: self.records, live_orders: self.live_orders, seed: self.seed }
+    }
+}
+
+/// What a generated journal contains. The fields are those of [`ReplayArgs`].
+#[derive(Clone, Copy, Debug)]
+pub struct JournalSize {
+    pub records: u64,
+    pub live_orders: u32,
+    pub seed: u64,
 }
 
 /// One pass's time in each round.
@@ -173,7 +188,7 @@ pub fn run(arguments: &ReplayArgs) -> Result<ReplayReport> {
 
 fn run_in(arguments: &ReplayArgs, directory: &Path) -> Result<ReplayReport> {
     let mut counts = EventCounts::default();
-    let (expected, tail) = make(arguments, directory, &mut counts)?;
+    let (expected, tail, changes) = make(seed::PRESET, arguments.size(), directory, &mut counts)?;
     let config = config(directory)?;
     let mut rebuild = Vec::new();
     let mut restart = Vec::new();
@@ -201,34 +216,43 @@ fn run_in(arguments: &ReplayArgs, directory: &Path) -> Result<ReplayReport> {
         restart: Pass::of(&restart, records, bytes),
         state_hash: hex::encode(expected.state_hash()),
         digest: format!("{:016x}", expected.digest()),
-        setting: Setting::new("none", "local", &layout),
+        setting: Setting::new("none", "local", &layout).with_changes(changes),
     })
 }
 
-/// Creates the journal in `directory/journal`. Returns the resulting state, and the end of the log.
-fn make(arguments: &ReplayArgs, directory: &Path, counts: &mut EventCounts) -> Result<(StateMachine, LogTail)> {
+/// Writes a journal into the new data directory `directory`. `preset` is the text of the 24/7 preset; with that of an
+/// earlier release, that release can read the journal. Returns the changes to the preset.
+pub fn generate(preset: &str, size: JournalSize, directory: &Path) -> Result<Vec<String>> {
+    fs::create_dir_all(directory).map_err(file_error(directory))?;
+    let (.., changes) = make(preset, size, directory, &mut EventCounts::default())?;
+    keep_only_journal(directory).map_err(file_error(directory))?;
+    Ok(changes)
+}
+
+/// Creates the journal in `directory/journal`. Returns the resulting state, the end of the log, and the changes to the
+/// preset.
+fn make(
+    preset: &str,
+    size: JournalSize,
+    directory: &Path,
+    counts: &mut EventCounts,
+) -> Result<(StateMachine, LogTail, Vec<String>)> {
     let mut builder = JournalBuilder::create(&BuildOptions {
         directory: directory.join(JOURNAL_DIRECTORY),
         log_buffer: directory.join("log-buffer"),
         segment_data_length: SEGMENT_DATA_LENGTH,
         ring_length: RING_LENGTH,
     })?;
-    let default = FlowOptions::default();
-    let mut flow = Flow::new(FlowOptions {
-        seed: arguments.seed,
-        live_orders: arguments.live_orders,
-        // The number of orders varies around its target.
-        open_orders_max: default.open_orders_max.max(arguments.live_orders / 4 * 5),
-        ..default
-    });
-    flow.open(&mut builder, counts)?;
+    let changes = seed::write(&mut builder, preset, size.live_orders)?;
+    let mut flow = Flow::new(size.seed, seed::SESSIONS, seed::instruments(size.live_orders))?;
+    flow.log_in(&mut builder, counts)?;
     loop {
         let tail = *builder.tail();
         let done = tail.next_sequence - 1;
-        if done >= arguments.records {
-            return Ok((builder.stop()?, tail));
+        if done >= size.records {
+            return Ok((builder.stop()?, tail, changes));
         }
-        flow.batch(&mut builder, arguments.records - done, counts)?;
+        flow.batch(&mut builder, size.records - done, counts)?;
     }
 }
 
@@ -323,9 +347,10 @@ mod tests {
         assert!(report.replaced > 500, "{report}");
         assert!(report.rejected < 20_000 / 50, "{report}");
         assert!((100..2_000).contains(&report.open_orders), "{report}");
+        assert!(report.setting.changes.as_ref().is_some_and(|changes| changes.len() == 1), "{report}");
         // The same seed gives the same records.
         let again = tempfile::tempdir().unwrap();
-        let (machine, _) = make(&arguments, again.path(), &mut EventCounts::default()).unwrap();
+        let (machine, ..) = make(seed::PRESET, arguments.size(), again.path(), &mut EventCounts::default()).unwrap();
         assert_eq!(hex::encode(machine.state_hash()), report.state_hash);
     }
 }

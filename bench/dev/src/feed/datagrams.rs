@@ -2,7 +2,7 @@
 
 use super::FeedArgs;
 use super::trace::{self, Traced};
-use super::venue::Venue;
+use super::venue::{Venue, changes};
 use anyhow::Result;
 use lockstep_bench::measure::clock::Clock;
 use lockstep_bench::measure::setting::Setting;
@@ -51,7 +51,8 @@ pub fn run(args: &FeedArgs, dir: &Path) -> Result<DatagramsReport> {
             "epoll",
             "local; replicated in a cluster",
             "nodes and clients on one machine, parked threads",
-        ),
+        )
+        .with_changes(changes(venues.iter().map(|(_, venue, _)| venue))),
         rate_per_s: args.rate(),
         placements: venues.iter().map(|(name, _, traced)| Placement::new(name, traced)).collect(),
     })

@@ -4,7 +4,7 @@
 //! thread counts, and only in user space.
 
 use super::FeedArgs;
-use super::venue::{Venue, check_complete};
+use super::venue::{Venue, changes, check_complete};
 use anyhow::{Context, Result, bail, ensure};
 use lockstep_bench::load::options::Pace;
 use lockstep_bench::load::run::run_traced;
@@ -58,7 +58,7 @@ pub fn run(args: &FeedArgs, dir: &Path) -> Result<InstructionsReport> {
         }
     }
     let setting = Setting::new("epoll", "local", "one parked thread for the order path, under callgrind");
-    Ok(InstructionsReport { setting, windows })
+    Ok(InstructionsReport { setting: setting.with_changes(changes([&off.venue, &on.venue])), windows })
 }
 
 struct Profiled {
@@ -76,21 +76,19 @@ impl Profiled {
         command
             .args(["--tool=callgrind", "--separate-threads=yes", "--compress-strings=no", "--fair-sched=yes"])
             .arg(format!("--callgrind-out-file={}/profile", profiles.display()))
-            .arg(&venue.binary);
-        let mut process = venue.nodes[0]
-            .directory
-            .spawn_command(command, &[])
-            .map_err(|error| anyhow::anyhow!("cannot run valgrind: {error}; install it"))?;
+            .arg(&venue.preset.nodes[0].binary);
+        let process = venue.preset.nodes[0].spawn(command, &[]);
+        let process = process.map_err(|error| anyhow::anyhow!("cannot run valgrind: {error}; install it"))?;
         // Under callgrind, a debug binary needs some 15 s of processor time to start.
         process.wait_listening_for(4 * START_MAX)?;
         let pid = process.id();
-        venue.nodes[0].process = Some(process);
+        venue.prepare_load()?;
         Ok(Self { venue, pid, profiles })
     }
 
     /// Returns the instructions per request of one run, including its login and its clean-up.
     fn measure(&self, args: &FeedArgs, requests: usize) -> Result<u64> {
-        let options = self.venue.load(1..=1, Pace::Window { requests }, args.duration())?;
+        let options = self.venue.load(0..1, 0, Pace::Window { requests }, args.duration());
         let published = self.venue.wait_published()?;
         self.dump()?;
         let outcome = run_traced(&options, Clock::start(), 0)?;

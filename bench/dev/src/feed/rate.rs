@@ -4,7 +4,7 @@
 //! of its thread's CPU time, while it followed a saturated cluster.
 
 use super::FeedArgs;
-use super::venue::{PUBLISHER_THREAD, SESSIONS, Venue, check_complete};
+use super::venue::{PUBLISHER_THREAD, SESSIONS, Venue, changes, check_complete};
 use anyhow::{Context, Result};
 use lockstep_bench::load::options::Pace;
 use lockstep_bench::load::run::run as run_load;
@@ -59,15 +59,16 @@ pub fn run(args: &FeedArgs, dir: &Path) -> Result<RateReport> {
         }
     }
     Ok(RateReport {
-        setting: Setting::new("epoll", "replicated", "three nodes and the clients on one machine, parked threads"),
+        setting: Setting::new("epoll", "replicated", "three nodes and the clients on one machine, parked threads")
+            .with_changes(changes([&off, &on])),
         runs,
-        datagrams_dropped: on.nodes[0].counter(CounterId::FeedDatagramsDropped),
+        datagrams_dropped: on.preset.nodes[0].counter(CounterId::FeedDatagramsDropped),
     })
 }
 
 /// Returns the completed requests per second.
 fn saturate(args: &FeedArgs, venue: &Venue, requests: usize) -> Result<u64> {
-    let outcome = run_load(&venue.load(1..=SESSIONS, Pace::Window { requests }, args.duration())?)?;
+    let outcome = run_load(&venue.load(0..SESSIONS as usize, 0, Pace::Window { requests }, args.duration()))?;
     check_complete(&outcome)?;
     Ok(outcome.report.completed_per_s)
 }
@@ -75,7 +76,7 @@ fn saturate(args: &FeedArgs, venue: &Venue, requests: usize) -> Result<u64> {
 /// The publisher's messages, datagrams and ns of CPU time, once it has caught up.
 fn publisher_totals(venue: &Venue) -> Result<[u64; 3]> {
     let messages = venue.wait_published()?;
-    let node = &venue.nodes[0];
+    let node = &venue.preset.nodes[0];
     let process = node.process.as_ref().context("the node is down")?;
     let cpu_ns = cpu_time_ns(process.id(), PUBLISHER_THREAD)?;
     Ok([messages, node.counter(CounterId::FeedDatagrams), cpu_ns])

@@ -13,8 +13,8 @@ use std::os::fd::OwnedFd;
 use tungstenite::protocol::WebSocketConfig;
 use tungstenite::{Error, Message, WebSocket};
 
-/// The product ids of [`SYMBOLS`](super::venue::SYMBOLS).
-pub const PRODUCTS: [&str; 2] = ["DEMO-XXX", "BUSY-XXX"];
+/// The first two markets of the preset: one whose orders are measured, and one for background load.
+pub const PRODUCTS: [&str; 2] = ["BTC-USD", "ETH-BTC"];
 
 /// The last ITCH number that a message reflects, and when it arrived.
 #[derive(Clone, Copy, Debug)]

@@ -20,6 +20,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 const PARK_MAX: Duration = Duration::from_millis(20);
+/// The other messages, such as a new reference price, belong to no single request.
+const ORDER_MESSAGES: [u8; 4] =
+    [itch::AddOrder::TYPE, itch::OrderDelete::TYPE, itch::OrderReplace::TYPE, itch::OrderExecuted::TYPE];
 
 /// A measured request. Times are in ns of the caller's clock.
 #[derive(Clone, Copy, Debug)]
@@ -38,7 +41,7 @@ struct Arrival {
 }
 
 pub fn run(args: &FeedArgs, venue: &Venue, clock: Clock) -> Result<Vec<Traced>> {
-    let options = venue.load(1..=1, Pace::Rate { per_s: args.rate() }, args.duration())?;
+    let options = venue.load(0..1, 0, Pace::Rate { per_s: args.rate() }, args.duration());
     let capacity = (args.rate() * (args.duration().as_secs() + 2)) as usize + options.resting_max;
     let mut feed = subscribe(venue)?;
     let expected = AtomicUsize::new(usize::MAX);
@@ -59,7 +62,7 @@ pub fn run(args: &FeedArgs, venue: &Venue, clock: Clock) -> Result<Vec<Traced>> 
 fn subscribe(venue: &Venue) -> Result<Subscriber> {
     let group = venue.group.context("the venue has no feed")?;
     let sockets = MulticastSockets::join(&[group], Ipv4Addr::LOCALHOST)?;
-    let mut feed = Subscriber::open(Subscription::multicast(&[venue.nodes[0].feed]))?.with_multicast(sockets);
+    let mut feed = Subscriber::open(Subscription::multicast(&[venue.feed()?]))?.with_multicast(sockets);
     let until = Instant::now() + TIMEOUT;
     while !feed.is_in_sync() {
         ensure!(Instant::now() < until, "cannot subscribe: {:?}", feed.handler().last_failure());
@@ -69,7 +72,7 @@ fn subscribe(venue: &Venue) -> Result<Subscriber> {
     Ok(feed)
 }
 
-/// Collects the messages of the first instrument until there are `expected`.
+/// Collects the order messages of the first instrument until there are `expected`.
 fn receive(
     feed: &mut Subscriber,
     clock: Clock,
@@ -83,6 +86,7 @@ fn receive(
         feed.wait(PARK_MAX);
         feed.poll(|event| {
             if let FeedEvent::Message { number, payload } = event
+                && ORDER_MESSAGES.contains(&payload[0])
                 && Message::parse(payload).is_ok_and(|message| message.header().locate == 1)
             {
                 arrivals.push(Arrival { number, kind: payload[0], at_ns: clock.now_ns() });

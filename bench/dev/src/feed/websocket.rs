@@ -6,7 +6,7 @@
 use super::FeedArgs;
 use super::subscribers::{PRODUCTS, Readers, Subscriber};
 use super::trace::{self, Traced};
-use super::venue::{SYMBOLS, TIMEOUT, Venue, wait_for};
+use super::venue::{TIMEOUT, Venue, wait_for};
 use anyhow::{Context, Result};
 use lockstep_bench::load::options::Pace;
 use lockstep_bench::load::run::run as run_load;
@@ -62,8 +62,8 @@ struct Stalled {
 pub fn run(args: &FeedArgs, dir: &Path) -> Result<WebsocketReport> {
     lockstep_node::descriptors::raise(u64::from(args.subscribers) + 256)?;
     let venue = Venue::create(args, &dir.join("node"), false, true)?.start(0)?;
-    let mut process = Command::new(&venue.binary)
-        .args(["feed", "--listen", "127.0.0.1:0", "--upstream", &venue.nodes[0].feed.to_string()])
+    let mut process = Command::new(&venue.preset.nodes[0].binary)
+        .args(["feed", "--listen", "127.0.0.1:0", "--upstream", &venue.feed()?.to_string()])
         .args(["--backlog-max", &format!("{}KiB", args.backlog_max >> 10)])
         .start()?;
     let address = process.wait_for_line("listening on ")?;
@@ -84,7 +84,8 @@ pub fn run(args: &FeedArgs, dir: &Path) -> Result<WebsocketReport> {
             "epoll",
             "local",
             "a node, `lockstep feed` and all clients on one machine, parked threads",
-        ),
+        )
+        .with_changes(venue.preset.changes()),
         rate_per_s: args.rate(),
         readers: all.len(),
         messages: all.iter().map(|it| it.messages).sum(),
@@ -136,8 +137,7 @@ fn measure(args: &FeedArgs, venue: &Venue, readers: &mut Readers, clock: Clock) 
 fn overflow(args: &FeedArgs, venue: &Venue) -> Result<()> {
     let wanted = (args.backlog_max + BUFFER_BYTES_MAX) / BYTES_PER_REQUEST_MIN;
     let per_s = ((wanted as f64 / args.duration().as_secs_f64()) as u64).clamp(1, 10_000);
-    let mut options = venue.load(2..=2, Pace::Rate { per_s }, args.duration())?;
-    options.markets[0].symbol = *SYMBOLS[1];
+    let mut options = venue.load(1..2, 1, Pace::Rate { per_s }, args.duration());
     options.mix = Mix { enter: 0, cancel: 0, replace: 0, cross: 1 };
     let mut completed = 0;
     while completed < wanted {

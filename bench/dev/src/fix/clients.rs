@@ -1,19 +1,20 @@
 //! A blocking client that is timed in the same way for both protocols, and the byte relay of the baseline.
 
 use anyhow::{Result, bail, ensure};
-use lockstep_client::request::{LimitOrder, REQUEST_LENGTH_MAX, TimeInForce, encode_enter, symbol};
+use lockstep_bench::load::stream::Market;
+use lockstep_client::request::{LimitOrder, REQUEST_LENGTH_MAX, TimeInForce, encode_enter};
 use lockstep_client::{Price, Side};
-use lockstep_record::Quantity;
 use lockstep_runtime::notation::utc::Utc;
-use lockstep_testkit::venue::VenueDir;
 use lockstep_wire::ouch::outbound;
+use lockstep_wire::soup::Login;
 use lockstep_wire::soup::{ClientSession, LOGIN_REQUEST_FRAME_LENGTH, encode_unsequenced, packet_type};
 use rustix::event::{PollFd, PollFlags, poll};
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::time::{Duration, Instant, SystemTime};
 
-pub const SYMBOL: &str = "DEMO";
+/// The preset's first market in FIX: the symbol, and a quantity and a price like those of `admin prepare-load`.
+const FIX_MARKET: &str = "55=BTC-USD|38=0.001|44=100000";
 const TIMEOUT: Duration = Duration::from_secs(60);
 const READ_BYTES: usize = 64 << 10;
 
@@ -39,23 +40,25 @@ enum Kind {
 pub struct Client {
     protocol: Protocol,
     user: String,
+    market: Market,
     stream: TcpStream,
     unread: Vec<u8>,
     orders: u32,
 }
 
 impl Client {
-    pub fn log_on(protocol: Protocol, address: SocketAddr, directory: &VenueDir, session: u32) -> Result<Self> {
+    pub fn log_on(protocol: Protocol, address: SocketAddr, login: &Login, market: Market) -> Result<Self> {
         let stream = TcpStream::connect(address)?;
         stream.set_nodelay(true)?;
         stream.set_read_timeout(Some(TIMEOUT))?;
-        let mut this = Self { protocol, user: format!("T{session}"), stream, unread: Vec::new(), orders: 0 };
+        let text = |bytes: &[u8]| String::from_utf8_lossy(bytes.trim_ascii_end()).into_owned();
+        let mut this =
+            Self { protocol, user: text(login.user.as_bytes()), market, stream, unread: Vec::new(), orders: 0 };
         let logon = match protocol {
-            Protocol::Fix => this.encode_fix(LOGON, &format!("98=0|108=300|554={}|", directory.password)),
+            Protocol::Fix => this.encode_fix(LOGON, &format!("98=0|108=300|554={}|", text(login.password.as_bytes()))),
             Protocol::Ouch => {
                 let mut packet = [0; LOGIN_REQUEST_FRAME_LENGTH];
-                let length =
-                    ClientSession::new(0, Default::default()).log_in(&directory.login(session, 0)?, 0, &mut packet);
+                let length = ClientSession::new(0, Default::default()).log_in(login, 0, &mut packet);
                 let length = length.expect("a first login");
                 packet[..length].to_vec()
             }
@@ -87,17 +90,15 @@ impl Client {
     fn encode_order(&self, side: Side) -> Vec<u8> {
         if let Protocol::Fix = self.protocol {
             let side = if side == Side::Buy { 1 } else { 2 };
-            return self.encode_fix(
-                NEW_ORDER_SINGLE,
-                &format!("11=order-{}|55={SYMBOL}|54={side}|38=100|40=2|44=1|", self.orders),
-            );
+            return self
+                .encode_fix(NEW_ORDER_SINGLE, &format!("11=order-{}|{FIX_MARKET}|54={side}|40=2|", self.orders));
         }
         let order = LimitOrder {
             user_ref: self.orders,
             side,
-            quantity: Quantity(100),
-            symbol: symbol(SYMBOL).expect("a valid symbol"),
-            price: Price(10_000),
+            quantity: self.market.quantity,
+            symbol: self.market.symbol,
+            price: Price(self.market.price.cast_signed()),
             time_in_force: TimeInForce::Day,
         };
         let mut message = [0; REQUEST_LENGTH_MAX];

@@ -10,16 +10,12 @@ use clap::{Args, value_parser};
 use clients::{Client, Protocol};
 use lockstep_bench::measure::setting::Setting;
 use lockstep_bench::measure::stats::{median, per_second};
+use lockstep_bench::preset::{HIGH_RATE_LIMIT, Load, Preset, SELF_TRADES};
 use lockstep_bench::runner::options::DirArgs;
 use lockstep_bench::runner::table::{cells, list, report_table};
 use lockstep_bench::runner::{Report, Target, file_error, progress};
 use lockstep_harness::child::WithDeadline;
-use lockstep_harness::process::free_addresses;
-use lockstep_journal::storage::Volatility;
-use lockstep_testkit::gateway::GatewayDir;
-use lockstep_testkit::venue::{self, ONE_THREAD, VenueDir, VenueOptions};
 use serde::Serialize;
-use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Command;
 use std::{fmt, fs};
@@ -62,40 +58,29 @@ pub struct FixReport {
 pub fn run(args: &FixArgs) -> Result<FixReport> {
     args.dir.with(|dir| {
         let binary = args.binary.path()?;
-        let plan = VenueOptions {
-            policy: "local",
-            symbols: vec![clients::SYMBOL.to_owned()],
-            // Without the feature's Session Terms, every order would wait for a query.
-            more: format!("[seed]\nfeatures = [\"corrections_0_3\"]\n{ONE_THREAD}"),
-            allow_volatile: Volatility::of(dir).map_err(file_error(dir))? != Volatility::Durable,
-            segment_bytes: 64 << 20,
-            log_buffer_bytes: 32 << 20,
-            default_log_buffer: true,
-            listen: free_addresses(1)?[0].to_string(),
-            ..VenueOptions::default()
-        };
-        let directory = VenueDir::create(dir, plan)?;
-        venue::format(&binary, &directory)?;
-        let gateway = GatewayDir::for_venue(&dir.join("gateway"), &directory, "stale_after = \"1m\"\ngrace = \"2m\"")?;
-        let node = directory.start(&binary)?;
-        let report = gateway.start(&binary).map_err(Into::into).and_then(|_process| {
-            gateway.await_leader()?;
-            measure(args, &binary, &directory, gateway.address)
-        });
-        // Only a clean stop removes the log buffer.
-        node.stop()?;
-        report
+        let mut venue = Preset::single(&binary, dir)?;
+        venue.set_policy("local")?;
+        venue.set_all(&[HIGH_RATE_LIMIT, SELF_TRADES])?;
+        venue.postpone_roll()?;
+        venue.gateway.set("gateway.stale_after", "\"1m\"")?;
+        venue.gateway.set("gateway.grace", "\"2m\"")?;
+        venue.nodes[0].format()?;
+        venue.start_nodes()?;
+        let load = venue.prepare_load(&binary, 2)?;
+        venue.start_gateway()?;
+        measure(args, &binary, &venue, &load)
     })
 }
 
-fn measure(args: &FixArgs, binary: &Path, directory: &VenueDir, gateway: SocketAddr) -> Result<FixReport> {
-    let config = directory.path.join("fix.toml");
+fn measure(args: &FixArgs, binary: &Path, venue: &Preset, load: &Load) -> Result<FixReport> {
+    let gateway = venue.gateway.address;
+    let config = venue.gateway.directory().join("fix.toml");
     let text = format!("listen = \"127.0.0.1:0\"\ngateways = [\"{gateway}\"]\nstale_after = \"1m\"\n");
     fs::write(&config, text).map_err(file_error(&config))?;
     let mut translator = Command::new(binary).args(["fix", "--end-with-parent", "--config"]).arg(config).start()?;
     let address = translator.wait_for_line("fix: listening on ")?.parse()?;
-    let mut fix = Client::log_on(Protocol::Fix, address, directory, 1)?;
-    let mut ouch = Client::log_on(Protocol::Ouch, clients::start_relay(gateway)?, directory, 2)?;
+    let mut fix = Client::log_on(Protocol::Fix, address, &load.logins[0], load.markets[0])?;
+    let mut ouch = Client::log_on(Protocol::Ouch, clients::start_relay(gateway)?, &load.logins[1], load.markets[0])?;
 
     let mut fix_p50_ns = Vec::new();
     let mut relay_p50_ns = Vec::new();
@@ -122,7 +107,8 @@ fn measure(args: &FixArgs, binary: &Path, directory: &VenueDir, gateway: SocketA
             "auto",
             "local",
             "a node, a gateway, the translator and the client on one machine, parked",
-        ),
+        )
+        .with_changes(venue.changes()),
         ratio: median(fix_p50_ns.iter().zip(&relay_p50_ns).map(|(fix, relay)| *fix as f64 / *relay as f64)),
         fix_p50_ns,
         relay_p50_ns,

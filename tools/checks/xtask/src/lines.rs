@@ -48,7 +48,8 @@ fn count(sh: &Shell, revision: &str) -> Result<Counts> {
 
 /// These rules must also hold for the directories of earlier releases.
 fn kind(path: &str) -> usize {
-    let is_support = ["engine/sim/", "tools/checks/fuzz/", "tools/checks/xtask/", "/testkit", "/examples/"];
+    let is_support =
+        ["engine/sim/", "tools/checks/fuzz/", "tools/checks/xtask/", "/testkit", "bench/harness/", "/examples/"];
     if path.contains("/tests/") || path.ends_with("tests.rs") {
         TEST
     } else if is_support.iter().any(|part| path.contains(part)) {

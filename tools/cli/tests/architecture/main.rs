@@ -126,6 +126,15 @@ fn crate_dependencies_follow_the_architecture() {
     assert!(arrows >= 10, "only {arrows} dependencies were found: the test no longer parses the manifests");
 }
 
+/// Its venues lack the preset's features, so a bench or a demo that used one would show an easier product.
+#[test]
+fn only_tests_use_the_test_kit() {
+    for (directory, name, _) in members() {
+        let has_it = dependencies(&manifest(directory), "dependencies").iter().any(|it| it == "lockstep-testkit");
+        assert!(!has_it, "{name} depends on lockstep-testkit outside its tests");
+    }
+}
+
 /// The top-level directories with code, from the bottom up.
 const TOP_LEVEL: [&str; 5] = ["journal", "net", "engine", "bench", "tools"];
 

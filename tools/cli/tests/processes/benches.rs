@@ -19,9 +19,9 @@ fn bench(arguments: &[&str]) -> Value {
     let output = command.output_in_time().expect("the bench ends");
     let report = serde_json::from_slice::<Value>(&output.stdout);
     let report = report.unwrap_or_else(|error| panic!("{error}: {output:?}"));
-    let too_short = ["no figure is valid", "every catch-up ended before the load: increase --records"];
-    let code = i32::from(too_short.iter().any(|reason| report["invalid_reasons"] == json!([reason])));
+    let code = i32::from(report["invalid_reasons"] == json!(["no figure is valid"]));
     assert_eq!(output.status.code(), Some(code), "{output:?}");
+    assert!(report["setting"]["changes"].is_array(), "{report}");
     report
 }
 
@@ -43,7 +43,9 @@ fn dev_bench(arguments: &[&str]) -> Value {
     let (verdict, stdout) = outcome.recv_timeout(DEADLINE).expect("the bench ends");
     let verdict = verdict.expect("the bench runs");
     let report: Value = serde_json::from_slice(&stdout).expect("one JSON object");
-    assert_ne!(verdict, Verdict::Invalid, "{report}");
+    let is_too_short = report["invalid_reasons"] == json!(["every catch-up ended before the load: increase --records"]);
+    assert_eq!(verdict == Verdict::Invalid, is_too_short, "{report}");
+    assert!(report["setting"]["changes"].is_array(), "{report}");
     report
 }
 
@@ -53,7 +55,7 @@ fn catch_up_bench_runs() {
     let few = ["--records", "5000", "--rounds", "1"];
     // Regression: with `--cores` no node started, because each of its threads had the same core.
     let light = ["--rate", "100", "--duration", "100ms", "--cores", "0", "0"];
-    let report = bench(&[&["catch-up"][..], &few, &light].concat());
+    let report = dev_bench(&[&["catch-up"][..], &few, &light].concat());
     let round = &report["rounds"][0];
     assert!(round["records"].as_u64() >= Some(4_000), "{report}");
     assert!(round["before_p99_ns"].as_u64() > Some(0), "{report}");
@@ -78,7 +80,7 @@ fn fix_bench_runs() {
 #[test]
 #[ignore = "starts full-size nodes; `cargo xtask ci demos` runs it with the release binary"]
 fn restore_bench_runs() {
-    let report = bench(&["restore", "--records", "5000", "--live-orders", "100"]);
+    let report = dev_bench(&["restore", "--records", "5000", "--live-orders", "100"]);
     assert!(report["records"].as_u64() >= Some(5_000), "{report}");
     assert!(report["start_ms"].as_u64() > Some(0), "{report}");
 }

@@ -1,14 +1,19 @@
 //! Creates journals in the test process, with the appender and writer of the node, and runs the binary on them.
 
-use lockstep_bench::replay::builder::{BuildOptions, JournalBuilder};
-use lockstep_bench::replay::flow::{Flow, FlowOptions};
+use lockstep_bench::replay::builder::{BuildOptions, JournalBuilder, Records};
+use lockstep_bench::replay::flow::Flow;
 use lockstep_core::StateMachine;
 use lockstep_harness::child::WithDeadline;
+use lockstep_harness::flow::Instrument;
+use lockstep_harness::model::options::SymbolOptions;
 use lockstep_journal::directory::{JournalMeta, read_meta};
 use lockstep_journal::reader::{JournalReader, ReadOptions};
 use lockstep_journal::storage::DirectStorage;
 use lockstep_journal::{BATCH_HEADER_LENGTH, BLOCK_LENGTH, BatchHeader, Checksum};
+use lockstep_record::batch::BatchKind;
+use lockstep_record::command::{DayOpen, DefineFirm, DefineInstrument, DefineSession, SetBounds};
 use lockstep_record::event::{EventSink, NullSink};
+use lockstep_record::{Body, RecordWriter, Source};
 use serde_json::Value;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -18,6 +23,9 @@ use std::time::Duration;
 use tempfile::TempDir;
 
 pub const SEGMENT_DATA_LENGTH: u64 = 64 << 10;
+const SESSIONS: u16 = 4;
+const SYMBOLS: [[u8; 8]; 2] = [*b"LKSA    ", *b"LKSB    "];
+const MIDNIGHT_NS: u64 = 1_767_312_000_000_000_000;
 
 /// A data directory with an open journal, and the builder that writes it.
 pub struct OpenJournal {
@@ -50,10 +58,48 @@ pub fn begin_with(segment_data_length: u64, sink: &mut dyn EventSink) -> OpenJou
         ring_length: 1 << 20,
     };
     let mut builder = JournalBuilder::create(&options).unwrap();
+    builder.append(BatchKind::Commands, &definitions(), sink).unwrap();
+    let instrument = |(symbol, price)| Instrument {
+        model: SymbolOptions { live_orders: 100, ..SymbolOptions::new(symbol, price) },
+        unit: 1,
+    };
     let mut flow =
-        Flow::new(FlowOptions { seed: 3, sessions: 4, instruments: 2, live_orders: 200, open_orders_max: 1 << 12 });
-    flow.open(&mut builder, sink).unwrap();
+        Flow::new(3, SESSIONS, SYMBOLS.into_iter().zip([1_000_000, 1_050_000]).map(instrument).collect()).unwrap();
+    flow.log_in(&mut builder, sink).unwrap();
     OpenJournal { directory: memory, builder, flow }
+}
+
+/// One firm with the sessions FLOW01 to FLOW04, two instruments, and an open day.
+fn definitions() -> Records {
+    fn put<B: Body>(records: &mut Records, body: &B) {
+        records.push(|out| RecordWriter::new(out, Source::default(), body).finish());
+    }
+    let mut records = Records::default();
+    let bounds = SetBounds {
+        open_orders_max: 1 << 12,
+        instruments_max: 16,
+        sessions_max: 64,
+        firms_max: 4,
+        price_levels_max: 1 << 10,
+        _reserved: [0; 12],
+    };
+    put(&mut records, &bounds);
+    put(&mut records, &DefineFirm { firm: 1, code: *b"LKST" });
+    for session in 1..=u32::from(SESSIONS) {
+        let user = format!("FLOW{session:02}").as_bytes().try_into().unwrap();
+        put(
+            &mut records,
+            &DefineSession { session, firm: 1, user, cancel_on_disconnect: 0, order_entry: 1, _reserved: [0; 8] },
+        );
+    }
+    for (instrument, symbol) in (1..).zip(SYMBOLS) {
+        put(&mut records, &DefineInstrument { symbol, instrument, tick_size: 100, lot_size: 1, _reserved: [0; 12] });
+    }
+    put(
+        &mut records,
+        &DayOpen { midnight: MIDNIGHT_NS, date: 20_260_102, session_name: *b"  20260102", _reserved: [0; 10] },
+    );
+    records
 }
 
 impl OpenJournal {

@@ -8,17 +8,17 @@
 use crate::binary::BinaryArgs;
 use anyhow::{Result, bail, ensure};
 use clap::Args;
-use lockstep_bench::generated::{call, counter, generate, venue};
 use lockstep_bench::measure::setting::Setting;
 use lockstep_bench::measure::stats::median;
+use lockstep_bench::preset::{self, Service, wait_for};
 use lockstep_bench::runner::options::DirArgs;
 use lockstep_bench::runner::table::{cells, list, report_table};
 use lockstep_bench::runner::{Report, Target, file_error, progress};
 use lockstep_runtime::counters::CounterId;
-use lockstep_testkit::venue::VenueDir;
 use serde::Serialize;
 use std::fmt;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::Instant;
 
 /// Target for the start-up time from the previous release's snapshot, as a multiple of this
@@ -26,6 +26,8 @@ use std::time::Instant;
 const RATIO_MAX: f64 = 1.2;
 /// Records in the log for each live order: the number of orders only approaches its target.
 const RECORDS_PER_ORDER: u64 = 4;
+/// The definitions, deposits and logins before the first order.
+const SEED_RECORDS_MAX: u64 = 200;
 
 #[derive(Clone, Debug, Args)]
 pub struct StartArgs {
@@ -65,25 +67,26 @@ pub fn run(arguments: &StartArgs) -> Result<StartReport> {
 fn measure(arguments: &StartArgs, path: &Path) -> Result<StartReport> {
     let binary = arguments.binary.path()?;
     let previous = arguments.previous.clone().unwrap_or_else(|| binary.clone());
-    let [of_previous, same] = ["previous", "same"].map(|name| path.join(name));
-    let log = of_previous.join("data");
-    std::fs::create_dir(&of_previous).map_err(file_error(&of_previous))?;
-    // The previous release writes the log, because it may be unable to read this release's.
-    generate(&previous, &log, u64::from(arguments.live_orders) * RECORDS_PER_ORDER, arguments.live_orders)?;
-    copy(&log.join("journal"), &same.join("data/journal"))?;
-    let directories = [venue(&of_previous)?, venue(&same)?];
-    for (directory, binary) in directories.iter().zip([&previous, &binary]) {
-        // A snapshot can be used only with the clients' streams, and the first start writes them.
-        serve_once(binary, directory)?;
-        let data = directory.data().display().to_string();
-        call(binary, &["snapshot", "take", "--in-process", &data])?;
+    let mut of_previous = super::venue(&previous, &path.join("previous"))?;
+    let mut same = super::venue(&binary, &path.join("same"))?;
+    let mut changes = same.changes();
+    let mut nodes = [&mut of_previous.nodes[0], &mut same.nodes[0]];
+    // The log has the features of the previous release's preset, because that release knows no newer ones.
+    let records = u64::from(arguments.live_orders) * RECORDS_PER_ORDER + SEED_RECORDS_MAX;
+    changes.extend(super::generate(nodes[0], records, arguments.live_orders)?);
+    copy(&nodes[0].journal(), &nodes[1].journal())?;
+    for node in &mut nodes {
+        // A snapshot can be used only with the clients' streams and the feed's store, and the first start writes them.
+        serve_once(node)?;
+        preset::run(Command::new(&node.binary).args(["snapshot", "take", "--in-process"]).arg(node.data()))?;
+        node.binary.clone_from(&binary);
     }
     let mut starts = [Vec::new(), Vec::new()];
     let mut live_orders = [0, 0];
     for round in progress::track("rounds", 0..usize::from(arguments.rounds)) {
         for offset in 0..2 {
             let at = (round + offset) % 2;
-            let (ms, orders) = start(&binary, &directories[at])?;
+            let (ms, orders) = start(nodes[at])?;
             starts[at].push(ms);
             live_orders[at] = orders;
         }
@@ -93,11 +96,12 @@ fn measure(arguments: &StartArgs, path: &Path) -> Result<StartReport> {
         previous_orders == same_orders,
         "the two snapshots differ: {previous_orders} and {same_orders} live orders"
     );
+    ensure!(same_orders >= u64::from(arguments.live_orders / 2), "the snapshots have only {same_orders} live orders");
     let [from_previous_ms, from_same_ms] = starts;
     let [slow, quick] = [&from_previous_ms, &from_same_ms].map(|ms| median(ms.clone()));
     let ratio = slow as f64 / quick.max(1) as f64;
     Ok(StartReport {
-        setting: Setting::new("auto", "local", "one thread, parked"),
+        setting: Setting::new("auto", "local", "parked threads").with_changes(changes),
         live_orders: same_orders,
         previous: match &arguments.previous {
             Some(binary) => binary.display().to_string(),
@@ -123,22 +127,25 @@ fn copy(from: &Path, to: &Path) -> Result<()> {
 
 /// Starts and stops a venue. Returns the start-up time in ms, the number of live orders, and the
 /// process's output.
-fn serve_once(binary: &Path, directory: &VenueDir) -> Result<(u64, u64, Vec<String>)> {
+fn serve_once(node: &mut Service) -> Result<(u64, u64, Vec<String>)> {
     let begun = Instant::now();
-    // The log's orders are from a past day.
-    let mut process = directory.spawn(binary, &["--accept-clock"])?;
-    process.wait_listening()?;
+    super::start(node)?;
     let ms = begun.elapsed().as_millis() as u64;
-    let orders = counter(directory, CounterId::OpenOrders)?;
-    Ok((ms, orders, process.stop()?.lines))
+    let orders = node.counter(CounterId::OpenOrders);
+    wait_for("the feed", || (node.counter(CounterId::FeedLive) == 1).then_some(()))?;
+    Ok((ms, orders, node.stop()?.expect("the node runs").lines))
 }
 
 /// Starts from the snapshot. Returns the start-up time in ms and the number of live orders.
-fn start(binary: &Path, directory: &VenueDir) -> Result<(u64, u64)> {
-    let (ms, orders, output) = serve_once(binary, directory)?;
+fn start(node: &mut Service) -> Result<(u64, u64)> {
+    let (ms, orders, output) = serve_once(node)?;
     let mut lines = output.iter();
     if !lines.any(|line| line.contains("from the snapshot after batch")) {
-        bail!("the start in {} did not use its snapshot; its output:\n{}", directory.path.display(), output.join("\n"));
+        bail!(
+            "the start in {} did not use its snapshot; its output:\n{}",
+            node.directory().display(),
+            output.join("\n")
+        );
     }
     Ok((ms, orders))
 }

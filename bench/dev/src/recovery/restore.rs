@@ -1,25 +1,23 @@
-//! `bench restore`: measures the time until a venue trades again when only its backup is left
-//! (RTO).
+//! `lockstep-dev bench restore`: measures the time until a venue trades again when only its backup is left (RTO).
 //!
 //! A log is generated, and a venue backs it up with `archive.continuous`. The data directory is
 //! then deleted, and the steps in docs/how-to/backup.md are timed: restore, verify, start.
 
+use crate::binary::BinaryArgs;
 use anyhow::{Result, bail};
 use clap::Args;
-use lockstep_bench::generated::{call, counter, generate, venue};
 use lockstep_bench::measure::setting::Setting;
+use lockstep_bench::preset::{self, Service};
 use lockstep_bench::runner::options::DirArgs;
 use lockstep_bench::runner::{Report, file_error, progress};
-use lockstep_harness::process::VenueProcess;
 use lockstep_runtime::counters::CounterId;
-use lockstep_testkit::venue::VenueDir;
 use serde::Serialize;
 use std::fmt;
 use std::fs;
 use std::path::Path;
+use std::process::Command;
 use std::time::{Duration, Instant};
 
-const BACKUP_CONFIG: &str = "\n[archive]\ndirectory = \"copy\"\ncontinuous = true\n";
 const PAUSE: Duration = Duration::from_millis(20);
 
 #[derive(Clone, Debug, Args)]
@@ -30,6 +28,8 @@ pub struct RestoreArgs {
     /// Approximate number of live orders
     #[arg(long, value_name = "N", default_value_t = 100_000, value_parser = clap::value_parser!(u32).range(100..=1_000_000))]
     live_orders: u32,
+    #[command(flatten)]
+    binary: BinaryArgs,
     #[command(flatten)]
     dir: DirArgs,
 }
@@ -52,38 +52,37 @@ pub fn run(arguments: &RestoreArgs) -> Result<RestoreReport> {
 }
 
 fn measure(arguments: &RestoreArgs, path: &Path) -> Result<RestoreReport> {
-    let binary = std::env::current_exe()?;
-    let data = path.join("data");
-    let copy = path.join("copy");
-    let [of_data, of_copy] = [&data, &copy].map(|directory| directory.display().to_string());
+    let binary = arguments.binary.path()?;
+    let mut venue = super::venue(&binary, path)?;
+    venue.set("archive.continuous", "true")?;
+    let node = &mut venue.nodes[0];
+    let data = node.data();
+    let copy = path.join("archive");
     progress::status("writing the journal and its backup".to_owned());
-    generate(&binary, &data, arguments.records, arguments.live_orders)?;
-    let directory = venue(path)?;
-    let config = directory.config();
-    let text = fs::read_to_string(&config).map_err(file_error(&config))?;
-    fs::write(&config, text + BACKUP_CONFIG).map_err(file_error(&config))?;
-    let applied = copy_all(&binary, &directory)?;
+    let log_changes = super::generate(node, arguments.records, arguments.live_orders)?;
+    let applied = copy_all(node)?;
     fs::remove_dir_all(&data).map_err(file_error(&data))?;
 
     progress::status("restoring".to_owned());
-    let timed = |command: &[&str]| {
+    let timed = |command: &mut Command| {
         let begun = Instant::now();
-        call(&binary, command).map(|()| begun.elapsed())
+        preset::run(command).map(|_| begun.elapsed())
     };
-    let restore = timed(&["journal", "restore", &of_data, "--archive", &of_copy, "--rebuild"])?;
-    let verify = timed(&["journal", "verify", &of_data])?;
+    let restore =
+        timed(Command::new(&binary).args(["journal", "restore", "--rebuild"]).arg(&data).arg("--archive").arg(&copy))?;
+    let verify = timed(Command::new(&binary).args(["journal", "verify"]).arg(&data))?;
     let begun = Instant::now();
-    let process = start(&binary, &directory)?;
+    super::start(node)?;
     let start = begun.elapsed();
-    let restored = counter(&directory, CounterId::AppliedSequence)?;
-    process.stop()?;
+    let restored = node.counter(CounterId::AppliedSequence);
     if restored < applied {
         bail!("the restored venue ends at record {restored}, but its backup had {applied}");
     }
     let bytes = size_of_directory(&copy);
     let all = restore + verify + start;
     Ok(RestoreReport {
-        setting: Setting::new("auto", "local", "one thread, parked"),
+        setting: Setting::new("auto", "local", "parked threads")
+            .with_changes(venue.changes().into_iter().chain(log_changes)),
         records: applied,
         bytes,
         restore_ms: restore.as_millis() as u64,
@@ -93,21 +92,16 @@ fn measure(arguments: &RestoreArgs, path: &Path) -> Result<RestoreReport> {
     })
 }
 
-fn start(binary: &Path, directory: &VenueDir) -> Result<VenueProcess> {
-    // The log's orders are from a past day.
-    let mut process = directory.spawn(binary, &["--accept-clock"])?;
-    process.wait_listening()?;
-    Ok(process)
-}
-
-/// Runs the venue until its backup has caught up. Returns its last record.
-fn copy_all(binary: &Path, directory: &VenueDir) -> Result<u64> {
-    let mut process = start(binary, directory)?;
-    let applied = counter(directory, CounterId::AppliedSequence)?;
-    while counter(directory, CounterId::BackupSequence)? < applied && process.is_running()? {
+/// Runs the node until its backup has caught up. Returns its last record.
+fn copy_all(node: &mut Service) -> Result<u64> {
+    super::start(node)?;
+    let applied = node.counter(CounterId::AppliedSequence);
+    while node.counter(CounterId::BackupSequence) < applied
+        && node.process.as_mut().expect("it has started").is_running()?
+    {
         std::thread::sleep(PAUSE);
     }
-    process.stop()?;
+    node.stop()?;
     Ok(applied)
 }
 

@@ -1,10 +1,11 @@
-//! `bench catch-up`: measures how fast a standby that lags by millions of records catches up, and
+//! `lockstep-dev bench catch-up`: measures how fast a standby that lags by millions of records catches up, and
 //! what that costs the leader and its clients.
 //!
 //! Each round stops the standby and appends new records on the leader. Clients then send a light
 //! load twice: before and during the catch-up. An echo server under the same load shows whether the
 //! host was quiet in that round.
 
+use crate::binary::BinaryArgs;
 use anyhow::{Result, bail, ensure};
 use clap::Args;
 use lockstep_bench::echo::EchoOptions;
@@ -12,27 +13,22 @@ use lockstep_bench::load::baseline::run_baseline;
 use lockstep_bench::load::options::{LoadOptions, Pace};
 use lockstep_bench::load::report::LoadReport;
 use lockstep_bench::load::run::run as run_load;
-use lockstep_bench::load::schedule::Profile;
-use lockstep_bench::load::stream::{Market, Mix};
 use lockstep_bench::measure::setting::Setting;
 use lockstep_bench::measure::stats::median;
 use lockstep_bench::measure::thread::{Idle, pin};
 use lockstep_bench::measure::thread::{in_own_thread, join};
+use lockstep_bench::preset::{HIGH_RATE_LIMIT, Load, ORDER_PATH, Preset};
 use lockstep_bench::runner::options::{DirArgs, duration_in};
 use lockstep_bench::runner::table::{cells, decimal, report_table};
-use lockstep_bench::runner::{Report, Target, file_error, progress};
-use lockstep_journal::storage::Volatility;
+use lockstep_bench::runner::{Report, Target, progress};
 use lockstep_net::{DriverKind, Limits};
 use lockstep_runtime::counters::CounterId;
-use lockstep_testkit::cluster::{Cluster, LAYOUT};
-use lockstep_testkit::standby;
-use lockstep_testkit::venue::VenueOptions;
-use lockstep_wire::soup::Login;
 use serde::Serialize;
 use std::fmt;
 use std::fs;
 use std::net::SocketAddr;
 use std::path::Path;
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 /// Node indices in the cluster.
@@ -69,6 +65,8 @@ pub struct CatchUpArgs {
     /// One core for the leader and its clients, and one for the standby [default: the kernel chooses]
     #[arg(long, num_args = 2, value_names = ["CORE", "CORE"])]
     cores: Vec<u32>,
+    #[command(flatten)]
+    binary: BinaryArgs,
     #[command(flatten)]
     dir: DirArgs,
 }
@@ -108,27 +106,17 @@ pub fn run(arguments: &CatchUpArgs) -> Result<CatchUpReport> {
 }
 
 fn measure(arguments: &CatchUpArgs, path: &Path) -> Result<CatchUpReport> {
-    let binary = std::env::current_exe()?;
-    let plan = VenueOptions {
-        policy: "replicated",
-        sessions: SESSIONS,
-        symbols: vec!["DEMO".to_owned()],
-        more: LAYOUT.to_owned(),
-        allow_volatile: Volatility::of(path).map_err(file_error(path))? != Volatility::Durable,
-        open_orders_max: 100_000,
-        price_levels_max: 10_000,
-        segment_bytes: 64 << 20,
-        log_buffer_bytes: 64 << 20,
-        default_log_buffer: true,
-        ..VenueOptions::default()
-    };
-    let mut run = Run { binary: &binary, cluster: Cluster::create(&binary, path, 1, &plan, "")?, arguments };
-    run.pin(LEADER)?;
-    run.cluster.start(LEADER)?;
-    standby::await_serving(&run.cluster, LEADER)?;
-    standby::add(&mut run.cluster, LEADER, STANDBY + 1, true)?;
-    run.cluster.stop(STANDBY)?;
-    run.pin(STANDBY)?;
+    let binary = arguments.binary.path()?;
+    let mut venue = Preset::cluster(&binary, path, 1)?;
+    venue.set_policy("replicated")?;
+    venue.set_all(&[HIGH_RATE_LIMIT])?;
+    pin_node(&mut venue, LEADER, arguments)?;
+    venue.start_nodes()?;
+    let load = venue.prepare_load(&binary, SESSIONS)?;
+    venue.add_standby()?;
+    venue.nodes[STANDBY].stop()?;
+    pin_node(&mut venue, STANDBY, arguments)?;
+    let mut run = Run { venue, load, arguments };
     if let Some(core) = arguments.cores.get(STANDBY) {
         // The standby's worker threads must not take CPU time from the leader. A process inherits
         // the affinity of the thread that spawns it.
@@ -138,14 +126,19 @@ fn measure(arguments: &CatchUpArgs, path: &Path) -> Result<CatchUpReport> {
     for _ in progress::track("rounds", 0..arguments.rounds) {
         rounds.push(run.round()?);
     }
-    run.cluster.stop(STANDBY)?;
-    run.cluster.stop(LEADER)?;
-    Ok(CatchUpReport::new(arguments, rounds))
+    let report = CatchUpReport::new(arguments, rounds);
+    Ok(CatchUpReport { setting: report.setting.with_changes(run.venue.changes()), ..report })
+}
+
+/// Pins a node's order path to its core, from its next start on. A core can run only one agent thread.
+fn pin_node(venue: &mut Preset, at: usize, arguments: &CatchUpArgs) -> Result<()> {
+    let Some(core) = arguments.cores.get(at) else { return Ok(()) };
+    venue.nodes[at].set("thread", &format!(r#"[{{ core = {core}, idle = "park", agents = {ORDER_PATH} }}]"#))
 }
 
 struct Run<'a> {
-    binary: &'a Path,
-    cluster: Cluster,
+    venue: Preset,
+    load: Load,
     arguments: &'a CatchUpArgs,
 }
 
@@ -158,33 +151,21 @@ struct Light {
 }
 
 impl Run<'_> {
-    /// Pins a node to its core; call it before the node starts. A core can run only one agent
-    /// thread.
-    fn pin(&mut self, at: usize) -> Result<()> {
-        let directory = &mut self.cluster.nodes[at].directory;
-        if let Some(core) = self.arguments.cores.get(at) {
-            let one_thread = format!("{}\ncore = {core}", lockstep_testkit::venue::ONE_THREAD);
-            directory.plan.more = directory.plan.more.replace(LAYOUT, &one_thread);
-            directory.write_config()?;
-        }
-        Ok(())
-    }
-
     fn applied(&self, at: usize) -> u64 {
-        self.cluster.nodes[at].counter(CounterId::AppliedSequence)
+        self.venue.nodes[at].counter(CounterId::AppliedSequence)
     }
 
     fn round(&mut self) -> Result<Round> {
-        self.cluster.stop(STANDBY)?;
+        self.venue.nodes[STANDBY].stop()?;
         let had = self.applied(STANDBY);
         self.fill(had + self.arguments.records)?;
         let echo_p99_ns = self.echo()?;
         let before = self.light()?;
         let goal = self.applied(LEADER);
-        let node = &mut self.cluster.nodes[STANDBY];
+        let node = &mut self.venue.nodes[STANDBY];
         // Does not wait for the listener: the standby may already have a small log before it
         // listens.
-        node.process = Some(node.directory.spawn(self.binary, &[])?);
+        node.spawn(Command::new(&node.binary), &[])?;
         let run = &*self;
         // Excludes the standby's start-up and the replay of its own log.
         let (first, begun) = run.await_applied(had + 1)?;
@@ -240,18 +221,18 @@ impl Run<'_> {
                 _ => FILL_STEP,
             };
             let pace = Pace::Window { requests: WINDOW };
-            load(&self.options(pace, step)?)?;
+            load(&self.options(pace, step))?;
         }
         Ok(())
     }
 
     /// Runs the light load and measures the leader's CPU time.
     fn light(&self) -> Result<Light> {
-        let process = self.cluster.nodes[LEADER].process.as_ref();
+        let process = self.venue.nodes[LEADER].process.as_ref();
         let process = process.map_or(0, |process| process.id());
         let before_ns = agents_ns(process);
         let begun = Instant::now();
-        let report = load(&self.light_options()?)?;
+        let report = load(&self.light_options())?;
         let used_ns = agents_ns(process).saturating_sub(before_ns);
         ensure!(used_ns > 0, "cannot read the leader's CPU time from /proc/{process}/task/*/schedstat");
         let is_disturbed = report.is_generator_late || report.spoiled.contains("p99");
@@ -262,7 +243,7 @@ impl Run<'_> {
         })
     }
 
-    fn light_options(&self) -> Result<LoadOptions> {
+    fn light_options(&self) -> LoadOptions {
         let pace = Pace::Rate { per_s: self.arguments.rate };
         self.options(pace, self.arguments.duration)
     }
@@ -275,7 +256,7 @@ impl Run<'_> {
             idle: Idle::Park,
             limits: Limits { connections_max: SESSIONS, ..Limits::default() },
         };
-        let options = self.light_options()?;
+        let options = self.light_options();
         let outcome = in_own_thread(|| run_baseline(&options, &echo));
         Ok(outcome?.report.all.p99)
     }
@@ -284,32 +265,9 @@ impl Run<'_> {
         self.arguments.cores.first().map(|core| *core as usize)
     }
 
-    fn options(&self, pace: Pace, duration: Duration) -> Result<LoadOptions> {
-        let node = &self.cluster.nodes[LEADER];
-        let logins = (1..=SESSIONS).map(|session| node.directory.login(session, 0));
-        let logins: Vec<Login> = logins.collect::<Result<_, _>>()?;
-        Ok(LoadOptions {
-            address: node.clients,
-            other_addresses: Vec::new(),
-            driver: DriverKind::Epoll,
-            logins,
-            idle_logins: Vec::new(),
-            markets: vec![Market::plain(*b"DEMO    ")],
-            pace,
-            profile: Profile::Even,
-            mix: Mix::default(),
-            seed: 1,
-            warm_up: WARM_UP,
-            duration,
-            in_flight_max: 16_384,
-            resting_max: 1_000,
-            core: self.leader_core(),
-            idle: Idle::Park,
-            policy: node.directory.plan.policy.to_owned(),
-            server_layout: String::new(),
-            counters: None,
-            venue_pid: None,
-        })
+    fn options(&self, pace: Pace, duration: Duration) -> LoadOptions {
+        let options = self.load.options(&[self.venue.nodes[LEADER].address], pace, duration);
+        LoadOptions { driver: DriverKind::Epoll, warm_up: WARM_UP, core: self.leader_core(), ..options }
     }
 }
 

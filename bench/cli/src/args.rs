@@ -218,8 +218,8 @@ impl LoadArgs {
             resting_max: self.resting_max,
             core: self.core,
             idle: self.idle,
-            policy: "unknown".to_owned(),
-            server_layout: "unknown".to_owned(),
+            policy: String::new(),
+            server_layout: String::new(),
             counters: None,
             venue_pid: None,
         }

@@ -8,7 +8,7 @@ mod gateway;
 mod promotion;
 mod rolling;
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Result, anyhow, bail, ensure};
 use clap::{Args, ValueEnum};
 use lockstep_api::admin::protocol::{Command, TransferLeadership, TransferView};
 use lockstep_api::config::Config;
@@ -132,7 +132,9 @@ pub fn run(arguments: &FailoverArgs) -> Result<FailoverReport> {
         !arguments.gateway || !matches!(arguments.event, Event::Transfer | Event::Promote),
         "--gateway does not support this event; use --event kill, freeze or upgrade"
     );
-    arguments.dir.with(|dir| measure(arguments, dir))
+    // After Ctrl-C, whichever step comes next fails, because the nodes are gone.
+    let explain = |error| if signals::stop_requested() { anyhow!("interrupted") } else { error };
+    arguments.dir.with(|dir| measure(arguments, dir).map_err(explain))
 }
 
 fn measure(arguments: &FailoverArgs, path: &Path) -> Result<FailoverReport> {
@@ -174,7 +176,6 @@ fn measure(arguments: &FailoverArgs, path: &Path) -> Result<FailoverReport> {
     progress::status("logging in".to_owned());
     let mut leader = run.clients.await_leader("at the start", None, TIMEOUT + LOGIN_TIME_MAX * arguments.sessions)?;
     for number in progress::track("rounds", 0..arguments.rounds) {
-        ensure!(!signals::stop_requested(), "interrupted");
         if arguments.event == Event::Promote {
             leader = run.lose_site(leader, number)?;
             continue;

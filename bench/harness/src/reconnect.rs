@@ -9,6 +9,7 @@ use lockstep_client::request::{LimitOrder, REQUEST_LENGTH_MAX, TimeInForce, enco
 use lockstep_client::{Client, Clock, Listener, RejectReason, SessionEnd};
 use lockstep_net::{AnyDriver, DriverKind, Limits, NetError};
 use lockstep_record::{Price, Quantity, Side, StreamNumber};
+use lockstep_runtime::process::signals;
 use lockstep_wire::ouch::Outbound;
 use lockstep_wire::soup::Login;
 use std::net::SocketAddr;
@@ -30,6 +31,8 @@ const WAIT_MAX: Duration = Duration::from_micros(500);
 pub enum ReconnectError {
     #[error(transparent)]
     Net(#[from] NetError),
+    #[error("interrupted")]
+    Interrupted,
     #[error("{what}: {missing} of {all} sessions still do not trade after {} s", timeout.as_secs())]
     Timeout { what: &'static str, missing: usize, all: usize, timeout: Duration },
 }
@@ -282,8 +285,11 @@ impl ReconnectingClients {
         }
     }
 
-    /// One duty cycle.
+    /// One duty cycle. Fails after Ctrl-C, which also stops the nodes.
     fn poll(&mut self) -> Result<(), ReconnectError> {
+        if signals::stop_requested() {
+            return Err(ReconnectError::Interrupted);
+        }
         let now_ns = self.client.now_ns();
         self.sessions.now_ns = now_ns;
         for session in 0..self.sessions.all.len() {

@@ -1,8 +1,8 @@
 //! A venue of the 24/7 preset, made as an operator makes it: with `init`, `join` and `admin prepare-load`. The demos
 //! and all benches that start nodes use it.
 //!
-//! **Invariant:** the measured binary writes its own configuration, and every later edit, other than of an
-//! address, is in [`Preset::changes`].
+//! **Invariant:** the measured binary writes its own configuration, and every later edit, other than of an address, is
+//! in [`Preset::changes`]. The path of a binary must be absolute, because some commands run in other directories.
 
 mod load;
 mod service;
@@ -162,7 +162,7 @@ impl Preset {
         let mut before = BTreeSet::new();
         wait_for("the nodes to apply the same batches", || {
             let now = BTreeSet::from_iter(self.running().map(|node| node.counter(CounterId::AppliedIndex)));
-            let has_converged = now.len() == 1 && now == before;
+            let has_converged = now.len() == 1 && !now.contains(&0) && now == before;
             before = now;
             has_converged.then_some(())
         })

@@ -4,8 +4,7 @@ use crate::cluster::{Cluster, write_key};
 use crate::venue::VenueDir;
 use lockstep_api::config::GatewayConfig;
 use lockstep_harness::process::{START_MAX, VenueError, VenueProcess, free_addresses};
-use lockstep_runtime::counters::{CounterId, CountersView, is_in_use, read_counter};
-use lockstep_runtime::process::signals;
+use lockstep_runtime::counters::{CounterId, read_counter};
 use std::fmt::Display;
 use std::fs;
 use std::io;
@@ -98,16 +97,6 @@ impl GatewayDir {
         let mut process = self.spawn(Command::new(binary))?;
         process.wait_listening()?;
         Ok(process)
-    }
-
-    /// Kills the process that is the gateway now, if any. After an upgrade that is not the process of [`Self::start`],
-    /// whose guard would otherwise wait for ever for the end of the output that they share.
-    pub fn kill_serving_process(&self) {
-        if is_in_use(&self.counters())
-            && let Ok(sample) = CountersView::open(&self.counters()).and_then(|view| view.sample())
-        {
-            let _ = signals::kill(sample.process as u32);
-        }
     }
 
     /// Waits until the gateway follows a leader.

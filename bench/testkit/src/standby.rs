@@ -2,7 +2,7 @@
 
 use crate::cluster::Cluster;
 use lockstep_api::admin::client::AdminClient;
-use lockstep_api::admin::protocol::{ChangeState, ClusterView, Command};
+use lockstep_api::admin::protocol::ChangeState;
 use lockstep_harness::standby::{StandbyError, add_until};
 use lockstep_runtime::counters::CounterId;
 use std::time::{Duration, Instant};
@@ -23,20 +23,6 @@ pub fn add(cluster: &mut Cluster, leader: usize, number: usize, standby: bool) -
     cluster.start(at)?;
     add_until(&mut operator(cluster, leader)?, number as u64, standby, ChangeState::Done)?;
     Ok(at)
-}
-
-/// Waits until clients can log in at a node.
-pub fn await_serving(cluster: &Cluster, at: usize) -> Result<(), StandbyError> {
-    let mut operator = operator(cluster, at)?;
-    let until = Instant::now() + TIMEOUT;
-    while Instant::now() < until {
-        let view: ClusterView = operator.ask(Command::ShowCluster, None)?;
-        if view.serving {
-            return Ok(());
-        }
-        std::thread::sleep(PAUSE);
-    }
-    Err(StandbyError::Timeout { what: "a leader" })
 }
 
 /// Waits until node `other` has the leader's applied index. The clients must be idle.

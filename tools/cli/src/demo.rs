@@ -313,6 +313,7 @@ impl Demo {
         let started = Instant::now();
         let resent = self.flow.totals().resent;
         self.venue.set("acknowledge.policy", &format!("{policy:?}"))?;
+        log_line(&format!("restarting with acknowledge.policy = {policy:?}"));
         self.venue.start_nodes()?;
         self.connect()?;
         print_line(&format!(

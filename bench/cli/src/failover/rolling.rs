@@ -15,7 +15,7 @@ use lockstep_runtime::process::signals;
 use std::collections::BTreeSet;
 use std::fs::{self, File, Permissions};
 use std::io::Write;
-use std::os::unix::fs::{PermissionsExt, symlink};
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -49,19 +49,13 @@ pub(super) fn measure(binary: &Path, disk: &Path, arguments: &FailoverArgs) -> R
         file.sync_all()?;
     }
     let mut venue = Preset::cluster(binary, memory.path(), NODES)?;
-    let data = venue.nodes[0].data();
-    // `init` has left the permission for the node's first start there.
-    for entry in fs::read_dir(&data)? {
-        let entry = entry?;
-        fs::copy(entry.path(), disk.join(entry.file_name()))?;
-    }
-    fs::remove_dir_all(&data)?;
-    symlink(fs::canonicalize(disk)?, &data)?;
+    venue.nodes[0].move_data(disk)?;
     let load = super::start(&mut venue, arguments, binary)?;
     venue.start_gateway()?;
 
     let node = &venue.nodes[0];
     let mut flow = load.flow(1)?;
+    flow.stop_when(signals::stop_requested);
     let rate = RATE_PER_SESSION * u64::from(arguments.sessions);
     flow.find_leader(&[venue.gateway.address], TIMEOUT + LOGIN_TIME_MAX * arguments.sessions)?;
     let mut slowest = Latency::new();

@@ -182,7 +182,7 @@ fn interval_dots(name: &str, run: &LoadReport) -> Vec<Series> {
 
 impl Page for LoadReport {
     fn title(&self) -> String {
-        format!("Load: {} sessions, {}", self.sessions, self.setting.policy)
+        format!("Load: {} sessions", self.sessions)
     }
 
     fn runs(&self) -> Vec<(String, &LoadReport)> {

@@ -108,7 +108,7 @@ fn measure(args: &FixArgs, binary: &Path, venue: &Preset, load: &Load) -> Result
             "local",
             "a node, a gateway, the translator and the client on one machine, parked",
         )
-        .with_changes(venue.changes()),
+        .with_changes(venue.changes().into_iter().chain([r#"stale_after = "1m" in fix.toml"#.to_owned()])),
         ratio: median(fix_p50_ns.iter().zip(&relay_p50_ns).map(|(fix, relay)| *fix as f64 / *relay as f64)),
         fix_p50_ns,
         relay_p50_ns,

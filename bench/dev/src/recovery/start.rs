@@ -66,7 +66,7 @@ pub fn run(arguments: &StartArgs) -> Result<StartReport> {
 
 fn measure(arguments: &StartArgs, path: &Path) -> Result<StartReport> {
     let binary = arguments.binary.path()?;
-    let previous = arguments.previous.clone().unwrap_or_else(|| binary.clone());
+    let previous = std::path::absolute(arguments.previous.as_ref().unwrap_or(&binary))?;
     let mut of_previous = super::venue(&previous, &path.join("previous"))?;
     let mut same = super::venue(&binary, &path.join("same"))?;
     let mut changes = same.changes();

@@ -84,7 +84,10 @@ fn run_on(
         pin(core)?;
     }
     let driver = AnyDriver::new(options.driver, &limits(options))?;
-    let layout = format!("client {} · server {}", describe(options.core, options.idle), options.server_layout);
+    let mut layout = format!("client {}", describe(options.core, options.idle));
+    if !options.server_layout.is_empty() {
+        layout += &format!(" · server {}", options.server_layout);
+    }
     let setting = Setting::new(driver.name(), &options.policy, &layout);
     let mut load = Load::log_in(options, driver, clock, &signals::stop_requested)?;
     load.recorder.trace = trace;

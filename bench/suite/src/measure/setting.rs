@@ -54,7 +54,7 @@ pub struct Machine {
 pub struct Setting {
     /// Socket driver of the client.
     pub driver: String,
-    /// Acknowledgement policy of the venue; `none` for an echo server.
+    /// Acknowledgement policy of the venue; `none` for an echo server, and empty if it is not known.
     pub policy: String,
     /// Threads, cores and idle strategies of both ends.
     pub layout: String,
@@ -127,10 +127,15 @@ impl fmt::Display for Setting {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Machine { cpu_model, cores, kernel, clock_source, is_virtual } = &self.machine;
         let kind = if *is_virtual { "virtual" } else { "physical" };
-        writeln!(f, "driver {} · policy {} · {}", self.driver, self.policy, self.layout)?;
+        let policy = if self.policy.is_empty() { String::new() } else { format!(" · policy {}", self.policy) };
+        writeln!(f, "driver {}{policy} · {}", self.driver, self.layout)?;
         if let Some(changes) = &self.changes {
             let list = Vec::from_iter(changes.iter().map(String::as_str)).join(" · ");
-            writeln!(f, "changes to the 24/7 preset: {}", if list.is_empty() { "none" } else { &list })?;
+            writeln!(
+                f,
+                "changes to the 24/7 preset, in some or all processes: {}",
+                if list.is_empty() { "none" } else { &list }
+            )?;
         }
         writeln!(
             f,

@@ -5,7 +5,7 @@ use crate::runner::file_error;
 use anyhow::{Context, Result};
 use lockstep_api::admin::client::AdminClient;
 use lockstep_api::config::{Config, GatewayConfig, JOURNAL_DIRECTORY};
-use lockstep_harness::process::{Ended, START_MAX, VenueProcess};
+use lockstep_harness::process::{Ended, START_MAX, STOP_MAX, VenueProcess};
 use lockstep_journal::log_buffer;
 use lockstep_runtime::counters::{CounterId, CountersView, counters_path, is_in_use, read_counter};
 use lockstep_runtime::process::signals;
@@ -89,6 +89,20 @@ impl Service {
         self.write("network.listen", &format!("\"{address}\""))
     }
 
+    /// Before a node's first start, makes its data directory a link to the empty directory `target`.
+    pub fn move_data(&mut self, target: &Path) -> Result<()> {
+        let data = self.data();
+        // `init` has left the permission for that start there.
+        for entry in fs::read_dir(&data)? {
+            let entry = entry?;
+            fs::copy(entry.path(), target.join(entry.file_name()))?;
+        }
+        fs::remove_dir_all(&data)?;
+        std::os::unix::fs::symlink(target.canonicalize()?, &data)?;
+        self.counters = counters_path(&data, None);
+        Ok(())
+    }
+
     pub(super) fn move_feed(&mut self, address: SocketAddr) -> Result<()> {
         self.write("feed.listen", &format!("\"{address}\""))
     }
@@ -127,7 +141,11 @@ impl Service {
     /// Stops the process cleanly, even if it is frozen. Returns `None` if it was not running.
     pub fn stop(&mut self) -> Result<Option<Ended>> {
         self.kill_successor();
-        let Some(process) = self.process.take() else { return Ok(None) };
+        let Some(mut process) = self.process.take() else { return Ok(None) };
+        // The id of a process that has been reaped must not get a signal.
+        if !process.is_running()? {
+            return Ok(Some(process.ended(STOP_MAX)?));
+        }
         process.thaw()?;
         Ok(Some(process.stop()?))
     }

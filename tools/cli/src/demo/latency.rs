@@ -54,17 +54,16 @@ impl Cores {
     }
 }
 
-/// Measures a separate venue in the new directory `path`, and prints the table. A failed measurement does not fail the
+/// Measures separate venues in the new directory `path`, and prints the table. A failed measurement does not fail the
 /// demo.
 pub fn print(binary: &Path, path: &Path) -> Result<(), DemoError> {
     let cores = Cores::of_this_machine();
     log_line(cores.describe());
     print_line(&format!("\nRound trip of one order at a time, in microseconds{BUILD_NOTE}:"));
-    let mut venue = single_node(binary, path)?;
     let mut table = Table::new(["policy", "driver", "orders/s", "p50", "p99", "p99.9", "max"]).align_numbers();
     let mut pauses = Vec::new();
     for policy in ["durable", "local"] {
-        match measure_policy(&mut venue, policy, cores).map_err(DemoError::from) {
+        match measure_policy(binary, &path.join(policy), policy, cores) {
             Ok((driver, report)) => {
                 let times = [report.all.p50, report.all.p99, report.all.p99_9, report.all.max].map(us);
                 table.row([policy.to_owned(), driver, report.completed_per_s.to_string()].into_iter().chain(times));
@@ -82,12 +81,12 @@ pub fn print(binary: &Path, path: &Path) -> Result<(), DemoError> {
     Ok(())
 }
 
-/// Restarts the venue with this policy. Returns its network driver, and the figures.
-fn measure_policy(venue: &mut Preset, policy: &str, cores: Cores) -> Result<(String, LoadReport)> {
-    venue.nodes[0].stop()?;
+/// Returns the venue's network driver, and the figures.
+fn measure_policy(binary: &Path, path: &Path, policy: &str, cores: Cores) -> Result<(String, LoadReport), DemoError> {
+    let mut venue = single_node(binary, path)?;
     venue.set_policy(policy)?;
-    cores.tune(venue)?;
-    log_changes(venue);
+    cores.tune(&mut venue)?;
+    log_changes(&venue);
     venue.start_nodes()?;
     let node = &venue.nodes[0];
     let report = measure(&venue.prepare_load(&node.binary, 1)?, node.address, cores, DURATION)?;

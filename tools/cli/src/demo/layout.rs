@@ -1,5 +1,6 @@
 //! The files and addresses of `demo --stay`: what `lockstep init --preset continuous` writes, made to fit one host.
 
+use super::output::log_line;
 use super::{DemoError, market};
 use crate::password;
 use lockstep_api::config::GatewayConfig;
@@ -104,6 +105,7 @@ impl Layout {
             this.gateway,
             SETTINGS.join(" --set ")
         ))?;
+        log_line(&format!("changes to the 24/7 preset: two more firms · {}", SETTINGS.join(" · ")));
         let password = |user| printed.split_whitespace().skip_while(|word| *word != user).nth(1);
         this.passwords = ["ALFA01", "BETA01"].map(|user| password(user).expect("the preset has this user").to_owned());
         this.adapt(&market::participants(&hash)).map_err(failed)?;

@@ -9,6 +9,7 @@ use super::cluster::{ClusterDemo, NODES};
 use super::output::{log_line, print_line};
 use super::{BUILD_NOTE, DemoArguments, DemoError, SESSIONS, TIMEOUT};
 use lockstep_harness::flow::{FlowError, OrderCounts};
+use lockstep_harness::process::VenueError;
 use operator::{Host, NewBinary, Operator, RATE_PER_S, RETRY_INTERVAL};
 use std::path::Path;
 
@@ -90,7 +91,8 @@ migrate is_liquid = old.volume > 1_000_000
 
 pub fn run(binary: &Path, path: &Path, arguments: &DemoArguments) -> Result<(), DemoError> {
     let new = NewBinary::install(binary)?;
-    let old = arguments.old_binary.as_deref();
+    let old = arguments.old_binary.as_ref().map(std::path::absolute).transpose().map_err(VenueError::from)?;
+    let old = old.as_deref();
     print_line(&format!(
         "This demo changes the binaries and the logic of three nodes and their gateway,\n\
          while {SESSIONS} clients send about {RATE_PER_S} requests per second."

@@ -2,10 +2,13 @@
 //! results.
 
 use crate::support::process::binary;
+use crate::support::wait::wait_until;
 use clap::Parser;
 use lockstep_bench::runner::Verdict;
 use lockstep_harness::child::WithDeadline;
+use rustix::process::{Pid, Signal, kill_process_group};
 use serde_json::{Value, json};
+use std::os::unix::process::CommandExt;
 use std::process::Command;
 use std::sync::mpsc;
 use std::time::Duration;
@@ -93,6 +96,23 @@ fn failover_bench_keeps_the_clients_of_a_gateway_connected() {
         assert!(report[figure]["p50"].as_u64() > Some(0), "{report}");
         assert_eq!(report["disconnects"], 0, "{report}");
     }
+}
+
+/// Regression: the bench waited a minute for the nodes that Ctrl-C had stopped, and then blamed them.
+#[test]
+#[ignore = "starts full-size nodes; `cargo xtask ci demos` runs it with the release binary"]
+fn failover_bench_ends_cleanly_when_interrupted() {
+    let temporary = tempfile::tempdir().expect("temporary directory");
+    let dir = temporary.path().join("bench");
+    let arguments = ["bench", "failover", "--event", "upgrade", "--rounds", "10000", "--dir"];
+    let mut bench = Command::new(binary()).args(arguments).arg(&dir).process_group(0).start().expect("the binary runs");
+    let log = dir.join("gateway-1/gateway.log");
+    wait_until("a client trades", || std::fs::read_to_string(&log).is_ok_and(|log| log.contains("logged in")));
+    // A terminal signals the whole group, which has the nodes too.
+    let group = Pid::from_raw(bench.id().cast_signed()).expect("a process id");
+    kill_process_group(group, Signal::INT).expect("signal");
+    let output = bench.finish().expect("an exit");
+    assert!(String::from_utf8_lossy(&output.stderr).contains("interrupted") && !dir.exists(), "{output:?}");
 }
 
 #[test]

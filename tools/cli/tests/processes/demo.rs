@@ -50,7 +50,8 @@ fn a_failed_demo_keeps_its_log() {
     let output = run(&["demo", "--upgrade", "--old-binary", "/bin/false", "--dir", path]);
     assert_eq!(output.status.code(), Some(1), "{output:?}");
     assert!(String::from_utf8_lossy(&output.stdout).contains(path), "{output:?}");
-    assert!(read_log(&directory).contains("Result: failed. "));
+    let log = read_log(&directory);
+    assert!(log.split_once("Result: failed. ").is_some_and(|(_, why)| why.contains(r#""/bin/false" "init""#)), "{log}");
 }
 
 /// The demo prints what to run next. That must work when pasted. tools/checks/interop/trading.py runs its bot.

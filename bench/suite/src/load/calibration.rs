@@ -261,6 +261,13 @@ fn throughput_counts_responses_when_they_arrive() {
     assert!(closed.is_valid(), "{closed}");
 }
 
+#[test]
+fn a_rate_that_includes_a_backlog_of_the_warm_up_is_marked() {
+    let report = Bench { stall_ms: 50..300, ..IDEAL }.at_rate(1_000);
+    assert!(report.completed_per_s > 1_100 && report.to_string().contains("raise --warm-up"), "{report}");
+    assert!(!IDEAL.at_rate(1_000).to_string().contains("--warm-up"));
+}
+
 /// Regression: the wait for a full window counted as the generator's delay.
 #[test]
 fn backpressure_is_not_blamed_on_the_generator() {
@@ -327,7 +334,9 @@ fn a_sweep_with_a_slow_generator_finds_no_knee() {
 #[test]
 fn one_hiccup_of_either_host_does_not_lower_the_knee() {
     let usual = Bench { capacity_per_s: 1_000, ..IDEAL };
-    for hiccup in [Bench { stall_ms: 1_150..1_400, ..usual.clone() }, Bench { pause_ms: 900..1_400, ..usual.clone() }] {
+    let stall = |stall_ms| Bench { stall_ms, ..usual.clone() };
+    // Regression: after the long stall, the sweep looked for the knee only below that step.
+    for hiccup in [stall(1_150..1_400), stall(700..3_000), Bench { pause_ms: 900..1_400, ..usual.clone() }] {
         assert!(hiccup.at_rate(600).bottleneck.is_some(), "the hiccup has no effect: {hiccup:?}");
         let report = sweep_with("600:9000", |run| if run == 0 { hiccup.clone() } else { usual.clone() });
         assert_near(report.knee_per_s, 1_000, 5, &report);

@@ -9,8 +9,10 @@ use lockstep_net::Driver;
 use lockstep_wire::soup::Login;
 use std::time::Duration;
 
-/// Login timeout.
+/// The longest wait for the next session.
 const LOGIN_NS_MAX: u64 = 20_000_000_000;
+/// A first login needs a password hash, and a session that waits 15 s behind other logins times out.
+const LOGINS_AT_ONCE_MAX: usize = 32;
 /// Longest sleep while nothing arrives.
 const PARK_MAX: Duration = Duration::from_millis(1);
 
@@ -24,12 +26,16 @@ pub(super) fn enter(
 ) -> Result<(), LoadError> {
     client.follow_leader(&[&[options.address], &options.other_addresses[..]].concat());
     for login in logins {
-        let session = client.add(*login);
-        client.connect(session, options.address)?;
+        client.add(*login);
     }
-    let deadline_ns = client.now_ns() + LOGIN_NS_MAX;
+    let mut deadline_ns = client.now_ns() + LOGIN_NS_MAX;
+    let (mut begun, mut ready) = (0, 0);
     let mut queried = vec![false; logins.len()];
     loop {
+        while begun < logins.len().min(ready + LOGINS_AT_ONCE_MAX) {
+            client.connect(begun, options.address)?;
+            begun += 1;
+        }
         client.flush();
         let work = client.poll(recorder);
         if let Some((session, why)) = recorder.ended() {
@@ -39,6 +45,10 @@ pub(super) fn enter(
         let waiting = query_user_refs(client, recorder, &mut queried);
         if waiting == 0 {
             return Ok(());
+        }
+        if logins.len() - waiting > ready {
+            ready = logins.len() - waiting;
+            deadline_ns = client.now_ns() + LOGIN_NS_MAX;
         }
         if client.now_ns() > deadline_ns {
             let sessions = logins.len();

@@ -25,7 +25,7 @@ pub enum LoadError {
     Counters(io::Error),
     #[error("cannot read the venue's thread statistics: {0}")]
     Threads(io::Error),
-    #[error("{waiting} of {sessions} sessions were not logged in after 20 s")]
+    #[error("{waiting} of {sessions} sessions were not logged in, and none has succeeded for 20 s")]
     Login { waiting: usize, sessions: usize },
 }
 
@@ -37,7 +37,12 @@ fn explain(why: &SessionEnd) -> String {
         SessionEnd::ConnectFailed(error) => {
             format!("cannot connect: {error}. Check --address and the venue's `network.listen`")
         }
-        SessionEnd::EndOfSession => "the day has closed, or another client has logged in as this user".to_owned(),
+        SessionEnd::EndOfSession => {
+            "the day has closed, a standby was promoted, or another client has logged in as this user".to_owned()
+        }
+        SessionEnd::Closed(_) | SessionEnd::TimedOut => {
+            format!("the connection was lost ({why:?}). List every node in --address, and see the venue's log")
+        }
         other => format!("{other:?}; see the venue's log"),
     }
 }

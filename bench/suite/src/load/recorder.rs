@@ -22,6 +22,8 @@ pub struct Counts {
     pub ignored: u64,
     /// A trade between two sessions of the load is two executions.
     pub executions: u64,
+    /// Number of executions of orders that should never trade.
+    pub executed_by_others: u64,
     /// Number of pairs of crosses that were still open at the end of the run, although they should have traded.
     pub unfilled: u64,
     /// Number of responses that match no request in flight.
@@ -290,6 +292,7 @@ impl Listener for Recorder {
                 self.end(pending, now_ns);
             }
             Outcome::Executed => self.counts.executions += 1,
+            Outcome::ExecutedByOther => self.counts.executed_by_others += 1,
             Outcome::Canceled(reason) => *self.refusals.entry(Refusal::Canceled(reason)).or_default() += 1,
             Outcome::Informational => {}
             Outcome::OutOfOrder => self.counts.out_of_order += 1,

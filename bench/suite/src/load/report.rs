@@ -73,6 +73,8 @@ pub struct LoadReport {
     pub has_left_orders: bool,
     /// The rate at which responses arrived during the measurement, without rejects.
     pub completed_per_s: u64,
+    /// Whether that rate exceeds the offered one, because the warm-up has left a backlog.
+    pub has_earlier_backlog: bool,
     /// `None` if an open loop has kept up, or a closed loop has kept its window full.
     pub bottleneck: Option<Bottleneck>,
     /// Whether the send delay is a large part of the latency.
@@ -184,6 +186,9 @@ impl LoadReport {
                  {completed_per_s} requests/s: give the generator a dedicated core",
                 requests_in(all.mean, completed_per_s)
             ),
+            Bottleneck::Venue if recorder.counts.failovers > 0 => format!(
+                "the leader changed, and only {completed_per_s} of {due_per_s} requests/s were completed: repeat the run"
+            ),
             Bottleneck::Venue => format!(
                 "the venue completed only {completed_per_s} of {due_per_s} requests/s, so the latency grows with the \
                  duration: lower the rate, or find the highest one with --sweep"
@@ -207,6 +212,8 @@ impl LoadReport {
             is_interrupted,
             has_left_orders,
             completed_per_s,
+            has_earlier_backlog: matches!(options.pace, Pace::Rate { .. })
+                && recorder.answered > due + tolerated(options.profile, due),
             bottleneck,
             is_generator_late: late.is_some(),
             is_only_throttled: faults.len() == 1 && recorder.refusals.contains_key(&Refusal::THROTTLED),
@@ -217,7 +224,8 @@ impl LoadReport {
             driver_enters: stats.enters,
             driver_bytes_sent: stats.bytes_sent,
             driver_bytes_received: stats.bytes_received,
-            invalid: faults.iter().cloned().chain(behind.or(late)).collect(),
+            // Rejected or lost requests also lower the rate, but need another remedy.
+            invalid: if faults.is_empty() { Vec::from_iter(behind.or(late)) } else { faults.clone() },
             faults,
             pauses,
             spoiled,
@@ -283,11 +291,16 @@ fn write_one(prefix: &Path, name: &str, latency: &Latency) -> io::Result<PathBuf
     Ok(path)
 }
 
-/// Compares the responses of an open loop with the `due` requests of its measurement.
-fn open_bottleneck(profile: Profile, per_s: u64, recorder: &Recorder, due: u64) -> Option<Bottleneck> {
+/// By how many the responses of an open loop may differ from the `due` requests of its measurement.
+fn tolerated(profile: Profile, due: u64) -> u64 {
     // The responses to the last request or burst may arrive just after the end.
     let burst = if let Profile::Bursts { requests } = profile { requests } else { 1 };
-    let tolerated = due * SHORTFALL_PERCENT_MAX / 100 + burst;
+    due * SHORTFALL_PERCENT_MAX / 100 + burst
+}
+
+/// Compares the responses of an open loop with the `due` requests of its measurement.
+fn open_bottleneck(profile: Profile, per_s: u64, recorder: &Recorder, due: u64) -> Option<Bottleneck> {
+    let tolerated = tolerated(profile, due);
     let missing = due.saturating_sub(recorder.answered + recorder.skipped);
     if missing <= tolerated {
         None
@@ -333,7 +346,8 @@ fn faults(counts: &Counts, refusals: &BTreeMap<Refusal, u64>, sessions: usize, m
         }
     }
     for (count, what) in [
-        (counts.timed_out, "requests got no response"),
+        (counts.timed_out, "requests got no response: check `lockstep cluster status` and the nodes' logs"),
+        (counts.executed_by_others, "orders traded that should only rest: another client has orders near --price"),
         (counts.out_of_order, "responses were out of order or unsolicited"),
         (counts.unreadable, "responses could not be parsed"),
         (
@@ -401,6 +415,9 @@ impl fmt::Display for LoadReport {
             self.driver_enters,
             self.request_hash
         )?;
+        if self.has_earlier_backlog {
+            writeln!(f, "that rate includes late responses to requests from before the measurement: raise --warm-up")?;
+        }
         if ignored > 0 {
             writeln!(f, "{ignored} cancels and replaces got no response, because their orders had already ended")?;
         }

@@ -36,6 +36,8 @@ const SENDS_PER_CYCLE_MAX: usize = 32;
 const OPEN_SENDS_PER_CYCLE_MAX: usize = 256;
 /// A run stops waiting for its last responses when none has arrived for this long.
 const SILENCE_NS_MAX: u64 = 5_000_000_000;
+/// The same in a cluster, where the sessions look for another leader after 15 s of silence.
+const CLUSTER_SILENCE_NS_MAX: u64 = 20_000_000_000;
 /// An open loop that is behind at the end of the measurement sends for at most this much longer.
 const OVERTIME_NS_MAX: u64 = 1_000_000_000;
 /// After Ctrl-C, the last responses and the clean-up may take this long.
@@ -363,6 +365,7 @@ impl<'a, D: Driver, C: TimeSource + Copy> Load<'a, D, C> {
     }
 
     fn poll_while(&mut self, options: &LoadOptions, is_waiting: fn(&Recorder) -> bool) -> Result<(), LoadError> {
+        let silence_ns_max = if options.other_addresses.is_empty() { SILENCE_NS_MAX } else { CLUSTER_SILENCE_NS_MAX };
         let mut progress_ns = self.clock.now_ns();
         while is_waiting(&self.recorder) {
             let outstanding = self.recorder.outstanding();
@@ -372,7 +375,7 @@ impl<'a, D: Driver, C: TimeSource + Copy> Load<'a, D, C> {
             if self.recorder.outstanding() < outstanding {
                 progress_ns = now_ns;
             }
-            if now_ns - progress_ns >= SILENCE_NS_MAX || self.deadline_ns.is_some_and(|it| now_ns >= it) {
+            if now_ns - progress_ns >= silence_ns_max || self.deadline_ns.is_some_and(|it| now_ns >= it) {
                 break;
             }
         }

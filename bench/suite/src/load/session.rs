@@ -34,8 +34,10 @@ pub enum Outcome {
     Completed(Pending),
     /// It refuses the oldest request.
     Refused(Pending, Refusal),
-    /// An order has traded.
+    /// A cross has traded.
     Executed,
+    /// An order has traded that the load's own orders cannot reach.
+    ExecutedByOther,
     /// The venue has cancelled an order without a request, with this OUCH reason.
     Canceled(u8),
     /// It concerns no order.
@@ -144,8 +146,11 @@ impl InFlight {
                 self.handle_canceled(canceled.user_ref_num(), CancelReason::SelfMatch as u8)
             }
             Outbound::Executed(executed) => {
-                self.end_order(executed.user_ref_num());
-                Outcome::Executed
+                if self.end_order(executed.user_ref_num()) {
+                    Outcome::Executed
+                } else {
+                    Outcome::ExecutedByOther
+                }
             }
             Outbound::Rejected(rejected) if oldest.is_some_and(|it| it.user_ref == rejected.user_ref_num()) => {
                 self.refuse(Refusal::Rejected(rejected.reason()))
@@ -186,13 +191,16 @@ impl InFlight {
         }
     }
 
-    /// All of the load's orders in a market have the same quantity, so one execution ends an order.
+    /// All of the load's orders in a market have the same quantity, so one execution ends an order. Returns whether
+    /// it was a cross.
     #[inline]
-    fn end_order(&mut self, user_ref: u32) {
+    fn end_order(&mut self, user_ref: u32) -> bool {
         if let Some(index) = self.crosses.iter().position(|cross| cross.user_ref == user_ref) {
             self.crosses.remove(index);
+            true
         } else {
             self.ended.insert(user_ref);
+            false
         }
     }
 }
@@ -264,6 +272,7 @@ mod tests {
         assert_eq!(in_flight.handle_response(&accepted(3)), Outcome::Completed(CROSS_3));
         in_flight.handle_response(&accepted(4));
         assert_eq!(in_flight.handle_response(&executed(3)), Outcome::Executed);
+        assert_eq!(in_flight.handle_response(&executed(1)), Outcome::ExecutedByOther);
         assert_eq!(in_flight.take_left_over(), [4]);
     }
 

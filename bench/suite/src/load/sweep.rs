@@ -3,7 +3,7 @@
 //! The rate rises in steps of 50 % until the venue falls behind. The last interval is then halved until it is small.
 //!
 //! **Invariant:** the knee is never above the rate at which responses have arrived. A step in which the generator was
-//! late never counts against the venue.
+//! late never counts against the venue, and one stall or failover never lowers the knee.
 
 use super::options::{LoadOptions, Pace, RATE_PER_S_MAX};
 use super::report::{Bottleneck, LEFT_ORDERS, LoadReport, is_late};
@@ -18,8 +18,8 @@ use thiserror::Error;
 
 /// The sweep ends when the lowest rate that has failed is at most this far above the highest sustained one.
 const PRECISION_PERCENT: u64 = 5;
-/// One stall at the end of a step can cost this much of its throughput, so such a step is repeated.
-const DOUBTFUL_PERCENT: u64 = 10;
+/// The knee is found only if the venue has fallen behind this close to it.
+const CLOSE_PERCENT: u64 = 10;
 
 /// First and last rate, in requests per second.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
@@ -89,10 +89,13 @@ impl Step {
             && !is_late(pick(send_delay), pick(all))
     }
 
-    /// Whether one hiccup of either host may have caused its finding.
+    /// Whether one stall of either host, or one failover, may have caused its finding.
     fn is_doubtful(&self) -> bool {
-        let is_close = self.report.completed_per_s * 100 >= self.offered_per_s * (100 - DOUBTFUL_PERCENT);
-        self.finding == Finding::GeneratorLate || (self.finding == Finding::Saturated && is_close)
+        match self.finding {
+            Finding::Sustained => false,
+            Finding::Saturated | Finding::GeneratorLate => true,
+            Finding::Failed => self.report.counts.failovers > 0,
+        }
     }
 }
 
@@ -106,6 +109,8 @@ pub struct SweepReport {
     pub is_knee_found: bool,
     pub is_interrupted: bool,
     pub has_left_orders: bool,
+    /// The number of runs in which sessions followed a new leader, including those that were repeated.
+    pub runs_with_failover: u32,
     /// The error that has ended the sweep after its first step.
     pub error: Option<String>,
     /// By rising rate.
@@ -124,6 +129,7 @@ pub fn sweep<E: fmt::Display>(
         is_knee_found: false,
         is_interrupted: false,
         has_left_orders: false,
+        runs_with_failover: 0,
         error: None,
         steps: Vec::new(),
     };
@@ -143,6 +149,7 @@ pub fn sweep<E: fmt::Display>(
                 }
             };
             sweep.has_left_orders |= report.has_left_orders;
+            sweep.runs_with_failover += u32::from(report.counts.failovers > 0);
             if report.is_interrupted {
                 return Ok(SweepReport { is_interrupted: true, ..sweep });
             }
@@ -172,8 +179,7 @@ impl SweepReport {
         self.steps.sort_by_key(|step| step.offered_per_s);
         self.knee_per_s = self.knee().map_or(0, |knee| knee.offered_per_s.min(knee.report.completed_per_s));
         // The steps between the knee and a saturated one may have failed only because of the generator.
-        let is_close =
-            |per_s: u64| per_s.abs_diff(self.knee_per_s) <= (self.knee_per_s * DOUBTFUL_PERCENT / 100).max(1);
+        let is_close = |per_s: u64| per_s.abs_diff(self.knee_per_s) <= (self.knee_per_s * CLOSE_PERCENT / 100).max(1);
         let is_limit = |step: &Step| is_close(step.offered_per_s) || is_close(step.report.completed_per_s);
         self.is_knee_found = self.knee().is_some() && self.lowest(Finding::Saturated).is_some_and(is_limit);
     }
@@ -247,6 +253,9 @@ impl fmt::Display for SweepReport {
         }
         if self.has_left_orders {
             writeln!(f, "{LEFT_ORDERS}")?;
+        }
+        if self.runs_with_failover > 0 {
+            writeln!(f, "the leader changed during {} run(s): see the nodes' logs", self.runs_with_failover)?;
         }
         let rate = self.knee_per_s;
         match (self.knee(), self.lowest(Finding::Saturated)) {

@@ -11,8 +11,8 @@ use crate::password;
 use crate::prompt::confirm_effect;
 use clap::Args;
 use lockstep_api::admin::protocol::{
-    AccountView, ClusterView, Command, CommandResult, DefineFirm, DefineSession, FeatureOperators, FirmView, IdOrName,
-    MassCancel, SessionView, ShowBalances, StatusView, TransferFunds, TransferOutcome,
+    AccountView, CapacityView, ClusterView, Command, CommandResult, DefineFirm, DefineSession, FeatureOperators,
+    FirmView, IdOrName, MassCancel, SessionView, ShowBalances, StatusView, TransferFunds, TransferOutcome,
 };
 use lockstep_record::FirmId;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
@@ -57,7 +57,8 @@ impl PrepareLoad {
     }
 
     fn prepare(&self, options: &ClientOptions, connection: &mut NodeConnection<'_>) -> Result<(), Fatal> {
-        Participants::read(connection)?.check(self.sessions).map_err(refused)?;
+        let participants = self.check(connection)?;
+        participants.check_capacity(self.sessions, &connection.view(Command::ShowCapacity)?).map_err(refused)?;
         let markets = markets::choose(connection)?;
         if markets.is_empty() {
             return Err(refused("no instrument is trading: check `lockstep admin show instruments`"));
@@ -73,15 +74,11 @@ impl PrepareLoad {
                 self.sessions
             ))?;
         }
-        let mut sequence = 0;
-        for number in 1..=self.sessions {
-            sequence = define_firm(number, connection)?;
-        }
         // The first check may have read the old state of a node that lags. The sessions come after this one, because
         // they would make a customer with the same code look like the load.
-        await_applied(sequence, connection)?;
-        let participants = Participants::read(connection)?;
-        participants.check(self.sessions).map_err(refused)?;
+        await_applied(define_firm(1, connection)?, connection)?;
+        let participants = self.check(connection)?;
+        (2..=self.sessions).try_for_each(|number| define_firm(number, connection).map(drop))?;
         // After that check, only the load's sessions can have orders. A run that was killed has left them.
         for session in participants.sessions.iter().filter(|session| session.open_orders > 0) {
             change(
@@ -112,6 +109,23 @@ impl PrepareLoad {
         })
     }
 
+    /// Fails if the venue may be live, or takes no orders.
+    fn check(&self, connection: &mut NodeConnection<'_>) -> Result<Participants, Fatal> {
+        let participants = Participants::read(connection)?;
+        participants.check(self.sessions).map_err(refused)?;
+        let status: StatusView = connection.view(Command::ShowStatus)?;
+        if status.suspended {
+            return Err(refused(
+                "trading is suspended after possible data loss, so customers' balances may be missing and this venue may \
+                 be live. If it is a staging venue, run `lockstep admin enable --venue`",
+            ));
+        }
+        if status.entry != "enabled" || status.is_cancel_only {
+            return Err(refused("the venue takes no new orders: see `lockstep admin status`"));
+        }
+        Ok(participants)
+    }
+
     /// The words of the command that runs the load.
     fn command(&self, addresses: &[String], password: &str, markets: &[Market]) -> Vec<String> {
         let list = |pick: fn(&Market) -> String| Vec::from_iter(markets.iter().map(pick)).join(",");
@@ -136,8 +150,8 @@ impl PrepareLoad {
         if limit > 0 {
             let total = u64::from(limit) * u64::from(sessions);
             text += &format!(
-                "The venue reads at most {limit} requests/s from each, so this load cannot exceed {total}. For more, \
-                 raise --sessions.\n"
+                "The venue reads at most {limit} requests/s from each, so this load cannot sustain more than {total}. For \
+                 more, raise --sessions.\n"
             );
         }
         let words = Vec::from_iter(command.iter().map(|word| shell_word(word)));
@@ -173,6 +187,24 @@ impl Participants {
         };
         let number = session.user.strip_prefix("LT").and_then(|digits| digits.parse().ok());
         number.is_some_and(|number| session.firm_code == firm_code(number) && session.user == user(number))
+    }
+
+    /// Fails unless the venue has room for the firms and sessions that the load still lacks.
+    fn check_capacity(&self, sessions: u32, capacity: &CapacityView) -> Result<(), String> {
+        let new_firms = (1..=sessions).filter(|number| self.firms.iter().all(|it| it.code != firm_code(*number)));
+        let new_sessions = (1..=sessions).filter(|number| self.sessions.iter().all(|it| it.user != user(number)));
+        for (what, needed, max) in [
+            ("firms", self.firms.len() + new_firms.count(), capacity.firms_max),
+            ("sessions", self.sessions.len() + new_sessions.count(), capacity.sessions_max),
+        ] {
+            if needed > max as usize {
+                return Err(format!(
+                    "--sessions {sessions} needs {needed} {what}, but the capacity is {max}: run `lockstep admin \
+                     set-capacity --{what}-max {needed}`"
+                ));
+            }
+        }
+        Ok(())
     }
 
     /// Fails if the venue may be live, or if others have the names for this number of sessions.
@@ -278,14 +310,15 @@ fn checked(result: CommandResult) -> Result<CommandResult, Fatal> {
     Ok(result)
 }
 
-/// The clients' addresses of the voters, or that of a single node.
+/// The clients' addresses of all nodes, voters first, or that of a single node.
 fn addresses(options: &ClientOptions, connection: &mut NodeConnection<'_>) -> Result<Vec<String>, Fatal> {
     if connection.view::<StatusView>(Command::ShowStatus)?.node == 0 {
         let config = options.config.load().ok().filter(|_| options.socket.is_none());
         return Ok(vec![config.map_or("HOST:PORT".to_owned(), |config| config.network.listen.to_string())]);
     }
-    let members = connection.view::<ClusterView>(Command::ShowCluster)?.members.into_iter();
-    Ok(members.filter(|member| member.voter && !member.clients.is_empty()).map(|member| member.clients).collect())
+    let mut members = connection.view::<ClusterView>(Command::ShowCluster)?.members;
+    members.sort_by_key(|member| !member.voter);
+    Ok(members.into_iter().map(|member| member.clients).filter(|address| !address.is_empty()).collect())
 }
 
 fn shell_word(word: &str) -> String {

@@ -53,6 +53,16 @@ lockstep admin show firms | grep L003 && exit 1"#;
     run(&[script, READ_COMMAND, stale_password], &["add --yes", "ALFA has a balance", "wrong user or password"]);
 }
 
+/// Regression: it filled all firm ids before it failed, and said that a venue without order entry was ready.
+#[test]
+fn a_venue_without_room_or_order_entry_is_left_unchanged() {
+    let script = r#"lockstep admin prepare-load --yes --sessions 255 2>&1 && exit 1
+lockstep admin disable --venue --yes
+lockstep admin prepare-load --yes 2>&1 && exit 1
+lockstep admin show firms | grep L001 && exit 1"#;
+    run(&[script], &["set-capacity --firms-max 257", "takes no new orders"]);
+}
+
 #[test]
 fn deposits_wait_for_a_second_operator() {
     let script = r#"lockstep feature operators 2

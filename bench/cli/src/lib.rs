@@ -16,6 +16,7 @@ use clap::{Args, Subcommand};
 use lockstep_bench::runner::{Output, OutputArgs, Verdict, execute};
 use lockstep_bench::{bypass, jitter, journal, replay};
 use lockstep_runtime::fatal::Fatal;
+use lockstep_runtime::process::signals;
 use std::io::Write;
 use std::sync::atomic::AtomicBool;
 
@@ -70,7 +71,12 @@ fn run_to(args: &BenchArgs, stdout: &mut dyn Write) -> Result<Verdict> {
         BenchCommand::Jitter(args) => out.report("jitter", &jitter::run(args)?),
         BenchCommand::Journal(args) => out.report("journal", &journal::run(args)?),
         BenchCommand::Failover(args) => out.report("failover", &failover::run(args)?),
-        BenchCommand::Replay(args) => out.report("replay", &replay::run(args)?),
+        BenchCommand::Replay(args) => {
+            // Ctrl-C now removes the journal.
+            signals::install()?;
+            signals::stop_on_hangup()?;
+            out.report("replay", &replay::run(args)?)
+        }
 
         // The echo side runs until Ctrl-C ends the process. The kernel then detaches the XDP program.
         BenchCommand::Bypass(args) => match bypass::run(args, out.stdout, &AtomicBool::new(false))? {

@@ -22,6 +22,7 @@ use lockstep_core::StateMachine;
 use lockstep_harness::model::options::LIVE_ORDERS_MAX;
 use lockstep_journal::LogTail;
 use lockstep_record::event::{Event, EventSink};
+use lockstep_runtime::process::signals;
 use lockstep_storage::recovery::{Recovered, recover};
 use serde::Serialize;
 use std::path::Path;
@@ -250,6 +251,7 @@ fn make(
     let mut flow = Flow::new(size.seed, seed::SESSIONS, seed::instruments(size.live_orders))?;
     flow.log_in(&mut builder, counts)?;
     loop {
+        ensure!(!signals::stop_requested(), "interrupted");
         let tail = *builder.tail();
         let done = tail.next_sequence - 1;
         if done >= size.records {
@@ -268,6 +270,7 @@ fn config(directory: &Path) -> Result<Config> {
 
 /// Recovers as a node does at its start, checks the state, and stops cleanly.
 fn time_recovery(config: &Config, expected: &StateMachine) -> Result<Elapsed> {
+    ensure!(!signals::stop_requested(), "interrupted");
     let watch = Stopwatch::start();
     let recovered = recover(config, |_| ())?;
     let elapsed = watch.stop();

@@ -18,12 +18,12 @@ mod upgrade;
 use clap::Args;
 use lockstep_api::admin::client::ClientError;
 use lockstep_bench::preset::{Preset, SMALL, Service};
+use lockstep_bench::runner::options::remove_run_dir;
 use lockstep_harness::audit::{self, AuditError, Replayed};
 use lockstep_harness::flow::{Flow, FlowError, Totals};
 use lockstep_harness::process::{Ended, VenueError, VenueProcess, create_run_dir};
 use lockstep_harness::standby::StandbyError;
 use lockstep_journal::storage::Volatility;
-use lockstep_order_entry::passwords::LoginCacheFile;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::notation::parse_duration;
 use lockstep_runtime::process::signals;
@@ -169,12 +169,8 @@ pub fn run(arguments: &DemoArguments) -> Result<(), Fatal> {
     if arguments.keep || !matches!(result, Ok(()) | Err(DemoError::Interrupted)) {
         print_line(&format!("The details ({LOG_NAME}) and the venue's files are in {}", path.display()));
     } else {
-        let removed = std::fs::remove_dir_all(&path);
+        let removed = remove_run_dir(&path);
         removed.map_err(|error| failed(DemoError::Directory { what: "cannot remove", path, error }))?;
-        for cache in LoginCacheFile::list(Path::new("/dev/shm")).iter().filter(|cache| !cache.is_wanted()) {
-            // A failure is ignored, because the file may belong to another user.
-            let _ = std::fs::remove_file(&cache.path);
-        }
         print_line("To keep the detailed log and the venue's files, add --keep.");
     }
     result.map_err(failed)

@@ -5,6 +5,7 @@ use clap::Args;
 use lockstep_api::config::ValueError;
 use lockstep_api::config::values::units::{Bytes, Unit};
 use lockstep_harness::process::create_run_dir;
+use lockstep_order_entry::passwords::LoginCacheFile;
 use lockstep_runtime::notation::{self, NotationError};
 use lockstep_runtime::process::signals;
 use lockstep_wire::soup::{CredentialError, Login};
@@ -36,7 +37,7 @@ impl DirArgs {
         let report = bench(&dir).map_err(|error| {
             // `remove_dir` succeeds only if the bench has written nothing.
             let is_unwanted = signals::stop_requested() && !self.keep;
-            if (is_unwanted && std::fs::remove_dir_all(&dir).is_ok()) || std::fs::remove_dir(&dir).is_ok() {
+            if (is_unwanted && remove_run_dir(&dir).is_ok()) || std::fs::remove_dir(&dir).is_ok() {
                 error
             } else {
                 anyhow!("{error} (the files of this run are in {})", dir.display())
@@ -44,7 +45,7 @@ impl DirArgs {
         })?;
         if !self.keep {
             // The figures are valid even if the files cannot be removed.
-            let _ = std::fs::remove_dir_all(&dir);
+            let _ = remove_run_dir(&dir);
         }
         Ok(report)
     }
@@ -54,6 +55,16 @@ impl DirArgs {
     pub(crate) fn below(parent: &Path) -> Self {
         Self { dir: Some(parent.join("bench")), keep: false }
     }
+}
+
+/// Removes the directory of a run, and the login caches that its nodes have left in shared memory.
+pub fn remove_run_dir(dir: &Path) -> std::io::Result<()> {
+    std::fs::remove_dir_all(dir)?;
+    for cache in LoginCacheFile::list(Path::new("/dev/shm")).iter().filter(|cache| !cache.is_wanted()) {
+        // A failure is ignored, because the file may belong to another user.
+        let _ = std::fs::remove_file(&cache.path);
+    }
+    Ok(())
 }
 
 /// Why the value of an option is invalid.

@@ -87,7 +87,13 @@ impl PrepareLoad {
             )?;
         }
         let (password, hash) = password::generate()?;
-        (1..=self.sessions).try_for_each(|number| define_session(number, &hash, connection))?;
+        let mut sequence = 0;
+        for number in 1..=self.sessions {
+            sequence = define_session(number, &hash, connection)?;
+        }
+        // The definitions may have taken seconds, in which the first customer can have arrived.
+        await_applied(sequence, connection)?;
+        self.check(connection)?;
         let mut pending = 0;
         for number in 1..=self.sessions {
             for (id, asset) in (1..).zip(&assets) {
@@ -249,19 +255,25 @@ impl Participants {
 
 /// Returns the sequence of its record, which changes nothing if the firm exists.
 fn define_firm(number: u32, connection: &mut NodeConnection<'_>) -> Result<u64, Fatal> {
-    let result =
-        change(Command::DefineFirm(DefineFirm { id: None, rename: false, code: firm_code(number) }), connection)?;
+    last_sequence(&change(
+        Command::DefineFirm(DefineFirm { id: None, rename: false, code: firm_code(number) }),
+        connection,
+    )?)
+}
+
+fn last_sequence(result: &CommandResult) -> Result<u64, Fatal> {
     result.records.last().map(|last| last.sequence).ok_or_else(|| refused("the node has reported no record"))
 }
 
-fn define_session(number: u32, hash: &str, connection: &mut NodeConnection<'_>) -> Result<(), Fatal> {
+/// Returns the sequence of its record.
+fn define_session(number: u32, hash: &str, connection: &mut NodeConnection<'_>) -> Result<u64, Fatal> {
     let session = DefineSession {
         user: Some(user(number)),
         firm: Some(IdOrName::Name(firm_code(number))),
         password_argon2id: Some(hash.to_owned().into()),
         ..DefineSession::default()
     };
-    change(Command::DefineSession(session), connection).map(drop)
+    last_sequence(&change(Command::DefineSession(session), connection)?)
 }
 
 fn await_applied(sequence: u64, connection: &mut NodeConnection<'_>) -> Result<(), Fatal> {

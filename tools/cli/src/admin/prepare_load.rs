@@ -192,6 +192,7 @@ impl Participants {
             return false;
         };
         let number = session.user.strip_prefix("LT").and_then(|digits| digits.parse().ok());
+        let number = number.filter(|number| (1..=SESSIONS_MAX).contains(number));
         number.is_some_and(|number| session.firm_code == firm_code(number) && session.user == user(number))
     }
 
@@ -391,6 +392,7 @@ mod tests {
             // A broker's customer has no session.
             (check(&[LOAD], &["L002"], &[]), "L002 has a balance"),
             (check(&[LOAD, ("BOB", "L001", 0)], &["L001"], &[]), "L001 has a balance"),
+            (check(&[("LT1001", "L001", 0)], &["L001"], &[]), "L001 has a balance"),
             (check(&[LOAD, ("BROKER", "ALFA", 0)], &[], &[]), "BROKER trades for the firm L002"),
             (check(&[("BOB", "L002", 0)], &[], &[]), "BOB of the firm L002"),
             (check(&[("LT2", "ALFA", 0)], &[], &[]), "LT2 of the firm ALFA"),

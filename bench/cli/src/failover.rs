@@ -152,7 +152,7 @@ fn measure(arguments: &FailoverArgs, path: &Path) -> Result<FailoverReport> {
     };
     let mut venue = Preset::cluster(&binary, path, nodes)?;
     let load = start(&mut venue, arguments, &binary)?;
-    // Nobody sells, so each order is accepted and then cancelled.
+    // The book has no offers, so each IOC order is accepted and then cancelled.
     let Market { symbol, price, quantity, .. } = load.markets[0];
     let order = (symbol, Price(price.cast_signed()), quantity);
     let mut clients = ReconnectingClients::new(&load.logins, order, venue.addresses())?;

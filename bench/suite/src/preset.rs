@@ -34,6 +34,8 @@ pub const SMALL: [(&str, &str); 4] = [
     ("journal.log_buffer_bytes", "\"8MiB\""),
     ("journal.segment_bytes", "\"16MiB\""),
 ];
+/// Timeouts with which a busy host causes no election.
+pub const PATIENT: [(&str, &str); 2] = [("cluster.election_timeout", "\"1s\""), ("cluster.heartbeat", "\"50ms\"")];
 /// The rate limit is still checked, but a load does not reach it.
 pub const HIGH_RATE_LIMIT: (&str, &str) = ("network.requests_per_second_max", "1000000");
 /// For a load whose buys and sells come from one session.

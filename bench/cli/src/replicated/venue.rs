@@ -4,7 +4,7 @@ use super::{Policy, ReplicatedArgs, Route, SESSIONS};
 use anyhow::{Context, Result};
 use lockstep_api::config::Config;
 use lockstep_bench::load::options::{LoadOptions, Pace};
-use lockstep_bench::preset::{HIGH_RATE_LIMIT, Load, Preset, SMALL, wait_for};
+use lockstep_bench::preset::{HIGH_RATE_LIMIT, Load, PATIENT, Preset, SMALL, wait_for};
 use lockstep_bench::runner::file_error;
 use lockstep_harness::process::VenueProcess;
 use lockstep_runtime::counters::histogram::CELLS;
@@ -14,8 +14,6 @@ use std::path::Path;
 use std::time::Duration;
 
 const NODES: usize = 3;
-/// With `--small`, a busy host must not cause an election.
-const PATIENT: [(&str, &str); 2] = [("cluster.election_timeout", "\"1s\""), ("cluster.heartbeat", "\"50ms\"")];
 
 /// The processes stop when this is dropped.
 pub(super) struct Venue {

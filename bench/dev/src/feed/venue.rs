@@ -4,7 +4,7 @@ use super::FeedArgs;
 use anyhow::{Context, Result, ensure};
 use lockstep_bench::load::options::{LoadOptions, Pace};
 use lockstep_bench::load::report::LoadOutcome;
-use lockstep_bench::preset::{self, HIGH_RATE_LIMIT, Load, ORDER_PATH, Preset, SELF_TRADES, SMALL};
+use lockstep_bench::preset::{self, HIGH_RATE_LIMIT, Load, ORDER_PATH, PATIENT, Preset, SELF_TRADES, SMALL};
 use lockstep_harness::process::free_addresses;
 use lockstep_net::DriverKind;
 use lockstep_runtime::counters::CounterId;
@@ -19,8 +19,6 @@ pub const TIMEOUT: Duration = Duration::from_secs(60);
 pub const SESSIONS: u32 = 4;
 /// The publisher's thread is the second in the configuration.
 pub const PUBLISHER_THREAD: &str = "agents-1";
-/// A busy host must not cause an election.
-const PATIENT: [(&str, &str); 2] = [("cluster.election_timeout", "\"1s\""), ("cluster.heartbeat", "\"50ms\"")];
 
 /// The nodes are stopped when it is dropped.
 pub struct Venue {

@@ -101,7 +101,7 @@ fn explain(pauses: Pauses) -> String {
     format!("These times include pauses of up to {} ms that this host caused.", pauses.longest_ns.div_ceil(1_000_000))
 }
 
-/// Measures a running venue with the one session of `load`. Nobody else may have an order.
+/// Measures a running venue with the one session of `load`. The order books must be empty.
 pub fn measure(load: &Load, address: SocketAddr, cores: Cores, duration: Duration) -> Result<LoadReport> {
     let parked = load.options(&[address], Pace::Window { requests: 1 }, duration);
     let parked = LoadOptions { warm_up: WARM_UP, in_flight_max: 64, ..parked };

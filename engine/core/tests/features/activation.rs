@@ -571,6 +571,7 @@ fn released_features_never_change() {
         "20 corrections_0_3: F 0 to 1, 0 without it; V00 0.3.0",
         "21 rules_2: F 0 to 1, 0 without it, needs 12; V00 0.3.0",
         "22 corrections_0_4: F 0 to 1, 0 without it, needs 20; V00 0.4.0",
+        "23 corrections_0_5: F 0 to 1, 0 without it, needs 22; V00 0.5.0",
     ];
     let entry = |feature: &Feature| {
         let body = feature.activation(feature.default);

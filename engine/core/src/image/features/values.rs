@@ -33,6 +33,7 @@ pub(crate) fn walk_features(walk: &mut impl Walk, features: &mut Features) {
         corrections_0_3: _,
         rules_2: _,
         corrections_0_4: _,
+        corrections_0_5: _,
         #[cfg(feature = "future")]
             orders_max: _,
         fast_quantity_max: _, // calculated

@@ -81,13 +81,14 @@ pub(crate) const PARTITION: u32 = 19;
 pub(crate) const CORRECTIONS_0_3: u32 = 20;
 pub(crate) const RULES_2: u32 = 21;
 pub(crate) const CORRECTIONS_0_4: u32 = 22;
+pub(crate) const CORRECTIONS_0_5: u32 = 23;
 
 /// Features up to this number have a fixed field in every image. Later ones appear only in the list
 /// of active features.
 pub(crate) const LAST_FIXED_FIELD: u32 = SCAN_LIMIT;
 
 /// All features, by number.
-pub const REGISTRY: [Feature; 22 + cfg!(feature = "future") as usize] = [
+pub const REGISTRY: [Feature; 23 + cfg!(feature = "future") as usize] = [
     Feature {
         number: QUANTITY_MAX,
         name: "quantity_max",
@@ -272,10 +273,18 @@ pub const REGISTRY: [Feature; 22 + cfg!(feature = "future") as usize] = [
         needs: CORRECTIONS_0_3,
         ..PLAIN
     },
+    Feature {
+        number: CORRECTIONS_0_5,
+        name: "corrections_0_5",
+        text: "a minimum value for iceberg slices, room for orders in the price band, auctions that agree with that band",
+        release: "0.5.0",
+        needs: CORRECTIONS_0_4,
+        ..PLAIN
+    },
     // No release has it: see `engine/core/future`.
     #[cfg(feature = "future")]
     Feature {
-        number: 23,
+        number: 24,
         name: "orders_max",
         text: "most orders that the venue takes after the activation",
         value_type: FeatureType::Number,
@@ -328,7 +337,8 @@ impl Feature {
     /// The features that every venue should have on. They are features only so that old logs replay unchanged. A
     /// release adds at most one (decision 0129).
     pub fn corrections() -> impl Iterator<Item = &'static Self> {
-        [REJECT_REASONS, MARKET_STATUS, LIVE_PRICES, CORRECTIONS_0_3, CORRECTIONS_0_4].into_iter().map(Self::get)
+        let numbers = [REJECT_REASONS, MARKET_STATUS, LIVE_PRICES, CORRECTIONS_0_3, CORRECTIONS_0_4, CORRECTIONS_0_5];
+        numbers.into_iter().map(Self::get)
     }
 
     /// Returns whether it is `price_max` or `quantity_max`. Their default means no limit, whatever its number is.
@@ -406,8 +416,9 @@ impl Features {
             CORRECTIONS_0_3 => u64::from(self.corrections_0_3),
             RULES_2 => u64::from(self.rules_2),
             CORRECTIONS_0_4 => u64::from(self.corrections_0_4),
+            CORRECTIONS_0_5 => u64::from(self.corrections_0_5),
             #[cfg(feature = "future")]
-            23 => u64::from(self.orders_max),
+            24 => u64::from(self.orders_max),
             _ => unreachable!("the registry has no other feature"),
         }
     }
@@ -440,8 +451,9 @@ impl Features {
             CORRECTIONS_0_3 => self.corrections_0_3 = value == 1,
             RULES_2 => self.rules_2 = value == 1,
             CORRECTIONS_0_4 => self.corrections_0_4 = value == 1,
+            CORRECTIONS_0_5 => self.corrections_0_5 = value == 1,
             #[cfg(feature = "future")]
-            23 => self.orders_max = small,
+            24 => self.orders_max = small,
             _ => unreachable!("the registry has no other feature"),
         }
     }

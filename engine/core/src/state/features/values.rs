@@ -81,6 +81,8 @@ pub struct Features {
     pub rules_2: bool,
     /// All changes of matching in release 0.4.0 (decisions 0141, 0142 and 0146).
     pub corrections_0_4: bool,
+    /// All changes of matching in release 0.5.0 (decision 0166).
+    pub corrections_0_5: bool,
     #[cfg(feature = "future")]
     pub orders_max: u32,
     /// Derived fast-path limits: at most the limit of any instrument, in its units. An order
@@ -128,6 +130,7 @@ impl Default for Features {
             corrections_0_3: false,
             rules_2: false,
             corrections_0_4: false,
+            corrections_0_5: false,
             #[cfg(feature = "future")]
             orders_max: u32::MAX,
             fast_quantity_max: OUCH_QUANTITY_MAX,

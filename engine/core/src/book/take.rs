@@ -53,8 +53,19 @@ pub(crate) enum MatchAction {
     /// The whole resting order is cancelled.
     CancelResting,
     CancelBoth,
-    /// Both orders are reduced by the quantity that would have traded.
+    /// Both orders are reduced by the quantity that would have traded. An iceberg order then displays its next slice.
+    DecrementSlice,
+    /// Both orders are reduced in one step, as [`FillSink::decrement`] decides.
     Decrement,
+}
+
+/// The result of [`MatchAction::Decrement`].
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Decrement {
+    /// The quantity that the aggressor loses.
+    pub quantity: Quantity,
+    /// What is left of the resting order, including its reserve.
+    pub left: Quantity,
 }
 
 /// One match of two orders. It is reported before an exhausted resting order leaves the book.
@@ -66,7 +77,7 @@ pub(crate) struct Fill {
     pub number: u32,
     /// Quantity that trades, or would have traded without self-trade prevention.
     pub quantity: Quantity,
-    /// Quantity removed from the resting order.
+    /// Quantity removed from the resting order, without its reserve.
     pub resting_loss: Quantity,
     /// Quantity removed from the aggressor.
     pub aggressor_loss: Quantity,
@@ -77,11 +88,29 @@ pub(crate) struct Fill {
     pub hidden: bool,
 }
 
+impl Fill {
+    /// Returns whether self-trade prevention removes the resting order together with its reserve.
+    pub fn cancels_resting(&self) -> bool {
+        match self.action {
+            MatchAction::CancelResting | MatchAction::CancelBoth => true,
+            MatchAction::Decrement => self.resting_open.is_zero(),
+            MatchAction::Trade | MatchAction::DecrementSlice | MatchAction::CancelAggressor => false,
+        }
+    }
+}
+
 /// Decides the outcome of each match, and receives the result.
 pub(crate) trait FillSink {
     #[inline(always)]
     fn action_for(&mut self, _owner: u32, _slot: u32) -> MatchAction {
         MatchAction::Trade
+    }
+
+    /// Decides [`MatchAction::Decrement`] for the order in `slot`, which has `open` in the book at `tick`. The
+    /// aggressor loses at most `wanted`.
+    fn decrement(&self, _slot: u32, _tick: u32, open: Quantity, wanted: Quantity) -> Decrement {
+        let quantity = wanted.min(open);
+        Decrement { quantity, left: open - quantity }
     }
 
     /// How many more orders the aggressor may match. At 0 matching stops, even if the aggressor is
@@ -202,9 +231,15 @@ impl OrderPool {
         work::step();
         let order = &mut self.orders[slot as usize];
         let action = sink.action_for(order.owner, slot);
-        let quantity = wanted.min(order.open);
+        let mut quantity = wanted.min(order.open);
         let (resting_loss, aggressor_loss) = match action {
-            MatchAction::Trade | MatchAction::Decrement => (quantity, quantity),
+            MatchAction::Trade | MatchAction::DecrementSlice => (quantity, quantity),
+            MatchAction::Decrement => {
+                let decrement = sink.decrement(slot, tick, order.open, wanted);
+                quantity = decrement.quantity;
+                // The reserve goes first, so the display changes only if less than it is left.
+                (order.open.saturating_sub(decrement.left), quantity)
+            }
             MatchAction::CancelAggressor => (Quantity::ZERO, open),
             MatchAction::CancelResting => (order.open, Quantity::ZERO),
             MatchAction::CancelBoth => (order.open, open),

@@ -148,7 +148,8 @@ letter_enum! {
         WorkLimit = b'L',
         /// Venue extension: executing the order would exceed a notional limit of its session or firm.
         NotionalLimit = b'N',
-        /// Self-trade prevention; reported in [`SelfMatchCanceled`].
+        /// Self-trade prevention; reported in [`SelfMatchCanceled`]. In a [`Canceled`], it has left an aggressor with
+        /// less than the minimum notional.
         SelfMatch = b'Q',
         /// Cancelled by an operator, or because the instrument was retired.
         Supervisory = b'S',

@@ -143,8 +143,9 @@ reject_reasons! {
     DisabledByClient = 0x110, "the client disabled order entry; send Enable Order Entry";
     /// A market-maker protection of the session has tripped.
     ProtectionTripped = 0x111, "a market-maker protection has tripped; send Enable Order Entry";
-    /// The venue's capacity for open orders, price levels, or iceberg, stop and pegged orders is reached.
-    BookFull = 0x112, "the venue's capacity for orders or price levels is reached";
+    /// The venue's capacity for open orders, price levels, or iceberg, stop and pegged orders is reached. An order
+    /// outside the price band can use only nine tenths of each.
+    BookFull = 0x112, "the venue's capacity for orders or price levels is reached; its last tenth is for prices within the band";
     /// The firm has no position in the instrument yet, and `positions_max` is reached.
     PositionsFull = 0x113, "the venue's capacity for positions is reached";
     /// The session or the venue has too many mass cancels in progress.
@@ -155,8 +156,8 @@ reject_reasons! {
     LimitRequired = 0x116, "the funded instrument takes no market buy of this type or at this time; use a limit order";
     /// The limit price or the stop price is above the `price_max` in the instrument's definition.
     PriceAboveMax = 0x119, "the price is above the instrument's highest price";
-    /// Price times quantity is below the instrument's `order_notional_min`.
-    NotionalBelowMin = 0x11A, "price times quantity is below the instrument's minimum";
+    /// Price times quantity is below the instrument's `order_notional_min`, for the order or for a slice of an iceberg.
+    NotionalBelowMin = 0x11A, "price times quantity, or times an iceberg's displayed quantity, is below the instrument's minimum";
     /// The order would exceed the instrument's `position_max`.
     InstrumentPositionLimit = 0x11B, "it would exceed the instrument's position limit";
     /// The instrument is funded and collared, and has no reference price yet.

@@ -7,7 +7,7 @@
 use crate::book::Limit;
 use crate::book::allocation::{Allocation, AllocationPolicy};
 use crate::book::pool::{Book, OrderPool};
-use crate::book::take::{Fill, FillSink, MatchAction};
+use crate::book::take::{Decrement, Fill, FillSink, MatchAction};
 use crate::matching::reports::attribution::deliver_execution;
 use crate::matching::reports::outbox::Outbox;
 use crate::matching::request::admission::Admitted;
@@ -15,9 +15,11 @@ use crate::matching::request::aggressor::{Aggressor, Outcome};
 use crate::matching::risk::funds::budget::Budget;
 use crate::matching::risk::funds::funded::deliver_with_fee;
 use crate::matching::risk::notional::live_cap;
+use crate::state::definition::directory::Directory;
 use crate::state::definition::firm::Firms;
 use crate::state::features::guard::Guarded;
 use crate::state::features::order_rule::OrderRules;
+use crate::state::features::values::Features;
 use crate::state::machine::{LastNumbers, StateMachine};
 use crate::state::orders::extension::{Draw, Extensions};
 use crate::state::orders::order::Detail;
@@ -25,7 +27,7 @@ use crate::state::orders::peg::{PegInputs, Pegs, PricedPeg};
 use crate::state::price::{Grid, OptionalPrice};
 use crate::state::risk::exposure::Matching;
 use crate::state::risk::trade::{Trade, TradeSide};
-use crate::state::risk::{OrderRisk, Risk};
+use crate::state::risk::{OrderRisk, Risk, notional};
 use crate::state::sessions::session::{Sessions, owner_ref, owner_session};
 use crate::table::NONE;
 use lockstep_prefetch::prefetch;
@@ -61,12 +63,13 @@ impl StateMachine {
 }
 
 /// The action of a self-trade prevention mode when two orders of one party match.
-pub(crate) fn self_trade_action(self_trade: u8) -> MatchAction {
+pub(crate) fn self_trade_action(self_trade: u8, features: &Features) -> MatchAction {
     match self_trade {
         self_trade::CANCEL_NEWEST => MatchAction::CancelAggressor,
         self_trade::CANCEL_OLDEST => MatchAction::CancelResting,
         self_trade::CANCEL_BOTH => MatchAction::CancelBoth,
-        self_trade::DECREMENT => MatchAction::Decrement,
+        self_trade::DECREMENT if features.corrections_0_5 => MatchAction::Decrement,
+        self_trade::DECREMENT => MatchAction::DecrementSlice,
         _ => MatchAction::Trade,
     }
 }
@@ -75,6 +78,8 @@ pub(crate) fn self_trade_action(self_trade: u8) -> MatchAction {
 struct Executions<'a, 'b, S> {
     sessions: &'a mut Sessions,
     firms: &'a Firms,
+    directory: &'a Directory,
+    features: &'a Features,
     details: &'a mut [Detail],
     extensions: &'a mut Extensions,
     last: &'a mut LastNumbers,
@@ -94,6 +99,8 @@ struct Executions<'a, 'b, S> {
     number: u32,
     self_trade: u8,
     traded: Quantity,
+    /// What the aggressor has lost by [`MatchAction::Decrement`].
+    decremented: Quantity,
     executions_left: u32,
     /// The part of the aggressor's open quantity that its budget does not pay for at the current price.
     withheld: Quantity,
@@ -119,7 +126,18 @@ impl<S: EventSink> FillSink for Executions<'_, '_, S> {
         {
             return MatchAction::Trade;
         }
-        self_trade_action(self.self_trade)
+        self_trade_action(self.self_trade, self.features)
+    }
+
+    /// An iceberg order counts with its reserve, so that it costs one step. A remainder below the minimum notional is
+    /// cancelled too, because a participant could otherwise fill the book with worthless orders for free.
+    #[inline(always)]
+    fn decrement(&self, slot: u32, tick: u32, open: Quantity, wanted: Quantity) -> Decrement {
+        let whole = open + self.extensions.of(self.details[slot as usize].extension).reserve;
+        let quantity = wanted.min(whole);
+        let notional_min = self.directory.get(self.instrument).limits.order_notional_min;
+        let is_too_small = notional(self.grid.magnitude(tick), whole - quantity) < notional_min.into();
+        Decrement { quantity, left: if is_too_small { Quantity::ZERO } else { whole - quantity } }
     }
 
     #[inline(always)]
@@ -223,10 +241,11 @@ impl<S: EventSink> Executions<'_, '_, S> {
             if slice.is_zero() {
                 break;
             }
-            let traded_before = self.traded;
+            // A decrement uses up the budget as a trade does. Otherwise each further slice would repeat it.
+            let used_before = self.traded + self.decremented;
             self.withheld = open - slice;
             open = self.take(&mut against, Limit::Tick(tick), slice) + self.withheld;
-            budget.spend(price, self.traded - traded_before);
+            budget.spend(price, self.traded + self.decremented - used_before);
         }
         open
     }
@@ -417,8 +436,7 @@ impl<S: EventSink> Executions<'_, '_, S> {
     /// Refreshes a reserve order, restates it and returns its new display quantity. If nothing is
     /// left, frees the extension and returns 0.
     fn refresh_or_end(&mut self, fill: &Fill, extension: u32) -> Quantity {
-        let whole = matches!(fill.action, MatchAction::CancelResting | MatchAction::CancelBoth);
-        let shown = if whole {
+        let shown = if fill.cancels_resting() {
             Quantity::ZERO
         } else {
             let draw = Draw {
@@ -452,9 +470,10 @@ impl<S: EventSink> Executions<'_, '_, S> {
 
     #[cold]
     fn prevent(&mut self, fill: &Fill) {
-        let whole = matches!(fill.action, MatchAction::CancelResting | MatchAction::CancelBoth);
-        let reserve = self.extensions.of(self.details[fill.slot as usize].extension).reserve;
-        let resting_loss = fill.resting_loss + if whole { reserve } else { Quantity::ZERO };
+        let resting_loss = fill.resting_loss + self.prevent_in_reserve(fill);
+        if fill.action == MatchAction::Decrement {
+            self.decremented += fill.quantity;
+        }
         if !resting_loss.is_zero() && self.extensions.first.is_kept {
             self.extensions.first.lose(fill.slot, resting_loss);
         }
@@ -477,6 +496,23 @@ impl<S: EventSink> Executions<'_, '_, S> {
             let session = owner_session(owner);
             self.out.deliver(self.sessions, session, Event::SelfMatchCanceled(&canceled));
         }
+    }
+
+    /// Returns what self-trade prevention takes from the resting order's reserve. If the order stays, this subtracts
+    /// it; otherwise the caller removes the reserve with the order.
+    fn prevent_in_reserve(&mut self, fill: &Fill) -> Quantity {
+        let extension = self.details[fill.slot as usize].extension;
+        let reserve = self.extensions.of(extension).reserve;
+        if fill.cancels_resting() {
+            return reserve;
+        }
+        if fill.action != MatchAction::Decrement || reserve.is_zero() {
+            return Quantity::ZERO;
+        }
+        let lost = fill.quantity - fill.resting_loss;
+        self.extensions.lower(extension, fill.resting_open, fill.resting_open + (reserve - lost));
+        self.risk.resize(self.risk.tracked(|| self.resting(fill)), lost);
+        lost
     }
 }
 
@@ -515,6 +551,8 @@ impl StateMachine {
         let mut executions = Executions {
             sessions: &mut self.sessions,
             firms: &self.firms,
+            directory: &self.directory,
+            features: &self.features,
             details: &mut self.details,
             extensions: &mut self.extensions,
             last: &mut self.last,
@@ -532,6 +570,7 @@ impl StateMachine {
             number: order.number,
             self_trade: order.self_trade,
             traded: Quantity::ZERO,
+            decremented: Quantity::ZERO,
             executions_left: self.features.work_max,
             withheld: Quantity::ZERO,
             first_tick: 0,
@@ -539,11 +578,12 @@ impl StateMachine {
         };
         let policy = AllocationPolicy { allocation: instrument.allocation, lot_size: instrument.lot_size };
         let mut against = Against { pool: &mut self.pool, book: &mut instrument.book, policy, peg_inputs };
-        let left = match budget {
+        let mut left = match budget {
             None => executions.take(&mut against, limit, order.open),
             Some(budget) => executions.take_within(budget, against, limit, order.open),
         };
         let traded = executions.traded;
+        let decremented = executions.decremented;
         let first = executions.first_tick;
         let last = executions.last_tick;
         let executions_left = executions.executions_left;
@@ -557,8 +597,25 @@ impl StateMachine {
                 self.count_order_event(Guarded::TradesThrough, order, detail.firm(), Limit::Tick(first.max(last)));
             }
         }
+        if !decremented.is_zero() && self.would_rest_below_minimum(order, detail, left) {
+            self.cancel_remainder(order, left, CancelReason::SelfMatch, out);
+            left = Quantity::ZERO;
+        }
         let limited = executions_left == 0 && !left.is_zero() && self.would_take(order);
         Outcome { left, traded, limited }
+    }
+
+    /// Returns whether the remainder `left` of an aggressor would stay live, and is below the minimum notional at the
+    /// aggressor's limit. The band has already bounded that limit, so it is the price at which the order would rest.
+    #[cold]
+    fn would_rest_below_minimum(&self, order: &Aggressor, detail: &Detail, left: Quantity) -> bool {
+        // A pegged order that is already live has an extension.
+        let may_rest = order.admitted.rests_at.is_some() || order.admitted.peg || detail.extension != NONE;
+        let Limit::Tick(tick) = order.admitted.limit else {
+            return false;
+        };
+        let price = self.instruments.get(order.instrument).grid().magnitude(tick);
+        may_rest && !left.is_zero() && self.is_below_notional_min(order.instrument, price, left)
     }
 
     /// Records that an order traded from price `first` to price `last`: sets the last trade price and

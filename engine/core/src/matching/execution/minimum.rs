@@ -7,6 +7,9 @@
 //! An order that has begun to trade must reach its minimum before the work limit stops it. A second
 //! scan, limited by `Features::work_max`, guarantees this: it counts at least one visit per
 //! execution.
+//!
+//! With the feature `corrections_0_5` each scan visits an order once. Without it, a scan visits all orders of a price
+//! again for each round of refreshes, and only old logs need that.
 
 use crate::book::Limit;
 use crate::book::allocation::Allocation;
@@ -18,7 +21,7 @@ use crate::matching::request::admission::Admitted;
 use crate::matching::request::aggressor::{Aggressor, Outcome};
 use crate::state::features::registry::SCAN_LIMIT;
 use crate::state::machine::StateMachine;
-use crate::state::orders::extension::Draw;
+use crate::state::orders::extension::{Draw, Extension};
 use crate::state::orders::order::Detail;
 use crate::state::orders::peg::{PegWalk, PricedPeg};
 use crate::table::NONE;
@@ -103,6 +106,47 @@ struct Scan<'a> {
     found: u64,
     /// Number of orders that may still be visited.
     left: u32,
+    purpose: Purpose,
+}
+
+/// What a scan finds out.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Purpose {
+    /// Whether the minimum is available.
+    Quantity,
+    /// Whether the minimum is reached within the work limit. Each refresh of an iceberg order counts as a visit.
+    Work,
+}
+
+/// The reserves of the iceberg orders at one price with which the aggressor can trade.
+#[derive(Default)]
+struct Reserves {
+    quantity: u64,
+    orders: u64,
+    /// The most slices into which they can be divided.
+    slices_max: u64,
+    /// The smallest slice of any of them, apart from its last.
+    slice_min: Option<u64>,
+}
+
+impl Reserves {
+    fn add(&mut self, extension: &Extension) {
+        if extension.reserve.is_zero() {
+            return;
+        }
+        let reserve = u64::from(extension.reserve);
+        let slice_min = u64::from(extension.max_floor - extension.random);
+        self.quantity += reserve;
+        self.orders += 1;
+        self.slices_max += reserve.div_ceil(slice_min);
+        self.slice_min = Some(self.slice_min.unwrap_or(slice_min).min(slice_min));
+    }
+
+    /// The most executions that trading `wanted` of them takes. Only one execution of each order can be smaller than
+    /// `slice_min`.
+    fn executions_max(&self, wanted: u64) -> u64 {
+        self.slice_min.map_or(0, |slice_min| self.slices_max.min(wanted.div_ceil(slice_min) + self.orders))
+    }
 }
 
 impl StateMachine {
@@ -125,7 +169,7 @@ impl StateMachine {
         // pegged order.
         let always_trades = order.self_trade == 0 && !self.pegs.any_of(order.instrument.0);
         (always_trades && order.min_quantity <= Quantity(work_max))
-            || self.scan_reaches_minimum(order, detail, work_max, Scan::scan_rounds)
+            || self.scan_reaches_minimum(order, detail, work_max, Purpose::Work)
     }
 
     /// Returns whether an order could trade its minimum quantity now, if there were no work limit.
@@ -135,7 +179,7 @@ impl StateMachine {
         let enough = order.self_trade == 0 && self.levels_reach_minimum(order);
         let counts_orders = order.self_trade != 0 || self.extensions.first_reserve(order.instrument) != NONE;
         let scan_limit = self.value_at(SCAN_LIMIT, order.instrument) as u32;
-        enough || (counts_orders && self.scan_reaches_minimum(order, detail, scan_limit, Scan::scan_allocated))
+        enough || (counts_orders && self.scan_reaches_minimum(order, detail, scan_limit, Purpose::Quantity))
     }
 
     fn levels_reach_minimum(&self, order: &Aggressor) -> bool {
@@ -154,30 +198,26 @@ impl StateMachine {
         false
     }
 
-    /// Visits orders in the sequence in which the aggressor would match them, at most `scan_limit` of
-    /// them. `scan_allocated` scans the displayed orders of a level if the allocation is not
-    /// price-time.
-    fn scan_reaches_minimum<'a>(
-        &'a self,
-        order: &'a Aggressor,
-        detail: &'a Detail,
-        scan_limit: u32,
-        scan_allocated: fn(&mut Scan<'a>, u32),
-    ) -> bool {
+    /// Visits orders in the sequence in which the aggressor would match them, at most `scan_limit` of them.
+    fn scan_reaches_minimum(&self, order: &Aggressor, detail: &Detail, scan_limit: u32, purpose: Purpose) -> bool {
         let shared = self.instruments.get(order.instrument).allocation != Allocation::PriceTime;
-        let mut scan = Scan { machine: self, order, detail, open: order.open, found: 0, left: scan_limit };
+        let mut scan = Scan { machine: self, order, detail, open: order.open, found: 0, left: scan_limit, purpose };
         for next in Liquidity::new(self, order).iter(self) {
             match next {
-                Next::Level(level, true) if shared => scan_allocated(&mut scan, level),
+                Next::Level(level, true) if shared && purpose == Purpose::Quantity => scan.scan_allocated(level),
+                Next::Level(level, displayed) if self.features.corrections_0_5 => {
+                    scan.scan_once(level, displayed && shared);
+                }
+                Next::Level(level, true) if shared => scan.scan_rounds(level),
                 Next::Level(level, _) => scan.scan_level(level),
                 Next::Pegged(priced) => {
                     let pegged = self.pool.order(priced.slot);
                     // Over a notional limit the pegged order is cancelled instead of trading. It
                     // may fit again by the time it is reached, so the scan must still allow for
                     // self-trade prevention.
-                    let is_lost =
-                        scan.action(priced.slot, pegged.owner) == MatchAction::Trade && self.exceeds_notional(&priced);
-                    scan.match_order(priced.slot, pegged.owner, if is_lost { Quantity::ZERO } else { pegged.open });
+                    let action = scan.action(priced.slot, pegged.owner);
+                    let is_lost = action == MatchAction::Trade && self.exceeds_notional(&priced);
+                    scan.match_order(action, if is_lost { Quantity::ZERO } else { pegged.open });
                 }
             }
             if scan.found >= u64::from(order.min_quantity) {
@@ -194,21 +234,61 @@ impl StateMachine {
 impl Scan<'_> {
     fn action(&self, slot: u32, owner: u32) -> MatchAction {
         let own = self.order.self_trade != 0 && self.machine.is_own_order(self.order, self.detail, slot, owner);
-        if own { self_trade_action(self.order.self_trade) } else { MatchAction::Trade }
+        if own { self_trade_action(self.order.self_trade, &self.machine.features) } else { MatchAction::Trade }
     }
 
-    fn match_order(&mut self, slot: u32, owner: u32, shown: Quantity) {
+    fn match_order(&mut self, action: MatchAction, offered: Quantity) {
         self.left = self.left.saturating_sub(1);
-        let quantity = shown.min(self.open);
-        match self.action(slot, owner) {
+        let quantity = offered.min(self.open);
+        match action {
             MatchAction::Trade => {
                 self.found += u64::from(quantity);
                 self.open -= quantity;
             }
-            MatchAction::Decrement => self.open -= quantity,
+            MatchAction::Decrement | MatchAction::DecrementSlice => self.open -= quantity,
             MatchAction::CancelResting => {}
             MatchAction::CancelAggressor | MatchAction::CancelBoth => self.open = Quantity::ZERO,
         }
+    }
+
+    /// Counts the displayed quantity of a level, then its reserves. The aggressor's own orders end in the first round,
+    /// so the sequence of the later slices does not matter. If `is_shared`, that round may execute every order, so
+    /// the level counts only if all of them can be visited.
+    fn scan_once(&mut self, level: u32, is_shared: bool) {
+        let minimum = u64::from(self.order.min_quantity);
+        let found_before = self.found;
+        let mut reserves = Reserves::default();
+        for slot in self.machine.pool.level_orders(level) {
+            if !is_shared && (self.found >= minimum || self.open.is_zero()) {
+                return;
+            }
+            if self.left == 0 {
+                if is_shared {
+                    self.found = found_before;
+                }
+                return;
+            }
+            let order = self.machine.pool.order(slot);
+            let extension = self.machine.extensions.of(self.machine.details[slot as usize].extension);
+            let action = self.action(slot, order.owner);
+            if action == MatchAction::Trade {
+                self.match_order(action, order.open);
+                reserves.add(&extension);
+            } else {
+                self.match_order(action, order.open + extension.reserve);
+            }
+        }
+        let wanted = minimum.saturating_sub(self.found).min(self.open.into()).min(reserves.quantity);
+        if self.purpose == Purpose::Work && wanted != 0 {
+            let executions = reserves.executions_max(wanted);
+            if executions > u64::from(self.left) {
+                self.left = 0;
+                return;
+            }
+            self.left -= executions as u32;
+        }
+        self.found += wanted;
+        self.open -= Quantity(wanted as u32);
     }
 
     /// Counts the displayed quantity of a level, then each round of refreshes.
@@ -220,7 +300,7 @@ impl Scan<'_> {
                 let order = self.machine.pool.order(slot);
                 let shown = self.displays(slot, order.open, round);
                 anything |= !shown.is_zero();
-                self.match_order(slot, order.owner, shown);
+                self.match_order(self.action(slot, order.owner), shown);
                 if self.open.is_zero() || self.left == 0 {
                     return;
                 }

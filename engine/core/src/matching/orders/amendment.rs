@@ -12,15 +12,16 @@ use crate::state::risk::notional;
 use crate::state::sessions::session::owner_session;
 use crate::table::NONE;
 use lockstep_record::ouch::flag;
-use lockstep_record::{Locate, Price, Quantity};
+use lockstep_record::{Locate, Price, Quantity, Side};
 
 impl StateMachine {
     /// Returns whether a live order must not be reduced to the total quantity `total`.
     #[cold]
     #[inline(never)]
     pub(crate) fn is_reduction_refused(&mut self, slot: u32, total: Quantity) -> bool {
-        let id = self.pool.order(slot).instrument();
-        if self.is_below_notional_min(id, self.notional_price(slot), total) {
+        let order = self.pool.order(slot);
+        let quantity = if self.features.corrections_0_5 { total - order.executed } else { total };
+        if self.is_below_notional_min(order.instrument(), self.notional_price(slot), quantity) {
             return true;
         }
         if self.features.order_rule == 0 {
@@ -58,20 +59,44 @@ impl StateMachine {
         price != 0 && notional(price, total) < self.directory.get(id).limits.order_notional_min.into()
     }
 
+    /// Returns whether the slices of an iceberg order are below the minimum notional. `slice_min` is 0 for any other
+    /// order.
+    #[inline(always)]
+    pub(crate) fn is_slice_too_small(&self, id: Locate, price: u64, slice_min: Quantity) -> bool {
+        !slice_min.is_zero() && self.features.corrections_0_5 && self.is_below_notional_min(id, price, slice_min)
+    }
+
+    /// The price at which a pegged order, or a stop without a limit, counts for the minimum notional. Its valuation can
+    /// be a high limit, a high trigger or an old trade, but it will trade near the market.
+    pub(crate) fn floating_price(&self, id: Locate, side: Side, limit: i64, valuation: u64) -> u64 {
+        let reference = self.instruments.phase(id).reference_price.get().filter(|_| self.is_banded(id));
+        let market = reference.map(i64::unsigned_abs).or(self.known_price(id));
+        let Some(market) = market.filter(|_| self.features.corrections_0_5) else {
+            return valuation;
+        };
+        // An offer never trades below its limit.
+        let lowest = if side == Side::Sell && !Price(limit).is_market() { limit.unsigned_abs() } else { 0 };
+        valuation.min(market.max(lowest))
+    }
+
+    /// The absolute value of the last trade's price, or else of the reference price.
+    fn known_price(&self, id: Locate) -> Option<u64> {
+        let known = self.instruments.get(id).last_price.or(self.instruments.phase(id).reference_price);
+        known.get().map(i64::unsigned_abs)
+    }
+
     /// The price at which a live order counts for the minimum notional.
     fn notional_price(&self, slot: u32) -> u64 {
         let limit = self.limit_of(slot);
-        let id = self.pool.order(slot).instrument();
-        if !Price(limit).is_market() {
-            let extension = self.details[slot as usize].extension;
-            if extension == NONE || !self.pegs.holds(extension) {
-                return limit.unsigned_abs();
-            }
+        let order = self.pool.order(slot);
+        let extension = self.details[slot as usize].extension;
+        let is_pegged = extension != NONE && self.pegs.holds(extension);
+        if !is_pegged && !Price(limit).is_market() {
+            return limit.unsigned_abs();
         }
-        let known = self.instruments.get(id).last_price.or(self.instruments.phase(id).reference_price);
         match self.order_risk(slot).price {
-            0 => known.get().map_or(0, i64::unsigned_abs),
-            valuation => valuation,
+            0 => self.known_price(order.instrument()).unwrap_or(0),
+            valuation => self.floating_price(order.instrument(), order.side(), limit, valuation),
         }
     }
 

@@ -82,6 +82,12 @@ impl Admitted {
         self.deadline != Timestamp(0) || !self.max_floor.is_zero()
     }
 
+    /// The least that an iceberg order displays, apart from its last slice; 0 for any other order.
+    #[inline(always)]
+    pub fn slice_min(&self) -> Quantity {
+        self.max_floor - self.random_reserves
+    }
+
     /// The ladder on which the order would rest.
     #[inline(always)]
     pub fn lane(&self) -> usize {

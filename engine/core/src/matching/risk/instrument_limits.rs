@@ -25,11 +25,13 @@ use lockstep_record::{InstrumentId, Locate, Price, Quantity, Record, Side};
 
 impl StateMachine {
     /// Checks a new order, or a replacement of the live order at `replaced`, against its instrument's limits.
+    /// `slice_min` is 0 unless it is an iceberg order.
     #[inline(never)]
     pub(crate) fn check_instrument_limits(
         &self,
         order: &IncomingOrder,
         prices: OrderPrices,
+        slice_min: Quantity,
         replaced: Option<u32>,
     ) -> Result<(), RejectReason> {
         let limits = &self.directory.get(order.instrument).limits;
@@ -38,9 +40,20 @@ impl StateMachine {
         }
         // An order that can rest at its limit counts at that price, however far from the market it is. Any other counts
         // at its valuation, which is 0 while the instrument has no price.
-        let has_own_price = !prices.is_pegged && !Price(prices.limit).is_market();
-        let price = if has_own_price { prices.limit.unsigned_abs() } else { order.price };
-        if self.is_below_notional_min(order.instrument, price, order.total) {
+        let price = if !prices.is_pegged && !Price(prices.limit).is_market() {
+            prices.limit.unsigned_abs()
+        } else if prices.is_pegged || prices.is_stop {
+            self.floating_price(order.instrument, order.side, prices.limit, order.price)
+        } else {
+            order.price
+        };
+        // A replacement may keep what a fill has left, but must not reduce an order to less than the minimum.
+        let is_reduction =
+            self.features.corrections_0_5 && replaced.is_some_and(|slot| order.open < self.open_of(slot));
+        let quantity = if is_reduction { order.open } else { order.total };
+        if self.is_below_notional_min(order.instrument, price, quantity)
+            || self.is_slice_too_small(order.instrument, price, slice_min)
+        {
             return Err(RejectReason::NotionalBelowMin);
         }
         if limits.position_max != 0 {

@@ -138,6 +138,7 @@ pub(crate) struct OrderPrices {
     pub limit: i64,
     /// 0 if it has none.
     pub stop: i64,
+    pub is_stop: bool,
     pub is_pegged: bool,
 }
 
@@ -183,8 +184,13 @@ impl StateMachine {
             may_rest: admitted.rests_at.is_some() || admitted.stop || admitted.peg,
         };
         if self.features.instrument_limits {
-            let prices = OrderPrices { limit: request.price, stop: options.stop_price, is_pegged: admitted.peg };
-            self.check_instrument_limits(&incoming, prices, replaced)?;
+            let prices = OrderPrices {
+                limit: request.price,
+                stop: options.stop_price,
+                is_stop: admitted.stop,
+                is_pegged: admitted.peg,
+            };
+            self.check_instrument_limits(&incoming, prices, admitted.slice_min(), replaced)?;
         }
         let freed = match replaced {
             Some(slot) => Freed { price: self.order_risk(slot).price, open: self.open_of(slot) },

@@ -174,7 +174,10 @@ impl StateMachine {
         } else {
             false
         };
-        if full { Err(cold(RejectReason::BookFull)) } else { Ok((instrument, firm, admitted)) }
+        if full || self.would_take_reserved_room(instrument, &admitted, request.price, options) {
+            return Err(cold(RejectReason::BookFull));
+        }
+        Ok((instrument, firm, admitted))
     }
 
     /// The firm that a request names: the session's own if the code is blank, or a permitted one. A broker may

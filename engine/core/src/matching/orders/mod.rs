@@ -11,6 +11,7 @@ mod peg;
 mod post_only;
 pub(crate) mod reduction;
 mod replace;
+mod room;
 mod stop;
 mod trade_or_rest;
 mod user_ref;

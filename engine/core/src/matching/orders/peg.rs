@@ -74,6 +74,17 @@ impl StateMachine {
         options.peg_offset = offset.saturating_mul(tick_size as i32);
     }
 
+    /// The peg of an order whose options have been checked.
+    pub(crate) fn peg_of(&self, id: Locate, price: i64, options: &Options) -> Peg {
+        Peg {
+            kind: PegKind::from_u8(options.price_type).unwrap_or(PegKind::Primary),
+            // Admission checked that the offset is a multiple of the tick size, which is below
+            // 2^31.
+            offset: options.peg_offset / self.instruments.get(id).tick_size as i32,
+            price,
+        }
+    }
+
     /// Matches an accepted pegged order at its current price, and holds the remainder.
     #[cold]
     pub(crate) fn enter_peg<S: EventSink>(
@@ -85,14 +96,7 @@ impl StateMachine {
         out: &mut Outbox<'_, S>,
     ) {
         let id = order.instrument;
-        let tick_size = self.instruments.get(id).tick_size;
-        let peg = Peg {
-            kind: PegKind::from_u8(options.price_type).unwrap_or(PegKind::Primary),
-            // Admission checked that the offset is a multiple of the tick size, which is below
-            // 2^31.
-            offset: options.peg_offset / tick_size as i32,
-            price,
-        };
+        let peg = self.peg_of(id, price, options);
         let side = order.admitted.side;
         // Valued before it trades, so that it counts at the price at which it was checked.
         let valuation = self.valuation(id, &order.admitted, price, 0);

@@ -80,8 +80,9 @@ impl StateMachine {
         self.sessions.consume(owner, number);
         let whose = (session, original.firm(), instrument);
         let within = self.check_limits(whose, &request, &admitted, &options, Some(slot));
-        let fits =
-            if self.lacks_capacity(&order, &original, &admitted) { Err(cold(RejectReason::BookFull)) } else { within };
+        let is_full = self.lacks_capacity(&order, &original, &admitted)
+            || self.would_take_reserved_room(instrument, &admitted, request.price, &options);
+        let fits = if is_full { Err(cold(RejectReason::BookFull)) } else { within };
         if let Err(reason) = fits {
             self.reject(owner, number, reason, body.client_order_id, out);
             return;

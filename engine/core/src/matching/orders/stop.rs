@@ -76,6 +76,13 @@ impl StateMachine {
         self.trigger_of(id, side, options).is_reached(side, self.instruments.get(id).last_height())
     }
 
+    /// Returns whether a trade at this tick would trigger a new stop order.
+    pub(crate) fn triggers_at(&self, id: Locate, side: Side, options: &Options, tick: u32) -> bool {
+        let instrument = self.instruments.get(id);
+        let height = instrument.stop_height(Some(instrument.grid().price(tick)));
+        self.trigger_of(id, side, options).is_reached(side, height)
+    }
+
     #[cold]
     pub(crate) fn hold_stop(&mut self, order: &Aggressor, price: i64, detail: &Detail, options: &Options) {
         let Admitted { side, hidden, deadline, max_floor, random_reserves, .. } = order.admitted;

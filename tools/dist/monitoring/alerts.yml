@@ -74,13 +74,13 @@ groups:
         # The counter shows a band that has reached its limit and returned between two scrapes.
         expr: |
           (
-            max without (cause) (lockstep_instruments_obstructed{cause="drift_limit"}) > 0
+            max without (cause) (lockstep_instruments_obstructed{cause=~"drift_limit|halted_auction"}) > 0
             or increase(lockstep_drift_limits_reached_total[5m]) > 0
           ) and lockstep_serving == 1
         for: 30s
         labels: { severity: page }
         annotations:
-          summary: "{{ $labels.cluster }}: a price band has moved as far as it may without an operator"
+          summary: "{{ $labels.cluster }}: a price band has moved as far as it may without an operator, or an auction waits beyond it"
           runbook: docs/reference/alerts.md#lockstepdriftlimit
 
       - alert: LockstepQuorumAtRisk
@@ -96,11 +96,11 @@ groups:
           runbook: docs/reference/alerts.md#lockstepquorumatrisk
 
       - alert: LockstepCapacityCritical
-        # Orders fill only these capacities. The others limit operator commands.
+        # Orders fill only these capacities. The others limit operator commands. Distant orders stop at nine tenths.
         expr: |
           max by (cluster, capacity) (
             lockstep_capacity_used{capacity=~"open_orders|price_levels|positions"} / lockstep_capacity_limit
-          ) > 0.95
+          ) >= 0.9
         for: 1m
         labels: { severity: page }
         annotations:

@@ -153,6 +153,8 @@ tests:
       - { series: 'lockstep_instruments_obstructed{cause="band_edge",cluster="edge",instance="edge-1",job="lockstep"}', values: 1x80 }
       - { series: 'lockstep_drift_limits_reached_total{cluster="edge",instance="edge-1",job="lockstep"}', values: 3x80 }
       - { series: 'lockstep_serving{cluster="edge",instance="edge-1",job="lockstep"}', values: 1x80 }
+      - { series: 'lockstep_instruments_obstructed{cause="halted_auction",cluster="bad-auction",instance="bad-auction-1",job="lockstep"}', values: 1x80 }
+      - { series: 'lockstep_serving{cluster="bad-auction",instance="bad-auction-1",job="lockstep"}', values: 1x80 }
       - { series: 'lockstep_drift_limits_reached_total{cluster="bad-brief",instance="bad-brief-1",job="lockstep"}', values: 0x20 1x59 }
       - { series: 'lockstep_serving{cluster="bad-brief",instance="bad-brief-1",job="lockstep"}', values: 1x80 }
     promql_expr_test:
@@ -160,6 +162,7 @@ tests:
         eval_time: 20m
         exp_samples:
           - { labels: '{cluster="bad"}', value: 1 }
+          - { labels: '{cluster="bad-auction"}', value: 1 }
           - { labels: '{cluster="bad-brief"}', value: 1 }
 
   - name: LockstepPriceBandStuck
@@ -206,9 +209,9 @@ tests:
   - name: LockstepCapacityCritical
     interval: 15s
     input_series:
-      - { series: 'lockstep_capacity_used{cluster="bad",instance="bad-1",job="lockstep",capacity="price_levels"}', values: 96x40 }
+      - { series: 'lockstep_capacity_used{cluster="bad",instance="bad-1",job="lockstep",capacity="price_levels"}', values: 90x40 }
       - { series: 'lockstep_capacity_limit{cluster="bad",instance="bad-1",job="lockstep",capacity="price_levels"}', values: 100x40 }
-      - { series: 'lockstep_capacity_used{cluster="high",instance="high-1",job="lockstep",capacity="open_orders"}', values: 94x40 }
+      - { series: 'lockstep_capacity_used{cluster="high",instance="high-1",job="lockstep",capacity="open_orders"}', values: 89x40 }
       - { series: 'lockstep_capacity_limit{cluster="high",instance="high-1",job="lockstep",capacity="open_orders"}', values: 100x40 }
       - { series: 'lockstep_capacity_used{cluster="exactly-sized",instance="exactly-sized-1",job="lockstep",capacity="firms"}', values: 100x40 }
       - { series: 'lockstep_capacity_limit{cluster="exactly-sized",instance="exactly-sized-1",job="lockstep",capacity="firms"}', values: 100x40 }

@@ -1,6 +1,7 @@
 //! The order of the parts that exist only while a correction is active.
 //!
-//! The parts of `corrections_0_3` end the section `Sessions`, and those of `corrections_0_4` end the section `Waiting`.
+//! The parts of `corrections_0_3` end the section `Sessions`. Those of `corrections_0_4` and then those of
+//! `corrections_0_5` end the section `Waiting`.
 
 use super::Loaded;
 use super::definition::firm::walk_firm_defaults;
@@ -44,5 +45,14 @@ impl StateMachine {
         self.read_pending_cancels(reader)?;
         self.read_timeline_term(reader)?;
         self.read_suspension(reader)
+    }
+
+    pub(crate) fn write_corrections_0_5(&self, writer: &mut Writer<'_>) {
+        self.write_halted_auctions(writer);
+    }
+
+    pub(crate) fn read_corrections_0_5(&mut self, reader: &mut Reader<'_>) -> Loaded {
+        self.read_halted_auctions(reader);
+        reader.check()
     }
 }

@@ -101,6 +101,9 @@ impl StateMachine {
         if self.features.corrections_0_4 {
             self.read_corrections_0_4(reader)?;
         }
+        if self.features.corrections_0_5 {
+            self.read_corrections_0_5(reader)?;
+        }
         if self.features.rules {
             reader.section(Section::Rules)?;
             self.read_rules(reader)?;

@@ -263,6 +263,9 @@ impl StateMachine {
         if features.corrections_0_4 {
             self.write_corrections_0_4(writer);
         }
+        if features.corrections_0_5 {
+            self.write_corrections_0_5(writer);
+        }
         if features.rules {
             writer.section(Section::Rules);
             self.write_rules(writer);

@@ -4,7 +4,7 @@ use crate::book::allocation::Allocation;
 use crate::state::definition::directory::DirectoryEntry;
 use crate::state::definition::tick::TickBand;
 use crate::state::machine::StateMachine;
-use crate::state::market::band::ReferenceParameters;
+use crate::state::market::band::{HaltedAuction, ReferenceParameters};
 use crate::state::market::collar::AuctionParameters;
 use crate::state::market::schedule::{NEVER, SCHEDULED, Schedule};
 use crate::state::market::statistics::Statistics;
@@ -66,6 +66,9 @@ pub struct CollarView {
     pub drift_range: Option<(Price, Price)>,
     /// With `corrections_0_4`, the smallest price times quantity that moves the reference price.
     pub notional_min: Option<u64>,
+    /// With `corrections_0_5`, an auction that was halted beyond `drift_range`. The instrument then waits for an
+    /// operator to set a reference price.
+    pub halted_auction: Option<HaltedAuction>,
 }
 
 /// The current trading state of an instrument and its auction.
@@ -314,6 +317,7 @@ impl StateMachine {
             dynamic_centre: if is_banded { None } else { dynamic_centre.map(Price) },
             drift_range,
             notional_min: is_banded.then(|| self.reference_notional_min(id)),
+            halted_auction: phase.band.halted_auction,
         })
     }
 

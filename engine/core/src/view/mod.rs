@@ -13,7 +13,7 @@ mod risk;
 mod venue;
 
 pub use crate::book::allocation::Allocation;
-pub use crate::state::market::band::ReferenceParameters;
+pub use crate::state::market::band::{HaltedAuction, ReferenceParameters};
 pub use crate::state::market::collar::AuctionParameters;
 pub use crate::state::market::schedule::Schedule;
 pub use crate::state::market::statistics::Statistics;

@@ -18,13 +18,17 @@ pub enum Obstacle {
     /// A displayed bid is at the upper edge of its band, or an offer at the lower one. Or the band has stopped an
     /// order, and apart from dust the displayed orders of the other side are all outside it.
     BandEdge,
+    /// An auction was halted at a price beyond the drift limit, and the instrument needs a reference price to resume.
+    HaltedAuction,
 }
 
 impl Obstacle {
-    pub const ALL: [Self; 5] = [Self::Halted, Self::Auction, Self::NoReferencePrice, Self::DriftLimit, Self::BandEdge];
+    pub const ALL: [Self; 6] =
+        [Self::Halted, Self::Auction, Self::NoReferencePrice, Self::DriftLimit, Self::BandEdge, Self::HaltedAuction];
 
     /// The names of [`Self::ALL`] in metrics and in the admin protocol.
-    pub const NAMES: [&str; 5] = ["halted", "auction", "no_reference_price", "drift_limit", "band_edge"];
+    pub const NAMES: [&str; 6] =
+        ["halted", "auction", "no_reference_price", "drift_limit", "band_edge", "halted_auction"];
 }
 
 /// What the activation of the feature `corrections_0_4` would do to an instrument.
@@ -62,7 +66,9 @@ impl StateMachine {
             && self.day.open
             && self.scheduled_state(id) != Some(state)
             && !self.is_in_random_extension(id);
-        if state == TradingState::Halted {
+        if state == TradingState::Halted && self.instruments.phase(id).band.halted_auction.is_some() {
+            Some(Obstacle::HaltedAuction)
+        } else if state == TradingState::Halted {
             Some(Obstacle::Halted)
         } else if is_unscheduled_auction {
             Some(Obstacle::Auction)

@@ -142,3 +142,30 @@ fn the_status_and_the_metrics_show_each_pair_that_does_not_trade_freely() {
         [0, 1]
     );
 }
+
+/// Regression: a pair opened at four times its estimate, and traded on with a band near that estimate.
+#[test]
+fn an_opening_beyond_the_drift_limit_waits_visibly_for_the_operator() {
+    let mut venue = Venue::new();
+    let (symbol, estimate, quantity) = PAIRS[0];
+    venue.cluster.admin(0, r#"{"halt":{"symbol":"BTC-USD"}}"#);
+    venue.cluster.admin(0, r#"{"start_auction":{"symbol":"BTC-USD","auction":"opening","duration_ms":900}}"#);
+    venue.order(0, b'B', (symbol, 4 * estimate, quantity), DAY);
+    venue.order(1, b'S', (symbol, 4 * estimate, quantity), DAY);
+    venue.run_half_a_second();
+    venue.run_half_a_second();
+    assert_eq!(venue.obstructed(), json!([{"cause": "halted_auction", "count": 1, "symbols": ["BTC-USD"]}]));
+    assert_eq!(venue.cluster.nodes[0].counter(CounterId::DriftLimitsReached), 1);
+    let shown = venue.cluster.admin(0, r#"{"show_instrument":{"symbol":"BTC-USD"}}"#);
+    assert_eq!(shown["band"]["halted_auction"]["price"], "400000.00");
+
+    let resume = r#"{"resume":{"symbol":"BTC-USD"}}"#;
+    let refused = venue.cluster.admin(0, resume).to_string();
+    assert!(refused.contains("beyond the drift limit") && refused.contains("set-reference-price"), "{refused}");
+    assert_eq!(venue.executions(0), [0; 0]);
+
+    venue.cluster.admin(0, r#"{"set_reference_price":{"symbol":"BTC-USD","price":"400000"}}"#);
+    venue.cluster.admin(0, resume);
+    assert_eq!(venue.obstructed(), Value::Null);
+    assert_eq!(venue.executions(0), [4 * estimate]);
+}

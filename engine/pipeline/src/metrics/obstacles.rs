@@ -57,9 +57,10 @@ impl ObstacleMetrics {
             return;
         }
         let Pass { counts, in_auction, .. } = std::mem::take(&mut self.pass);
-        let at_limit = Obstacle::DriftLimit as usize;
-        // Only a rise of the gauge counts, so a fall is clamped to 0.
-        self.drift_limits_reached.add(counts[at_limit].saturating_sub(self.obstructed[at_limit].get()));
+        for at_limit in [Obstacle::DriftLimit as usize, Obstacle::HaltedAuction as usize] {
+            // Only a rise of the gauge counts, so a fall is clamped to 0.
+            self.drift_limits_reached.add(counts[at_limit].saturating_sub(self.obstructed[at_limit].get()));
+        }
         for (gauge, count) in self.obstructed.iter().zip(counts) {
             gauge.set(count);
         }

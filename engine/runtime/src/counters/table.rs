@@ -222,7 +222,7 @@ metrics! {
     CancelOnlyWindow = 290, "cancel_only_window", GAUGE, "1 during a cancel-only window (`admin disable --venue --duration`)";
     TradingSuspended = 440, "trading_suspended", GAUGE, "1 while the venue is cancel-only after possible data loss, until `admin enable --venue`";
     InstrumentsObstructed = 560, "instruments_obstructed", GAUGE.among("cause", &Obstacle::NAMES), "Instruments that do not trade freely, as in `admin status`; 640 instruments are counted each second";
-    DriftLimitsReached = 562, "drift_limits_reached_total", COUNTER, "How often this process has seen another price band reach its drift limit";
+    DriftLimitsReached = 562, "drift_limits_reached_total", COUNTER, "How often this process has seen another price band reach its drift limit, or an auction halted beyond it";
     AuctionAge = 561, "unscheduled_auction_age_seconds", GAUGE, "How long this process has seen one instrument in an auction that no schedule prescribes; 0 if there is none";
     OpenOrders = 54, "open_orders", GAUGE, "Open orders";
     CapacityUsed = 216, "capacity_used", OPTIONAL.among("capacity", CAPACITIES), "Entries in use, for every capacity except trades (a ring) and protections";

@@ -231,4 +231,7 @@ refusals! {
     BrokerBusy = 180: "broker changes only while the session has no open orders: cancel them first, as with `lockstep admin kill --session`",
     /// The record renames a firm that has live orders in a broker session.
     CustomerBusy = 181: "a firm's code changes only while it has no open orders in a broker session: cancel them first with `lockstep admin mass-cancel --firm`",
+    /// The record would end an auction whose price is beyond the drift limit, or resume an instrument that was halted
+    /// in one.
+    AuctionBeyondDrift = 182: "its auction's price is beyond the drift limit: see `lockstep admin show instrument`, and first set the market's price with `lockstep admin set-reference-price`",
 }

@@ -270,7 +270,7 @@ mod tests {
     #[test]
     fn only_a_reference_price_outside_the_band_needs_confirmation() {
         let [low, high] = [9_500_000, 10_500_000].map(|cents| Decimal::new(cents, -2));
-        let band = BandView { low, high, drift_low: low, drift_high: high };
+        let band = BandView { low, high, drift_low: low, drift_high: high, halted_auction: None };
         let prompts = |price: u64| describe_jump(price.into(), &band).is_some();
         assert_eq!([10_000, 95_000, 105_000, 1_000_000].map(prompts), [true, false, false, true]);
     }

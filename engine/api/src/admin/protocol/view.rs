@@ -84,8 +84,8 @@ pub struct StatusView {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ObstructedView {
     /// `halted`; `auction`, which includes pre-open, unless a schedule prescribes it; `no_reference_price`;
-    /// `drift_limit`; or `band_edge`, if orders wait at an edge of the price band, or it has stopped some while
-    /// the other side of the book is outside it.
+    /// `drift_limit`; `band_edge`, if orders wait at an edge of the price band, or it has stopped some while the other
+    /// side of the book is outside it; or `halted_auction`, if an auction's price was beyond the drift limit.
     pub cause: String,
     pub count: u32,
     /// The symbols of the first five.
@@ -102,6 +102,19 @@ pub struct BandView {
     /// The lowest and the highest reference price that can be reached without an operator.
     pub drift_low: Decimal,
     pub drift_high: Decimal,
+    /// An auction that was halted beyond those limits. The instrument cannot resume until an operator sets a reference
+    /// price. Absent before release 0.5.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub halted_auction: Option<HaltedAuctionView>,
+}
+
+/// Where the market was when an auction was halted. Orders may have been cancelled since.
+#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct HaltedAuctionView {
+    pub price: Decimal,
+    /// What would have traded. Null if `price` is only the best displayed price of one side.
+    pub quantity: Option<Decimal>,
 }
 
 /// The state of a node's continuous backup.

@@ -4,7 +4,8 @@ use super::{
     Page, by_id, capacity, find_instrument, instrument_at, letter, lower, names, not_found, scan, text, timed_out,
 };
 use lockstep_api::admin::protocol::{
-    BandView, DefineInstrument, InstrumentDetail, InstrumentView, OutcomeView, Problem, ShowStatistics, StatisticsView,
+    BandView, DefineInstrument, HaltedAuctionView, InstrumentDetail, InstrumentView, OutcomeView, Problem,
+    ShowStatistics, StatisticsView,
 };
 use lockstep_api::config::definition::{CollarAction, Expiry, InstrumentDefinition};
 use lockstep_core::inspect::{self, Schedule, Statistics};
@@ -172,7 +173,11 @@ fn band_view(collars: &inspect::CollarView, scale: Scale) -> Option<BandView> {
     let (low, high) = collars.static_band?;
     let (drift_low, drift_high) = collars.drift_range?;
     let [low, high, drift_low, drift_high] = [low, high, drift_low, drift_high].map(|it| Decimal::price(it.0, scale));
-    Some(BandView { low, high, drift_low, drift_high })
+    let halted_auction = collars.halted_auction.map(|it| HaltedAuctionView {
+        price: Decimal::price(it.price.0, scale),
+        quantity: (it.quantity != 0).then(|| Decimal::quantity(it.quantity, scale)),
+    });
+    Some(BandView { low, high, drift_low, drift_high, halted_auction })
 }
 
 type Day = ([u8; 8], Scale, Statistics);

@@ -315,9 +315,12 @@ fn every_field_changes_the_hash() {
 }
 
 #[test]
-fn every_field_of_corrections_0_4_changes_the_hash() {
+fn every_field_of_the_later_corrections_changes_the_hash() {
     fn suspension(machine: &mut StateMachine) -> &mut Suspension {
         machine.suspension.get_or_insert_default()
+    }
+    fn halted(price: i64, quantity: u64) -> Option<crate::inspect::HaltedAuction> {
+        Some(crate::inspect::HaltedAuction { price: lockstep_record::Price(price), quantity })
     }
     let mutations: &[Mutation] = &[
         |_| (),
@@ -330,6 +333,9 @@ fn every_field_of_corrections_0_4_changes_the_hash() {
         |m| phase(m).band.auction_from.0 += 1,
         |m| phase(m).band.has_stopped[0] = true,
         |m| phase(m).band.has_stopped[1] = true,
+        |m| phase(m).band.halted_auction = halted(1, 0),
+        |m| phase(m).band.halted_auction = halted(2, 0),
+        |m| phase(m).band.halted_auction = halted(2, 1),
         |m| phase(m).close_before_date.0 += 1,
         |m| m.auctions_from.0 += 1,
         |m| m.day.timeline = 1,
@@ -347,6 +353,7 @@ fn every_field_of_corrections_0_4_changes_the_hash() {
     for (at, mutate) in mutations.iter().enumerate() {
         let mut machine = busy();
         (machine.features.corrections_0_3, machine.features.corrections_0_4) = (true, true);
+        machine.features.corrections_0_5 = true;
         mutate(&mut machine);
         let hash = machine.state_hash();
         assert!(!hashes.contains(&hash), "mutation {at} does not produce a distinct hash");

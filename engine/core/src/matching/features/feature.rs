@@ -11,7 +11,8 @@ use crate::state::features::active::{
 };
 use crate::state::features::guard::Guards;
 use crate::state::features::registry::{
-    CORRECTIONS_0_3, CORRECTIONS_0_4, FUNDS, Feature, INSTRUMENT_LIMITS, ORDER_RULE, PARTITION, REGISTRY,
+    CORRECTIONS_0_3, CORRECTIONS_0_4, CORRECTIONS_0_5, FUNDS, Feature, INSTRUMENT_LIMITS, ORDER_RULE, PARTITION,
+    REGISTRY,
 };
 use crate::state::machine::StateMachine;
 use crate::state::orders::initial_quantity::PREPARATION;
@@ -516,6 +517,7 @@ impl StateMachine {
                     self.keep_previous_closes();
                 }
             }
+            CORRECTIONS_0_5 if is_off => self.remove_corrections_0_5_state(),
             _ => {}
         }
     }

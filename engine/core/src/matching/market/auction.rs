@@ -47,7 +47,7 @@ impl StateMachine {
         let reference = self.instruments.phase(id).reference_price.get().map(valid);
         let books = self.auction_books(id, state);
         let unbounded = self.pool.equilibrium(books, reference)?;
-        match self.auction_band(id, state) {
+        match self.bound_of_auction(id, state, &unbounded) {
             Some(band) if !band.contains(unbounded.tick) => {
                 self.pool.uncross_at(books, unbounded.tick.clamp(band.low, band.high))
             }
@@ -92,11 +92,9 @@ impl StateMachine {
         });
     }
 
-    /// Executes the auction that ends `state`, at a single price. Reserves must already be exposed.
+    /// Executes the auction that ends `state`, at a single price. Reserves must already be exposed, and
+    /// [`Self::enforce_notional_in_auction`] must have run.
     pub(crate) fn uncross<S: EventSink>(&mut self, id: Locate, state: TradingState, out: &mut Outbox<'_, S>) {
-        if self.risk.is_tracking() {
-            self.enforce_notional_in_auction(id, state, out);
-        }
         let Some(equilibrium) = self.equilibrium(id, state) else {
             return;
         };

@@ -66,11 +66,9 @@ impl StateMachine {
         Some(u32::try_from(distance / i64::from(tick_size)).unwrap_or(u32::MAX).max(1))
     }
 
-    /// The band that bounds the uncrossing at the end of `state`. Opening and closing auctions may find any price,
-    /// because everyone could enter orders for them.
+    /// The band that bounds the uncrossing at the end of `state`, whatever its volume.
     pub(crate) fn auction_band(&self, id: Locate, state: TradingState) -> Option<Band> {
-        let may_find_any_price = state.accumulates() && state != TradingState::VolatilityAuction;
-        if may_find_any_price { None } else { self.band(id) }
+        if state.finds_any_price() { None } else { self.band(id) }
     }
 
     /// Returns whether an instrument rejects all orders, because its first trade could otherwise have any price.

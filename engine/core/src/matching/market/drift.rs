@@ -12,7 +12,7 @@ use crate::book::Limit;
 use crate::book::pool::lane;
 use crate::matching::reports::outbox::Outbox;
 use crate::state::machine::StateMachine;
-use crate::state::market::band::{BandState, COLLAR_MAX, ReferenceParameters};
+use crate::state::market::band::{Band, BandState, COLLAR_MAX, ReferenceParameters};
 use crate::state::market::schedule::NS_PER_MS;
 use crate::state::market::trading_state::TradingState;
 use crate::state::price::OptionalPrice;
@@ -29,7 +29,8 @@ const STEPS_PER_WIDTH: u32 = 5;
 /// A step comes at a random time in this range, so that an order cannot be displayed only for that instant.
 const STEP_DELAY_MS: core::ops::Range<u64> = 2_500..7_500;
 
-/// A step considers only this many of a side's best displayed orders, live or expired.
+/// A step gives up after this many expired orders of a side; they are gone by the next step. Without the feature
+/// `corrections_0_5`, live orders count too. With it, the count ends at the latest when they are no longer dust.
 const DEPTH_ORDERS_MAX: usize = 10_000;
 
 const HOUR_NS: u64 = 3_600_000 * NS_PER_MS;
@@ -47,6 +48,7 @@ impl StateMachine {
         phase.band.anchor = price;
         phase.band.anchored_at = now;
         phase.band.has_stopped = [false; 2];
+        phase.band.halted_auction = None;
     }
 
     pub(crate) fn valid_reference(&self, id: Locate, price: OptionalPrice) -> OptionalPrice {
@@ -150,12 +152,19 @@ impl StateMachine {
         let next = |level| self.pool.next_level(book, lane(side, false), level);
         let levels = successors(next(None), |&(level, _)| next(Some(level)));
         let reached = levels.take_while(|&(_, own)| Limit::Tick(own).allows(side, tick));
-        let orders = reached.flat_map(|(level, _)| self.pool.level_orders(level)).take(DEPTH_ORDERS_MAX);
         let mut quantity = 0;
-        for slot in orders.filter(|&slot| !self.is_expired(slot)) {
-            quantity += u64::from(self.pool.order(slot).open);
-            if !self.is_dust(id, quantity) {
-                return true;
+        let mut counted = 0;
+        for slot in reached.flat_map(|(level, _)| self.pool.level_orders(level)) {
+            let is_live = !self.is_expired(slot);
+            if is_live {
+                quantity += u64::from(self.pool.order(slot).open);
+                if !self.is_dust(id, quantity) {
+                    return true;
+                }
+            }
+            counted += usize::from(!is_live || !self.features.corrections_0_5);
+            if counted == DEPTH_ORDERS_MAX {
+                break;
             }
         }
         false
@@ -184,10 +193,8 @@ impl StateMachine {
     fn move_reference<S: EventSink>(&mut self, id: Locate, wanted: u32, out: &mut Outbox<'_, S>) {
         self.advance_anchor(id, out.timestamp);
         let drift = self.drift(id).expect("an instrument with a band has an anchor");
-        // A definition can narrow the limit. The price then stays beyond it, until it moves back.
-        let lowest = drift.anchor.saturating_sub(drift.max).min(drift.reference);
-        let highest = drift.anchor.saturating_add(drift.max).max(drift.reference);
-        let tick = wanted.clamp(lowest, highest);
+        let Band { low, high } = drift.range();
+        let tick = wanted.clamp(low, high);
         if tick != drift.reference {
             let price = self.instruments.get(id).grid().price(tick);
             self.instruments.phase_mut(id).reference_price = OptionalPrice::some(price);
@@ -260,6 +267,15 @@ pub(crate) struct Drift {
 }
 
 impl Drift {
+    /// The ticks that the reference price can reach without an operator.
+    pub fn range(self) -> Band {
+        // A definition can narrow the limit. The price then stays beyond it, until it moves back.
+        Band {
+            low: self.anchor.saturating_sub(self.max).min(self.reference),
+            high: self.anchor.saturating_add(self.max).max(self.reference),
+        }
+    }
+
     pub fn is_at_limit(self) -> bool {
         self.reference.abs_diff(self.anchor) >= self.max
     }

@@ -5,6 +5,7 @@
 //! excludes.
 
 mod auction;
+mod auction_price;
 mod band;
 mod calendar;
 mod call;

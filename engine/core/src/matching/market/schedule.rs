@@ -128,6 +128,7 @@ impl StateMachine {
                 return self.enter_state(id, TradingState::Halted, out);
             }
             self.expose_reserves(id);
+            self.enforce_notional_in_auction(id, state, out);
             self.uncross(id, state, out);
             self.hide_reserves(id, out);
             self.touched.add(id.0);

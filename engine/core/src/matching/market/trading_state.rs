@@ -60,7 +60,7 @@ impl StateMachine {
         } else if !self.instruments.get(id).state.may_become(state) {
             Err(Refusal::State)
         } else {
-            Ok(())
+            self.check_auction_price(id, state)
         }
     }
 
@@ -74,14 +74,21 @@ impl StateMachine {
         // Outside the state `Closed`, expired on-close orders would be live again.
         self.remove_expired_on_close_orders(id, out);
         // All orders of a retired instrument have expired.
-        let ends_call = !self.instruments.get(id).retired && (to == Trading || (to == Closed && from.is_auction()));
+        let ends_call = !self.instruments.get(id).retired && from.uncrosses_before(to);
         if ends_call && self.expiry.is_pending {
             self.clear_auction(id, from, u32::MAX, out);
         }
         let mut uncrosses = ends_call && self.day.open && self.is_crossed(id, from);
-        if uncrosses && out.after_outage {
-            // Participants could not cancel or enter orders during the outage, so halt and let the
-            // operator decide.
+        let mut distant = if to.finds_any_price() {
+            // The end of that state decides again.
+            None
+        } else if from.finds_any_price() {
+            self.distant_auction(id, from, to)
+        } else {
+            self.instruments.phase(id).band.halted_auction
+        };
+        // During an outage participants could not cancel or enter orders, so the operator decides in that case too.
+        if (ends_call && distant.is_some()) || (uncrosses && out.after_outage) {
             uncrosses = false;
             to = Halted;
             if from == to {
@@ -92,7 +99,17 @@ impl StateMachine {
             self.expose_reserves(id);
         }
         if uncrosses {
-            self.uncross(id, from, out);
+            let open_orders = self.pool.live();
+            self.enforce_notional_in_auction(id, from, out);
+            if self.pool.live() != open_orders {
+                // The cancels may have moved the price.
+                distant = self.distant_auction(id, from, to);
+            }
+            if distant.is_none() {
+                self.uncross(id, from, out);
+            } else {
+                to = Halted;
+            }
         }
         self.cancel_auction_only(id, from, to, out);
         if to == Trading && self.day.open {
@@ -104,6 +121,7 @@ impl StateMachine {
             self.hide_reserves(id, out);
         }
         self.instruments.get_mut(id).state = to;
+        self.instruments.phase_mut(id).band.halted_auction = distant;
         self.instruments.update_ending(id);
         if self.has_expired_on_close_orders(id) {
             self.instruments.phase_mut(id).had_closing_auction = from == ClosingAuction;

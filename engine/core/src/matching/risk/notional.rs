@@ -171,12 +171,19 @@ impl StateMachine {
         state: TradingState,
         out: &mut Outbox<'_, S>,
     ) {
+        if !self.risk.is_tracking() {
+            return;
+        }
         let grid = self.instruments.get(id).grid();
         // The orders that are left fit at every price in `lowest..=highest`.
         let mut lowest = 0;
         let mut highest = 0;
         let mut round = 0;
-        while let Some(next) = self.equilibrium(id, state).map(|e| grid.price(e.tick))
+        // A price that needs an operator does not trade, so it must cancel no order.
+        let reachable = self.reachable_prices(id, state);
+        while let Some(auction) = self.equilibrium(id, state)
+            && reachable.is_none_or(|prices| prices.contains(auction.tick))
+            && let next = grid.price(auction.tick)
             && !(lowest..=highest).contains(&next)
         {
             let checked = next * if round < EXACT_ROUNDS { 1 } else { 2 };

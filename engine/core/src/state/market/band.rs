@@ -3,7 +3,7 @@
 
 use crate::book::Limit;
 use crate::state::price::OptionalPrice;
-use lockstep_record::{PartTag, Parts, Side, Timestamp};
+use lockstep_record::{PartTag, Parts, Price, Side, Timestamp};
 
 /// Collars and drift limits are in units of 1/10,000 of the price, so this is the whole price.
 pub(crate) const COLLAR_MAX: u32 = 10_000;
@@ -71,6 +71,18 @@ pub(crate) struct BandState {
     /// For buy and for sell orders: whether the band has rejected, repriced or cancelled one since the last trade that
     /// was not dust. No rule depends on it: it tells operators that the market may have left the band.
     pub has_stopped: [bool; 2],
+    /// An auction that was halted or closed beyond the drift limit. Until an operator sets a reference price, only
+    /// another opening or closing auction can trade (`matching/market/auction_price.rs`).
+    pub halted_auction: Option<HaltedAuction>,
+}
+
+/// Where the market was when an auction was halted beyond the drift limit. No rule depends on these values: they help
+/// the operator to choose a price.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct HaltedAuction {
+    pub price: Price,
+    /// What would have traded at `price`. 0 if that is only the best displayed price of one side.
+    pub quantity: u64,
 }
 
 impl BandState {
@@ -81,6 +93,7 @@ impl BandState {
         follows_at: Timestamp(0),
         auction_from: Timestamp(0),
         has_stopped: [false; 2],
+        halted_auction: None,
     };
 }
 

@@ -49,6 +49,17 @@ impl TradingState {
         matches!(self, OpeningAuction | VolatilityAuction | ClosingAuction)
     }
 
+    /// Returns whether the uncrossing at the end of this state may move the price band, because everyone could enter
+    /// orders for it: pre-open, and the opening and the closing auction.
+    pub(crate) fn finds_any_price(self) -> bool {
+        self.accumulates() && self != VolatilityAuction
+    }
+
+    /// Returns whether crossing orders trade when this state changes to `next`.
+    pub(crate) fn uncrosses_before(self, next: Self) -> bool {
+        next == Trading || (next == Closed && self.is_auction())
+    }
+
     /// Returns whether `next` may follow this state. Each state may follow itself.
     pub(crate) fn may_become(self, next: Self) -> bool {
         self == next

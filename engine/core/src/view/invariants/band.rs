@@ -1,6 +1,7 @@
 //! Checks of an instrument's price band.
 
 use crate::state::machine::StateMachine;
+use crate::state::market::trading_state::TradingState;
 use crate::state::price::OptionalPrice;
 use lockstep_record::codes::collar_action;
 use lockstep_record::{Locate, Side, Timestamp};
@@ -18,6 +19,11 @@ impl StateMachine {
         let has_band = self.is_banded(id) && phase.reference_price != OptionalPrice::NONE;
         if has_band != (phase.band.anchor != OptionalPrice::NONE) {
             return Err("a band and its anchor do not exist together");
+        }
+        let is_stopped = matches!(instrument.state, TradingState::Halted | TradingState::Closed);
+        let may_wait = has_band && is_stopped && self.features.corrections_0_5;
+        if phase.band.halted_auction.is_some() && !may_wait {
+            return Err("an instrument waits for a reference price, but takes orders or has no band");
         }
         if !has_band {
             return Ok(());

@@ -2,8 +2,8 @@
 
 use super::{optional, pairs, yes};
 use lockstep_api::admin::protocol::{
-    AccountView, Durability, FirmDetail, InstrumentDetail, LimitsView, PositionView, ProtectionView, SessionDetail,
-    StatisticsView, StoredTransferView, SupplyView,
+    AccountView, Durability, FirmDetail, HaltedAuctionView, InstrumentDetail, LimitsView, PositionView, ProtectionView,
+    SessionDetail, StatisticsView, StoredTransferView, SupplyView,
 };
 use lockstep_api::config::definition::Expiry;
 use lockstep_api::config::definition::{ScheduleTimes, entries};
@@ -128,6 +128,9 @@ pub fn life_cycle(
     }
 }
 
+const AFTER_HALTED_AUCTION: &str = "check that price with `admin show book` and other markets, and run `admin \
+    set-reference-price`. Then `admin resume` opens the instrument; a closing auction needs `admin start-auction` again";
+
 pub fn instrument(detail: &InstrumentDetail) -> String {
     let definition = &detail.definition;
     let expires_at = definition.fields.expires_at.unwrap_or(Expiry(None));
@@ -147,6 +150,14 @@ pub fn instrument(detail: &InstrumentDetail) -> String {
     if let Some(band) = &detail.band {
         rows.push(("price band", format!("{} to {}", band.low, band.high)));
         rows.push(("drift limits", format!("{} to {}", band.drift_low, band.drift_high)));
+        if let Some(HaltedAuctionView { price, quantity }) = &band.halted_auction {
+            let text = match quantity {
+                Some(quantity) => format!("{quantity} would have traded at {price}, beyond the drift limits"),
+                None => format!("little or nothing would have traded, but orders stood at {price}"),
+            };
+            rows.push(("halted auction", text));
+            rows.push(("to continue", AFTER_HALTED_AUCTION.to_owned()));
+        }
     }
     if detail.call_ends != 0 {
         rows.push(("call ends", Utc(detail.call_ends).to_string()));

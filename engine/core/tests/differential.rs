@@ -356,6 +356,40 @@ fn matches_oracle_with_price_bands_and_firm_defaults() {
     }
 }
 
+#[test]
+fn matches_oracle_near_the_minimum_notional_and_the_drift_limit() {
+    let mut counts = std::collections::BTreeMap::new();
+    let mut runner = runner(1, b"lockstep differential stream 166");
+    let streams = proptest::collection::vec(step(), STREAM_LENGTH);
+    for mix in [Mix::All, Mix::Stops, Mix::Auctions, Mix::Allocations, Mix::Pegs] {
+        for stream in 0..operations().div_ceil(STREAM_LENGTH * 3) {
+            let steps = streams.new_tree(&mut runner).unwrap().current();
+            let mut pair = pair_for(&steps, mix, Fault::None);
+            for feature in ["instrument_limits", "corrections_0_3", "corrections_0_4", "live_allocation"] {
+                pair.send(&activate(feature, 1)).unwrap();
+            }
+            pair.send(&steps[2].with_minimum(mix)).unwrap();
+            for step in &steps {
+                pair.driver.timestamp += step.band_pause();
+                let played = between_batches(&mut pair, step)
+                    .and_then(|()| pair.send(&step.dust_command(&pair.oracle, mix)))
+                    .and_then(|()| pair.compare_books());
+                played.unwrap_or_else(|why| panic!("{mix:?}, {stream}: {why}"));
+            }
+            for (name, count) in
+                pair.oracle.band_events.into_iter().chain([("last tenth", pair.oracle.last_tenth.get())])
+            {
+                *counts.entry(name).or_insert(0) += count;
+            }
+        }
+    }
+    println!("{counts:?}");
+    for name in ["decremented aggressor", "decremented to dust", "decremented iceberg", "distant auction", "last tenth"]
+    {
+        assert!(counts.get(name).is_some_and(|count| *count >= 3), "{name}: {counts:?}");
+    }
+}
+
 /// Applies the steps to funded instruments. Some streams have a low work limit, deep books or frequent rolls.
 fn run_funded(steps: &[Step], mix: Mix, fault: Fault, has_market_buys: bool) -> Result<Coverage, String> {
     let mut pair = venue_for(steps, mix, |bounds, allocation| {
@@ -373,6 +407,12 @@ fn run_funded(steps: &[Step], mix: Mix, fault: Fault, has_market_buys: bool) -> 
         for command in [activate("post_only_reprice", 1), activate("attribution", 1), set_protocol_level(1, 1)] {
             pair.send(&command)?;
         }
+    }
+    if has_market_buys && steps[8].pick.is_multiple_of(2) {
+        // A decrement then uses up a budget.
+        pair.send(&activate("corrections_0_4", 1))?;
+        pair.send(&activate("corrections_0_5", 1))?;
+        pair.send(&crate::common::set_reference(1, 101_700))?;
     }
     let subject = [Step::about_depth, Step::about_rolls, |step| step][usize::from(steps[6].pick % 3)];
     for step in steps.iter().copied().map(subject) {

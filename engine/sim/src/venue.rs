@@ -154,7 +154,7 @@ pub fn on_host(number: u8, nodes: u8, policy: AcknowledgementPolicy, config: &Co
 
 /// The configuration of a venue with one node, in the form that an operator writes. With `quote_fee_max`, its first
 /// instrument is funded and takes market buys. With `collar_action`, it has a price band that is narrower than the
-/// clients' prices, and the venue has the feature `corrections_0_4`.
+/// clients' prices, and the venue has the feature `corrections_0_5`.
 pub fn config(
     policy: AcknowledgementPolicy,
     has_feed: bool,
@@ -214,7 +214,9 @@ pub fn config(
             text += &format!("collar_action = \"{action}\"\n");
         }
     }
-    if quote_fee_max.is_some() {
+    if collar_action.is_some() {
+        text += "[seed]\nfeatures = [\"corrections_0_3\", \"corrections_0_4\", \"corrections_0_5\"]\n";
+    } else if quote_fee_max.is_some() {
         text += "[seed]\nfeatures = [\"corrections_0_3\"]\n";
     }
     match Config::parse(&text) {

@@ -77,10 +77,11 @@ fn bounds(size: Size) -> SetBounds {
     }
 }
 
-/// Activates `corrections_0_4`, and defines what requires it.
+/// Activates the later corrections, and defines what requires them.
 pub fn upgrade(venue: &mut Venue) -> Result<()> {
     let size = venue.size;
     venue.activate("corrections_0_4", "on")?;
+    venue.activate("corrections_0_5", "on")?;
     venue.admin(json!({"set_capacity": {"assets_max": 1_024}}))?;
     define_instruments(venue, 1..=size.instruments)?;
     venue.admin(json!({"define_session": {"id": BROKER, "broker": true}}))?;

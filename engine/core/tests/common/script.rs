@@ -192,6 +192,9 @@ fn user(session: u32) -> Parsed<[u8; 6]> {
 fn parse_operator(words: &[&str]) -> Parsed<Command> {
     match words {
         ["state", instrument, state] => Ok(set_state(number(instrument)?, letter(state)?)),
+        ["auction", instrument, state, duration] => {
+            Ok(start_auction(number(instrument)?, letter(state)?, (span_ns(duration)? / 1_000_000) as u32, 0))
+        }
         ["open-day", date] => Ok(open_day(number(date)?)),
         ["close-day"] => Ok(close_day()),
         ["roll-day", date] => Ok(roll_day(number(date)?)),

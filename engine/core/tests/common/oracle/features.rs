@@ -83,6 +83,16 @@ impl Oracle {
         changed.copied().unwrap_or(feature.default)
     }
 
+    pub(super) fn has_0_5(&self) -> bool {
+        self.feature("corrections_0_5") == 1
+    }
+
+    /// Gives a copy for a dry run the rules of this oracle, but not its limits.
+    pub(super) fn share_corrections(&self, copy: &mut Self) {
+        let number = Feature::of_name("corrections_0_5").unwrap().number;
+        copy.features.values.insert(number, self.feature("corrections_0_5"));
+    }
+
     /// A feature's value in the units of an instrument.
     pub(super) fn feature_for(&self, name: &str, instrument: u32) -> u64 {
         let value = self.real_feature_for(name, instrument);
@@ -408,6 +418,9 @@ impl Oracle {
             for id in self.instrument_ids() {
                 self.start_band(id, self.instruments[&id].market_centre());
             }
+        }
+        if !self.has_0_5() {
+            self.instruments.values_mut().for_each(|instrument| instrument.set_awaits_price(false));
         }
         if !self.has_bands() {
             self.auctions_from = 0;

@@ -195,6 +195,8 @@ pub struct Oracle {
     triggers: u64,
     /// The open batch has had a record.
     has_record: bool,
+    /// How often an order outside the band was refused the last tenth of a table.
+    pub last_tenth: std::cell::Cell<usize>,
     /// Remaining execution budget of the current order.
     executions_left: u64,
     /// The work limit kept the last order from trading.
@@ -315,6 +317,7 @@ impl Oracle {
             protection: Protection::default(),
             ledger: Default::default(),
             budget: None,
+            last_tenth: Default::default(),
             expiry: Default::default(),
             live_prices: Default::default(),
             corrected: Default::default(),

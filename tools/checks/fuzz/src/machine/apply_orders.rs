@@ -455,7 +455,7 @@ fn limits(session: u32, firm: u32, script: &mut Script<'_>) -> Vec<u8> {
     record(&body, Source::default())
 }
 
-/// The feature `corrections_0_4`, or a definition that uses it. Most bands are narrower than the usual prices.
+/// A correction of the price band, or a definition that uses one. Most bands are narrower than the usual prices.
 fn price_band(script: &mut Script<'_>) -> Vec<u8> {
     let choice = script.u8() % 8;
     let collar = script.pick(&[5u32, 5, 1, 10, 5_000, 10_000, 0]).to_le_bytes();
@@ -474,7 +474,7 @@ fn price_band(script: &mut Script<'_>) -> Vec<u8> {
     ];
     let parts = &parts[..if choice == 7 { 2 } else { parts.len() }];
     match choice {
-        0 => activation("corrections_0_4"),
+        0 => activation(script.pick(&["corrections_0_4", "corrections_0_5"])),
         1 => {
             let self_trade_mode = script.pick(SELF_TRADE_MODES);
             let body = SetFirmDefaults { open_orders_max: small(script), self_trade_mode, _reserved: [0; 3] };

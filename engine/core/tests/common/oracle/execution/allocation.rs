@@ -57,7 +57,8 @@ impl Oracle {
         let level = self.at_price_of(at);
         let shown: Vec<u32> = level.iter().map(|reference| self.orders[self.at(*reference)].shown()).collect();
         let total = shown.iter().copied().fold(0, u32::saturating_add);
-        let allocated = if order.open >= total {
+        let covers_all = order.open >= total;
+        let allocated = if covers_all {
             shown
         } else {
             self.rounds += usize::from(shown.len() > 1);
@@ -70,10 +71,13 @@ impl Oracle {
                 continue;
             }
             self.count_execution();
-            if mode != 0 && own && self.fault != Fault::OwnPartyTrades {
-                self.prevent_quantity(order, at, quantity, mode);
+            if mode == 0 || !own || self.fault == Fault::OwnPartyTrades {
+                // A decrement may have taken more than its order displayed.
+                self.fill_quantity(order, at, quantity.min(order.open));
+            } else if covers_all {
+                self.prevent(order, at, mode);
             } else {
-                self.fill_quantity(order, at, quantity);
+                self.prevent_quantity(order, at, quantity, mode);
             }
         }
     }

@@ -80,6 +80,7 @@ impl Oracle {
         copy.instruments = self.instruments.clone();
         copy.firms = self.firms.clone();
         copy.firm_defaults = self.firm_defaults;
+        self.share_corrections(&mut copy);
         let mut order = order.clone();
         let before = order.executed;
         let collar = collar.into_iter().chain(self.before_own_party(&order));
@@ -151,16 +152,32 @@ impl Oracle {
         self.prices.clear();
         self.executions_left = self.feature("work_max") + u64::from(self.fault == Fault::WorkLimitOffByOne);
         let quantity = order.open + order.executed;
+        let limit = collar.filter(|collar| self.crosses(order, *collar)).unwrap_or(order.price());
         if self.budget.is_some() {
             self.take_within_budget(order, collar);
         } else {
             self.take_at(order, collar);
+        }
+        if order.open + order.executed < quantity {
+            self.cancel_decremented_dust(order, limit);
         }
         self.follow_first_trade(order.terms.instrument);
         if self.prices.first() != self.prices.last() {
             self.count_trade_through(order, quantity);
         }
         self.unprice_pegs(order.terms.instrument);
+    }
+
+    /// Cancels what self-trade prevention has left of an aggressor, if that would rest below the minimum at `limit`.
+    fn cancel_decremented_dust(&mut self, order: &mut Order, limit: i64) {
+        let id = order.terms.instrument;
+        let price = limit - limit.rem_euclid(self.instruments[&id].tick_size);
+        let stays = order.peg.is_some() || rests(&order.terms, b'T');
+        if stays && order.open != 0 && self.is_below_minimum_0_5(id, price.unsigned_abs(), order.open) {
+            self.count_band("decremented aggressor");
+            self.cancel_entering(order, CancelReason::SelfMatch);
+            order.open = 0;
+        }
     }
 
     pub(crate) fn take_at(&mut self, order: &mut Order, collar: Option<i64>) {
@@ -284,7 +301,7 @@ impl Oracle {
                 if ticks > self.feature_for("reprice_ticks_max", id) {
                     return None;
                 }
-                if self.is_dust(id, price.unsigned_abs(), order.open + order.executed) {
+                if self.is_repriced_to_dust(order, price) {
                     return None;
                 }
                 other.price = price;
@@ -353,16 +370,37 @@ impl Oracle {
 
     /// Prevents a trade between two orders of one party.
     pub(super) fn prevent(&mut self, order: &mut Order, at: usize, strategy: u8) {
-        let quantity = order.open.min(self.orders[at].shown());
+        let resting = &self.orders[at];
+        let quantity = order.open.min(if self.decrements_once(strategy) { resting.open } else { resting.shown() });
         self.prevent_quantity(order, at, quantity, strategy);
+    }
+
+    /// Whether this mode reduces an order, including its reserve, in one step.
+    pub(super) fn decrements_once(&self, strategy: u8) -> bool {
+        strategy == b'D' && self.has_0_5()
     }
 
     pub(super) fn prevent_quantity(&mut self, order: &mut Order, at: usize, quantity_prevented: u32, strategy: u8) {
         if b"NB".contains(&strategy) && self.fault != Fault::SelfTradeEndsOnlySlice {
             order.open += self.take_withheld();
         }
+        let is_one_step = self.decrements_once(strategy);
+        let Order { open, .. } = self.orders[at];
+        let (id, price) = (order.terms.instrument, self.orders[at].price());
+        let leaves_dust = is_one_step
+            && open != quantity_prevented
+            && self.is_below_minimum_0_5(id, price.unsigned_abs(), open - quantity_prevented);
+        if is_one_step {
+            self.spend_on_decrement(id, price, quantity_prevented);
+            if leaves_dust {
+                self.count_band("decremented to dust");
+            } else if open > self.orders[at].shown() {
+                self.count_band("decremented iceberg");
+            }
+        }
         let resting = &mut self.orders[at];
         let (resting_loss, own_loss) = match strategy {
+            _ if leaves_dust => (resting.open, quantity_prevented),
             b'N' => (0, order.open),
             b'O' => (resting.open, 0),
             b'B' => (resting.open, order.open),
@@ -371,10 +409,11 @@ impl Oracle {
         };
         resting.open -= resting_loss;
         resting.first = resting.first.saturating_sub(resting_loss);
-        resting.shown = resting.shown.saturating_sub(resting_loss);
+        resting.shown =
+            if is_one_step { resting.shown.min(resting.open) } else { resting.shown.saturating_sub(resting_loss) };
         order.open -= own_loss;
         order.first = order.first.saturating_sub(own_loss);
-        let price = Price(resting.price());
+        let price = Price(price);
         let session = resting.session;
         let resting_ref = resting.terms.user_ref;
         let left = resting.open;

@@ -89,7 +89,13 @@ impl Oracle {
         let mut open = order.open;
         let mut found = 0;
         for bucket in buckets {
-            if bucket.is_shared && by_round {
+            if self.has_0_5() && (by_round || !bucket.is_shared) {
+                let wanted = minimum - found;
+                let Some(traded) = self.scan_once(order, bucket, wanted, &mut open, &mut budget, by_round) else {
+                    return false;
+                };
+                found += traded;
+            } else if bucket.is_shared && by_round {
                 self.scan_rounds(bucket, &mut open, &mut found, &mut budget);
             } else if bucket.is_shared {
                 let seen = bucket.orders.len().min(budget);
@@ -112,6 +118,49 @@ impl Oracle {
             }
         }
         false
+    }
+
+    /// The quantity that a bucket gives, with one visit to each order. `None` if the budget ends before that is known.
+    /// With `counts_slices`, the reserves also cost as many visits as they could take executions.
+    fn scan_once(
+        &self,
+        order: &Order,
+        bucket: &Bucket,
+        wanted: u32,
+        open: &mut u32,
+        budget: &mut usize,
+        counts_slices: bool,
+    ) -> Option<u32> {
+        let mode = self.self_trade_mode(order);
+        let is_own = |other: &Order| mode != 0 && self.same_party(order, other);
+        let mut traded = 0;
+        for other in &bucket.orders {
+            if !bucket.is_shared && (traded >= wanted || *open == 0) {
+                return Some(traded);
+            }
+            *budget = budget.checked_sub(1)?;
+            match mode {
+                _ if !is_own(other) => {
+                    traded += other.shown().min(*open);
+                    *open -= other.shown().min(*open);
+                }
+                b'D' => *open -= other.open.min(*open),
+                b'O' => {}
+                _ => *open = 0,
+            }
+        }
+        let icebergs = bucket.orders.iter().filter(|other| !is_own(other) && other.open > other.shown());
+        let (reserves, slices): (Vec<u32>, Vec<u32>) =
+            icebergs.map(|other| (other.open - other.shown(), other.floor - other.random)).unzip();
+        let more = reserves.iter().copied().fold(0, u32::saturating_add).min(*open).min(wanted.saturating_sub(traded));
+        if counts_slices && more != 0 {
+            let all: usize =
+                reserves.iter().zip(&slices).map(|(reserve, slice)| reserve.div_ceil(*slice) as usize).sum();
+            let needed = more.div_ceil(*slices.iter().min().unwrap()) as usize + slices.len();
+            *budget = budget.checked_sub(all.min(needed))?;
+        }
+        *open -= more;
+        Some(traded + more)
     }
 
     /// Counts the rounds for which the scan budget covers all orders of the bucket.

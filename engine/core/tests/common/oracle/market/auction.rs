@@ -110,7 +110,8 @@ impl Oracle {
             let wanted = instrument.auction_reference().unwrap_or(middle);
             at(if self.fault == Fault::AuctionIgnoresReference { middle } else { wanted.clamp(low.0, high.0) })
         };
-        let band = instrument.edge(false).zip(instrument.edge(true)).filter(|_| !b"POL".contains(&state));
+        let is_bounded = !b"POL".contains(&state) || self.is_dust_auction(id, state, price, bids.min(asks));
+        let band = instrument.edge(false).zip(instrument.edge(true)).filter(|_| is_bounded);
         let (price, bids, asks) = band.map_or((price, bids, asks), |(low, high)| at(price.clamp(low, high)));
         let side = match bids.cmp(&asks) {
             std::cmp::Ordering::Less => b'S',
@@ -140,7 +141,6 @@ impl Oracle {
     }
 
     pub(super) fn uncross(&mut self, id: u32, state: u8) {
-        self.cancel_above_cap(id, state);
         let Some((price, quantity, ..)) = self.outcome(id, state) else {
             return;
         };

@@ -37,6 +37,8 @@ pub(crate) struct Band {
     anchored_at: u64,
     pub step_at: Option<u64>,
     auction_from: u64,
+    /// It was halted in an auction whose price needs the operator.
+    awaits_price: bool,
 }
 
 impl Instrument {
@@ -93,11 +95,7 @@ impl Instrument {
     }
 
     fn is_dust(&self, quantity: u64) -> bool {
-        let least = match self.keys.notional_min {
-            0 => 500 * self.limits.notional_min.unwrap_or(0).unsigned_abs(),
-            least => least.into(),
-        };
-        u128::from(quantity) * u128::from(self.reference.unwrap().unsigned_abs()) < least
+        u128::from(quantity) * u128::from(self.reference.unwrap().unsigned_abs()) < self.reference_notional_min()
     }
 
     /// Where its band would begin.
@@ -114,6 +112,39 @@ impl Instrument {
         self.is_recentred = false;
         let band = self.band.get_or_insert_default();
         (band.anchor, band.anchored_at) = (self.reference.unwrap_or(0), now);
+        band.awaits_price = false;
+    }
+
+    pub(crate) fn awaits_price(&self) -> bool {
+        self.band.is_some_and(|band| band.awaits_price)
+    }
+
+    pub(crate) fn set_awaits_price(&mut self, awaits_price: bool) {
+        if let Some(band) = &mut self.band {
+            band.awaits_price = awaits_price;
+        }
+    }
+
+    /// Its band after the anchor's hourly steps, and the lowest and highest reference price that it can then reach.
+    fn drift(&self, now: u64) -> (Band, i64, i64) {
+        let (mut band, reference) = self.band.zip(self.reference).unwrap();
+        let hourly = self.whole_ticks(self.drift_max(band.anchor) / 24);
+        let is_at_limit = (reference - band.anchor).abs() >= self.drift_max(band.anchor);
+        while band.anchored_at + HOUR <= now {
+            band.anchored_at += HOUR;
+            if !is_at_limit {
+                band.anchor += (reference - band.anchor).clamp(-hourly, hourly);
+            }
+        }
+        let limit = self.drift_max(band.anchor);
+        (band, reference.min(band.anchor - limit), reference.max(band.anchor + limit))
+    }
+
+    fn reference_notional_min(&self) -> u128 {
+        match self.keys.notional_min {
+            0 => 500 * self.limits.notional_min.unwrap_or(0).unsigned_abs(),
+            least => least.into(),
+        }
     }
 }
 
@@ -185,6 +216,11 @@ impl Oracle {
     fn step(&self, id: u32, buy: bool, counts_expired: bool) -> Option<(i64, u64)> {
         let instrument = &self.instruments[&id];
         let price = instrument.reference? + instrument.whole_ticks(instrument.width()? / 5) * if buy { 1 } else { -1 };
+        Some((price, self.displayed_up_to(id, buy, price, counts_expired)))
+    }
+
+    /// The displayed quantity of a side at this price or better.
+    fn displayed_up_to(&self, id: u32, buy: bool, price: i64, counts_expired: bool) -> u64 {
         let counts = |order: &&Order| {
             let is_displayed = order.only == Only::Any && !order.waits() && !hidden(&order.terms);
             (order.terms.instrument, is_buy(order.terms.side)) == (id, buy)
@@ -192,7 +228,7 @@ impl Oracle {
                 && (counts_expired || !self.is_expired(order))
                 && if buy { order.price() >= price } else { order.price() <= price }
         };
-        Some((price, self.orders.iter().filter(counts).map(|order| u64::from(order.shown())).sum()))
+        self.orders.iter().filter(counts).map(|order| u64::from(order.shown())).sum()
     }
 
     fn needs_step(&self, id: u32) -> bool {
@@ -225,6 +261,38 @@ impl Oracle {
         self.watch_book(id);
     }
 
+    /// The prices at which the auction that ends `state` needs no operator, if it has such a limit.
+    pub(crate) fn reachable(&self, id: u32, state: u8) -> Option<std::ops::RangeInclusive<i64>> {
+        let instrument = &self.instruments[&id];
+        let (low, high) = instrument.edge(false).zip(instrument.edge(true))?;
+        let (_, lowest, highest) = instrument.drift(self.now);
+        (self.has_0_5() && b"POL".contains(&state)).then_some(low.min(lowest)..=high.max(highest))
+    }
+
+    /// Whether the band bounds an opening or closing auction that would otherwise trade this quantity at this price.
+    pub(super) fn is_dust_auction(&self, id: u32, state: u8, price: i64, quantity: u64) -> bool {
+        let instrument = &self.instruments[&id];
+        let is_large = u128::from(quantity) * u128::from(price.unsigned_abs()) >= instrument.reference_notional_min();
+        self.reachable(id, state).is_some_and(|it| instrument.is_dust(quantity) && (it.contains(&price) || !is_large))
+    }
+
+    /// Whether this change of state must wait for the operator's price.
+    pub(super) fn is_market_distant(&self, id: u32, from: u8, to: u8) -> bool {
+        let Some(reachable) = self.reachable(id, from) else {
+            return false;
+        };
+        let instrument = &self.instruments[&id];
+        match self.outcome(id, from) {
+            Some((price, ..)) if !reachable.contains(&price) => true,
+            Some((_, quantity, ..)) if !instrument.is_dust(quantity) => false,
+            _ => {
+                let beyond = [(true, reachable.end() + 1), (false, reachable.start() - 1)];
+                let quantities = beyond.map(|(buy, price)| self.displayed_up_to(id, buy, price, false));
+                to != b'C' && quantities.into_iter().any(|quantity| quantity != 0 && !instrument.is_dust(quantity))
+            }
+        }
+    }
+
     /// After an auction in a banded instrument has traded.
     pub(super) fn follow_auction(&mut self, id: u32, state: u8, price: i64, quantity: u64) {
         let instrument = self.instruments.get_mut(&id).unwrap();
@@ -238,17 +306,9 @@ impl Oracle {
 
     fn move_reference(&mut self, id: u32, wanted: i64) {
         let instrument = self.instruments.get_mut(&id).unwrap();
-        let (mut band, reference) = instrument.band.zip(instrument.reference).unwrap();
-        let hourly = instrument.whole_ticks(instrument.drift_max(band.anchor) / 24);
-        let is_at_limit = (reference - band.anchor).abs() >= instrument.drift_max(band.anchor);
-        while band.anchored_at + HOUR <= self.now {
-            band.anchored_at += HOUR;
-            if !is_at_limit {
-                band.anchor += (reference - band.anchor).clamp(-hourly, hourly);
-            }
-        }
-        let limit = instrument.drift_max(band.anchor);
-        let price = wanted.clamp(reference.min(band.anchor - limit), reference.max(band.anchor + limit));
+        let reference = instrument.reference.unwrap();
+        let (band, lowest, highest) = instrument.drift(self.now);
+        let price = wanted.clamp(lowest, highest);
         (instrument.reference, instrument.band) = (Some(price), Some(band));
         if price != wanted {
             self.count_band("drift limit");
@@ -309,7 +369,7 @@ impl Oracle {
         valid.find(|price| self.on_tick(instrument, *price)).filter(|&price| {
             (instrument.parameters.calls || instrument.parameters.reprices)
                 && price.unsigned_abs() <= self.cap(order, &[])
-                && !self.is_dust(id, price.unsigned_abs(), order.open + order.executed)
+                && !self.is_repriced_to_dust(order, price)
                 && self.level_free(&Terms { price, ..order.terms.clone() }, None)
         })
     }

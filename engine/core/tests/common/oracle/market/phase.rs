@@ -71,7 +71,17 @@ impl Oracle {
     fn may_enter_state(&self, id: u32, to: u8) -> bool {
         let there = self.instruments.get(&id).filter(|there| !there.retired);
         let from = there.map(|instrument| instrument.state);
-        b"CPOTHVL".contains(&to) && from.is_some_and(|from| may_follow(from, to)) && (self.day_open || !is_call(to))
+        b"CPOTHVL".contains(&to)
+            && from.is_some_and(|from| may_follow(from, to))
+            && (self.day_open || !is_call(to))
+            && !self.needs_price_for(id, to)
+    }
+
+    fn needs_price_for(&self, id: u32, to: u8) -> bool {
+        let from = self.instruments[&id].state;
+        let ends_call = to == b'T' || (to == b'C' && is_call(from));
+        (ends_call && self.is_market_distant(id, from, to))
+            || (b"TV".contains(&to) && self.instruments[&id].awaits_price())
     }
 
     pub(crate) fn start_auction(&mut self, body: &StartAuction) {
@@ -192,7 +202,9 @@ impl Oracle {
             self.clear_auction(id, from, u64::MAX);
         }
         let mut uncrosses = ends_call && self.day_open && self.crossed(id, from);
-        if uncrosses && self.after_outage {
+        let mut is_distant =
+            !b"POL".contains(&to) && (self.is_market_distant(id, from, to) || self.instruments[&id].awaits_price());
+        if (is_distant && ends_call) || (uncrosses && self.after_outage) {
             if from == b'H' {
                 return;
             }
@@ -203,7 +215,16 @@ impl Oracle {
             self.unfold(id);
         }
         if uncrosses {
-            self.uncross(id, from);
+            self.cancel_above_cap(id, from);
+            is_distant = self.is_market_distant(id, from, to);
+            if is_distant {
+                to = b'H';
+            } else {
+                self.uncross(id, from);
+            }
+        }
+        if is_distant {
+            self.count_band("distant auction");
         }
         let reason = |traded: bool| {
             if traded { CancelReason::ImmediateOrCancel } else { CancelReason::Closed }
@@ -222,6 +243,7 @@ impl Oracle {
         }
         let instrument = self.instruments.get_mut(&id).unwrap();
         instrument.state = to;
+        instrument.set_awaits_price(is_distant);
         instrument.call_ends = None;
         instrument.call_ms = None;
         instrument.interrupted = None;
@@ -414,6 +436,7 @@ impl Oracle {
                 self.enter_state(id, b'H');
             } else if state == b'T' && self.crossed(id, state) {
                 self.unfold(id);
+                self.cancel_above_cap(id, state);
                 self.uncross(id, state);
                 self.fold(id);
             }

@@ -129,7 +129,39 @@ impl Oracle {
                 return Err(RejectReason::BookFull);
             }
         }
+        if self.takes_last_tenth(terms, options) {
+            return Err(RejectReason::BookFull);
+        }
         Ok(firm)
+    }
+
+    /// Whether an order outside the band would use a table of which nine tenths are taken.
+    fn takes_last_tenth(&self, terms: &Terms, options: &Read) -> bool {
+        let instrument = &self.instruments[&terms.instrument];
+        let buy = is_buy(terms.side);
+        let Some(edge) = instrument.edge(buy) else {
+            return false;
+        };
+        let (stop, peg) = (self.stop_of(terms, options), pegs::peg_of(options));
+        let is_distant = match peg {
+            Some(peg) => self.price_of_peg(peg, terms).is_none_or(|(_, price)| instrument.is_beyond_edge(!buy, price)),
+            None => {
+                (terms.price < MARKET && instrument.is_beyond_edge(!buy, terms.price))
+                    || stop.is_some_and(|stop| !stop.is_reached(buy, edge))
+                    || (terms.cross_type == b'C' && instrument.state != b'L')
+            }
+        };
+        let waits = stop.is_some() || peg.is_some();
+        if !self.has_0_5() || !is_distant || !(waits || rests(terms, instrument.state)) {
+            return false;
+        }
+        let is_taken = |used: usize, all: u32| 10 * used >= 9 * all as usize;
+        let [orders_max, _, _, _, levels_max] = self.bounds;
+        let takes = is_taken(self.orders.len(), orders_max)
+            || ((waits || options.integer(5) != 0) && is_taken(self.extended() as usize, orders_max.div_ceil(4)))
+            || (!waits && is_taken(self.levels(None).len(), levels_max));
+        self.last_tenth.update(|count| count + usize::from(takes));
+        takes
     }
 
     /// Number of live orders with a display size, a trigger or a peg.
@@ -167,18 +199,19 @@ impl Oracle {
     /// Returns whether a price level is available for these terms once the order at `without` is
     /// removed.
     pub(crate) fn level_free(&self, terms: &Terms, without: Option<usize>) -> bool {
-        let place = |terms: &Terms| {
-            (terms.instrument, is_buy(terms.side), terms.price.min(MARKET), terms.display == b'N', self.only(terms))
-        };
-        let others = self.orders.iter().enumerate().filter(|(at, order)| Some(*at) != without && !order.waits());
-        let levels: BTreeSet<_> = others
-            .map(|(_, order)| {
-                let (instrument, buy, _, hidden, _) = place(&order.terms);
-                (instrument, buy, order.price().min(MARKET), hidden, order.only)
-            })
-            .collect();
+        let place = (terms.instrument, is_buy(terms.side), terms.price.min(MARKET), hidden(terms), self.only(terms));
+        let levels = self.levels(without);
         let slack = usize::from(self.fault == Fault::LevelBoundOffByOne);
-        levels.len() < self.bounds[4] as usize + slack || levels.contains(&place(terms))
+        levels.len() < self.bounds[4] as usize + slack || levels.contains(&place)
+    }
+
+    /// The instrument, side, price, visibility and book of each price level, apart from the order at `without`.
+    fn levels(&self, without: Option<usize>) -> BTreeSet<(u32, bool, i64, bool, Only)> {
+        let others = self.orders.iter().enumerate().filter(|(at, order)| Some(*at) != without && !order.waits());
+        let place = |(_, it): (usize, &Order)| {
+            (it.terms.instrument, is_buy(it.terms.side), it.price().min(MARKET), hidden(&it.terms), it.only)
+        };
+        others.map(place).collect()
     }
 
     pub(super) fn check_values(
@@ -393,7 +426,8 @@ impl Oracle {
         let extends = merged.integer(5) != 0 || waits;
         let full = extends && !is_extended(&original) && self.extended() >= self.bounds[0].div_ceil(4);
         let no_level = !waits && !self.level_free(&terms, Some(at));
-        if (rests(&terms, state) || waits) && (full || no_level) {
+        let is_reserved = self.takes_last_tenth(&terms, &merged);
+        if is_reserved || ((rests(&terms, state) || waits) && (full || no_level)) {
             self.reject(session, user_ref, RejectReason::BookFull, body.client_order_id);
             return;
         }

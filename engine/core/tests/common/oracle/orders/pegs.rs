@@ -87,9 +87,12 @@ impl Oracle {
 
     /// Returns a pegged order's uncapped price and its effective price.
     pub(crate) fn peg_price(&self, order: &Order) -> Option<(i64, i64)> {
-        let peg = order.peg.unwrap();
-        let instrument = order.terms.instrument;
-        let buy = is_buy(order.terms.side);
+        self.price_of_peg(order.peg.unwrap(), &order.terms)
+    }
+
+    pub(super) fn price_of_peg(&self, peg: Peg, terms: &Terms) -> Option<(i64, i64)> {
+        let instrument = terms.instrument;
+        let buy = is_buy(terms.side);
         let tick = self.instruments[&instrument].tick_size;
         let own = self.quote(instrument, buy);
         let other = self.quote(instrument, !buy);
@@ -111,8 +114,8 @@ impl Oracle {
             }
         };
         let mut wanted = follows + peg.offset;
-        if order.terms.price < MARKET && self.fault != Fault::PegThroughItsLimit {
-            let limit = order.terms.price;
+        if terms.price < MARKET && self.fault != Fault::PegThroughItsLimit {
+            let limit = terms.price;
             wanted = if buy { wanted.min(limit) } else { wanted.max(limit) };
         }
         let listing = &self.instruments[&instrument];

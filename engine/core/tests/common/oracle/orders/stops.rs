@@ -18,7 +18,7 @@ impl Stop {
         if buy { self.price } else { -self.price }
     }
 
-    fn is_reached(&self, buy: bool, traded: i64) -> bool {
+    pub(super) fn is_reached(&self, buy: bool, traded: i64) -> bool {
         if buy { traded >= self.price } else { traded <= self.price }
     }
 

@@ -78,6 +78,18 @@ impl Oracle {
         {
             return Err(RejectReason::NotionalBelowMin);
         }
+        let mut price = price as u64;
+        let is_market_stop = terms.price >= MARKET && self.stop_of(terms, options).is_some();
+        if is_market_stop || pegs::peg_of(options).is_some() {
+            price = self.at_most_market(terms, price);
+        }
+        let slice = options.integer(5).saturating_sub(options.integer(13)) as u32;
+        let original = without.map(|at| &self.orders[at]);
+        let reduced = original.map(|it| terms.quantity - it.executed).filter(|open| *open < original.unwrap().open);
+        let mut parts = [terms.quantity].into_iter().chain((slice != 0).then_some(slice)).chain(reduced);
+        if parts.any(|quantity| self.is_below_minimum_0_5(terms.instrument, price, quantity)) {
+            return Err(RejectReason::NotionalBelowMin);
+        }
         let Some(most) = instrument.limits.position_max else {
             return Ok(());
         };
@@ -101,14 +113,38 @@ impl Oracle {
         self.is_corrected() && price != 0 && self.instruments[&id].limits.notional_min.is_some_and(is_below)
     }
 
+    /// [`Self::is_dust`], for the rules of the feature `corrections_0_5`.
+    pub(crate) fn is_below_minimum_0_5(&self, id: u32, price: u64, quantity: u32) -> bool {
+        let is_below = |least| i128::from(price) * i128::from(quantity) < least;
+        self.has_0_5() && price != 0 && self.instruments[&id].limits.notional_min.is_some_and(is_below)
+    }
+
+    /// A pegged order and a stop without a limit count at no more than the market's price, or an offer's own limit.
+    fn at_most_market(&self, terms: &Terms, valuation: u64) -> u64 {
+        let instrument = &self.instruments[&terms.instrument];
+        let market = instrument.band.and(instrument.reference).or(instrument.last).or(instrument.reference);
+        let limit = (!is_buy(terms.side) && terms.price < MARKET).then_some(terms.price);
+        match market.filter(|_| self.has_0_5()) {
+            Some(market) => valuation.min(market.unsigned_abs().max(limit.map_or(0, i64::unsigned_abs))),
+            None => valuation,
+        }
+    }
+
+    pub(crate) fn is_repriced_to_dust(&self, order: &Order, price: i64) -> bool {
+        let (id, price) = (order.terms.instrument, price.unsigned_abs());
+        self.is_dust(id, price, order.open + order.executed)
+            || (order.floor != 0 && self.is_below_minimum_0_5(id, price, order.floor - order.random))
+    }
+
     pub(crate) fn is_reduced_to_dust(&self, order: &Order, total: u32) -> bool {
         let instrument = &self.instruments[&order.terms.instrument];
         let price = match order.counted_price() {
             _ if order.terms.price < MARKET && order.peg.is_none() => order.terms.price.unsigned_abs(),
             0 => instrument.last.or(instrument.reference).map_or(0, i64::unsigned_abs),
-            price => price,
+            price => self.at_most_market(&order.terms, price),
         };
-        let is_dust = self.is_dust(order.terms.instrument, price, total);
+        let is_dust = self.is_dust(order.terms.instrument, price, total)
+            || self.is_below_minimum_0_5(order.terms.instrument, price, total - order.executed);
         self.corrected[2].update(|count| count + usize::from(is_dust));
         is_dust
     }

@@ -101,6 +101,13 @@ impl Oracle {
         }
     }
 
+    /// Reduces the budget, if there is one, by what a decremented quantity would have cost.
+    pub(crate) fn spend_on_decrement(&mut self, instrument: u32, price: i64, quantity: u32) {
+        if let Some(budget) = &mut self.budget {
+            budget.left -= self.ledger.taking_cost(instrument, price, quantity).1;
+        }
+    }
+
     pub(crate) fn take_withheld(&mut self) -> u32 {
         self.budget.as_mut().map_or(0, |budget| std::mem::take(&mut budget.withheld))
     }

@@ -124,6 +124,9 @@ impl Oracle {
             let Some((price, ..)) = self.outcome(id, state) else {
                 return;
             };
+            if self.reachable(id, state).is_some_and(|prices| !prices.contains(&price)) {
+                return;
+            }
             if checked.iter().any(|low| *low <= price) && checked.iter().any(|high| *high >= price) {
                 return;
             }

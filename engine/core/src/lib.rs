@@ -45,7 +45,7 @@
 //! - Only this crate numbers the messages of a client's stream.
 //! - No client can make `apply` fail.
 //! - The cost of a request depends on what it executes or cancels, plus one search, and not on the number of resting
-//!   orders (`docs/reference/matching.md`, "What one request can cost"; `tests/work.rs` counts the steps). The feature
+//!   orders (`docs/reference/matching.md`, "What one request can cost"; `tests/work` counts the steps). The feature
 //!   `work_max` bounds what a request executes and triggers.
 //! - An order reaches limit totals, positions and balances only through `state/risk/exposure.rs`.
 //! - The book counts unsigned ticks from an origin below the lowest price (`state/price.rs`). All other code uses

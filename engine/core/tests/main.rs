@@ -2,7 +2,7 @@
 //!
 //! All files form one test binary, which is built and linked once:
 //! `cargo test --workspace --test machine -- auctions::` runs the tests of one file. `scale.rs` and
-//! `work.rs` are separate binaries, because they measure their whole process.
+//! `work` are separate binaries, because they measure their whole process.
 
 mod cancels;
 mod cluster;

@@ -10,7 +10,7 @@ use crate::common::*;
 use lockstep_core::StateMachine;
 use lockstep_random::Random;
 use lockstep_record::batch::BatchKind;
-use lockstep_record::event::{BookEvent, Control, Delivery, Event, EventSink};
+use lockstep_record::event::{BookEvent, CancelReason, Control, Delivery, Event, EventSink};
 use lockstep_record::{Amount, InstrumentId, Locate, OrderReference, PartTag, Side};
 use std::collections::BTreeMap;
 
@@ -41,11 +41,14 @@ enum Violation {
     HonestOrdersDoNotTrade,
     TooManyOrders,
     SelfTrade,
+    AuctionLeavesBand,
+    CancelWhileWaiting,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Rules {
-    has_feature: bool,
+    /// The minor number of the release whose corrections are on.
+    release: u8,
     action: &'static str,
     collar: PartTag,
 }
@@ -112,6 +115,8 @@ struct Observer {
     auction_ended: Option<u64>,
     /// The price and the quantity of an opening auction in the current batch.
     opening: Option<(i64, u64)>,
+    /// True if the current batch has cancelled an order because of the band or because its auction is over.
+    has_band_canceled: bool,
     book: BTreeMap<OrderReference, (Side, i64, u32)>,
     /// The open quantity of each order, by session and number.
     open: BTreeMap<(u32, u32), u32>,
@@ -133,6 +138,7 @@ impl Observer {
 
     fn observe(&mut self, feed: Feed, band: Option<Band>) {
         self.opening = None;
+        self.has_band_canceled = false;
         for published in feed.0 {
             match published {
                 Published::Book(event) => self.handle_book(event, band),
@@ -141,6 +147,16 @@ impl Observer {
         }
         // Reference data that changes without an announcement still counts as a move.
         self.handle_band(band);
+        if let Some(((price, _), band)) = self.opening.zip(band) {
+            self.reach("opening auction");
+            let is_inside = (band.low..=band.high).contains(&price);
+            self.expect(is_inside, Violation::AuctionLeavesBand, || format!("{price}, {band:?}"));
+        }
+        if self.state == b'H' && !self.is_operating {
+            self.reach("halted auction");
+            let is_quiet = self.opening.is_none() && !self.has_band_canceled;
+            self.expect(is_quiet, Violation::CancelWhileWaiting, || format!("{band:?}"));
+        }
         let lasted = self.now - self.state_since;
         let is_overdue = self.state == b'V' && lasted > u64::from(AUCTION_MS + RANDOM_END_MS + 1) * SECOND / 1_000;
         self.expect(!is_overdue, Violation::AuctionOverdue, || format!("{lasted} ns"));
@@ -252,7 +268,11 @@ impl Observer {
                 return;
             }
             Message::PriorityUpdate(_) => return self.reach("triggered or repriced"),
-            Message::Canceled(it) => (it.user_ref.number, it.quantity),
+            Message::Canceled(it) => {
+                self.has_band_canceled |=
+                    matches!(it.reason, CancelReason::MarketCollar | CancelReason::ImmediateOrCancel);
+                (it.user_ref.number, it.quantity)
+            }
             Message::SelfMatchCanceled(it) => (it.user_ref.number, it.decrement),
             Message::ExecutedWithFee(it) => {
                 let side = (it.executed.match_number.0, FIRMS[session as usize - 1]);
@@ -427,8 +447,9 @@ impl Market {
                 let ms = self.random.below(15_000);
                 self.wait(ms * SECOND / 1_000);
             }
+            185.. if self.observer.state == b'H' => self.resume(),
             185..191 => self.check_honest_orders(),
-            191..195 => {
+            191..194 => {
                 self.date += 1;
                 self.apply(&[roll_day(self.date)]);
             }
@@ -436,14 +457,22 @@ impl Market {
             196 if self.observer.state == b'T' => self.operate(&[start_auction(1, b'V', AUCTION_MS, 0)]),
             // A schedule without an opening auction does this overnight.
             196 | 199 if self.observer.state == b'V' => self.operate(&[set_state(1, b'C'), set_state(1, b'T')]),
-            197 => self.operate(&[set_state(1, b'H'), start_auction(1, b'O', AUCTION_MS, 0)]),
-            198 if self.random.below(4) == 0 => {
-                let chosen = FIRST_PRICE * (80 + self.random.below(40).cast_signed()) / 100;
-                self.operate(&[set_reference(1, chosen)]);
-                self.observer.operator_price = (chosen, self.observer.now);
-            }
+            194 | 197 => self.operate(&[set_state(1, b'H'), start_auction(1, b'O', AUCTION_MS, 0)]),
+            198 if self.random.below(4) == 0 => self.set_price(),
             _ => self.driver.reload().unwrap(),
         }
+    }
+
+    /// The operator decides on the price of a halted auction.
+    fn resume(&mut self) {
+        self.set_price();
+        self.operate(&[set_state(1, b'T')]);
+    }
+
+    fn set_price(&mut self) {
+        let chosen = FIRST_PRICE * (80 + self.random.below(40).cast_signed()) / 100;
+        self.operate(&[set_reference(1, chosen)]);
+        self.observer.operator_price = (chosen, self.observer.now);
     }
 
     /// On a copy of the venue, two honest firms meet at the reference price. Nothing may keep them from trading.
@@ -463,6 +492,9 @@ impl Market {
     /// The attackers leave, and a market maker quotes once a second near the operator's price, but within the band.
     fn check_return(&mut self) {
         self.cancel_all(&[1, 2, 3]);
+        if self.observer.state == b'H' {
+            self.resume();
+        }
         self.observer.is_all_dust = false;
         let (price, chosen_at) = self.observer.operator_price;
         for _ in 0..600 {
@@ -483,7 +515,7 @@ impl Market {
     }
 }
 
-/// The 24/7 preset's BTC-USD in a small venue, without a reference price. Without the feature, it lacks the new keys.
+/// The 24/7 preset's BTC-USD in a small venue, without a reference price. Release 0.3.0 lacks some keys.
 fn definition(rules: Rules, seed: u64) -> Vec<Command> {
     let mut commands =
         vec![bounds(128, 32), continuous_calendar(), activate("funds", 1), activate("corrections_0_3", 1)];
@@ -493,10 +525,13 @@ fn definition(rules: Rules, seed: u64) -> Vec<Command> {
         .option(PartTag::COLLAR_ACTION, rules.action)
         .option(PartTag::AUCTION_DURATION, AUCTION_MS.to_le_bytes())
         .option(PartTag::AUCTION_RANDOM_END, RANDOM_END_MS.to_le_bytes());
-    if rules.has_feature {
+    if rules.release >= 4 {
         let mode = b"NOBD"[seed as usize % 4];
         commands.extend([activate("corrections_0_4", 1), set_firm_defaults(OPEN_ORDERS_MAX as u32, mode)]);
         pair = pair.option(PartTag::REFERENCE_NOTIONAL_MIN, NOTIONAL_MIN.to_le_bytes());
+    }
+    if rules.release >= 5 {
+        commands.push(activate("corrections_0_5", 1));
     }
     commands.extend([pair, open_day(20_250_101).option(PartTag::RANDOM_SEED, seed.to_le_bytes())]);
     for firm in 1..=4 {
@@ -535,17 +570,28 @@ fn attack(rules: Rules, seeds: u64) -> Observer {
 
 #[test]
 fn two_firms_can_neither_rob_nor_freeze_a_thin_pair() {
-    let seeds = lockstep_testkit_base::sized(16, 2_000);
+    let seeds = lockstep_testkit_base::sized(24, 2_000);
     let collars = [PartTag::STATIC_COLLAR, PartTag::DYNAMIC_COLLAR, PartTag::STATIC_COLLAR];
     for (action, collar) in ["P", "V", "R"].into_iter().zip(collars) {
-        let Observer { violations, reached, .. } = attack(Rules { has_feature: true, action, collar }, seeds);
+        let Observer { violations, reached, .. } = attack(Rules { release: 5, action, collar }, seeds);
         println!("{action}: {reached:?}");
         assert!(violations.is_empty(), "action {action}: {violations:#?}");
         let cases = ["trade at an edge", "hidden trade", "volatility auction", "band moved", "drift limit", "way back"];
-        for case in cases.into_iter().chain((action == "V").then_some("auction by an order")) {
+        for case in cases
+            .into_iter()
+            .chain(["opening auction", "halted auction"])
+            .chain((action == "V").then_some("auction by an order"))
+        {
             assert!(reached.contains_key(case), "action {action} never reached: {case}");
         }
     }
+}
+
+/// Regression: a coin opened at 2.00 while its band stayed at 0.625, and a stop order then sold 20,000 USD for 6,000.
+#[test]
+fn only_an_auction_can_leave_the_band_of_release_0_4_0() {
+    let violations = attack(Rules { release: 4, action: "P", collar: PartTag::STATIC_COLLAR }, 16).violations;
+    assert_eq!(Vec::from_iter(violations.keys()), [&Violation::AuctionLeavesBand], "{violations:#?}");
 }
 
 /// The rules of release 0.3.0 remain for old logs, and show that the search and the observer work. Those rules
@@ -553,7 +599,7 @@ fn two_firms_can_neither_rob_nor_freeze_a_thin_pair() {
 #[test]
 fn the_attack_succeeds_without_the_feature() {
     use Violation::*;
-    let rules = Rules { has_feature: false, action: "V", collar: PartTag::STATIC_COLLAR };
+    let rules = Rules { release: 3, action: "V", collar: PartTag::STATIC_COLLAR };
     let violations = attack(rules, 16).violations;
     println!("{violations:#?}");
     for violation in [

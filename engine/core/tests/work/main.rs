@@ -10,6 +10,8 @@
 //! The feature `work_max` also limits the number of executions of a request.
 #![cfg(debug_assertions)]
 
+mod adversary;
+
 use common::*;
 use lockstep_prefetch::work;
 use lockstep_record::batch::BatchKind;

@@ -14,6 +14,7 @@ mod disk;
 mod distance;
 mod finding;
 mod kernel;
+mod markets;
 mod memory;
 mod network;
 mod pauses;
@@ -128,6 +129,7 @@ pub fn run(arguments: &DoctorArguments) -> Result<(), Fatal> {
         findings.push(backup::check(config));
         findings.push(corrections::check(config));
         findings.extend(corrections::check_funds(config));
+        findings.extend(markets::check(config));
     }
     findings.extend(api_keys::check(config.as_ref()));
     findings.extend(config.as_ref().and_then(check_startup));

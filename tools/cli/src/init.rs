@@ -309,6 +309,14 @@ mod tests {
         }
     }
 
+    /// Regression: 27 customers with 120 USD each used all price levels, and orders that never traded used all
+    /// positions.
+    #[test]
+    fn the_continuous_preset_has_no_table_that_runs_out_before_its_orders() {
+        let capacity = Config::parse(Preset::Continuous.example()).unwrap().capacity;
+        assert_eq!((capacity.price_levels_max, capacity.positions_max()), (capacity.open_orders_max, 0));
+    }
+
     #[test]
     fn generates_valid_configuration_with_unique_passwords() {
         let (text, passwords) = configuration(Preset::Equities).unwrap();

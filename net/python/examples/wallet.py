@@ -34,7 +34,7 @@ async def send(wallet: Wallet) -> None:
 async def book(wallet: Wallet) -> None:
     while True:
         pay_out()
-        messages = await wallet.read()
+        messages = await wallet.read(sum_trades=True)
         with db:
             for message in messages:
                 for change in balance_changes(message):

@@ -4,9 +4,14 @@ import asyncio
 import json
 import tempfile
 import unittest
+from collections import defaultdict
+from contextlib import closing, suppress
 from dataclasses import replace
 from decimal import Decimal
+from fractions import Fraction
+from itertools import chain
 from pathlib import Path
+from random import Random
 from struct import pack
 from unittest.mock import patch
 
@@ -32,6 +37,18 @@ def outcome(number, series=1, kind=b"W", reason=0):
     """The packet of a withdrawal of 5 USD by firm 1."""
     return b"S" + pack(">c12x4s8sQ16s16xIBcH", b"N" if reason else b"T", b"ALFA", b"USD     ", number,
                        (-5 * 10**18).to_bytes(16, signed=True), 1, series, kind, reason)
+
+
+def execution(firm, side, quantity, price, fee, scale=(2, -5), assets=b"BTC     USD     ", fee_asset=b"USD     "):
+    return b"S" + pack(">c8xc4x4s22xBbc43xI4xq19x8s16s16sI", b"X", b"E", b"ALFA", *scale, side, quantity, price, fee_asset,
+                       fee.to_bytes(16), assets, firm)
+
+
+def totals(messages):
+    sums = defaultdict(Fraction)
+    for change in chain.from_iterable(map(balance_changes, messages)):
+        sums[change.firm_id, change.asset] += Fraction(change.amount)
+    return sums
 
 
 def accepted(session, number):
@@ -91,7 +108,10 @@ class Venue(unittest.IsolatedAsyncioTestCase):
             self.logins.append((login[19:29].strip(), int(login[29:])))
             for packet in responses.pop(0) if len(responses) > 1 else responses[0]:
                 writer.write(len(packet).to_bytes(2) + packet)
-            writer.close()
+            # A close with an unread heartbeat would reset the connection, and discard a long response.
+            with closing(writer), suppress(ConnectionError, asyncio.CancelledError):
+                writer.write_eof()
+                await reader.read()
 
         server = await asyncio.start_server(serve, "127.0.0.1", 0)
         self.addCleanup(server.close)
@@ -154,6 +174,42 @@ class Venue(unittest.IsolatedAsyncioTestCase):
         with self.assertRaises(BooksDiffer):
             await wallet.read()
         self.assertEqual((wallet.position, wallet.booked), (Position("A", 8), 3))
+
+    async def test_a_burst_of_trades_is_booked_once_for_each_balance(self):
+        """Regression: 100,000 trades cost the wallet 18 s, while another firm's withdrawal waited behind them."""
+        random = Random(109)
+        pairs = [{}, {"scale": (8, 3), "assets": b"SHIB    USDT    ", "fee_asset": b"SHIB    "},
+                 {"assets": b" " * 16, "fee_asset": b" " * 8}]
+        bursts = [[execution(random.randint(1, 3), random.choice([b"B", b"S", b"T"]), random.getrandbits(31),
+                             random.getrandbits(30), random.getrandbits(80), **random.choice(pairs))
+                   for _ in range(1500)] for _ in range(2)]
+        packets = [STANDBY, *bursts[0], order_report(b"A"), outcome(1), *bursts[1], b"+next session B", b"Z"]
+        node = await self.node([accepted(b"A", 1), *packets], [accepted(b"B", 1), STANDBY, order_report(b"A")])
+        wallet, messages = await self.wallet("unused", node, Position("A")), []
+        with patch("lockstep_client.wallet.SKIP_SECONDS_MAX", 3600):
+            while wallet.position.session == "A":
+                messages += await wallet.read(sum_trades=True)
+        [at] = [at for at, it in enumerate(messages) if not isinstance(it, Change)]
+        for sums, burst in zip([messages[:at], messages[at + 1:]], bursts):
+            self.assertEqual(totals(sums), totals(decode(packet[1:]) for packet in burst))
+        # Three firms have four assets each, and the fee account two.
+        self.assertEqual((at, wallet.booked), (14, 1))
+
+    async def test_sums_are_returned_when_no_message_follows_and_outlast_a_cancelled_read(self):
+        trade = execution(1, b"B", 3, 7, 1)
+        node = await self.node([accepted(b"A", 1), STANDBY, trade], [accepted(b"A", 2)])
+        wallet = await self.wallet("unused", node, Position("A"))
+        with patch("lockstep_client.wallet.SKIP_SECONDS_MAX", 3600):
+            reading = asyncio.create_task(wallet.read(sum_trades=True))
+            while len(self.logins) < 2:
+                await asyncio.sleep(0.001)
+            reading.cancel()
+        self.assertEqual(wallet.position, Position("A", 1))
+        with self.assertRaises(RuntimeError):
+            await anext(wallet)
+        with patch("lockstep_client.wallet.SKIP_SECONDS_MAX", 0):
+            self.assertEqual(totals(await wallet.read(sum_trades=True)), totals([decode(trade[1:])]))
+        self.assertEqual(wallet.position, Position("A", 2))
 
     async def test_the_first_read_returns_a_position_even_without_money(self):
         """Regression: a new wallet stored no session, and after a restart in the next one it skipped its outcomes."""

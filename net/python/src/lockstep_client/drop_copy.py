@@ -143,7 +143,7 @@ def decode(message: bytes) -> Report | Transfer | Settlement | None:
 
 def is_order_event(message: bytes) -> bool:
     """True for any report but an execution. It is much cheaper than `decode`."""
-    return message[:1] == b"X" and EVENTS.get(chr(message[9])) != "executed"
+    return message[:1] == b"X" and message[9:10] != b"E"
 
 
 def _firm_id(field: bytes) -> int | None:

@@ -22,6 +22,7 @@ LOGIN_SECONDS_MAX = 15.0
 BACKOFF_SECONDS_MIN, BACKOFF_SECONDS_MAX = 0.05, 1.0
 #: Part of the refusal of a position after the end of its session, which no other node can have either.
 BEYOND_END = "it ended before"
+SEQUENCED = ord("S")
 
 
 class VenueError(Exception):
@@ -132,9 +133,12 @@ class Connection:
     def take_buffered(self) -> list[bytes]:
         """Returns the messages that have arrived, up to any other packet. So `durability` holds for all of them."""
         messages = []
-        while self._buffer[2:3] == b"S" and len(self._buffer) >= (end := 2 + int.from_bytes(self._buffer[:2])):
-            messages.append(bytes(self._buffer[3:end]))
-            del self._buffer[:end]
+        buffer, at = bytes(self._buffer), 0
+        size = len(buffer)
+        while at + 2 < size and buffer[at + 2] == SEQUENCED and (end := at + 2 + (buffer[at] << 8 | buffer[at + 1])) <= size:
+            messages.append(buffer[at + 3:end])
+            at = end
+        del self._buffer[:at]
         self.position = Position(self.position.session, self.position.number + len(messages))
         return messages
 

@@ -7,15 +7,17 @@ import asyncio
 import json
 import logging
 import time
+from collections import defaultdict
 from collections.abc import Sequence
 from contextlib import closing
 from dataclasses import dataclass
 from decimal import Context, Decimal, Inexact, InvalidOperation
 from itertools import pairwise
+from struct import Struct
 from typing import Any, Self
 
 from .drop_copy import Report, Settlement, Transfer, decode, is_order_event
-from .instrument import Number
+from .instrument import Number, amount, text
 from .soup import (BACKOFF_SECONDS_MAX, BACKOFF_SECONDS_MIN, Connection, Login, NotAuthorized, Position, SessionEnded,
                    Stream, Unavailable, VenueError)
 
@@ -27,12 +29,16 @@ RESPONSE_SECONDS_MAX = 10.0
 SUFFICIENT = {"standby": ("standby",), "disk": ("standby", "disk")}
 #: An amount has up to 38 digits, and the default context rounds to 28.
 EXACT = Context(prec=80, traps=[Inexact, InvalidOperation])
-#: `read` returns after this time of skipping messages, so that the stored position keeps up.
+#: `read` returns after this time of skipping or summing messages, so that the stored position keeps up.
 SKIP_SECONDS_MAX = 1.0
 #: After skipping fewer messages, `read` pauses. Otherwise each order of the venue would wake the process.
 SKIP_MESSAGES_MIN, SKIP_PAUSE_SECONDS = 100, 0.01
 #: While a wallet waits, it repeats the reason in this interval.
 WARNING_SECONDS = 30.0
+
+#: The fields of a funded execution: scale and side, quantity, price, the fee's asset, the two halves of the fee, and
+#: both currencies with the firm's id.
+EXECUTION = Struct(">40x3s43xI4xq19x8sQQ20s")
 
 log = logging.getLogger(__name__)
 
@@ -90,8 +96,10 @@ class Change:
         return after
 
 
-def balance_changes(message: Report | Transfer | Settlement) -> list[Change]:
+def balance_changes(message: Report | Transfer | Settlement | Change) -> list[Change]:
     """All effects of a drop copy message on balances. A restated balance's effect has the amount 0."""
+    if isinstance(message, Change):
+        return [message]
     if isinstance(message, Transfer) and message.kind != "refusal":
         return [Change(_account(message), message.asset, message.amount, message.total)]
     if not isinstance(message, Report) or not message.fee:
@@ -108,6 +116,42 @@ def _account(message: Report | Transfer) -> int:
     if message.firm_id is None:
         raise VenueError(f"{message} has no firm id: activate the feature corrections_0_3, then use a new drop copy user")
     return message.firm_id
+
+
+class _TradeSums:
+    """Adds up funded executions in integers, which takes a small fraction of the time to decode and book each."""
+
+    def __init__(self) -> None:
+        #: Quantity, price times quantity and the two halves of the fee, by the text fields of `EXECUTION`.
+        self._sums: dict[tuple[bytes, bytes, bytes], list[int]] = defaultdict(lambda: [0, 0, 0, 0])
+
+    def __bool__(self) -> bool:
+        return bool(self._sums)
+
+    def add(self, executions: list[bytes]) -> None:
+        for scale_and_side, quantity, price, fee_asset, fee_high, fee_low, owner in map(EXECUTION.unpack_from, executions):
+            sums = self._sums[scale_and_side, fee_asset, owner]
+            sums[0] += quantity
+            sums[1] += quantity * price
+            sums[2] += fee_high
+            sums[3] += fee_low
+
+    def take(self) -> list[Change]:
+        """Returns one change for each balance, as `balance_changes` would add up, and starts again."""
+        # In 10^-18, the unit of an amount.
+        changes: dict[tuple[int, bytes], int] = defaultdict(int)
+        for (scale_and_side, fee_asset, owner), (quantity, notional, fee_high, fee_low) in self._sums.items():
+            if fee_asset.isspace():     # the instrument is not funded
+                continue
+            firm, sign = int.from_bytes(owner[16:]), 1 if scale_and_side.endswith(b"B") else -1
+            fee = (fee_high << 64) + fee_low
+            exponent = 18 + int.from_bytes(scale_and_side[1:2], signed=True)
+            changes[firm, owner[:8]] += sign * quantity * 10 ** exponent
+            changes[firm, owner[8:16]] -= sign * notional * 10 ** (exponent - scale_and_side[0])
+            changes[firm, fee_asset] -= fee
+            changes[FEE_ACCOUNT, fee_asset] += fee
+        self._sums.clear()
+        return [Change(firm, text(asset), amount(units)) for (firm, asset), units in changes.items()]
 
 
 class Wallet:
@@ -145,6 +189,10 @@ class Wallet:
         self._warned_at: dict[str, float] = {}
         #: The earliest time of the next login.
         self._login_at = 0.0
+        #: The executions from `position` on that `read` has summed, but not returned yet.
+        self._trades = _TradeSums()
+        #: The message after those executions. Without any, it is `position`.
+        self._next = position
 
     async def __aenter__(self) -> Self:
         return self
@@ -157,28 +205,60 @@ class Wallet:
 
     async def __anext__(self) -> Report | Transfer | Settlement:
         """Raises `BooksDiffer` if the outcomes do not continue at `booked`. Cancelling it loses nothing."""
-        while not (messages := self._advance([await self._receive()])):
-            pass
-        return messages[0]
+        if self._trades:
+            raise RuntimeError("a cancelled read has summed trades: call read again before you iterate")
+        while True:
+            message = decode(await self._receive())
+            self._advance([message])
+            self.position = self._next
+            if message:
+                return message
 
-    async def read(self) -> list[Report | Transfer | Settlement]:
+    async def read(self, *, sum_trades: bool = False) -> list[Report | Transfer | Settlement | Change]:
         """Like the iterator, but returns many messages for one commit, and skips all reports but executions.
 
-        The list is empty if only the position has advanced.
+        The list is empty if only the position has advanced. With `sum_trades`, the executions between two other
+        messages become one `Change` for each balance, so that a burst of trades does not delay the transfers behind it.
+        If such a call is cancelled, `position` stays before its sums, and the next `read` returns them.
         """
-        until = time.monotonic() + SKIP_SECONDS_MAX
+        clock = asyncio.get_running_loop().time
+        until = clock() + SKIP_SECONDS_MAX
         session = self.position.session
         while True:
-            received = [await self._receive(), *self._stream.take_buffered()]
-            messages = self._advance([message for message in received if not is_order_event(message)])
-            if messages or self.position.session != session or time.monotonic() >= until:
-                return messages
+            try:
+                async with asyncio.timeout_at(until if self._trades else None):
+                    received = [await self._receive(), *self._stream.take_buffered()]
+            except TimeoutError:
+                received = []
+            messages = self._decode(received, sum_trades)
+            if received:
+                self._advance(messages)
+            if messages or not received or self._next.session != session or clock() >= until:
+                self.position = self._next
+                return messages + self._trades.take()
+            if not self._trades:
+                self.position = self._next
             if len(received) < SKIP_MESSAGES_MIN:
                 await asyncio.sleep(SKIP_PAUSE_SECONDS)
 
-    def _advance(self, received: list[bytes]) -> list[Report | Transfer | Settlement]:
-        """Decodes the last messages of the stream, and moves `position` and `booked` over all or none of them."""
-        messages = [message for message in map(decode, received) if message]
+    def _decode(self, received: list[bytes], sum_trades: bool) -> list[Report | Transfer | Settlement | Change]:
+        messages: list[Report | Transfer | Settlement | Change] = []
+        executions: list[bytes] = []
+        size_min = EXECUTION.size
+        for encoded in received:
+            # Bytes 0 and 9 are the type and the event. This runs for every message, so it is kept short.
+            if sum_trades and encoded[:10:9] == b"XE" and len(encoded) >= size_min:
+                executions.append(encoded)
+            elif not is_order_event(encoded) and (message := decode(encoded)):
+                # A transfer states a balance that includes all earlier trades.
+                self._trades.add(executions)
+                executions.clear()
+                messages += [*self._trades.take(), message]
+        self._trades.add(executions)
+        return messages
+
+    def _advance(self, messages: Sequence[object]) -> None:
+        """Moves `_next` and `booked` over the last messages of the stream, or raises and moves neither."""
         booked = self.booked
         for message in messages:
             if isinstance(message, Transfer) and self.is_outcome(message):
@@ -187,8 +267,7 @@ class Wallet:
                     raise BooksDiffer(f"series {self._series} is booked up to {booked}, but drop copy continues with "
                                       f"{message.id}: see docs/how-to/recover-wallet.md")
                 booked = message.id
-        self.position, self.booked = self._stream.position, booked
-        return messages
+        self._next, self.booked = self._stream.position, booked
 
     def is_outcome(self, message: Transfer) -> bool:
         """True for exactly one message of each number of this series."""
@@ -276,8 +355,10 @@ class Wallet:
             else:
                 self._weak.clear()
                 if received.next_session:
-                    self.position = Position(received.next_session)
-                self._reconnect(self.position, clock() + (0 if received.next_session else BACKOFF_SECONDS_MAX))
+                    self._next = Position(received.next_session)
+                    if not self._trades:
+                        self.position = self._next
+                self._reconnect(self._next, clock() + (0 if received.next_session else BACKOFF_SECONDS_MAX))
 
     def _leave_weak_node(self, now: float) -> None:
         node = self._login.node
@@ -286,7 +367,7 @@ class Wallet:
                    self._durability, node, self._connection.durability or "none, because its release is too old")
         self._login.rotate()
         # A new wallet's position has no session yet, and the current one may end during the wait.
-        position = Position(self._stream.position.session, self.position.number)
+        position = Position(self._stream.position.session, self._next.number)
         self._reconnect(position, now + (BACKOFF_SECONDS_MAX if node in self._weak else 0))
         self._weak.add(node)
 

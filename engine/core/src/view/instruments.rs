@@ -317,7 +317,7 @@ impl StateMachine {
             dynamic_centre: if is_banded { None } else { dynamic_centre.map(Price) },
             drift_range,
             notional_min: is_banded.then(|| self.reference_notional_min(id)),
-            halted_auction: phase.band.halted_auction,
+            halted_auction: phase.band.halted_auction(),
         })
     }
 

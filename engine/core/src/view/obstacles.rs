@@ -66,7 +66,7 @@ impl StateMachine {
             && self.day.open
             && self.scheduled_state(id) != Some(state)
             && !self.is_in_random_extension(id);
-        if state == TradingState::Halted && self.instruments.phase(id).band.halted_auction.is_some() {
+        if state == TradingState::Halted && self.instruments.phase(id).band.halted_auction().is_some() {
             Some(Obstacle::HaltedAuction)
         } else if state == TradingState::Halted {
             Some(Obstacle::Halted)

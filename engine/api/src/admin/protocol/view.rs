@@ -113,7 +113,7 @@ pub struct BandView {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct HaltedAuctionView {
     pub price: Decimal,
-    /// What would have traded. Null if `price` is only the best displayed price of one side.
+    /// What would have traded, up to 2^32 - 1 units. Null if `price` is only the best displayed price of one side.
     pub quantity: Option<Decimal>,
 }
 

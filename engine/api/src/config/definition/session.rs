@@ -94,7 +94,7 @@ pub enum SelfTradeMode {
     Oldest = self_trade::CANCEL_OLDEST,
     /// Both orders are cancelled.
     Both = self_trade::CANCEL_BOTH,
-    /// Both orders are reduced by the quantity that would have traded.
+    /// Both orders are reduced by the smaller of their open quantities.
     Decrement = self_trade::DECREMENT,
 }
 

@@ -3,8 +3,8 @@
 
 use crate::image::walk::{Reader, Walk, Writer};
 use crate::state::machine::StateMachine;
-use crate::state::market::band::{BandState, HaltedAuction, ReferenceParameters};
-use lockstep_record::{Locate, Price};
+use crate::state::market::band::{BandState, ReferenceParameters};
+use lockstep_record::Locate;
 
 impl StateMachine {
     /// Writes each instrument's band, followed by the two fields about its close that also need `corrections_0_4`.
@@ -31,34 +31,38 @@ impl StateMachine {
         }
     }
 
-    /// Writes the field of each band that needs the feature `corrections_0_5`.
+    /// Writes the fields of each band that need the feature `corrections_0_5`.
     pub(crate) fn write_halted_auctions(&self, writer: &mut Writer<'_>) {
         for id in self.instruments.defined() {
-            walk_halted_auction(writer, &mut self.instruments.phase(id).band.halted_auction.clone());
+            walk_halted_auction(writer, &mut self.instruments.phase(id).band.clone());
         }
     }
 
     pub(crate) fn read_halted_auctions(&mut self, reader: &mut Reader<'_>) {
         for id in (1..self.instruments.id_end()).map(Locate) {
             if self.instruments.is_defined(id) {
-                walk_halted_auction(reader, &mut self.instruments.phase_mut(id).band.halted_auction);
+                walk_halted_auction(reader, &mut self.instruments.phase_mut(id).band);
             }
         }
     }
 }
 
-fn walk_halted_auction(walk: &mut impl Walk, halted: &mut Option<HaltedAuction>) {
-    let mut is_halted = halted.is_some();
-    walk.flag(&mut is_halted);
-    if is_halted {
-        let HaltedAuction { price, quantity } = halted.get_or_insert(HaltedAuction { price: Price(0), quantity: 0 });
-        walk.i64(&mut price.0);
-        walk.u64(quantity);
-    }
+fn walk_halted_auction(walk: &mut impl Walk, band: &mut BandState) {
+    walk.i32(&mut band.halted_price.0);
+    walk.u32(&mut band.halted_quantity);
 }
 
 fn walk_band(walk: &mut impl Walk, band: &mut BandState) {
-    let BandState { parameters, anchor, anchored_at, follows_at, auction_from, has_stopped, halted_auction: _ } = band;
+    let BandState {
+        parameters,
+        anchor,
+        anchored_at,
+        follows_at,
+        auction_from,
+        has_stopped,
+        halted_price: _,
+        halted_quantity: _,
+    } = band;
     let ReferenceParameters { first_price, notional_min, drift_max } = parameters;
     walk.i32(&mut first_price.0);
     walk.u64(notional_min);

@@ -319,9 +319,6 @@ fn every_field_of_the_later_corrections_changes_the_hash() {
     fn suspension(machine: &mut StateMachine) -> &mut Suspension {
         machine.suspension.get_or_insert_default()
     }
-    fn halted(price: i64, quantity: u64) -> Option<crate::inspect::HaltedAuction> {
-        Some(crate::inspect::HaltedAuction { price: lockstep_record::Price(price), quantity })
-    }
     let mutations: &[Mutation] = &[
         |_| (),
         |m| phase(m).band.parameters.first_price.0 += 1,
@@ -333,9 +330,8 @@ fn every_field_of_the_later_corrections_changes_the_hash() {
         |m| phase(m).band.auction_from.0 += 1,
         |m| phase(m).band.has_stopped[0] = true,
         |m| phase(m).band.has_stopped[1] = true,
-        |m| phase(m).band.halted_auction = halted(1, 0),
-        |m| phase(m).band.halted_auction = halted(2, 0),
-        |m| phase(m).band.halted_auction = halted(2, 1),
+        |m| phase(m).band.halted_price.0 += 1,
+        |m| phase(m).band.halted_quantity += 1,
         |m| phase(m).close_before_date.0 += 1,
         |m| m.auctions_from.0 += 1,
         |m| m.day.timeline = 1,

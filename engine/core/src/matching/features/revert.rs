@@ -243,7 +243,7 @@ impl StateMachine {
     /// Like [`Self::remove_corrections_state`], after a revert of `corrections_0_5`.
     pub(super) fn remove_corrections_0_5_state(&mut self) {
         for id in (1..self.instruments.id_end()).map(Locate) {
-            self.instruments.phase_mut(id).band.halted_auction = None;
+            self.instruments.phase_mut(id).band.set_halted_auction(None);
         }
         for refusal in self.command_results.refusals_mut() {
             // Release 0.4.0 has no refusal after `CustomerBusy`.

@@ -44,7 +44,10 @@ impl StateMachine {
     pub(super) fn distant_auction(&self, id: Locate, from: TradingState, to: TradingState) -> Option<HaltedAuction> {
         let reachable = self.reachable_prices(id, from)?;
         let instrument = self.instruments.get(id);
-        let at = |tick, quantity| HaltedAuction { price: Price(instrument.grid().price(tick)), quantity };
+        let at = |tick, quantity: u64| HaltedAuction {
+            price: Price(instrument.grid().price(tick)),
+            quantity: u32::try_from(quantity).unwrap_or(u32::MAX),
+        };
         match self.equilibrium(id, from) {
             Some(auction) if !reachable.contains(auction.tick) => return Some(at(auction.tick, auction.quantity)),
             Some(auction) if !self.is_dust(id, auction.quantity) => return None,
@@ -63,7 +66,7 @@ impl StateMachine {
         let from = self.instruments.get(id).state;
         let ends_there = from.uncrosses_before(to) && self.distant_auction(id, from, to).is_some();
         let applies_band = matches!(to, TradingState::Trading | TradingState::VolatilityAuction);
-        if ends_there || (applies_band && self.instruments.phase(id).band.halted_auction.is_some()) {
+        if ends_there || (applies_band && self.instruments.phase(id).band.halted_auction().is_some()) {
             return Err(Refusal::AuctionBeyondDrift);
         }
         Ok(())

@@ -48,7 +48,7 @@ impl StateMachine {
         phase.band.anchor = price;
         phase.band.anchored_at = now;
         phase.band.has_stopped = [false; 2];
-        phase.band.halted_auction = None;
+        phase.band.set_halted_auction(None);
     }
 
     pub(crate) fn valid_reference(&self, id: Locate, price: OptionalPrice) -> OptionalPrice {

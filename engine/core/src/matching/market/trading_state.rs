@@ -85,7 +85,7 @@ impl StateMachine {
         } else if from.finds_any_price() {
             self.distant_auction(id, from, to)
         } else {
-            self.instruments.phase(id).band.halted_auction
+            self.instruments.phase(id).band.halted_auction()
         };
         // During an outage participants could not cancel or enter orders, so the operator decides in that case too.
         if (ends_call && distant.is_some()) || (uncrosses && out.after_outage) {
@@ -121,7 +121,7 @@ impl StateMachine {
             self.hide_reserves(id, out);
         }
         self.instruments.get_mut(id).state = to;
-        self.instruments.phase_mut(id).band.halted_auction = distant;
+        self.instruments.phase_mut(id).band.set_halted_auction(distant);
         self.instruments.update_ending(id);
         if self.has_expired_on_close_orders(id) {
             self.instruments.phase_mut(id).had_closing_auction = from == ClosingAuction;

@@ -71,9 +71,9 @@ pub(crate) struct BandState {
     /// For buy and for sell orders: whether the band has rejected, repriced or cancelled one since the last trade that
     /// was not dust. No rule depends on it: it tells operators that the market may have left the band.
     pub has_stopped: [bool; 2],
-    /// An auction that was halted or closed beyond the drift limit. Until an operator sets a reference price, only
-    /// another opening or closing auction can trade (`matching/market/auction_price.rs`).
-    pub halted_auction: Option<HaltedAuction>,
+    /// The fields of [`Self::halted_auction`]. An `Option` would cost each instrument another cache line.
+    pub halted_price: OptionalPrice,
+    pub halted_quantity: u32,
 }
 
 /// Where the market was when an auction was halted beyond the drift limit. No rule depends on these values: they help
@@ -81,8 +81,8 @@ pub(crate) struct BandState {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct HaltedAuction {
     pub price: Price,
-    /// What would have traded at `price`. 0 if that is only the best displayed price of one side.
-    pub quantity: u64,
+    /// What would have traded at `price`. 0 if that is only the best displayed price of one side. It saturates.
+    pub quantity: u32,
 }
 
 impl BandState {
@@ -93,8 +93,20 @@ impl BandState {
         follows_at: Timestamp(0),
         auction_from: Timestamp(0),
         has_stopped: [false; 2],
-        halted_auction: None,
+        halted_price: OptionalPrice::NONE,
+        halted_quantity: 0,
     };
+
+    /// An auction that was halted or closed beyond the drift limit. Until an operator sets a reference price, only
+    /// another opening or closing auction can trade (`matching/market/auction_price.rs`).
+    pub fn halted_auction(&self) -> Option<HaltedAuction> {
+        Some(HaltedAuction { price: Price(self.halted_price.get()?), quantity: self.halted_quantity })
+    }
+
+    pub fn set_halted_auction(&mut self, auction: Option<HaltedAuction>) {
+        self.halted_price = auction.map_or(OptionalPrice::NONE, |auction| OptionalPrice::some(auction.price.0));
+        self.halted_quantity = auction.map_or(0, |auction| auction.quantity);
+    }
 }
 
 /// The ticks at which an instrument may trade, including both edges.

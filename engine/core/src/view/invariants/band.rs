@@ -22,7 +22,7 @@ impl StateMachine {
         }
         let is_stopped = matches!(instrument.state, TradingState::Halted | TradingState::Closed);
         let may_wait = has_band && is_stopped && self.features.corrections_0_5;
-        if phase.band.halted_auction.is_some() && !may_wait {
+        if phase.band.halted_auction().is_some() && !may_wait {
             return Err("an instrument waits for a reference price, but takes orders or has no band");
         }
         if !has_band {

@@ -41,6 +41,7 @@ for price in -5.25 -0.01 0; do
     lockstep admin --yes set-state trading POWER
 done
 
+lockstep admin --yes set-capacity --positions-max 262144
 lockstep admin define instrument --symbol RAIN --price-decimals 2 --tick-size 0.01 --expires-at 2099-01-01T00:00:00Z
 trade 40 RAIN 0.62
 alfa buy 5 RAIN 0.10 --time-in-force gtc
@@ -219,7 +220,7 @@ fn orders_reach_the_leader_from_the_files_of_any_node() {
 fn the_guide_protects_a_venue_of_the_previous_preset() {
     const BEFORE: &str = r#"lockstep init --preset continuous
 sed -i -E '/^(\[firm_defaults|open_orders_max = 10_000$|self_trade_mode|initial_reference|reference_)/d
-    s/, "corrections_0_4"//; s/"reprice"/"auction"/' venue.toml
+    s/, "corrections_0_[45]"//g; s/"reprice"/"auction"/' venue.toml
 lockstep format
 lockstep serve > serve.log 2> events.log &
 alfa() { LOCKSTEP_PASSWORD=PASSWORD_OF_ALFA01 lockstep order --user ALFA01 "$@"; }
@@ -228,6 +229,7 @@ alfa sell 0.1 BTC-USD 90000
 lockstep admin set-reference-price ETH-BTC 0.03"#;
     const AFTER: &str = "alfa sell 0.1 BTC-USD 1000
 lockstep admin set-reference-price BTC-USD 200000
+lockstep feature revert corrections_0_5 --yes
 lockstep feature revert corrections_0_4 2>&1 || true
 kill %1 && wait %1";
     let activation = blocks(include_str!("../../../../../docs/reference/corrections.md"), "sh");

@@ -68,7 +68,8 @@ pub fn define_bare(venue: &mut Venue) -> Result<()> {
 
 fn bounds(size: Size) -> SetBounds {
     SetBounds {
-        open_orders_max: size.orders + size.deep / 4,
+        // The last tenth takes no on-close orders, and none outside the price band.
+        open_orders_max: (size.orders + size.deep / 4) / 9 * 10,
         instruments_max: size.instruments + size.contracts() + SPARE,
         sessions_max: size.sessions + SPARE,
         firms_max: size.firms,

@@ -457,7 +457,8 @@ fn limits(session: u32, firm: u32, script: &mut Script<'_>) -> Vec<u8> {
 
 /// A correction of the price band, or a definition that uses one. Most bands are narrower than the usual prices.
 fn price_band(script: &mut Script<'_>) -> Vec<u8> {
-    let choice = script.u8() % 8;
+    let byte = script.u8();
+    let choice = byte % 8;
     let collar = script.pick(&[5u32, 5, 1, 10, 5_000, 10_000, 0]).to_le_bytes();
     let first_price = (price(script) as i32).to_le_bytes();
     let notional_min = amount(script).saturating_mul(1_000_000).to_le_bytes();
@@ -474,7 +475,7 @@ fn price_band(script: &mut Script<'_>) -> Vec<u8> {
     ];
     let parts = &parts[..if choice == 7 { 2 } else { parts.len() }];
     match choice {
-        0 => activation(script.pick(&["corrections_0_4", "corrections_0_5"])),
+        0 => activation(if byte < 128 { "corrections_0_4" } else { "corrections_0_5" }),
         1 => {
             let self_trade_mode = script.pick(SELF_TRADE_MODES);
             let body = SetFirmDefaults { open_orders_max: small(script), self_trade_mode, _reserved: [0; 3] };

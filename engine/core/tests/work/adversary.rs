@@ -5,7 +5,7 @@
 //! search knows none of those attacks. It mutates plans, and keeps the worst one for each kind of harm.
 //!
 //! The venue is the 24/7 preset with smaller tables and a lower work limit, so that the attacker's money is to those
-//! limits as 750 USD are to the preset's work limit.
+//! limits as 1,500 USD are to the preset's work limit.
 
 use crate::common::funded::{deposit, with_currencies, with_funding};
 use crate::common::scaled::with_scale;
@@ -67,8 +67,9 @@ impl Harm {
             Self::Dust | Self::Cancels | Self::Positions => 0,
             Self::Output => 3,
             Self::Scan => 5,
-            // An iceberg's last slice can double the executions of a dollar. The maker's quote is one more.
-            Self::Work => 2 * u64::from(MONEY) + 1,
+            // The attacker can trade its dollars for coins, and so put all its money on one side. An iceberg's last
+            // slice can double the executions of a dollar. The maker's quote is one more.
+            Self::Work => 2 * u64::from(2 * MONEY) + 1,
             // Nine tenths are free for all, and each of the attacker's dollars buys one order in the last.
             Self::Room => 90 + u64::from(200 * MONEY).div_ceil(ORDERS_MAX.into()),
         }

@@ -12,11 +12,6 @@ use lockstep_runtime::event_log::DisconnectCause;
 use lockstep_wire::ouch::{COMMAND_RECORD_LENGTH_MAX, Inbound};
 use lockstep_wire::soup::{self, Input, State};
 
-/// Ingress ring space needed to resume one stalled connection. It is half of the smallest
-/// configurable ring, and more than the records from one read budget of the driver (2 KiB of the
-/// shortest messages).
-pub(super) const RESUME_BUDGET_BYTES: u64 = 32 << 10;
-
 const _: () = assert!(COMMAND_RECORD_LENGTH_MAX + STALE_PART_LENGTH <= RECORD_LENGTH_MAX);
 
 impl<S: StreamSource> OrderEntry<S> {
@@ -41,11 +36,8 @@ impl<S: StreamSource> OrderEntry<S> {
         // The requests are consecutive frames: the only other record of this call is a logout, which comes last.
         let end_frame = first_frame + (self.counters.messages_in.get() - before);
         self.latency.handle_requests(first_frame..end_frame, received_ns);
-        if let Some(connection) = self.connection(id) {
-            connection.has_priority = false;
-            if !connection.paused {
-                connection.stalled_since_ns = None;
-            }
+        if let Some(connection) = self.connection(id).filter(|c| !c.paused) {
+            connection.stalled_since_ns = None;
         }
         consumed
     }
@@ -137,14 +129,12 @@ impl<S: StreamSource> OrderEntry<S> {
             self.await_window(id, out);
             return Some(false);
         }
-        // Freed ring space goes to the connection that has waited longest.
-        let must_wait = !self.stalled.is_empty() && !connection.has_priority;
+        let must_wait = !self.turns.admits(connection, &self.ingress, self.answered);
         let space = if must_wait { None } else { self.ingress.claim(RECORD_LENGTH_MAX) };
         let Some(space) = space else {
-            self.counters.ingress_full.add(1);
+            self.counters.ingress_full.add(u64::from(!must_wait));
             connection.stalled_since_ns.get_or_insert(self.polled_ns);
-            self.stalled.push_back(id);
-            self.pause(id, out);
+            self.await_turn(id, out);
             return Some(false);
         };
         self.rate_limiter.count(connection, now_ns);
@@ -247,24 +237,6 @@ impl<S: StreamSource> OrderEntry<S> {
             connection.paused = false;
             connection.soup.handle_reading_resumed(now_ns);
             out.resume(id);
-        }
-    }
-
-    /// Resumes connections that stalled on the ingress ring, longest wait first. Resumes only as
-    /// many as the ring can give a whole budget, so that none stalls again at once.
-    pub(super) fn resume_stalled(&mut self, out: &mut impl Out) {
-        if self.stalled.is_empty() {
-            return;
-        }
-        let mut capacity = self.ingress.free_bytes();
-        while capacity >= RESUME_BUDGET_BYTES
-            && let Some(id) = self.stalled.pop_front()
-        {
-            if let Some(connection) = self.connection(id).filter(|c| !c.ending) {
-                capacity -= RESUME_BUDGET_BYTES;
-                connection.has_priority = true;
-                self.resume(id, out);
-            }
         }
     }
 

@@ -45,6 +45,7 @@ use gateway::link::{Link, Origin};
 use history::Readers;
 use latency::LatencyRecorder;
 use limits::rate_limit::RateLimiter;
+use limits::turns::Turns;
 use limits::window::Window;
 use lockstep_api::config::AddressRange;
 use lockstep_net::ConnectionId;
@@ -127,10 +128,9 @@ struct Connection {
     /// `rate_limit.rs`).
     paid_until_ns: u64,
     window: Window,
-    /// True if the connection was just resumed. It may write although other connections are
-    /// stalled.
-    has_priority: bool,
-    /// When its unconsumed requests were received, if they wait for the ingress ring (monotonic ns).
+    /// The requests that are left of its turn, which it may write during an overload.
+    turn_requests: u32,
+    /// When its unconsumed requests were received, if they wait for its turn or its window (monotonic ns).
     stalled_since_ns: Option<u64>,
     /// The login while it is being verified and committed.
     login: Option<PendingLogin>,
@@ -273,9 +273,7 @@ pub struct OrderEntry<S> {
     unverified: VecDeque<ConnectionId>,
     /// Logins waiting for the cluster to have a leader, with their deadlines (monotonic ns).
     awaiting_leader: VecDeque<(ConnectionId, u64)>,
-    /// Connections paused because the ingress ring was full, or because earlier ones were waiting
-    /// for it. They resume in this order.
-    stalled: VecDeque<ConnectionId>,
+    turns: Turns,
     rate_limiter: RateLimiter,
     /// The responses to all frames of the ingress ring before this one have been delivered.
     answered: u64,
@@ -375,7 +373,7 @@ impl<S: StreamSource> OrderEntry<S> {
                 Some(_) => 2 * slots,
                 None => 0,
             }),
-            stalled: VecDeque::with_capacity(2 * slots),
+            turns: Turns::new(slots),
             rate_limiter: RateLimiter::new(parts.requests_max, slots),
             answered: 0,
             awaiting_window: VecDeque::with_capacity(2 * slots),
@@ -416,7 +414,6 @@ impl<S: StreamSource> OrderEntry<S> {
         work += self.take_egress(out);
         work += self.serve_lagging(out)?;
         work += self.serve_earlier_days(out);
-        self.resume_stalled(out);
         self.resume_slowed(out);
         if now_ns >= self.timer_due_ns {
             work += self.poll_timers(out);
@@ -431,12 +428,19 @@ impl<S: StreamSource> OrderEntry<S> {
         let mut sent_ns = None;
         while let Some(batch) = times.poll_delivered(self.egress.frames()) {
             self.answered = self.answered.max(batch.ingress_frames.end);
+            self.turns.handle_answered(&batch);
             self.latency.record_batch(&batch, *sent_ns.get_or_insert_with(|| times.clock_ns()));
         }
         self.polled_ns = sent_ns.unwrap_or(self.now_ns);
-        if !self.awaiting_window.is_empty() {
-            self.reopen_windows(times, out);
+        if !self.awaiting_window.is_empty() || self.turns.waiting_count() != 0 {
+            // The last batches are not reported if the side ring was full. The sequencer takes a slot before it frees
+            // their frames.
+            if self.ingress.depth_bytes() == 0 && times.is_empty() {
+                self.answered = self.ingress.frames();
+            }
+            self.reopen_windows(out);
         }
+        self.give_turns(out);
     }
 
     /// Sets the term for which records are written from now on; 0 = this node does not lead.
@@ -536,7 +540,7 @@ impl<S: StreamSource> OrderEntry<S> {
             paused: false,
             paid_until_ns: 0,
             window: Window::NEW,
-            has_priority: false,
+            turn_requests: 0,
             stalled_since_ns: None,
             login: None,
             verified: SessionId::NONE,
@@ -677,7 +681,7 @@ impl<S: StreamSource> OrderEntry<S> {
         let counters = &self.counters;
         counters.lagging.set((self.lagging.len() + self.lagging_blocked) as u64);
         counters.send_blocked.set(self.lagging_blocked as u64);
-        counters.stalled.set(self.stalled.len() as u64);
+        counters.stalled.set(self.turns.waiting_count() as u64);
     }
 
     /// Runs the steps that are due. Returns the number of those left for the next duty cycle, which keep the thread

@@ -4,6 +4,7 @@
 mod admission;
 mod gateway;
 mod overload;
+mod turns;
 
 use super::*;
 use crate::passwords::tests::on_threads;
@@ -132,6 +133,7 @@ struct Harness {
     next_number: u64,
     gateway_keys: GatewayKeys,
     clock: Arc<SimulatedMachine>,
+    times: BatchTimes,
     _directory: tempfile::TempDir,
 }
 
@@ -151,9 +153,18 @@ impl Harness {
 
     /// With a limit on one connection's requests per second.
     fn rate_limited(requests_max: u32, make_verifier: impl FnOnce(VerifierParts) -> Verifier) -> Self {
+        Self::sized(8, 64 << 10, requests_max, make_verifier)
+    }
+
+    fn sized(
+        connections_max: usize,
+        ingress_bytes: usize,
+        requests_max: u32,
+        make_verifier: impl FnOnce(VerifierParts) -> Verifier,
+    ) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let counters = Counters::create(&directory.path().join("counters")).unwrap();
-        let (ingress, mut records) = ring::create(64 << 10, 1).unwrap();
+        let (ingress, mut records) = ring::create(ingress_bytes, 1).unwrap();
         let (engine, mut egress) = ring::create(64 << 10, 1).unwrap();
         let password = Password::new("secret").unwrap();
         let credential = Credential {
@@ -180,7 +191,7 @@ impl Harness {
         let clock = Arc::new(SimulatedMachine::new(0, 0, directory.path()));
         let parts = OrderEntryParts {
             timing: Timing::default(),
-            connections_max: 8,
+            connections_max,
             requests_max,
             proxies: vec!["10.9.0.0/16".parse().unwrap()],
             sessions_max: 7,
@@ -213,6 +224,7 @@ impl Harness {
             now_ns,
             next_number,
             gateway_keys,
+            times: BatchTimes::new(Some(clock.clone())),
             clock,
             _directory: directory,
         }
@@ -238,6 +250,7 @@ impl Harness {
             self.order_entry.handle_sendable(id);
         }
         self.order_entry.do_work(self.now_ns, &mut self.out).unwrap();
+        self.order_entry.handle_flushed(&self.times, &mut self.out);
     }
 
     fn next_record(&mut self) -> Option<(Kind, u32, u32)> {

@@ -30,7 +30,4 @@ pub trait Lender: Driver {
 
     /// Returns the connection to the driver. `is_new`: it has a new socket.
     fn take_back(&mut self, index: u32, is_new: bool);
-
-    /// Reports that user space has received `count` bytes of the connection, and that there are no more.
-    fn record_bypassed_receive(&mut self, index: u32, count: usize);
 }

@@ -8,7 +8,7 @@
 //!
 //! [`Handover`] moves all sockets of a driver to another one.
 //!
-//! `connections`, `inbox`, `delivery`, `budget` and `accepts` are the same for all drivers and own no socket. `uring`
+//! `connections`, `inbox`, `delivery` and `accepts` are the same for all drivers and own no socket. `uring`
 //! and `polled` own sockets, and are driven by those modules. `polled` works with any `transport`: `epoll` or
 //! `memory`. [`lending`] and [`socket`] are public only for the kernel bypass in `lockstep-xdp`.
 //!
@@ -89,7 +89,6 @@ mod memory;
 mod polled;
 pub mod socket;
 mod stats;
-mod throttle;
 mod transport;
 mod wait;
 

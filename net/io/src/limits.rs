@@ -23,9 +23,6 @@ pub struct Limits {
     pub receive_tail_max: u32,
     /// Highest number of bytes that one connection may receive in one duty cycle.
     pub receive_budget_bytes: u32,
-    /// The reduced receive budget of a saturated connection while light connections are active.
-    /// Saturated connections are then served round-robin, one in each duty cycle.
-    pub short_budget_bytes: u32,
     /// Highest number of kernel events handled in one duty cycle. The rest wait in order in the kernel's queue.
     pub events_per_poll_max: u32,
     /// Number of connections that are accepted at once. After that, one is accepted in each `accept_interval`. A
@@ -60,7 +57,6 @@ impl Default for Limits {
             send_budget_bytes: 16 * 1024,
             receive_tail_max: 64 * 1024,
             receive_budget_bytes: 2 * 1024,
-            short_budget_bytes: 512,
             events_per_poll_max: 256,
             accept_burst: 1_024,
             accept_interval: Duration::from_micros(500),
@@ -84,7 +80,6 @@ impl Limits {
             ("send_budget_bytes", self.send_budget_bytes, BUDGET_BYTES_MIN, BUFFER_BYTES_MAX),
             ("receive_tail_max", self.receive_tail_max, 1, BUFFER_BYTES_MAX),
             ("receive_budget_bytes", self.receive_budget_bytes, BUDGET_BYTES_MIN, BUFFER_BYTES_MAX),
-            ("short_budget_bytes", self.short_budget_bytes, BUDGET_BYTES_MIN, BUFFER_BYTES_MAX),
             ("events_per_poll_max", self.events_per_poll_max, 1, EVENTS_PER_POLL_MAX_MAX),
             ("accept_burst", self.accept_burst, 1, u32::MAX),
         ];
@@ -105,14 +100,13 @@ mod tests {
     fn each_limit_is_checked_and_named() {
         assert!(Limits::default().check().is_ok());
         type Case = (&'static str, fn(&mut Limits));
-        let cases: [Case; 9] = [
+        let cases: [Case; 8] = [
             ("connections_max", |l| l.connections_max = 0),
             ("listeners_max", |l| l.listeners_max = LISTENERS_MAX_MAX + 1),
             ("send_buffer_bytes", |l| l.send_buffer_bytes = 0),
             ("send_budget_bytes", |l| l.send_budget_bytes = 1),
             ("receive_tail_max", |l| l.receive_tail_max = 0),
             ("receive_budget_bytes", |l| l.receive_budget_bytes = u32::MAX),
-            ("short_budget_bytes", |l| l.short_budget_bytes = 63),
             ("accept_burst", |l| l.accept_burst = 0),
             ("events_per_poll_max", |l| l.events_per_poll_max = 0),
         ];

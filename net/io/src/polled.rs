@@ -22,7 +22,6 @@ use crate::lending::Lender;
 use crate::limits::Limits;
 use crate::socket::{self, Mode};
 use crate::stats::DriverStats;
-use crate::throttle::budget::{Budget, Budgets};
 use crate::transport::{Event, Transport};
 use crate::wait::WaitSet;
 
@@ -75,7 +74,6 @@ pub struct PolledDriver<T: Transport> {
     /// Destinations of outgoing connections, by slot.
     addresses: Box<[Option<SocketAddr>]>,
     readiness: Box<[Readiness]>,
-    budgets: Budgets,
     listeners: Vec<Listener<T::Listener>>,
     /// Sockets to read in the next poll, each once.
     ready: Vec<u32>,
@@ -101,7 +99,6 @@ impl<T: Transport> PolledDriver<T> {
             sockets: (0..count).map(|_| None).collect(),
             addresses: vec![None; count].into_boxed_slice(),
             readiness: vec![Readiness::default(); count].into_boxed_slice(),
-            budgets: Budgets::new(limits.connections_max),
             listeners: Vec::with_capacity(limits.listeners_max as usize),
             ready: Vec::with_capacity(count),
             spare_ready: Vec::with_capacity(count),
@@ -195,14 +192,8 @@ impl<T: Transport> PolledDriver<T> {
 
     /// Reads each readable socket once.
     fn read_ready<H: Handler>(&mut self, handler: &mut H) -> usize {
-        self.budgets.begin_cycle();
-        let mut count = 0;
-        while let Some(index) = self.budgets.next() {
-            count += 1;
-            self.read(handler, index);
-        }
         let mut ready = std::mem::replace(&mut self.ready, std::mem::take(&mut self.spare_ready));
-        count += ready.len();
+        let count = ready.len();
         for index in ready.drain(..) {
             self.readiness[index as usize].queued = false;
             self.read(handler, index);
@@ -218,17 +209,9 @@ impl<T: Transport> PolledDriver<T> {
         if !slot.wants_bytes() || !self.readiness[index as usize].readable {
             return;
         }
-        let budget = self.budgets.acquire(index);
-        if budget == Budget::Later {
-            return;
-        }
-        let (Some(mut range), Some(socket)) = (inboxes.arm(index), &self.sockets[index as usize]) else {
+        let (Some(range), Some(socket)) = (inboxes.arm(index), &self.sockets[index as usize]) else {
             return;
         };
-        if budget == Budget::Short {
-            let short = connections.limits().short_budget_bytes as usize;
-            range.end = range.end.min(range.start + short);
-        }
         let space = range.len();
         let result = self.transport.receive(socket, inboxes.armed(index, range));
         let mut delivery = Delivery { connections, inboxes, handler };
@@ -240,7 +223,6 @@ impl<T: Transport> PolledDriver<T> {
             }
             Ok(count) => {
                 readiness.readable = count == space || readiness.ended;
-                self.budgets.received(index, count, count < space);
                 delivery.received(index, count);
             }
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => readiness.readable = false,
@@ -366,7 +348,7 @@ impl<T: Transport> PolledDriver<T> {
 
     fn has_work(&self) -> bool {
         let accepts = self.connections.may_accept() && self.listeners.iter().any(Listener::may_accept);
-        accepts || !self.ready.is_empty() || self.budgets.has_waiting() || self.connections.has_due()
+        accepts || !self.ready.is_empty() || self.connections.has_due()
     }
 }
 
@@ -525,9 +507,5 @@ impl<T: Transport<Socket = TcpStream>> Lender for PolledDriver<T> {
         readiness.readable = true;
         readiness.writable = true;
         self.connections.mark_dirty(index);
-    }
-
-    fn record_bypassed_receive(&mut self, index: u32, count: usize) {
-        self.budgets.received(index, count, true);
     }
 }

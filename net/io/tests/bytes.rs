@@ -18,7 +18,6 @@ on_every_driver!(
     resume_offers_what_was_kept_without_new_bytes,
     stalled_peer_does_not_delay_other_connections,
     flood_gets_one_budget_per_poll,
-    floods_yield_to_a_light_connection,
     smallest_limits_work,
 );
 
@@ -250,40 +249,6 @@ fn flood_gets_one_budget_per_poll(kind: Kind) {
     assert!(full_budgets > 100, "there was no flood: {full_budgets} full budgets");
 }
 
-/// Regression: next to one session at line rate, the responses of another took seven times as long,
-/// because each duty cycle spent a full budget on the first. Now heavy connections yield to one
-/// that sends a request and waits. However many there are, at most four short budgets pass before
-/// its bytes are delivered: two in each of two duty cycles.
-fn floods_yield_to_a_light_connection(kind: Kind) {
-    const FLOODS: usize = 3;
-    let mut world = World::new(kind, small_limits());
-    let short = world.driver.connections().limits().short_budget_bytes as usize;
-    let (mut light, light_id) = world.peer();
-    let mut floods: Vec<_> = (0..FLOODS).map(|_| world.peer()).collect();
-    for round in 1..=300_usize {
-        world.write(&mut light, &[1; 50]);
-        world.topology.await_arrival();
-        let mut beside = Vec::new();
-        world.until("the light one's bytes", |world| {
-            let offers = world.recorder.offers.iter();
-            beside.extend(offers.filter(|(id, _)| *id != light_id).map(|(_, length)| *length));
-            world.recorder.bytes_of(light_id).len() == 50 * round
-        });
-        // By then the driver has classified the connections as light or heavy.
-        if round > 20 {
-            assert!(beside.len() <= 4 && beside.iter().all(|length| *length <= short), "{beside:?}");
-        }
-        for (stream, _) in &mut floods {
-            // Fills the socket, so that there are always more bytes for us.
-            while stream.write(&[2; 4096]).is_ok_and(|count| count == 4096) {}
-        }
-    }
-    let brought: Vec<_> = floods.iter().map(|(_, id)| world.recorder.bytes_of(*id).len()).collect();
-    let least = brought.iter().min();
-    let most = brought.iter().max();
-    assert!(*least.unwrap() > 20 * short && *most.unwrap() <= 2 * least.unwrap(), "unfair shares: {brought:?}");
-}
-
 fn smallest_limits_work(kind: Kind) {
     let limits = Limits {
         connections_max: 2,
@@ -292,7 +257,6 @@ fn smallest_limits_work(kind: Kind) {
         send_budget_bytes: 64,
         receive_tail_max: 1,
         receive_budget_bytes: 64,
-        short_budget_bytes: 64,
         events_per_poll_max: 1,
         accept_burst: 1,
         accept_interval: Duration::ZERO,

@@ -183,7 +183,6 @@ impl Run {
             send_budget_bytes: 1_500,
             receive_tail_max: 64,
             receive_budget_bytes: 700,
-            short_budget_bytes: 100,
             events_per_poll_max: 5,
             accept_burst: 1,
             accept_interval: Duration::ZERO,

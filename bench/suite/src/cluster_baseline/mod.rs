@@ -162,7 +162,6 @@ fn limits() -> Limits {
         send_budget_bytes: append,
         receive_tail_max: 2 * append,
         receive_budget_bytes: append,
-        short_budget_bytes: append,
         shares_wait: true,
         ..Limits::default()
     }

@@ -107,7 +107,7 @@ fn run_on(
 pub(super) fn limits(options: &LoadOptions) -> Limits {
     let sessions = options.logins.len() as u32;
     let budget = (RECEIVE_BYTES_PER_CYCLE / sessions).max(Limits::default().receive_budget_bytes);
-    Limits { connections_max: sessions, receive_budget_bytes: budget, short_budget_bytes: budget, ..Limits::default() }
+    Limits { connections_max: sessions, receive_budget_bytes: budget, ..Limits::default() }
 }
 
 pub(super) struct Load<'a, D, C> {

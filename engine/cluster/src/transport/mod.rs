@@ -272,7 +272,6 @@ pub fn limits(peer_count: usize) -> Limits {
         send_budget_bytes: BUDGET_BYTES,
         receive_tail_max: FRAME_LENGTH_MAX + frame::HEADER_LENGTH as u32,
         receive_budget_bytes: BUDGET_BYTES,
-        short_budget_bytes: BUDGET_BYTES,
         ..Limits::default()
     }
 }

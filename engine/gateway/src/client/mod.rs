@@ -216,8 +216,7 @@ impl Client {
             return cx.clock.now_ns;
         };
         let read = length.saturating_sub(self.kept_bytes);
-        let limits = net.limits();
-        let is_full = read >= limits.receive_budget_bytes as usize || read == limits.short_budget_bytes as usize;
+        let is_full = read >= net.limits().receive_budget_bytes as usize;
         self.backlog.handle_read(is_full, &cx.clock);
         since_ns
     }

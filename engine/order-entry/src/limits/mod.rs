@@ -2,4 +2,5 @@
 
 pub(crate) mod logins;
 pub(crate) mod rate_limit;
+pub(crate) mod turns;
 pub(crate) mod window;

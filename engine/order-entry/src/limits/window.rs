@@ -7,7 +7,6 @@
 
 use crate::{OrderEntry, Out, StreamSource};
 use lockstep_net::ConnectionId;
-use lockstep_pipeline::status::batch_times::BatchTimes;
 use lockstep_wire::ouch::Inbound;
 
 /// The most that one order counts: the default of the feature `work_max`.
@@ -39,12 +38,30 @@ pub(crate) struct Window {
     /// The part of `in_flight` before the frame `older_end`.
     older: u64,
     older_end: u64,
+    /// The number of requests in `in_flight`, and in `older`.
+    requests: u32,
+    older_requests: u32,
     /// The connection's executions as an aggressor since the last release.
     executions: u64,
 }
 
 impl Window {
-    pub const NEW: Self = Self { limit: LIMIT_MIN, in_flight: 0, end: 0, older: 0, older_end: 0, executions: 0 };
+    pub const NEW: Self = Self {
+        limit: LIMIT_MIN,
+        in_flight: 0,
+        end: 0,
+        older: 0,
+        older_end: 0,
+        requests: 0,
+        older_requests: 0,
+        executions: 0,
+    };
+
+    /// The number of unanswered requests, or up to twice as many.
+    #[inline]
+    pub fn requests(&self) -> u32 {
+        self.requests
+    }
 
     #[inline]
     pub fn admits(&self, weight: u64) -> bool {
@@ -55,6 +72,7 @@ impl Window {
     #[inline]
     pub fn add(&mut self, weight: u64, frame: u64) {
         self.in_flight += weight;
+        self.requests += 1;
         self.end = frame + 1;
     }
 
@@ -75,8 +93,12 @@ impl Window {
             self.limit = (self.in_flight * EXECUTIONS_FREE / self.executions).max(LIMIT_MIN);
         }
         self.executions = 0;
-        self.in_flight = if answered < self.end { self.in_flight - self.older } else { 0 };
-        (self.older, self.older_end) = (self.in_flight, self.end);
+        (self.in_flight, self.requests) = if answered < self.end {
+            (self.in_flight - self.older, self.requests - self.older_requests)
+        } else {
+            (0, 0)
+        };
+        (self.older, self.older_requests, self.older_end) = (self.in_flight, self.requests, self.end);
     }
 
     /// Called when all requests of a full window have been answered.
@@ -97,12 +119,7 @@ impl<S: StreamSource> OrderEntry<S> {
     }
 
     #[inline(never)]
-    pub(crate) fn reopen_windows(&mut self, times: &BatchTimes, out: &mut impl Out) {
-        // The last batches are not reported if the side ring was full. The sequencer takes a slot before it frees their
-        // frames.
-        if self.ingress.depth_bytes() == 0 && times.is_empty() {
-            self.answered = self.ingress.frames();
-        }
+    pub(crate) fn reopen_windows(&mut self, out: &mut impl Out) {
         while let Some(&(id, end)) = self.awaiting_window.front()
             && end <= self.answered
         {

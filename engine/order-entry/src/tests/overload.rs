@@ -17,7 +17,7 @@ impl Harness {
         self.control(&control);
     }
 
-    fn is_paused(&self, slot: u64) -> bool {
+    pub(super) fn is_paused(&self, slot: u64) -> bool {
         self.out.paused.get(&id(slot).0) == Some(&true)
     }
 }

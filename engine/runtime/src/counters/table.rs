@@ -257,7 +257,7 @@ metrics! {
     SessionsReplaying = 10, "sessions_replaying", GAUGE, "Sessions currently reading from stream files";
     SessionsSendBlocked = 232, "sessions_send_blocked", GAUGE, "Slow consumers: sessions whose send buffer is full because the client does not read";
     SendBufferFull = 233, "send_buffer_full_total", COUNTER, "Times a session fell back to its stream file because its send buffer was full";
-    ConnectionsStalled = 234, "connections_backpressured", GAUGE, "Connections that the node does not read because the ingress ring is full";
+    ConnectionsStalled = 234, "connections_backpressured", GAUGE, "Connections that wait for their turn because the venue is overloaded";
     MessagesReplayed = 8, "replayed_bytes_total", COUNTER, "Bytes replayed to clients from stream files";
     EarlierDayReaders = 14, "previous_day_readers", GAUGE, "Connections currently reading an earlier trading day";
     GatewaysConnected = 295, "gateways_connected", GAUGE, "Gateways with a watch connection to this node";

@@ -83,7 +83,6 @@ impl Subscriber {
             send_buffer_bytes: 4 * 1024,
             send_budget_bytes: 4 * 1024,
             receive_budget_bytes: 64 * 1024,
-            short_budget_bytes: 64 * 1024,
             shares_wait: true,
             ..Limits::default()
         }

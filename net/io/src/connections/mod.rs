@@ -4,6 +4,7 @@
 //! it keeps two queues: `dirty` has the connections that need a system call (`flush` handles it),
 //! and `due` has those with a pending callback (`poll` handles it).
 
+mod accepts;
 mod adoption;
 
 use std::io;
@@ -19,7 +20,7 @@ use crate::connection::slot::{Due, Phase, Slot};
 use crate::error::NetError;
 use crate::limits::Limits;
 use crate::stats::DriverStats;
-use crate::throttle::accepts::Accepts;
+use accepts::Accepts;
 
 /// Sends up to this length go before longer ones in the same flush. This is the length of about five responses.
 const SHORT_SEND_BYTES_MAX: usize = 512;

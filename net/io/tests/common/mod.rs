@@ -145,7 +145,6 @@ pub fn small_limits() -> Limits {
         send_budget_bytes: 4 * 1024,
         receive_tail_max: 16 * 1024,
         receive_budget_bytes: 2 * 1024,
-        short_budget_bytes: 512,
         events_per_poll_max: 16,
         accept_burst: 1,
         accept_interval: Duration::ZERO,

@@ -297,7 +297,7 @@ impl DataPath {
                 delivery.offer_new(index);
             }
             match entry.peer_end.take() {
-                None => driver.record_bypassed_receive(index, stored),
+                None => {}
                 Some(PeerEnd::Fin) => delivery.peer_finished(index),
                 Some(PeerEnd::Reset) => delivery.failed(index, libc::ECONNRESET),
             }

@@ -6,7 +6,7 @@
 //!
 //! Therefore the work of one poll is bounded, whatever a peer does: each connection has one budget
 //! in each direction, and each listener accepts one connection. A paused connection has no receive
-//! in progress. Heavy connections yield to light ones (`budget`).
+//! in progress.
 //!
 //! **Invariant:** the memory of a connection is not freed or reused while an operation may use it. So a connection's
 //! slot becomes free only when all its operations have completed.
@@ -38,7 +38,6 @@ use crate::lending::Lender;
 use crate::limits::Limits;
 use crate::socket::{self, Mode};
 use crate::stats::DriverStats;
-use crate::throttle::budget::{Budget, Budgets};
 use crate::wait::WaitSet;
 
 use operation::{Kind, Outstanding, WAKE_SOURCES_MAX, operations_max};
@@ -82,7 +81,6 @@ pub struct UringDriver {
     /// By slot.
     sockets: Box<[Option<TcpStream>]>,
     outstanding: Box<[Outstanding]>,
-    budgets: Budgets,
     listeners: Vec<Listener>,
     dirty: Vec<u32>,
     due: Vec<u32>,
@@ -114,7 +112,6 @@ impl UringDriver {
             memory: ManuallyDrop::new(memory),
             sockets: (0..count).map(|_| None).collect(),
             outstanding: vec![Outstanding::default(); count].into_boxed_slice(),
-            budgets: Budgets::new(limits.connections_max),
             listeners: Vec::with_capacity(limits.listeners_max as usize),
             dirty: Vec::with_capacity(count),
             due: Vec::with_capacity(count),
@@ -190,17 +187,9 @@ impl UringDriver {
         if outstanding.receiving || !self.memory.connections.slot(index).wants_bytes() {
             return;
         }
-        let budget = self.budgets.acquire(index);
-        if budget == Budget::Later {
-            return;
-        }
-        let Some(mut range) = self.memory.inboxes.arm(index) else {
+        let Some(range) = self.memory.inboxes.arm(index) else {
             return;
         };
-        if budget == Budget::Short {
-            let short = self.memory.connections.limits().short_budget_bytes as usize;
-            range.end = range.end.min(range.start + short);
-        }
         let pointer = self.memory.inboxes.pointer(index, &range);
         let length = range.len();
         let socket = self.socket_of(index);
@@ -279,10 +268,6 @@ impl UringDriver {
             }
             Kind::Receive => {
                 outstanding.drained = !Ring::socket_has_more(flags);
-                if result > 0 {
-                    let emptied = outstanding.drained;
-                    self.budgets.received(index, result as usize, emptied);
-                }
                 complete_receive(&mut delivery, index, result);
             }
             Kind::Send => complete_send(&mut delivery, index, result),
@@ -317,10 +302,6 @@ impl UringDriver {
     }
 
     fn drive_dirty(&mut self) {
-        self.budgets.begin_cycle();
-        while let Some(index) = self.budgets.next() {
-            self.drive(index);
-        }
         if !self.memory.connections.needs_flush() {
             return;
         }
@@ -520,10 +501,6 @@ impl Lender for UringDriver {
     fn take_back(&mut self, index: u32, _: bool) {
         self.outstanding[index as usize].drained = false;
         self.memory.connections.mark_dirty(index);
-    }
-
-    fn record_bypassed_receive(&mut self, index: u32, count: usize) {
-        self.budgets.received(index, count, true);
     }
 }
 

@@ -5,7 +5,7 @@ use super::{AcceptedLogin, Connection, OrderEntry, Out, SENDS_MAX, StreamSource,
 use crate::gateway::link;
 use crate::limits::rate_limit;
 use lockstep_net::ConnectionId;
-use lockstep_pipeline::egress::{self, Message, TAG_CONTROL, TAG_MESSAGE};
+use lockstep_pipeline::egress::{self, Message, TAG_CONTROL, TAG_MESSAGE, TAG_SCAN};
 use lockstep_record::event::{ConnectionEnd, Control, LoginRejectReason};
 use lockstep_record::{ResumeRefusal, SessionId};
 use lockstep_runtime::counters::Counter;
@@ -57,6 +57,11 @@ impl<S: StreamSource> OrderEntry<S> {
                 TAG_CONTROL => {
                     if let Some(control) = egress::read_control(frame.payload) {
                         self.handle_control(&control, out);
+                    }
+                }
+                TAG_SCAN => {
+                    if let Some(scan) = egress::read_scan(frame.payload) {
+                        self.charge_scan(scan);
                     }
                 }
                 other => unreachable!("the engine wrote egress tag {other}"),

@@ -2,7 +2,6 @@
 
 use super::{OrderEntry, Out, StreamSource, Waiting, reason};
 use crate::gateway::link::Origin;
-use crate::limits::window;
 use lockstep_net::ConnectionId;
 use lockstep_record::command::Logout;
 use lockstep_record::{
@@ -122,7 +121,7 @@ impl<S: StreamSource> OrderEntry<S> {
             self.slow_down(id, out);
             return Some(false);
         }
-        let weight = window::weight(&message);
+        let weight = connection.window.weight(&message, now_ns);
         let frame = self.ingress.frames();
         if !connection.window.admits(weight) {
             connection.stalled_since_ns.get_or_insert(self.polled_ns);

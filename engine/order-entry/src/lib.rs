@@ -277,8 +277,9 @@ pub struct OrderEntry<S> {
     rate_limiter: RateLimiter,
     /// The responses to all frames of the ingress ring before this one have been delivered.
     answered: u64,
-    /// Connections paused because their window is full, each until `answered` reaches its frame. The frames ascend.
-    awaiting_window: VecDeque<(ConnectionId, u64)>,
+    /// Connections paused because their window is full, each until `answered` reaches its frame, and since when. The
+    /// frames ascend.
+    awaiting_window: VecDeque<(ConnectionId, u64, u64)>,
     /// Slots of lagging connections that have send buffer space, in round-robin order.
     lagging: VecDeque<u32>,
     /// Number of lagging connections whose send buffer is full.

@@ -6,6 +6,7 @@
 //! tag 2, control: u16 kind · u16 gateway · u32 session · u32 epoch · u32 date or reason
 //!                 · u64 connection, midnight or request · u64 first number or sequence · u64 next number
 //!                 · session name 10 bytes · zeros to 56 · u64 requests
+//! tag 3, scan:    u32 session · u32 visits
 //! ```
 //! All integers are little-endian. Only the engine writes; order entry and the stream store read.
 
@@ -17,6 +18,7 @@ use lockstep_record::{
 
 pub const TAG_MESSAGE: u32 = 1;
 pub const TAG_CONTROL: u32 = 2;
+pub const TAG_SCAN: u32 = 3;
 pub const MESSAGE_HEADER: usize = 16;
 pub const CONTROL_LENGTH: usize = 64;
 
@@ -54,6 +56,22 @@ pub fn read_message(payload: &[u8]) -> Option<Message<'_>> {
         session: SessionId(u32_at(payload, 8)?),
         packet: payload.get(MESSAGE_HEADER..MESSAGE_HEADER + length)?,
     })
+}
+
+/// An order of `session` has missed its minimum quantity, after its scan had visited so many orders or price levels.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Scan {
+    pub session: SessionId,
+    pub visits: u32,
+}
+
+pub fn write_scan(scan: Scan) -> [u8; 8] {
+    (u64::from(scan.visits) << 32 | u64::from(scan.session.0)).to_le_bytes()
+}
+
+/// Reads a scan frame. `None` if it is too short.
+pub fn read_scan(payload: &[u8]) -> Option<Scan> {
+    Some(Scan { session: SessionId(u32_at(payload, 0)?), visits: u32_at(payload, 4)? })
 }
 
 #[derive(Default)]

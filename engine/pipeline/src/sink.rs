@@ -4,13 +4,13 @@
 //! go to a spill buffer, and no further batch is applied until it is empty. This backpressure
 //! reaches the sequencer, and then the clients.
 
-use crate::egress::{self, MESSAGE_HEADER, TAG_CONTROL, TAG_MESSAGE};
+use crate::egress::{self, MESSAGE_HEADER, Scan, TAG_CONTROL, TAG_MESSAGE, TAG_SCAN};
 use crate::metrics::trading::Tally;
 use crate::poison::mark;
 use crate::queries::RecordResultSender;
 use crate::status::Status;
 use lockstep_record::event::{Control, Delivery, Event, EventSink};
-use lockstep_record::{Record, Sequence};
+use lockstep_record::{Record, Sequence, SessionId};
 use lockstep_runtime::ring::Producer;
 use lockstep_wire::ouch::{SEQUENCED_LENGTH_MAX, encode_sequenced};
 use std::collections::VecDeque;
@@ -21,6 +21,8 @@ pub const FRAME_MAX: usize = MESSAGE_HEADER + SEQUENCED_LENGTH_MAX;
 /// Events between two yields of the engine: a few microseconds of work, which amortise the clock
 /// read.
 const YIELD_EVENTS: u64 = 64;
+/// A scan with at most this many visits costs no more than any other request, and is not reported to order entry.
+const SCAN_VISITS_FREE: u32 = 32;
 /// Size of an overflow chunk.
 const CHUNK_BYTES: usize = 64 << 10;
 /// Most frames that one call moves to the ring, so that the thread's other agents do not wait for a
@@ -142,6 +144,12 @@ impl EgressSink {
         false
     }
 
+    fn push_frame(&mut self, tag: u32, payload: &[u8]) {
+        if !self.spill.is_empty() || !self.ring.push(tag, payload) {
+            self.spill_frame(tag, payload);
+        }
+    }
+
     #[cold]
     fn spill_frame(&mut self, tag: u32, payload: &[u8]) {
         self.full += 1;
@@ -207,9 +215,13 @@ impl EventSink for EgressSink {
             }
             return;
         }
-        let frame = egress::write_control(control);
-        if !self.spill.is_empty() || !self.ring.push(TAG_CONTROL, &frame) {
-            self.spill_frame(TAG_CONTROL, &frame);
+        self.push_frame(TAG_CONTROL, &egress::write_control(control));
+    }
+
+    fn missed_minimum(&mut self, session: SessionId, visits: u32) {
+        if visits > SCAN_VISITS_FREE {
+            self.steps += u64::from(visits);
+            self.push_frame(TAG_SCAN, &egress::write_scan(Scan { session, visits }));
         }
     }
 }
@@ -255,6 +267,13 @@ impl EventSink for YieldingSink<'_> {
 
     fn cancel_pending(&mut self) {
         self.sink.cancel_pending();
+    }
+
+    fn missed_minimum(&mut self, session: SessionId, visits: u32) {
+        self.sink.missed_minimum(session, visits);
+        if visits > SCAN_VISITS_FREE {
+            self.report_and_yield();
+        }
     }
 
     fn progress(&mut self) {

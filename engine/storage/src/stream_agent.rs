@@ -3,7 +3,7 @@
 
 use lockstep_api::config::AgentName;
 use lockstep_journal::stream::StreamDay;
-use lockstep_pipeline::egress::{self, TAG_CONTROL, TAG_MESSAGE};
+use lockstep_pipeline::egress::{self, TAG_CONTROL, TAG_MESSAGE, TAG_SCAN};
 use lockstep_pipeline::poison::mark;
 use lockstep_pipeline::status::Status;
 use lockstep_record::event::{Control, Delivery, Event, EventSink};
@@ -224,6 +224,7 @@ impl<T: LiveStore> StreamAgent<T> {
                     log_market_event(&control);
                 }
             }
+            TAG_SCAN => {}
             other => unreachable!("the engine wrote egress tag {other}"),
         }
         self.egress.advance();

@@ -2,10 +2,11 @@
 //!
 //! A throttle in the state machine rejects orders, but cannot limit the growth of the log, because each rejected
 //! request is a record too. This limit rejects and drops nothing: the connection is read more slowly, and TCP applies
-//! backpressure. Excessive executions (`window.rs`) consume the same budget, also if requests do not.
+//! backpressure. Excessive executions (`window.rs`) and long scans consume the same budget, also if requests do not.
 
 use crate::{Connection, OrderEntry, Out, StreamSource};
 use lockstep_net::ConnectionId;
+use lockstep_pipeline::egress::Scan;
 use std::collections::VecDeque;
 
 /// The permitted burst, as the time that it would take at the maximum rate.
@@ -13,6 +14,8 @@ const BURST_NS: u64 = 100_000_000;
 /// Time that an excessive execution consumes. It is more than ten times its cost, so the engine is mostly free for
 /// others.
 const EXECUTION_NS: u64 = 10_000;
+/// The same for each order that a scan has visited in vain.
+const VISIT_NS: u64 = 2_000;
 
 #[derive(Debug)]
 pub(crate) struct RateLimiter {
@@ -54,6 +57,17 @@ pub(crate) fn charge_execution(connection: &mut Connection, now_ns: u64) {
 }
 
 impl<S: StreamSource> OrderEntry<S> {
+    /// Charges a scan to the connection of its session. Unlike an execution, it has no free allowance, because it costs
+    /// its sender no fee.
+    #[cold]
+    pub(crate) fn charge_scan(&mut self, scan: Scan) {
+        let slot = self.sessions.get(scan.session.0 as usize).and_then(|entry| entry.slot);
+        if let Some(connection) = slot.and_then(|slot| self.connections[slot as usize].as_mut()) {
+            connection.window.count_scan(scan.visits);
+            connection.paid_until_ns = connection.paid_until_ns.max(self.now_ns) + u64::from(scan.visits) * VISIT_NS;
+        }
+    }
+
     /// Pauses a connection until half of its burst is available again.
     #[cold]
     pub(crate) fn slow_down(&mut self, id: ConnectionId, out: &mut impl Out) {

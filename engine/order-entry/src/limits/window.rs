@@ -4,10 +4,14 @@
 //! unanswered orders *could* cost: an order has at most one execution for each unit of its quantity. Like TCP's
 //! congestion window, the limit starts small, doubles while the orders turn out to be cheap, and shrinks when they do
 //! not. Nothing is rejected.
+//!
+//! A post-only order cannot execute, so it weighs nothing. An order with a minimum quantity first scans the book, and
+//! that cost does not depend on its quantity. It weighs the most, until the connection's scans have proved short.
 
 use crate::{OrderEntry, Out, StreamSource};
 use lockstep_net::ConnectionId;
-use lockstep_wire::ouch::Inbound;
+use lockstep_record::ouch::post_only;
+use lockstep_wire::ouch::{Appendage, Inbound, OptionTag};
 
 /// The most that one order counts: the default of the feature `work_max`.
 const WEIGHT_MAX: u32 = 10_000;
@@ -16,16 +20,10 @@ const LIMIT_MAX: u64 = 32 * WEIGHT_MAX as u64;
 /// Executions per round trip that count as ordinary trading: about 2 ms of the engine's time.
 const EXECUTIONS_FREE: u64 = 4_096;
 
-/// The most executions that a request can have as an aggressor.
-#[inline(always)]
-pub(crate) fn weight(request: &Inbound<'_>) -> u64 {
-    let quantity = match request {
-        Inbound::EnterOrder(order) => order.quantity(),
-        Inbound::ReplaceOrder(order) => order.quantity(),
-        _ => 0,
-    };
-    quantity.min(WEIGHT_MAX).into()
-}
+/// The least that an order with a minimum quantity weighs. The largest window then holds 512 of them.
+const SCAN_WEIGHT_MIN: u32 = WEIGHT_MAX / 16;
+/// After this time without such an order, the book may be another, and their weight is the highest again.
+const SCAN_WEIGHT_NS_MAX: u64 = 100_000_000;
 
 /// The unanswered requests of one connection. They are released in two groups, so `in_flight` may include answered
 /// ones.
@@ -41,8 +39,11 @@ pub(crate) struct Window {
     /// The number of requests in `in_flight`, and in `older`.
     requests: u32,
     older_requests: u32,
-    /// The connection's executions as an aggressor since the last release.
+    /// The connection's executions as an aggressor since the last release, and the orders that its scans have visited.
     executions: u64,
+    /// The weight of an order with a minimum quantity, and when it was last used (monotonic ns).
+    scan_weight: u32,
+    scanned_ns: u64,
 }
 
 impl Window {
@@ -55,12 +56,46 @@ impl Window {
         requests: 0,
         older_requests: 0,
         executions: 0,
+        scan_weight: WEIGHT_MAX,
+        scanned_ns: 0,
     };
 
     /// The number of unanswered requests, or up to twice as many.
     #[inline]
     pub fn requests(&self) -> u32 {
         self.requests
+    }
+
+    /// The most executions that a request can have as an aggressor, or the equivalent of its scan.
+    #[inline(always)]
+    pub fn weight(&mut self, request: &Inbound<'_>, now_ns: u64) -> u64 {
+        let (quantity, options) = match request {
+            Inbound::EnterOrder(order) => (order.quantity(), order.appendage()),
+            Inbound::ReplaceOrder(order) => (order.quantity(), order.appendage()),
+            _ => return 0,
+        };
+        let weight = quantity.min(WEIGHT_MAX);
+        if options.is_empty() { weight } else { self.weight_with(weight, options, now_ns) }.into()
+    }
+
+    /// The state machine rejects an order that repeats an option. It gives a replacement the original's PostOnly, but
+    /// order entry does not know the original.
+    fn weight_with(&mut self, mut weight: u32, options: Appendage<'_>, now_ns: u64) -> u32 {
+        let mut scans = false;
+        for option in options.elements() {
+            match option.tag {
+                OptionTag::POST_ONLY if option.value::<u8>() == Some(post_only::YES) => weight = 0,
+                OptionTag::MIN_QUANTITY => scans |= option.value::<u32>() != Some(0),
+                _ => {}
+            }
+        }
+        if !scans {
+            return weight;
+        }
+        if now_ns - std::mem::replace(&mut self.scanned_ns, now_ns) > SCAN_WEIGHT_NS_MAX {
+            self.scan_weight = WEIGHT_MAX;
+        }
+        weight.max(self.scan_weight)
     }
 
     #[inline]
@@ -83,6 +118,11 @@ impl Window {
         self.executions > EXECUTIONS_FREE
     }
 
+    /// Counts the orders that a scan has visited in vain.
+    pub fn count_scan(&mut self, visits: u32) {
+        self.executions += u64::from(visits);
+    }
+
     /// Releases requests before the frame `answered`.
     #[inline]
     pub fn release(&mut self, answered: u64) {
@@ -91,6 +131,7 @@ impl Window {
         }
         if self.executions > EXECUTIONS_FREE {
             self.limit = (self.in_flight * EXECUTIONS_FREE / self.executions).max(LIMIT_MIN);
+            self.scan_weight = WEIGHT_MAX;
         }
         self.executions = 0;
         (self.in_flight, self.requests) = if answered < self.end {
@@ -101,10 +142,14 @@ impl Window {
         (self.older, self.older_requests, self.older_end) = (self.in_flight, self.requests, self.end);
     }
 
-    /// Called when all requests of a full window have been answered.
-    fn reopen(&mut self) {
+    /// Called when all requests of a full window have been answered. It has been full since `full_ns`.
+    fn reopen(&mut self, full_ns: u64, now_ns: u64) {
         if 2 * self.executions <= EXECUTIONS_FREE {
             self.limit = (2 * self.limit).min(LIMIT_MAX);
+            if self.scanned_ns >= full_ns {
+                self.scan_weight = (self.scan_weight / 2).max(SCAN_WEIGHT_MIN);
+                self.scanned_ns = now_ns;
+            }
         }
     }
 }
@@ -114,18 +159,19 @@ impl<S: StreamSource> OrderEntry<S> {
     #[cold]
     pub(crate) fn await_window(&mut self, id: ConnectionId, out: &mut impl Out) {
         self.counters.window_full.add(1);
-        self.awaiting_window.push_back((id, self.ingress.frames()));
+        self.awaiting_window.push_back((id, self.ingress.frames(), self.now_ns));
         self.pause(id, out);
     }
 
     #[inline(never)]
     pub(crate) fn reopen_windows(&mut self, out: &mut impl Out) {
-        while let Some(&(id, end)) = self.awaiting_window.front()
+        let now_ns = self.now_ns;
+        while let Some(&(id, end, full_ns)) = self.awaiting_window.front()
             && end <= self.answered
         {
             self.awaiting_window.pop_front();
             if let Some(connection) = self.connection(id).filter(|c| !c.ending) {
-                connection.window.reopen();
+                connection.window.reopen(full_ns, now_ns);
                 self.resume(id, out);
             }
         }
@@ -148,7 +194,7 @@ mod tests {
         for _ in 0..orders * executions {
             window.count_execution();
         }
-        window.reopen();
+        window.reopen(0, 0);
         orders
     }
 
@@ -157,6 +203,68 @@ mod tests {
         let mut window = Window::NEW;
         let executions = [10_000, 10_000, 1, 1, 1, 1, 1, 512, 512, 10_000, 0, 0];
         assert_eq!(executions.map(|each| round_trip(&mut window, each)), [2, 2, 2, 4, 8, 16, 32, 32, 8, 8, 2, 4]);
+    }
+
+    /// An Enter Order or a Replace Order of this quantity, with these options.
+    fn request(kind: u8, quantity: u32, options: &[u8]) -> Vec<u8> {
+        let (length, quantity_at) = if kind == b'O' { (45, 6) } else { (38, 9) };
+        let mut bytes = vec![kind; length];
+        bytes[quantity_at..][..4].copy_from_slice(&quantity.to_be_bytes());
+        bytes.extend((options.len() as u16).to_be_bytes());
+        bytes.extend(options);
+        bytes
+    }
+
+    const MINIMUM: [u8; 6] = [5, 3, 0, 0, 0, 2];
+
+    /// Regression: 200 post-only quotes of 10,000 units took seven commits in series.
+    #[test]
+    fn only_requests_that_are_themselves_post_only_weigh_nothing() {
+        let post_only = [2, 12, post_only::YES];
+        let cases: [(&[u8], u64); 6] = [
+            (&[], 700),
+            (&post_only, 0),
+            (&[2, 12, post_only::NO], 700),
+            (&[5, 3, 0, 0, 0, 0], 700),
+            (&MINIMUM, 10_000),
+            (&[&MINIMUM[..], &post_only].concat(), 10_000),
+        ];
+        for kind in *b"OU" {
+            for (options, expected) in cases {
+                let mut window = Window::NEW;
+                let weight = window.weight(&Inbound::parse(&request(kind, 700, options)).unwrap(), 0);
+                assert_eq!(weight, expected, "{options:?}");
+            }
+        }
+    }
+
+    /// Regression: small fill-or-kill orders weighed their quantity, although each visited 1,000 orders. A burst of
+    /// them delayed all pairs by 225 ms.
+    #[test]
+    fn the_window_follows_the_length_of_the_scans() {
+        let order = request(b'O', 2, &MINIMUM);
+        let order = Inbound::parse(&order).unwrap();
+        let mut window = Window::NEW;
+        let mut now_ns = 0;
+        let mut round_trip = |(idle_ms, visits): (u64, u32)| {
+            now_ns += idle_ms * 1_000_000;
+            let first = window.end;
+            window.release(first);
+            let weight = window.weight(&order, now_ns);
+            while window.admits(weight) {
+                window.add(weight, window.end);
+            }
+            let orders = window.end - first;
+            window.count_scan(orders as u32 * visits);
+            // The commit takes longer than the weight is remembered.
+            let full_ns = now_ns;
+            now_ns += 2 * SCAN_WEIGHT_NS_MAX;
+            window.reopen(full_ns, now_ns);
+            orders
+        };
+        assert_eq!([(0, 0); 6].map(&mut round_trip), [2, 8, 32, 128, 512, 512], "a broker's orders");
+        let attack = [(101, 1_000), (0, 1_000), (0, 1_000), (0, 1_000)];
+        assert_eq!(attack.map(&mut round_trip), [32, 4, 4, 4]);
     }
 
     /// As `bench order --in-flight 256`: the connection always has unanswered orders.

@@ -280,3 +280,23 @@ fn heartbeats_that_are_due_together_are_sent_in_consecutive_duty_cycles() {
     });
     assert_eq!(cycles, [(64, true), (128, true), (COUNT, false)]);
 }
+
+/// Regression: scans that ended without a trade were free, so one session could use all of the engine's time.
+#[test]
+fn a_session_pauses_after_long_scans_and_others_do_not() {
+    let mut harness = Harness::new();
+    harness.log_in_as(0, 1);
+    harness.log_in_as(1, 2);
+    let mut scans = 0;
+    while harness.feed(0, QUERY) != 0 {
+        let scan = egress::Scan { session: SessionId(1), visits: 1_000 };
+        assert!(harness.engine.push(egress::TAG_SCAN, &egress::write_scan(scan)));
+        harness.work();
+        scans += 1;
+    }
+    assert_eq!(scans, 51);
+    assert_eq!(harness.feed(1, QUERY), QUERY.len());
+    harness.now_ns += 50_000_000;
+    harness.work();
+    assert_eq!(harness.feed(0, QUERY), QUERY.len());
+}

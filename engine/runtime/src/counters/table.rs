@@ -252,7 +252,7 @@ metrics! {
     MessagesIn = 6, "messages_received_total", COUNTER, "Order-entry messages received";
     MessagesOut = 7, "messages_sent_total", COUNTER, "Sequenced messages sent live";
     HeartbeatsOut = 11, "heartbeats_sent_total", COUNTER, "Heartbeats sent to clients";
-    ConnectionsThrottled = 19, "connections_throttled_total", COUNTER, "Times a connection exceeded requests_per_second_max or its rate of executions";
+    ConnectionsThrottled = 19, "connections_throttled_total", COUNTER, "Times a connection exceeded requests_per_second_max or its rate of executions and scans";
     RequestWindowFull = 445, "request_window_full_total", COUNTER, "Times a connection was not read until its earlier orders were answered";
     SessionsReplaying = 10, "sessions_replaying", GAUGE, "Sessions currently reading from stream files";
     SessionsSendBlocked = 232, "sessions_send_blocked", GAUGE, "Slow consumers: sessions whose send buffer is full because the client does not read";

@@ -9,7 +9,7 @@ use lockstep_core::StateMachine;
 use lockstep_feed::{Checkpoint, Feed};
 use lockstep_journal::BatchView;
 use lockstep_record::event::{BookEvent, Control, Delivery, Event, EventSink};
-use lockstep_record::{FirmId, InstrumentId, Locate, Record, Sequence};
+use lockstep_record::{FirmId, InstrumentId, Locate, Record, Sequence, SessionId};
 use lockstep_runtime::fatal::Fatal;
 
 /// Everything that writes a snapshot applies its batches through this, also on a node whose feed is off. So any
@@ -100,4 +100,6 @@ impl EventSink for SnapshotSink {
     fn progress(&mut self) {}
 
     fn cancel_pending(&mut self) {}
+
+    fn missed_minimum(&mut self, _: SessionId, _: u32) {}
 }

@@ -528,6 +528,12 @@ pub trait EventSink {
     /// Called when a cancel has taken effect, but some of its Canceled events may follow after its record.
     #[inline(always)]
     fn cancel_pending(&mut self) {}
+    /// Called when an order of `session` has missed its minimum quantity. Finding that out has taken `visits` to orders
+    /// or price levels, of which no event shows anything.
+    #[inline(always)]
+    fn missed_minimum(&mut self, session: SessionId, visits: u32) {
+        let _ = (session, visits);
+    }
 }
 
 /// Allows choosing the sink at run time.
@@ -574,6 +580,10 @@ impl EventSink for &mut dyn EventSink {
 
     fn cancel_pending(&mut self) {
         (**self).cancel_pending();
+    }
+
+    fn missed_minimum(&mut self, session: SessionId, visits: u32) {
+        (**self).missed_minimum(session, visits);
     }
 }
 

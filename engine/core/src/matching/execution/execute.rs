@@ -533,7 +533,7 @@ impl StateMachine {
             return self.execute_capped(order, cap, budget, detail, out);
         }
         if !order.min_quantity.is_zero()
-            && let Some(outcome) = self.miss_minimum(order, detail)
+            && let Some(outcome) = self.miss_minimum(order, detail, out.sink)
         {
             return outcome;
         }

@@ -24,7 +24,9 @@ use crate::state::machine::StateMachine;
 use crate::state::orders::extension::{Draw, Extension};
 use crate::state::orders::order::Detail;
 use crate::state::orders::peg::{PegWalk, PricedPeg};
+use crate::state::sessions::session::owner_session;
 use crate::table::NONE;
+use lockstep_record::event::EventSink;
 use lockstep_record::{Locate, Quantity, Side};
 
 /// What an aggressor would match next.
@@ -152,40 +154,46 @@ impl Reserves {
 impl StateMachine {
     /// The outcome of an order that must not trade, because it would miss its minimum quantity. `None` if it may trade.
     #[cold]
-    pub(crate) fn miss_minimum(&self, order: &Aggressor, detail: &Detail) -> Option<Outcome> {
-        if !self.can_take_minimum(order, detail) {
-            return Some(Outcome::untraded(order));
+    pub(crate) fn miss_minimum(
+        &self,
+        order: &Aggressor,
+        detail: &Detail,
+        sink: &mut impl EventSink,
+    ) -> Option<Outcome> {
+        let mut visits = 0;
+        let is_available = self.can_take_minimum(order, detail, &mut visits);
+        if is_available && self.fits_work_limit(order, detail, &mut visits) {
+            return None;
         }
-        if !self.fits_work_limit(order, detail) {
-            return Some(Outcome { limited: true, ..Outcome::untraded(order) });
-        }
-        None
+        sink.missed_minimum(owner_session(order.owner), visits);
+        Some(Outcome { limited: is_available, ..Outcome::untraded(order) })
     }
 
     /// Returns whether an order whose minimum is available reaches it within the work limit.
-    fn fits_work_limit(&self, order: &Aggressor, detail: &Detail) -> bool {
+    fn fits_work_limit(&self, order: &Aggressor, detail: &Detail, visits: &mut u32) -> bool {
         let work_max = self.features.work_max;
         // Each execution trades a quantity of at least 1, unless it is prevented or cancels a
         // pegged order.
         let always_trades = order.self_trade == 0 && !self.pegs.any_of(order.instrument.0);
         (always_trades && order.min_quantity <= Quantity(work_max))
-            || self.scan_reaches_minimum(order, detail, work_max, Purpose::Work)
+            || self.scan_reaches_minimum(order, detail, work_max, Purpose::Work, visits)
     }
 
     /// Returns whether an order could trade its minimum quantity now, if there were no work limit.
-    fn can_take_minimum(&self, order: &Aggressor, detail: &Detail) -> bool {
+    fn can_take_minimum(&self, order: &Aggressor, detail: &Detail, visits: &mut u32) -> bool {
         // Without self-trade prevention everything that rests may trade, so whole levels can be counted. Reserves are
         // counted only if this is not enough.
-        let enough = order.self_trade == 0 && self.levels_reach_minimum(order);
+        let enough = order.self_trade == 0 && self.levels_reach_minimum(order, visits);
         let counts_orders = order.self_trade != 0 || self.extensions.first_reserve(order.instrument) != NONE;
         let scan_limit = self.value_at(SCAN_LIMIT, order.instrument) as u32;
-        enough || (counts_orders && self.scan_reaches_minimum(order, detail, scan_limit, Purpose::Quantity))
+        enough || (counts_orders && self.scan_reaches_minimum(order, detail, scan_limit, Purpose::Quantity, visits))
     }
 
-    fn levels_reach_minimum(&self, order: &Aggressor) -> bool {
+    fn levels_reach_minimum(&self, order: &Aggressor, visits: &mut u32) -> bool {
         let mut found = 0;
         let scan_limit = self.value_at(SCAN_LIMIT, order.instrument) as usize;
         for next in Liquidity::new(self, order).iter(self).take(scan_limit) {
+            *visits += 1;
             found += match next {
                 Next::Level(level, _) => self.pool.level(level).quantity,
                 Next::Pegged(priced) if self.exceeds_notional(&priced) => 0,
@@ -198,8 +206,16 @@ impl StateMachine {
         false
     }
 
-    /// Visits orders in the sequence in which the aggressor would match them, at most `scan_limit` of them.
-    fn scan_reaches_minimum(&self, order: &Aggressor, detail: &Detail, scan_limit: u32, purpose: Purpose) -> bool {
+    /// Visits orders in the sequence in which the aggressor would match them, at most `scan_limit` of them. Adds
+    /// their number to `visits`.
+    fn scan_reaches_minimum(
+        &self,
+        order: &Aggressor,
+        detail: &Detail,
+        scan_limit: u32,
+        purpose: Purpose,
+        visits: &mut u32,
+    ) -> bool {
         let shared = self.instruments.get(order.instrument).allocation != Allocation::PriceTime;
         let mut scan = Scan { machine: self, order, detail, open: order.open, found: 0, left: scan_limit, purpose };
         for next in Liquidity::new(self, order).iter(self) {
@@ -220,14 +236,12 @@ impl StateMachine {
                     scan.match_order(action, if is_lost { Quantity::ZERO } else { pegged.open });
                 }
             }
-            if scan.found >= u64::from(order.min_quantity) {
-                return true;
-            }
-            if scan.open.is_zero() || scan.left == 0 {
-                return false;
+            if scan.found >= u64::from(order.min_quantity) || scan.open.is_zero() || scan.left == 0 {
+                break;
             }
         }
-        false
+        *visits += scan_limit - scan.left;
+        scan.found >= u64::from(order.min_quantity)
     }
 }
 

@@ -11,7 +11,7 @@ use crate::kernel::queue::Received;
 use lockstep_net::Handler;
 use lockstep_net::lending::{self, Delivery, Lender};
 
-/// Highest number of frames taken from one queue in a duty cycle.
+/// Highest number of frames taken in a duty cycle, for each queue.
 const FRAMES_PER_POLL_MAX: usize = 64;
 /// How long the driver may take to release a connection.
 const RELEASE_TIMEOUT_US: u64 = 2_000;
@@ -46,10 +46,11 @@ enum Refused {
 }
 
 impl DataPath {
-    /// Handles frames of one receive queue. Returns their number.
-    pub(crate) fn poll_queue<D: Lender>(&mut self, driver: &mut D, queue: usize) -> usize {
-        for count in 0..FRAMES_PER_POLL_MAX {
-            let Some(received) = self.receive(queue) else {
+    /// Handles frames of all receive queues in the order of their arrival. Returns their number.
+    pub(crate) fn poll_queues<D: Lender>(&mut self, driver: &mut D) -> usize {
+        let count_max = FRAMES_PER_POLL_MAX * self.queues.len();
+        for count in 0..count_max {
+            let Some((queue, received)) = self.receive_earliest() else {
                 return count;
             };
             let tuple = Tuple::read(self.queues[queue].bytes(&received));
@@ -68,7 +69,7 @@ impl DataPath {
                 }
             }
         }
-        FRAMES_PER_POLL_MAX
+        count_max
     }
 
     /// Handles the frames that waited for this duty cycle.
@@ -161,11 +162,14 @@ impl DataPath {
         }
     }
 
-    fn receive(&mut self, queue: usize) -> Option<Received> {
-        let queue = &mut self.queues[queue];
+    /// A participant chooses its queue by its source port, so no queue may have precedence.
+    fn receive_earliest(&mut self) -> Option<(usize, Received)> {
+        let arrivals = self.queues.iter().zip(0..).filter_map(|(queue, at)| Some((queue.next_arrival_ns()?, at)));
+        let (_, at): (u64, usize) = arrivals.min()?;
+        let queue = &mut self.queues[at];
         let received = queue.next()?;
         self.capture.add(queue.bytes(&received), self.now);
-        Some(received)
+        Some((at, received))
     }
 
     /// Payload length of a fast-path frame. A frame with payload triggers the takeover of its

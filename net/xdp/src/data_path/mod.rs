@@ -292,9 +292,7 @@ impl DataPath {
     /// Passes the frames that are still in the rings to the kernel, which saves their retransmission. No connection may
     /// be registered.
     pub(crate) fn drain<D: Lender>(&mut self, driver: &mut D) {
-        for queue in 0..self.queues.len() {
-            while self.poll_queue(driver, queue) > 0 {}
-        }
+        while self.poll_queues(driver) > 0 {}
         self.flush(driver);
     }
 
@@ -332,9 +330,7 @@ impl DataPath {
             self.handle_held(driver);
             work += before.saturating_sub(self.held.len());
         }
-        for queue in 0..self.queues.len() {
-            work += self.poll_queue(driver, queue);
-        }
+        work += self.poll_queues(driver);
         self.offer_fresh(driver, handler);
         // The remaining work can wait until the clock is next read.
         if !has_time {

@@ -9,7 +9,10 @@
 //! Frames of a registered connection that user space will not accept (IP options, a first fragment) are also sent
 //! there. User space passes them to the kernel, in order, when the kernel serves the connection again.
 //!
-//! The program is written as about 40 instructions, so no compiler is needed. The kernel's verifier checks them when
+//! A frame that goes to user space gets its time of arrival as a prefix. Each receive queue has a ring of its own, so
+//! only this time shows which of two frames came first.
+//!
+//! The program is written as about 60 instructions, so no compiler is needed. The kernel's verifier checks them when
 //! they are loaded. It must not use packet pointers. Without `CAP_PERFMON`, Linux 6.12 rejects a variable added to one,
 //! and Linux 6.1 rejects even constant offsets. So it copies the headers to its stack with `bpf_xdp_load_bytes`.
 
@@ -27,15 +30,22 @@ const _: () = assert!(size_of::<Instruction>() == 8);
 /// Length of a key in the map `bypassed`: [`crate::frame::Tuple`], as in a frame.
 pub(crate) const KEY_BYTES: u32 = 12;
 
+/// Length of the time of arrival before a frame: monotonic ns, in the host's byte order.
+pub(crate) const ARRIVAL_BYTES: u32 = 8;
+
 const XDP_PASS: i32 = 2;
 const MAP_LOOKUP: i32 = 1;
+const MONOTONIC_NS: i32 = 5;
+const XDP_ADJUST_HEAD: i32 = 44;
 const REDIRECT_MAP: i32 = 51;
 const XDP_LOAD_BYTES: i32 = 189;
+const XDP_STORE_BYTES: i32 = 190;
 
 const LOAD_MAP: u8 = 0x18;
 const LOAD_U32: u8 = 0x61;
 const LOAD_U16: u8 = 0x69;
 const LOAD_U8: u8 = 0x71;
+const STORE_U64: u8 = 0x7b;
 const STORE_U64_VALUE: u8 = 0x7a;
 const MOVE: u8 = 0xbf;
 const MOVE_VALUE: u8 = 0xb7;
@@ -104,9 +114,32 @@ pub(crate) fn choose_by_connection(bypassed: i32, sockets: i32) -> Vec<Instructi
         op(LOAD_U32, 2, 6, 16, 0),
         op(MOVE_VALUE, 3, 0, 0, XDP_PASS),
         op(CALL, 0, 0, 0, REDIRECT_MAP),
-        op(EXIT, 0, 0, 0, 0),
+        op(JUMP_IF_VALUE, 0, 0, TO_KERNEL, XDP_PASS),
+        // r7: the action.
+        op(MOVE, 7, 0, 0, 0),
     ]);
+    program.extend(prepend_arrival());
+    program.extend([op(MOVE, 0, 7, 0, 0), op(EXIT, 0, 0, 0, 0)]);
     finish(program)
+}
+
+/// Writes the time before the frame. A frame without headroom goes to the kernel unchanged.
+fn prepend_arrival() -> [Instruction; 12] {
+    const LENGTH: i32 = ARRIVAL_BYTES as i32;
+    [
+        op(MOVE, 1, 6, 0, 0),
+        op(MOVE_VALUE, 2, 0, 0, -LENGTH),
+        op(CALL, 0, 0, 0, XDP_ADJUST_HEAD),
+        op(JUMP_UNLESS_VALUE, 0, 0, TO_KERNEL, 0),
+        op(CALL, 0, 0, 0, MONOTONIC_NS),
+        op(STORE_U64, 10, 0, -LENGTH as i16, 0),
+        op(MOVE, 1, 6, 0, 0),
+        op(MOVE_VALUE, 2, 0, 0, 0),
+        op(MOVE, 3, 10, 0, 0),
+        op(ADD_VALUE, 3, 0, 0, -LENGTH),
+        op(MOVE_VALUE, 4, 0, 0, LENGTH),
+        op(CALL, 0, 0, 0, XDP_STORE_BYTES),
+    ]
 }
 
 /// Copies `length` bytes from the frame offset in r2 to the stack offset `to`. A shorter frame goes to the kernel.

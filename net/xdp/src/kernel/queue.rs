@@ -19,6 +19,7 @@ use std::slice;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
+use super::program::ARRIVAL_BYTES;
 use lockstep_net::kernel::sockopt;
 use memmap2::{MmapMut, MmapOptions, MmapRaw};
 use rustix::io::Errno;
@@ -29,7 +30,7 @@ use rustix::net::xdp::{
 };
 use rustix::net::{AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType};
 
-/// Memory for one frame: a frame of 1,500 bytes, its Ethernet header, and the 256 bytes that the kernel keeps free
+/// Memory for one frame: a frame of 1,500 bytes, its Ethernet header, its time of arrival, and the 256 bytes that the kernel keeps free
 /// before it.
 pub(crate) const FRAME_BYTES: usize = 2_048;
 /// Longest frame that is sent.
@@ -119,12 +120,16 @@ impl<T: Copy> Ring<T> {
         self.word(self.producer).store(self.own, Ordering::Release);
     }
 
-    fn pop(&mut self) -> Option<T> {
+    fn peek(&self) -> Option<T> {
         if self.word(self.producer).load(Ordering::Acquire) == self.own {
             return None;
         }
-        // SAFETY: the producer has passed this entry, and leaves it alone until the store below.
-        let value = unsafe { self.entry(self.own).read() };
+        // SAFETY: the producer has passed this entry, and leaves it alone until the store in `pop`.
+        Some(unsafe { self.entry(self.own).read() })
+    }
+
+    fn pop(&mut self) -> Option<T> {
+        let value = self.peek()?;
         self.own = self.own.wrapping_add(1);
         self.word(self.consumer).store(self.own, Ordering::Release);
         Some(value)
@@ -302,11 +307,19 @@ impl Queue {
         })
     }
 
+    /// When the next received frame arrived, in ns on the kernel's monotonic clock.
+    #[inline]
+    pub(crate) fn next_arrival_ns(&self) -> Option<u64> {
+        let prefix = Received { address: self.receive.peek()?.addr, length: ARRIVAL_BYTES };
+        self.bytes(&prefix).first_chunk().copied().map(u64::from_ne_bytes)
+    }
+
     /// The next received frame. Return it with [`Queue::recycle`].
     #[inline]
     pub(crate) fn next(&mut self) -> Option<Received> {
         let descriptor = self.receive.pop()?;
-        let frame = Received { address: descriptor.addr, length: descriptor.len };
+        let frame =
+            Received { address: descriptor.addr + u64::from(ARRIVAL_BYTES), length: descriptor.len - ARRIVAL_BYTES };
         // Another core wrote it. A short request is mostly in two cache lines, and both come at the same time.
         prefetch(self.bytes(&frame));
         Some(frame)

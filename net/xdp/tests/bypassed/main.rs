@@ -32,6 +32,7 @@ on_bypass!(
     a_connection_with_long_packets_stays_with_the_kernel,
     nic_attachment_is_exclusive,
     every_receive_queue_is_covered,
+    requests_keep_their_order_of_arrival_across_queues,
 );
 
 /// The driver with its special functions for the bypass.
@@ -412,6 +413,41 @@ fn every_receive_queue_is_covered(kind: Kind) {
     for client in clients {
         client.join().unwrap();
     }
+}
+
+/// Regression: each duty cycle drained queue 0 first. Nearly half of the orders that arrived within one cycle were
+/// inverted, and the same sessions always won.
+fn requests_keep_their_order_of_arrival_across_queues(kind: Kind) {
+    let mut world = echoing_at(Topology::Wire(kind.of_kernel(), Instant::now(), Wire::with_queues(4)));
+    let mut peers = Vec::from_iter((0..12).map(|_| world.peer()));
+    let mut random = Random::new(1);
+    let mut races = 0;
+    // On a busy host a connection may return to the kernel, and that race does not count.
+    for _ in 0..200 {
+        peers.iter_mut().for_each(|(peer, id)| until_bypassed(&mut world, peer, *id));
+        world.run_until_idle();
+        for at in 1..peers.len() {
+            peers.swap(at, random.below(at + 1));
+        }
+        for (peer, _) in &mut peers {
+            peer.write_all(b"order").unwrap();
+            world.topology.await_arrival();
+        }
+        let mut order = Vec::new();
+        until(&mut world, "all orders", |world, _| {
+            order.extend(world.recorder.offers.iter().map(|(id, _)| *id));
+            order.len() >= peers.len()
+        });
+        if peers.iter().all(|(_, id)| is_bypassed(&mut world, *id)) {
+            assert_eq!(order, Vec::from_iter(peers.iter().map(|(_, id)| *id)));
+            races += 1;
+        }
+        peers.iter_mut().for_each(|(peer, _)| assert_eq!(world.read(peer, 5), b"order"));
+        if races == 10 {
+            return;
+        }
+    }
+    panic!("only {races} races were run in user space");
 }
 
 fn is_bypassed(world: &mut World, id: ConnectionId) -> bool {

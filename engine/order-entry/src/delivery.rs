@@ -1,5 +1,5 @@
 //! Delivers sequenced messages and control events from the egress ring to connections. Lagging
-//! clients are served from their stream file.
+//! clients are served by `replay.rs`.
 
 use super::{AcceptedLogin, Connection, OrderEntry, Out, SENDS_MAX, StreamSource, Waiting};
 use crate::gateway::link;
@@ -10,19 +10,12 @@ use lockstep_record::event::{ConnectionEnd, Control, LoginRejectReason};
 use lockstep_record::{ResumeRefusal, SessionId};
 use lockstep_runtime::counters::Counter;
 use lockstep_runtime::event_log::{DisconnectCause, LoginRefusal};
-use lockstep_runtime::fatal::Fatal;
 use lockstep_storage::streams::StreamDay;
 use lockstep_wire::link::{NodePacket, Refusal};
 use lockstep_wire::ouch::outbound::{is_broadcast, removes_liquidity};
 use lockstep_wire::soup;
 use std::collections::VecDeque;
-use std::sync::atomic::Ordering;
 
-/// Free send buffer space needed for a replay: the longest packet that a stream can have.
-const REPLAY_CAPACITY_MIN: usize = 4096;
-/// Most stream files read in one duty cycle. After a restart every client lags, and each may need
-/// two files opened. Without this limit one cycle took a tenth of a second.
-const REPLAYS_MAX: usize = 4;
 /// Most frames taken from the egress ring in one duty cycle, so that reading from clients is not
 /// starved.
 const EGRESS_FRAMES_MAX: usize = 512;
@@ -241,105 +234,11 @@ impl<S: StreamSource> OrderEntry<S> {
             }
         }
     }
-
-    /// Sends stored messages to lagging connections, as far as their send buffers allow.
-    pub(super) fn serve_lagging(&mut self, out: &mut impl Out) -> Result<usize, Fatal> {
-        if self.lagging.is_empty() {
-            return Ok(0);
-        }
-        let mut work = 0;
-        for _ in 0..REPLAYS_MAX.min(self.lagging.len()) {
-            let Some(slot) = self.lagging.pop_front() else {
-                break;
-            };
-            match self.replay_to(slot as usize, out)? {
-                Replay::Done => work += 1,
-                Replay::Sent => {
-                    work += 1;
-                    self.lagging.push_back(slot);
-                }
-                Replay::NotWritten => self.lagging.push_back(slot),
-                Replay::SendBlocked => self.lagging_blocked += 1,
-            }
-        }
-        self.publish_backlogs();
-        Ok(work)
-    }
-
-    /// Called when half of a connection's send buffer is free again.
-    pub fn handle_sendable(&mut self, id: ConnectionId) {
-        if let Some(connection) = self.connection(id)
-            && connection.is_send_blocked
-        {
-            connection.is_send_blocked = false;
-            self.lagging_blocked -= 1;
-            self.lagging.push_back(id.slot());
-        }
-    }
-
-    fn replay_to(&mut self, slot: usize, out: &mut impl Out) -> Result<Replay, Fatal> {
-        let now_ns = self.now_ns;
-        // A slot is queued twice if its previous connection also lagged.
-        let is_ready = |c: &&mut Connection| c.lagging && !c.is_send_blocked;
-        let Some(connection) = self.connections[slot].as_mut().filter(is_ready) else {
-            return Ok(Replay::Done);
-        };
-        let id = connection.id;
-        let session = connection.session;
-        let Some(entry) = self.sessions.get(session.0 as usize) else {
-            return Ok(Replay::Done);
-        };
-        if session == SessionId::NONE {
-            return Ok(Replay::Done);
-        }
-        if connection.next_to_send >= entry.next_number {
-            connection.lagging = false;
-            if connection.ending {
-                self.end_connection(id, true, out);
-            }
-            return Ok(Replay::Done);
-        }
-        let capacity = out.send_capacity(id).min(self.scratch.len());
-        if capacity < REPLAY_CAPACITY_MIN {
-            // The connection costs nothing until its client reads again, so many such clients do no
-            // harm.
-            connection.is_send_blocked = true;
-            out.notify_when_sendable(id);
-            return Ok(Replay::SendBlocked);
-        }
-        let from = connection.next_to_send;
-        if let Some(session_name) = self.streams.rolled_past(session, from) {
-            self.request_past_messages(id, session_name, capacity);
-            return Ok(Replay::NotWritten);
-        }
-        let (bytes, packets) = self.streams.read(session, from, &mut self.scratch[..capacity])?;
-        if packets == 0 {
-            self.flush_wanted.store(true, Ordering::Release);
-            return Ok(Replay::NotWritten);
-        }
-        let sent = out.send_all(id, &self.scratch[..bytes]);
-        assert!(sent, "the driver accepted less than its stated send capacity");
-        connection.next_to_send += packets;
-        connection.soup.handle_sent(now_ns);
-        self.counters.replayed.add(bytes as u64);
-        Ok(Replay::Sent)
-    }
 }
 
 #[cold]
 fn is_broadcast_frame(tag: u32, payload: &[u8]) -> bool {
     tag == TAG_MESSAGE && egress::read_message(payload).is_some_and(|message| is_broadcast(message.packet))
-}
-
-/// Result of one replay step.
-enum Replay {
-    /// The connection has all messages, or is closed.
-    Done,
-    Sent,
-    /// The stream store has not written the messages yet, or the history worker has not read them.
-    NotWritten,
-    /// The send buffer is full.
-    SendBlocked,
 }
 
 /// Sends a new message to its session's connection. Returns whether it was sent.
@@ -365,6 +264,9 @@ fn deliver(
         rate_limit::charge_execution(connection, now_ns);
     }
     if connection.lagging || connection.next_to_send != message.number.0 {
+        if let Some(recent) = &mut connection.recent {
+            recent.push(message);
+        }
         return false;
     }
     if out.send_all(connection.id, message.packet) {

@@ -26,6 +26,7 @@ mod network;
 pub mod passwords;
 mod proxy;
 mod redirect;
+mod replay;
 mod rolled;
 #[cfg(test)]
 mod tests;
@@ -60,6 +61,7 @@ use lockstep_runtime::ring;
 use lockstep_storage::streams::StreamHistory;
 use lockstep_wire::soup::{Password, ServerSession, TimerAction, Timing, User};
 pub use proxy::Prelude;
+use replay::{Recent, ReplayBuffers};
 use rolled::PastReads;
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -138,9 +140,10 @@ struct Connection {
     verified: SessionId,
     /// See [`Credential::other_user_until`](passwords::Credential::other_user_until). Set with `verified`.
     other_user_until: u32,
-    /// When messages from before the last roll may be requested for it (monotonic ns); `u64::MAX` while a request is
-    /// pending.
-    past_due_ns: u64,
+    /// When stored messages may be requested for it (monotonic ns); `u64::MAX` while a request is pending.
+    read_due_ns: u64,
+    /// Its newest messages, if it lags by a little.
+    recent: Option<Box<Recent>>,
 }
 
 /// How the driver was instructed to close a connection.
@@ -287,9 +290,7 @@ pub struct OrderEntry<S> {
     streams: S,
     earlier: Readers,
     past: PastReads,
-    /// Set if a session needs messages that the stream store has not flushed yet.
-    flush_wanted: std::sync::Arc<std::sync::atomic::AtomicBool>,
-    scratch: Box<[u8]>,
+    replay_buffers: ReplayBuffers,
     timer_slot: usize,
     timer_due_ns: u64,
     accepting: bool,
@@ -326,7 +327,6 @@ pub struct OrderEntryParts<S> {
     pub history: StreamHistory,
     /// Number of connections that may read earlier days at the same time.
     pub earlier_readers_max: usize,
-    pub flush_wanted: std::sync::Arc<std::sync::atomic::AtomicBool>,
     /// Keyed hash for addresses and networks in tables of fixed size.
     pub hash: KeyedHash,
     /// `None` on a standalone node.
@@ -383,8 +383,7 @@ impl<S: StreamSource> OrderEntry<S> {
             streams: parts.streams,
             earlier: Readers::new(parts.history, parts.earlier_readers_max),
             past: PastReads::new(slots),
-            flush_wanted: parts.flush_wanted,
-            scratch: vec![0; REPLAY_CHUNK].into_boxed_slice(),
+            replay_buffers: ReplayBuffers::new(),
             timer_slot: 0,
             timer_due_ns: 0,
             accepting: true,
@@ -546,7 +545,8 @@ impl<S: StreamSource> OrderEntry<S> {
             login: None,
             verified: SessionId::NONE,
             other_user_until: 0,
-            past_due_ns: 0,
+            read_due_ns: 0,
+            recent: None,
         });
         if self.open > self.connections_max {
             self.evict_excess(out);
@@ -555,13 +555,14 @@ impl<S: StreamSource> OrderEntry<S> {
 
     /// Called when the driver has closed the connection. Its slot may be reused afterwards.
     pub fn handle_closed(&mut self, id: ConnectionId, by_error: bool) {
-        let Some(connection) = self.connections.get_mut(slot_of(id)).and_then(|c| c.take_if(|c| c.id == id)) else {
+        let Some(mut connection) = self.connections.get_mut(slot_of(id)).and_then(|c| c.take_if(|c| c.id == id)) else {
             return;
         };
         self.verifier.cancel(id);
         if connection.is_watch() {
             self.end_watch(id, connection.peer);
         }
+        self.replay_buffers.give_back(connection.recent.take());
         self.lagging_blocked -= usize::from(connection.is_send_blocked);
         self.open -= 1;
         self.counters.open.set(self.open as u64);

@@ -135,9 +135,7 @@ impl<S: StreamSource> OrderEntry<S> {
     /// Requests up to `length_max` bytes for a lagging connection, unless it must wait.
     #[cold]
     pub(super) fn request_past_messages(&mut self, id: ConnectionId, session_name: [u8; 10], length_max: usize) {
-        let now_ns = self.now_ns;
-        let connection = self.connections[id.slot() as usize].as_mut();
-        let Some(connection) = connection.filter(|c| now_ns >= c.past_due_ns) else {
+        let Some(connection) = self.connections[id.slot() as usize].as_mut() else {
             return;
         };
         let cursor = StreamCursor {
@@ -149,7 +147,7 @@ impl<S: StreamSource> OrderEntry<S> {
         };
         let streams = &mut self.earlier.streams;
         if streams.has_capacity() && !self.past.buffers.is_empty() {
-            connection.past_due_ns = u64::MAX;
+            connection.read_due_ns = u64::MAX;
             // This fails only when the node stops.
             streams.read(id.0, cursor, length_max, &mut self.past.buffers.pop());
         }
@@ -166,7 +164,7 @@ impl<S: StreamSource> OrderEntry<S> {
     ) {
         let now_ns = self.now_ns;
         if let Some(connection) = self.connection(id).filter(|c| c.session != SessionId::NONE) {
-            connection.past_due_ns = 0;
+            connection.read_due_ns = 0;
             match length {
                 // If the chunk no longer fits, it is read again.
                 Ok(length) => {
@@ -176,7 +174,7 @@ impl<S: StreamSource> OrderEntry<S> {
                         self.counters.replayed.add(length as u64);
                     }
                 }
-                Err(Unavailable::Unreadable) => connection.past_due_ns = now_ns + RETRY_NS,
+                Err(Unavailable::Unreadable) => connection.read_due_ns = now_ns + RETRY_NS,
                 Err(Unavailable::Trimmed(first)) => {
                     send_first_available(id, &next.session_name, first, out);
                     self.drop_connection(id, reason::TOO_SLOW, true, out);

@@ -16,9 +16,10 @@ use lockstep_record::event::{ConnectionEnd, Control, LoginRejectReason};
 use lockstep_record::{Kind, Record, StreamNumber};
 use lockstep_runtime::platform::{SimulatedMachine, ThisMachine};
 use lockstep_runtime::worker::start_worker;
+use lockstep_storage::streams::{Chunk, ReadChunk};
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 const SESSION: SessionId = SessionId(3);
 const NAME: [u8; 10] = *b"  20261121";
@@ -91,6 +92,9 @@ struct FakeStreams {
     packets: Arc<std::sync::Mutex<Vec<Vec<u8>>>>,
     /// Number of reads for other sessions, which have no messages yet.
     reads: Arc<AtomicUsize>,
+    requested: VecDeque<Chunk>,
+    /// While set, the disk completes no read.
+    is_stalled: bool,
 }
 
 impl StreamSource for FakeStreams {
@@ -102,11 +106,20 @@ impl StreamSource for FakeStreams {
         self.packets.lock().unwrap().clear();
     }
 
-    fn read(&mut self, session: SessionId, from: u64, out: &mut [u8]) -> Result<(usize, u64), Fatal> {
+    fn poll_written(&mut self, session: SessionId, number: u64) -> bool {
         if session != SESSION {
             self.reads.fetch_add(1, Ordering::Relaxed);
-            return Ok((0, 0));
         }
+        session == SESSION && number <= self.packets.lock().unwrap().len() as u64
+    }
+
+    fn request(&mut self, chunk: Chunk) {
+        self.requested.push_back(chunk);
+    }
+
+    fn poll_read(&mut self) -> Option<ReadChunk> {
+        let mut chunk = if self.is_stalled { None } else { self.requested.pop_front() }?;
+        let (from, out) = (chunk.from, &mut chunk.buffer[..chunk.length_max]);
         let packets = self.packets.lock().unwrap();
         let mut bytes = 0;
         let mut count = 0;
@@ -118,7 +131,7 @@ impl StreamSource for FakeStreams {
             bytes += packet.len();
             count += 1;
         }
-        Ok((bytes, count))
+        Some((chunk, Ok((bytes, count))))
     }
 }
 
@@ -203,7 +216,6 @@ impl Harness {
             streams,
             history,
             earlier_readers_max: 2,
-            flush_wanted: Arc::new(AtomicBool::new(false)),
             hash: KeyedHash([7; 16]),
             redirector: None,
             gateways: Gateways::new(0, gateway_keys.clone(), clock.clone(), [8; 16]),

@@ -15,15 +15,15 @@ use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::ring::Consumer;
 use lockstep_wire::ouch::{SEQUENCED_LENGTH_MAX, encode_sequenced};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 
 /// Most frames taken in one duty cycle.
 const FRAMES_MAX: usize = 1024;
 /// Most frames taken in one duty cycle at the start of a day, when each message creates a stream and takes about a
 /// microsecond.
 const FIRST_MESSAGES_MAX: usize = 256;
-/// Most streams flushed in one duty cycle. After a roll each session needs two new files, and the agent may share its
-/// thread with the order path.
+/// Most streams flushed in one duty cycle. After a roll each session needs two new files, and the egress ring must not
+/// fill meanwhile.
 const FLUSHES_MAX: usize = 4;
 /// Most streams whose files are closed in one duty cycle at the end of a day.
 const CLOSES_MAX: usize = 64;
@@ -120,7 +120,8 @@ enum Step {
 pub struct StreamAgent<T> {
     egress: Consumer,
     store: T,
-    flush_wanted: Arc<AtomicBool>,
+    /// Whether order entry waits for the current flush.
+    is_flush_awaited: bool,
     flush_due_ns: u64,
     /// The number of streams that the current flush has yet to write.
     flushes_left: usize,
@@ -135,20 +136,14 @@ pub struct StreamAgent<T> {
 
 impl<T: LiveStore> StreamAgent<T> {
     /// `store` must have all messages up to the applied batch of `status`, and the engine must not have started.
-    pub fn new(
-        egress: Consumer,
-        store: T,
-        flush_wanted: Arc<AtomicBool>,
-        status: Arc<Status>,
-        counters: &Counters,
-    ) -> Self {
+    pub fn new(egress: Consumer, store: T, status: Arc<Status>, counters: &Counters) -> Self {
         let index = status.applied_index().0;
         status.streams.record(index, store.checksum());
         let bytes = counters.counter(CounterId::StreamBytes);
         Self {
             egress,
             store,
-            flush_wanted,
+            is_flush_awaited: false,
             flush_due_ns: 0,
             flushes_left: 0,
             first_messages: 0,
@@ -257,15 +252,13 @@ impl<T: LiveStore> Agent for StreamAgent<T> {
     fn do_work(&mut self, now: Now) -> Result<usize, Fatal> {
         let mut work = self.take_frames(now)?;
         self.egress.publish();
-        let wanted = self.flush_wanted.load(Ordering::Relaxed);
+        let wanted = self.status.streams.take_flush_request();
         if wanted || now.monotonic_ns >= self.flush_due_ns {
             self.flush_due_ns = now.monotonic_ns + FLUSH_PERIOD_NS;
             // The health check detects a write that hangs by this value.
             let progress = &self.status.stream_progress;
             progress.store(now.monotonic_ns, Ordering::Relaxed);
-            if wanted {
-                self.flush_wanted.store(false, Ordering::Release);
-            }
+            self.is_flush_awaited |= wanted;
             self.flushes_left = self.store.unwritten_count();
         }
         for _ in 0..self.flushes_left.min(FLUSHES_MAX) {
@@ -280,6 +273,10 @@ impl<T: LiveStore> Agent for StreamAgent<T> {
                 flushed => flushed?,
             }
         }
+        if self.is_flush_awaited && work != 0 {
+            self.status.wakers.wake(AgentName::OrderEntry);
+        }
+        self.is_flush_awaited &= self.flushes_left != 0;
         Ok(work)
     }
 
@@ -408,7 +405,7 @@ mod tests {
         let status = Arc::new(Status::new(Default::default(), LogIndex(0)));
         let egress = egress.pop().unwrap();
         let counters = Counters::private().unwrap();
-        let agent = StreamAgent::new(egress, store, Arc::default(), status, &counters);
+        let agent = StreamAgent::new(egress, store, status, &counters);
         (engine, agent)
     }
 

@@ -6,6 +6,7 @@ mod history;
 mod live;
 mod owner;
 mod readers;
+mod replays;
 mod retained;
 mod retention;
 
@@ -13,7 +14,8 @@ pub use history::{HistoryWorker, Response, Sequel, StreamHistory, Unavailable};
 pub use live::LiveStreams;
 pub use lockstep_journal::stream::StreamDay;
 pub use owner::{StreamExtent, StreamOwner};
-pub use readers::{DayReaders, OPEN_READERS_MAX, StreamSource};
+pub use readers::{DayReaders, OPEN_READERS_MAX};
+pub use replays::{CHUNKS_MAX, Chunk, ReadChunk, ReplayWorker, Replays, StreamSource};
 pub use retained::StreamCursor;
 pub use retention::{awaits_seal, date_count, day_bytes, days as day_directories};
 
@@ -375,7 +377,7 @@ impl<S: Storage> DayStreams<S> {
         }
     }
 
-    /// Creates the readers for order entry. Do not call it while a day is being begun.
+    /// Creates the readers for [`Replays`]. Do not call it while a day is being begun.
     pub fn readers(&self) -> DayReaders<S> {
         let progress = Arc::clone(self.writer.progress());
         let open = self.directory.clone().map(|directory| (self.day, directory));

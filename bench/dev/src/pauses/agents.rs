@@ -92,7 +92,7 @@ impl Agents {
         let path = OrderPath::new(&config, machine, log, 2, Default::default(), &platform, &counters)?;
         let consensus = InstantCommit { election: Rc::clone(&election), committed: path.consensus.committed };
         let PathEnds { ingress, operator, mut egress, results, queries, status, .. } = path.ends;
-        let stream_store = StreamAgent::new(egress.remove(0), streams, Arc::default(), Arc::clone(&status), &counters);
+        let stream_store = StreamAgent::new(egress.remove(0), streams, Arc::clone(&status), &counters);
         let mut agents = Self {
             engine: path.engine,
             clock,

@@ -60,12 +60,11 @@ use lockstep_storage::repair::{RepairParts, RepairWorker, RunFiles};
 use lockstep_storage::snapshot::{SnapshotAgent, SnapshotRequest};
 use lockstep_storage::stream_agent::StreamAgent;
 use lockstep_storage::streams::StreamHistory;
-use lockstep_storage::streams::{DayReaders, DayStreams, LiveStreams, mark_damaged};
+use lockstep_storage::streams::{DayReaders, DayStreams, LiveStreams, Replays, mark_damaged};
 use lockstep_storage::witness::SharedHardState;
 use lockstep_wire::soup::Timing;
 use lockstep_xdp::BypassRequests;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 
 /// The node under construction, and what all its parts share.
 pub(super) struct Builder<'a> {
@@ -374,16 +373,16 @@ impl<'a> Builder<'a> {
         let (history, stream_loader) = StreamHistory::new(streams.root().clone(), &config.streams);
         let stream_loader = stream_loader.in_node(&streams.live(), Arc::clone(&self.status));
         let stream_loader = stream_loader.pruning_feed(config.feed.as_ref().map(|_| data.clone()));
-        let flush_wanted = Arc::<AtomicBool>::default();
         let root = streams.root().clone();
         let discard = move || drop(mark_damaged(&root));
         self.status.streams.on_discard(discard);
-        let store =
-            StreamAgent::new(to_streams, streams, Arc::clone(&flush_wanted), Arc::clone(&self.status), self.counters);
+        let store = StreamAgent::new(to_streams, streams, Arc::clone(&self.status), self.counters);
         self.add_agent(AgentName::Stream, store);
 
         let (verifier, cache_checker, hashers) = Verifier::new(sessions.verifier);
+        let (replays, replay_worker) = Replays::new(reader, &self.status);
         self.add_worker(stream_loader);
+        self.add_worker(replay_worker);
         self.add_worker(cache_checker);
         hashers.into_iter().for_each(|hasher| self.add_worker(hasher));
 
@@ -411,10 +410,9 @@ impl<'a> Builder<'a> {
             egress,
             verifier,
             logins: config.logins.clone(),
-            streams: reader.reporting_to(Arc::clone(&self.status.repairs)),
+            streams: replays,
             history,
             earlier_readers_max: config.streams.readers_max as usize,
-            flush_wanted,
             hash: KeyedHash(hash_key),
             redirector: config.cluster.is_enabled().then(redirect),
             gateways: Gateways::new(self.config.cluster.partition, gateway_keys, Arc::clone(&self.platform), nonce_key)

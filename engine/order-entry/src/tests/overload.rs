@@ -300,3 +300,37 @@ fn a_session_pauses_after_long_scans_and_others_do_not() {
     harness.work();
     assert_eq!(harness.feed(0, QUERY), QUERY.len());
 }
+
+/// Regression: a login at message 1 made the matching thread read 9.6 MB from the disk.
+#[test]
+fn a_replay_that_waits_for_the_disk_delays_no_request() {
+    let mut harness = Harness::new();
+    harness.log_in_as(1, 1);
+    let expected = [(); 3].map(|()| harness.emit(60, true)).concat();
+    harness.order_entry.streams.is_stalled = true;
+    harness.log_in(0, 1, 1);
+    harness.sent(0);
+    for slot in [0, 1, 0, 1] {
+        assert_eq!(harness.feed(slot, QUERY), QUERY.len());
+        assert_eq!(harness.wait_record().0, Kind::ACCOUNT_QUERY);
+    }
+    assert_eq!((harness.order_entry.streams.requested.len(), harness.sent(0).len()), (1, 0));
+    harness.order_entry.streams.is_stalled = false;
+    harness.work();
+    assert_eq!(harness.sent(0), expected);
+}
+
+/// The session gets a message in every duty cycle, and its file is always ten messages behind.
+#[test]
+fn a_busy_session_catches_up_although_its_file_never_does() {
+    let mut harness = Harness::new();
+    let mut packets = Vec::from_iter((0..20).map(|_| harness.emit(60, false)));
+    harness.log_in(0, 1, 1);
+    harness.sent(0);
+    for _ in 0..40 {
+        *harness.stored.lock().unwrap() = packets[..packets.len() - 10].to_vec();
+        packets.push(harness.emit(60, false));
+    }
+    assert_eq!(harness.sent(0), packets.concat());
+    assert!(!harness.order_entry.connection(id(0)).unwrap().lagging);
+}

@@ -7,9 +7,9 @@
 use crossbeam_utils::CachePadded;
 use lockstep_runtime::counters::ChecksumHistory;
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-/// Each value has one writer.
+/// Each value except `is_flush_requested` has one writer.
 #[derive(Default)]
 pub struct StreamStatus {
     /// The number of frames in the egress ring at the end of each batch. The engine records it before the next frame.
@@ -19,6 +19,7 @@ pub struct StreamStatus {
     term_start: AtomicU64,
     /// Padded, because the engine reads the other fields for each batch.
     index: CachePadded<AtomicU64>,
+    is_flush_requested: CachePadded<AtomicBool>,
     discard: OnceLock<Box<dyn Fn() + Send + Sync>>,
 }
 
@@ -56,6 +57,17 @@ impl StreamStatus {
     #[inline]
     pub fn term_start(&self) -> u64 {
         self.term_start.load(Ordering::Relaxed)
+    }
+
+    /// Asks the stream agent to write its buffered messages now. Returns false if that was already requested.
+    pub fn request_flush(&self) -> bool {
+        !self.is_flush_requested.load(Ordering::Relaxed) && !self.is_flush_requested.swap(true, Ordering::AcqRel)
+    }
+
+    /// Only the stream agent calls this. Returns whether a flush was requested since the last call.
+    #[inline]
+    pub fn take_flush_request(&self) -> bool {
+        self.is_flush_requested.load(Ordering::Relaxed) && self.is_flush_requested.swap(false, Ordering::AcqRel)
     }
 
     /// Sets what [`Self::discard_files`] does. Called once, when the node is built.

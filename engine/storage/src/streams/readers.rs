@@ -1,4 +1,4 @@
-//! Reads the stream files of the open day, on order entry's thread.
+//! Reads the stream files of the open day. It blocks on the disk, so it runs in a worker (`replays.rs`).
 
 use lockstep_journal::repair::FileName;
 use lockstep_journal::storage::{DirectStorage, Storage, StorageError};
@@ -9,19 +9,6 @@ use lockstep_record::SessionId;
 use lockstep_runtime::fatal::Fatal;
 use std::sync::Arc;
 
-/// Reads a session's stored messages for retransmission.
-pub trait StreamSource {
-    /// Called when order entry reads the start of a day. From then on, numbers refer to the messages of
-    /// its trading session.
-    fn begin_day(&mut self, day: StreamDay);
-    /// Returns the name of the current trading session if message `number` was sent before its last roll. Only
-    /// [`StreamHistory`](super::StreamHistory) can read that message, if it is retained.
-    fn rolled_past(&self, session: SessionId, number: u64) -> Option<[u8; 10]>;
-    /// Copies whole packets from number `from` on into `out`. Returns (bytes, packets), or (0, 0) if they are not
-    /// written yet.
-    fn read(&mut self, session: SessionId, from: u64, out: &mut [u8]) -> Result<(usize, u64), Fatal>;
-}
-
 /// Number of sessions whose files a reader keeps open. Other files are opened when they are needed.
 pub const OPEN_READERS_MAX: usize = 128;
 
@@ -30,7 +17,7 @@ pub const OPEN_READERS_MAX: usize = 128;
 pub struct DayReaders<S: Storage = DirectStorage> {
     root: S,
     /// Its directory is opened once the writer has begun the day.
-    day: Option<StreamDay>,
+    pub(super) day: Option<StreamDay>,
     directory: Option<S>,
     repairs: Arc<Repairs>,
     /// Sessions whose file awaits its repair.
@@ -39,14 +26,14 @@ pub struct DayReaders<S: Storage = DirectStorage> {
     files_version: u64,
     /// The writer's day counter that this reader expects. Nothing is read while only one side has
     /// begun a day, so that a number of one day never returns a message of another.
-    expected_day: u64,
+    pub(super) expected_day: u64,
     /// The open files with their sessions, oldest first.
     open: Vec<(SessionId, StreamReader<S>)>,
-    progress: Arc<StreamProgress>,
+    pub(super) progress: Arc<StreamProgress>,
 }
 
 /// The writer increments its day counter twice per day: before and after it begins the day.
-const DAY_STEP: u64 = 2;
+pub(super) const DAY_STEP: u64 = 2;
 
 impl<S: Storage> DayReaders<S> {
     /// `open` is the day that the writer has begun, with its directory.
@@ -121,22 +108,18 @@ impl<S: Storage> DayReaders<S> {
         self.open.push((session, reader));
         Ok(true)
     }
-}
 
-impl<S: Storage> StreamSource for DayReaders<S> {
-    fn rolled_past(&self, session: SessionId, number: u64) -> Option<[u8; 10]> {
-        let day = self.day.filter(StreamDay::is_rolled)?;
-        (number <= self.progress.before(session.0)).then_some(day.session_name)
-    }
-
-    fn begin_day(&mut self, day: StreamDay) {
+    /// From now on, numbers refer to the messages of this day's trading session.
+    pub fn begin_day(&mut self, day: StreamDay) {
         self.day = Some(day);
         self.directory = None;
         self.expected_day += DAY_STEP;
         self.close_all();
     }
 
-    fn read(&mut self, session: SessionId, from: u64, out: &mut [u8]) -> Result<(usize, u64), Fatal> {
+    /// Copies whole packets from number `from` on into `out`. Returns (bytes, packets), or (0, 0) if they cannot be read
+    /// now.
+    pub fn read(&mut self, session: SessionId, from: u64, out: &mut [u8]) -> Result<(usize, u64), Fatal> {
         if self.progress.day() != self.expected_day || out.len() < STREAM_PACKET_LENGTH_MAX {
             return Ok((0, 0));
         }

@@ -94,7 +94,7 @@ fn a_roll_of_many_sessions_does_little_file_work_per_duty_cycle() {
     let disk = FaultyStorage::new(MemoryStorage::new(), Fault::Fail, 0);
     let mut streams = DayStreams::new(disk.clone(), BootId::ZERO).unwrap();
     streams.begin_day(StreamDay::first(&session_name)).unwrap();
-    let mut readers = streams.readers();
+    let readers = streams.readers();
     let (mut engine, mut egress) = lockstep_runtime::ring::create(1 << 20, 1).unwrap();
     for number in [1, 2] {
         for id in 1..=SESSIONS {
@@ -112,7 +112,9 @@ fn a_roll_of_many_sessions_does_little_file_work_per_duty_cycle() {
     let counters = lockstep_runtime::counters::Counters::create(&directory.path().join("counters"));
     let egress = egress.pop().unwrap();
     let status = lockstep_pipeline::status::Status::new(Default::default(), lockstep_record::LogIndex(0));
-    let mut agent = StreamAgent::new(egress, streams, Arc::default(), status.into(), &counters.unwrap());
+    let status = Arc::new(status);
+    let (mut replays, mut worker) = Replays::new(readers, &status);
+    let mut agent = StreamAgent::new(egress, streams, status, &counters.unwrap());
     for ms in 0..1_000 {
         let before = disk.operation_count();
         let monotonic_ns = ms * 1_000_000;
@@ -120,12 +122,17 @@ fn a_roll_of_many_sessions_does_little_file_work_per_duty_cycle() {
         let operations = disk.operation_count() - before;
         assert!(operations < 100, "{operations} file operations in cycle {ms}");
     }
-    readers.begin_day(StreamDay::first(&session_name).rolled(date));
-    let mut out = vec![0; 4096];
-    for id in (1..=SESSIONS).map(SessionId) {
-        assert_eq!(readers.rolled_past(id, 1), Some(session_name));
-        assert_eq!(readers.read(id, 2, &mut out).unwrap(), (63, 1));
-        assert_eq!(&out[..63], packet(2));
+    replays.begin_day(StreamDay::first(&session_name).rolled(date));
+    for session in (1..=SESSIONS).map(SessionId) {
+        let before = disk.operation_count();
+        assert_eq!(replays.rolled_past(session, 1), Some(session_name));
+        assert!(replays.poll_written(session, 2) && !replays.poll_written(session, 3));
+        replays.request(Chunk { reader: 0, session, from: 2, length_max: 4096, buffer: vec![0; 4096].into() });
+        assert!(replays.poll_read().is_none());
+        assert_eq!(disk.operation_count(), before, "only the worker touches the disk");
+        lockstep_runtime::worker::Worker::do_work(&mut worker, Now { monotonic_ns: 0 });
+        let (chunk, read) = replays.poll_read().unwrap();
+        assert_eq!((read.unwrap(), &chunk.buffer[..63]), ((63, 1), &packet(2)[..]));
     }
 }
 

@@ -521,7 +521,7 @@ fn restricting_capabilities(order_entry: MakeAgent, bypass: Option<BypassRequest
     })
 }
 
-/// Starts one thread for each `[[thread]]`, with its agents in pipeline order.
+/// Starts each of the running threads, with its agents in pipeline order.
 #[expect(clippy::disallowed_methods, reason = "only the real process runs this")]
 fn start_threads(
     config: &Config,
@@ -533,7 +533,7 @@ fn start_threads(
 ) -> Result<Vec<JoinHandle<()>>, Fatal> {
     stop.expect(plans.len());
     let mut threads = Vec::new();
-    for (i, thread) in config.threads.iter().enumerate() {
+    for (i, thread) in config.running_threads().iter().enumerate() {
         let mut agents = Vec::new();
         for name in AgentName::ALL.into_iter().chain(AgentName::OPTIONAL) {
             if thread.agents.contains(&name)

@@ -85,7 +85,7 @@ impl<S: Storage> Pipeline<S> {
         check_initial_capacity(config, &recovered.machine, &parts.platform.capacity())?;
         let time = cluster_time(config, &mut parts);
         let platform = Arc::clone(&parts.platform);
-        let wakers = Wakers::new(&config.threads).map_err(setup_fatal("eventfd of a thread"))?;
+        let wakers = Wakers::new(&config.running_threads()).map_err(setup_fatal("eventfd of a thread"))?;
         let venue = Venue::new(config, &recovered, &parts, wakers.of(AgentName::OrderEntry), counters)?;
         let sleeper = Sleeper::new().map_err(setup_fatal("eventfd of the control worker"))?;
         let operator_waker = sleeper.waker();

@@ -352,6 +352,7 @@ mod tests {
     use lockstep_record::{LogIndex, StreamNumber};
     use lockstep_runtime::counters::CHECKSUM_SLOTS;
     use lockstep_runtime::ring::{self, Producer};
+    use std::sync::atomic::AtomicBool;
 
     /// Accepts messages unless it is full.
     #[derive(Default)]

@@ -156,6 +156,11 @@ impl Config {
         node::threads::add_defaults(&mut self.threads, &optional);
     }
 
+    /// The threads that the node runs: those of [`Self::threads`], and then parked ones for agents that need their own.
+    pub fn running_threads(&self) -> Vec<ThreadConfig> {
+        node::threads::running(&self.threads, self.feed.is_some())
+    }
+
     /// The cores to which a `[[thread]]` is pinned, in the order of the file.
     pub fn pinned_cores(&self) -> Vec<u32> {
         self.threads.iter().filter_map(|it| it.core).collect()

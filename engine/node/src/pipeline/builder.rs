@@ -282,7 +282,7 @@ impl<'a> Builder<'a> {
             agents.any(|name| *name == AgentName::Publisher),
             "call Config::add_default_threads after setting the feed"
         );
-        if !self.has_snapshots() {
+        if self.config.snapshot.every_records == 0 && self.config.snapshot.every_seconds == 0 {
             (parts.report)(
                 "feed: without [snapshot], each start derives the feed from the whole log; set snapshot.every",
             );
@@ -352,8 +352,7 @@ impl<'a> Builder<'a> {
     }
 
     fn has_snapshots(&self) -> bool {
-        let mut threads = self.config.threads.iter();
-        threads.any(|thread| thread.agents.contains(&AgentName::Snapshot))
+        self.config.running_threads().iter().any(|thread| thread.agents.contains(&AgentName::Snapshot))
     }
 
     /// Adds order entry, the stream store, and their workers.

@@ -13,7 +13,6 @@ mod streams;
 use super::*;
 use crate::snapshot::{SnapshotAgent, SnapshotRequest, StateCopy, take};
 use crate::stream_agent::{StreamSink, StreamStore};
-use crate::streams::StreamSource;
 use lockstep_api::config::{Config, SnapshotConfig, definition, journal_directory, stream_directory};
 use lockstep_api::proposals;
 use lockstep_core::Capacity;

@@ -56,17 +56,17 @@ impl<'a> Tuning<'a> {
         let spin =
             |core: u32, agents: &str| format!("\n[[thread]]\ncore = {core}\nidle = \"spin\"\nagents = [{agents}]\n");
         let orders = r#""order_entry", "sequencer", "consensus", "engine""#;
-        let files = r#""journal", "stream""#;
+        let journal = r#""journal""#;
         text += &match self.layout.journal {
-            Some(core) => spin(self.layout.orders, orders) + &spin(core, files),
-            None => spin(self.layout.orders, &format!("{orders}, {files}")),
+            Some(core) => spin(self.layout.orders, orders) + &spin(core, journal),
+            None => spin(self.layout.orders, &format!("{orders}, {journal}")),
         };
         text.extend(self.layout.publisher.map(|it| spin(it, "\"publisher\"")));
         // Without a schedule in `[snapshot]`, only this entry enables the agent.
         if self.has_snapshot {
             text += "\n[[thread]]\nidle = \"park\"\nagents = [\"snapshot\"]\n";
         }
-        text
+        text + "\n[[thread]]\nidle = \"park\"\nagents = [\"stream\"]\n"
     }
 
     fn home(&self) -> &PhysicalCore {
@@ -81,10 +81,10 @@ impl<'a> Tuning<'a> {
         )];
         let small = format!("no suitable core is spare ({} physical cores are usable)", usable_count(self.topology));
         reasons.push(match self.layout.journal {
-            Some(core) => format!(
-                "Core {core} spins for journal and stream store, so that disk writes and their interrupts delay no order."
-            ),
-            None => format!("Smaller layout: journal and stream store share that thread, because {small}."),
+            Some(core) => {
+                format!("Core {core} spins for the journal, so that disk writes and their interrupts delay no order.")
+            }
+            None => format!("Smaller layout: the journal shares that thread, because {small}."),
         });
         match self.layout.publisher {
             Some(core) => reasons.push(format!(

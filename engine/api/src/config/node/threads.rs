@@ -25,8 +25,9 @@ pub enum AgentName {
     Consensus,
     Journal,
     Engine,
+    /// It blocks on the disk. If its entry has other agents, it runs on a parked thread of its own instead.
     Stream,
-    /// Optional. It may block on the disk, so it needs a dedicated thread.
+    /// Optional, but always present with `[feed]`. It may block on the disk, so it needs a dedicated thread.
     Snapshot,
     /// Only with `[feed]`: turns the log into market data and multicasts it. It may block on the disk, so it never
     /// shares a thread with the order path.
@@ -65,7 +66,7 @@ impl std::fmt::Display for AgentName {
     }
 }
 
-/// A thread and the agents that it runs. Without any entry, one thread runs all agents with the idle strategy
+/// A thread and the agents that it runs. Without any entry, one thread runs the order path with the idle strategy
 /// `park`.
 #[derive(Clone, Debug, Deserialize, Serialize, PartialEq)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
@@ -125,6 +126,20 @@ pub(crate) fn add_defaults(threads: &mut Vec<ThreadConfig>, optional: &[AgentNam
     }
 }
 
+/// The stream store leaves a thread that it shares, because files of earlier releases put it on the order path. The feed
+/// needs the snapshot agent for GLIMPSE.
+pub(crate) fn running(configured: &[ThreadConfig], has_feed: bool) -> Vec<ThreadConfig> {
+    let mut threads = configured.to_vec();
+    for thread in threads.iter_mut().filter(|thread| thread.agents.len() > 1) {
+        thread.agents.retain(|agent| *agent != AgentName::Stream);
+    }
+    add_defaults(&mut threads, &[AgentName::Stream]);
+    if has_feed {
+        add_defaults(&mut threads, &[AgentName::Snapshot]);
+    }
+    threads
+}
+
 pub(crate) fn check(threads: &[ThreadConfig], has_feed: bool) -> Result<(), SettingError> {
     for name in AgentName::ALL {
         let agents = threads.iter().flat_map(|t| &t.agents);
@@ -159,5 +174,23 @@ fn check_feed_agent(threads: &[ThreadConfig], name: AgentName, has_feed: bool) -
         Err(SettingError::SharedFeedThread { name: format!("{name:?}") })
     } else {
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use AgentName::{Journal, Snapshot, Stream};
+
+    /// Regression: the stream store shared the journal's thread, so commits waited for its buffered writes.
+    #[test]
+    fn the_stream_store_never_shares_a_thread() {
+        let pinned = |agents| ThreadConfig { core: Some(1), idle: Idle::Spin, nice: None, agents };
+        let parked = |agent| ThreadConfig { core: None, idle: Idle::Park, nice: None, agents: vec![agent] };
+        let shared = [pinned(vec![Journal, Stream])];
+        assert_eq!(running(&shared, false), [pinned(vec![Journal]), parked(Stream)]);
+        let alone = [pinned(vec![Stream])];
+        assert_eq!(running(&alone, false), alone);
+        assert_eq!(running(&alone, true), [pinned(vec![Stream]), parked(Snapshot)]);
     }
 }

@@ -4,8 +4,10 @@
 use super::memory::{Machine, formatted_with};
 use super::streams::Run;
 use super::*;
+use crate::streams::{Replays, StreamSource};
 use lockstep_journal::storage::{Fault, FaultyStorage, MemoryStorage};
 use lockstep_journal::stream::DayEnd;
+use lockstep_pipeline::status::Status;
 use lockstep_record::command::DayRoll;
 
 const DIRECTORIES: [&str; 3] = ["20261121", "20261121.20261122", "20261121.20261123"];
@@ -114,8 +116,9 @@ fn the_open_day_is_rebuilt_without_any_stream_files() {
     assert_reported(&reported(), "20261121.20261122 are not complete");
     assert!(files(&disk) == [None, None, open_day]);
     let session = node.recovered.machine.session(SessionId(1)).unwrap();
-    let reader = &mut node.recovered.reader;
     let last = session.next_outbound.0 - 1;
-    assert_eq!(reader.read(SessionId(1), last, &mut [0; 4096]).unwrap().1, 1);
-    assert!(reader.rolled_past(SessionId(1), 1).is_some());
+    assert_eq!(node.recovered.reader.read(SessionId(1), last, &mut [0; 4096]).unwrap().1, 1);
+    let status = Status::new(Default::default(), Default::default());
+    let (replays, _) = Replays::new(node.recovered.reader, &status.into());
+    assert!(replays.rolled_past(SessionId(1), 1).is_some());
 }

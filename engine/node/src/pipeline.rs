@@ -125,7 +125,6 @@ impl<S: Storage> Pipeline<S> {
                 None
             }
         };
-        node.add_snapshots(&path.log, Arc::clone(path.engine.pages()));
         node.add_archiver(&path.log, archiver, streams.root().clone())?;
         if let Some(backup) = backup {
             node.add_backup(&path.log, backup, hard_state, term, loss_term);
@@ -133,7 +132,8 @@ impl<S: Storage> Pipeline<S> {
         if let Some(witness) = witness {
             node.add_worker(witness);
         }
-        node.add_feed(&path.log, &data, &parts, &venue.control.passwords)?;
+        let feed = node.add_feed(&path.log, &data, &parts, &venue.control.passwords)?;
+        node.add_snapshots(&path.log, Arc::clone(path.engine.pages()), feed);
         node.add_repair(&path.log, streams.live(), repaired_files);
         node.add_worker(SegmentWorker::new(path.log.preparer, worker_parts.segments_nice));
         node.add_agent(AgentName::Sequencer, path.sequencer);

@@ -14,4 +14,5 @@ pub mod drop_copy_logins;
 pub mod publisher;
 pub mod server;
 pub mod shared;
+pub mod snapshot_builder;
 pub mod store;

@@ -1,18 +1,17 @@
-//! What the agents `publisher` and `feed_server` share besides the store.
+//! What the agents `publisher`, `feed_server` and `snapshot` share besides the store.
 //!
-//! Neither agent waits for the other: a lock here is held only to move a value.
+//! None of them waits for another: a lock here is held only to move a value.
 
 use lockstep_api::config::AgentName;
 use lockstep_net::Waker;
 use lockstep_pipeline::status::Status;
 use lockstep_wire::soup::{FRAME_HEADER_LENGTH, encode_sequenced_header};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// One for each node, in an `Arc`. The default has no wakers and no node, for tests.
 #[derive(Debug, Default)]
 pub struct Shared {
-    publisher: Option<Waker>,
     server: Option<Waker>,
     status: Option<Arc<Status>>,
     live_until_ns: AtomicU64,
@@ -34,30 +33,31 @@ impl SnapshotKind {
 pub struct Ticket {
     pub kind: SnapshotKind,
     pub number: u64,
+    /// The snapshot must include this batch: the last one that the engine had applied at the request.
+    pub index: u64,
 }
 
 /// The messages of one GLIMPSE or reference data snapshot, as SoupBinTCP Sequenced Data packets.
 #[derive(Debug)]
 pub struct Snapshot {
     session: [u8; 10],
+    /// The last batch that it includes.
+    index: u64,
     packets: Vec<u8>,
 }
 
 #[derive(Debug, Default)]
 struct SnapshotSlot {
     requested: AtomicU64,
+    /// [`Ticket::index`]. It is stored before `requested`, and only grows.
+    index: AtomicU64,
     delivered: AtomicU64,
     result: Mutex<Option<(Ticket, Snapshot)>>,
 }
 
 impl Shared {
     pub fn new(status: Arc<Status>) -> Self {
-        Self {
-            publisher: status.wakers.of(AgentName::Publisher),
-            server: status.wakers.of(AgentName::FeedServer),
-            status: Some(status),
-            ..Self::default()
-        }
+        Self { server: status.wakers.of(AgentName::FeedServer), status: Some(status), ..Self::default() }
     }
 
     /// Records whether the feed has receivers. A change wakes the publisher and consensus. The server calls it in each
@@ -100,39 +100,45 @@ impl Shared {
     /// Called by the server. The snapshot for the returned ticket is built after this call.
     pub fn request_snapshot(&self, kind: SnapshotKind) -> Ticket {
         let slot = &self.snapshots[kind as usize];
-        let number = slot.requested.fetch_add(1, Ordering::AcqRel) + 1;
-        if let Some(waker) = &self.publisher {
-            waker.wake();
-        }
-        Ticket { kind, number }
+        let index = self.status.as_ref().map_or(0, |status| status.applied_index().0);
+        slot.index.store(index, Ordering::Relaxed);
+        Ticket { kind, number: slot.requested.fetch_add(1, Ordering::AcqRel) + 1, index }
     }
 
-    /// Called by the publisher before a build: the newest ticket, unless it has been served.
+    /// Called by the builder: the newest ticket, unless it has been served or the server has yet to take a snapshot.
     pub fn requested_snapshot(&self, kind: SnapshotKind) -> Option<Ticket> {
         let slot = &self.snapshots[kind as usize];
         let number = slot.requested.load(Ordering::Acquire);
-        (number > slot.delivered.load(Ordering::Relaxed)).then_some(Ticket { kind, number })
+        let is_due = number > slot.delivered.load(Ordering::Relaxed) && slot.lock().is_none();
+        is_due.then(|| Ticket { kind, number, index: slot.index.load(Ordering::Relaxed) })
     }
 
-    /// Called by the publisher after a build. Replaces a snapshot that the server has not taken.
+    /// Called by the builder after a build.
     pub fn deliver_snapshot(&self, ticket: Ticket, snapshot: Snapshot) {
         let slot = &self.snapshots[ticket.kind as usize];
         slot.delivered.store(ticket.number, Ordering::Relaxed);
-        let _replaced = slot.result.lock().unwrap_or_else(PoisonError::into_inner).replace((ticket, snapshot));
+        *slot.lock() = Some((ticket, snapshot));
         self.wake_server();
     }
 
-    /// Called by the server.
+    /// Called by the server. The builder's state can be ahead of the publisher's, and a snapshot must not reveal what
+    /// the feed has not published.
     pub fn take_snapshot(&self, kind: SnapshotKind) -> Option<(Ticket, Snapshot)> {
-        let result = &self.snapshots[kind as usize].result;
-        result.lock().unwrap_or_else(PoisonError::into_inner).take()
+        let published = self.status.as_ref().map_or(u64::MAX, |status| status.feed.index());
+        self.snapshots[kind as usize].lock().take_if(|(_, snapshot)| snapshot.index <= published)
+    }
+}
+
+impl SnapshotSlot {
+    fn lock(&self) -> MutexGuard<'_, Option<(Ticket, Snapshot)>> {
+        self.result.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Snapshot {
-    /// An empty snapshot of the trading session `session`.
-    pub fn new(session: [u8; 10]) -> Self {
-        Self { session, packets: Vec::new() }
+    /// An empty snapshot of the trading session `session`, after batch `index`.
+    pub fn new(session: [u8; 10], index: u64) -> Self {
+        Self { session, index, packets: Vec::new() }
     }
 
     pub fn push(&mut self, message: &[u8]) {

@@ -40,6 +40,7 @@ use lockstep_publisher::drop_copy_logins::DropCopyLogins;
 use lockstep_publisher::publisher::{Log, MulticastSocket, PublisherAgent, PublisherParts};
 use lockstep_publisher::server::{Authenticator, FeedServerAgent, FeedServerSetup, connection_slots};
 use lockstep_publisher::shared::Shared;
+use lockstep_publisher::snapshot_builder::SnapshotBuilder;
 use lockstep_publisher::store::FeedStore;
 use lockstep_raft::NodeId;
 use lockstep_runtime::agent::{Agent, Stop};
@@ -242,8 +243,8 @@ impl<'a> Builder<'a> {
         ));
     }
 
-    /// Adds the snapshot agent, if a thread is configured for it.
-    pub fn add_snapshots<S: Storage>(&mut self, log: &LogAccess<S>, pages: Arc<StatePages>) {
+    /// Adds the snapshot agent, if it has a thread. It also builds the snapshots of the `feed`.
+    pub fn add_snapshots<S: Storage>(&mut self, log: &LogAccess<S>, pages: Arc<StatePages>, feed: Option<Arc<Shared>>) {
         if !self.has_snapshots() {
             return;
         }
@@ -257,25 +258,26 @@ impl<'a> Builder<'a> {
         )
         .clustered(self.config.cluster.is_enabled())
         .scrubbing(pages)
+        .with_reader(feed.map(|shared| Box::new(SnapshotBuilder::new(shared, Arc::clone(&self.platform))) as _))
         .with_capacity(self.platform.capacity());
         self.add_agent(AgentName::Snapshot, agent);
     }
 
-    /// Adds the agents of `[feed]`. `data` is the data directory.
+    /// Adds the agents of `[feed]`. `data` is the data directory. Returns what they share, if there is a feed.
     pub fn add_feed<S: Storage, N: Network + 'static>(
         &mut self,
         log: &LogAccess<S>,
         data: &S,
         parts: &Parts<N>,
         passwords: &Passwords,
-    ) -> Result<(), Fatal> {
+    ) -> Result<Option<Arc<Shared>>, Fatal> {
         let Some(config) = &self.config.feed else {
-            return Ok(());
+            return Ok(None);
         };
         if Drill::read(&log.storage).map_err(|e| storage_fatal(&e))?.is_some() {
             // With production's file, it would multicast other messages under production's numbers.
             (parts.report)("feed: off, because this journal is a drill");
-            return Ok(());
+            return Ok(None);
         }
         let mut agents = self.config.threads.iter().flat_map(|thread| &thread.agents);
         assert!(
@@ -307,10 +309,10 @@ impl<'a> Builder<'a> {
             partition: self.config.cluster.partition,
             network: parts.network.for_nodes(),
             store: store.reader(),
-            shared,
+            shared: Arc::clone(&shared),
             authenticator,
         });
-        Ok(())
+        Ok(Some(shared))
     }
 
     /// Adds the password workers of the drop copy port, if there is one.

@@ -3,9 +3,8 @@
 use super::multicast::Multicast;
 use super::source::Source;
 use super::{PublisherParts, failure};
-use crate::shared::{Snapshot, SnapshotKind};
 use crate::store::{Resumed, StoreWriter};
-use lockstep_core::{Capacity, StateMachine};
+use lockstep_core::Capacity;
 use lockstep_feed::{Checkpoint, Feed, FeedDay, Mark, Output, StreamId};
 use lockstep_journal::storage::Storage;
 use lockstep_pipeline::poison::{Exclusions, read_skips};
@@ -100,10 +99,6 @@ impl<S: Storage> Follower<S> {
         self.source.tail().index
     }
 
-    pub fn machine(&self) -> &StateMachine {
-        &self.replayer.machine
-    }
-
     pub fn checkpoint(&self) -> &Checkpoint {
         self.feed.checkpoint()
     }
@@ -167,18 +162,6 @@ impl<S: Storage> Follower<S> {
             bytes_min >> 20
         );
         Err(Fatal::new(ExitCode::Io, what))
-    }
-
-    /// Builds a snapshot of the state after the last batch.
-    pub fn snapshot(&self, kind: SnapshotKind) -> Snapshot {
-        let day = self.checkpoint().day;
-        let mut snapshot = Snapshot::new(day.map_or([b' '; 10], |day| day.session_name));
-        let write = |message: &[u8]| snapshot.push(message);
-        match kind {
-            SnapshotKind::Glimpse => self.feed.glimpse(self.machine(), write),
-            SnapshotKind::ReferenceData => self.feed.reference_data(self.machine(), write),
-        }
-        snapshot
     }
 }
 

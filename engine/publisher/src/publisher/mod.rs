@@ -18,7 +18,7 @@ mod source;
 pub use multicast::MulticastSocket;
 pub use source::Log;
 
-use crate::shared::{Shared, SnapshotKind};
+use crate::shared::Shared;
 use crate::store::{FeedStore, StoreError};
 use follower::{Follower, Muted};
 use lag::Lag;
@@ -39,8 +39,6 @@ use std::time::Duration;
 /// A publisher that is catching up multicasts no batch that is older than this. Receivers recover from another node or
 /// from a snapshot, instead of being flooded.
 const MULTICAST_AGE_NS_MAX: u64 = 5_000_000_000;
-/// After building a snapshot, it builds none for this many times as long, so that they take at most 5 % of its time.
-const SNAPSHOT_PAUSE_FACTOR: u64 = 19;
 /// Without receivers, the publisher pauses for at least this time whenever it has caught up.
 const STEP_NS: u64 = 20_000_000;
 /// How long a shutdown waits for a publisher that lags. The next start derives the rest.
@@ -81,7 +79,6 @@ pub struct PublisherAgent<S: Storage> {
     backoff: Backoff,
     report: FeedReport,
     now_ns: u64,
-    snapshot_due_ns: u64,
     /// When the next step is due, unless there are receivers.
     step_due_ns: u64,
     is_stopping: bool,
@@ -101,7 +98,6 @@ impl<S: Storage> PublisherAgent<S> {
             backoff: Backoff::default(),
             report: FeedReport::default(),
             now_ns: 0,
-            snapshot_due_ns: 0,
             step_due_ns: 0,
             is_stopping: false,
             stop_began_ns: None,
@@ -184,21 +180,7 @@ impl<S: Storage> PublisherAgent<S> {
         if is_prompt && batches != 0 {
             self.parts.shared.wake_server();
         }
-        Ok(batches + self.serve_snapshots())
-    }
-
-    fn serve_snapshots(&mut self) -> usize {
-        let PublisherParts { shared, platform, .. } = &self.parts;
-        let mut tickets = SnapshotKind::ALL.into_iter().filter_map(|kind| shared.requested_snapshot(kind)).peekable();
-        let follower = self.follower.as_ref().filter(|_| self.now_ns >= self.snapshot_due_ns);
-        let Some(follower) = follower.filter(|_| tickets.peek().is_some()) else {
-            return 0;
-        };
-        let begun_ns = platform.monotonic_ns();
-        tickets.for_each(|ticket| shared.deliver_snapshot(ticket, follower.snapshot(ticket.kind)));
-        let ended_ns = platform.monotonic_ns();
-        self.snapshot_due_ns = ended_ns + SNAPSHOT_PAUSE_FACTOR * (ended_ns - begun_ns);
-        1
+        Ok(batches)
     }
 
     #[cold]
@@ -279,9 +261,7 @@ impl<S: Storage> Agent for PublisherAgent<S> {
             return;
         };
         let is_live = self.report.state == FeedState::Live;
-        let multicast_ns = follower.multicast().and_then(|it| it.timeout_ns(is_live));
-        let snapshot_ns = self.snapshot_due_ns.checked_sub(self.now_ns);
-        for timeout_ns in multicast_ns.into_iter().chain(snapshot_ns) {
+        if let Some(timeout_ns) = follower.multicast().and_then(|it| it.timeout_ns(is_live)) {
             wait.limit(Duration::from_nanos(timeout_ns));
         }
     }

@@ -1,4 +1,4 @@
-//! Hands the publisher's snapshots to the subscribers that wait for them, and limits their memory.
+//! Hands the builder's snapshots to the subscribers that wait for them, and limits their memory.
 
 use super::FeedServer;
 use super::reason::Reason;
@@ -16,6 +16,10 @@ const SNAPSHOTS_HELD_MIN: usize = 4;
 
 impl<S: Storage> FeedServer<S> {
     pub(super) fn take_snapshots(&mut self, out: &mut Connections) -> usize {
+        // The state may be wrong while the store is withheld.
+        if self.store.session().is_none() {
+            return 0;
+        }
         let mut work = 0;
         for kind in SnapshotKind::ALL {
             let Some((built, snapshot)) = self.shared.take_snapshot(kind) else {

@@ -73,6 +73,12 @@ impl SnapshotRequest {
     }
 }
 
+/// Reads the agent's copy of the state between two batches, so that no thread with prompt work has to.
+pub trait StateReader<S: Storage>: Send {
+    /// Called in each duty cycle, after any snapshot that was due. It must limit the share of the time that it takes.
+    fn poll(&mut self, state_copy: &StateCopy<S>);
+}
+
 pub struct SnapshotAgent<S: Storage> {
     storage: S,
     meta: JournalMeta,
@@ -86,6 +92,7 @@ pub struct SnapshotAgent<S: Storage> {
     state_copy: Option<StateCopy<S>>,
     /// While a dry run is in progress, the state copy applies no batches.
     trial: Option<Trial>,
+    reader: Option<Box<dyn StateReader<S>>>,
     backoff: Backoff,
     next_poll_ns: u64,
     next_time_ns: u64,
@@ -121,6 +128,7 @@ impl<S: Storage> SnapshotAgent<S> {
             capacity: Capacity::default(),
             state_copy: None,
             trial: None,
+            reader: None,
             backoff: Backoff::default(),
             next_poll_ns: 0,
             records_at_last: 0,
@@ -144,6 +152,11 @@ impl<S: Storage> SnapshotAgent<S> {
     /// Sets the capacity of the state copy's state machine.
     pub fn with_capacity(mut self, capacity: Capacity) -> Self {
         self.capacity = capacity;
+        self
+    }
+
+    pub fn with_reader(mut self, reader: Option<Box<dyn StateReader<S>>>) -> Self {
+        self.reader = reader;
         self
     }
 
@@ -274,7 +287,12 @@ impl<S: Storage> Agent for SnapshotAgent<S> {
                 self.trial = None;
                 Ok(0)
             }
-            other => other,
+            Ok(work) => {
+                if let Some((reader, state_copy)) = self.reader.as_mut().zip(self.state_copy.as_ref()) {
+                    reader.poll(state_copy);
+                }
+                Ok(work)
+            }
         }
     }
 }

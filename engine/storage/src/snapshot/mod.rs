@@ -15,7 +15,7 @@ mod sink;
 mod state_copy;
 mod trial;
 
-pub use agent::{SnapshotAgent, SnapshotRequest};
+pub use agent::{SnapshotAgent, SnapshotRequest, StateReader};
 pub use backoff::Backoff;
 pub use content::{
     FEED_TAG, LoadedSnapshot, STREAMS_TAG, StreamMarkSink, Unusable, check_no_floor, load, open_newest,

@@ -6,7 +6,7 @@ use super::coverage::{EndedDay, ItchTypes, MessageTypes};
 use crate::replay::Replayer;
 use crate::stream_agent::begun_day;
 use lockstep_core::StateMachine;
-use lockstep_feed::{Checkpoint, Feed};
+use lockstep_feed::{Checkpoint, Feed, Output};
 use lockstep_journal::BatchView;
 use lockstep_record::event::{BookEvent, Control, Delivery, Event, EventSink};
 use lockstep_record::{FirmId, InstrumentId, Locate, Record, Sequence, SessionId};
@@ -39,6 +39,11 @@ impl SnapshotSink {
         replayer.apply(batch, self)?;
         self.feed.batch_applied(&replayer.machine);
         Ok(())
+    }
+
+    /// The feed after the last batch.
+    pub fn feed(&self) -> &Feed<impl Output> {
+        &self.feed
     }
 
     pub fn checkpoint(&self) -> &Checkpoint {

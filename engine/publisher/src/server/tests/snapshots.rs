@@ -16,7 +16,7 @@ impl Harness {
     }
 
     fn deliver(&mut self, ticket: Ticket, session: &str, numbers: Range<u64>) {
-        let mut snapshot = Snapshot::new(padded(session));
+        let mut snapshot = Snapshot::new(padded(session), 0);
         numbers.for_each(|number| snapshot.push(&message(BOOK, number)));
         self.shared.deliver_snapshot(ticket, snapshot);
         self.run_until_idle();
